@@ -324,7 +324,8 @@ fn a_line_says_more_of_a_request_where_that_is_wanted() {
 #[test]
 fn a_name_that_does_not_resolve_is_told_of_when_it_begins_and_when_that_changes() {
     let origin = Origin::start("a");
-    // At first there is no such name, and later the server does not answer.
+    // At first there is no such name, and later the server fails. If it fell silent instead, the pause
+    // between look-ups and their timeout would add up to more than the test waits.
     let server = NameServer::new(|query| vec![query.refusal(3)]);
     let resolver = format!("[resolver]\nnameservers = '{}'\ntimeout = '5s'", server.addr);
     let proxy = start(Config::http().target(&origin).target("app.evenkeel.internal:80").more(resolver));
@@ -334,9 +335,10 @@ fn a_name_that_does_not_resolve_is_told_of_when_it_begins_and_when_that_changes(
     let asked = server.asked().len();
     wait_until("several look-ups", PATIENCE, || server.asked().len() >= asked + 4);
     assert_eq!(told(), 1, "{}", proxy.stderr());
-    server.change(|_| vec![]);
+    server.change(|query| vec![query.refusal(2)]);
+    // Pauses grow up to half a minute.
     assert!(
-        proxy.wait_stderr("no name server gives a valid answer", PATIENCE).is_some(),
+        proxy.wait_stderr("no name server gives a valid answer", 4 * PATIENCE).is_some(),
         "{}",
         proxy.stderr()
     );
