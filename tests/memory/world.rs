@@ -78,6 +78,11 @@ impl World {
         }
     }
 
+    /// Adopts this configuration, as a reload does.
+    pub(crate) fn reload(&self, config: &str) {
+        self.registry.apply(load(config, "test", &NoSource).unwrap());
+    }
+
     /// The listener's current state.
     pub(crate) fn front(&self) -> View {
         self.worker.view(&ListenerName::new("front").unwrap()).unwrap()
@@ -86,7 +91,7 @@ impl World {
     /// A client that has been admitted, with its own address, and the plane's side of its connection.
     pub(crate) fn admit(&self) -> (End, Admitted, Stream) {
         let (near, far) = pair();
-        self.clients.set(self.clients.get() + 1);
+        self.clients.set(self.clients.get().wrapping_add(1));
         let client = ClientAddr::Ip(SocketAddr::from(([10, 9, 9, self.clients.get()], 5000)));
         let open = self.worker.enter(&self.front().config.name).unwrap().identify(client).unwrap();
         (far, open, near.stream())

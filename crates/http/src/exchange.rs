@@ -250,7 +250,7 @@ impl Exchange<'_> {
         let hedge = patience.map(|after| Hedge {
             shared: self.shared,
             worker: &self.admitted.worker,
-            search: &*search,
+            search: &mut *search,
             first: lease,
             head: upload.head().to_vec(),
             expecting: &expecting,

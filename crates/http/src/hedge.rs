@@ -22,7 +22,7 @@ use crate::shared::Shared;
 pub(crate) struct Hedge<'h> {
     pub(crate) shared: &'h Shared,
     pub(crate) worker: &'h Worker,
-    pub(crate) search: &'h Search,
+    pub(crate) search: &'h mut Search,
     /// The first target's lease.
     pub(crate) first: &'h Lease,
     /// The whole request.
@@ -50,7 +50,7 @@ pub(crate) enum Raced {
 impl Hedge<'_> {
     /// Waits for the first target's answer, and after a while also for a second target's. Whoever is slower is
     /// dropped, which says nothing about it. If one of them fails, the other may still answer.
-    pub(crate) async fn race(&self, first: impl Future<Output = Result<Reply, Trouble>>) -> Raced {
+    pub(crate) async fn race(mut self, first: impl Future<Output = Result<Reply, Trouble>>) -> Raced {
         let is_asking = Cell::new(false);
         let (mut first, mut second) = (pin!(first), pin!(self.ask(&is_asking)));
         let (mut trouble, mut has_second) = (None, true);
@@ -78,8 +78,8 @@ impl Hedge<'_> {
         .await
     }
 
-    /// `None`: there was nobody to ask, or he had no good answer.
-    async fn ask(&self, is_asking: &Cell<bool>) -> Option<Second> {
+    /// `None`: there was nobody to ask, or it had no good answer.
+    async fn ask(&mut self, is_asking: &Cell<bool>) -> Option<Second> {
         rt::sleep(self.after).await;
         let lease = self.search.second(self.worker, self.first, Instant::now().into_std())?;
         is_asking.set(true);

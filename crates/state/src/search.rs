@@ -75,8 +75,8 @@ impl Search {
     }
 
     /// The right to use a second target while the first one is still busy, if there is one below its limit, and the
-    /// retry budget allows it.
-    pub fn second(&self, worker: &Worker, first: &Lease, now: Instant) -> Option<Lease> {
+    /// retry budget allows it. If both fail, the search goes on with a third.
+    pub fn second(&mut self, worker: &Worker, first: &Lease, now: Instant) -> Option<Lease> {
         let mut tried = self.tried;
         tried.add(first.slot());
         let is_free = self.pool.live.waiting() == 0 && self.pool.available() > tried.len();
@@ -86,6 +86,7 @@ impl Search {
         match self.pool.lease(&Caller { wanted: None, known_as: None, ..self.caller(worker, now) }, &tried) {
             Ok(Grant::Now(lease)) => {
                 self.pool.live.cell(worker.id).hedges.add(1);
+                self.tried.add(lease.slot());
                 Some(lease)
             }
             _ => None,

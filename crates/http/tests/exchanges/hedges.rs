@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::kit::{GET, OK, Peer, THREE, accept, connect, story};
+use crate::kit::{GET, OK, Peer, THREE, accept, config, connect, story};
 use crate::memory::{World, settle};
 
 const BAD: &str = "HTTP/1.1 500 Oops\r\ncontent-length: 0\r\n\r\n";
@@ -90,5 +90,37 @@ fn what_may_change_something_is_asked_once() {
         first.send(OK).await;
         assert_eq!(client.answer().await.status(), 200);
         assert_eq!(world.network.dialled(), [1]);
+    });
+}
+
+#[test]
+fn if_both_fail_a_third_is_asked() {
+    for is_second in [false, true] {
+        hedged(async |world| {
+            let (mut client, first, second) = both(world).await;
+            for failing in if is_second { [second, first] } else { [first, second] } {
+                drop(failing);
+                settle().await;
+            }
+            let mut third = accept(world).await;
+            third.request().await;
+            third.send(OK).await;
+            assert_eq!(client.answer().await.status(), 200);
+            assert_eq!(world.network.dialled(), [1, 2, 3]);
+            assert_eq!(world.registry.snapshot().pools["app"].live.hedges(), 1);
+        });
+    }
+}
+
+#[test]
+fn a_reload_that_removes_both_lets_them_finish() {
+    hedged(async |world| {
+        let (mut client, mut first, second) = both(world).await;
+        let before = world.registry.snapshot();
+        world.reload(&config("targets = ['10.0.0.1:3']"));
+        second.send(OK).await;
+        assert_eq!(client.answer().await.status(), 200);
+        assert!(first.message(false).await.is_none());
+        assert!(before.pools["app"].targets.iter().all(|target| target.live.in_flight() == 0));
     });
 }

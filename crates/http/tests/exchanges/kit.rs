@@ -29,10 +29,14 @@ impl memory::Plane for evenkeel_http::Plane {
 }
 
 /// A listener that sends everything to this pool. `pool` may also contain settings of the listener.
+pub(crate) fn config(pool: &str) -> String {
+    format!("[listener.front]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'app'\n[pool.app]\n{pool}\n")
+}
+
+/// A world with that configuration.
 #[track_caller]
 pub(crate) fn world(pool: &str) -> World {
-    let front = "[listener.front]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'app'";
-    World::new(&format!("{front}\n[pool.app]\n{pool}\n"), |network| {
+    World::new(&config(pool), |network| {
         Box::new(evenkeel_http::Plane::new(Buffers::default(), network))
     })
 }
