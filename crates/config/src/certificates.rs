@@ -31,8 +31,22 @@ impl Found {
     }
 }
 
-/// All certificates at this place, including broken ones.
-pub(crate) fn look(place: &CertificatePlace, source: &dyn Source) -> Vec<Found> {
+/// All certificates at this place, including broken ones. An expired certificate counts as broken if it would replace a valid
+/// one of `last`.
+pub(crate) fn look(place: &CertificatePlace, last: &[CertificateFile], source: &dyn Source) -> Vec<Found> {
+    let now = source.now();
+    let has_expired = |file: &CertificateFile| Some(file.certificate.as_ref()?.ends() < now?);
+    let mut all = read_all(place, source);
+    for found in all.iter_mut().filter(|found| has_expired(&found.file) == Some(true)) {
+        let name = &found.file.name;
+        if last.iter().any(|known| known.name == *name && has_expired(known) == Some(false)) {
+            *found = Found::broken(name, format!("{name}: its new certificate has expired"), None);
+        }
+    }
+    all
+}
+
+fn read_all(place: &CertificatePlace, source: &dyn Source) -> Vec<Found> {
     match place {
         CertificatePlace::Files(CertificateFiles { cert, key }) => vec![read(cert, key.as_deref(), source)],
         CertificatePlace::Directory(folder) => match source.certificate_folder(folder) {
@@ -128,7 +142,7 @@ impl Tls {
     /// reported as broken.
     #[must_use]
     pub fn renewed(&self, source: &dyn Source) -> Self {
-        let found = self.places.iter().flat_map(|place| look(place, source));
+        let found = self.places.iter().flat_map(|place| look(place, &self.files, source));
         let files: Vec<CertificateFile> = found.map(|found| found.file).collect();
         let certificates = index(&files, source.now());
         let clients = self.clients.as_ref().map(|clients| clients.renewed(source));

@@ -89,6 +89,36 @@ fn a_broken_certificate_file_does_not_prevent_the_removal_of_a_target() {
     assert_eq!(check.status.code(), Some(78), "{check:?}");
 }
 
+#[test]
+fn f43_no_file_that_goes_bad_locks_clients_out_or_lets_strangers_in() {
+    let (authority, files, origin) = (Authority::new("Test Authority"), TempDir::new(), Origin::start("a"));
+    let (dir, good) = (files.path(), authority.issue(&["a.test"]));
+    let restore = || {
+        good.write(&dir.join("a.pem"));
+        files.write("ca.pem", &authority.pem());
+    };
+    restore();
+    let tls = format!("tls = {{ certificates = '{0}/a.pem', client_ca = '{0}/ca.pem' }}", dir.display());
+    let expired = authority.issue_with(&["a.test"], |params| params.not_after = date_time_ymd(2001, 1, 1));
+    let wrong_key = Issued { key: authority.issue(&["a.test"]).key, ..good.clone() };
+    let faults: [(&str, &dyn Fn()); 4] = [
+        ("an expired certificate", &|| expired.write(&dir.join("a.pem"))),
+        ("a wrong key", &|| wrong_key.write(&dir.join("a.pem"))),
+        ("an empty file of authorities", &|| fs::write(dir.join("ca.pem"), "").unwrap()),
+        ("no file of authorities", &|| fs::remove_file(dir.join("ca.pem")).unwrap()),
+    ];
+    let known = Person::new(&authority, Some(&authority.issue(&["anna.test"]))).without_tickets();
+    for (fault, cause) in faults {
+        let proxy = start(Config::http().target(&origin).listener(&tls));
+        cause();
+        let told = proxy.admin.ask("POST", "/api/v1/reload", "").text();
+        assert!(told.contains("a.pem"), "{fault}: the file is not named in {told}");
+        known.visit(proxy.web(), "a.test").expect(fault);
+        Person::new(&authority, None).visit(proxy.web(), "a.test").expect_err(fault);
+        restore();
+    }
+}
+
 /// A certificate that expires after this time.
 fn ending_in(authority: &Authority, time: Duration, hosts: &[&str]) -> Issued {
     let end = SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + time;

@@ -26,7 +26,8 @@ pub(super) fn read(listener: &Reader<'_, keys::Listener>, protocol: Option<Proto
     let (mut places, mut files) = (Vec::new(), Vec::new());
     for item in &entries {
         let Some(place) = place(item, &reader.title_of(TLS.certificates.name())) else { continue };
-        let (found, last) = (look(&place, source), last_valid(&place, source));
+        let last = last_valid(&place, source);
+        let found = look(&place, &last, source);
         found.iter().for_each(|found| report(item, &place, found, &last));
         files.extend(with_last(found.into_iter().map(|found| found.file).collect(), &last));
         places.push(place);
