@@ -1,22 +1,15 @@
 //! HTTP/2 floods and bombs against the real process. Its memory stays below a limit, other clients lose no request, and the
 //! attack is reported with its reason.
-//!
-//! Each attack is short by default; see `EVENKEEL_ATTACK_SECONDS` in CONTRIBUTING.md.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use evenkeel_testkit::{Config, Evenkeel, Load, LoadPlan, Origin, judge, wait_until};
+use evenkeel_testkit::{Config, Origin};
 
 use crate::support::start;
-
-const MIB: u64 = 1 << 20;
-/// The additional memory that any attack may take: four clients with at most 100 requests each, which hold up to 64 KiB of an
-/// answer and some state.
-const BOUND: u64 = 40 * MIB;
-const ATTACKERS: usize = 4;
+use crate::under_attack::withstand;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADERS: u8 = 1;
@@ -38,40 +31,23 @@ fn field(name: &str, value: &str) -> Vec<u8> {
     [vec![0], text(name), text(value)].concat()
 }
 
-fn time() -> Option<Duration> {
-    let seconds = std::env::var("EVENKEEL_ATTACK_SECONDS").ok()?;
-    Some(Duration::from_secs(seconds.parse().expect("EVENKEEL_ATTACK_SECONDS is a number of seconds")))
-}
-
-/// Attacks until then, over one connection after another. Each sends what `next` returns for its streams 1, 3, 5 and so on, and
-/// never reads.
-fn attack(web: SocketAddr, until: Instant, next: &(dyn Fn(u32) -> Vec<u8> + Sync)) -> u32 {
-    let mut connections = 0;
-    while Instant::now() < until {
-        let Ok(mut stream) = TcpStream::connect(web) else { continue };
-        connections += 1;
-        stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
-        let greeting = [PREFACE, &frame(4, 0, 0, ""), &frame(4, 1, 0, "")].concat();
-        let mut sent = stream.write_all(&greeting);
-        for stream_id in (1..).step_by(2) {
-            if sent.is_err() || Instant::now() >= until {
-                break;
-            }
-            let bytes = next(stream_id);
-            if bytes.is_empty() {
-                // Everything has been sent: hold the connection.
-                thread::sleep(until.saturating_duration_since(Instant::now()));
-                break;
-            }
-            sent = stream.write_all(&bytes);
+/// One connection, which sends what `next` returns for its streams 1, 3, 5 and so on, and never reads.
+fn attack(web: SocketAddr, until: Instant, next: impl Fn(u32) -> Vec<u8>) {
+    let Ok(mut stream) = TcpStream::connect(web) else { return };
+    stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
+    let greeting = [PREFACE, &frame(4, 0, 0, ""), &frame(4, 1, 0, "")].concat();
+    let mut sent = stream.write_all(&greeting);
+    for stream_id in (1..).step_by(2) {
+        if sent.is_err() || Instant::now() >= until {
+            return;
         }
+        let bytes = next(stream_id);
+        if bytes.is_empty() {
+            // Everything has been sent: hold the connection.
+            return thread::sleep(until.saturating_duration_since(Instant::now()));
+        }
+        sent = stream.write_all(&bytes);
     }
-    connections
-}
-
-/// What others ask meanwhile.
-fn others() -> LoadPlan {
-    LoadPlan { connections: 4, rate: 200, ..LoadPlan::default() }
 }
 
 /// Runs an attack. `reason` is the one with which connections have to end, if any.
@@ -86,41 +62,7 @@ fn hold(name: &str, reason: Option<&str>, next: impl Fn(u32) -> Vec<u8> + Sync) 
         .route("host = 'b'", "pool = 'busy'");
     let proxy = start(config);
     let web = proxy.web();
-    let before = Load::run(web, LoadPlan { requests: Some(100), ..others() });
-    let before = judge(&before, &[origin.journal()]).latency(99.0);
-    let memory = proxy.rss_bytes();
-
-    let load = Load::start(web, others());
-    load.wait_answers(10);
-    let until = Instant::now() + time().unwrap_or(Duration::from_millis(300));
-    let connections: u32 = thread::scope(|scope| {
-        let attackers: Vec<_> = (0..ATTACKERS).map(|_| scope.spawn(|| attack(web, until, &next))).collect();
-        attackers.into_iter().map(|attacker| attacker.join().unwrap()).sum()
-    });
-    load.wait_answers(10);
-    let judged = judge(&load.stop(), &[origin.journal()]);
-    judged.assert_all_answered(name);
-    let peak = proxy.peak_rss_bytes().saturating_sub(memory);
-    let waited = judged.latency(99.0);
-    println!(
-        "{name}: {connections} connections, {} KiB more at most; p99 of others {before:?} before, {waited:?} meanwhile",
-        peak >> 10
-    );
-    assert!(peak < BOUND, "{name}: {} MiB", peak / MIB);
-    if let Some(reason) = reason {
-        wait_until(reason, Duration::from_secs(10), || proxy.admin.connections_ended(reason) > 0);
-    }
-    assert_eq!(proxy.admin.status().panics, 0, "{name}");
-    if time().is_some() {
-        settles(&proxy, memory, name);
-        assert!(waited < 2 * before.max(Duration::from_millis(5)), "{name}: others waited for {waited:?}");
-    }
-}
-
-/// Waits until the memory has been returned.
-fn settles(proxy: &Evenkeel, before: u64, name: &str) {
-    let room = before / 10 + 5 * MIB;
-    wait_until(name, Duration::from_secs(30), || proxy.rss_bytes() < before + room);
+    withstand(name, (&proxy, &origin), reason, |until| attack(web, until, &next));
 }
 
 #[test]

@@ -62,6 +62,11 @@ impl TlsClient {
         self
     }
 
+    /// For clients with their own I/O.
+    pub fn config(self) -> Arc<ClientConfig> {
+        self.0
+    }
+
     /// Completes a handshake with `host` over an open connection.
     pub fn connect(
         &self,

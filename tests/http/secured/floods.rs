@@ -2,7 +2,7 @@
 //! stall, must not affect others.
 
 use std::io::Write;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use evenkeel_testkit::{Authority, Config, Evenkeel, Origin, PATIENCE, TempDir, w
 
 use super::{Person, Talk};
 use crate::support::start;
+use crate::under_attack::withstand;
 
 struct Stand {
     proxy: Evenkeel,
@@ -44,19 +45,52 @@ impl Stand {
 /// The first bytes of a handshake that never continues.
 const BEGUN: [u8; 6] = [22, 3, 1, 2, 0, 1];
 
+fn stall(web: SocketAddr, handshakes: usize) -> Vec<TcpStream> {
+    let begin = |_| {
+        let mut socket = TcpStream::connect(web).unwrap();
+        // The connection may have been refused already.
+        let _ = socket.write_all(&BEGUN);
+        socket
+    };
+    (0..handshakes).map(begin).collect()
+}
+
+fn update_keys(mut talk: Talk) -> std::io::Result<()> {
+    (0..100_000).try_for_each(|_| {
+        talk.0.conn.refresh_traffic_keys().map_err(std::io::Error::other)?;
+        talk.0.conn.write_tls(&mut talk.0.sock).map(drop)
+    })
+}
+
+#[test]
+fn rule_08_floods_of_tls() {
+    let (authority, files) = (Authority::new("Test Authority"), TempDir::new());
+    let file = files.path().join("a.pem");
+    authority.issue(&["a.test"]).write(&file);
+    let tls = format!("tls = {{ certificates = '{}', max_handshakes = 20 }}", file.display());
+    let hold = |name, reason, attack: &(dyn Fn(SocketAddr) + Sync)| {
+        let origin = Origin::start("a");
+        let proxy = start(Config::http().target(&origin).workers(1).more_listener("secured", "http", "app", &tls));
+        let secured = proxy.listener_addr("secured");
+        withstand(name, (&proxy, &origin), reason, |_| attack(secured));
+    };
+    let stranger = Person::new(&authority, None).without_tickets();
+    hold("stalled handshakes", Some("handshake-flood"), &|to| {
+        // Holds them until the first one has had to make room.
+        let stalled = stall(to, 50);
+        stalled[0].set_read_timeout(Some(PATIENCE)).unwrap();
+        let _ = stalled[0].peek(&mut [0]);
+    });
+    hold("full handshakes", None, &|to| drop(stranger.connect(to, "a.test")));
+    hold("key updates", None, &|to| drop(stranger.connect(to, "a.test").and_then(update_keys)));
+}
+
 #[test]
 fn handshakes_that_stall_make_room_for_those_that_do_not() {
     let stand = Stand::new("max_handshakes = 20, timeout = '60s'");
     let web = stand.proxy.web();
     let mut early = stand.person.connect(web, "a.test").unwrap();
-    let stalled: Vec<TcpStream> = (0..400)
-        .map(|_| {
-            let mut socket = TcpStream::connect(web).unwrap();
-            // The connection may have been refused already.
-            let _ = socket.write_all(&BEGUN);
-            socket
-        })
-        .collect();
+    let stalled = stall(web, 400);
     // Two workers have room for forty.
     wait_until("the others to be turned away", PATIENCE, || stand.failures("handshake-flood") >= 360);
     assert!(stand.serves(&mut early), "who was there before");
@@ -114,11 +148,7 @@ fn a_flood_of_key_updates_ends_its_connection() {
     let mut early = stand.person.connect(web, "a.test").unwrap();
     let before = stand.proxy.rss_bytes();
     for _ in 0..10 {
-        let mut talk = stand.person.connect(web, "a.test").unwrap();
-        let updated = (0..100_000).try_for_each(|_| {
-            talk.0.conn.refresh_traffic_keys().map_err(std::io::Error::other)?;
-            talk.0.conn.write_tls(&mut talk.0.sock).map(drop)
-        });
+        let updated = update_keys(stand.person.connect(web, "a.test").unwrap());
         assert!(updated.is_err(), "it was allowed to go on");
         assert!(stand.serves(&mut early));
     }

@@ -185,6 +185,28 @@ fn requests_above_the_last_one_of_a_goaway_are_sent_again() {
 }
 
 #[test]
+fn an_invalid_frame_is_no_proof_that_a_request_was_not_read() {
+    // A head that cannot be unpacked, one without a status, a body before any head, and a window of nothing.
+    for invalid in [
+        frame(HEADERS, 5, 1, &[0x80]),
+        frame(HEADERS, 5, 1, &[0x82]),
+        frame(0, 1, 1, b"x"),
+        frame(WINDOW_UPDATE, 0, 0, &[0; 4]),
+    ] {
+        story(THREE, async |world| {
+            let mut client = connect(world);
+            client.send(POST).await;
+            let target = world.network.accept().await.1;
+            target.write(&frame(SETTINGS, 0, 0, b"")).await.unwrap();
+            read_heads(&target, 1).await;
+            target.write(&invalid).await.unwrap();
+            assert_eq!(client.answer().await.status(), 502, "{invalid:?}");
+            assert_eq!(world.network.dialled(), [1]);
+        });
+    }
+}
+
+#[test]
 fn a_target_that_closes_each_connection_at_once_is_passed_over() {
     // The GOAWAY arrives together with the settings, or at any moment after them.
     for later in 0..12 {

@@ -395,3 +395,48 @@ fn a_client_that_takes_nothing_is_in_nobody_elses_way() {
         drop(stuck);
     });
 }
+
+#[test]
+fn an_upload_that_pauses_reserves_none_of_the_window() {
+    story(ONE, async |world| {
+        // Both share a window of 64 KiB, and the first goes on only when the second has been answered.
+        let body = pattern(200_000);
+        let head = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 200000\r\n\r\n";
+        let (first, second) = (connect(world), connect(world));
+        first.send([head.as_bytes(), &body[..1]].concat()).await;
+        let mut trunk = accept(world).await;
+        let paused = trunk.next().await;
+        second.send([head.as_bytes(), &body[..1]].concat()).await;
+        for (mut client, mut asked) in [(second, trunk.next().await), (first, paused)] {
+            assert!(tokio::join!(client.send(&body[1..]), asked.body()).1.0 == body);
+            asked.head(200);
+            assert_eq!(client.answer().await.status(), 200);
+        }
+    });
+}
+
+#[test]
+fn a_thousand_requests_pass_a_limit_of_ten_streams() {
+    story(ONE, async |world| {
+        let mut builder = Builder::new();
+        builder.max_concurrent_streams(10);
+        let mut clients: Vec<Peer> = (0..1_000).map(|_| connect(world)).collect();
+        for client in &clients {
+            client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 4\r\n\r\nbody").await;
+        }
+        let (mut trunks, mut served) = (Vec::new(), 0);
+        while served < clients.len() {
+            tokio::select! {
+                trunk = accept_with(world, &builder) => trunks.push(trunk),
+                mut asked = any(&mut trunks) => {
+                    assert_eq!(asked.body().await.0, b"body");
+                    asked.head(200);
+                    served += 1;
+                }
+            }
+        }
+        for client in &mut clients {
+            assert_eq!(client.answer().await.verdict(), (200, ""));
+        }
+    });
+}

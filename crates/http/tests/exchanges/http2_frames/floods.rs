@@ -86,3 +86,20 @@ fn bombs_of_fields_are_refused_before_they_are_unpacked() {
         assert!(world.network.dialled().is_empty());
     });
 }
+
+#[test]
+fn ten_thousand_idle_connections_end_by_themselves() {
+    story(&format!("{ONE}{H2C}"), async |world| {
+        let mut idle = Vec::new();
+        for _ in 0..10_000 {
+            let client = begin(world).await;
+            client.send(frame(SETTINGS, END_STREAM, 0, "")).await;
+            idle.push(Frames::of(client));
+        }
+        // They answer neither the GOAWAY nor its PING.
+        for frames in &mut idle {
+            assert_eq!(frames.farewell().await, None);
+        }
+        assert!((75..90).contains(&world.now().as_secs()), "{:?}", world.now());
+    });
+}

@@ -1,0 +1,88 @@
+//! Every part of a message arrives.
+
+use super::*;
+
+#[test]
+fn bodies_of_every_size_go_both_ways() {
+    for_all_pairs("", async |pair| {
+        let sizes = [0, 1, 16 << 10, 16 << 20];
+        for (size, body) in sizes.into_iter().flat_map(|size| [(size, Body::Length(size)), (size, Body::Streamed)]) {
+            let (mut client, mut target) = pair.begin("POST", &[], body).await;
+            transfer(&mut client, &mut target, size).await;
+            target.answer(200, &[], body).await;
+            assert_eq!(client.status().await, 200);
+            transfer(&mut target, &mut client, size).await;
+        }
+    });
+}
+
+#[test]
+fn trailers_go_both_ways_without_those_that_are_forbidden() {
+    async fn pass(from: &mut Peer, to: &mut Peer) {
+        from.finish(b"body", &[("x-sum", "7"), ("authorization", "late")]).await;
+        let (body, trailers) = to.body().await.unwrap();
+        assert_eq!((&body[..], trailers.len()), (&b"body"[..], 1), "{trailers:?}");
+        assert_eq!(trailers["x-sum"], "7");
+    }
+    for_all_pairs("", async |pair| {
+        let (mut client, mut target) = pair.begin("POST", &[("te", "trailers")], Body::Streamed).await;
+        pass(&mut client, &mut target).await;
+        target.answer(200, &[], Body::Streamed).await;
+        assert_eq!(client.status().await, 200);
+        pass(&mut target, &mut client).await;
+    });
+}
+
+/// gRPC depends on it: its errors are such answers.
+#[test]
+fn an_answer_that_is_only_a_head_stays_one() {
+    for_all_pairs("", async |pair| {
+        let (mut client, mut target) = pair.begin("POST", &[("te", "trailers")], EMPTY).await;
+        target.answer(200, &[("grpc-status", "5")], EMPTY).await;
+        assert_eq!(client.status().await, 200);
+        assert!(client.is_head_only() && client.fields["grpc-status"] == "5", "{:?}", client.fields);
+    });
+}
+
+#[test]
+fn f15_interim_answers_arrive_in_their_order() {
+    for_all_pairs("", async |pair| {
+        let (mut client, mut target) = pair.begin("PUT", &[("expect", "100-continue")], Body::Length(9)).await;
+        target.answer(100, &[], EMPTY).await;
+        assert_eq!(client.status().await, 100);
+        transfer(&mut client, &mut target, 9).await;
+        target.answer(103, &[("link", "</a.css>")], EMPTY).await;
+        assert_eq!(client.status().await, 103);
+        assert_eq!(client.fields["link"], "</a.css>");
+        complete(client, target).await;
+    });
+}
+
+#[test]
+fn f12_an_early_answer_is_whole_before_the_client_is_told_to_stop() {
+    for_all_pairs("", async |pair| {
+        let (mut client, mut target) = pair.begin("POST", &[], Body::Length(1 << 30)).await;
+        target.answer(403, &[], Body::Length(4 << 20)).await;
+        assert_eq!(client.status().await, 403);
+        // Once dropped, an HTTP/2 target sends RST_STREAM with NO_ERROR behind its answer.
+        let answering = async move { target.finish(&vec![b'x'; 4 << 20], &[]).await };
+        assert_eq!(tokio::join!(answering, client.body()).1.unwrap().0.len(), 4 << 20);
+        assert_eq!(client.aborted().await, pair.front.cut(Reason::NO_ERROR));
+    });
+}
+
+#[test]
+fn rule_07_the_limit_on_fields_is_exact() {
+    for_all_pairs("http.max_headers = 50", async |pair| {
+        // `host` and `content-length` are two of them.
+        let value = "v".repeat(250);
+        let fields = |all: usize| vec![("x-a", &*value); all - 2];
+        for all in [49, 50] {
+            let (mut client, mut target) = pair.begin("PUT", &fields(all), Body::Length(1)).await;
+            assert_eq!(target.fields.get_all("x-a").iter().filter(|came| **came == value).count(), all - 2);
+            transfer(&mut client, &mut target, 1).await;
+            complete(client, target).await;
+        }
+        assert_eq!(pair.request("PUT", &fields(51), Body::Length(1)).await.status().await, 431);
+    });
+}
