@@ -8,7 +8,7 @@ use crate::support::start;
 fn a_connection_that_a_client_has_authenticated_is_its_own_and_ends_with_it() {
     let origin = Origin::start("a");
     let proxy = start(Config::http().workers(1).target(&origin));
-    for scheme in ["NTLM", "Negotiate", "ntlm"] {
+    for scheme in ["NTLM", "Negotiate", "ntlm", "NTLM\t", "Kerberos"] {
         let ask = |client: &mut Client, field: &str| {
             client.send(format!("GET / HTTP/1.1\r\nhost: a\r\n{field}\r\n"));
             assert_eq!(client.answer("GET").status, 200);

@@ -93,3 +93,13 @@ fn an_upgrade_goes_over_http_1_to_targets_that_prefer_http_2() {
     assert!(said.starts_with(b"HTTP/1.1 101 "), "{}", String::from_utf8_lossy(&said));
     assert_eq!(spoken(&front), ["http/1.1"]);
 }
+
+#[test]
+fn ntlm_goes_over_http_1_to_targets_that_prefer_http_2() {
+    let behind = Server::start(|call| prefers_http1(call.stream));
+    let (proxy, front, _dir) = before(&behind);
+    let mut client = Client::connect(proxy.web());
+    client.send("GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM TlRMTVNTUAAB\r\n\r\n");
+    assert_eq!(client.answer("GET").status, 200);
+    assert_eq!(spoken(&front), ["http/1.1"]);
+}

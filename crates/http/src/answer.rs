@@ -21,7 +21,7 @@ macro_rules! statuses {
 }
 
 statuses! {
-    400: BadRequestLine TlsNotExpected PlainHttpOnTls BadMethod BadTarget BadHeaderName BadHeaderValue SpaceBeforeColon FoldedHeader BareLineFeed
+    400: StreamRefused BadRequestLine TlsNotExpected PlainHttpOnTls BadMethod BadTarget BadHeaderName BadHeaderValue SpaceBeforeColon FoldedHeader BareLineFeed
          BareCarriageReturn ConflictingFraming BadContentLength BadTransferEncoding BadChunk BadTrailer MissingHost BadHost
          BadInput ProxyHeaderBad ProxyHeaderMissing ProxyNotExpected CredentialsRepeated;
     401: AgentRefused Unauthorized CredentialsMissing CredentialsRefused TokenMalformed TokenUntrusted TokenKeyUnknown TokenExpired TokenEarly TokenMisdirected;
@@ -44,7 +44,7 @@ statuses! {
          AuthFailed FilterFailed
          NotResolved LocalPortsExhausted Overloaded Starting Draining TargetBusy TunnelRetired TunnelFull;
     504: RequestTimeout DeadlineExceeded ConnectTimeout WriteTimeout;
-    505: BadVersion;
+    505: BadVersion Http1Required;
     508: Loop;
     // Clients never see the rest: ends of connections, a target's standing, and errors of the control side.
         500: Internal Finished ClientClosed ClientReset TargetClosed IdleTimeout ClosedByAdmin RouteResponse ProbeSucceeded Served ProbeRefused ProbeTimeout ProbeStatus ProbeBody ProbeNotServing ProbeUnknownService ProbeUnimplemented ProbeNotReady ProbeWrongRole ProbeLogin ProbeCommand Delisted KeysRenewed KeysFailed DiscoveryFailed DiscoveryHeld DiscoveryRecovered CollectorFailed CollectorRecovered ProbeFailed ConnectErrors BrokenAnswers ErrorShare EjectionOver Recovered PeerSilent PeerPreferred Unfit GivenUp PolicyChanged Added Removed Enabled Disabled Drained WeightChanged Resolved NameGone NameUnanswered BadConfig BindFailed UpgradeFailed SaveFailed NeedsRestart TlsFailed SlowAnswers Trial TrialsServed TrialsFailed FlowReplaced BadSource DatagramTooLarge UnexpectedAnswer

@@ -44,7 +44,7 @@ pub(crate) struct Ask {
     /// The client may wait for `100 (Continue)` before it sends the body.
     pub(crate) expects: bool,
     /// The client authenticates the connection rather than the request (NTLM, Negotiate; RFC 4559 §6).
-    pub(crate) binds: bool,
+    pub(crate) binding: Option<Binding>,
     pub(crate) html: bool,
     /// Set if the request is a gRPC call.
     pub(crate) grpc: Option<GrpcCall>,
@@ -152,7 +152,7 @@ impl Reading<'_> {
             upgrade: request.upgrade.is_some(),
             accept: if self.is_stream { accept_of(&request) } else { None },
             expects: request.expect_continue,
-            binds: request.kinds.has(FieldKind::Authorization) && binds(&request),
+            binding: if request.kinds.has(FieldKind::Authorization) { binding(&request) } else { None },
             html: request.fields.find("accept").is_some_and(prefers_html),
             grpc: GrpcCall::of(&request),
             choice,
@@ -174,12 +174,27 @@ fn bond_of(pool: Option<&Pool>, request: &RequestHead<'_>) -> Option<Bond> {
     pool.filter(|pool| pool.reads_requests)?.bond(&request.fields)
 }
 
-fn binds(request: &RequestHead<'_>) -> bool {
+/// How a scheme of authentication depends on its connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Binding {
+    /// One request is enough, but an HTTP/1 target may remember its user (Kerberos).
+    Remembered,
+    /// It takes several requests on one connection, which HTTP/2 cannot provide (NTLM).
+    Handshake,
+}
+
+fn binding(request: &RequestHead<'_>) -> Option<Binding> {
+    /// `NTLMSSP`, as far as it fills groups of Base64.
+    const NTLM_TOKEN: &[u8] = b"TlRMTVNT";
+    let of = |credentials: &[u8]| {
+        let mut words = credentials.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        let scheme = words.next()?;
+        ["ntlm", "negotiate", "kerberos"].iter().find(|name| scheme.eq_ignore_ascii_case(name.as_bytes()))?;
+        let is_ntlm = words.next().is_some_and(|token| token.starts_with(NTLM_TOKEN));
+        Some(if is_ntlm { Binding::Handshake } else { Binding::Remembered })
+    };
     // There should be one. Of several, a target may believe any.
-    request.fields.values(FieldKind::Authorization).any(|credentials| {
-        let scheme = credentials.split(|&b| b == b' ').next().unwrap_or_default();
-        scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"negotiate")
-    })
+    request.fields.values(FieldKind::Authorization).filter_map(of).max()
 }
 
 fn accept_of(request: &RequestHead<'_>) -> Option<Accept> {

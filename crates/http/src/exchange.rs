@@ -7,6 +7,7 @@ use std::task::Context;
 use std::time::Duration;
 
 use evenkeel_base::{Reason, TargetId};
+use evenkeel_config::PoolProtocol;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{Buffer, Direction, DrainSignal, Patience, relay};
 use evenkeel_state::{
@@ -15,7 +16,7 @@ use evenkeel_state::{
 use evenkeel_wire::{Asked, Framing, Method, Version, end_head, write_field};
 
 use crate::answer::{self, Manner, TRIES};
-use crate::ask::{Ask, Deed, limits_of};
+use crate::ask::{Ask, Binding, Deed, limits_of};
 use crate::attempt::{Asking, Attempt, Trouble};
 use crate::downstream::Downstream;
 use crate::grpc::write_time_left;
@@ -128,6 +129,11 @@ impl Exchange<'_> {
         if worker.is_short_of_memory() {
             return self.refuse(Reason::Overloaded).await;
         }
+        if self.ask.binding == Some(Binding::Handshake)
+            && (self.client.number > 0 || pool.config.protocol == PoolProtocol::Http2)
+        {
+            return self.refuse(Reason::Http1Required).await;
+        }
         let mut search = Search::new(worker.hold(pool), self.admitted.live.client);
         if let Some(bond) = self.ask.bond {
             search.heed(bond);
@@ -201,7 +207,8 @@ impl Exchange<'_> {
         match own.and_then(|own| own.used_again(lease, care != Care::Little)) {
             Some(own) => Ok(Some(own)),
             None => {
-                let needs = Needs { fresh: fresh || self.is_bound(), care, http1: self.ask.upgrade };
+                let http1 = self.ask.upgrade || (self.is_bound() && self.ask.grpc.is_none());
+                let needs = Needs { fresh: fresh || self.is_bound(), care, http1 };
                 if lease.destination().shows_clients() {
                     let reaching = self.shared.reach_for(self.admitted, lease, self.client, needs);
                     // Boxed, so that it does not enlarge the future of every request.
@@ -222,7 +229,7 @@ impl Exchange<'_> {
     }
 
     fn is_bound(&self) -> bool {
-        self.ask.binds || self.bound.is_some()
+        self.ask.binding.is_some() || self.bound.is_some()
     }
 
     /// Updates the timeout in the request head to what is left of it, if the client has sent one.

@@ -17,7 +17,7 @@ pub(crate) struct Needs {
     pub(crate) fresh: bool,
     /// How certain it must be that a kept one is still open.
     pub(crate) care: Care,
-    /// HTTP/1, if the target has it: the request asks for an upgrade.
+    /// HTTP/1, if the target has it: the request asks for an upgrade, or authenticates the connection.
     pub(crate) http1: bool,
 }
 

@@ -218,6 +218,11 @@ impl FrameMeter {
         self.order.ends_in_a_head()
     }
 
+    /// How many streams the client has opened.
+    pub fn streams(&self) -> u32 {
+        self.order.streams
+    }
+
     /// The latest stream that the client has opened; 0 if there was none.
     pub fn latest_stream(&self) -> u32 {
         self.order.latest_stream()

@@ -99,6 +99,8 @@ pub(crate) struct FrameOrder {
     head_of: Option<u32>,
     /// The latest stream's number, counted from 1: streams 1, 3 and 5 are 1, 2 and 3.
     latest: u32,
+    /// How many streams the client has opened; it may skip numbers.
+    pub(crate) streams: u32,
     /// One bit for each of the last 128 streams, the latest first: whether it was opened, and whether the client may still
     /// send on it.
     begun: u128,
@@ -223,6 +225,7 @@ impl FrameOrder {
         let number = stream.div_ceil(2);
         let later = number - self.latest;
         self.latest = number;
+        self.streams += 1;
         self.begun = self.begun.checked_shl(later).unwrap_or(0) | 1;
         self.open = self.open.checked_shl(later).unwrap_or(0) | 1;
     }

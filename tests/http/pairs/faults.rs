@@ -46,7 +46,8 @@ fn a_refused_stream_is_repeated_whatever_its_method() {
         if pair.back == Version::Http2 {
             let (client, target) = pair.begin("POST", &[], EMPTY).await;
             target.abort(Reason::REFUSED_STREAM);
-            let again = tokio::select! { again = pair.first.next() => again, again = pair.second.next() => again };
+            let again =
+                tokio::select! { again = pair.first.next() => again, again = pair.second.next() => again };
             complete(client, again).await;
         }
     });
@@ -61,7 +62,11 @@ fn f03_an_answer_that_breaks_off_is_an_error_whatever_the_target_calls_it() {
                 let (mut client, mut target) = pair.begin("GET", &[], EMPTY).await;
                 half_an_answer(&mut client, &mut target, body).await;
                 target.abort(code);
-                assert_eq!(client.body().await, Err(pair.front.cut(Reason::INTERNAL_ERROR)), "{code:?}, {body:?}");
+                assert_eq!(
+                    client.body().await,
+                    Err(pair.front.cut(Reason::INTERNAL_ERROR)),
+                    "{code:?}, {body:?}"
+                );
             }
         }
     });

@@ -6,7 +6,9 @@ use super::*;
 fn bodies_of_every_size_go_both_ways() {
     for_all_pairs("", async |pair| {
         let sizes = [0, 1, 16 << 10, 16 << 20];
-        for (size, body) in sizes.into_iter().flat_map(|size| [(size, Body::Length(size)), (size, Body::Streamed)]) {
+        for (size, body) in
+            sizes.into_iter().flat_map(|size| [(size, Body::Length(size)), (size, Body::Streamed)])
+        {
             let (mut client, mut target) = pair.begin("POST", &[], body).await;
             transfer(&mut client, &mut target, size).await;
             target.answer(200, &[], body).await;
@@ -47,7 +49,8 @@ fn an_answer_that_is_only_a_head_stays_one() {
 #[test]
 fn f15_interim_answers_arrive_in_their_order() {
     for_all_pairs("", async |pair| {
-        let (mut client, mut target) = pair.begin("PUT", &[("expect", "100-continue")], Body::Length(9)).await;
+        let (mut client, mut target) =
+            pair.begin("PUT", &[("expect", "100-continue")], Body::Length(9)).await;
         target.answer(100, &[], EMPTY).await;
         assert_eq!(client.status().await, 100);
         transfer(&mut client, &mut target, 9).await;
@@ -84,5 +87,33 @@ fn rule_07_the_limit_on_fields_is_exact() {
             complete(client, target).await;
         }
         assert_eq!(pair.request("PUT", &fields(51), Body::Length(1)).await.status().await, 431);
+    });
+}
+
+#[test]
+fn a_head_beyond_the_limit_is_refused_with_its_reason() {
+    for_all_pairs("", async |pair| {
+        let mut client = pair.request("GET", &[("cookie", &"a".repeat(20_000))], EMPTY).await;
+        assert_eq!(client.status().await, 431);
+        assert_eq!(client.fields["x-evenkeel-reason"], "head-too-large");
+    });
+}
+
+#[test]
+fn ntlm_never_uses_a_connection_that_is_shared() {
+    for_all_pairs("", async |pair| {
+        for credentials in ["NTLM TlRMTVNTUAAB", "Negotiate TlRMTVNTUAAB"] {
+            let mut client = pair.request("GET", &[("authorization", credentials)], EMPTY).await;
+            match (pair.front, pair.back) {
+                (Version::Http2, _) => {
+                    assert_eq!(client.aborted().await, Cut::Stream(Reason::HTTP_1_1_REQUIRED));
+                }
+                (_, Version::Http2) => assert_eq!(client.status().await, 505),
+                _ => complete(client, pair.first.next().await).await,
+            }
+        }
+        // Kerberos needs only one request.
+        let (client, target) = pair.begin("GET", &[("authorization", "Negotiate YIIC")], EMPTY).await;
+        complete(client, target).await;
     });
 }

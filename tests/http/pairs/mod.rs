@@ -1,5 +1,6 @@
 //! One table of stories for all eight combinations: HTTP/1.1 or HTTP/2 from clients, either of them to targets, and TLS on
 //! both sides or on none. A story plays the client and the targets of the real binary, step by step.
+#![allow(clippy::disallowed_types, reason = "clients and targets of tests are no part of a plane")]
 
 mod changes;
 mod faults;
@@ -9,7 +10,9 @@ mod peer;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use evenkeel_testkit::{Authority, Config, Evenkeel, PATIENCE, ReservedPort, TempDir, TlsClient, TlsFront, reserve_port};
+use evenkeel_testkit::{
+    Authority, Config, Evenkeel, PATIENCE, ReservedPort, TempDir, TlsClient, TlsFront, reserve_port,
+};
 use h2::Reason;
 use h2::client::SendRequest;
 use tokio::net::{TcpListener, TcpStream};
@@ -51,7 +54,8 @@ impl Target {
     async fn start(version: Version, tls: Option<&Authority>) -> Self {
         let port = reserve_port();
         let listener = TcpListener::bind(port.addr()).await.unwrap();
-        let front = tls.map(|ca| TlsFront::speaking(port.addr(), &ca.issue(&["127.0.0.1"]), &[version.alpn()]));
+        let front =
+            tls.map(|ca| TlsFront::speaking(port.addr(), &ca.issue(&["127.0.0.1"]), &[version.alpn()]));
         let (sender, requests) = mpsc::unbounded_channel();
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
@@ -97,7 +101,8 @@ struct Pair {
 
 impl Pair {
     async fn start(front: Version, back: Version, tls: Option<&Authority>, listener: &str) -> Self {
-        let (first, second, files) = (Target::start(back, tls).await, Target::start(back, tls).await, TempDir::new());
+        let (first, second, files) =
+            (Target::start(back, tls).await, Target::start(back, tls).await, TempDir::new());
         let protocol = if back == Version::Http1 { "http1" } else { "http2" };
         let config = Config::http().workers(1).targets([&first.address, &second.address]).listener(listener);
         let config = config.pool(format!("protocol = '{protocol}'\nalgorithm = 'first'\npassive = false"));
@@ -105,7 +110,9 @@ impl Pair {
             files.write("ca.pem", &authority.pem());
             authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
             let dir = files.path().display();
-            config.listener(format!("tls.certificates = '{dir}/a.pem'")).pool(format!("tls.ca = '{dir}/ca.pem'"))
+            config
+                .listener(format!("tls.certificates = '{dir}/a.pem'"))
+                .pool(format!("tls.ca = '{dir}/ca.pem'"))
         } else {
             config.listener("http.h2c = true")
         };
@@ -172,7 +179,7 @@ async fn transfer(from: &mut Peer, to: &mut Peer, size: usize) {
 
 /// Runs a story for each combination, with these lines for the listener. No target may get a request that the story does not
 /// expect.
-fn for_all_pairs(listener: &str, story: impl AsyncFn(&mut Pair)) {
+fn for_all_pairs(listener: &str, story: impl AsyncFn(&mut Pair) + Copy) {
     use Version::{Http1, Http2};
     let authority = Authority::new("Test Authority");
     for tls in [None, Some(&authority)] {
@@ -183,7 +190,10 @@ fn for_all_pairs(listener: &str, story: impl AsyncFn(&mut Pair)) {
             let told = runtime.block_on(async { tokio::time::timeout(6 * PATIENCE, story(&mut pair)).await });
             drop(runtime);
             told.expect("the story is stuck");
-            assert!(pair.first.requests.is_empty() && pair.second.requests.is_empty(), "one request too many");
+            assert!(
+                pair.first.requests.is_empty() && pair.second.requests.is_empty(),
+                "one request too many"
+            );
             if pair.proxy.exited().is_none() {
                 pair.proxy.admin.assert_quiet();
             }

@@ -109,13 +109,23 @@ async fn read_bytes(io: &mut impl Io, length: usize) -> Result<Vec<u8>, Cut> {
 
 impl Peer {
     /// A client that has sent the head of a request.
-    pub(super) async fn http1_client(mut io: Box<dyn Io>, method: &str, fields: Fields<'_>, body: Body) -> Self {
+    pub(super) async fn http1_client(
+        mut io: Box<dyn Io>,
+        method: &str,
+        fields: Fields<'_>,
+        body: Body,
+    ) -> Self {
         write(&mut io, head(&format!("{method} / HTTP/1.1\r\nhost: a.test"), fields, body)).await.unwrap();
         Self { transport: Http1 { io: BufReader::new(io), sending: body }, fields: HeaderMap::new() }
     }
 
     /// The same on a stream of this connection.
-    pub(super) fn http2_client(send: &mut SendRequest<Bytes>, method: &str, fields: Fields<'_>, body: Body) -> Self {
+    pub(super) fn http2_client(
+        send: &mut SendRequest<Bytes>,
+        method: &str,
+        fields: Fields<'_>,
+        body: Body,
+    ) -> Self {
         let mut request = Request::builder().method(method).uri("http://a.test/").body(()).unwrap();
         *request.headers_mut() = map(fields, body);
         let (answer, to) = send.send_request(request, body == EMPTY).unwrap();
@@ -133,7 +143,10 @@ impl Peer {
     /// The same for a stream.
     pub(super) fn http2_target(request: Request<RecvStream>, respond: SendResponse<Bytes>) -> Self {
         let (head, from) = request.into_parts();
-        Self { transport: Http2 { role: Role::Target(respond), from: Some(from), to: None }, fields: head.headers }
+        Self {
+            transport: Http2 { role: Role::Target(respond), from: Some(from), to: None },
+            fields: head.headers,
+        }
     }
 
     /// Sends the head of an answer, which may be an interim one.
@@ -211,7 +224,9 @@ impl Peer {
             }
             Http1 { .. } => {}
             // It has ended already if its head said that there is no body.
-            Http2 { to, .. } if trailers.is_empty() => drop(to.as_mut().unwrap().send_data(Bytes::new(), true)),
+            Http2 { to, .. } if trailers.is_empty() => {
+                drop(to.as_mut().unwrap().send_data(Bytes::new(), true));
+            }
             Http2 { to, .. } => to.as_mut().unwrap().send_trailers(map(trailers, EMPTY)).unwrap(),
         }
     }

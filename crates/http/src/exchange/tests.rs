@@ -30,7 +30,7 @@ fn judge(method: Method, is_whole: bool, trouble: Trouble) -> Judged {
             upgrade: false,
             accept: None,
             expects: false,
-            binds: false,
+            binding: None,
             html: false,
             grpc: None,
             location: None,

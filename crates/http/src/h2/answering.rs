@@ -4,6 +4,7 @@ use std::io;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use evenkeel_base::Reason::Http1Required;
 use evenkeel_wire::{Framing, Method};
 use h2::server::SendResponse;
 use h2::{Reason, SendStream, StreamId};
@@ -79,6 +80,16 @@ impl Answering {
             self.begun = Some(Begun { stream, body: BodyInFrames::unframed() });
             self.is_socket = true;
             return Ok(len);
+        }
+        if status == StatusCode::HTTP_VERSION_NOT_SUPPORTED
+            && response
+                .headers()
+                .get("x-evenkeel-reason")
+                .is_some_and(|reason| reason == Http1Required.as_str())
+        {
+            // With this code instead of the answer, clients repeat the request over HTTP/1.1 (RFC 9113 §7).
+            self.respond.send_reset(Reason::HTTP_1_1_REQUIRED);
+            return Ok(text.len());
         }
         if status.is_informational() {
             self.respond.send_informational(response).map_err(|_| reset())?;

@@ -38,6 +38,11 @@ impl FloodGuard {
         self.meter.borrow().is_strained()
     }
 
+    /// How many streams the client has opened.
+    pub(super) fn streams(&self) -> u32 {
+        self.meter.borrow().streams()
+    }
+
     /// The latest stream that the client has opened; 0 if there was none.
     pub(super) fn latest_stream(&self) -> u32 {
         self.meter.borrow().latest_stream()

@@ -25,8 +25,9 @@ pub(super) fn builder(view: &ListenerView) -> Builder {
     builder
         .initial_window_size(window::BODY)
         .max_concurrent_streams(MOST_STREAMS)
-        // RFC 9113 §6.5.2 counts 32 bytes of overhead per header.
-        .max_header_list_size(http.max_head_bytes + 32 * fields)
+        // RFC 9113 §6.5.2 counts 32 bytes of overhead per header. Twice the limit, since what the codec refuses gets neither a
+        // reason nor a line in the log.
+        .max_header_list_size(2 * http.max_head_bytes + 32 * fields)
         .max_send_buffer_size(SEND_BYTES)
         .max_pending_accept_reset_streams(MOST_UNSEEN)
         .max_local_error_reset_streams(Some(MOST_BROKEN))

@@ -52,6 +52,8 @@ struct Work<F> {
     cork: Cork<FloodGuard>,
     stage: Stage,
     children: Children<F>,
+    /// How many streams the codec has handed over.
+    accepted: u32,
     window: Window,
     /// The deadline for acknowledging our SETTINGS, until that has happened.
     settling: Option<Deadline>,
@@ -122,6 +124,7 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
             cork,
             stage,
             children: Children::new(),
+            accepted: 0,
             window,
             settling: None,
             drain,
@@ -134,6 +137,11 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
     }
 
     fn end(&mut self, reason: Reason) {
+        // The codec refuses streams without telling us; only now is it certain which ones will never come.
+        for _ in self.accepted..self.cork.watch().streams() {
+            self.admitted.cell().requests.add(1);
+            self.admitted.cell().request_ends.count(Reason::StreamRefused);
+        }
         self.count();
         self.admitted.ends(reason);
     }
@@ -237,6 +245,7 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
                 Poll::Ready(Some(Err(error))) => return Err(reason_of(&error, self.cork.watch())),
                 Poll::Ready(None) => return Err(self.leaving.unwrap_or(self.end_of_all())),
             };
+            self.accepted += 1;
             let number = respond.stream_id().as_u32();
             let (head, body) = request.into_parts();
             self.start(number, &head, body, respond);
