@@ -50,11 +50,16 @@ pub(crate) fn withstand(
     judged.assert_all_answered(name);
     let peak = proxy.peak_rss_bytes().saturating_sub(memory);
     let waited = judged.latency(99.0);
-    println!("{name}: {} KiB more at most; p99 of others {before:?} before, {waited:?} meanwhile", peak >> 10);
+    println!(
+        "{name}: {} KiB more at most; p99 of others {before:?} before, {waited:?} meanwhile",
+        peak >> 10
+    );
     assert!(peak < BOUND, "{name}: {} MiB", peak / MIB);
     if let Some(reason) = reason {
         let label = format!("reason=\"{reason}\"");
-        wait_until(reason, PATIENCE, || proxy.admin.metric("evenkeel_connections_ended_total", &[&label]) > 0.0);
+        wait_until(reason, PATIENCE, || {
+            proxy.admin.metric("evenkeel_connections_ended_total", &[&label]) > 0.0
+        });
     }
     assert_eq!(proxy.admin.status().panics, 0, "{name}");
     if time().is_some() {

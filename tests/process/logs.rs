@@ -346,6 +346,21 @@ fn a_name_that_does_not_resolve_is_told_of_when_it_begins_and_when_that_changes(
 }
 
 #[test]
+fn the_journal_gets_priorities_instead_of_times() {
+    let as_systemd = ["sh", "-c", "JOURNAL_STREAM=$(stat -L -c %d:%i /dev/stderr) exec \"$@\"", "sh"];
+    let proxy = launch(Config::http()).wrap(&as_systemd).start();
+    assert!(proxy.wait_stderr("<6>admin API", PATIENCE).is_some(), "{}", proxy.stderr());
+}
+
+#[test]
+fn a_request_without_an_answer_has_no_time_of_its_first_byte() {
+    let proxy = start(Config::http().access_log());
+    assert_eq!(Client::connect(proxy.web()).get("/").status, 503);
+    wait_until("its line", PATIENCE, || !proxy.access_log().is_empty());
+    assert_eq!(proxy.access_log()[0].get("first_byte_us"), Some(&serde_json::Value::Null));
+}
+
+#[test]
 fn a_log_in_json_begins_with_its_first_line() {
     let config = Config::http().more("[log]\nformat = 'json'").more_pool("unused", [""; 0], "");
     let proxy = start(config);

@@ -206,3 +206,11 @@ fn a_server_that_reports_not_serving_is_down() {
     servers.peer.signal(signal::SIGUSR1);
     wait_until("it to be up again", PATIENCE, || is("app", TargetState::Up, None));
 }
+
+#[test]
+fn the_example_serves_calls() {
+    let python = python!();
+    let servers = Servers::start(&python, 1);
+    let proxy = start(crate::tls_examples::example("grpc", &servers.addresses[0]));
+    assert_eq!(call_at(&python, &proxy.listener_addr("calls").to_string(), &["kinds"]), KINDS);
+}

@@ -26,6 +26,7 @@ mod python;
 mod redis;
 mod socat;
 mod tls;
+mod tls_examples;
 mod tls_targets;
 mod tokens;
 mod vrrp;

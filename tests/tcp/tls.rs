@@ -101,8 +101,10 @@ fn the_host_that_a_client_asks_for_decides_on_its_pool() {
     let fronts = [(0, "one.test"), (1, "a.two.test"), (2, "other.test")];
     let fronts = fronts
         .map(|(index, host): (usize, _)| TlsFront::before(servers[index].addr(), &known.issue(&[host])));
-    let passing =
-        start(routes(Config::tcp().target(&fronts[2]), [fronts[0].to_string(), fronts[1].to_string()]));
+    let passing = start(routes(
+        Config::tcp().target(&fronts[2]).access_log(),
+        [fronts[0].to_string(), fronts[1].to_string()],
+    ));
     let ours = format!("tls.certificates = '{}/own.pem'", dir.path().display());
     let ending = routes(
         Config::tcp().target(&servers[2]).listener(ours),
@@ -120,6 +122,9 @@ fn the_host_that_a_client_asks_for_decides_on_its_pool() {
             assert_eq!(receive_all(&mut client, 3, 100_000), Ok(()), "{host}");
         }
     }
+    evenkeel_testkit::wait_until("the host in the log", crate::peers::PATIENCE, || {
+        passing.access_log().iter().any(|line| line["sni"] == "a.two.test" && line["pool"] == "two")
+    });
     // Without TLS there is no requested host.
     let plain = routes(Config::tcp().target(&servers[2]), [servers[0].to_string(), servers[1].to_string()]);
     let plain = start(plain);

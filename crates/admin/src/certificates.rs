@@ -35,6 +35,13 @@ pub(crate) fn list(config: &Config, now: SystemTime) -> Vec<api::Certificate> {
             });
             shown.listeners.push(listener.name.to_string());
         }
+        let clients = listener.tls.as_ref().and_then(|tls| tls.clients.as_ref());
+        if let Some(clients) = clients.filter(|clients| clients.fault.is_some()) {
+            let shown =
+                by_file.entry(&clients.ca).or_insert_with(|| certificate(&clients.ca, None, None, now));
+            shown.fault.clone_from(&clients.fault);
+            shown.listeners.push(listener.name.to_string());
+        }
     }
     for pool in &config.pools {
         if let Some((file, own)) = pool.tls.as_ref().and_then(|tls| tls.own_certificate()) {

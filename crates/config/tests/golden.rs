@@ -191,6 +191,19 @@ fn the_manual_tells_every_key() {
 }
 
 #[test]
+fn the_manual_tells_every_reason() {
+    let mut reasons = evenkeel_base::Reason::ALL.to_vec();
+    reasons.sort_by_key(|reason| reason.as_str());
+    let rows: String =
+        reasons.iter().map(|reason| format!("| `{reason}` | {} |\n", reason.meaning())).collect();
+    let about = "Why something was refused, ended or changed. Answers (`x-evenkeel-reason`), logs, metrics and the API use these names.";
+    let mut failures = Vec::new();
+    let page = format!("# Reasons\n\n{about}\n\n| reason | meaning |\n|---|---|\n{rows}");
+    compare(&root().join("docs/reasons.md"), &page, &mut failures);
+    assert!(failures.is_empty(), "docs/reasons.md is out of date; run with UPDATE_GOLDEN=1");
+}
+
+#[test]
 fn every_default_has_its_reason() {
     let reasons = fs::read_to_string(root().join("docs/defaults.md")).unwrap();
     // Rows of the manual: | `key` | value | default | meaning |

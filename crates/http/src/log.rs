@@ -131,6 +131,9 @@ fn how(line: &mut LineWriter<'_>, exchange: Option<&Exchange<'_>>) {
     line.number("reused", u64::from(course.reused));
     line.micros("queue_us", course.queued);
     line.micros("connect_us", course.connected);
-    line.micros("first_byte_us", course.first_byte);
+    match course.first_byte.is_zero() {
+        true => line.absent("first_byte_us"),
+        false => line.micros("first_byte_us", course.first_byte),
+    }
     line.micros("total_us", exchange.started.elapsed());
 }

@@ -57,11 +57,18 @@ impl Certificates {
         &self.all
     }
 
+    /// Whether a certificate is for this host, by its name or by a wildcard.
+    pub fn covers(&self, host: &str) -> bool {
+        self.of_host(host).is_some()
+    }
+
+    fn of_host(&self, host: &str) -> Option<&Vec<Arc<CertifiedKey>>> {
+        let host = host.trim_end_matches('.').to_ascii_lowercase();
+        self.by_name.get(&host).or_else(|| self.by_name.get(&host[host.find('.')?..]))
+    }
+
     fn choose(&self, name: Option<&str>, schemes: &[SignatureScheme]) -> Option<&Arc<CertifiedKey>> {
-        let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
-        let exact = name.as_deref().and_then(|name| self.by_name.get(name));
-        let parent = || self.by_name.get(&name.as_deref()?[name.as_deref()?.find('.')?..]);
-        let fitting = exact.or_else(parent).unwrap_or(&self.default);
+        let fitting = name.and_then(|name| self.of_host(name)).unwrap_or(&self.default);
         let usable = fitting.iter().find(|key| key.key.choose_scheme(schemes).is_some());
         usable.or(fitting.first())
     }

@@ -189,8 +189,11 @@ pub fn server_fault(error: &Error) -> (Reason, String) {
     }
 }
 
-/// What is wrong with a client's certificate; `None` if TLS with it failed for another reason.
+/// What is wrong with a client's certificate, or with what it offers; `None` if TLS with it failed for another reason.
 pub fn client_fault(error: &Error) -> Option<String> {
+    if let Error::PeerIncompatible(offer) = error {
+        return Some(format!("it offers no {} that the listener accepts", missing(offer)?));
+    }
     let Error::InvalidCertificate(error) = error else { return None };
     let fault = match error {
         CertificateError::UnknownIssuer => "no authority in client_ca has issued its certificate",
@@ -211,6 +214,21 @@ pub fn client_fault(error: &Error) -> Option<String> {
         error => return Some(certificate_fault(error)),
     };
     Some(fault.to_owned())
+}
+
+fn missing(offer: &rustls::PeerIncompatible) -> Option<&'static str> {
+    use rustls::PeerIncompatible as Offer;
+    Some(match offer {
+        Offer::Tls12NotOffered
+        | Offer::Tls12NotOfferedOrEnabled
+        | Offer::SupportedVersionsExtensionRequired => "version of TLS",
+        // Clients before TLS 1.2 do not know this extension.
+        Offer::SignatureAlgorithmsExtensionRequired => "version of TLS",
+        Offer::NoCipherSuitesInCommon => "cipher suite",
+        Offer::NoKxGroupsInCommon => "key exchange",
+        Offer::NoSignatureSchemesInCommon => "signature scheme",
+        _ => return None,
+    })
 }
 
 fn certificate_fault(error: &CertificateError) -> String {

@@ -118,6 +118,11 @@ pub(crate) enum Host {
 }
 
 impl HostPattern {
+    /// The host, if it matches only one.
+    pub fn exact(&self) -> Option<&str> {
+        if let Host::Exact(name) = &self.0 { Some(name) } else { None }
+    }
+
     /// Whether it matches this host (without a port; IPv6 addresses in brackets).
     pub fn matches(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);

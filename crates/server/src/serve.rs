@@ -203,7 +203,9 @@ impl Serving {
             let Some(listener) = snapshot.config.listener(name.as_str()) else { continue };
             let to = match (listener.pool(), listener.routes().len()) {
                 (Some(pool), 0) => format!("pool {pool}"),
+                (Some(pool), 1) => format!("1 route, else pool {pool}"),
                 (Some(pool), routes) => format!("{routes} routes, else pool {pool}"),
+                (None, 1) => "1 route".to_owned(),
                 (None, routes) => format!("{routes} routes"),
             };
             let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();

@@ -192,7 +192,7 @@ impl Teller {
                 self.say(LogLevel::Warn, fault, &[("file", file), ("reason", reason)]);
             }
             EventKind::Certificate { file, fault: Some(fault) } => {
-                let message = format!("{fault}; its last valid content stays in use");
+                let message = format!("{fault}; its last valid content stays in use, if it had any");
                 self.say(LogLevel::Error, &message, &[("file", file), ("reason", reason)]);
             }
             EventKind::Certificate { file, fault: None } => {

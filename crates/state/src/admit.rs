@@ -160,8 +160,9 @@ impl Drop for OpenStream {
     }
 }
 
-/// What a client and a listener agreed on in the TLS handshake, or what the client had asked for when it failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What a client and a listener agreed on in the TLS handshake, or what the client had asked for when it failed or was
+/// passed through.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Secured {
     /// `1.2` or `1.3`; `None` if the handshake failed.
     pub version: Option<&'static str>,

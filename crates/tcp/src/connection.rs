@@ -24,7 +24,7 @@ pub(crate) async fn serve(shared: Rc<Shared>, open: Admitted, client: Stream) {
         open.view.default_pool().ok_or(Reason::NoRoute)
     } else {
         // Boxed: rarely needed, and larger than the state of every connection.
-        Box::pin(peek::pool(open, client, &mut ahead)).await
+        Box::pin(peek::pool(open, client, &mut ahead, &mut course.hello)).await
     };
     let pool = match pool.map(|pool| open.worker.hold(pool)) {
         Ok(pool) => pool,
@@ -55,8 +55,10 @@ struct Served {
 
 impl Drop for Served {
     fn drop(&mut self) {
+        let mut visit = self.open.visit();
+        visit.secured = visit.secured.or(self.course.hello.take());
         let course = (&self.course, self.started.elapsed());
-        log::line(&self.open.visit(), Some(course), &self.client, self.open.reason());
+        log::line(&visit, Some(course), &self.client, self.open.reason());
     }
 }
 

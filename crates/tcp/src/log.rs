@@ -1,15 +1,18 @@
 //! One access log line per connection.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_base::{PoolName, Reason};
 use evenkeel_net::Stream;
-use evenkeel_state::{Target, Visit};
+use evenkeel_state::{Secured, Target, Visit};
 
 /// What a connection did, for the access log.
 #[derive(Debug, Default)]
 pub(crate) struct Course {
+    /// Of TLS that is passed through.
+    pub(crate) hello: Option<Rc<Secured>>,
     pub(crate) pool: Option<PoolName>,
     pub(crate) target: Option<Arc<Target>>,
     pub(crate) attempts: u32,

@@ -2,23 +2,26 @@
 
 use std::future::poll_fn;
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_base::Reason;
 use evenkeel_net::{Buffer, Stream, rt};
 use evenkeel_route::{Request, When};
-use evenkeel_state::{Admitted, ListenerView, Pool, RouteAction};
+use evenkeel_state::{Admitted, ListenerView, Pool, RouteAction, Secured};
 use evenkeel_wire::{Hello, peek_hello};
 
 /// How long to wait for a TLS hello. Clients that speak TLS send it at once, in a packet or two.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pool that the listener's routes choose for this client. What was read stays in `first`.
+/// The pool that the listener's routes choose for this client. What was read stays in `first`, and what a TLS
+/// hello has asked for in `hello`, for the log.
 pub(crate) async fn pool<'o>(
     open: &'o Admitted,
     client: &Stream,
     first: &mut Buffer,
+    hello: &mut Option<Rc<Secured>>,
 ) -> Result<&'o Arc<Pool>, Reason> {
     let client_ip = open.live.client.ip();
     let asked = match &open.secured {
@@ -33,8 +36,11 @@ pub(crate) async fn pool<'o>(
             Asked { client: client_ip, ..Asked::default() }
         }
         None => {
-            let hello = rt::timeout(HELLO_TIMEOUT, asked_for(client, first)).await;
-            let (host, protocols) = hello.ok_or(Reason::TlsTimeout)??;
+            let read = rt::timeout(HELLO_TIMEOUT, asked_for(client, first)).await;
+            let (host, protocols) = read.ok_or(Reason::TlsTimeout)??;
+            if open.worker.log.is_on() {
+                *hello = Some(Rc::new(Secured { server_name: host.clone(), ..Secured::default() }));
+            }
             Asked { host, protocols, client: client_ip }
         }
     };

@@ -113,6 +113,7 @@ fn f43_no_file_that_goes_bad_locks_clients_out_or_lets_strangers_in() {
         cause();
         let told = proxy.admin.ask("POST", "/api/v1/reload", "").text();
         assert!(told.contains("a.pem"), "{fault}: the file is not named in {told}");
+        assert_eq!(proxy.admin.metric("evenkeel_certificate_broken", &[]), 1.0, "{fault}");
         known.visit(proxy.web(), "a.test").expect(fault);
         Person::new(&authority, None).visit(proxy.web(), "a.test").expect_err(fault);
         restore();

@@ -70,7 +70,8 @@ fn rule_08_floods_of_tls() {
     let tls = format!("tls = {{ certificates = '{}', max_handshakes = 20 }}", file.display());
     let hold = |name, reason, attack: &(dyn Fn(SocketAddr) + Sync)| {
         let origin = Origin::start("a");
-        let proxy = start(Config::http().target(&origin).workers(1).more_listener("secured", "http", "app", &tls));
+        let proxy =
+            start(Config::http().target(&origin).workers(1).more_listener("secured", "http", "app", &tls));
         let secured = proxy.listener_addr("secured");
         withstand(name, (&proxy, &origin), reason, |_| attack(secured));
     };

@@ -53,3 +53,39 @@ fn requests_of_http_2_are_counted_while_they_last() {
     wait_until("it to be over", PATIENCE, || proxy.admin.listener("web").streams == 0);
     assert_eq!((open(), proxy.admin.listener("web").http2), (0.0, 1));
 }
+
+#[test]
+fn a_client_below_the_least_version_is_refused_and_the_log_says_why() {
+    let (authority, files, origin) = (Authority::new("Test Authority"), TempDir::new(), Origin::start("a"));
+    let file = files.path().join("a.pem");
+    authority.issue(&["a.test"]).write(&file);
+    let tls = format!("tls = {{ certificates = '{}', min_version = '1.3' }}", file.display());
+    let proxy = start(Config::http().target(&origin).listener(tls).access_log());
+    let modern = Person::new(&authority, None).connect(proxy.web(), "a.test").unwrap();
+    let group = modern.0.conn.negotiated_key_exchange_group().unwrap();
+    assert_eq!(group.name(), rustls::NamedGroup::X25519MLKEM768);
+
+    let old =
+        rustls::ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let old = old.with_protocol_versions(&[&rustls::version::TLS12]).unwrap();
+    let old = old.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
+    let mut old = rustls::ClientConnection::new(old.into(), "a.test".try_into().unwrap()).unwrap();
+    old.complete_io(&mut Stream::connect(&proxy.web().into(), PATIENCE).unwrap()).unwrap_err();
+    wait_until("its line", PATIENCE, || !proxy.access_log().is_empty());
+    assert_eq!(proxy.access_log()[0]["fault"], "it offers no version of TLS that the listener accepts");
+}
+
+#[test]
+fn streams_that_never_become_requests_are_counted() {
+    let origin = Origin::start("a");
+    let proxy = start(Config::http().target(&origin).listener("http.h2c = true"));
+    let mut client = Stream::connect(&proxy.web().into(), PATIENCE).unwrap();
+    client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+    // Stream 1 has no method; stream 9 is a valid request.
+    client.write_all(b"\0\0\x05\x01\x05\0\0\0\x01\x84\x86\x41\x01a").unwrap();
+    client.write_all(b"\0\0\x06\x01\x05\0\0\0\x09\x82\x84\x86\x41\x01a").unwrap();
+    wait_until("the valid one", PATIENCE, || proxy.admin.requests_ended("finished") == 1);
+    drop(client);
+    proxy.admin.assert_quiet();
+    assert_eq!(proxy.admin.requests_ended("stream-refused"), 1);
+}

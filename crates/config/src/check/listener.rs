@@ -60,6 +60,7 @@ pub(super) fn read(
         tls: tls.map_or(Some(None), |tls| tls.map(Some))?,
         service: service?,
     };
+    tls::hint_uncovered(reader, &listener);
     guard_tunnel(reader, &listener);
     Some(listener)
 }

@@ -1,5 +1,6 @@
 //! `[listener.NAME.tls]`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use evenkeel_pki::Certificate;
@@ -7,8 +8,8 @@ use toml::de::DeValue;
 
 use crate::certificates::{Found, KEPT, authority, index, last_authority, last_valid, look, with_last};
 use crate::checked::{
-    CertificateFile, CertificateFiles, CertificatePlace, ClientCertificates, ClientPolicy, Protocol, Tls,
-    TlsVersion,
+    CertificateFile, CertificateFiles, CertificatePlace, Cipher, ClientCertificates, ClientPolicy, Listener,
+    Protocol, Tls, TlsVersion,
 };
 use crate::expiry::{DAY, expiry};
 use crate::keys::{self, CERTIFICATE, LISTENER, TLS};
@@ -43,7 +44,7 @@ pub(super) fn read(listener: &Reader<'_, keys::Listener>, protocol: Option<Proto
     let tls = Tls {
         alpn: alpn(&reader, protocol),
         min_version,
-        ciphers: ciphers(&reader, min_version),
+        ciphers: ciphers(&reader, min_version, certificates.all()),
         timeout: reader.duration(TLS.timeout),
         max_handshakes: reader.number(TLS.max_handshakes),
         clients: clients(&reader),
@@ -111,17 +112,43 @@ fn place(item: &Item<'_>, title: &str) -> Option<CertificatePlace> {
     Some(CertificatePlace::Directory(reader.plain(CERTIFICATE.directory)?.to_owned()))
 }
 
-fn ciphers(reader: &TlsReader<'_>, min_version: TlsVersion) -> Vec<crate::checked::Cipher> {
-    let ciphers: Vec<crate::checked::Cipher> =
-        reader.entries(TLS.ciphers).iter().filter_map(Item::word).collect();
-    let is_usable = |cipher: &crate::checked::Cipher| {
-        min_version == TlsVersion::V12 || cipher.version() == TlsVersion::V13
-    };
+fn ciphers(reader: &TlsReader<'_>, min_version: TlsVersion, certificates: &[Certificate]) -> Vec<Cipher> {
+    let ciphers: Vec<Cipher> = reader.entries(TLS.ciphers).iter().filter_map(Item::word).collect();
+    let is_usable = |cipher: &Cipher| min_version == TlsVersion::V12 || cipher.version() == TlsVersion::V13;
     if !ciphers.is_empty() && !ciphers.iter().any(is_usable) {
         let message = "none of `ciphers` is for TLS 1.3, but `min_version` allows no other version";
         reader.conflict(TLS.ciphers, message, "add \"TLS_AES_128_GCM_SHA256\", or lower `min_version`");
     }
+    // Only the suites of TLS 1.2 depend on the type of key.
+    let fits = |cipher: &Cipher, certificate: &Certificate| {
+        cipher.version() == TlsVersion::V13
+            || cipher.as_str().contains("_RSA_") == (certificate.kind() == "rsa")
+    };
+    let is_shown = |certificate| ciphers.iter().any(|cipher| fits(cipher, certificate));
+    if ciphers.iter().any(is_usable) && !certificates.is_empty() && !certificates.iter().any(is_shown) {
+        let message = "none of `ciphers` works with the key of any certificate";
+        reader.conflict(
+            TLS.ciphers,
+            message,
+            "RSA keys need a suite with _RSA_, and others one with _ECDSA_",
+        );
+    }
     ciphers
+}
+
+/// Hints at hosts of routes for which clients would get a certificate with another name.
+pub(super) fn hint_uncovered(reader: &Reader<'_, keys::Listener>, listener: &Listener) {
+    let Some(tls) = &listener.tls else { return };
+    let hosts = listener.routes().iter().filter_map(|route| route.when.host.as_ref()?.exact());
+    let uncovered: BTreeSet<_> =
+        hosts.filter(|host| !tls.certificates.covers(host.trim_matches(['[', ']']))).collect();
+    let Some(first) = uncovered.first() else { return };
+    let message = match uncovered.len() - 1 {
+        0 => format!("there is a route for {first}, but no certificate"),
+        more => format!("there are routes for {first} and {more} more, but no certificates"),
+    };
+    let advice = "add what is missing to `certificates`; clients reject a certificate for another host";
+    reader.cx.hint(&reader.key_place(LISTENER.tls), message, advice);
 }
 
 fn clients(reader: &TlsReader<'_>) -> Option<ClientCertificates> {

@@ -36,9 +36,7 @@ pub(crate) fn config(pool: &str) -> String {
 /// A world with that configuration.
 #[track_caller]
 pub(crate) fn world(pool: &str) -> World {
-    World::new(&config(pool), |network| {
-        Box::new(evenkeel_http::Plane::new(Buffers::default(), network))
-    })
+    World::new(&config(pool), |network| Box::new(evenkeel_http::Plane::new(Buffers::default(), network)))
 }
 
 /// Runs a test in such a world, and checks at the end that everything was given back.
