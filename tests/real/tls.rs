@@ -99,8 +99,12 @@ fn each_host_gets_its_own_certificate_and_new_ones_come_with_a_reload() {
     fs::rename(dir.join("new.pem"), dir.join("wild.pem")).unwrap();
     fs::rename(dir.join("new.key"), dir.join("wild.key")).unwrap();
     let plan = proxy.admin.reload();
-    assert_eq!(plan.changes.len(), 1, "{plan:?}");
-    assert!(plan.changes[0].contains("wild.pem renewed"), "{plan:?}");
+    match &plan.changes[..] {
+        [change] => assert!(change.contains("wild.pem renewed"), "{plan:?}"),
+        // The files are watched, and that may be faster than the reload.
+        [] => assert!(proxy.wait_stderr("wild.pem reloaded", PATIENCE).is_some()),
+        _ => panic!("{plan:?}"),
+    }
     assert!(seen("a.wild.test").ends_with("new"));
     // A key that does not match changes nothing.
     fs::copy(dir.join("first.key"), dir.join("wild.key")).unwrap();

@@ -83,7 +83,8 @@ impl Noise {
     /// This many bytes.
     pub(crate) fn new(seed: u64, bytes: u64) -> Self {
         let mut random = SplitMix64::new(seed);
-        let block = (0..BLOCK_BYTES / 8).flat_map(|_| random.next_u64().to_le_bytes()).collect();
+        let words = bytes.clamp(1, BLOCK_BYTES as u64).div_ceil(8);
+        let block = (0..words).flat_map(|_| random.next_u64().to_le_bytes()).collect();
         Self { block, left: bytes, number: 0 }
     }
 
