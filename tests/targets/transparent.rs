@@ -2,7 +2,9 @@
 
 use std::process::Output;
 
-use evenkeel_testkit::{Authority, Config, Netns, Origin, PATIENCE, TempDir, need, skip, wait_until};
+use evenkeel_testkit::{
+    Authority, Config, Netns, Origin, PATIENCE, Peer, Ready, TempDir, need, skip, wait_until,
+};
 
 use crate::support::{BIN, launch};
 
@@ -108,4 +110,58 @@ fn targets_see_their_clients_addresses_once_the_doctor_is_obeyed() {
         // 01: established; 1F40: port 8000.
         !said(&left).lines().any(|line| line.contains(":1F40 01 "))
     });
+}
+
+/// Answers each datagram with the address of its sender.
+const UDP_TARGET: &str = "
+import socket
+s = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+s.bind(('::', 8000))
+print('ready', flush=True)
+while True:
+    sender = s.recvfrom(99)[1]
+    s.sendto(sender[0].replace('::ffff:', '').encode(), sender)";
+
+/// Sends a datagram from an address to an address and port, and prints the answer.
+const UDP_CLIENT: &str = "
+import socket, sys
+s = socket.socket(socket.AF_INET6 if ':' in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
+s.settimeout(30)
+s.bind((sys.argv[1], 0))
+s.connect((sys.argv[2], int(sys.argv[3])))
+s.send(b'who am I?')
+print(s.recv(99).decode(), end='')";
+
+#[test]
+fn udp_targets_see_their_clients_addresses() {
+    need!("ip", "python3");
+    let hosts = match Hosts::new() {
+        Ok(hosts) => hosts,
+        Err(error) => skip!("no network namespaces: {error}"),
+    };
+    let mut target = hosts.target.command("python3");
+    target.args(["-c", UDP_TARGET]);
+    let _target = Peer::spawn(target, &Ready::Says("ready".into()));
+    let config = Config::udp()
+        .bind([":80"])
+        .target("10.78.2.2:8000")
+        .pool("source = 'client'")
+        .more_pool("six", ["[fd78:2::2]:8000"], "source = 'client'")
+        .more("[listener.six]\nbind = ':81'\nprotocol = 'udp'\npool = 'six'");
+    let proxy = launch(config).wrap(&hosts.balancer.wrap()).start();
+    let doctor = || hosts.doctor(proxy.config_path().to_str().unwrap());
+    let (script, is_fine) = doctor();
+    assert!(!is_fine && script.contains("ipproto udp") && !script.contains("ipproto tcp"), "{script}");
+    assert!(hosts.balancer.command("sh").args(["-ec", &script]).status().unwrap().success());
+    assert!(doctor().1, "{}", doctor().0);
+    for (way, seen) in [
+        (["10.78.1.2", "10.78.1.1", "80"], "10.78.1.2"),
+        (["10.78.1.3", "10.78.1.1", "80"], "10.78.1.3"),
+        (["fd78:1::2", "fd78:1::1", "81"], "fd78:1::2"),
+        // An IPv6 packet cannot come from an IPv4 address.
+        (["10.78.1.2", "10.78.1.1", "81"], "fd78:2::1"),
+    ] {
+        let answer = hosts.clients.command("python3").args(["-c", UDP_CLIENT]).args(way).output().unwrap();
+        assert_eq!(said(&answer), seen, "{way:?}");
+    }
 }

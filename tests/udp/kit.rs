@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use evenkeel_testkit::PATIENCE;
+use evenkeel_testkit::{Evenkeel, PATIENCE, wait_until};
 
 /// What a client sends to learn which server it talks to; anything else comes back unchanged.
 const WHO: &[u8] = b"who?";
@@ -24,9 +24,16 @@ pub(crate) fn quiet_address() -> String {
     (0..100).find_map(|_| free(NEXT.fetch_add(1, SeqCst))).unwrap()
 }
 
+/// Waits until exactly so many datagrams have ended for this reason.
+#[track_caller]
+pub(crate) fn wait_ended(proxy: &Evenkeel, reason: &str, count: u64) {
+    wait_until(&format!("{count} times {reason}"), PATIENCE, || proxy.admin.requests_ended(reason) == count);
+}
+
 /// A server that echoes datagrams. Its port closes when it is dropped.
 pub(crate) struct Echo {
     pub(crate) addr: SocketAddr,
+    socket: UdpSocket,
     stop: Arc<AtomicBool>,
     heard: Arc<AtomicUsize>,
     thread: Option<JoinHandle<()>>,
@@ -48,6 +55,7 @@ impl Echo {
         socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
         let (stop, heard) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let addr = socket.local_addr().unwrap();
+        let kept = socket.try_clone().unwrap();
         let (stopped, count) = (Arc::clone(&stop), Arc::clone(&heard));
         let thread = std::thread::spawn(move || {
             let mut space = vec![0; 1 << 16];
@@ -58,7 +66,12 @@ impl Echo {
                 let _ = socket.send_to(answer, from);
             }
         });
-        Self { addr, stop, heard, thread: Some(thread) }
+        Self { addr, socket: kept, stop, heard, thread: Some(thread) }
+    }
+
+    /// Stops answering, but keeps the port open.
+    pub(crate) fn fall_silent(self) -> UdpSocket {
+        self.socket.try_clone().unwrap()
     }
 
     /// How many datagrams it has received.
@@ -88,6 +101,10 @@ impl Asker {
         socket.connect(to).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         Self(socket)
+    }
+
+    pub(crate) fn addr(&self) -> SocketAddr {
+        self.0.local_addr().unwrap()
     }
 
     pub(crate) fn send(&self, bytes: &[u8]) {

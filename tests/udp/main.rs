@@ -6,11 +6,14 @@ mod kit;
 #[path = "../support.rs"]
 mod support;
 
+mod addresses;
 mod balance;
 mod dns;
 mod ends;
 mod floods;
 mod health;
 mod links;
+mod listing;
 mod moves;
+mod proxied;
 mod relay;

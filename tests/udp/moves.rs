@@ -66,3 +66,13 @@ fn without_a_target_datagrams_are_dropped_with_a_reason() {
         proxy.admin.listener("web").requests_ended.get("no-target") == Some(&1)
     });
 }
+
+#[test]
+fn a_busy_client_returns_to_a_target_that_once_refused_it() {
+    let (late, b) = (crate::kit::quiet_address(), Echo::start("b"));
+    let proxy = start(Config::udp().target(&late).target(&b).listener("udp.flow = 'none'"));
+    let client = Asker::new(proxy.web());
+    assert_eq!([client.who(), client.who()], ["b", "b"]);
+    let _a = Echo::at(late.parse().unwrap(), "a");
+    assert_eq!([client.who(), client.who()], ["a", "b"]);
+}

@@ -25,7 +25,7 @@ pub struct Closed {
     pub closed: usize,
 }
 
-/// An open client connection.
+/// An open client connection, or a UDP flow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Connection {
     /// The id for `DELETE connections/{id}`, which is unique in this process.
@@ -38,7 +38,7 @@ pub struct Connection {
     pub target: Option<String>,
     /// Seconds since it was accepted.
     pub age_s: u64,
-    /// Received requests (HTTP).
+    /// Received requests (HTTP, DNS) or datagrams (UDP).
     pub requests: u64,
     /// Bytes from the client.
     pub bytes_in: u64,

@@ -13,6 +13,7 @@
 //! So a flood of clients that nobody has heard of replaces only flows of its own kind.
 
 mod key;
+mod listing;
 mod records;
 #[cfg(test)]
 mod simulation;
@@ -30,6 +31,7 @@ use crate::outlets::{Outlet, Outlets, Peer, REST_NS, SHARED};
 use records::{Record, Records};
 
 pub use key::FlowKey;
+pub use listing::Summary;
 
 /// A new flow ends after this time without a datagram, if `idle` is not shorter. Linux's connection tracking
 /// uses the same time for the same purpose (`nf_conntrack_udp_timeout`).
@@ -58,6 +60,8 @@ pub struct FlowId(u32);
 /// A flow that has ended.
 #[derive(Debug)]
 pub struct Ended<T> {
+    /// See [`Flows::serial`].
+    pub serial: u64,
     /// Whose it was.
     pub key: FlowKey,
     /// What the caller had attached to it.
@@ -407,6 +411,7 @@ impl<T> Flows<T> {
             self.rebuild_index();
         }
         let ended = Ended {
+            serial: listing::serial(hash, record.began_ns),
             key: record.key,
             payload: record.payload,
             reason,

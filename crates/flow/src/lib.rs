@@ -29,7 +29,7 @@ mod outlets;
 mod records;
 mod table;
 
-pub use flows::{Answer, Ended, FlowId, FlowKey, FlowTerms, Flows};
+pub use flows::{Answer, Ended, FlowId, FlowKey, FlowTerms, Flows, Summary};
 pub use key::ClientKey;
 pub use outlets::Peer;
 pub use records::Remembered;

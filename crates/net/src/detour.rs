@@ -27,7 +27,7 @@ fn now() -> Duration {
 }
 
 /// The addresses in the order in which to try them.
-pub(crate) fn sorted(addresses: &[SocketAddr]) -> Cow<'_, [SocketAddr]> {
+pub fn sorted(addresses: &[SocketAddr]) -> Cow<'_, [SocketAddr]> {
     if addresses.len() < 2 {
         return addresses.into();
     }
@@ -42,19 +42,21 @@ pub(crate) fn sorted(addresses: &[SocketAddr]) -> Cow<'_, [SocketAddr]> {
 
 /// A dial in progress to one of several addresses. If it is dropped before it ends, it was abandoned: when a
 /// client gives up waiting, the next one should not have to wait for the same address.
-pub(crate) struct Attempt {
+#[derive(Debug)]
+pub struct Attempt {
     address: SocketAddr,
     begun: Instant,
     has_ended: bool,
 }
 
 impl Attempt {
-    pub(crate) fn new(address: SocketAddr) -> Self {
+    /// Begins now.
+    pub fn new(address: SocketAddr) -> Self {
         Self { address, begun: Instant::now(), has_ended: false }
     }
 
     /// Records the result; `None`: connected.
-    pub(crate) fn ended(mut self, reason: Option<Reason>) {
+    pub fn ended(mut self, reason: Option<Reason>) {
         self.has_ended = true;
         match reason {
             None => {

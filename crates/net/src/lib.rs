@@ -13,7 +13,7 @@ mod conduit;
 mod cork;
 pub mod datagram;
 mod descriptors;
-mod detour;
+pub mod detour;
 mod dial;
 mod drain;
 mod framing;

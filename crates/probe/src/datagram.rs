@@ -1,11 +1,13 @@
 //! Probes by UDP: a query to a name server, or any datagram.
 
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use evenkeel_base::{Destination, Reason};
 use evenkeel_config::{DnsCode, DnsRecord};
 use evenkeel_net::datagram::DatagramSocket;
+use evenkeel_net::detour::{self, Attempt};
 use hickory_resolver::proto::op::{Message, MessageType, Query};
 use hickory_resolver::proto::rr::{Name, RecordType};
 
@@ -29,13 +31,17 @@ pub(crate) struct Asked<'p> {
 
 /// Asks a name server.
 pub(crate) async fn dns(to: &Destination, asked: Asked<'_>) -> Result<(), Fault> {
+    any_address(to, |address, _| dns_at(to, address, asked)).await
+}
+
+async fn dns_at(to: &Destination, address: SocketAddr, asked: Asked<'_>) -> Result<(), Fault> {
     // The configuration has been checked.
     let name = Name::from_ascii(format!("{}.", asked.query)).map_err(|_| Fault::Ours)?;
     let mut question = Message::query();
     question.metadata.recursion_desired = true;
     question.add_query(Query::query(name, RecordType::from(asked.record.number())));
     let bytes = question.to_vec().map_err(|_| Fault::Ours)?;
-    let socket = send(to, &bytes).await?;
+    let socket = send(to, address, &bytes).await?;
     let mut space = vec![0; MOST_BYTES];
     loop {
         let len = socket.receive(&mut space).await.map_err(|error| fault(&error))?;
@@ -61,12 +67,20 @@ fn judge(answer: &Message, asked: Asked<'_>) -> Result<(), Reason> {
     if asked.address.is_none_or(has) { Ok(()) } else { Err(Reason::ProbeBody) }
 }
 
-/// Sends a datagram, which must not be refused, and be answered with what is expected, if anything is. Waits for
-/// at most `patience` for a refusal.
+/// Sends a datagram, which must not be refused, and be answered with what is expected, if anything is.
 pub(crate) async fn udp(to: &Destination, bytes: &[u8], expected: Option<&[u8]>) -> Result<(), Fault> {
-    let socket = send(to, bytes).await?;
+    any_address(to, |address, time| udp_at(to, (address, time), bytes, expected)).await
+}
+
+async fn udp_at(
+    to: &Destination,
+    (address, time): (SocketAddr, Duration),
+    bytes: &[u8],
+    expected: Option<&[u8]>,
+) -> Result<(), Fault> {
+    let socket = send(to, address, bytes).await?;
     let Some(expected) = expected else {
-        return socket.refused(to.timeout() / SILENCE_PART).await.map_err(|error| fault(&error));
+        return socket.refused(time / SILENCE_PART).await.map_err(|error| fault(&error));
     };
     let mut space = vec![0; MOST_BYTES];
     let len = socket.receive(&mut space).await.map_err(|error| fault(&error))?;
@@ -74,10 +88,35 @@ pub(crate) async fn udp(to: &Destination, bytes: &[u8], expected: Option<&[u8]>)
     if is_there { Ok(()) } else { Err(Reason::ProbeBody.into()) }
 }
 
-async fn send(to: &Destination, bytes: &[u8]) -> Result<DatagramSocket, Fault> {
-    let address = *to.addresses().first().ok_or(Reason::ProbeFailed)?;
+/// Asks the addresses of a name until one passes, each within its share of the timeout. Flows avoid those that fail.
+async fn any_address<F: Future<Output = Result<(), Fault>>>(
+    to: &Destination,
+    ask: impl Fn(SocketAddr, Duration) -> F,
+) -> Result<(), Fault> {
+    if let [only] = to.addresses() {
+        return ask(*only, to.timeout()).await;
+    }
+    let share = to.timeout() / to.addresses().len().max(1) as u32;
+    let mut verdict = None;
+    for &address in detour::sorted(to.addresses()).iter() {
+        let attempt = Attempt::new(address);
+        let result = tokio::time::timeout(share, ask(address, share)).await;
+        let result = result.unwrap_or_else(|_| Err(Reason::ProbeTimeout.into()));
+        attempt.ended(result.is_err().then_some(Reason::ProbeFailed));
+        match result {
+            Ok(()) => return Ok(()),
+            // An address of a family that this machine lacks must not hide what the others did.
+            Err(Fault::Ours) if verdict.is_some() => {}
+            Err(fault) => verdict = Some(fault),
+        }
+    }
+    Err(verdict.unwrap_or_else(|| Reason::ProbeFailed.into()))
+}
+
+async fn send(to: &Destination, address: SocketAddr, bytes: &[u8]) -> Result<DatagramSocket, Fault> {
+    let header = evenkeel_net::introduction(to, None).unwrap_or_default();
     let socket = DatagramSocket::connect(address, to.source()).map_err(|error| fault(&error))?;
-    socket.send(bytes).await.map_err(|error| fault(&error))?;
+    socket.send(&[&header, bytes].concat()).await.map_err(|error| fault(&error))?;
     Ok(socket)
 }
 

@@ -10,6 +10,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use evenkeel_base::PoolName;
 use evenkeel_config::{Config, SourceAddr};
 
 use self::system::{System, ThisMachine};
@@ -82,9 +83,11 @@ fn examine(config: &Config, system: &dyn System) -> Vec<Missing> {
     let transparent = config.pools.iter().filter(|pool| pool.source == Some(SourceAddr::Client));
     let targets = transparent.flat_map(|pool| {
         let targets = pool.targets.iter().map(|target| &target.address);
-        targets.chain(&pool.emergency).flat_map(|address| system.resolve(address))
+        let addresses = targets.chain(&pool.emergency).flat_map(|address| system.resolve(address));
+        addresses
+            .flat_map(|address| transports(config, &pool.name).map(move |transport| (address, transport)))
     });
-    let targets: BTreeSet<SocketAddr> = targets.collect();
+    let targets: BTreeSet<(SocketAddr, &str)> = targets.collect();
     let mut routed = [false; 2];
     for target in targets {
         all.extend(answers_from(target, system, &mut routed));
@@ -92,9 +95,26 @@ fn examine(config: &Config, system: &dyn System) -> Vec<Missing> {
     all
 }
 
+/// By what the targets of a pool are reached, in the words of `ip`.
+fn transports(config: &Config, pool: &PoolName) -> impl Iterator<Item = &'static str> + use<> {
+    let is_used = |by_udp: bool| {
+        let mut listeners = config.listeners.iter().filter(|listener| listener.udp().is_some() == by_udp);
+        listeners.any(|listener| {
+            let routed = listener.routes().iter().flat_map(|route| route.action.pools());
+            routed.chain(listener.pool()).any(|used| used == pool)
+        })
+    };
+    let by_udp = is_used(true);
+    (!by_udp || is_used(false)).then_some("tcp").into_iter().chain(by_udp.then_some("udp"))
+}
+
 /// What is missing for the answers of one target. `routed`: whether the commands so far contain the route itself, for IPv4
 /// and IPv6.
-fn answers_from(target: SocketAddr, system: &dyn System, routed: &mut [bool; 2]) -> Option<Missing> {
+fn answers_from(
+    (target, transport): (SocketAddr, &str),
+    system: &dyn System,
+    routed: &mut [bool; 2],
+) -> Option<Missing> {
     let (ip, port, is_ipv6) = (target.ip().to_string(), target.port().to_string(), target.is_ipv6());
     let family = if is_ipv6 { "-6" } else { "-4" };
     let way = match system.ip(&[family, "route", "get", &ip]) {
@@ -106,7 +126,7 @@ fn answers_from(target: SocketAddr, system: &dyn System, routed: &mut [bool; 2])
     };
     let device = word_after(&way, "dev").unwrap_or("lo");
     let client = CLIENTS[usize::from(is_ipv6)];
-    let mut answer = vec![family, "route", "get", client, "from", &ip, "ipproto", "tcp", "sport", &port];
+    let mut answer = vec![family, "route", "get", client, "from", &ip, "ipproto", transport, "sport", &port];
     // Answers of a target on this machine come from no device.
     if device != "lo" {
         answer.extend(["iif", device]);
@@ -127,7 +147,7 @@ fn answers_from(target: SocketAddr, system: &dyn System, routed: &mut [bool; 2])
     }
     let ip_command = if is_ipv6 { "ip -6" } else { "ip" };
     let mut commands =
-        vec![format!("{ip_command} rule add from {ip} ipproto tcp sport {port} lookup {TABLE}")];
+        vec![format!("{ip_command} rule add from {ip} ipproto {transport} sport {port} lookup {TABLE}")];
     let has_route = || {
         let routes = system.ip(&[family, "route", "show", "table", TABLE, "type", "local"]);
         routes.is_ok_and(|routes| routes.lines().any(|route| route.contains("default")))

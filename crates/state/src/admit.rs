@@ -184,8 +184,8 @@ impl Worker {
         Ok(Entered { worker: Rc::clone(self), view, place })
     }
 
-    /// Takes a place for a flow of datagrams. Unlike connections, flows are not in the list of connections: there
-    /// may be a million of them.
+    /// Takes a place for a flow of datagrams. Unlike connections, flows get no entry in the list of connections; see
+    /// [`FlowTables`](crate::FlowTables).
     pub fn place(&self, view: &ListenerView) -> Result<Permit, Reason> {
         let cell = view.live.cell(self.id);
         cell.accepted.add(1);

@@ -2,6 +2,8 @@
 //!
 //! One lock per worker, taken when a connection opens and closes, not per request.
 
+mod flows;
+
 use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -12,6 +14,8 @@ use evenkeel_base::{ClientAddr, IdMap, ListenerName, TargetId, WorkerId};
 
 use crate::cells::{Counter, Meter, Padded};
 use crate::introduction::Introduction;
+
+pub use flows::{FlowCommand, FlowReport, FlowRequest, FlowTables};
 
 /// Identifies a client connection: worker, then a count. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -110,11 +114,17 @@ type Table = Mutex<IdMap<u64, Arc<ConnectionCell>>>;
 pub struct Connections {
     workers: Box<[Padded<Table>]>,
     count: AtomicU64,
+    /// The flows of datagrams, which the other methods do not know.
+    pub flows: FlowTables,
 }
 
 impl Connections {
     pub(crate) fn new(workers: usize) -> Self {
-        Self { workers: (0..workers).map(|_| Padded::default()).collect(), count: AtomicU64::new(0) }
+        Self {
+            workers: (0..workers).map(|_| Padded::default()).collect(),
+            count: AtomicU64::new(0),
+            flows: FlowTables::default(),
+        }
     }
 
     /// Registers a connection until the returned guard is dropped.

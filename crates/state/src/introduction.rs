@@ -20,7 +20,7 @@ pub struct Introduction {
 
 /// Our own id for a client's connection in PROXY headers, if no proxy in front has given it one. It contains the connection's
 /// number in the access log.
-pub(crate) fn own_id(connection: impl Display) -> impl Display {
+pub fn own_id(connection: impl Display) -> impl Display {
     static START: OnceLock<u128> = OnceLock::new();
     // Connections are counted from 1 again after a restart.
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();

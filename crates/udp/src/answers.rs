@@ -7,6 +7,7 @@ use evenkeel_base::Reason;
 use evenkeel_config::OnDown;
 use evenkeel_flow::Peer;
 use evenkeel_net::datagram::{Batch, Parcel, SLOTS};
+use evenkeel_net::detour::Attempt;
 use evenkeel_state::uptime;
 
 use crate::serving::Serving;
@@ -99,8 +100,10 @@ impl Serving {
             }
             let at = (Peer { group: from.0, address: refusal.by }, from.1);
             // Messages return only the beginning of a long datagram.
-            let is_whole = |flow| self.flows.last_len(flow) == refusal.len && refusal.len < MOST_RETURNED;
-            let slot = self.flows.handle_refusal(at).is_some_and(is_whole).then_some(0);
+            let is_whole = self.flows.handle_refusal(at).is_some_and(|flow| {
+                self.remove_header(batch, flow, 0) && self.flows.last_len(flow) == batch.arrived(0).len
+            });
+            let slot = (is_whole && refusal.len < MOST_RETURNED).then_some(0);
             self.refused(batch, at, slot, refusal.reason, now);
             self.send_questions(batch, now);
         }
@@ -117,20 +120,29 @@ impl Serving {
         now: Duration,
     ) {
         let Some(flow) = self.flows.handle_refusal(at) else { return self.drop_datagrams(reason, 1) };
-        let client = self.flows.key(flow).client();
+        let client = self.client(flow);
+        if self.flows.payload(flow).lease.destination().addresses().len() > 1 {
+            Attempt::new(at.0.address).ended(Some(reason));
+        }
+        // A name has not failed while it has another address.
+        let other_address = self.better_address(flow);
         let held = self.flows.payload_mut(flow);
         let retry = &held.lease.pool().config.retry;
-        let repeats = slot.filter(|_| retry.on_connect && held.repeats < retry.attempts);
-        held.repeats = held.repeats.saturating_add(1);
+        let may_retry = retry.on_connect && held.repeats < retry.attempts;
+        let repeats = slot.filter(|_| may_retry || other_address.is_some());
+        held.repeats = held.repeats.saturating_add(other_address.is_none().into());
         let repeated = held.repeats;
-        if self.settings.on_down == OnDown::Keep {
+        if self.settings.on_down == OnDown::Keep && other_address.is_none() {
             held.lease.failed(reason);
             return self.drop_datagrams(reason, 1);
         }
         let held = self.flows.payload(flow);
-        let moved = self
-            .choose(client, Some((&held.lease, reason)))
-            .and_then(|lease| self.redirect(flow, lease, now));
+        let moved = match other_address {
+            Some(peer) => self.readdress(flow, peer, now),
+            None => self
+                .choose(client, Some((&held.lease, reason)))
+                .and_then(|lease| self.redirect(flow, lease, now)),
+        };
         match (moved, repeats) {
             (Ok(flow), Some(slot)) => {
                 self.flows.payload_mut(flow).repeats = repeated;

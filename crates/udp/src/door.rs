@@ -58,9 +58,13 @@ impl Door {
         self.socket.share()
     }
 
+    pub(crate) fn listener(&self) -> ListenerName {
+        self.listener.borrow().clone()
+    }
+
     /// The listener, if it has changed since the last call.
     pub(crate) fn news(&self) -> Option<ListenerName> {
-        self.is_given.replace(false).then(|| self.listener.borrow().clone())
+        self.is_given.replace(false).then(|| self.listener())
     }
 
     pub(crate) fn closing(&self) -> Closing {

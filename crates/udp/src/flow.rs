@@ -2,10 +2,13 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use evenkeel_base::ClientAddr;
 use evenkeel_flow::Ended;
-use evenkeel_state::{Lease, Permit, Standing, View, Visit, Worker};
+use evenkeel_state::{ConnectionId, Lease, Permit, Secured, Standing, View, Visit, Worker};
+
+use crate::proxied::Proxied;
 
 /// What belongs to a flow for as long as it lasts.
 #[derive(Debug)]
@@ -17,6 +20,8 @@ pub(crate) struct Held {
     pub(crate) tie: Tie,
     /// How often its last datagram was refused and sent elsewhere.
     pub(crate) repeats: u8,
+    /// Its target has got a PROXY header.
+    pub(crate) is_introduced: bool,
 }
 
 /// Whether a flow may stay with its target.
@@ -49,19 +54,22 @@ impl Tie {
 }
 
 /// Logs a flow that has ended, and gives back what it held.
-pub(crate) fn close(worker: &Rc<Worker>, view: &View, mut ended: Ended<Held>) {
+pub(crate) fn close(worker: &Rc<Worker>, view: &View, mut ended: Ended<Held>, proxied: Option<&Rc<Proxied>>) {
     ended.payload.place.ends(ended.reason);
     if !worker.log.is_on() {
         return;
     }
-    let client = ClientAddr::Ip(ended.key.client());
+    let client = ClientAddr::Ip(proxied.map_or(ended.key.client(), |proxied| proxied.client));
+    let secured = proxied.and_then(|proxied| proxied.authority.clone()).map(|name| {
+        Rc::new(Secured { version: None, server_name: Some(name), protocol: None, ja4: None, identity: None })
+    });
     let visit = Visit {
         worker: Rc::clone(worker),
         view: view.clone(),
         client,
-        connection: None,
-        secured: None,
-        introduction: None,
+        connection: Some(ConnectionId::of_flow(worker.id, ended.serial)),
+        secured,
+        introduction: proxied.map(|proxied| Arc::clone(&proxied.introduction)),
     };
     worker.log.line(&view.live, |out, format| {
         let mut line = visit.line(out, format, "udp");

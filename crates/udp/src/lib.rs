@@ -7,9 +7,12 @@
 //! decided by `evenkeel-flow`, without sockets.
 
 mod answers;
+mod commands;
 mod door;
 mod flow;
+mod headers;
 mod plane;
+mod proxied;
 mod questions;
 mod serving;
 mod upstream;

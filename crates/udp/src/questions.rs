@@ -1,6 +1,7 @@
 //! Datagrams from clients: whose they are, and where they go.
 
-use std::net::{IpAddr, SocketAddr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use evenkeel_base::{ClientAddr, Reason, TargetId};
 use evenkeel_config::{FlowBy, OnDown};
 use evenkeel_flow::{FlowId, FlowKey, FlowTerms, Peer};
 use evenkeel_net::datagram::{Arrived, Batch, Parcel, is_ours};
+use evenkeel_net::detour;
 use evenkeel_state::{Lease, Search};
 
 use crate::door::Closing;
@@ -19,13 +21,6 @@ use crate::upstream::SocketNumber;
 const SILENCE: Duration = Duration::from_secs(5);
 /// An address is remembered anew about this often while it sends datagrams, that is before it is forgotten.
 const REMINDER: Duration = Duration::from_secs(900);
-
-/// A datagram on its way to a target.
-pub(crate) struct Question {
-    pub(crate) slot: usize,
-    pub(crate) arrived: Arrived,
-    pub(crate) now: Duration,
-}
 
 impl Serving {
     /// Takes in what clients have sent.
@@ -48,67 +43,91 @@ impl Serving {
         }
         let now = evenkeel_state::uptime();
         for slot in 0..count {
-            let question = Question { slot, arrived: batch.arrived(slot), now };
+            let arrived = batch.arrived(slot);
             if let Some(cell) = self.cell() {
-                cell.requests.add(u64::from(question.arrived.datagrams()));
-                cell.bytes_in.add(question.arrived.len as u64);
+                cell.requests.add(u64::from(arrived.datagrams()));
+                cell.bytes_in.add(arrived.len as u64);
             }
-            if question.arrived.segment > 0 && self.settings.flow == FlowBy::Datagram {
-                // Several from the same client, each with a target of its own.
+            if arrived.segment > 0 && self.settings.splits {
                 batch.one_by_one(slot, |batch| {
-                    self.take(batch, &Question { arrived: batch.arrived(slot), ..question });
+                    self.take(batch, slot, now);
                     self.send_questions(batch, now);
                 });
             } else {
-                self.take(batch, &question);
+                self.take(batch, slot, now);
             }
         }
         self.send_questions(batch, now);
         Poll::Ready(())
     }
 
-    fn take(&mut self, batch: &mut Batch, question: &Question) {
-        let flow =
-            if question.arrived.is_cut { Err(Reason::DatagramTooLarge) } else { self.flow_of(question) };
-        match flow {
-            Ok(flow) => self.forward(batch, flow, question),
-            Err(reason) => self.drop_datagrams(reason, question.arrived.datagrams()),
+    fn take(&mut self, batch: &mut Batch, slot: usize, now: Duration) {
+        match self.flow_of(batch, slot, now) {
+            Ok(flow) => self.forward(batch, flow, slot, now),
+            Err(reason) => self.drop_datagrams(reason, batch.arrived(slot).datagrams()),
         }
     }
 
     /// The flow that a datagram belongs to, which it may begin.
-    fn flow_of(&mut self, question: &Question) -> Result<FlowId, Reason> {
-        let Question { arrived: Arrived { from, to, .. }, now, .. } = *question;
-        let key = FlowKey::new(from, to);
+    fn flow_of(&mut self, batch: &mut Batch, slot: usize, now: Duration) -> Result<FlowId, Reason> {
+        let Arrived { from, to, is_cut, .. } = batch.arrived(slot);
+        if is_cut {
+            return Err(Reason::DatagramTooLarge);
+        }
+        let Some(proxied) = self.take_header(batch, slot)? else {
+            return self.flow_for(FlowKey::new(from, to), 0, from, now);
+        };
+        let flow = self.flow_for(FlowKey::new(from, to), proxied.branch, proxied.client, now)?;
+        self.proxied.attach(self.flows.key(flow), proxied);
+        Ok(flow)
+    }
+
+    /// The flow of a client whose datagram came from `sender`: itself, or a proxy at which it has this `branch`.
+    fn flow_for(
+        &mut self,
+        sender: FlowKey,
+        branch: u32,
+        client: SocketAddr,
+        now: Duration,
+    ) -> Result<FlowId, Reason> {
         if self.settings.flow == FlowBy::Datagram {
-            self.admit(from)?;
-            let lease = self.choose(from, None)?;
-            let key = key.branch(lease.id().0);
+            self.admit(sender.client(), client)?;
+            let lease = self.choose(client, None)?;
+            let key = sender.branch(branch ^ lease.id().0);
             return match self.flows.find(&key) {
-                Some(flow) => Ok(flow),
+                Some(flow) => self.follow(flow, lease, now),
                 None => self.begin(key, lease, now),
             };
         }
+        let key = sender.branch(branch);
         if let Some(flow) = self.flows.find(&key) {
-            return self.stay(flow, from, now);
+            return self.stay(flow, client, now);
         }
-        self.admit(from)?;
-        let lease = self.choose(from, None)?;
+        self.admit(sender.client(), client)?;
+        let lease = self.choose(client, None)?;
         self.begin(key, lease, now)
     }
 
-    /// Whether a client may begin a flow.
-    fn admit(&self, from: SocketAddr) -> Result<(), Reason> {
+    /// Whether a client may begin a flow; `from` is the client, or its proxy.
+    fn admit(&self, from: SocketAddr, client: SocketAddr) -> Result<(), Reason> {
+        self.screen(from, client)?;
+        if self.ending.is_draining() {
+            Err(Reason::Draining)
+        } else if is_ours(from) {
+            Err(Reason::Loop)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether an answer can be sent to `from`, and the client may have one.
+    pub(crate) fn screen(&self, from: SocketAddr, client: SocketAddr) -> Result<(), Reason> {
         let view = self.view.as_ref().ok_or(Reason::Draining)?;
         let is_broadcast = matches!(from.ip(), IpAddr::V4(ip) if ip.is_broadcast());
         if is_broadcast || from.ip().is_multicast() || from.ip().is_unspecified() || from.port() == 0 {
             Err(Reason::BadSource)
-        } else if self.ending.is_draining() {
-            Err(Reason::Draining)
-        } else if !view.config.access.admits(Some(from.ip())) {
+        } else if !view.config.access.admits(Some(client.ip())) {
             Err(Reason::AddressDenied)
-        } else if is_ours(from) {
-            Err(Reason::Loop)
         } else {
             Ok(())
         }
@@ -160,7 +179,7 @@ impl Serving {
         }
         let place = self.worker.place(&view)?;
         let judged = self.generation();
-        let held = Held { lease, place, judged, tie: Tie::Good, repeats: 0 };
+        let held = Held { lease, place, judged, tie: Tie::Good, repeats: 0, is_introduced: false };
         let (flow, replaced) = self.flows.begin(key, peer, held, now);
         replaced.into_iter().for_each(|ended| self.close(ended));
         self.open_socket(flow, now)
@@ -169,11 +188,14 @@ impl Serving {
     /// Opens the flow's socket. If there are no more descriptors or ports, the flow takes that of another.
     fn open_socket(&mut self, mut flow: FlowId, now: Duration) -> Result<FlowId, Reason> {
         let (mut number, peer) = self.flows.outlet(flow);
-        if self.upstream.ensure((peer.group, number)).is_ok() {
-            return Ok(flow);
-        }
+        let reason = match self.upstream.ensure((peer.group, number)).map_err(|error| error.kind()) {
+            Ok(()) => return Ok(flow),
+            Err(ErrorKind::PermissionDenied) => Reason::SourceForbidden,
+            Err(ErrorKind::AddrNotAvailable) => Reason::SourceNotLocal,
+            Err(_) => Reason::Overloaded,
+        };
         // The first socket is for flows without answers.
-        if number > 1 {
+        if reason == Reason::Overloaded && number > 1 {
             // Until the next tick, which tries again.
             self.flows.set_terms(FlowTerms { sockets: number - 1, ..self.flows.terms() });
             let (moved, replaced) = self.flows.redirect(flow, peer, now);
@@ -184,9 +206,9 @@ impl Serving {
                 return Ok(flow);
             }
         }
-        let ended = self.flows.end(flow, Reason::Overloaded, now);
+        let ended = self.flows.end(flow, reason, now);
         self.close(ended);
-        Err(Reason::Overloaded)
+        Err(reason)
     }
 
     /// The flow, after it has moved to another target if it could not stay.
@@ -204,7 +226,7 @@ impl Serving {
             self.remember(client, target);
         }
         match tie {
-            Tie::Good => Ok(flow),
+            Tie::Good => self.avoid_failed_address(flow, now),
             Tie::Ending if self.flows.waits(flow, now) < SILENCE => Ok(flow),
             Tie::Broken if self.settings.on_down == OnDown::Keep => Ok(flow),
             Tie::Ending | Tie::Broken => {
@@ -214,21 +236,56 @@ impl Serving {
         }
     }
 
+    /// With `flow = "none"`, the flow for the target that was chosen. A refusal may have taken it elsewhere, or the
+    /// target's name may have moved on.
+    fn follow(&mut self, flow: FlowId, lease: Lease, now: Duration) -> Result<FlowId, Reason> {
+        // Answers that are on their way would be lost.
+        let waits = self.flows.waits(flow, now);
+        let is_busy = !waits.is_zero() && waits < SILENCE;
+        if is_busy || lease.destination().addresses().contains(&self.flows.outlet(flow).1.address) {
+            self.avoid_failed_address(flow, now)
+        } else {
+            self.redirect(flow, lease, now)
+        }
+    }
+
+    /// Moves a flow to another address of its target's name if its own has failed a probe. Looks once a second.
+    fn avoid_failed_address(&mut self, flow: FlowId, now: Duration) -> Result<FlowId, Reason> {
+        let is_due =
+            self.flows.seen(flow).as_secs() != now.as_secs() && self.settings.on_down == OnDown::Move;
+        match is_due.then(|| self.better_address(flow)).flatten() {
+            Some(peer) => self.readdress(flow, peer, now),
+            None => Ok(flow),
+        }
+    }
+
+    /// Another address of the flow's target, if its own has failed more recently.
+    pub(crate) fn better_address(&mut self, flow: FlowId) -> Option<Peer> {
+        let current = self.flows.outlet(flow).1.address;
+        let best = self.upstream.peer(self.flows.payload(flow).lease.destination())?;
+        (best.address != current && detour::sorted(&[current, best.address])[0] != current).then_some(best)
+    }
+
     pub(crate) fn redirect(&mut self, flow: FlowId, lease: Lease, now: Duration) -> Result<FlowId, Reason> {
         let peer = self.upstream.peer(lease.destination()).ok_or(Reason::NotResolved)?;
         let generation = self.generation();
         let held = self.flows.payload_mut(flow);
         (held.lease, held.tie, held.judged) = (lease, Tie::Good, generation);
+        self.readdress(flow, peer, now)
+    }
+
+    pub(crate) fn readdress(&mut self, flow: FlowId, peer: Peer, now: Duration) -> Result<FlowId, Reason> {
+        self.flows.payload_mut(flow).is_introduced = false;
         let (flow, replaced) = self.flows.redirect(flow, peer, now);
         replaced.into_iter().for_each(|ended| self.close(ended));
         self.open_socket(flow, now)
     }
 
     /// Sends a datagram to its flow's target, together with others that take the same way.
-    fn forward(&mut self, batch: &mut Batch, flow: FlowId, question: &Question) {
-        let Arrived { len, .. } = question.arrived;
-        let datagrams = question.arrived.datagrams();
-        self.flows.handle_question(flow, datagrams, len, question.now);
+    fn forward(&mut self, batch: &mut Batch, flow: FlowId, slot: usize, now: Duration) {
+        let arrived = batch.arrived(slot);
+        let (len, datagrams) = (arrived.len, arrived.datagrams());
+        self.flows.handle_question(flow, datagrams, len, now);
         let answers = self.flows.terms().answers;
         let held = self.flows.payload_mut(flow);
         held.repeats = 0;
@@ -236,17 +293,26 @@ impl Serving {
         if let Some(answers @ 1..) = answers {
             held.lease.asked(answers.saturating_mul(datagrams));
         }
-        self.post(batch, flow, question.slot, question.now);
+        self.post(batch, flow, slot, now);
     }
 
     pub(crate) fn post(&mut self, batch: &mut Batch, flow: FlowId, slot: usize, now: Duration) {
         let (number, peer) = self.flows.outlet(flow);
         let through: SocketNumber = (peer.group, number);
+        if self.settings.proxy_header.is_some() && !self.add_header(batch, flow, slot) {
+            return self.drop_datagrams(Reason::DatagramTooLarge, 1);
+        }
+        let client = self.upstream.is_transparent(peer.group).then(|| self.client(flow).ip());
+        let from = client.filter(|client| client.is_ipv4() == peer.address.is_ipv4());
         if through != self.through {
             self.send_questions(batch, now);
             self.through = through;
         }
-        self.parcels.push(Parcel { slot, to: peer.address, from: std::net::Ipv4Addr::UNSPECIFIED.into() });
+        self.parcels.push(Parcel {
+            slot,
+            to: peer.address,
+            from: from.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+        });
     }
 
     /// Sends what was posted.
@@ -265,9 +331,11 @@ impl Serving {
         let (group, number) = self.through;
         for (parcel, reason) in std::mem::take(&mut self.failed) {
             let by = Peer { group, address: parcel.to };
+            let flow = self.flows.handle_refusal((by, number));
+            let is_own = flow.is_some_and(|flow| self.remove_header(batch, flow, parcel.slot));
             match reason {
                 Reason::Overloaded | Reason::DatagramTooLarge => self.drop_datagrams(reason, 1),
-                _ => self.refused(batch, (by, number), Some(parcel.slot), reason, now),
+                _ => self.refused(batch, (by, number), is_own.then_some(parcel.slot), reason, now),
             }
         }
         // Those that were sent elsewhere; each only so many times.

@@ -6,14 +6,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use evenkeel_base::Reason;
-use evenkeel_config::{FlowBy, OnDown, UdpService};
+use evenkeel_config::{FlowBy, HeaderOn, OnDown, UdpService};
 use evenkeel_flow::{Ended, FlowTerms, Flows};
 use evenkeel_net::datagram::{Batch, Parcel, Readiness};
 use evenkeel_net::{DrainWatch, rt};
-use evenkeel_state::{ListenerCell, View, Worker, uptime};
+use evenkeel_state::{FlowRequest, ListenerCell, View, Worker, uptime};
 
 use crate::door::{Closing, Door};
 use crate::flow::{Held, close};
+use crate::proxied::ProxiedClients;
 use crate::upstream::{SocketNumber, Upstream};
 
 /// How many batches in each direction are moved before other tasks get their turn.
@@ -39,6 +40,10 @@ pub(crate) struct Serving {
     pub(crate) settings: Settings,
     pub(crate) flows: Flows<Held>,
     pub(crate) upstream: Upstream,
+    pub(crate) proxied: ProxiedClients,
+    /// Where our PROXY headers are written.
+    pub(crate) header: Vec<u8>,
+    pub(crate) commands: rt::mpsc::Receiver<FlowRequest>,
     /// Sockets that still have something to read.
     pub(crate) ready: Vec<Readiness>,
     /// Datagrams that are to be sent through one socket.
@@ -60,23 +65,35 @@ pub(crate) struct Serving {
 pub(crate) struct Settings {
     pub(crate) flow: FlowBy,
     pub(crate) on_down: OnDown,
+    /// Which datagrams get a PROXY header; `None`: the pool sends none.
+    pub(crate) proxy_header: Option<HeaderOn>,
+    /// Datagrams that the kernel has joined (GRO) must be handled one by one.
+    pub(crate) splits: bool,
     max_sockets: u32,
 }
 
 impl Serving {
     pub(crate) fn new(worker: &Rc<Worker>, door: Rc<Door>) -> io::Result<Self> {
         let terms = FlowTerms { idle: None, answers: None, sockets: 1 };
-        // Names the listener again, in case another state had taken note of it.
-        let view = door.news().and_then(|name| worker.view(&name));
+        let view = worker.view(&door.listener());
         let mut serving = Self {
             worker: Rc::clone(worker),
             ending: door.ending.signal().watch(),
             end: None,
             view,
             generation: 0,
-            settings: Settings { flow: FlowBy::Client, on_down: OnDown::Move, max_sockets: 1 },
+            settings: Settings {
+                flow: FlowBy::Client,
+                on_down: OnDown::Move,
+                proxy_header: None,
+                splits: false,
+                max_sockets: 1,
+            },
             flows: Flows::new(terms, worker.random()),
             upstream: Upstream::new()?,
+            proxied: ProxiedClients::default(),
+            header: Vec::new(),
+            commands: worker.connections.flows.register(),
             ready: Vec::new(),
             parcels: Vec::new(),
             through: (0, 0),
@@ -110,6 +127,7 @@ impl Serving {
                 break;
             }
         }
+        self.poll_commands(cx);
         self.pass_time(cx);
         if self.ending.is_draining() && self.flows.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -132,9 +150,14 @@ impl Serving {
         }
     }
 
-    pub(crate) fn close(&self, ended: Ended<Held>) {
+    pub(crate) fn close(&mut self, ended: Ended<Held>) {
+        let key = ended.key;
+        let proxied = self.proxied.of(&key);
         if let Some(view) = &self.view {
-            close(&self.worker, view, ended);
+            close(&self.worker, view, ended, proxied);
+        }
+        if proxied.is_some() {
+            self.proxied.detach(&key);
         }
     }
 
@@ -157,9 +180,15 @@ impl Serving {
 
     fn adopt(&mut self) {
         self.generation = self.worker.generation();
-        let Some(udp) = self.view.as_ref().and_then(|view| view.config.udp()) else { return };
+        let Some(view) = &self.view else { return };
+        let Some(udp) = view.config.udp() else { return };
         let UdpService { flow, on_down, answers, max_sockets, idle_timeout, .. } = *udp;
-        self.settings = Settings { flow, on_down, max_sockets };
+        let has_header = view.default_pool().is_some_and(|pool| pool.config.send_proxy_protocol.is_some());
+        // Where flows share a socket, only the header tells them apart.
+        let proxy_header =
+            has_header.then_some(if answers == Some(0) { HeaderOn::Every } else { udp.proxy_header });
+        let splits = flow == FlowBy::Datagram || has_header || view.config.proxies.is_some();
+        self.settings = Settings { flow, on_down, proxy_header, splits, max_sockets };
         self.flows.set_terms(FlowTerms { idle: idle_timeout, answers, sockets: max_sockets });
     }
 

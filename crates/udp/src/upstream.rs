@@ -7,12 +7,15 @@ use std::task::{Context, Poll};
 use evenkeel_base::Destination;
 use evenkeel_flow::Peer;
 use evenkeel_net::datagram::{Readiness, TargetSocket, TargetSockets};
+use evenkeel_net::detour;
 
 /// Sockets with the same local address.
 #[derive(Debug)]
 struct Group {
     /// Unspecified: that of the route.
     source: IpAddr,
+    /// They send from the addresses of clients.
+    is_transparent: bool,
     sockets: Vec<Option<TargetSocket>>,
 }
 
@@ -31,17 +34,24 @@ impl Upstream {
         Ok(Self { all: TargetSockets::new()?, groups: Vec::new(), open: 0 })
     }
 
-    /// The target that a lease leads to; `None` if it has no address.
+    /// The target that a lease leads to, at an address that has not failed lately; `None` if it has no address.
     pub(crate) fn peer(&mut self, to: &Destination) -> Option<Peer> {
-        let address = *to.addresses().first()?;
+        let address = *detour::sorted(to.addresses()).first()?;
         let any: IpAddr =
             if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let source = to.source().filter(|source| source.is_ipv4() == address.is_ipv4()).unwrap_or(any);
-        let group = self.groups.iter().position(|group| group.source == source).unwrap_or_else(|| {
-            self.groups.push(Group { source, sockets: Vec::new() });
+        let is_transparent = to.is_transparent();
+        let is_alike = |group: &Group| (group.source, group.is_transparent) == (source, is_transparent);
+        let group = self.groups.iter().position(is_alike).unwrap_or_else(|| {
+            self.groups.push(Group { source, is_transparent, sockets: Vec::new() });
             self.groups.len() - 1
         });
         Some(Peer { group: group as u16, address })
+    }
+
+    /// Whether the sockets of a group send from the addresses of clients.
+    pub(crate) fn is_transparent(&self, group: u16) -> bool {
+        self.groups[usize::from(group)].is_transparent
     }
 
     /// Makes sure that a socket is open.
@@ -53,7 +63,11 @@ impl Upstream {
         }
         if group_sockets.sockets[index].is_none() {
             let event = u64::from(group) << 32 | u64::from(number);
-            group_sockets.sockets[index] = Some(self.all.open(group_sockets.source, event)?);
+            let socket = self.all.open(group_sockets.source, event)?;
+            if group_sockets.is_transparent {
+                socket.make_transparent()?;
+            }
+            group_sockets.sockets[index] = Some(socket);
             self.open += 1;
         }
         Ok(())

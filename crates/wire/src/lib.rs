@@ -54,8 +54,8 @@ pub use ja4::{Ja4, ja4};
 pub use mend::{Mended, mend};
 pub use message::{Framing, Method, Version};
 pub use proxy_header::{
-    MAX_PROXY_HEADER_BYTES, Opening, ProxyHeader, read_proxy_header, write_local_proxy_header,
-    write_proxy_header,
+    MAX_PROXY_HEADER_BYTES, Opening, ProxyHeader, read_datagram_header, read_proxy_header,
+    write_local_proxy_header, write_proxy_header,
 };
 pub use read_back::{WrittenHead, read_back};
 pub use request::{MAX_METHOD_BYTES, RequestHead, parse_request};

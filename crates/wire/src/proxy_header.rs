@@ -82,6 +82,17 @@ pub fn read_proxy_header(bytes: &[u8]) -> Result<Opening<'_>, Reason> {
     }
 }
 
+/// The header with which a datagram begins, if any, and its length. Only version 2 is defined for datagrams.
+///
+/// # Errors
+/// [`Reason::ProxyHeaderBad`] for a header that is malformed, or longer than the datagram.
+pub fn read_datagram_header(datagram: &[u8]) -> Result<Option<(ProxyHeader<'_>, usize)>, Reason> {
+    if !datagram.starts_with(V2) {
+        return Ok(None);
+    }
+    version_2(datagram).flatten().map(Some).ok_or(Reason::ProxyHeaderBad)
+}
+
 /// A header and its length; `Some(None)`: not complete; `None`: malformed.
 type Read<'b> = Option<Option<(ProxyHeader<'b>, usize)>>;
 

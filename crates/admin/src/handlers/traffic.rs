@@ -2,13 +2,15 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::{Extension, Json};
 use evenkeel_api::{Client, Closed, Connection, ErrorBody};
 use evenkeel_base::{Reason, TargetAddr, TargetId};
-use evenkeel_state::{ConnectionId, uptime};
+use evenkeel_state::{ConnectionId, FlowCommand, FlowReport, uptime};
 use serde::Deserialize;
 
 use crate::app::{Answer, App, Peer, Shared};
@@ -20,6 +22,8 @@ use crate::view;
 const DEFAULT_LIMIT: u32 = 1_000;
 /// The most entries, so that an answer stays within a few megabytes.
 const MAX_LIMIT: u32 = 10_000;
+/// How long the workers may take to list or close UDP flows.
+const FLOWS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The total number, as a header, since the list may be shortened.
 type Total = [(HeaderName, HeaderValue); 1];
@@ -86,8 +90,8 @@ pub(crate) struct ConnectionsQuery {
     limit: Option<u32>,
 }
 
-/// The open client connections, oldest first within each worker. The header `x-total-count` has their total
-/// number.
+/// The open client connections, oldest first within each worker, and then the UDP flows. The header
+/// `x-total-count` has their total number.
 #[utoipa::path(get, path = "/api/v1/connections", tag = "traffic", params(ConnectionsQuery), responses(
     (status = 200, body = Vec<Connection>),
     (status = 400, body = ErrorBody),
@@ -98,12 +102,14 @@ pub(crate) async fn connections(
 ) -> Answer<(Total, Json<Vec<Connection>>)> {
     let limit = limit(query.limit)?;
     let (list, snapshot) = (app.registry.connections().list(), app.registry.snapshot());
+    let flows = app.flows(FlowCommand::List(limit.saturating_sub(list.len()))).await?;
     let targets = view::targets_by_id(&snapshot);
-    let shown = list.iter().take(limit).map(|connection| view::connection(connection, &targets));
-    Ok((count(list.len()), Json(shown.collect())))
+    let shown =
+        list.iter().chain(&flows.listed).take(limit).map(|connection| view::connection(connection, &targets));
+    Ok((count(list.len() + flows.count), Json(shown.collect())))
 }
 
-/// Closes one client connection.
+/// Closes one client connection or UDP flow.
 #[utoipa::path(delete, path = "/api/v1/connections/{id}", operation_id = "close_connection", tag = "traffic",
     params(("id" = String, Path, description = "As listed by `GET connections`")),
     responses(
@@ -121,11 +127,7 @@ pub(crate) async fn close(
     let parsed: ConnectionId = id.parse().map_err(|()| {
         bad_input("a connection's id is WORKER-NUMBER, as GET connections lists it").at("id")
     })?;
-    let result = if app.registry.connections().close(parsed) {
-        Ok(StatusCode::NO_CONTENT)
-    } else {
-        Err(Refusal::new(Reason::NotFound, format!("there is no connection {parsed}")).at("id"))
-    };
+    let result = app.close_one(parsed).await;
     app.record(&peer, "close-connection", &parsed.to_string(), result)
 }
 
@@ -142,7 +144,7 @@ pub(crate) struct ServedQuery {
     target: Option<String>,
 }
 
-/// Closes all client connections that a pool or a target serves, including idle HTTP connections whose last
+/// Closes all client connections and UDP flows that a pool or a target serves, including idle HTTP connections whose last
 /// request went there.
 #[utoipa::path(delete, path = "/api/v1/connections", operation_id = "close_connections", tag = "traffic",
     params(ServedQuery),
@@ -162,12 +164,28 @@ pub(crate) async fn close_served(
     if named.is_empty() {
         return Err(bad_input("set `pool`, `target` or both").at("pool"));
     }
-    let result = app.close_served(pool.as_deref(), target.as_ref());
+    let result = app.close_served(pool.as_deref(), target.as_ref()).await;
     app.record(&peer, "close-connections", &named.join(" "), result).map(Json)
 }
 
 impl App {
-    fn close_served(&self, pool: Option<&str>, address: Option<&TargetAddr>) -> Answer<Closed> {
+    async fn flows(&self, command: FlowCommand) -> Answer<FlowReport> {
+        let report = tokio::time::timeout(FLOWS_TIMEOUT, self.registry.connections().flows.ask(command));
+        let late = "a worker has not answered for its UDP flows in time; try again";
+        report.await.map_err(|_| Refusal::new(Reason::Overloaded, late))
+    }
+
+    async fn close_one(&self, id: ConnectionId) -> Answer<StatusCode> {
+        let is_closed = if id.is_flow() {
+            self.flows(FlowCommand::Close(id)).await?.count > 0
+        } else {
+            self.registry.connections().close(id)
+        };
+        let unknown = || Refusal::new(Reason::NotFound, format!("there is no connection {id}")).at("id");
+        is_closed.then_some(StatusCode::NO_CONTENT).ok_or_else(unknown)
+    }
+
+    async fn close_served(&self, pool: Option<&str>, address: Option<&TargetAddr>) -> Answer<Closed> {
         let pools = self.pools(pool)?;
         let targets = pools.iter().flat_map(|pool| &pool.targets);
         let meant = targets.filter(|target| address.is_none_or(|address| target.address == *address));
@@ -178,7 +196,9 @@ impl App {
         let connections = self.registry.connections();
         let open = connections.list().into_iter();
         let served = open.filter(|open| open.last_target.is_some_and(|target| meant.contains(&target)));
-        Ok(Closed { closed: served.filter(|served| connections.close(served.id)).count() })
+        let closed = served.filter(|served| connections.close(served.id)).count();
+        let flows = self.flows(FlowCommand::CloseServed(Arc::new(meant))).await?;
+        Ok(Closed { closed: closed + flows.count })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use evenkeel_base::TargetAddr;
+use evenkeel_base::{ProxyVersion, TargetAddr};
 
 use super::Placed;
 use super::loops::pools_of;
@@ -32,16 +32,12 @@ pub(super) fn check(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], listeners: &[Placed
             let message = format!("the pool {:?} is used by a UDP listener, but has TLS", placed.name);
             cx.problem(&placed.place, message, Some("remove `tls`".into()));
         }
-        if pool.shows_clients() {
+        if pool.send_proxy_protocol == Some(ProxyVersion::V1) {
             let message = format!(
-                "the pool {:?} is used by a UDP listener, which cannot show targets its clients",
+                "the pool {:?} is used by a UDP listener, but version 1 of the PROXY protocol is only for TCP",
                 placed.name
             );
-            cx.problem(
-                &placed.place,
-                message,
-                Some("remove `source = \"client\"` and `send_proxy_protocol`".into()),
-            );
+            cx.problem(&placed.place, message, Some("write send_proxy_protocol = \"v2\"".into()));
         }
         let asks_tcp = pool.health.as_ref().is_some_and(|health| {
             health.questions.iter().any(|one| one.check == Check::Tcp && one.port.is_none())

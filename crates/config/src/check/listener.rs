@@ -13,8 +13,8 @@ use super::secret::token;
 use super::{guard, jwt, policies, route, tls};
 use crate::address;
 use crate::checked::{
-    AccessList, Agent, FlowBy, HttpService, HttpSettings, Listener, OnDown, PathForm, Protocol, Proxies,
-    Service, TcpService, TunnelService, UdpService,
+    AccessList, Agent, FlowBy, HeaderOn, HttpService, HttpSettings, Listener, OnDown, PathForm, Protocol,
+    Proxies, Service, TcpService, TunnelService, UdpService,
 };
 use crate::keys::{self, AGENT, HTTP, Key, LISTENER, ProxyMode, TIMEOUTS, TUNNEL, UDP};
 use crate::read::{NamedTable, Reader};
@@ -139,8 +139,6 @@ fn udp(named: &NamedListener<'_>, uses: &mut Vec<PoolUse>) -> UdpService {
         LISTENER.rate_limit.untyped(),
         LISTENER.compress.untyped(),
         LISTENER.jwt.untyped(),
-        LISTENER.proxy_protocol.untyped(),
-        LISTENER.trusted.untyped(),
         LISTENER.tls.untyped(),
         LISTENER.route.untyped(),
         LISTENER.backlog.untyped(),
@@ -228,6 +226,7 @@ pub(crate) fn udp_settings(reader: &Reader<'_, keys::Udp>, idle_timeout: Option<
         flow: reader.word(UDP.flow).unwrap_or(FlowBy::Client),
         answers: reader.maybe(UDP.answers),
         on_down: reader.word(UDP.on_down).unwrap_or(OnDown::Move),
+        proxy_header: reader.word(UDP.proxy_header).unwrap_or(HeaderOn::First),
         max_sockets: reader.number(UDP.max_sockets),
         idle_timeout,
     }

@@ -92,6 +92,8 @@ pub struct UdpService {
     pub answers: Option<u32>,
     /// What becomes of a flow whose target goes down.
     pub on_down: OnDown,
+    /// Which datagrams get a PROXY header, if their pool sends one.
+    pub proxy_header: HeaderOn,
     /// The most sockets per worker towards one target.
     pub max_sockets: u32,
     /// A flow without a datagram in either direction ends after this time; `None`: never.
@@ -116,6 +118,15 @@ pub enum OnDown {
     Move,
     /// It waits for the target.
     Keep,
+}
+
+/// Which datagrams of a flow get a PROXY header.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeaderOn {
+    /// The first one that a target gets.
+    First,
+    /// All of them.
+    Every,
 }
 
 /// HTTP in all supported versions.

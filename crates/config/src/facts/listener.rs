@@ -79,6 +79,7 @@ fn udp(listener: &str, settings: &UdpService) -> Block {
     block.word(UDP.flow, settings.flow);
     block.maybe(UDP.answers, settings.answers);
     block.word(UDP.on_down, settings.on_down);
+    block.word(UDP.proxy_header, settings.proxy_header);
     block.number(UDP.max_sockets, settings.max_sockets);
     block
 }

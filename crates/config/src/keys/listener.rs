@@ -7,7 +7,7 @@ use super::define::table;
 use super::hold::*;
 use super::word::words;
 use super::{Compress, Jwt, Kind, RateLimit, Route, Secret, Table};
-use crate::checked::{Cipher, ClientPolicy, FlowBy, OnDown, PathForm, Protocol, TlsVersion};
+use crate::checked::{Cipher, ClientPolicy, FlowBy, HeaderOn, OnDown, PathForm, Protocol, TlsVersion};
 use crate::limits::{
     MAX_AGENT_CONNECTIONS, MAX_ALPN, MAX_ANSWERS, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES,
     MAX_CONNECTIONS, MAX_ENTRIES, MAX_HANDSHAKES, MAX_HEAD_BYTES, MAX_HEADER_FIELDS, MAX_NETWORKS,
@@ -45,7 +45,8 @@ table! {
     /// Whether connections begin with a PROXY header (version 1 or 2), in which a proxy in front tells the client's
     /// address. Access lists, limits, logs, affinity and targets then see that address. `accept`: a connection from a
     /// `trusted` address may begin with it; others are served as they are. Use `require` if the server speaks first, as
-    /// `accept` would wait for a header. `require`: everything without it is refused.
+    /// `accept` would wait for a header. `require`: everything without it is refused. UDP: a header of version 2 begins
+    /// the first datagram of a flow, or each one.
     proxy_protocol: ProxyMode = word().or_text("off");
     /// The addresses of the proxies whose headers are believed. Required for `proxy_protocol`, except on unix sockets,
     /// which have file permissions.
@@ -205,6 +206,10 @@ table! {
     /// target. `keep`: it stays. A flow also leaves a target that refuses its datagrams, and one that was removed or is
     /// draining and has stopped answering.
     on_down: OnDown = word().or_text("move");
+    /// Which datagrams begin with a PROXY header, if the pool has `send_proxy_protocol`. `first`: the first one of a flow,
+    /// and the first after it has moved. `every`: all, as name servers expect it. With `answers = 0`, all have it in any
+    /// case, since flows share a socket.
+    proxy_header: HeaderOn = word().or_text("first");
     /// The most sockets per worker. One socket can serve a flow of every target at the same time, so this is also
     /// the most flows per target and worker. Beyond that, a new one replaces another (`flow-replaced`).
     max_sockets: u32 = count(1, MAX_TARGET_SOCKETS).or(10_000);

@@ -6,8 +6,8 @@ use evenkeel_base::ProxyVersion;
 use evenkeel_wire::GrpcStatus;
 
 use crate::checked::{
-    Cipher, ClientPolicy, DnsCode, DnsRecord, FlowBy, LineFormat, LogField, LogFormat, LogLevel, LogTime,
-    OnDown, OnFilterError, OnNxdomain, PathForm, PoolProtocol, Protocol, Role, TlsVersion,
+    Cipher, ClientPolicy, DnsCode, DnsRecord, FlowBy, HeaderOn, LineFormat, LogField, LogFormat, LogLevel,
+    LogTime, OnDown, OnFilterError, OnNxdomain, PathForm, PoolProtocol, Protocol, Role, TlsVersion,
 };
 
 /// The type of a key whose value is one of several words.
@@ -163,6 +163,17 @@ impl Word for OnDown {
         match self {
             Self::Move => "move",
             Self::Keep => "keep",
+        }
+    }
+}
+
+impl Word for HeaderOn {
+    const ALL: &'static [Self] = &[Self::First, Self::Every];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::First => "first",
+            Self::Every => "every",
         }
     }
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 /// A client's address and port, and the address that it wrote to. IPv4 addresses are stored as in
 /// [`ClientKey`](crate::ClientKey).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FlowKey {
     client: [u8; 16],
     local: [u8; 16],

@@ -79,6 +79,8 @@ struct Envelope {
 pub struct Batch {
     bytes: Vec<u8>,
     arrived: Vec<Arrived>,
+    /// A copy of the slot that is being split.
+    joined: Vec<u8>,
     /// Separate, so that those for receiving need not be prepared each time.
     inbound: (Vec<Envelope>, Vec<mmsghdr>),
     outbound: (Vec<Envelope>, Vec<mmsghdr>),
@@ -114,7 +116,14 @@ impl Batch {
         // The envelopes do not move any more, since neither list ever changes its length.
         let (received, sent) = (headers(&mut inbound), headers(&mut outbound));
         let arrived = vec![Arrived::NOTHING; SLOTS];
-        Self { bytes, arrived, inbound: (inbound, received), outbound: (outbound, sent), dropped: None }
+        Self {
+            bytes,
+            arrived,
+            joined: Vec::new(),
+            inbound: (inbound, received),
+            outbound: (outbound, sent),
+            dropped: None,
+        }
     }
 
     /// A datagram.
@@ -125,6 +134,19 @@ impl Batch {
     /// Its content.
     pub fn bytes(&self, slot: usize) -> &[u8] {
         &self.bytes[slot * SLOT_BYTES..][..self.arrived[slot].len]
+    }
+
+    /// Replaces the first `taken` bytes of a single datagram. `false` if it would be too large; then it is unchanged.
+    pub fn replace(&mut self, slot: usize, taken: usize, with: &[u8]) -> bool {
+        let (bytes, old) = (&mut self.bytes[slot * SLOT_BYTES..][..SLOT_BYTES], self.arrived[slot].len);
+        let len = old - taken + with.len();
+        if len > SLOT_BYTES {
+            return false;
+        }
+        bytes.copy_within(taken..old, with.len());
+        bytes[..with.len()].copy_from_slice(with);
+        self.arrived[slot].len = len;
+        true
     }
 
     /// Marks a slot as several datagrams of this length.
@@ -228,13 +250,15 @@ impl Batch {
     /// Splits a slot with several datagrams: calls `each` for one after the other, as if it had arrived alone.
     pub fn one_by_one(&mut self, slot: usize, mut each: impl FnMut(&mut Self)) {
         let whole = self.arrived[slot];
-        let (start, segment) = (slot * SLOT_BYTES, usize::from(whole.segment).max(1));
-        for first in (0..whole.len).step_by(segment) {
-            let len = segment.min(whole.len - first);
-            self.bytes.copy_within(start + first..start + first + len, start);
-            self.arrived[slot] = Arrived { len, segment: 0, ..whole };
+        // `each` may make a datagram longer, which would overwrite the next one.
+        let mut joined = std::mem::take(&mut self.joined);
+        self.bytes(slot).clone_into(&mut joined);
+        for datagram in joined.chunks(usize::from(whole.segment).max(1)) {
+            self.arrived[slot] = Arrived { len: 0, segment: 0, ..whole };
+            self.replace(slot, 0, datagram);
             each(self);
         }
+        self.joined = joined;
         self.arrived[slot] = whole;
     }
 

@@ -32,7 +32,7 @@ const LISTENER_BYTES: usize = 4 << 20;
 #[derive(Debug)]
 pub struct DatagramListener {
     socket: AsyncFd<OwnedFd>,
-    is_ipv6: bool,
+    local: SocketAddr,
 }
 
 /// Binds one of a listener's sockets.
@@ -78,9 +78,14 @@ fn open(address: SocketAddr) -> io::Result<Socket> {
 impl DatagramListener {
     /// Takes over a UDP socket on this worker.
     pub fn serve(socket: std::net::UdpSocket) -> io::Result<Self> {
-        let is_ipv6 = socket.local_addr()?.is_ipv6();
+        let local = socket.local_addr()?;
         let socket = sys::watched(OwnedFd::from(socket), Interest::READABLE)?;
-        Ok(Self { socket, is_ipv6 })
+        Ok(Self { socket, local })
+    }
+
+    /// The address that it is bound to.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local
     }
 
     /// A second descriptor of the socket, for another process.
@@ -108,7 +113,7 @@ impl DatagramListener {
 
     /// Sends datagrams; `failed` is called for each that could not be sent.
     pub fn send(&self, batch: &mut Batch, parcels: &[Parcel], failed: impl FnMut(&Parcel, Reason)) {
-        send(self.socket.get_ref().as_fd(), self.is_ipv6, batch, parcels, failed);
+        send(self.socket.get_ref().as_fd(), self.local.is_ipv6(), batch, parcels, failed);
     }
 }
 

@@ -25,6 +25,14 @@ pub struct TargetSocket {
 }
 
 impl TargetSocket {
+    /// Lets it send from any address, such as that of a client.
+    ///
+    /// # Errors
+    /// `PermissionDenied` without the capability `CAP_NET_ADMIN`.
+    pub fn make_transparent(&self) -> io::Result<()> {
+        sys::bind_any_address(self.socket.as_fd(), !self.is_ipv6)
+    }
+
     /// Sends datagrams; `failed` is called for each that could not be sent.
     pub fn send(&self, batch: &mut Batch, parcels: &[Parcel], failed: impl FnMut(&Parcel, Reason)) {
         super::send(self.socket.as_fd(), self.is_ipv6, batch, parcels, failed);

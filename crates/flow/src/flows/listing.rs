@@ -1,0 +1,43 @@
+//! The flows one by one, for operators.
+
+use std::time::Duration;
+
+use super::{FlowId, Flows};
+
+/// What a flow has done so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Summary {
+    /// When it began.
+    pub began: Duration,
+    /// Datagrams from the client.
+    pub questions: u32,
+    /// Bytes from the client.
+    pub bytes_in: u64,
+    /// Bytes to the client.
+    pub bytes_out: u64,
+}
+
+impl<T> Flows<T> {
+    /// All flows, in an order in which each may be ended before the next one is used.
+    pub fn ids(&self) -> impl Iterator<Item = FlowId> + use<T> {
+        (0..self.len() as u32).rev().map(FlowId)
+    }
+
+    /// A number of 48 bits that identifies a flow for as long as it lasts. It is computed, and takes no memory.
+    pub fn serial(&self, flow: FlowId) -> u64 {
+        let record = self.records.at(flow.0);
+        serial(record.key.hash(self.seed), record.began_ns)
+    }
+
+    /// What a flow has done so far.
+    pub fn summary(&self, flow: FlowId) -> Summary {
+        let record = self.records.at(flow.0);
+        let (questions, bytes_in, bytes_out) = (record.questions, record.bytes_in, record.bytes_out);
+        Summary { began: Duration::from_nanos(record.began_ns), questions, bytes_in, bytes_out }
+    }
+}
+
+/// Hashed again, since targets get to see it, and must learn nothing about the index.
+pub(super) fn serial(key_hash: u64, began_ns: u64) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(&began_ns.to_ne_bytes(), key_hash) >> 16
+}

@@ -1,0 +1,87 @@
+//! Flows of datagrams in the list of connections. There may be a million, so they have no entries of their own: the
+//! workers are asked for them.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use evenkeel_base::{TargetId, WorkerId};
+use tokio::sync::mpsc;
+
+use super::{ConnectionId, ConnectionView};
+
+/// How many requests may wait for one table.
+const PENDING: usize = 8;
+/// In the number of a connection: it is a flow. Connections are never counted that far.
+const FLOW: u64 = 1 << 48;
+
+impl ConnectionId {
+    /// The identity of a flow, by its serial number of 48 bits.
+    pub fn of_flow(worker: WorkerId, serial: u64) -> Self {
+        Self { worker: worker.0, count: FLOW | serial }
+    }
+
+    /// Whether it identifies a flow.
+    pub fn is_flow(self) -> bool {
+        self.count & FLOW != 0
+    }
+}
+
+/// What an operator wants of flows.
+#[derive(Debug, Clone)]
+pub enum FlowCommand {
+    /// List at most so many.
+    List(usize),
+    /// End this one.
+    Close(ConnectionId),
+    /// End all that these targets serve.
+    CloseServed(Arc<HashSet<TargetId>>),
+}
+
+/// The result of a [`FlowCommand`].
+#[derive(Debug, Default)]
+pub struct FlowReport {
+    /// How many flows there are, or how many were ended.
+    pub count: usize,
+    /// The flows that were asked for.
+    pub listed: Vec<ConnectionView>,
+}
+
+/// A command, and where to send its result.
+pub type FlowRequest = (FlowCommand, mpsc::Sender<FlowReport>);
+
+/// The flow tables of all sockets and workers.
+#[derive(Debug, Default)]
+pub struct FlowTables(Mutex<Vec<mpsc::Sender<FlowRequest>>>);
+
+impl FlowTables {
+    /// Adds a table, until the receiver of its requests is dropped.
+    pub fn register(&self) -> mpsc::Receiver<FlowRequest> {
+        let (sender, requests) = mpsc::channel(PENDING);
+        let mut tables = self.lock();
+        tables.retain(|table| !table.is_closed());
+        tables.push(sender);
+        requests
+    }
+
+    /// Has one table after the other carry out a command. There is no timeout; the caller must set one.
+    pub async fn ask(&self, mut command: FlowCommand) -> FlowReport {
+        let tables = self.lock().clone();
+        let mut sum = FlowReport::default();
+        for table in tables {
+            let (reply, mut replies) = mpsc::channel(1);
+            // A table that has just gone drops the request, and has no flows.
+            let _ = table.send((command.clone(), reply)).await;
+            let Some(report) = replies.recv().await else { continue };
+            if let FlowCommand::List(left) = &mut command {
+                *left = left.saturating_sub(report.listed.len());
+            }
+            sum.count += report.count;
+            sum.listed.extend(report.listed);
+        }
+        sum
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<mpsc::Sender<FlowRequest>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,98 @@
+//! PROXY headers in front of datagrams: those of proxies are taken off, and ours put on.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use evenkeel_base::{ProxyVersion, Reason};
+use evenkeel_config::HeaderOn;
+use evenkeel_flow::{FlowId, FlowKey};
+use evenkeel_net::datagram::{Arrived, Batch};
+use evenkeel_state::own_id;
+use evenkeel_wire::{ProxyHeader, read_datagram_header, write_proxy_header};
+
+use crate::proxied::Proxied;
+use crate::serving::Serving;
+
+/// Room for three numbers of 64 bits.
+const ID_BYTES: usize = 64;
+
+impl Serving {
+    /// Takes the header off a datagram, and returns for whom a trusted proxy has sent it. `None`: its sender is the client.
+    pub(crate) fn take_header(
+        &mut self,
+        batch: &mut Batch,
+        slot: usize,
+    ) -> Result<Option<Rc<Proxied>>, Reason> {
+        let Some(proxies) = self.view.as_ref().and_then(|view| view.config.proxies.as_ref()) else {
+            return Ok(None);
+        };
+        let Arrived { from, to, .. } = batch.arrived(slot);
+        if !proxies.trusts(Some(from.ip())) {
+            return if proxies.is_required { Err(Reason::ProxyNotTrusted) } else { Ok(None) };
+        }
+        let port = FlowKey::new(from, to);
+        let Some((header, len)) = read_datagram_header(batch.bytes(slot))? else {
+            return match self.proxied.latest(&port) {
+                None if proxies.is_required => Err(Reason::ProxyHeaderMissing),
+                latest => Ok(latest),
+            };
+        };
+        let client = self.proxied.read(&port, &header);
+        batch.replace(slot, len, &[]);
+        Ok(Some(client))
+    }
+
+    /// The client of a flow, even if its datagrams come through a proxy.
+    pub(crate) fn client(&self, flow: FlowId) -> SocketAddr {
+        let key = self.flows.key(flow);
+        self.proxied.of(&key).map_or(key.client(), |proxied| proxied.client)
+    }
+
+    /// Puts our header in front of a datagram, if the target needs it there. `false` if there is no room for it.
+    pub(crate) fn add_header(&mut self, batch: &mut Batch, flow: FlowId, slot: usize) -> bool {
+        let is_needed = self.settings.proxy_header == Some(HeaderOn::Every)
+            || !self.flows.payload(flow).is_introduced
+            // The target would take the client's own header for ours, and believe it.
+            || read_datagram_header(batch.bytes(slot)) != Ok(None);
+        if !is_needed {
+            return true;
+        }
+        let is_added = batch.replace(slot, 0, self.header(flow));
+        self.flows.payload_mut(flow).is_introduced |= is_added;
+        is_added
+    }
+
+    /// Makes a datagram that did not arrive what its client had sent. `false` if it is that of another flow.
+    pub(crate) fn remove_header(&mut self, batch: &mut Batch, flow: FlowId, slot: usize) -> bool {
+        if self.settings.proxy_header.is_none() || read_datagram_header(batch.bytes(slot)) == Ok(None) {
+            return true;
+        }
+        self.flows.payload_mut(flow).is_introduced = false;
+        let header = self.header(flow);
+        batch.bytes(slot).starts_with(header) && batch.replace(slot, header.len(), &[])
+    }
+
+    fn header(&mut self, flow: FlowId) -> &[u8] {
+        let key = self.flows.key(flow);
+        let mut local = self.door.socket.local_addr();
+        if !key.local().is_unspecified() {
+            local.set_ip(key.local());
+        }
+        let mut id = std::io::Cursor::new([0; ID_BYTES]);
+        let _ = write!(id, "{}", own_id(self.id(flow)));
+        let id = &id.get_ref()[..id.position() as usize];
+        let proxied = self.proxied.of(&key);
+        let told = proxied.map(|proxied| &proxied.introduction);
+        let header = ProxyHeader {
+            ends: Some((self.client(flow), told.and_then(|told| told.to).unwrap_or(local))),
+            is_datagram: true,
+            authority: proxied.and_then(|proxied| proxied.authority.as_deref()),
+            unique_id: told.and_then(|told| told.unique_id.as_deref()).or(Some(id)),
+            ..ProxyHeader::default()
+        };
+        self.header.clear();
+        write_proxy_header(&mut self.header, ProxyVersion::V2, &header);
+        &self.header
+    }
+}
