@@ -241,6 +241,7 @@ impl Around {
                 let by_header = web("rate_limit = { rate = '1/h', key = 'header:x-canary' }");
                 from(by_address, by_header, |world| world.ask(FITTING).status == 200)
             }
+            key if key.starts_with("dns.") => self.zones(key),
             key if key.contains("jwt") => self.jwt(key)?,
             key if key.starts_with("agent.") => self.agent(key),
             key if key.starts_with("tunnel.") => self.tunnel(key),

@@ -17,3 +17,4 @@ mod listing;
 mod moves;
 mod proxied;
 mod relay;
+mod zones;

@@ -33,7 +33,7 @@ fn status(reason: Reason) -> StatusCode {
         // reason must be given a status.
         #[rustfmt::skip]
         R::Finished | R::ClientClosed | R::ClientReset | R::TargetClosed | R::TargetReset | R::IdleTimeout |
-        R::ClosedByAdmin | R::FlowReplaced | R::BadSource | R::DatagramTooLarge | R::UnexpectedAnswer | R::BadRequestLine | R::TlsNotExpected | R::PlainHttpOnTls | R::TlsFailed |
+        R::ClosedByAdmin | R::FlowReplaced | R::BadSource | R::BadQuery | R::ZoneUnknown | R::NameUnknown | R::DatagramTooLarge | R::UnexpectedAnswer | R::BadRequestLine | R::TlsNotExpected | R::PlainHttpOnTls | R::TlsFailed |
         R::TlsTimeout | R::BadMethod | R::BadTarget | R::BadVersion | R::BadHeaderName | R::BadHeaderValue |
         R::SpaceBeforeColon | R::FoldedHeader | R::BareLineFeed | R::BareCarriageReturn | R::Http1Required | R::StreamRefused |
         R::ConflictingFraming | R::BadContentLength | R::BadTransferEncoding | R::UnsupportedCoding |

@@ -113,5 +113,14 @@ fn routes(snapshot: &Snapshot) -> Vec<ListenerRoute> {
         let pools = route.action.pools().map(ToString::to_string).collect();
         ListenerRoute { listener: listener.name.to_string(), when, action, pools }
     });
-    shown.collect()
+    // The names of a DNS listener lead to pools as routes do.
+    let names = snapshot.config.listeners.iter().flat_map(|listener| {
+        listener.dns().into_iter().flat_map(|dns| &dns.names).map(|one| ListenerRoute {
+            listener: listener.name.to_string(),
+            when: one.name.clone(),
+            action: format!("pool {}", one.pool),
+            pools: vec![one.pool.to_string()],
+        })
+    });
+    shown.chain(names).collect()
 }

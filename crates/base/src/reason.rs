@@ -94,6 +94,9 @@ reasons! {
     MethodRefused "method-refused" "CONNECT and TRACE are not proxied.";
     AddressDenied "address-denied" "The listener or the route does not admit the client's address.";
     BadSource "bad-source" "The datagram came from a broadcast, multicast or unspecified address, or from port 0.";
+    BadQuery "bad-query" "The DNS message is malformed, is no query, or asks for something that is not supported.";
+    ZoneUnknown "zone-unknown" "The DNS query is for a name outside of the listener's zones.";
+    NameUnknown "name-unknown" "The DNS query is for a name that its zone does not have.";
     DatagramTooLarge "datagram-too-large" "The datagram is larger than the network towards its receiver allows.";
     RateLimited "rate-limited" "The client has made more requests than its rate limit allows.";
     CredentialsMissing "credentials-missing" "The route requires a password or a token, and the request has none.";

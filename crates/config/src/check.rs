@@ -29,6 +29,7 @@ mod tls;
 mod top;
 mod totals;
 mod vrrp;
+mod zones;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -76,6 +77,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
     loops::check(cx, &pools, &listeners);
     spoken::check(cx, &pools, &listeners);
     datagrams::check(cx, &pools, &listeners);
+    zones::check(cx, &pools, &listeners);
     aside::check(cx, &pools, &listeners);
 
     let config = Config {

@@ -14,6 +14,7 @@ mod telemetry;
 mod tls;
 mod top;
 mod vrrp;
+mod zones;
 
 pub use aside::*;
 pub use discover::*;
@@ -29,3 +30,4 @@ pub use telemetry::*;
 pub use tls::*;
 pub use top::*;
 pub use vrrp::*;
+pub use zones::*;

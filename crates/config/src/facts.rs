@@ -10,6 +10,7 @@ mod policies;
 mod pool;
 mod top;
 mod vrrp;
+mod zones;
 
 use std::time::Duration;
 

@@ -21,6 +21,7 @@ mod telemetry;
 mod top;
 mod vrrp;
 mod word;
+mod zones;
 
 pub(crate) use aside::*;
 pub(crate) use compress::*;
@@ -39,6 +40,7 @@ pub(crate) use telemetry::*;
 pub(crate) use top::*;
 pub(crate) use vrrp::*;
 pub(crate) use word::{Asking, ProxyMode, Word};
+pub(crate) use zones::*;
 
 /// All sections, parents before children, in the order of the manual. One that several tables have appears once.
 pub(crate) fn sections() -> Vec<&'static Section> {

@@ -57,6 +57,10 @@ pub const MAX_ORDER: u64 = 100;
 
 /// The most entries of any other list: methods, headers, statuses, name servers.
 pub const MAX_ENTRIES: usize = 64;
+/// The most names of a DNS listener. A query for an unknown name is compared with all of them.
+pub const MAX_DNS_NAMES: usize = 1_024;
+/// The most records in a DNS answer.
+pub const MAX_DNS_ANSWERS: u64 = 64;
 
 /// The most headers in a line of the access log, since each is searched for in every request.
 pub const MAX_LOG_HEADERS: usize = 32;

@@ -57,7 +57,7 @@ impl Shared {
     ) -> Self {
         let (doors, reach) = (Doors::new(&worker), tunnel.reach());
         Self {
-            udp: evenkeel_udp::Plane::new(&worker),
+            udp: evenkeel_udp::Plane::new(&worker, evenkeel_dns::answer_datagram),
             worker,
             tcp: evenkeel_tcp::Plane::new(buffers.clone(), reach.clone(), doors.clone()),
             http: evenkeel_http::Plane::new(buffers.clone(), reach),
@@ -160,6 +160,7 @@ impl Shared {
         let cell = admitted.live.cell();
         let abort = match admitted.view.config.protocol() {
             Protocol::Tcp => self.track(self.tcp.serve(admitted, stream)),
+            Protocol::Dns => self.track(evenkeel_dns::serve(admitted, stream, self.buffers.buffer(), drain)),
             Protocol::Http => self.track(self.http.serve(admitted, stream, drain)),
             Protocol::Tunnel => self.track(self.tunnel.serve(admitted, stream, drain)),
             // A reload has just given the listener this protocol; its former clients are let go.
@@ -258,7 +259,7 @@ impl Shared {
         match protocol {
             Protocol::Http => {}
             Protocol::Tunnel => return self.tunnel.refuse(&visit, &stream, reason),
-            Protocol::Tcp | Protocol::Udp => return self.tcp.refuse(&visit, &stream, reason),
+            Protocol::Tcp | Protocol::Udp | Protocol::Dns => return self.tcp.refuse(&visit, &stream, reason),
         }
         let (shared, refusal) = (Rc::clone(self), self.http.refuse(visit, stream, reason));
         self.refusals.set(self.refusals.get() + 1);

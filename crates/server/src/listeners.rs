@@ -5,7 +5,7 @@
 //! and two listeners that swap addresses swap sockets, so a client who connects meanwhile is accepted by one
 //! or the other. Closing a socket and opening a new one would refuse the clients in between.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
@@ -163,7 +163,16 @@ impl Listeners {
 
     /// The addresses that each listener really listens on, sorted by name.
     pub(crate) fn bound(&self) -> Vec<(ListenerName, Vec<BindAddr>)> {
-        let addresses = |held: &Held| held.sockets.values().map(|served| served.at.address.clone()).collect();
+        let addresses = |held: &Held| {
+            // A DNS listener has each for TCP and for UDP.
+            let mut seen = HashSet::new();
+            held.sockets
+                .values()
+                .map(|served| &served.at.address)
+                .filter(|at| seen.insert(*at))
+                .cloned()
+                .collect()
+        };
         let mut bound: Vec<_> =
             self.held.iter().map(|(name, held)| (name.clone(), addresses(held))).collect();
         bound.sort();

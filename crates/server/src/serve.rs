@@ -208,6 +208,7 @@ impl Serving {
                 (None, 1) => "1 route".to_owned(),
                 (None, routes) => format!("{routes} routes"),
             };
+            let to = listener.dns().map_or(to, |dns| format!("names in {}", dns.zones.join(", ")));
             let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
             listening.push(format!("{name} on {} → {to}", addresses.join(", ")));
         }

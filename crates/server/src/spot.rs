@@ -17,11 +17,14 @@ pub(crate) struct Spot {
 impl Spot {
     /// Where this listener wants to be.
     pub(crate) fn all(listener: &Listener) -> impl Iterator<Item = Self> + '_ {
-        let transport = match listener.protocol() {
-            Protocol::Udp => Transport::Datagram,
-            Protocol::Tcp | Protocol::Http | Protocol::Tunnel => Transport::Stream,
+        let transports: &[Transport] = match listener.protocol() {
+            Protocol::Udp => &[Transport::Datagram],
+            Protocol::Dns => &[Transport::Stream, Transport::Datagram],
+            Protocol::Tcp | Protocol::Http | Protocol::Tunnel => &[Transport::Stream],
         };
-        listener.bind.iter().map(move |address| Self { transport, address: address.clone() })
+        listener.bind.iter().flat_map(move |address| {
+            transports.iter().map(move |&transport| Self { transport, address: address.clone() })
+        })
     }
 
     /// `None` for a unix socket.

@@ -94,10 +94,10 @@ pub(crate) enum Refused {
 }
 
 /// What the balancing algorithms may ask about slots.
-struct PoolLoads<'p> {
-    pool: &'p Pool,
-    tried: &'p Tried,
-    now: Duration,
+pub(crate) struct PoolLoads<'p> {
+    pub(crate) pool: &'p Pool,
+    pub(crate) tried: &'p Tried,
+    pub(crate) now: Duration,
 }
 
 impl PoolLoads<'_> {

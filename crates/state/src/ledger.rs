@@ -150,6 +150,7 @@ impl std::error::Error for RegistryError {}
 struct Compiled {
     of: Arc<evenkeel_config::Listener>,
     table: Arc<RouteTable>,
+    zones: Option<Arc<crate::referral::ZonesLive>>,
     /// The policies of each route.
     parts: Arc<[Option<Arc<Parts>>]>,
     /// Those of requests that match no route.

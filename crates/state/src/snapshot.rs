@@ -18,6 +18,7 @@ use crate::clients::ClientTables;
 use crate::guard::RateLimiter;
 use crate::plan::{RouteAction, RoutePlan};
 use crate::pool::Pool;
+use crate::referral::Zones;
 use crate::tokens::KeySet;
 
 /// Everything a plane needs to know, at one moment.
@@ -60,6 +61,8 @@ pub struct ListenerView {
     pub live: Arc<ListenerLive>,
     /// Finds the route of a request.
     pub table: Arc<RouteTable>,
+    /// The pools behind the names of a DNS listener.
+    pub zones: Option<Zones>,
     /// How many of the traces that begin here are reported; `None`: requests are not traced.
     pub tracing: Option<Sample>,
     /// In the order of the configuration.

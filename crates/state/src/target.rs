@@ -228,6 +228,8 @@ pub struct TargetLive {
     pub(crate) broken_in_a_row: AtomicU32,
     /// Why the last try failed, as an index of [`Reason::ALL`].
     last_failure: AtomicU32,
+    /// The last generation in which it was up; kept only for pools of DNS listeners.
+    pub(crate) last_available: AtomicU64,
     /// For `peak-ewma`.
     pub(crate) latency: KnownLatency,
     /// See [`UNPROVED`].
@@ -244,6 +246,7 @@ impl TargetLive {
             failures_in_a_row: AtomicU32::new(0),
             broken_in_a_row: AtomicU32::new(0),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
+            last_available: AtomicU64::new(0),
             latency: KnownLatency::default(),
             proof: AtomicU8::new(UNPROVED),
             fault: ArcSwapOption::empty(),

@@ -76,7 +76,7 @@ impl Serving {
         }
     }
 
-    fn send_answers(&mut self, batch: &mut Batch, filled: &mut usize) {
+    pub(crate) fn send_answers(&mut self, batch: &mut Batch, filled: &mut usize) {
         *filled = 0;
         if self.parcels.is_empty() {
             return;

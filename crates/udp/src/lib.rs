@@ -14,8 +14,10 @@ mod headers;
 mod plane;
 mod proxied;
 mod questions;
+mod responding;
 mod serving;
 mod upstream;
 
 pub use door::{Closing, Door};
 pub use plane::Plane;
+pub use serving::Responder;

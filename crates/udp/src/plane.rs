@@ -10,7 +10,7 @@ use evenkeel_net::datagram::Batch;
 use evenkeel_state::Worker;
 
 use crate::door::Door;
-use crate::serving::Serving;
+use crate::serving::{Responder, Serving};
 
 /// The UDP plane of one worker.
 #[derive(Debug)]
@@ -19,14 +19,15 @@ pub struct Plane(Rc<Shared>);
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) worker: Rc<Worker>,
+    responder: Responder,
     /// Used by whichever socket has datagrams, and made for the first of them.
     batch: RefCell<Option<Batch>>,
 }
 
 impl Plane {
     /// A plane for this worker.
-    pub fn new(worker: &Rc<Worker>) -> Self {
-        Self(Rc::new(Shared { worker: Rc::clone(worker), batch: RefCell::default() }))
+    pub fn new(worker: &Rc<Worker>, responder: Responder) -> Self {
+        Self(Rc::new(Shared { worker: Rc::clone(worker), responder, batch: RefCell::default() }))
     }
 
     /// Serves a socket until it is closed and its flows have ended.
@@ -35,7 +36,7 @@ impl Plane {
     /// If the kernel has no resources for it.
     pub fn serve(&self, door: Rc<Door>) -> std::io::Result<impl Future<Output = ()> + use<>> {
         let shared = Rc::clone(&self.0);
-        let mut serving = Serving::new(&shared.worker, Rc::clone(&door))?;
+        let mut serving = Serving::new(&shared.worker, Rc::clone(&door), shared.responder)?;
         Ok(poll_fn(move |cx| {
             let mut batch = shared.batch.borrow_mut();
             let batch = batch.get_or_insert_default();
@@ -44,7 +45,7 @@ impl Plane {
                 // A bug, which has been reported. It costs the flows of this socket, but not the socket.
                 Err(_) => {
                     serving.count_panic();
-                    if let Ok(fresh) = Serving::new(&shared.worker, Rc::clone(&door)) {
+                    if let Ok(fresh) = Serving::new(&shared.worker, Rc::clone(&door), shared.responder) {
                         serving = fresh;
                     }
                     cx.waker().wake_by_ref();

@@ -41,6 +41,10 @@ impl Serving {
             self.drop_datagrams(Reason::Overloaded, dropped.wrapping_sub(self.dropped));
             self.dropped = dropped;
         }
+        if self.view.as_ref().is_some_and(|view| view.config.udp().is_none()) {
+            self.respond(batch, count);
+            return Poll::Ready(());
+        }
         let now = evenkeel_state::uptime();
         for slot in 0..count {
             let arrived = batch.arrived(slot);

@@ -10,7 +10,7 @@ use evenkeel_config::{FlowBy, HeaderOn, OnDown, UdpService};
 use evenkeel_flow::{Ended, FlowTerms, Flows};
 use evenkeel_net::datagram::{Batch, Parcel, Readiness};
 use evenkeel_net::{DrainWatch, rt};
-use evenkeel_state::{FlowRequest, ListenerCell, View, Worker, uptime};
+use evenkeel_state::{FlowRequest, ListenerCell, View, Visit, Worker, uptime};
 
 use crate::door::{Closing, Door};
 use crate::flow::{Held, close};
@@ -28,7 +28,11 @@ const STARVED_PAUSE: Duration = Duration::from_millis(50);
 /// Nothing to do until something arrives.
 const FAR: Duration = Duration::from_secs(3600);
 
+/// What answers a datagram for a listener that does not relay them, such as a DNS listener.
+pub type Responder = fn(&Visit, &[u8]) -> Option<Vec<u8>>;
+
 pub(crate) struct Serving {
+    pub(crate) responder: Responder,
     pub(crate) worker: Rc<Worker>,
     pub(crate) door: Rc<Door>,
     pub(crate) ending: DrainWatch,
@@ -73,10 +77,11 @@ pub(crate) struct Settings {
 }
 
 impl Serving {
-    pub(crate) fn new(worker: &Rc<Worker>, door: Rc<Door>) -> io::Result<Self> {
+    pub(crate) fn new(worker: &Rc<Worker>, door: Rc<Door>, responder: Responder) -> io::Result<Self> {
         let terms = FlowTerms { idle: None, answers: None, sockets: 1 };
         let view = worker.view(&door.listener());
         let mut serving = Self {
+            responder,
             worker: Rc::clone(worker),
             ending: door.ending.signal().watch(),
             end: None,
@@ -174,6 +179,13 @@ impl Serving {
             return;
         } else if let Some(view) = &mut self.view {
             self.worker.renew(view);
+            // Both protocols use this socket.
+            let receives = |new: &View| new.config.udp().is_some() || new.config.dns().is_some();
+            if view.is_superseded()
+                && let Some(new) = self.worker.view(&view.config.name).filter(receives)
+            {
+                *view = new;
+            }
         }
         self.adopt();
     }

@@ -44,6 +44,22 @@ impl Around {
         Trial { before: of(connect), after: of(&after), effect: Effect::Told }
     }
 
+    pub(super) fn zones(&self, key: &str) -> Trial {
+        let value = match key {
+            "dns.zones" => "['a', 'c']",
+            "dns.names" => "{ a = 'other' }",
+            "dns.ttl" => "'7s'",
+            "dns.on_all_down" => "'servfail'",
+            "dns.max_answers" | "dns.responses_per_second" => "7",
+            _ => "'a'",
+        };
+        let head = "[listener.ns]\nbind = '127.0.0.1:0'\nprotocol = 'dns'\n";
+        let lines = [head, "dns.zones = 'a'\n", "dns.nameservers = 'b'\n", "dns.names = { a = 'app' }\n"];
+        let others: String = lines.into_iter().filter(|line| !line.starts_with(&format!("{key} "))).collect();
+        let after = self.base().more(format!("{others}{key} = {value}"));
+        Trial { before: self.base().more(lines.concat()), after, effect: Effect::Told }
+    }
+
     pub(super) fn tunnel(&self, key: &str) -> Trial {
         let token = if key.ends_with("env") { "env = 'TOKEN'" } else { "file = '{dir}/token'" };
         let of = |lines: &str| format!("[listener.more]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'\n{lines}");

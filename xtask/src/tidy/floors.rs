@@ -24,6 +24,7 @@ pub(super) const GRANTED: &[(&str, &str)] = &[
     ("state", "arc-swap jiff tokio"),
     ("net", "libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls"),
     ("http", "bytes data-encoding h2 http httpdate"),
+    ("dns", "hickory-proto ipnet"),
     ("probe", "bytes fallible-iterator h2 hickory-resolver http postgres-protocol rustix tokio"),
     ("discover", "hickory-resolver http-body-util hyper hyper-util serde_json tokio"),
     ("vrrp", "tokio"),

@@ -104,7 +104,7 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
 }
 
 /// A name as resolvers accept it; empty for the root.
-fn is_domain(name: &str) -> bool {
+pub(super) fn is_domain(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_*".contains(&b))

@@ -90,7 +90,12 @@ fn service(
     uses: &mut Vec<PoolUse>,
 ) -> Option<Service> {
     let reader = &named.reader;
+    if reader.has(LISTENER.dns) && protocol.is_some_and(|protocol| protocol != Protocol::Dns) {
+        let advice = "write protocol = \"dns\", or remove it";
+        reader.conflict(LISTENER.dns, "`dns` is only for protocol = \"dns\"", advice);
+    }
     match protocol {
+        Some(Protocol::Dns) => super::zones::read(reader, uses).map(|dns| Service::Dns(dns.into())),
         Some(Protocol::Tcp) => tcp(named, uses).map(Service::Tcp),
         Some(Protocol::Udp) => Some(Service::Udp(udp(named, uses))),
         Some(Protocol::Tunnel) => Some(Service::Tunnel(tunnel(reader))),
@@ -284,7 +289,7 @@ pub(crate) fn idle_timeout(reader: &ListenerReader<'_>) -> Option<Duration> {
 }
 
 fn addresses(named: &NamedListener<'_>, protocol: Option<Protocol>, binds: &mut Vec<Bind>) -> Vec<BindAddr> {
-    let is_udp = protocol == Some(Protocol::Udp);
+    let is_udp = matches!(protocol, Some(Protocol::Udp | Protocol::Dns));
     if named.reader.has(LISTENER.agent) && !named.reader.has(LISTENER.bind) {
         return Vec::new();
     }
@@ -301,6 +306,10 @@ fn addresses(named: &NamedListener<'_>, protocol: Option<Protocol>, binds: &mut 
                 entry.problem("a UDP listener cannot use a unix socket", Some(advice.into()));
             }
             let (owner, place) = (format!("listener {:?}", named.name), Some(entry.place));
+            if protocol == Some(Protocol::Dns) {
+                let (owner, place) = (owner.clone(), place.clone());
+                binds.push(Bind { address: address.clone(), is_udp: false, owner, place });
+            }
             binds.push(Bind { address: address.clone(), is_udp, owner, place });
             all.push(address);
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel_base::{BindAddr, ListenerName, PoolName};
 use ipnet::IpNet;
 
-use super::{Endpoint, Jwt, Policies, RateLimit, Route, Secret, SecretFrom, Tls};
+use super::{DnsService, Endpoint, Jwt, Policies, RateLimit, Route, Secret, SecretFrom, Tls};
 
 /// `[listener.NAME]`: the settings that are common to all protocols.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub enum Service {
     Tcp(TcpService),
     /// `protocol = "http"`. Shared, so that a connection can keep it.
     Http(Arc<HttpService>),
+    /// `protocol = "dns"`.
+    Dns(Arc<DnsService>),
     /// `protocol = "udp"`.
     Udp(UdpService),
     /// `protocol = "tunnel"`.
@@ -155,6 +157,8 @@ pub enum Protocol {
     Tcp,
     /// See [`HttpService`].
     Http,
+    /// See [`DnsService`].
+    Dns,
     /// See [`UdpService`].
     Udp,
     /// See [`TunnelService`].
@@ -167,6 +171,7 @@ impl Protocol {
         match self {
             Self::Tcp => "tcp",
             Self::Http => "http",
+            Self::Dns => "dns",
             Self::Udp => "udp",
             Self::Tunnel => "tunnel",
         }
@@ -175,7 +180,7 @@ impl Protocol {
     /// The default protocols offered inside TLS, by their ALPN names.
     pub const fn alpn(self) -> &'static [&'static str] {
         match self {
-            Self::Tcp | Self::Udp => &[],
+            Self::Tcp | Self::Udp | Self::Dns => &[],
             Self::Http => &["h2", "http/1.1"],
             Self::Tunnel => &["http/1.1"],
         }
@@ -188,6 +193,7 @@ impl Listener {
         match self.service {
             Service::Tcp(_) => Protocol::Tcp,
             Service::Http(_) => Protocol::Http,
+            Service::Dns(_) => Protocol::Dns,
             Service::Udp(_) => Protocol::Udp,
             Service::Tunnel(_) => Protocol::Tunnel,
         }
@@ -198,6 +204,7 @@ impl Listener {
         match &self.service {
             Service::Tcp(tcp) => tcp.pool.as_ref(),
             Service::Http(http) => http.pool.as_ref(),
+            Service::Dns(_) => None,
             Service::Udp(udp) => udp.pool.as_ref(),
             Service::Tunnel(_) => None,
         }
@@ -208,7 +215,7 @@ impl Listener {
         match &self.service {
             Service::Tcp(tcp) => &tcp.routes,
             Service::Http(http) => &http.routes,
-            Service::Udp(_) | Service::Tunnel(_) => &[],
+            Service::Dns(_) | Service::Udp(_) | Service::Tunnel(_) => &[],
         }
     }
 
@@ -217,6 +224,7 @@ impl Listener {
         match &self.service {
             Service::Tcp(tcp) => tcp.idle_timeout,
             Service::Http(http) => http.idle_timeout,
+            Service::Dns(_) => None,
             Service::Udp(udp) => udp.idle_timeout,
             Service::Tunnel(_) => None,
         }
@@ -232,6 +240,14 @@ impl Listener {
     pub fn http(&self) -> Option<&HttpService> {
         match &self.service {
             Service::Http(http) => Some(http),
+            _ => None,
+        }
+    }
+
+    /// The settings that only DNS listeners have.
+    pub fn dns(&self) -> Option<&DnsService> {
+        match &self.service {
+            Service::Dns(dns) => Some(dns),
             _ => None,
         }
     }

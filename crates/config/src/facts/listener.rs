@@ -33,7 +33,7 @@ pub(crate) fn listener(listener: &Listener) -> Vec<Block> {
     block.number(LISTENER.max_connections, listener.max_connections);
     block.number(LISTENER.backlog, listener.backlog);
     block.flag(LISTENER.defer_accept, listener.defer_accept);
-    if listener.tunnel().is_none() {
+    if listener.tunnel().is_none() && listener.dns().is_none() {
         block.duration(LISTENER.idle_timeout, listener.idle_timeout().unwrap_or_default());
         block.flag(LISTENER.abort_on_close, listener.abort_on_close);
     }
@@ -54,6 +54,7 @@ pub(crate) fn listener(listener: &Listener) -> Vec<Block> {
     }
     blocks.extend(listener.udp().map(|settings| udp(name, settings)));
     blocks.extend(listener.agent.as_ref().map(|settings| agent(name, settings)));
+    blocks.extend(listener.dns().map(|settings| super::zones::dns(name, settings)));
     if let Some(from) = listener.tunnel().and_then(|tunnel| tunnel.token_from.as_ref()) {
         let mut block = Block::new(&["listener", name, "tunnel"]);
         block.push(TUNNEL.token, secret(from), false);

@@ -6,7 +6,7 @@ use super::ProxyMode;
 use super::define::table;
 use super::hold::*;
 use super::word::words;
-use super::{Compress, Jwt, Kind, RateLimit, Route, Secret, Table};
+use super::{Compress, Dns, Jwt, Kind, RateLimit, Route, Secret, Table};
 use crate::checked::{Cipher, ClientPolicy, FlowBy, HeaderOn, OnDown, PathForm, Protocol, TlsVersion};
 use crate::limits::{
     MAX_AGENT_CONNECTIONS, MAX_ALPN, MAX_ANSWERS, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES,
@@ -31,7 +31,7 @@ table! {
         &Kind::Form { what: "an address such as \"0.0.0.0:80\", \":80\" or \"unix:/run/web.sock\"" }, MAX_BINDS);
     /// `tcp` relays bytes unchanged. `http` means HTTP/1.0, HTTP/1.1 and, over TLS or if enabled by `h2c`,
     /// HTTP/2. `udp` relays datagrams. `tunnel` accepts agents, which serve through the connections that they open: see
-    /// `discover.agents` of pools.
+    /// `discover.agents` of pools. `dns` answers queries with the addresses of targets.
     protocol: Protocol = word()
         .later(&[("https", HTTPS), ("http2", HTTP2), ("h2", HTTP2), ("h2c", HTTP2)])
         .required();
@@ -79,6 +79,7 @@ table! {
     http: One<Http> = one();
     timeouts: One<Timeouts> = one();
     udp: One<Udp> = one();
+    dns: One<Dns> = one();
     tunnel: One<Tunnel> = one();
     agent: One<Agent> = one();
     route: Many<Route> = many();

@@ -220,6 +220,13 @@ fn around(path: &str, line: &str) -> String {
             let certificates = field("certificates", "certificates = \"b.pem\"\n");
             format!("{whole}{pool}[listener.web.tls]\n{certificates}{line}")
         }
+        "listener.NAME.dns" => {
+            let needed = ["zones = 'a'\n", "nameservers = 'b'\n", "names = { a = 'app' }\n"];
+            let needed = needed.map(|known| field(known.split(' ').next().unwrap(), known)).concat();
+            format!(
+                "{pool}[listener.web]\nbind = ':53'\nprotocol = 'dns'\n[listener.web.dns]\n{needed}{line}"
+            )
+        }
         "listener.NAME.udp" => {
             format!("{}{pool}[listener.web.udp]\n{line}", whole.replace("http", "udp"))
         }

@@ -14,6 +14,7 @@ use super::agents::Vacant;
 use super::{Compiled, KnownTarget, Ledger, PoolState};
 use crate::plan::{Endpoints, RouteAction, RoutePlan, Split};
 use crate::pool::{Pool, Seat, TIERS};
+use crate::referral::Zones;
 use crate::snapshot::{ListenerLive, ListenerView, Snapshot};
 use crate::target::{Listing, Stale, Target};
 
@@ -57,9 +58,11 @@ impl Ledger {
                 old => Compiled::new(config, old.as_ref(), &self.key_sets, now),
             };
             self.compiled.insert(config.name.clone(), compiled.clone());
+            let zones = config.dns().zip(compiled.zones.clone());
             listeners.insert(
                 config.name.clone(),
                 Arc::new(ListenerView {
+                    zones: zones.and_then(|(dns, live)| Zones::new(dns, live, &pools, generation)),
                     tracing: self.config.tracing.as_ref().map(|tracing| tracing.sample),
                     ..build_listener(config, live, compiled, &pools, self.identity)
                 }),
@@ -131,6 +134,7 @@ fn build_listener(
         mark: format!("_ek{:016x}", identity ^ hash_bytes(config.name.as_str().as_bytes())),
         live: Arc::clone(live),
         table: compiled.table,
+        zones: None,
         tracing: None,
         routes: plans.map(|(route, parts)| RoutePlan::new(action(&route.action), parts.clone())).collect(),
         default: config.pool().and_then(to_pool).map(|action| RoutePlan::new(action, compiled.default)),

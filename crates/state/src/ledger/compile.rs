@@ -14,6 +14,7 @@ use super::Compiled;
 use crate::guard::{Places, RateLimiter};
 use crate::passwords::Passwords;
 use crate::plan::Parts;
+use crate::referral::ZonesLive;
 use crate::tokens::KeySets;
 
 impl Compiled {
@@ -58,6 +59,9 @@ impl Compiled {
         let whens: Vec<_> = config.routes().iter().map(|route| route.when.clone()).collect();
         Self {
             of: Arc::clone(config),
+            zones: config
+                .dns()
+                .map(|dns| Arc::new(ZonesLive::new(dns, old.and_then(|old| old.zones.as_deref()), now))),
             table: Arc::new(RouteTable::build(&whens)),
             parts,
             default: Parts::compile(

@@ -1,0 +1,89 @@
+//! DNS over TCP (RFC 7766): any number of queries, each behind its length.
+
+use std::future::poll_fn;
+use std::io::IoSlice;
+use std::time::Duration;
+
+use evenkeel_base::Reason;
+use evenkeel_net::rt::{self, Either};
+use evenkeel_net::{Buffer, DrainSignal, Stream};
+use evenkeel_state::Admitted;
+
+use crate::exchange::answer_message;
+use crate::query::MAX_QUERY_BYTES;
+
+/// How long a client has for its next whole query, and to take an answer.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it still has for its first one once the listener drains.
+const LAST_CALL: Duration = Duration::from_secs(1);
+const LENGTH_BYTES: usize = 2;
+
+/// Answers the queries of one connection.
+pub async fn serve(mut admitted: Admitted, client: Stream, mut buffer: Buffer, drain: DrainSignal) {
+    loop {
+        let result = exchange(&mut admitted, &client, &mut buffer, &drain).await;
+        admitted.passed(client.received(), client.sent());
+        if let Err(reason) = result {
+            return admitted.ends(reason);
+        }
+        // A buffer can hold hundreds of queries, and others want to work, too.
+        rt::turn().await;
+    }
+}
+
+async fn exchange(
+    admitted: &mut Admitted,
+    client: &Stream,
+    buffer: &mut Buffer,
+    drain: &DrainSignal,
+) -> Result<(), Reason> {
+    let drained = async {
+        drain.started().await;
+        if client.sent() == 0 {
+            rt::sleep(LAST_CALL).await;
+        }
+    };
+    let end = match rt::either(rt::timeout(TIMEOUT, read(client, buffer)), drained).await {
+        Either::Left(read) => read.ok_or(Reason::IdleTimeout)??,
+        Either::Right(()) => return Err(Reason::Draining),
+    };
+    admitted.renew();
+    if admitted.view.is_superseded() {
+        return Err(Reason::Draining);
+    }
+    admitted.cell().requests.add(1);
+    admitted.live.requests.add(1);
+    let mut answer =
+        answer_message(&admitted.visit(), &buffer.filled()[LENGTH_BYTES..end]).ok_or(Reason::BadQuery)?;
+    buffer.consume(end);
+    buffer.rest();
+    answer.splice(..0, (answer.len() as u16).to_be_bytes());
+    rt::timeout(TIMEOUT, write(client, &answer)).await.ok_or(Reason::WriteTimeout)?
+}
+
+/// Reads until the buffer begins with a whole query, and returns where that ends.
+async fn read(client: &Stream, buffer: &mut Buffer) -> Result<usize, Reason> {
+    loop {
+        match buffer.filled().first_chunk().map(|length| usize::from(u16::from_be_bytes(*length))) {
+            Some(len) if len > MAX_QUERY_BYTES => return Err(Reason::BadQuery),
+            Some(len) if buffer.len() >= LENGTH_BYTES + len => return Ok(LENGTH_BYTES + len),
+            _ => {}
+        }
+        match poll_fn(|cx| client.poll_read(cx, buffer)).await {
+            Ok(0) if buffer.is_empty() => return Err(Reason::Finished),
+            Ok(0) => return Err(Reason::ClientClosed),
+            Ok(_) => {}
+            Err(_) => return Err(Reason::ClientReset),
+        }
+    }
+}
+
+async fn write(client: &Stream, mut bytes: &[u8]) -> Result<(), Reason> {
+    while !bytes.is_empty() {
+        match poll_fn(|cx| client.poll_write(cx, &[IoSlice::new(bytes)])).await {
+            Ok(written @ 1..) => bytes = &bytes[written..],
+            _ => return Err(Reason::ClientReset),
+        }
+    }
+    poll_fn(|cx| client.poll_flush(cx)).await.map_err(|_| Reason::ClientReset)
+}

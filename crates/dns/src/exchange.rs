@@ -1,0 +1,114 @@
+//! One query: its limit, its targets, and what is counted and logged of it.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Instant;
+
+use evenkeel_base::{ClientAddr, Reason};
+use evenkeel_config::DnsService;
+use evenkeel_config::limits::MAX_DNS_ANSWERS;
+use evenkeel_state::{Caller, Family, Visit, Zones, uptime};
+use ipnet::IpNet;
+
+use crate::query::Reply;
+use crate::zone::{self, Targets};
+
+/// The answer to a datagram, if it gets one.
+pub fn answer_datagram(visit: &Visit, query: &[u8]) -> Option<Vec<u8>> {
+    let mut reply = begin(visit, query)?;
+    if is_within_limit(visit) {
+        look_up(visit, &mut reply)?;
+    } else {
+        // Not logged: a flood must not fill a disk.
+        count(visit, Reason::RateLimited);
+        if visit.worker.random().is_multiple_of(2) {
+            return None;
+        }
+        // No larger than the query. A real client comes back over TCP, where addresses cannot be forged.
+        reply.message.metadata.truncation = true;
+    }
+    reply.write(reply.udp_bytes)
+}
+
+/// The answer to a message that came over TCP, if it gets one.
+pub(crate) fn answer_message(visit: &Visit, query: &[u8]) -> Option<Vec<u8>> {
+    let mut reply = begin(visit, query)?;
+    look_up(visit, &mut reply)?;
+    reply.write(u16::MAX)
+}
+
+fn begin(visit: &Visit, query: &[u8]) -> Option<Reply> {
+    let reply = Reply::to(query);
+    if reply.is_none() {
+        count(visit, Reason::BadQuery);
+    }
+    reply
+}
+
+fn is_within_limit(visit: &Visit) -> bool {
+    let Some(limiter) = visit.view.zones.as_ref().and_then(Zones::limiter) else { return true };
+    // Whoever forges addresses can use all of a victim's network.
+    let net = visit.client.ip().and_then(|ip| IpNet::new(ip, if ip.is_ipv4() { 24 } else { 56 }).ok());
+    net.is_none_or(|net| limiter.take(limiter.keys().of_address(net.network()), uptime()).is_ok())
+}
+
+/// `None` if the listener has no zones.
+fn look_up(visit: &Visit, reply: &mut Reply) -> Option<()> {
+    let (config, zones) = visit.view.config.dns().zip(visit.view.zones.as_ref())?;
+    // With a prefix of 0, the client wants to stay unknown.
+    let subnet = reply.subnet.filter(|net| net.prefix_len() > 0);
+    let client = subnet.map_or(visit.client, |net| ClientAddr::Ip((net.addr(), 0).into()));
+    let caller = visit.worker.caller(client, Instant::now());
+    let mut pools = Pools { config, zones, caller, name: None, first: None };
+    if let Some(asked) = reply.question() {
+        zone::answer(config, &asked, &mut pools, &mut reply.message);
+    }
+    reply.is_for_subnet = pools.first.and(pools.name).is_some_and(|name| zones.minds_client(name));
+    count(visit, reply.reason());
+    visit.worker.log.line(&visit.view.live, |out, format| {
+        let asked = reply.message.queries.first();
+        let mut line = visit.line(out, format, "dns");
+        for (key, value) in [
+            ("query", asked.map(|asked| zone::text(&asked.name))),
+            ("record", asked.map(|asked| asked.query_type.to_string())),
+            ("subnet", subnet.map(|net| net.to_string())),
+            ("pool", pools.name.map(|name| config.names[name].pool.to_string())),
+            ("target", pools.first.map(|at| at.to_string())),
+        ] {
+            line.maybe_bytes(key, value.as_deref().map(str::as_bytes));
+        }
+        line.text("end", reply.reason().as_str());
+        line.end();
+    });
+    Some(())
+}
+
+fn count(visit: &Visit, reason: Reason) {
+    visit.view.live.cell(visit.worker.id).request_ends.count(reason);
+}
+
+/// The targets of the current snapshot, and what was chosen of them.
+struct Pools<'v> {
+    config: &'v DnsService,
+    zones: &'v Zones,
+    caller: Caller,
+    name: Option<usize>,
+    first: Option<SocketAddr>,
+}
+
+impl Targets for Pools<'_> {
+    fn choose(&mut self, name: usize, family: Family) -> Option<Vec<SocketAddr>> {
+        self.name = Some(name);
+        let chosen =
+            self.zones.refer(name, family, &self.caller, self.config.max_answers.into()).or_else(|| {
+                // More than `max_answers`: nobody knows which of them works.
+                let failed = self.zones.fall_back(name, family, self.config.on_all_down)?;
+                Some(failed.take(MAX_DNS_ANSWERS as usize).collect())
+            })?;
+        self.first = chosen.first().copied();
+        Some(chosen)
+    }
+
+    fn has(&self, ip: IpAddr) -> bool {
+        self.zones.addresses().any(|at| at.ip() == ip)
+    }
+}

@@ -1,0 +1,238 @@
+//! Chooses targets for clients that reach them directly, as after a DNS answer. Nothing is leased, since nobody tells
+//! when such a client is done.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use evenkeel_balance::{Algorithm, HashKey, Loads, Slot, Table, Ticket, hash_ip, pick};
+use evenkeel_base::{PoolName, SplitMix64, Weight};
+use evenkeel_config::{AffinityBy, ClientBy, DnsService, OnAllDown, RateLimit};
+use evenkeel_limit::{Quota, Rate};
+
+use crate::choose::{Caller, PoolLoads, Tried};
+use crate::clients::ClientTables;
+use crate::guard::RateLimiter;
+use crate::pool::{Pool, TIERS};
+use crate::target::{Standing, Target};
+
+/// How many turns in a row round robin leaves to targets of the other address family.
+const MAX_SKIPPED_TURNS: usize = 64;
+
+/// Which addresses a client asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Family {
+    /// IPv4.
+    V4,
+    /// IPv6.
+    V6,
+    /// Both.
+    Any,
+}
+
+impl Family {
+    fn of(self, target: &Target) -> impl Iterator<Item = SocketAddr> {
+        target
+            .resolved()
+            .iter()
+            .copied()
+            .filter(move |at| self == Self::Any || at.is_ipv4() == (self == Self::V4))
+    }
+}
+
+/// What a DNS listener keeps until its configuration changes.
+#[derive(Debug)]
+pub(crate) struct ZonesLive {
+    limiter: Option<RateLimiter>,
+    /// Per name and family. Clients ask for A and AAAA in pairs: with one count, each would always meet the same of two
+    /// targets.
+    turns: Box<[[AtomicU64; 3]]>,
+}
+
+impl ZonesLive {
+    pub(crate) fn new(config: &DnsService, old: Option<&Self>, now: Duration) -> Self {
+        let limiter = config.responses_per_second.map(|count| {
+            let quota = Quota { rate: Rate::per_second(count), burst: count };
+            RateLimiter::new(
+                &RateLimit { key: ClientBy::Address, quota },
+                old.and_then(|old| old.limiter.as_ref()),
+                now,
+            )
+        });
+        Self { limiter, turns: config.names.iter().map(|_| Default::default()).collect() }
+    }
+}
+
+/// The pools behind the names of a DNS listener. Names are known by their index in the configuration.
+#[derive(Debug)]
+pub struct Zones {
+    pools: Vec<Arc<Pool>>,
+    /// Each of them once.
+    distinct: Vec<Arc<Pool>>,
+    live: Arc<ZonesLive>,
+}
+
+impl Zones {
+    /// For the snapshot with this number. Takes note of who is available in it.
+    pub(crate) fn new(
+        config: &DnsService,
+        live: Arc<ZonesLive>,
+        all: &HashMap<PoolName, Arc<Pool>>,
+        generation: u64,
+    ) -> Option<Self> {
+        let pools: Vec<_> =
+            config.names.iter().map(|name| all.get(&name.pool).cloned()).collect::<Option<_>>()?;
+        let mut distinct = pools.clone();
+        distinct.sort_by_key(|pool| pool.number);
+        distinct.dedup_by_key(|pool| pool.number);
+        for target in distinct.iter().flat_map(|pool| &pool.targets) {
+            if target.standing() == Standing::Available {
+                target.live.last_available.store(generation, Relaxed);
+            }
+        }
+        Some(Self { pools, distinct, live })
+    }
+
+    /// The limit on answers, if there is one.
+    pub fn limiter(&self) -> Option<&RateLimiter> {
+        self.live.limiter.as_ref()
+    }
+
+    /// The addresses of all targets, available or not.
+    pub fn addresses(&self) -> impl Iterator<Item = &SocketAddr> {
+        self.distinct.iter().flat_map(|pool| &pool.targets).flat_map(|target| target.resolved())
+    }
+
+    /// Whether the answer for a name depends on the client's address.
+    pub fn minds_client(&self, name: usize) -> bool {
+        let pool = &self.pools[name];
+        matches!(pool.config.algorithm.key(), HashKey::ClientIp | HashKey::ClientIpPort)
+            || clients(pool).is_some()
+    }
+
+    /// At most `most` addresses of available targets, the best one first; none if they all have the other family.
+    /// `None`: no target is available.
+    pub fn refer(
+        &self,
+        name: usize,
+        family: Family,
+        caller: &Caller,
+        most: usize,
+    ) -> Option<Vec<SocketAddr>> {
+        let (pool, tried) = (&*self.pools[name], Tried::default());
+        // The last tier has those that are down, for which there is `on_all_down`.
+        let (tier, table) =
+            pool.tiers[..TIERS - 1].iter().enumerate().find(|(_, table)| !table.is_empty())?;
+        let loads = PoolLoads { pool, tried: &tried, now: caller.now };
+        let mut among = Candidates { loads, family: Family::Any, priority: None, taken: Vec::new() };
+        // Backups stay out of the answer while a preferred target is available, whatever its family.
+        let preferred = pick(table, &among, Ticket { sequence: 0, hash: 0, random: 0 })?;
+        among.priority = Some(among.target(preferred).priority);
+        let hash = caller.known_as.map_or(0, hash_ip);
+        let memory = clients(pool).zip(caller.known_as);
+        // Unlike a proxied client, it leaves a draining target, which would otherwise never be idle.
+        let known = memory
+            .and_then(|(clients, ip)| pool.slots.get(&clients.look_up(ip, caller.now)?.target).copied())
+            .filter(|slot| among.admits(*slot) && among.target(*slot).tier(false) == Some(tier));
+        let mut random = SplitMix64::new(if known.is_some() { hash } else { caller.random });
+        let mut ticket = || Ticket { sequence: random.next_u64(), hash, random: random.next_u64() };
+        let first =
+            known.or_else(|| among.in_turn(table, family, &self.live.turns[name][family as usize], ticket()));
+        if let Some(((clients, ip), slot)) = memory.zip(first) {
+            clients.remember(ip, among.target(slot).id, caller.now);
+        }
+        among.family = family;
+        let mut first = first.filter(|slot| among.admits(*slot));
+        let mut addresses = Vec::new();
+        while addresses.len() < most
+            && let Some(slot) = first.take().or_else(|| pick(table, &among, ticket()))
+        {
+            let target = among.target(slot);
+            addresses.extend(family.of(target).take(most - addresses.len()));
+            let cell = target.live.cell(caller.worker);
+            cell.started.add(1);
+            cell.ended.add(1);
+            among.taken.push(slot);
+        }
+        Some(addresses)
+    }
+
+    /// The addresses to answer with although no target is available; `None`: there is no answer. Those that an operator
+    /// has taken out are never among them.
+    pub fn fall_back(
+        &self,
+        name: usize,
+        family: Family,
+        policy: OnAllDown,
+    ) -> Option<impl Iterator<Item = SocketAddr>> {
+        let failed = self.pools[name].targets.iter().filter(|target| {
+            matches!(target.standing(), Standing::Down(_) | Standing::Open(_))
+                && target.weight != Weight::ZERO
+        });
+        let seen = |target: &Arc<Target>| target.live.last_available.load(Relaxed);
+        let last = failed.clone().map(seen).max()?;
+        let since = match policy {
+            OnAllDown::All => 0,
+            OnAllDown::LastKnown => last,
+            OnAllDown::ServFail => return None,
+        };
+        Some(failed.filter(move |target| seen(target) >= since).flat_map(move |target| family.of(target)))
+    }
+}
+
+/// The pool's client table, if it goes by addresses.
+fn clients(pool: &Pool) -> Option<&ClientTables> {
+    let affinity = pool.config.affinity.as_ref()?;
+    pool.clients.as_deref().filter(|_| matches!(affinity.by, AffinityBy::ClientIp))
+}
+
+/// The targets that may still be added to an answer.
+struct Candidates<'p> {
+    loads: PoolLoads<'p>,
+    family: Family,
+    priority: Option<u16>,
+    taken: Vec<Slot>,
+}
+
+impl<'p> Candidates<'p> {
+    fn target(&self, slot: Slot) -> &'p Target {
+        &self.loads.pool.targets[slot.0 as usize]
+    }
+
+    /// The algorithm's choice within a family.
+    fn in_turn(&mut self, table: &Table, family: Family, turns: &AtomicU64, ticket: Ticket) -> Option<Slot> {
+        let next = || Ticket { sequence: turns.fetch_add(1, Relaxed), ..ticket };
+        if self.loads.pool.config.algorithm == Algorithm::RoundRobin {
+            // If the turns of the others went to their neighbours, the weights would not hold.
+            let mut chosen = (0..MAX_SKIPPED_TURNS).filter_map(|_| pick(table, &*self, next()));
+            if let Some(slot) = chosen.find(|slot| family.of(self.target(*slot)).next().is_some()) {
+                return Some(slot);
+            }
+        }
+        self.family = family;
+        pick(table, &*self, next())
+    }
+}
+
+impl Loads for Candidates<'_> {
+    fn admits(&self, slot: Slot) -> bool {
+        let target = self.target(slot);
+        self.priority.is_none_or(|priority| priority == target.priority)
+            && self.family.of(target).next().is_some()
+            && !self.taken.contains(&slot)
+    }
+
+    fn in_flight(&self, slot: Slot) -> u32 {
+        self.loads.in_flight(slot)
+    }
+
+    fn in_flight_in_all(&self) -> u64 {
+        self.loads.in_flight_in_all()
+    }
+
+    fn latency_us(&self, slot: Slot) -> u32 {
+        self.loads.latency_us(slot)
+    }
+}

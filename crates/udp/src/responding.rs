@@ -1,0 +1,45 @@
+//! Listeners that answer datagrams themselves. Their sockets are served here, too, since a socket belongs to its address,
+//! and stays open if a reload changes the protocol.
+
+use std::rc::Rc;
+
+use evenkeel_base::ClientAddr;
+use evenkeel_net::datagram::{Arrived, Batch, Parcel};
+use evenkeel_state::Visit;
+
+use crate::serving::Serving;
+
+impl Serving {
+    /// Answers the datagrams in the first `count` slots.
+    pub(crate) fn respond(&mut self, batch: &mut Batch, count: usize) {
+        for slot in 0..count {
+            if batch.arrived(slot).segment == 0 {
+                self.respond_to(batch, slot);
+                continue;
+            }
+            batch.one_by_one(slot, |batch| {
+                self.respond_to(batch, slot);
+                self.send_answers(batch, &mut 0);
+            });
+        }
+        self.send_answers(batch, &mut 0);
+    }
+
+    fn respond_to(&mut self, batch: &mut Batch, slot: usize) {
+        let Arrived { from, to, len, .. } = batch.arrived(slot);
+        let Some(view) = self.view.clone() else { return };
+        view.live.cell(self.worker.id).requests.add(1);
+        let (worker, client) = (Rc::clone(&self.worker), ClientAddr::Ip(from));
+        let visit = Visit { worker, view, client, connection: None, secured: None, introduction: None };
+        visit.passed(len as u64, 0);
+        if let Err(reason) = self.screen(from, from) {
+            return self.drop_datagrams(reason, 1);
+        }
+        if let Some(answer) = (self.responder)(&visit, batch.bytes(slot))
+            && batch.replace(slot, len, &answer)
+        {
+            visit.passed(0, answer.len() as u64);
+            self.parcels.push(Parcel { slot, to: from, from: to });
+        }
+    }
+}
