@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use evenkeel_testkit::{Framing, ReservedPort, Server, Wire};
 use minijinja::context;
+use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
 use crate::ground::{Ground, Process, installed};
 use crate::machine::pin;
@@ -36,6 +37,8 @@ struct Counter {
 const MAX_DIRECTIVE_BODY: usize = 2048;
 /// Bytes per read: few calls for a large body.
 const CHUNK: usize = 256 * 1024;
+/// Bytes of datagrams that may wait while the clients have the core.
+const DATAGRAM_BUFFER: usize = 8 << 20;
 /// How long the thread for datagrams may outlive its origin.
 const GLANCE: Duration = Duration::from_millis(50);
 
@@ -55,6 +58,9 @@ impl Origin {
                 let (socket, counter) = (UdpSocket::bind(address)?, Arc::clone(&counter));
                 let (cores, one_way) = (ground.cores.load.clone(), work.one_way);
                 socket.set_read_timeout(Some(GLANCE))?;
+                // Without privileges, the kernel's limit applies.
+                set_socket_recv_buffer_size_force(&socket, DATAGRAM_BUFFER)
+                    .or_else(|_| set_socket_recv_buffer_size(&socket, DATAGRAM_BUFFER))?;
                 let alive = Arc::downgrade(&counter);
                 drop(counter);
                 std::thread::spawn(move || {

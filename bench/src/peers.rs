@@ -105,6 +105,8 @@ impl Peer {
     /// stream module (Debian: `libnginx-mod-stream`) in the TCP rows.
     pub(crate) fn can(&self, work: &Work) -> bool {
         match self.kind {
+            // The others need a socket for each flow.
+            _ if work.flows > 0 => self.is_ours(),
             "pen" => work.tcp || work.udp,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),
             "haproxy" => !work.udp,

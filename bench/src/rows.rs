@@ -37,6 +37,8 @@ pub(crate) enum Run {
     Reload,
     Bulk,
     Datagrams,
+    Paced,
+    Flows,
     Mixed,
 }
 
@@ -46,6 +48,8 @@ pub(crate) enum Run {
 pub(crate) enum Aim {
     /// This figure is at most this many times the best peer's, in every variant.
     OfBestPeer(usize, f64),
+    /// The first figure is at most this many times that of nginx, in every variant.
+    OfNginx(f64),
     /// The first figure of the last variant is at most this many times that of the first.
     Growth(f64),
     /// This figure is below this value, in every variant.
@@ -64,6 +68,8 @@ pub(crate) struct Work {
     pub(crate) udp: bool,
     /// Datagrams get no answers.
     pub(crate) one_way: bool,
+    /// How many flows to begin, if their memory is measured.
+    pub(crate) flows: u32,
     /// Clients speak TLS.
     pub(crate) tls: bool,
     /// The certificate has an RSA-2048 key instead of a P-256 one.
@@ -138,6 +144,7 @@ impl Default for Work {
             tcp: false,
             udp: false,
             one_way: false,
+            flows: 0,
             tls: false,
             rsa: false,
             resumes: false,

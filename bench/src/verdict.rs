@@ -20,6 +20,16 @@ fn judge(row: &Row, aim: Aim, entries: &[Measured]) -> String {
             let ratios = ours().filter_map(|entry| Some(entry.figure(column) / best(entry)?)).collect();
             (format!("{} at most {bound:.2} × the best peer's", head(column)), worst(ratios), bound)
         }
+        Aim::OfNginx(bound) => {
+            let nginx = entries.iter().filter(|e| e.peer.kind == "nginx" && !e.samples.is_empty());
+            let ratio =
+                |e: &Measured| Some(e.figure(0) / nginx.clone().find(|n| n.variant == e.variant)?.figure(0));
+            (
+                format!("{} at most {bound:.2} × nginx's", head(0)),
+                worst(ours().filter_map(ratio).collect()),
+                bound,
+            )
+        }
         Aim::Growth(bound) => {
             let last = row.variants.len() - 1;
             let at =

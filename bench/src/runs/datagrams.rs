@@ -1,15 +1,17 @@
 //! UDP: every client has one datagram on its way, or sends a steady stream that nobody answers.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use quinn_udp::{Transmit, UdpSocketState};
 
 use crate::machine::pin;
 use crate::stand::Stand;
 use crate::times::Times;
-use crate::usage::Sample;
+use crate::usage::{Group, Sample};
 
 /// A datagram without an answer after this time is lost.
 const LOST: Duration = Duration::from_secs(1);
@@ -17,22 +19,19 @@ const LOST: Duration = Duration::from_secs(1);
 const STREAM_RATE: u32 = 60_000;
 /// So many are sent in a row.
 const BURST: u32 = 30;
+/// The most datagrams on their way. Many more would overflow a socket with the default buffer.
+const WINDOW: usize = 64;
+/// The time between two datagrams of a media flow.
+const PACE: Duration = Duration::from_millis(1);
+/// A flow with a single datagram ends after this time.
+const NEW_FLOW_LIFE: Duration = Duration::from_secs(30);
 
 pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
     let proxy = stand.start()?;
     let run = |seconds| {
         let length = Duration::from_secs(seconds);
-        scope(|threads| {
-            let load = threads.spawn(|| {
-                pin(&stand.ground.cores.load)?;
-                if stand.work.one_way {
-                    stream(stand, proxy.address, length)
-                } else {
-                    exchange(stand, proxy.address, length)
-                }
-            });
-            load.join().unwrap_or_else(|_| anyhow::bail!("the load has panicked"))
-        })
+        let load = if stand.work.one_way { stream } else { exchange };
+        as_load(stand, || load(stand, proxy.address, length))
     };
     if stand.warmup > 0 {
         run(stand.warmup.into())?;
@@ -60,6 +59,68 @@ pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
     Ok(Sample { figures, busy: Some(used.busy), errors: 0 })
 }
 
+/// What the proxy adds to the round trips of a steady flow. A second flow goes directly to the origin, in its pauses.
+pub(super) fn paced(stand: &Stand<'_>) -> Result<Sample> {
+    let proxy = stand.start()?;
+    let ways = [clients(stand, proxy.address)?, clients(stand, stand.origin.address)?];
+    as_load(stand, || {
+        let (mut bytes, mut times, mut errors) = (vec![7; stand.work.body], <[Times; 2]>::default(), 0);
+        let begun = Instant::now();
+        for step in (0..).take_while(|_| begun.elapsed().as_secs() < stand.seconds.into()) {
+            sleep((PACE * step / 2).saturating_sub(begun.elapsed()));
+            let (way, sent) = (step as usize % 2, Instant::now());
+            ways[way][0].send(&bytes)?;
+            match ways[way][0].recv(&mut bytes) {
+                Ok(_) => times[way].record(sent.elapsed()),
+                Err(_) => errors += 1,
+            }
+        }
+        let added = |share| (times[0].percentile_ms(share) - times[1].percentile_ms(share)).max(0.0);
+        let figures = vec![
+            ("added p99 ms", 3, added(0.99)),
+            ("added p50 ms", 3, added(0.5)),
+            ("p99 ms", 3, times[0].percentile_ms(0.99)),
+        ];
+        Ok(Sample { figures, busy: None, errors })
+    })
+}
+
+/// The memory of many flows, each from an address of its own.
+pub(super) fn flows(stand: &Stand<'_>) -> Result<Sample> {
+    let proxy = stand.start()?;
+    let (bare, before, begun) = (Group::of(proxy.process.pid())?, stand.origin.count().0, Instant::now());
+    as_load(stand, || {
+        for flow in 0..stand.work.flows {
+            UdpSocket::bind((Ipv4Addr::from(0x7f10_0000 + flow), 0))?.send_to(b"?", proxy.address)?;
+            while stand.origin.count().0 - before + (WINDOW as u64) < flow.into()
+                && begun.elapsed() < NEW_FLOW_LIFE
+            {
+                sleep(PACE / 10);
+            }
+            ensure!(begun.elapsed() < NEW_FLOW_LIFE, "flows began to end when there were only {flow}");
+        }
+        Ok(())
+    })?;
+    let full = Group::of(proxy.process.pid())?;
+    let each = (full.rss_mib - bare.rss_mib) * 1024.0 * 1024.0 / f64::from(stand.work.flows);
+    Ok(Sample {
+        figures: vec![("bytes/flow", 0, each), ("resident MiB", 1, full.rss_mib)],
+        busy: None,
+        errors: 0,
+    })
+}
+
+/// Runs the clients on the cores for the load.
+fn as_load<T: Send>(stand: &Stand<'_>, clients: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    scope(|threads| {
+        let load = threads.spawn(|| {
+            pin(&stand.ground.cores.load)?;
+            clients()
+        });
+        load.join().unwrap_or_else(|_| anyhow::bail!("the load has panicked"))
+    })
+}
+
 /// What the clients have seen.
 struct Done {
     sent: u64,
@@ -77,23 +138,23 @@ fn clients(stand: &Stand<'_>, proxy: SocketAddr) -> Result<Vec<UdpSocket>> {
     (0..stand.work.connections).map(client).collect()
 }
 
-/// Each client sends its next datagram when the last one has come back.
+/// The clients take turns: the next one sends a datagram when the oldest has come back.
 fn exchange(stand: &Stand<'_>, proxy: SocketAddr, length: Duration) -> Result<Done> {
     let clients = clients(stand, proxy)?;
     let (bytes, mut space) = (vec![7; stand.work.body], vec![0; 1 << 16]);
-    let mut done = Done { sent: clients.len() as u64, lost: 0, times: Times::default() };
-    let mut sent = vec![Instant::now(); clients.len()];
-    clients.iter().try_for_each(|client| client.send(&bytes).map(drop))?;
-    let end = Instant::now() + length;
-    while Instant::now() < end {
-        for (client, sent) in clients.iter().zip(&mut sent) {
+    let mut done = Done { sent: 0, lost: 0, times: Times::default() };
+    let (end, mut waiting) = (Instant::now() + length, VecDeque::new());
+    for client in clients.iter().cycle().take_while(|_| Instant::now() < end) {
+        waiting.push_back((client, Instant::now()));
+        client.send(&bytes)?;
+        done.sent += 1;
+        if waiting.len() == WINDOW.min(clients.len())
+            && let Some((client, sent)) = waiting.pop_front()
+        {
             match client.recv(&mut space) {
                 Ok(_) => done.times.record(sent.elapsed()),
                 Err(_) => done.lost += 1,
             }
-            *sent = Instant::now();
-            client.send(&bytes)?;
-            done.sent += 1;
         }
     }
     Ok(done)
@@ -102,11 +163,15 @@ fn exchange(stand: &Stand<'_>, proxy: SocketAddr, length: Duration) -> Result<Do
 /// All clients together send at a fixed rate.
 fn stream(stand: &Stand<'_>, proxy: SocketAddr, length: Duration) -> Result<Done> {
     let clients = clients(stand, proxy)?;
-    let (bytes, before) = (vec![7; stand.work.body], stand.origin.count().0);
+    let (bytes, before) = (vec![7; stand.work.body * BURST as usize], stand.origin.count().0);
+    // With GSO. Loopback then delivers a burst as a network card would (GRO).
+    let sender = UdpSocketState::new((&clients[0]).into())?;
+    let segment_size = Some(stand.work.body);
+    let burst = Transmit { destination: proxy, ecn: None, contents: &bytes, segment_size, src_ip: None };
     let (begun, mut bursts) = (Instant::now(), 0);
     while begun.elapsed() < length {
         let client = &clients[bursts as usize % clients.len()];
-        (0..BURST).try_for_each(|_| client.send(&bytes).map(drop))?;
+        sender.try_send(client.into(), &burst)?;
         bursts += 1;
         let due = Duration::from_secs(1) * BURST * bursts / STREAM_RATE;
         sleep(due.saturating_sub(begun.elapsed()));

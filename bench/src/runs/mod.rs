@@ -26,6 +26,8 @@ pub(crate) fn measure(run: Run, stand: &Stand<'_>) -> Result<Sample> {
         Run::Reload => reload::measure(stand),
         Run::Bulk => bulk::measure(stand),
         Run::Datagrams => datagrams::measure(stand),
+        Run::Paced => datagrams::paced(stand),
+        Run::Flows => datagrams::flows(stand),
         Run::Mixed => mixed::measure(stand),
     }
 }
