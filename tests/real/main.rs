@@ -23,6 +23,7 @@ mod policies;
 mod postgres;
 mod proxy_protocol;
 mod python;
+mod recipes;
 mod redis;
 mod socat;
 mod tls;

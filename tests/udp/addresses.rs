@@ -1,20 +1,20 @@
 //! Targets whose names have several addresses.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::UdpSocket;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::dns::{NameServer, a};
 use evenkeel_testkit::{Config, Evenkeel, PATIENCE, wait_until};
 
-use crate::kit::{Asker, Echo, quiet_address};
+use crate::kit::{Asker, Echo};
 use crate::support::start;
 
 /// A balancer for a name with two addresses, its name server, a client, and both servers: first that of the client.
 fn twins(pool: &str) -> (Evenkeel, NameServer, Asker, [(Echo, &'static str); 2]) {
-    let port = quiet_address().parse::<SocketAddr>().unwrap().port();
-    let mut servers =
-        [(1, "a"), (2, "b")].map(|(host, name)| (Echo::at(([127, 0, 0, host], port).into(), name), name));
-    let names = NameServer::good(|| vec![a(600, "127.0.0.1"), a(600, "127.0.0.2")]);
+    let first = Echo::at(([127, 0, 9, 1], 0).into(), "a");
+    let port = first.addr.port();
+    let mut servers = [(first, "a"), (Echo::at(([127, 0, 9, 2], port).into(), "b"), "b")];
+    let names = NameServer::good(|| vec![a(600, "127.0.9.1"), a(600, "127.0.9.2")]);
     let resolver = format!("[resolver]\nnameservers = '{}'", names.addr);
     let proxy = start(Config::udp().target(format!("twins.example:{port}")).pool(pool).more(resolver));
     wait_until("the addresses", PATIENCE, || {

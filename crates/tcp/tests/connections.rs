@@ -194,3 +194,16 @@ fn a_client_that_resets_before_it_is_served_leaves_its_place_to_the_next() {
         assert_eq!((target.read().await.unwrap(), world.now()), (b"hello".to_vec(), secs(0)));
     });
 }
+
+#[test]
+fn a_hello_that_never_ends_is_given_ten_seconds() {
+    let routed = format!("{ONE}\n[[listener.front.route]]\nwhen = {{ host = 'a.test' }}\npool = 'app'");
+    story(&routed, async |world| {
+        let client = world.connect();
+        client.write(b"\x16\x03\x01\x02\x00").await.unwrap();
+        sleep(secs(9)).await;
+        client.write(b"\x01").await.unwrap();
+        assert_eq!(rest(&client).await.unwrap_or_default(), b"");
+        assert_eq!(world.now(), secs(10));
+    });
+}
