@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_base::ClientAddr;
 use evenkeel_flow::Ended;
+use evenkeel_health::State;
 use evenkeel_state::{ConnectionId, Lease, Permit, Secured, Standing, View, Visit, Worker};
 
 use crate::proxied::Proxied;
@@ -29,7 +30,9 @@ pub(crate) struct Held {
 pub(crate) enum Tie {
     /// The target is up.
     Good,
-    /// The target is draining or was removed: as long as it answers.
+    /// The target is draining, and not known to have failed.
+    Draining,
+    /// The target was removed or disabled: as long as it answers.
     Ending,
     /// The target is down or ejected.
     Broken,
@@ -41,9 +44,9 @@ impl Tie {
         let Some(target) = lease.renewed(worker) else { return Self::Ending };
         match target.standing() {
             Standing::Down(_) | Standing::Ejected(_) | Standing::Open(_) => Self::Broken,
-            Standing::Draining | Standing::Leaving | Standing::Disabled | Standing::Unresolved => {
-                Self::Ending
-            }
+            Standing::Draining if matches!(target.health, State::Down { .. }) => Self::Broken,
+            Standing::Draining => Self::Draining,
+            Standing::Leaving | Standing::Disabled | Standing::Unresolved => Self::Ending,
             // The name has moved on.
             _ if !target.resolved().contains(&address) => Self::Ending,
             Standing::Available | Standing::Unknown | Standing::Failing(_) | Standing::HalfOpen(_) => {

@@ -231,9 +231,12 @@ impl Serving {
         }
         match tie {
             Tie::Good => self.avoid_failed_address(flow, now),
-            Tie::Ending if self.flows.waits(flow, now) < SILENCE => Ok(flow),
+            // Silence says nothing if not every datagram gets an answer: the last one before a SIP call gets none.
+            Tie::Draining if self.flows.terms().answers.is_none() => Ok(flow),
+            // Until the datagram before this one: a pause of the client is not held against the target.
+            Tie::Draining | Tie::Ending if self.flows.waits(flow, seen) < SILENCE => Ok(flow),
             Tie::Broken if self.settings.on_down == OnDown::Keep => Ok(flow),
-            Tie::Ending | Tie::Broken => {
+            Tie::Draining | Tie::Ending | Tie::Broken => {
                 let lease = self.choose(client, None)?;
                 self.redirect(flow, lease, now)
             }

@@ -94,9 +94,10 @@ fn no_sip_call_fails_through_a_drain() {
     let _servers =
         SERVERS.map(|host| site.serve(host, 5060, &format!("sipp -sn uas -nostdin -i {host} -p 5060")));
     let proxy = site.balance("sip", &[]);
-    // Each phone makes 20 overlapping calls, and exits with 0 only if all of them succeed.
+    // Each phone makes 20 overlapping calls, and exits with 0 only if all of them succeed. They are silent for longer
+    // than a removed target may be.
     let phone = |host: u8| {
-        site.spawn(&format!("sipp -sn uac -nostdin -i 10.0.1.{host} -m 20 -r 20 -d 1000 10.0.0.10"))
+        site.spawn(&format!("sipp -sn uac -nostdin -i 10.0.1.{host} -m 20 -r 20 -d 7000 10.0.0.10"))
     };
     let flows = || proxy.admin.targets("telephony").iter().map(|target| target.in_flight).collect::<Vec<_>>();
     let early = [1, 2].map(phone);

@@ -204,8 +204,8 @@ table! {
     /// with syslog, and all flows share a socket. Without this key, any number of answers may come.
     answers: Option<u32> = count(0, MAX_ANSWERS);
     /// What becomes of a flow whose target goes down, or is ejected. `move`: its next datagram goes to another
-    /// target. `keep`: it stays. A flow also leaves a target that refuses its datagrams, and one that was removed or is
-    /// draining and has stopped answering.
+    /// target. `keep`: it stays. A flow also leaves a target that refuses its datagrams, and one that was removed
+    /// and has stopped answering.
     on_down: OnDown = word().or_text("move");
     /// Which datagrams begin with a PROXY header, if the pool has `send_proxy_protocol`. `first`: the first one of a flow,
     /// and the first after it has moved. `every`: all, as name servers expect it. With `answers = 0`, all have it in any
