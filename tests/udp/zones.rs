@@ -8,7 +8,7 @@ use evenkeel_api::{TargetState, drain_path};
 use evenkeel_testkit::{ALGORITHMS, Client, Config, Evenkeel, Origin, PATIENCE, command, need, wait_until};
 
 use crate::kit::{Asker, Echo, quiet_address, wait_ended};
-use crate::support::start;
+use crate::support::{BIN, start};
 
 /// A of `www.lb.test`.
 const QUERY: &[u8] = b"id\0\0\0\x01\0\0\0\0\0\0\x03www\x02lb\x04test\0\0\x01\0\x01";
@@ -113,7 +113,7 @@ fn dead_and_drained_targets_leave_the_answers() {
     let (at, pool) = (quiet_address(), format!("targets = ['{a}', '{b}', '{c}']\n{health}"));
     let proxy = start(config(&at, "", &pool));
     let wait = |target: usize, state| {
-        wait_until("the verdict", 3 * PATIENCE, || proxy.admin.targets("app")[target].state == state)
+        wait_until("the verdict", 3 * PATIENCE, || proxy.admin.targets("app")[target].state == state);
     };
     (0..3).for_each(|target| wait(target, TargetState::Up));
     assert_eq!(addresses(&proxy, ""), "127.0.0.1 127.0.0.2 127.0.0.3");
@@ -233,6 +233,11 @@ fn a_reload_turns_a_relay_into_a_name_server_and_back() {
     proxy.reload(config(&at, "", TWO));
     client.send(QUERY);
     assert!(client.hear().ends_with(&[192, 0, 2, 1]));
+    let explained = command(BIN).arg("explain").arg(proxy.config_path()).args(["udp", &at]).output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&explained.stderr).contains("answers DNS queries itself"),
+        "{explained:?}"
+    );
     assert_eq!(proxy.listener_addrs("web"), [at.parse().unwrap()]);
     proxy.reload(relay());
     assert_eq!(client.who(), "a");

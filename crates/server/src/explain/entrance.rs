@@ -39,6 +39,15 @@ pub(super) fn find<'c>(
             false => Err(format!("listener {name} has the protocol {}", listener.protocol().as_str())),
         };
     }
+    let answers_itself = |(listener, binds): &&Entrance<'_>| {
+        listener.dns().is_some() && protocol != Protocol::Http && binds.iter().any(|bind| is_at(asked, bind))
+    };
+    if let Some((listener, _)) = all.iter().find(answers_itself) {
+        return Err(format!(
+            "listener {} answers DNS queries itself; `dig` shows its answers",
+            listener.name
+        ));
+    }
     let has_tls = |listener: &Listener| match asked {
         Asked::Http(request) => request.is_tls.is_none_or(|is_tls| is_tls == listener.tls.is_some()),
         _ => true,
