@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use quinn_udp::{Transmit, UdpSocketState};
 
 use crate::machine::pin;
@@ -23,8 +23,8 @@ const BURST: u32 = 30;
 const WINDOW: usize = 64;
 /// The time between two datagrams of a media flow.
 const PACE: Duration = Duration::from_millis(1);
-/// A flow with a single datagram ends after this time.
-const NEW_FLOW_LIFE: Duration = Duration::from_secs(30);
+/// How long it may take to begin all flows.
+const FLOWS_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
     let proxy = stand.start()?;
@@ -93,11 +93,11 @@ pub(super) fn flows(stand: &Stand<'_>) -> Result<Sample> {
         for flow in 0..stand.work.flows {
             UdpSocket::bind((Ipv4Addr::from(0x7f10_0000 + flow), 0))?.send_to(b"?", proxy.address)?;
             while stand.origin.count().0 - before + (WINDOW as u64) < flow.into()
-                && begun.elapsed() < NEW_FLOW_LIFE
+                && begun.elapsed() < FLOWS_TIMEOUT
             {
                 sleep(PACE / 10);
             }
-            ensure!(begun.elapsed() < NEW_FLOW_LIFE, "flows began to end when there were only {flow}");
+            ensure!(begun.elapsed() < FLOWS_TIMEOUT, "only {flow} flows have begun in time");
         }
         Ok(())
     })?;
@@ -143,6 +143,11 @@ fn exchange(stand: &Stand<'_>, proxy: SocketAddr, length: Duration) -> Result<Do
     let clients = clients(stand, proxy)?;
     let (bytes, mut space) = (vec![7; stand.work.body], vec![0; 1 << 16]);
     let mut done = Done { sent: 0, lost: 0, times: Times::default() };
+    // One after the other: pen loses datagrams of flows that begin at the same time.
+    for client in &clients {
+        client.send(&bytes)?;
+        client.recv(&mut space).context("the first datagram of a flow got no answer")?;
+    }
     let (end, mut waiting) = (Instant::now() + length, VecDeque::new());
     for client in clients.iter().cycle().take_while(|_| Instant::now() < end) {
         waiting.push_back((client, Instant::now()));
