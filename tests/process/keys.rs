@@ -3,6 +3,7 @@
 //! one fails here until its effect is added.
 
 mod elsewhere;
+mod headers;
 mod seen;
 mod telemetry;
 mod tokens;
@@ -245,6 +246,7 @@ impl Around {
             key if key.contains("jwt") => self.jwt(key)?,
             key if key.starts_with("agent.") => self.agent(key),
             key if key.starts_with("tunnel.") => self.tunnel(key),
+            key if headers::is_about(key) => self.headers(key)?,
             key if key.contains("compress") => {
                 let setting = match key.rsplit('.').next().unwrap_or_default() {
                     "algorithms" => "{ algorithms = ['gzip'] }",
@@ -399,31 +401,6 @@ impl Around {
                 .seen(routed("respond = { status = 200 }\nmax_body_bytes = 1"), |world| {
                     world.ask("POST /r HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi").status == 413
                 }),
-            "route.headers.request.set" => {
-                let sets = routed("pool = 'other'\nheaders = { request = { set = { x-set = '1' } } }");
-                self.seen(sets, |world| world.other_gets("x-set") == Some("1".into()))
-            }
-            "route.headers.request.add" => {
-                let adds = routed("pool = 'other'\nheaders = { request = { add = { x-added = '1' } } }");
-                self.seen(adds, |world| world.other_gets("x-added") == Some("1".into()))
-            }
-            "route.headers.request.remove" => from(
-                routed("pool = 'other'"),
-                routed("pool = 'other'\nheaders = { request = { remove = 'x-forwarded-for' } }"),
-                |world| world.other_gets("x-forwarded-for").is_none(),
-            ),
-            "route.headers.response.set" | "route.headers.response.add" => {
-                let verb = key.rsplit('.').next().unwrap_or_default();
-                let after = routed(&format!(
-                    "respond = {{ status = 200 }}\nheaders = {{ response = {{ {verb} = {{ x-tea = '1' }} }} }}"
-                ));
-                self.seen(after, |world| world.get("/r").header("x-tea") == Some("1"))
-            }
-            "route.headers.response.remove" => from(
-                routed("pool = 'other'"),
-                routed("pool = 'other'\nheaders = { response = { remove = 'x-origin' } }"),
-                |world| world.get("/r").header("x-origin").is_none(),
-            ),
             "route.when.host" => teapot("host = 'h.example'"),
             "route.when.path" => teapot("path = '/r'"),
             "route.when.method" => teapot("method = 'GET'"),
@@ -458,24 +435,6 @@ impl Around {
                 let after = routed("pool = 'other'\nrewrite = { host = 'z.example' }");
                 self.seen(after, |world| world.other_gets("host") == Some("z.example".into()))
             }
-            "route.cors" => self.seen(routed("respond = { status = 200 }\ncors = true"), |world| {
-                world
-                    .ask("GET /r HTTP/1.1\r\nhost: a\r\norigin: https://a.test\r\n\r\n")
-                    .header("access-control-allow-origin")
-                    == Some("*")
-            }),
-            "route.cors.origins" => self.told(routed("pool = 'app'\ncors = { origins = 'https://a.test' }")),
-            "route.cors.methods" => self.told(routed("pool = 'app'\ncors = { methods = 'PUT' }")),
-            "route.cors.headers" => self.told(routed("pool = 'app'\ncors = { headers = 'x-a' }")),
-            "route.cors.expose" => self.told(routed("pool = 'app'\ncors = { expose = 'x-a' }")),
-            "route.cors.credentials" => {
-                self.told(routed("pool = 'app'\ncors = { origins = 'https://a.test', credentials = true }"))
-            }
-            "route.cors.max_age" => self.told(routed("pool = 'app'\ncors = { max_age = '1h' }")),
-            "route.security_headers" => self
-                .seen(routed("respond = { status = 200 }\nsecurity_headers = true"), |world| {
-                    world.get("/r").header("x-content-type-options") == Some("nosniff")
-                }),
             "route.when.alpn" => {
                 let route = "[[listener.db.route]]\nwhen = { alpn = 'h2' }\npool = 'other'";
                 self.told(self.base().more(route))

@@ -194,3 +194,47 @@ fn browsers_are_told_what_other_sites_may_do() {
         assert_eq!((answer.status, answer.header("access-control-allow-origin")), (200, None));
     }
 }
+
+#[test]
+fn what_a_listener_says_holds_for_all_answers_unless_a_route_says_otherwise() {
+    need!("curl");
+    let origin = Origin::start("a");
+    let own =
+        "pool = 'app'\ncors = false\nsecurity_headers = false\nheaders.response.set = { x-by = 'route' }";
+    let proxy = listening(
+        Config::http()
+            .routes_alone()
+            .target(&origin)
+            .listener("cors = true\nsecurity_headers = true")
+            .listener(
+                "headers.request.set = { x-path = '{path}' }\nheaders.response.set = { x-by = 'listener' }",
+            )
+            .route("path = '/plain'", "pool = 'app'")
+            .route("path = '/own'", own)
+            .route("path = '/less'", "pool = 'app'\nheaders.response.remove = 'x-by'")
+            .route(
+                "path = '/more'",
+                "pool = 'app'\nheaders.response.add = { x-by = 'route' }\nmax_body_bytes = 1",
+            ),
+    );
+    for (path, status, by, has_rest) in [
+        ("/plain", 200, &["listener"][..], true),
+        ("/own", 200, &["route"], false),
+        ("/less", 200, &[], true),
+        ("/more", 200, &["listener", "route"], true),
+        ("/nowhere", 404, &["listener"], true),
+    ] {
+        for answer in both(&proxy, path, &["-H", "origin: https://a.test"]) {
+            let rest =
+                ["access-control-allow-origin", "x-frame-options"].map(|name| answer.header(name).is_some());
+            assert_eq!((answer.status, rest), (status, [has_rest; 2]), "{path}");
+            assert_eq!(answer.headers("x-by"), by, "{path}");
+        }
+        assert!(origin.journal().take().iter().all(|seen| seen.header("x-path") == Some(path)));
+    }
+    // Without these headers, a script would not learn why its upload has failed.
+    let mut client = Client::connect(proxy.web());
+    client.send("POST /more HTTP/1.1\r\nhost: a\r\norigin: https://a.test\r\ncontent-length: 2\r\n\r\nhi");
+    let refused = client.answer("POST");
+    assert_eq!((refused.status, refused.header("access-control-allow-origin")), (413, Some("*")));
+}

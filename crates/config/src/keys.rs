@@ -47,7 +47,12 @@ pub(crate) fn sections() -> Vec<&'static Section> {
     let mut all = vec![Top::SECTION];
     let mut next = 0;
     while let Some(section) = all.get(next) {
-        let is_new = |inner: &&Section| !all.iter().any(|known| known.path == inner.path);
+        // What listeners borrow from routes is described with the routes.
+        let is_borrowed = |inner: &Section| {
+            section.path == "listener.NAME" && inner.path.starts_with("listener.NAME.route.")
+        };
+        let is_new =
+            |inner: &&Section| !is_borrowed(inner) && !all.iter().any(|known| known.path == inner.path);
         let children: Vec<_> =
             section.keys.iter().filter_map(|key| key.kind.section()).filter(is_new).collect();
         // Depth first: a table is followed by its inner tables.

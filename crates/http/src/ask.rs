@@ -137,8 +137,13 @@ impl Reading<'_> {
         let seen = Seen::new(self, &request, &target, choice, trace);
         let location = decide::location(self.view, choice, &seen)?;
         let share = policies::share(&seen);
-        let parts = choice.parts(self.view);
-        let policed = parts.map(|parts| policies::prepare(parts, &seen)).unwrap_or_default();
+        let mut policed = Policed::default();
+        if decide::is_too_large(self.view, choice, &request) {
+            policed.refused = Some(Reason::BodyTooLarge);
+        }
+        if let Some(parts) = choice.parts(self.view) {
+            policies::prepare(parts, &seen, &mut policed);
+        }
         let mut outgoing = self.buffers.text();
         if policed.refused.is_none() {
             compose::compose(&mut outgoing, &seen, share, &policed);

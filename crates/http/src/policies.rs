@@ -163,12 +163,12 @@ impl<'r> Seen<'r> {
 const MAX_ID_BYTES: usize = 128;
 
 /// Lets the policies judge a request, and prepares what they change of it and of its answer.
-pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>) -> Policed {
-    let (mut policed, policies) = (Policed::default(), &parts.policies);
+pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) {
+    let policies = &parts.policies;
     if parts.needs.has(Needs::ANSWER) {
         let lines = policed.lines.get_or_insert_with(|| seen.reading.buffers.text());
         policies.response.write(lines, seen);
-        if let Some(cors) = &policies.cors {
+        if let Some(cors) = policies.cors.on() {
             let preflight = preflight(seen.request);
             cors.write(text_of(seen.request, "origin"), preflight, lines);
             // Browsers ask without credentials: this comes before whatever asks for them.
@@ -180,8 +180,8 @@ pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>) -> Policed {
         let wishes = fields.filter(|field| field.name.eq_ignore_ascii_case(b"accept-encoding"));
         policed.accepted = Some(compression.accepted(wishes.map(|field| field.value)));
     }
-    if parts.needs.has(Needs::JUDGE) {
-        policed.refused = guard::judge(parts, seen, &mut policed).err();
+    if parts.needs.has(Needs::JUDGE) && policed.refused.is_none() {
+        policed.refused = guard::judge(parts, seen, policed).err();
     }
     if !policies.rewrite.is_empty() && policed.answered.is_none() && policed.refused.is_none() {
         match rewrite(&policies.rewrite, seen) {
@@ -197,7 +197,6 @@ pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>) -> Policed {
         .mirror
         .as_ref()
         .is_some_and(|mirror| seen.reading.worker.random() % 100 < u64::from(mirror.percent));
-    policed
 }
 
 /// Which pool of its route a request gets, if there are several.
@@ -302,11 +301,11 @@ pub(crate) fn edit_answer(parts: &Parts, lines: &[u8], is_secure: bool, head: &m
     let policies = &parts.policies;
     let is_ours = |name: &[u8]| {
         let cors = b"access-control-";
-        policies.cors.is_some()
+        policies.cors.on().is_some()
             && name.get(..cors.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(cors))
     };
     edit_fields(head, lines, |name| policies.response.drops(name) || is_ours(name));
-    if policies.security_headers {
+    if policies.security_headers == Some(true) {
         add_security_headers(head, is_secure);
     }
 }

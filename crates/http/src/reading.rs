@@ -118,11 +118,10 @@ impl Choice {
         self.plan(view).ok()?.action.pool(share).map(|pool| &**pool)
     }
 
-    /// The route's policies, if it has any.
+    /// The route's policies, if it has any; without a route, the listener's for its answers.
     #[inline]
     pub(crate) fn parts(self, view: &ListenerView) -> Option<&Parts> {
-        let plan = self.plan(view).ok().filter(|plan| !plan.needs.is_empty())?;
-        plan.parts.as_deref()
+        self.plan(view).map_or(&view.unrouted, |plan| &plan.parts).as_deref()
     }
 
     /// The largest body of such a request; `None`: any.

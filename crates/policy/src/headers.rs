@@ -19,6 +19,19 @@ impl HeaderRules {
         self.set.is_empty() && self.add.is_empty() && self.remove.is_empty()
     }
 
+    /// These rules after those of `outer`, which give no value to a field that these set or remove.
+    #[must_use]
+    pub fn within(&self, outer: &Self) -> Self {
+        let joined = |outer: &[(Box<str>, Template)], own: &[(Box<str>, Template)]| {
+            outer.iter().filter(|(name, _)| !self.drops(name.as_bytes())).chain(own).cloned().collect()
+        };
+        Self {
+            set: joined(&outer.set, &self.set),
+            add: joined(&outer.add, &self.add),
+            remove: [&outer.remove[..], &self.remove].concat(),
+        }
+    }
+
     /// Whether received fields with this name are removed.
     pub fn drops(&self, name: &[u8]) -> bool {
         let is_it = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);

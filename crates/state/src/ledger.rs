@@ -155,6 +155,8 @@ struct Compiled {
     parts: Arc<[Option<Arc<Parts>>]>,
     /// Those of requests that match no route.
     default: Option<Arc<Parts>>,
+    /// See [`ListenerView::unrouted`](crate::ListenerView::unrouted).
+    unrouted: Option<Arc<Parts>>,
 }
 
 /// All routing state.

@@ -16,9 +16,8 @@ use crate::tokens::Tokens;
 pub struct RoutePlan {
     /// Who answers.
     pub action: RouteAction,
-    /// When its policies have something to do. Empty for most routes, whose requests then pay no more than two tests.
-    pub needs: Needs,
-    /// The policies; `None` if `needs` is empty. Shared by all snapshots until the configuration changes.
+    /// The policies, shared by all snapshots until the configuration changes. `None` for most routes, whose requests then pay
+    /// no more than a test for that.
     pub parts: Option<Arc<Parts>>,
 }
 
@@ -165,7 +164,7 @@ impl Needs {
 /// A route's policies, ready for use. Those with state of their own (counters, caches) keep it here, behind an `Arc`.
 #[derive(Debug)]
 pub struct Parts {
-    /// See [`RoutePlan::needs`].
+    /// When they have something to do; never empty.
     pub needs: Needs,
     /// What the configuration says, checked.
     pub policies: Policies,
@@ -199,7 +198,7 @@ impl Parts {
         let names = telling.iter().chain(of_tokens).map(|(name, _)| &**name).chain(of_passwords);
         let telling: BTreeSet<Box<str>> = names.map(Into::into).collect();
         let changes_url = !policies.rewrite.is_empty();
-        let tells_browsers = policies.cors.is_some() || policies.security_headers;
+        let tells_browsers = policies.cors.on().is_some() || policies.security_headers == Some(true);
         let needs = Needs::NONE
             .with(Needs::JUDGE, is_guarded)
             .with(Needs::REQUEST, !policies.request.is_empty() || changes_url || !telling.is_empty())
@@ -215,7 +214,7 @@ impl Parts {
 
 impl RoutePlan {
     pub(crate) fn new(action: RouteAction, parts: Option<Arc<Parts>>) -> Self {
-        Self { action, needs: parts.as_ref().map_or(Needs::NONE, |parts| parts.needs), parts }
+        Self { action, parts }
     }
 }
 

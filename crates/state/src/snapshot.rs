@@ -16,7 +16,7 @@ use evenkeel_route::RouteTable;
 use crate::cells::{ListenerCell, Padded};
 use crate::clients::ClientTables;
 use crate::guard::RateLimiter;
-use crate::plan::{RouteAction, RoutePlan};
+use crate::plan::{Parts, RouteAction, RoutePlan};
 use crate::pool::Pool;
 use crate::referral::Zones;
 use crate::tokens::KeySet;
@@ -69,6 +69,8 @@ pub struct ListenerView {
     pub routes: Vec<RoutePlan>,
     /// For requests that match no route.
     pub default: Option<RoutePlan>,
+    /// What the listener changes in its answers to requests that get neither a route nor the default.
+    pub unrouted: Option<Arc<Parts>>,
 }
 
 impl ListenerView {

@@ -116,15 +116,7 @@ fn service(
 
 fn tcp(named: &NamedListener<'_>, uses: &mut Vec<PoolUse>) -> Option<TcpService> {
     let reader = &named.reader;
-    let others = [
-        LISTENER.http.untyped(),
-        LISTENER.timeouts.untyped(),
-        LISTENER.rate_limit.untyped(),
-        LISTENER.compress.untyped(),
-        LISTENER.jwt.untyped(),
-        LISTENER.udp.untyped(),
-        LISTENER.tunnel.untyped(),
-    ];
+    let others = [LISTENER.udp.untyped(), LISTENER.tunnel.untyped()];
     refuse_others(reader, Protocol::Tcp, &others);
     if !reader.has(LISTENER.route) {
         missing_pool(named, "a TCP listener needs a `pool`");
@@ -139,11 +131,6 @@ fn tcp(named: &NamedListener<'_>, uses: &mut Vec<PoolUse>) -> Option<TcpService>
 fn udp(named: &NamedListener<'_>, uses: &mut Vec<PoolUse>) -> UdpService {
     let reader = &named.reader;
     let others = [
-        LISTENER.http.untyped(),
-        LISTENER.timeouts.untyped(),
-        LISTENER.rate_limit.untyped(),
-        LISTENER.compress.untyped(),
-        LISTENER.jwt.untyped(),
         LISTENER.tls.untyped(),
         LISTENER.route.untyped(),
         LISTENER.backlog.untyped(),
@@ -164,11 +151,6 @@ fn tunnel(reader: &ListenerReader<'_>) -> TunnelService {
     let others = [
         LISTENER.pool.untyped(),
         LISTENER.route.untyped(),
-        LISTENER.http.untyped(),
-        LISTENER.timeouts.untyped(),
-        LISTENER.rate_limit.untyped(),
-        LISTENER.compress.untyped(),
-        LISTENER.jwt.untyped(),
         LISTENER.idle_timeout.untyped(),
         LISTENER.abort_on_close.untyped(),
         LISTENER.udp.untyped(),
@@ -237,22 +219,29 @@ pub(crate) fn udp_settings(reader: &Reader<'_, keys::Udp>, idle_timeout: Option<
     }
 }
 
-/// Refuses keys that belong to other protocols.
+/// The keys of HTTP listeners alone.
+const HTTP_ONLY: &[Key<keys::Listener, ()>] = &[
+    LISTENER.http.untyped(),
+    LISTENER.timeouts.untyped(),
+    LISTENER.rate_limit.untyped(),
+    LISTENER.compress.untyped(),
+    LISTENER.jwt.untyped(),
+    LISTENER.headers.untyped(),
+    LISTENER.cors.untyped(),
+    LISTENER.security_headers.untyped(),
+];
+
+/// Refuses keys that belong to other protocols: `keys`, and those of HTTP.
 fn refuse_others(reader: &ListenerReader<'_>, protocol: Protocol, keys: &[Key<keys::Listener, ()>]) {
-    for key in keys.iter().filter(|key| reader.has(**key)) {
-        let http_only = [
-            LISTENER.http.name(),
-            LISTENER.timeouts.name(),
-            LISTENER.rate_limit.name(),
-            LISTENER.compress.name(),
-            LISTENER.jwt.name(),
-        ];
+    let http_only = if protocol == Protocol::Http { &[] } else { HTTP_ONLY };
+    let others = keys.iter().filter(|key| http_only.iter().all(|known| known.name() != key.name()));
+    for key in http_only.iter().chain(others).filter(|key| reader.has(**key)) {
         let (message, advice) = if key.name() == LISTENER.tunnel.name() {
             let advice = "write protocol = \"tunnel\", or remove it";
             ("`tunnel` is only for protocol = \"tunnel\"".to_owned(), advice)
         } else if key.name() == LISTENER.udp.name() {
             ("`udp` is only for protocol = \"udp\"".to_owned(), "write protocol = \"udp\", or remove it")
-        } else if http_only.contains(&key.name()) {
+        } else if http_only.iter().any(|known| known.name() == key.name()) {
             let message = format!("`{}` is only for protocol = \"http\"", key.name());
             (message, "write protocol = \"http\", or remove it")
         } else {

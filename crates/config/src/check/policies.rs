@@ -23,32 +23,40 @@ pub(super) fn read(
     uses: &mut Vec<PoolUse>,
     jwt: Option<&Arc<Jwt>>,
 ) -> Policies {
-    let headers = route.table_or_presets(ROUTE.headers);
-    let (request, response) =
-        (headers.table_or_presets(HEADERS.request), headers.table_or_presets(HEADERS.response));
+    let (request, response) = headers(&route.table_or_presets(ROUTE.headers), regex);
     Policies {
         guard: guard::read(route, jwt),
         asides: aside::read(route, uses),
         rewrite: rewrite(&route.table_or_presets(ROUTE.rewrite), regex),
-        request: rules(&request, [REQUEST_HEADERS.set, REQUEST_HEADERS.add], REQUEST_HEADERS.remove, regex),
-        response: rules(
-            &response,
-            [RESPONSE_HEADERS.set, RESPONSE_HEADERS.add],
-            RESPONSE_HEADERS.remove,
-            regex,
-        ),
-        cors: route.switched(ROUTE.cors).map(|cors| read_cors(&cors)),
-        security_headers: route.flag(ROUTE.security_headers),
+        request,
+        response,
+        cors: compress::setting(route, ROUTE.cors, read_cors),
+        security_headers: route.has(ROUTE.security_headers).then(|| route.flag(ROUTE.security_headers)),
         compress: compress::setting(route, ROUTE.compress, compress::read),
     }
 }
 
 /// The policies for a whole listener.
 pub(super) fn of_listener(listener: &Reader<'_, keys::Listener>) -> Policies {
+    let (request, response) = headers(&listener.table_or_presets(LISTENER.headers), None);
     Policies {
+        request,
+        response,
+        cors: compress::setting(listener, LISTENER.cors, read_cors),
+        security_headers: listener.flag(LISTENER.security_headers).then_some(true),
         compress: compress::setting(listener, LISTENER.compress, compress::read),
         ..Policies::default()
     }
+}
+
+/// The rules for requests, and those for answers.
+fn headers(reader: &Reader<'_, keys::Headers>, regex: Option<&Regex>) -> (HeaderRules, HeaderRules) {
+    let (request, response) =
+        (reader.table_or_presets(HEADERS.request), reader.table_or_presets(HEADERS.response));
+    (
+        rules(&request, [REQUEST_HEADERS.set, REQUEST_HEADERS.add], REQUEST_HEADERS.remove, regex),
+        rules(&response, [RESPONSE_HEADERS.set, RESPONSE_HEADERS.add], RESPONSE_HEADERS.remove, regex),
+    )
 }
 
 fn rewrite(reader: &Reader<'_, keys::Rewrite>, regex: Option<&Regex>) -> Rewrite {
@@ -91,7 +99,7 @@ fn replacement(reader: &Reader<'_, keys::RewriteRegex>) -> Option<(Regex, Templa
     Some((regex, to))
 }
 
-fn read_cors(reader: &Reader<'_, keys::Cors>) -> Cors {
+fn read_cors(reader: &Reader<'_, keys::Cors>) -> Arc<Cors> {
     let names = |key| -> Vec<Box<str>> {
         let name = |item: Item<'_>| {
             let refused = |error: evenkeel_policy::FieldNameError| item.problem(error.to_string(), None);
@@ -104,14 +112,14 @@ fn read_cors(reader: &Reader<'_, keys::Cors>) -> Cors {
         let advice = "add `origins` with the sites that you trust";
         reader.conflict(CORS.credentials, "every site could act in the name of its visitors", advice);
     }
-    Cors {
+    Arc::new(Cors {
         origins: reader.entries(CORS.origins).iter().filter_map(Item::parse).collect(),
         methods: names(CORS.methods).iter().map(|method| method.to_ascii_uppercase().into()).collect(),
         headers: names(CORS.headers),
         expose: names(CORS.expose),
         credentials,
         max_age_s: reader.duration(CORS.max_age).as_secs(),
-    }
+    })
 }
 
 fn rules<T: Table>(

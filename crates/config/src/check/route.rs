@@ -53,7 +53,9 @@ pub(super) fn read(
         let when = When { order: reader.maybe(ROUTE.order), ..when };
         let regex = when.path.as_ref().and_then(PathPattern::regex);
         let policies = policies::read(&reader, regex, uses, jwt);
-        if policies.cors.is_some() && !when.methods.is_empty() && !when.methods.iter().any(|m| m == "OPTIONS")
+        if policies.cors.on().is_some()
+            && !when.methods.is_empty()
+            && !when.methods.iter().any(|m| m == "OPTIONS")
         {
             let advice = "add \"OPTIONS\" to `method`";
             reader.conflict(

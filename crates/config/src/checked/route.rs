@@ -35,9 +35,9 @@ pub struct Policies {
     /// Changes to the header fields that clients get.
     pub response: HeaderRules,
     /// Which other sites may use the route.
-    pub cors: Option<Cors>,
-    /// Add headers with which browsers protect their users.
-    pub security_headers: bool,
+    pub cors: Setting<Arc<Cors>>,
+    /// Add headers with which browsers protect their users; `None`: nothing is said.
+    pub security_headers: Option<bool>,
     /// Which of its answers are compressed.
     pub compress: Setting<Arc<Compression>>,
     /// What it requires of clients.
@@ -50,7 +50,14 @@ impl Policies {
     /// These policies, with those of the whole listener where nothing is said.
     #[must_use]
     pub fn within(&self, listener: &Self) -> Self {
-        Self { compress: self.compress.or(&listener.compress).clone(), ..self.clone() }
+        Self {
+            request: self.request.within(&listener.request),
+            response: self.response.within(&listener.response),
+            cors: self.cors.or(&listener.cors).clone(),
+            security_headers: self.security_headers.or(listener.security_headers),
+            compress: self.compress.or(&listener.compress).clone(),
+            ..self.clone()
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use evenkeel_base::PoolName;
 use evenkeel_route::{Wanted, When};
 
-use super::{Block, Value, compress, guard, policies, secret};
+use super::{Block, Value, guard, policies, secret};
 use crate::checked::{
     Action, Agent, CertificateFiles, CertificatePlace, ClientPolicy, HttpService, HttpSettings, Listener,
     Protocol, Route, Tls, UdpService,
@@ -41,7 +41,7 @@ pub(crate) fn listener(listener: &Listener) -> Vec<Block> {
         block.push(LISTENER.rate_limit, guard::rate_limit(limit), false);
     }
     if let Some(http) = listener.http() {
-        compress::compress(&mut block, LISTENER.compress, &http.policies.compress);
+        policies::write_of_listener(&mut block, &http.policies);
     }
     if let Some(jwt) = listener.http().and_then(|http| http.jwt.as_ref()) {
         block.push(LISTENER.jwt, guard::jwt(jwt), false);

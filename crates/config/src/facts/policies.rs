@@ -4,7 +4,9 @@ use evenkeel_policy::{Cors, HeaderRules, Rewrite, Template};
 
 use super::{Block, Value, aside, compress, guard};
 use crate::checked::Policies;
-use crate::keys::{CORS, HEADERS, Key, Map, REQUEST_HEADERS, REWRITE, REWRITE_QUERY, REWRITE_REGEX, ROUTE};
+use crate::keys::{
+    CORS, HEADERS, Key, LISTENER, Map, REQUEST_HEADERS, REWRITE, REWRITE_QUERY, REWRITE_REGEX, ROUTE,
+};
 
 /// Adds the policies to a route's block.
 pub(super) fn write(route: &mut Block, policies: &Policies) {
@@ -12,20 +14,27 @@ pub(super) fn write(route: &mut Block, policies: &Policies) {
     guard::guard(route, guard);
     aside::write(route, asides);
     route.push(ROUTE.rewrite, rewriting(rewrite), rewrite.is_empty());
+    headers(route, ROUTE.headers, request, response);
+    compress::setting_of(route, ROUTE.cors, cors, |cors| sites(cors));
+    if let Some(is_on) = security_headers {
+        route.flag(ROUTE.security_headers, *is_on);
+    }
+    compress::compress(route, ROUTE.compress, compress);
+}
+
+/// Adds the policies for all its routes to a listener's block.
+pub(super) fn write_of_listener(listener: &mut Block, policies: &Policies) {
+    compress::compress(listener, LISTENER.compress, &policies.compress);
+    headers(listener, LISTENER.headers, &policies.request, &policies.response);
+    compress::setting_of(listener, LISTENER.cors, &policies.cors, |cors| sites(cors));
+    listener.flag(LISTENER.security_headers, policies.security_headers == Some(true));
+}
+
+fn headers<T, V>(block: &mut Block, key: Key<T, V>, request: &HeaderRules, response: &HeaderRules) {
     let mut headers = Block::inline();
     headers.push(HEADERS.request, rules(request), request.is_empty());
     headers.push(HEADERS.response, rules(response), response.is_empty());
-    route.push(ROUTE.headers, headers.table(), request.is_empty() && response.is_empty());
-    match cors.as_ref().map(sites) {
-        // `cors = {}` would do, but nobody writes it.
-        Some(Value::Table(pairs)) if pairs.is_empty() => {
-            route.push(ROUTE.cors, Value::Plain("true".into()), false);
-        }
-        Some(table) => route.push(ROUTE.cors, table, false),
-        None => {}
-    }
-    route.flag(ROUTE.security_headers, *security_headers);
-    compress::compress(route, ROUTE.compress, compress);
+    block.push(key, headers.table(), request.is_empty() && response.is_empty());
 }
 
 fn rewriting(rewrite: &Rewrite) -> Value {
@@ -59,7 +68,7 @@ fn templates<T>(block: &mut Block, key: Key<T, Map>, pairs: &[(Box<str>, Templat
     block.push(key, Value::Table(pairs.iter().map(pair).collect()), pairs.is_empty());
 }
 
-fn sites(cors: &Cors) -> Value {
+fn sites(cors: &Cors) -> Block {
     let mut block = Block::inline();
     block.texts(CORS.origins, &cors.origins);
     block.texts(CORS.methods, &cors.methods);
@@ -67,5 +76,5 @@ fn sites(cors: &Cors) -> Value {
     block.texts(CORS.expose, &cors.expose);
     block.flag(CORS.credentials, cors.credentials);
     block.duration(CORS.max_age, std::time::Duration::from_secs(cors.max_age_s));
-    block.table()
+    block
 }

@@ -79,6 +79,11 @@ pub(super) const fn flag(preset: bool) -> Hold<bool> {
     Hold::new(Kind::Flag, Preset::Flag(preset))
 }
 
+/// A flag without a default: something else decides, as the key's description says.
+pub(super) const fn own_flag() -> Hold<bool> {
+    Hold::new(Kind::Flag, Preset::Absent)
+}
+
 /// How long to wait for something.
 pub(super) const fn wait(preset: Duration) -> Hold<Duration> {
     time(MIN_WAIT, MAX_WAIT, preset)

@@ -6,7 +6,7 @@ use super::ProxyMode;
 use super::define::table;
 use super::hold::*;
 use super::word::words;
-use super::{Compress, Dns, Jwt, Kind, RateLimit, Route, Secret, Table};
+use super::{Compress, Cors, Dns, Headers, Jwt, Kind, RateLimit, Route, Secret, Table};
 use crate::checked::{Cipher, ClientPolicy, FlowBy, HeaderOn, OnDown, PathForm, Protocol, TlsVersion};
 use crate::limits::{
     MAX_AGENT_CONNECTIONS, MAX_ALPN, MAX_ANSWERS, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES,
@@ -74,6 +74,13 @@ table! {
     /// Compresses the answers of all routes that do not say otherwise; `true` does so with the defaults. Only with
     /// `protocol = "http"`.
     compress: Switch<Compress> = switch(false);
+    /// Changes header fields on all routes, written like `headers` of a route. If a route sets or removes a field, these rules
+    /// do not set or add it there. Only with `protocol = "http"`.
+    headers: One<Headers> = one();
+    /// `cors` for all routes that do not say otherwise. Only with `protocol = "http"`.
+    cors: Switch<Cors> = switch(false);
+    /// `security_headers` for all routes that do not say otherwise. Only with `protocol = "http"`.
+    security_headers: bool = flag(false);
     jwt: One<Jwt> = one();
     tls: One<Tls> = one();
     http: One<Http> = one();

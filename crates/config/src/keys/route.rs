@@ -43,11 +43,12 @@ table! {
     redirect: One<Redirect> = one();
     rewrite: One<Rewrite> = one();
     headers: One<Headers> = one();
-    cors: Switch<Cors> = switch(false);
+    /// Replaces the listener's `cors`; `false` leaves it to the targets. Without this key, the listener decides.
+    cors: Switch<Cors> = own_switch();
     /// Adds headers with which browsers protect their users, unless the target has sent them: `x-content-type-options:
     /// nosniff`, `x-frame-options: SAMEORIGIN`, `referrer-policy: strict-origin-when-cross-origin` and, with TLS,
-    /// `strict-transport-security: max-age=31536000`.
-    security_headers: bool = flag(false);
+    /// `strict-transport-security: max-age=31536000`. Without this key, the listener decides.
+    security_headers: bool = own_flag();
     /// Compresses answers, with the settings of this table instead of the listener's; `false` compresses none. Without this
     /// key, the listener decides.
     compress: Switch<Compress> = own_switch();

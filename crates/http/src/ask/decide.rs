@@ -27,16 +27,19 @@ pub(super) fn decide(
     }
     let found =
         if view.table.is_empty() { Ok(None) } else { view.table.route(&Routed { request, target, client }) };
-    let choice = match found {
+    match found {
         Err(reason) => Choice::Refuse(reason),
         Ok(Some(index)) => Choice::Route(index),
         Ok(None) if view.default.is_some() => Choice::Default,
         Ok(None) => Choice::Refuse(Reason::NoRoute),
-    };
-    match (request.framing, choice.max_body_bytes(view)) {
-        (Framing::Length(length), Some(most)) if length > most => Choice::Refuse(Reason::BodyTooLarge),
-        _ => choice,
     }
+}
+
+/// Whether the request announces a larger body than its route allows.
+#[inline]
+pub(super) fn is_too_large(view: &ListenerView, choice: Choice, request: &RequestHead<'_>) -> bool {
+    let Framing::Length(length) = request.framing else { return false };
+    choice.max_body_bytes(view).is_some_and(|most| length > most)
 }
 
 /// Where the chosen route redirects the client to, if that depends on the request.

@@ -74,7 +74,6 @@ fn a_request_goes_by_the_most_specific_route_or_is_refused_by_name() {
         ("GET /else HTTP/1.1\r\nhost: b.example", Choice::Refuse(Reason::NoRoute)),
         ("OPTIONS * HTTP/1.1\r\nhost: api.example\r\nmax-forwards: 0", Choice::Options),
         ("OPTIONS / HTTP/1.1\r\nhost: api.example\r\nmax-forwards: 1", Choice::Route(0)),
-        ("POST / HTTP/1.1\r\nhost: api.example\r\ncontent-length: 9", Choice::Refuse(Reason::BodyTooLarge)),
         ("POST / HTTP/1.1\r\nhost: api.example\r\ncontent-length: 8", Choice::Route(0)),
     ] {
         let ask = read(&format!("{line_and_fields}\r\n\r\n")).unwrap();
@@ -139,4 +138,13 @@ fn a_route_changes_what_its_target_gets_and_variables_are_of_what_was_sent() {
         "x-a: GET b.example/rules/a?b\r\nx-b: 1\r\n\r\n",
     );
     assert!(sent.starts_with(begin) && sent.ends_with(end), "{sent}");
+}
+
+#[test]
+fn a_body_that_is_too_large_is_refused_by_its_route() {
+    for (length, refused) in [(8, None), (9, Some(Reason::BodyTooLarge))] {
+        let ask = read(&format!("POST / HTTP/1.1\r\nhost: api.example\r\ncontent-length: {length}\r\n\r\n"))
+            .unwrap();
+        assert_eq!((ask.choice, ask.policed.refused), (Choice::Route(0), refused));
+    }
 }

@@ -136,6 +136,7 @@ fn build_listener(
         table: compiled.table,
         zones: None,
         tracing: None,
+        unrouted: compiled.unrouted,
         routes: plans.map(|(route, parts)| RoutePlan::new(action(&route.action), parts.clone())).collect(),
         default: config.pool().and_then(to_pool).map(|action| RoutePlan::new(action, compiled.default)),
     }

@@ -31,7 +31,14 @@ impl Compiled {
         let tokens = key_sets.tokens(jwt, old.and_then(|old| old.default.as_ref()?.tokens.as_ref()));
         // Targets may believe these headers on all routes.
         let telling = jwt.map_or(&[][..], |jwt| &jwt.headers);
+        let limits = [of_listener.clone(), None];
+        let default =
+            Parts::compile(with_id(of_all.clone(), config), limits, None, None, tokens.clone(), telling);
         let compile = |route: &Route| {
+            if route.policies == nothing {
+                // One copy for thousands of routes stays in the CPU's cache.
+                return default.clone();
+            }
             let guard = &route.policies.guard;
             let has_state =
                 guard.rate_limit.is_some() || guard.max_requests.is_some() || guard.basic_auth.is_some();
@@ -64,13 +71,14 @@ impl Compiled {
                 .map(|dns| Arc::new(ZonesLive::new(dns, old.and_then(|old| old.zones.as_deref()), now))),
             table: Arc::new(RouteTable::build(&whens)),
             parts,
-            default: Parts::compile(
-                with_id(of_all.clone(), config),
-                [of_listener.clone(), None],
+            default,
+            unrouted: Parts::compile(
+                of_answers(with_id(of_all.clone(), config)),
+                [None, None],
                 None,
                 None,
-                tokens.clone(),
-                telling,
+                None,
+                &[],
             ),
         }
     }
@@ -91,6 +99,11 @@ impl Compiled {
         });
         with_state.collect()
     }
+}
+
+/// Only the policies that change the heads of answers.
+fn of_answers(Policies { response, cors, security_headers, .. }: Policies) -> Policies {
+    Policies { response, cors, security_headers, ..Policies::default() }
 }
 
 /// The policies of a route, and `request_id` of its listener as two rules for headers.
