@@ -53,6 +53,10 @@ fn the_page_is_well_formed_and_counts_what_happened() {
     let client = Load::run(web, LoadPlan { connections: 4, requests: Some(300), ..LoadPlan::default() });
     judge(&client, &[a.journal(), b.journal()]).assert_all_answered("metrics");
     assert_eq!(Client::connect(web).get("/none").status, 404);
+    // A request is counted for its route after its answer was sent.
+    wait_until("all to be counted", PATIENCE, || {
+        proxy.admin.metric("evenkeel_route_latency_seconds_count", &[]) == 301.0
+    });
     let answer = proxy.admin.ask_with("GET", "/metrics", &[("host", "localhost")], b"");
     assert_eq!(answer.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
     let (kinds, samples) = parsed(&answer.text());
@@ -83,10 +87,12 @@ fn assert_histograms(samples: &[Sample]) {
             .or_default()
             .push((limit, *value));
     }
-    assert_eq!(series.len(), 2, "one for each target that has answered");
+    assert_eq!(series.len(), 4, "one for each target and route that has answered");
     for (key, buckets) in &series {
         assert!(buckets.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "{key}: {buckets:?}");
-        assert_eq!(buckets.last(), Some(&(f64::INFINITY, 150.0)), "{key}");
+        let totals = [("target=", 150.0), ("route=\"default\"", 300.0), ("route=\"path=/none\"", 1.0)];
+        let (_, total) = totals.into_iter().find(|(label, _)| key.contains(label)).unwrap();
+        assert_eq!(buckets.last(), Some(&(f64::INFINITY, total)), "{key}");
     }
 }
 

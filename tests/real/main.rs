@@ -25,6 +25,7 @@ mod proxy_protocol;
 mod python;
 mod recipes;
 mod redis;
+mod route_figures;
 mod socat;
 mod tls;
 mod tls_examples;

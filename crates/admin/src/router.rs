@@ -80,6 +80,7 @@ fn described() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(history::reasons))
         .routes(routes!(listing::status))
         .routes(routes!(listing::listeners))
+        .routes(routes!(routes::figures))
         .routes(routes!(routes::list, routes::add))
         .routes(routes!(routes::show, routes::put, routes::patch, routes::remove))
         .routes(routes!(listing::certificates))

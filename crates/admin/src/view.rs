@@ -44,7 +44,6 @@ pub(crate) fn state(standing: Standing) -> api::TargetState {
 pub(crate) fn target(pool: &Pool, target: &Target, history: &History) -> api::Target {
     let totals = target.live.totals();
     let standing = target.standing();
-    let [informational, successful, redirection, client_error, server_error] = totals.answers;
     api::Target {
         pool: pool.name().to_string(),
         address: target.address.to_string(),
@@ -64,7 +63,7 @@ pub(crate) fn target(pool: &Pool, target: &Target, history: &History) -> api::Ta
         connects: totals.connects,
         connect_errors: totals.connect_errors,
         reused: totals.reused,
-        answers: api::Answers { informational, successful, redirection, client_error, server_error },
+        answers: answers(&totals),
         failures: totals.failures,
         retries: totals.retries,
         failures_in_a_row: target.live.failures_in_a_row(),
@@ -83,6 +82,15 @@ pub(crate) fn routes(view: &ListenerView) -> Vec<api::Route> {
         keys: route_keys(route),
     };
     view.config.routes().iter().map(route).collect()
+}
+
+/// Listener, label and sums of every route that is counted, in the order of the configuration.
+pub(crate) fn route_totals(snapshot: &Snapshot) -> impl Iterator<Item = (&str, &str, Totals)> {
+    let views = snapshot.config.listeners.iter().filter_map(|config| snapshot.listeners.get(&config.name));
+    views.flat_map(|view| {
+        let routes = view.figures.iter().flat_map(|figures| figures.totals());
+        routes.map(|(route, totals)| (view.config.name.as_str(), route, totals))
+    })
 }
 
 pub(crate) fn route_keys(route: &Route) -> api::RouteKeys {
@@ -303,6 +311,11 @@ pub(crate) fn event(event: &Event) -> api::Event {
         }
     }
     view
+}
+
+pub(crate) fn answers(totals: &Totals) -> api::Answers {
+    let [informational, successful, redirection, client_error, server_error] = totals.answers;
+    api::Answers { informational, successful, redirection, client_error, server_error }
 }
 
 pub(crate) fn latency(totals: &Totals) -> api::Latency {

@@ -32,7 +32,7 @@ pub use paths::{
     target_path, targets_path,
 };
 pub use recent::{History, Traffic};
-pub use route::{Route, RouteKeys};
+pub use route::{Route, RouteFigures, RouteKeys};
 pub use status::{
     Certificate, Discovery, Health, Listener, ListenerTls, Pool, Status, TokenKeys, Upgrade, VirtualRouter,
 };

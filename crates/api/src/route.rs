@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use crate::{Answers, Latency};
+
 /// The keys of a route, as in `[[listener.NAME.route]]` of the configuration file. Those with their defaults are left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
@@ -21,4 +23,19 @@ pub struct Route {
     pub route: String,
     /// What it says.
     pub keys: RouteKeys,
+}
+
+/// What a route of an HTTP listener has served since it got its name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RouteFigures {
+    /// The name of its listener.
+    pub listener: String,
+    /// Its name or its conditions. `default`: requests that match no route. `other`: all routes beyond the first thousand.
+    pub route: String,
+    /// Requests that have ended, including those whose clients left before an answer.
+    pub requests: u64,
+    /// The answers that clients got, from targets or from the balancer.
+    pub answers: Answers,
+    /// Time from the head of the request to the head of the answer, including queues and retries.
+    pub latency: Latency,
 }

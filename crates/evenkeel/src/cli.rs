@@ -278,6 +278,8 @@ pub(crate) enum View {
     Targets,
     /// Listeners
     Listeners,
+    /// Requests, statuses and latencies of the routes of HTTP listeners
+    Routes,
     /// Certificates of listeners, and when they expire
     Certificates,
     /// Clients that pools with affinity remember

@@ -3,6 +3,8 @@
 //! Long texts are shortened only on a terminal, since what a program reads or somebody mails must be
 //! complete.
 
+mod routes;
+
 use std::io;
 
 use clap::builder::styling::{AnsiColor, Style};
@@ -15,6 +17,7 @@ use evenkeel_server::words::{age, bytes, count, latency, plural};
 
 use crate::color;
 use crate::screen::harmless;
+pub(crate) use routes::routes;
 
 /// The width without a terminal, so that output looks the same in a file, a mail and a pager.
 const USUAL_WIDTH: u16 = 80;

@@ -24,8 +24,23 @@ impl Drop for Exchange<'_> {
         span::report(self, reason);
         self.admitted.cell().request_ends.count(reason);
         self.admitted.live.set_target(None);
+        count_for_route(self);
         self.admitted.passed(self.client.stream().received(), self.client.stream().sent());
     }
+}
+
+#[inline]
+fn count_for_route(exchange: &Exchange<'_>) {
+    let Some(figures) = &exchange.view.figures else { return };
+    let course = &exchange.course;
+    // Up to the head: downloads and WebSockets take as long as their clients like. Our own answers have just been sent.
+    let latency = if course.first_byte.is_zero() { exchange.started.elapsed() } else { course.first_byte };
+    figures.count(
+        exchange.admitted.worker.id,
+        exchange.ask.choice.index(),
+        course.status,
+        latency.as_micros() as u64,
+    );
 }
 
 /// Logs a finished request, if the access log is on.

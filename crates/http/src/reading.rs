@@ -108,9 +108,14 @@ impl Choice {
         plan.ok_or(Reason::NoRoute)
     }
 
+    /// The index of the route, if one matches.
+    pub(crate) fn index(self) -> Option<usize> {
+        if let Self::Route(index) = self { Some(index) } else { None }
+    }
+
     /// The route, if one matches.
     pub(crate) fn route(self, view: &ListenerView) -> Option<&Route> {
-        if let Self::Route(index) = self { view.config.routes().get(index) } else { None }
+        view.config.routes().get(self.index()?)
     }
 
     /// The pool that the request goes to, if it goes to one; `share`: which of several.

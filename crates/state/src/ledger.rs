@@ -40,6 +40,7 @@ use crate::cookies::Cookies;
 use crate::events::EventKind;
 use crate::plan::Parts;
 use crate::pool::{Pool, PoolLive, Signal};
+use crate::route_figures::RouteFigures;
 use crate::snapshot::{ListenerLive, Snapshot};
 use crate::target::{Stale, TargetLive};
 use crate::throttle::Throttle;
@@ -157,6 +158,7 @@ struct Compiled {
     default: Option<Arc<Parts>>,
     /// See [`ListenerView::unrouted`](crate::ListenerView::unrouted).
     unrouted: Option<Arc<Parts>>,
+    figures: Option<Arc<RouteFigures>>,
 }
 
 /// All routing state.

@@ -19,6 +19,7 @@ use crate::guard::RateLimiter;
 use crate::plan::{Parts, RouteAction, RoutePlan};
 use crate::pool::Pool;
 use crate::referral::Zones;
+use crate::route_figures::RouteFigures;
 use crate::tokens::KeySet;
 
 /// Everything a plane needs to know, at one moment.
@@ -71,6 +72,8 @@ pub struct ListenerView {
     pub default: Option<RoutePlan>,
     /// What the listener changes in its answers to requests that get neither a route nor the default.
     pub unrouted: Option<Arc<Parts>>,
+    /// What is counted per route; `None` unless this is an HTTP listener with routes.
+    pub figures: Option<Arc<RouteFigures>>,
 }
 
 impl ListenerView {

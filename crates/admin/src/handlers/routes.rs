@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
-use evenkeel_api::{ErrorBody, Plan, Route, RouteKeys};
+use evenkeel_api::{ErrorBody, Plan, Route, RouteFigures, RouteKeys};
 use evenkeel_base::Reason;
 use evenkeel_config::edit::{self, RouteChange};
 
@@ -18,6 +18,24 @@ use crate::audit::AuditEntry;
 use crate::control::{Refusal, RoutePlace, SavedEdit};
 use crate::extract::{NoParams, Nothing, Object, Params, Segments, bad_input};
 use crate::view;
+
+/// Requests, statuses and latencies of the routes of all HTTP listeners, in the order of the configuration.
+#[utoipa::path(get, path = "/api/v1/routes", operation_id = "route_figures", tag = "routes",
+    responses((status = 200, body = Vec<RouteFigures>)))]
+pub(crate) async fn figures(
+    State(app): Shared,
+    Params(NoParams {}): Params<NoParams>,
+) -> Json<Vec<RouteFigures>> {
+    let snapshot = app.registry.snapshot();
+    let routes = view::route_totals(&snapshot).map(|(listener, route, totals)| RouteFigures {
+        listener: listener.to_owned(),
+        route: route.to_owned(),
+        requests: totals.started,
+        answers: view::answers(&totals),
+        latency: view::latency(&totals),
+    });
+    Json(routes.collect())
+}
 
 /// The routes of a listener, in the order of the configuration.
 #[utoipa::path(get, path = "/api/v1/listeners/{listener}/routes", operation_id = "listener_routes", tag = "routes",

@@ -3,8 +3,10 @@
 mod listeners;
 mod pools;
 mod routers;
+mod routes;
 mod targets;
 mod text;
+mod totals;
 mod transitions;
 
 use std::io;
@@ -76,6 +78,7 @@ pub(crate) fn page(app: &Arc<App>) -> String {
     about_process(app, &mut text, snapshot.generation);
     listeners::write(&mut text, &snapshot);
     listeners::certificates(&mut text, &snapshot);
+    routes::write(&mut text, &snapshot);
     pools::write(&mut text, &snapshot);
     routers::write(&mut text, app.registry.routers());
     targets::write(&mut text, &snapshot);

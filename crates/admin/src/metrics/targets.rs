@@ -1,8 +1,9 @@
 //! Counters of targets.
 
-use evenkeel_state::{BUCKET_LIMITS_US, Snapshot, Standing, Target, Totals};
+use evenkeel_state::{Snapshot, Standing, Target, Totals};
 
 use super::text::{Kind, Labels, Text};
+use super::totals::{answers, latencies};
 use crate::view::ordered;
 
 /// The space for one target on the page, including its histogram, so that the page is allocated only once.
@@ -25,8 +26,12 @@ pub(super) fn write(text: &mut Text, snapshot: &Snapshot) {
     }
     states(text, &rows);
     counters(text, &rows);
-    answers(text, &rows);
-    latencies(text, &rows);
+    let totals = || rows.iter().map(|row| (&row.labels, &row.totals));
+    text.family("evenkeel_target_answers_total", Kind::Counter, "Answers by status class (HTTP).");
+    answers(text, totals());
+    let help = "Time to the head of the answer (HTTP), to connect (TCP), or to the first answer (UDP).";
+    text.family("evenkeel_target_latency_seconds", Kind::Histogram, help);
+    latencies(text, totals());
 }
 
 fn each(text: &mut Text, rows: &[Row<'_>], family: (&'static str, Kind, &str), value: fn(&Row<'_>) -> u64) {
@@ -74,38 +79,4 @@ fn counters(text: &mut Text, rows: &[Row<'_>]) {
     count("evenkeel_target_grpc_failures_total", help, |row| row.totals.failed_calls);
     count("evenkeel_target_bytes_to_total", "Bytes sent to the target.", |row| row.totals.bytes_to);
     count("evenkeel_target_bytes_from_total", "Bytes received from the target.", |row| row.totals.bytes_from);
-}
-
-fn answers(text: &mut Text, rows: &[Row<'_>]) {
-    const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
-    text.family("evenkeel_target_answers_total", Kind::Counter, "Answers by status class (HTTP).");
-    for row in rows.iter().filter(|row| row.totals.answers.iter().any(|count| *count > 0)) {
-        for (class, count) in CLASSES.iter().zip(row.totals.answers) {
-            text.sample(&row.labels.clone().with("class", class), count);
-        }
-    }
-}
-
-fn latencies(text: &mut Text, rows: &[Row<'_>]) {
-    let limits: Vec<String> = BUCKET_LIMITS_US.iter().map(|us| seconds(*us).to_string()).collect();
-    let help = "Time to the head of the answer (HTTP), to connect (TCP), or to the first answer (UDP).";
-    text.family("evenkeel_target_latency_seconds", Kind::Histogram, help);
-    for row in rows {
-        let count: u64 = row.totals.latency.iter().sum();
-        if count == 0 {
-            // Otherwise each idle target would add twenty-three lines of zeros.
-            continue;
-        }
-        let mut below = 0;
-        for (limit, held) in limits.iter().zip(row.totals.latency) {
-            below += held;
-            text.bucket(&row.labels, limit, below);
-        }
-        text.bucket(&row.labels, "+Inf", count);
-        text.sum_and_count(&row.labels, seconds(row.totals.latency_sum_us), count);
-    }
-}
-
-fn seconds(us: u64) -> f64 {
-    us as f64 / 1e6
 }

@@ -61,6 +61,9 @@ fn subject(asked: &cli::Status) -> Result<Option<View>, Failure> {
         Some(view) if asked.states.is_some() && view != View::Targets => {
             Err(Failure::usage("--status filters targets; write `evenkeel status targets --status WORD`"))
         }
+        Some(View::Routes) if asked.pool.is_some() => {
+            Err(Failure::usage("routes belong to a listener, not to a pool; remove --pool"))
+        }
         Some(view @ (View::Connections | View::Certificates)) if asked.pool.is_some() => {
             let what = if view == View::Connections { "connections" } else { "certificates" };
             Err(Failure::usage(format!("{what} belong to a listener, not to a pool; remove --pool")))
@@ -118,6 +121,9 @@ fn page(client: &mut Client, subject: Option<View>, asked: &cli::Status, look: L
             Ok(shown(asked, &listeners, look, |listeners, look| {
                 table::listeners(listeners, look) + &spoken::lines(listeners)
             }))
+        }
+        View::Routes => {
+            Ok(shown(asked, &client.read::<Vec<_>>(&format!("{PREFIX}/routes"))?, look, table::routes))
         }
         View::Certificates => {
             let certificates: Vec<Certificate> = client.read(&format!("{PREFIX}/certificates"))?;

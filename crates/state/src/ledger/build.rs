@@ -55,7 +55,7 @@ impl Ledger {
             // Do not recompile thousands of routes because a target changed.
             let compiled = match before.remove(&config.name) {
                 Some(old) if Arc::ptr_eq(&old.of, config) || old.of == *config => old,
-                old => Compiled::new(config, old.as_ref(), &self.key_sets, now),
+                old => Compiled::new(config, old.as_ref(), &self.key_sets, self.workers, now),
             };
             self.compiled.insert(config.name.clone(), compiled.clone());
             let zones = config.dns().zip(compiled.zones.clone());
@@ -137,6 +137,7 @@ fn build_listener(
         zones: None,
         tracing: None,
         unrouted: compiled.unrouted,
+        figures: compiled.figures,
         routes: plans.map(|(route, parts)| RoutePlan::new(action(&route.action), parts.clone())).collect(),
         default: config.pool().and_then(to_pool).map(|action| RoutePlan::new(action, compiled.default)),
     }

@@ -15,11 +15,18 @@ use crate::guard::{Places, RateLimiter};
 use crate::passwords::Passwords;
 use crate::plan::Parts;
 use crate::referral::ZonesLive;
+use crate::route_figures::RouteFigures;
 use crate::tokens::KeySets;
 
 impl Compiled {
     /// Compiles a listener that has changed. `old`: what it was before, if it was there.
-    pub(super) fn new(config: &Arc<Listener>, old: Option<&Self>, key_sets: &KeySets, now: Duration) -> Self {
+    pub(super) fn new(
+        config: &Arc<Listener>,
+        old: Option<&Self>,
+        key_sets: &KeySets,
+        workers: usize,
+        now: Duration,
+    ) -> Self {
         let limiter = |limit: &RateLimit, old| RateLimiter::new(limit, old, now);
         let of_listener = config.http().and_then(|http| http.rate_limit.as_ref());
         let of_listener = of_listener.map(|limit| limiter(limit, old.and_then(Self::of_listener)));
@@ -64,7 +71,10 @@ impl Compiled {
         };
         let parts = config.routes().iter().map(compile).collect();
         let whens: Vec<_> = config.routes().iter().map(|route| route.when.clone()).collect();
+        let figures = (config.http().is_some() && !whens.is_empty())
+            .then(|| RouteFigures::new(config.routes(), workers, old.and_then(|old| old.figures.as_deref())));
         Self {
+            figures: figures.map(Arc::new),
             of: Arc::clone(config),
             zones: config
                 .dns()
@@ -141,7 +151,7 @@ mod tests {
         );
         let config =
             load(&text, "test", &NoSource).unwrap_or_else(|problems| panic!("{}", problems.render(false)));
-        Compiled::new(&config.listeners[0], old, &KeySets::default(), NOW)
+        Compiled::new(&config.listeners[0], old, &KeySets::default(), 1, NOW)
     }
 
     /// How much of a budget is left to a client, which then has none of it.
