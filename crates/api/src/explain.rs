@@ -66,6 +66,10 @@ pub struct Explanation {
     pub request_changes: Vec<String>,
     /// Header lines that the route adds to the answer (HTTP).
     pub answer_headers: Vec<String>,
+    /// Who gets a copy of the request, in words; null: nobody (HTTP).
+    pub mirror: Option<String>,
+    /// Whether the answer is compressed, in words; null: the route compresses nothing (HTTP).
+    pub compress: Option<String>,
     /// The pool.
     pub pool: Option<ExplainedPool>,
     /// Timeouts and retries that apply, by the keys that configure them.

@@ -60,6 +60,8 @@ fn told(explanation: &Explanation) -> String {
     }
     page.rows("request", explanation.request_changes.iter().map(String::as_str));
     page.rows("answer", explanation.answer_headers.iter().map(String::as_str));
+    page.rows("compress", explanation.compress.as_deref());
+    page.rows("mirror", explanation.mirror.as_deref());
     if let Some(pool) = pool {
         page.pool(pool);
     }

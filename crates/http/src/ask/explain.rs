@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use evenkeel_base::{ClientAddr, Reason};
+use evenkeel_config::Mirror;
 use evenkeel_net::Buffers;
+use evenkeel_policy::{Accepted, Compression};
 use evenkeel_route::PassedOver;
 use evenkeel_state::{Bond, ListenerView, Pool, Secured, Worker};
 use evenkeel_wire::{Parsed, Progress, Scratch, parse_request};
@@ -46,6 +48,10 @@ pub struct Explained {
     pub request: Vec<u8>,
     /// The header lines that the route adds to the answer.
     pub response: Vec<u8>,
+    /// Who gets a copy if a target answers, in words.
+    pub mirror: Option<String>,
+    /// Whether a target's answer is compressed, in words.
+    pub compress: Option<String>,
 }
 
 /// Who answers.
@@ -114,5 +120,29 @@ pub fn explain(question: &Question<'_>) -> Result<Explained, Reason> {
         requirements: requirements.unwrap_or_default(),
         request: ask.outgoing.map(|head| head.to_vec()).unwrap_or_default(),
         response,
+        mirror: parts.and_then(|parts| Some(mirroring(parts.policies.asides.mirror.as_ref()?, ask.upgrade))),
+        compress: parts
+            .and_then(|parts| Some(compressing(parts.policies.compress.on()?, ask.policed.accepted?))),
     })
+}
+
+fn mirroring(Mirror { pool, percent }: &Mirror, is_upgrade: bool) -> String {
+    match percent {
+        _ if is_upgrade => format!("pool {pool} gets no copy of an upgrade"),
+        100 => format!("pool {pool} gets a copy"),
+        _ => format!("pool {pool} gets a copy of {percent} % of such requests"),
+    }
+}
+
+fn compressing(compression: &Compression, accepted: Accepted) -> String {
+    let Some(coding) = accepted.coding else {
+        let codings: Vec<_> = compression.codings.iter().map(|coding| coding.as_str()).collect();
+        return format!("no: accept-encoding asks for none of {}", codings.join(", "));
+    };
+    let least = if accepted.needs_coding {
+        String::new()
+    } else {
+        format!(" and at least {} bytes", compression.min_bytes)
+    };
+    format!("with {coding}, if the answer has one of the `types`{least}")
 }

@@ -108,6 +108,8 @@ fn blank(listener: &ListenerName) -> Explanation {
         requirements: Vec::new(),
         request_changes: Vec::new(),
         answer_headers: Vec::new(),
+        mirror: None,
+        compress: None,
         pool: None,
         limits: Vec::new(),
         assumed: Vec::new(),
@@ -173,6 +175,7 @@ impl Scene<'_> {
                 };
             }
             Answer::Pool(pool, bond) => {
+                (explanation.mirror, explanation.compress) = (explained.mirror, explained.compress);
                 explanation.request_changes = heads::changes(&request.head, &explained.request);
                 if matches!(
                     explained.route.map(|index| &self.view.routes[index].action),

@@ -16,6 +16,8 @@ pool = "api"
 rewrite = { strip_prefix = "/v1" }
 headers = { request = { set = { x-a = "b" }, remove = ["cookie"] }, response = { set = { x-c = "d" } } }
 rate_limit = { rate = "5/s", burst = 9 }
+mirror = { pool = "app", percent = 5 }
+compress = { algorithms = ["br", "gzip"] }
 [[listener.web.route]]
 name = "writes"
 when = { host = "api.example", path = "/v1/**", method = "POST" }
@@ -84,6 +86,23 @@ fn a_request_is_followed_from_its_listener_to_its_target() {
     let retry = told.limits.iter().find(|setting| setting.key == "retry").unwrap();
     assert_eq!(retry.value, "up to 2 after connect, 503");
     assert_eq!(told.assumed, ["all targets are up"]);
+}
+
+#[test]
+fn copies_and_compression_are_told() {
+    let request = "GET http://api.example:8080/v1/x";
+    let told = explain(request, "");
+    assert_eq!(told.mirror.unwrap(), "pool app gets a copy of 5 % of such requests");
+    assert_eq!(told.compress.unwrap(), "no: accept-encoding asks for none of br, gzip");
+    let headers = vec!["accept-encoding: zstd, gzip".into()];
+    let question = Explain { request: request.into(), headers, ..Explain::default() };
+    let told = super::explain(load_text(CONFIG, Path::new("test")).unwrap(), &question).unwrap();
+    assert_eq!(
+        told.compress.unwrap(),
+        "with gzip, if the answer has one of the `types` and at least 1024 bytes"
+    );
+    let plain = explain("GET http://a:8080/x", "");
+    assert_eq!((plain.mirror, plain.compress), (None, None));
 }
 
 #[test]
