@@ -508,6 +508,7 @@ impl Around {
             "tls.alpn" => self.told(tls("alpn = 'http/1.1'")),
             "health.tls" => self.told(probed("tls = false")),
             "fail_open" => self.told(pool("fail_open = true")),
+            "fail_open_below_percent" => self.told(pool("fail_open = true\nfail_open_below_percent = 50")),
             "affinity" => self.seen(pool("affinity = true"), |world| {
                 world.get("/");
                 !world.proxy.admin.clients().is_empty()

@@ -225,7 +225,7 @@ impl Pool {
         // Without affinity, few clients want anything, so a linear search is good enough.
         let search = || self.targets.iter().position(|target| target.id == id);
         let slot = self.slots.get(&id).copied().or_else(|| search().map(|index| Slot(index as u32)))?;
-        let is_serving = self.targets[slot.0 as usize].serves_remembered();
+        let is_serving = self.keeps_clients(&self.targets[slot.0 as usize]);
         (is_serving && !tried.contains(slot) && self.has_place::<TAKES>(slot)).then_some(slot)
     }
 
@@ -242,8 +242,14 @@ impl Pool {
     fn known<const TAKES: bool>(&self, id: TargetId, tried: &Tried) -> Option<Slot> {
         let slot = *self.slots.get(&id)?;
         let target = &self.targets[slot.0 as usize];
-        let usable = !target.emergency && target.serves_remembered();
+        let usable = !target.emergency && self.keeps_clients(target);
         (usable && !tried.contains(slot) && self.has_place::<TAKES>(slot)).then_some(slot)
+    }
+
+    /// While too few targets are left, those that are down keep their clients, which would otherwise all end up on the rest.
+    fn keeps_clients(&self, target: &Target) -> bool {
+        target.serves_remembered()
+            || matches!(target.standing(), Standing::Down(_)) && target.tier(self.fail_open) == Some(0)
     }
 
     fn remember(&self, caller: &Caller, slot: Slot) {
@@ -280,9 +286,8 @@ impl Pool {
     /// Whether this tier has an untried target, which can only be at its limit. Nobody waits for trials: they are over
     /// soon, but the target may fail them.
     fn has_untried(&self, tier: usize, tried: &Tried) -> bool {
-        let fail_open = self.config.fail_open;
         let untried = |(index, target): (usize, &Arc<Target>)| {
-            target.tier(fail_open) == Some(tier)
+            target.tier(self.fail_open) == Some(tier)
                 && !matches!(target.standing(), Standing::HalfOpen(_))
                 && target.weight != Weight::ZERO
                 && !tried.contains(Slot(index as u32))

@@ -67,6 +67,8 @@ pub struct Pool {
     pub(crate) awaits_agents: bool,
     /// See [`Target::tier`].
     pub(crate) tiers: [Table; TIERS],
+    /// What `tiers` were built with.
+    pub(crate) fail_open: FailOpen,
     /// From how many failures in a row on the control side is told of them.
     pub(crate) streak_limit: u32,
     /// Whether leases are limited over all targets; see [`Pool::limit`].
@@ -141,9 +143,37 @@ fn take_one(left: &AtomicU32) -> bool {
 /// found down.
 pub(crate) const TIERS: usize = 5;
 
+/// When targets are used that probes found down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FailOpen {
+    Never,
+    /// If nobody else is left.
+    Last,
+    /// Too few are left of the priority that is serving: all of it are used alike.
+    Now {
+        priority: u16,
+    },
+}
+
+impl FailOpen {
+    pub(crate) fn of(config: &evenkeel_config::Pool, targets: &[Arc<Target>]) -> Self {
+        if !config.fail_open {
+            return Self::Never;
+        }
+        let priorities = |tier| {
+            let serving = targets.iter().filter(|target| target.weight.as_u16() > 0);
+            serving.filter(move |target| target.tier(Self::Last) == Some(tier)).map(|target| target.priority)
+        };
+        let Some(priority) = priorities(0).min() else { return Self::Last };
+        let [left, down] = [0, 4].map(|tier| priorities(tier).filter(|own| *own == priority).count());
+        let is_few = left * 100 < (left + down) * usize::from(config.fail_open_below_percent);
+        if is_few { Self::Now { priority } } else { Self::Last }
+    }
+}
+
 impl Target {
     /// Which tier of its pool it is in; `None`: it may not be chosen.
-    pub(crate) fn tier(&self, fail_open: bool) -> Option<usize> {
+    pub(crate) fn tier(&self, fail_open: FailOpen) -> Option<usize> {
         match self.standing() {
             Standing::Available | Standing::Unknown | Standing::Failing(_) if self.is_nowhere() => None,
             Standing::Available | Standing::Unknown if self.emergency => Some(2),
@@ -152,7 +182,8 @@ impl Target {
             Standing::Unknown => Some(usize::from(self.joined)),
             Standing::Failing(_) => Some(usize::from(self.joined && !self.is_proved)),
             Standing::Ejected(_) => Some(3),
-            Standing::Down(_) if fail_open => Some(4),
+            Standing::Down(_) if fail_open == FailOpen::Now { priority: self.priority } => Some(0),
+            Standing::Down(_) if fail_open != FailOpen::Never => Some(4),
             _ => None,
         }
     }

@@ -135,7 +135,7 @@ impl Zones {
         // Unlike a proxied client, it leaves a draining target, which would otherwise never be idle.
         let known = memory
             .and_then(|(clients, ip)| pool.slots.get(&clients.look_up(ip, caller.now)?.target).copied())
-            .filter(|slot| among.admits(*slot) && among.target(*slot).tier(false) == Some(tier));
+            .filter(|slot| among.admits(*slot) && among.target(*slot).tier(pool.fail_open) == Some(tier));
         let mut random = SplitMix64::new(if known.is_some() { hash } else { caller.random });
         let mut ticket = || Ticket { sequence: random.next_u64(), hash, random: random.next_u64() };
         let first =

@@ -212,6 +212,36 @@ fn fail_open_uses_targets_that_only_probes_condemn() {
 }
 
 #[test]
+fn below_the_threshold_targets_that_are_down_share_the_work_of_their_priority() {
+    let targets =
+        "['10.0.0.1:1', '10.0.0.1:2', '10.0.0.1:3', '10.0.0.1:4', { address = '10.0.0.1:5', priority = 1 }]";
+    let registry = registry(&format!(
+        "targets = {targets}\nfail_open = true\nfail_open_below_percent = 50\nhealth = true"
+    ));
+    for (down, expected) in [(1, &[2, 3, 4][..]), (2, &[3, 4]), (3, &[1, 2, 3, 4]), (4, &[5])] {
+        registry
+            .handle("app", &[(id(&registry.snapshot(), down), Outcome::ProbeFailed(Reason::ProbeTimeout))]);
+        registry.settle();
+        let mut used: Vec<_> =
+            (0..12).map(|_| port(&lease(&pool(&registry.snapshot()), "9.9.9.9:1").unwrap())).collect();
+        used.sort_unstable();
+        used.dedup();
+        assert_eq!(used, expected, "{down} down");
+    }
+}
+
+#[test]
+fn below_the_threshold_clients_stay_with_targets_that_are_down() {
+    let keys = "fail_open = true\nfail_open_below_percent = 100\nhealth = true\naffinity.by = 'client-ip'";
+    let registry = registry(&format!("{THREE}\n{keys}"));
+    let ask = || port(&lease(&pool(&registry.snapshot()), "9.9.9.9:1").unwrap());
+    let first = ask();
+    registry.handle("app", &[(id(&registry.snapshot(), first), Outcome::ProbeFailed(Reason::ProbeTimeout))]);
+    registry.settle();
+    assert_eq!([ask(), ask(), ask()], [first; 3]);
+}
+
+#[test]
 fn a_client_returns_to_its_target_fails_over_and_is_remembered_there() {
     let registry = registry(&format!("{THREE}\naffinity = {{ by = \"client-ip\" }}"));
     let snapshot = registry.snapshot();

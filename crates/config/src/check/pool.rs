@@ -67,10 +67,20 @@ pub(super) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
         breaker: breaker(reader),
         slow_start: reader.duration(POOL.slow_start),
         fail_open: reader.flag(POOL.fail_open),
+        fail_open_below_percent: fail_open_below_percent(reader),
         // Return early only here, once every key has been checked.
         algorithm: algorithm?,
         name: name.ok()?,
     })
+}
+
+fn fail_open_below_percent(reader: &PoolReader<'_>) -> u8 {
+    let percent = reader.number(POOL.fail_open_below_percent);
+    if percent > 0 && !reader.flag(POOL.fail_open) {
+        let message = "`fail_open_below_percent` has no effect without `fail_open`";
+        reader.conflict(POOL.fail_open_below_percent, message, "add fail_open = true, or remove it");
+    }
+    percent
 }
 
 /// Refuses what agents cannot do.

@@ -123,6 +123,7 @@ impl Pool {
             retry: Retry::default(),
             limits: PoolLimits::default(),
             fail_open: reader.flag(POOL.fail_open),
+            fail_open_below_percent: reader.number(POOL.fail_open_below_percent),
         })
     }
 }

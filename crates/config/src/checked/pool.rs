@@ -64,6 +64,8 @@ pub struct Pool {
     pub limits: PoolLimits,
     /// If every target is down only because its probes fail, use them all rather than none (F17).
     pub fail_open: bool,
+    /// Also use them if less than this share of the targets is left; 0 without `fail_open`.
+    pub fail_open_below_percent: u8,
 }
 
 /// Which address connections to targets come from.

@@ -26,6 +26,7 @@ pub(crate) fn pool(pool: &Pool) -> Vec<Block> {
     block.number(POOL.max_headers, pool.max_headers);
     block.flag(POOL.lenient, pool.lenient);
     block.flag(POOL.fail_open, pool.fail_open);
+    block.number(POOL.fail_open_below_percent, pool.fail_open_below_percent);
     block.duration(POOL.slow_start, pool.slow_start);
     if pool.passive.is_none() {
         block.push(POOL.passive, Value::Plain("false".into()), false);

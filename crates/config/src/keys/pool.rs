@@ -59,6 +59,9 @@ table! {
     lenient: bool = flag(false);
     /// If no target is available, use those that are down according to probes.
     fail_open: bool = flag(false);
+    /// With `fail_open`: use them as soon as less than this share of the targets is left, so that the rest is not crushed (a
+    /// panic threshold). Only targets with the priority that is serving count.
+    fail_open_below_percent: u8 = count(0, 100).or(0);
     /// A target that comes back, or joins a pool that is already serving, gets its full share of the traffic only after
     /// this time, so that its caches can fill: at first a tenth, then a tenth more with each tenth of the time.
     slow_start: Duration = keep(seconds(0)).zero_is("at once");

@@ -92,6 +92,9 @@ fn why(pool: &Pool, target: &Target, by: ChosenBy) -> &'static str {
         return "no other target is available";
     }
     match target.standing() {
+        Standing::Down(_) if pool.available() > 0 => {
+            return "too few others are left (fail_open_below_percent)";
+        }
         Standing::Ejected(_) | Standing::Down(_) => return "no better target is left",
         _ if pool.available() == 1 => return "it is the only one available",
         _ => {}

@@ -13,7 +13,7 @@ use evenkeel_health::State;
 use super::agents::Vacant;
 use super::{Compiled, KnownTarget, Ledger, PoolState};
 use crate::plan::{Endpoints, RouteAction, RoutePlan, Split};
-use crate::pool::{Pool, Seat, TIERS};
+use crate::pool::{FailOpen, Pool, Seat, TIERS};
 use crate::referral::Zones;
 use crate::snapshot::{ListenerLive, ListenerView, Snapshot};
 use crate::target::{Listing, Stale, Target};
@@ -168,10 +168,11 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
     }
     let shares = |target: &Arc<Target>| (target.weight.as_u16(), state.slow_start.tenths(target.id));
     let weights = reduced_weights(&targets.iter().map(shares).collect::<Vec<_>>());
-    let tiers = build_tiers(state.config.algorithm, state.config.fail_open, &targets, &weights);
+    let fail_open = FailOpen::of(&state.config, &targets);
+    let tiers = build_tiers(state.config.algorithm, fail_open, &targets, &weights);
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
     let by_number = matches!(by, Some(AffinityBy::Header(_))).then(|| {
-        let candidates = candidates(&targets, &weights, |target| target.tier(false) == Some(0));
+        let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
         build(Algorithm::Rendezvous, &candidates)
     });
     let slots = (0..).map(Slot).zip(&targets).map(|(slot, target)| (target.id, slot));
@@ -189,6 +190,7 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
         version,
         awaits_agents: matches!(state.vacant, Vacant::Awaiting(_)),
         tiers,
+        fail_open,
         streak_limit: streak_limit(&state.config),
         is_limited: state.config.has_limit(),
         minds_latency: state.config.algorithm == Algorithm::PeakEwma
@@ -258,7 +260,7 @@ fn build_target(
 
 fn build_tiers(
     algorithm: Algorithm,
-    fail_open: bool,
+    fail_open: FailOpen,
     targets: &[Arc<Target>],
     weights: &[u16],
 ) -> [Table; TIERS] {
