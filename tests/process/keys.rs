@@ -713,6 +713,8 @@ fn every_key_takes_effect_or_is_said_to_need_a_restart() {
         // Refused, as `tests/process/start.rs` shows.
         found.retain(|key, _| !key.starts_with("vrrp."));
     }
+    // This program has no extensions; `tests/library` has.
+    found.retain(|key, _| !key.ends_with(".filters") && !key.ends_with(".discover.custom"));
     let world = World::start();
     let mut failed = Vec::new();
     for (key, described) in &found {

@@ -105,7 +105,7 @@ pub(crate) fn pool(pool: &Pool, history: &History) -> api::Pool {
     let failing = pool.targets.iter().filter(|target| matches!(target.standing(), Standing::Failing(_)));
     api::Pool {
         name: pool.name().to_string(),
-        algorithm: config.algorithm.to_string(),
+        algorithm: config.algorithm_name().to_owned(),
         targets: pool.targets.iter().filter(|target| !target.emergency).count(),
         available: pool.available().saturating_sub(failing.count()),
         stale: pool.targets.iter().filter(|target| !target.emergency && target.stale.is_some()).count(),

@@ -26,6 +26,7 @@
 mod algorithm;
 mod candidate;
 mod consistent_hash;
+mod custom;
 mod first;
 mod hash;
 mod ip_hash;
@@ -55,7 +56,8 @@ mod testing;
 
 pub use algorithm::{Algorithm, HashKey, UnknownAlgorithm};
 pub use candidate::{Candidate, Slot};
+pub use custom::Pick;
 pub use hash::{hash_bytes, hash_ip, hash_ip_port, hash_target};
 pub use share::reduced_weights;
-pub use table::{Table, build, pick};
+pub use table::{Table, build, build_custom, pick};
 pub use ticket::{Loads, Ticket};

@@ -6,6 +6,7 @@ use std::fmt;
 use crate::algorithm::Algorithm;
 use crate::candidate::{Candidate, Slot};
 use crate::consistent_hash::ConsistentHash;
+use crate::custom::{Custom, Prepare};
 use crate::first::First;
 use crate::ip_hash::IpHash;
 use crate::least_connections::LeastConnections;
@@ -54,6 +55,18 @@ impl fmt::Debug for Table {
 /// milliseconds (Maglev), so do it on the control side. Candidates beyond `u32::MAX` are ignored.
 pub fn build(algorithm: Algorithm, candidates: &[Candidate]) -> Table {
     let scale = Scale::of(candidates);
+    build_with(algorithm, candidates, |group| Order::new(algorithm, group, &scale))
+}
+
+/// [`build`] for an algorithm that is not built in. `prepare` gets the slots and weights of each priority that has a choice.
+pub fn build_custom(candidates: &[Candidate], prepare: Prepare<'_>) -> Table {
+    build_with(Algorithm::RoundRobin, candidates, |Group { members, .. }| match members.len() {
+        ..2 => Order::First(First::new(members)),
+        _ => Order::Custom(Box::new(Custom::new(members, prepare))),
+    })
+}
+
+fn build_with(algorithm: Algorithm, candidates: &[Candidate], order: impl Fn(Group) -> Order) -> Table {
     let mut groups = BTreeMap::<u16, Group>::new();
     for (index, candidate) in (0..=u32::MAX).zip(candidates) {
         let group = groups.entry(candidate.priority).or_default();
@@ -65,7 +78,7 @@ pub fn build(algorithm: Algorithm, candidates: &[Candidate]) -> Table {
     }
     let len = groups.values().map(|group| group.members.len()).sum();
     let groups = groups.into_values().filter(|group| !group.members.is_empty());
-    Table { algorithm, groups: groups.map(|group| Order::new(algorithm, group, &scale)).collect(), len }
+    Table { algorithm, groups: groups.map(order).collect(), len }
 }
 
 /// Chooses a target for the request of `ticket`: from the lowest priority with a target that `loads` admits,
@@ -93,6 +106,7 @@ enum Order {
     Maglev(Maglev),
     Rendezvous(Rendezvous),
     First(First),
+    Custom(Box<Custom>),
 }
 
 impl Order {
@@ -130,6 +144,7 @@ impl Choose for Order {
             Self::Maglev(order) => order.choose(loads, ticket),
             Self::Rendezvous(order) => order.choose(loads, ticket),
             Self::First(order) => order.choose(loads, ticket),
+            Self::Custom(order) => order.choose(loads, ticket),
         }
     }
 }

@@ -20,7 +20,8 @@ pub trait Loads {
 pub struct Ticket {
     /// From a counter shared by all users of the table; it determines turns and resolves ties.
     pub sequence: u64,
-    /// The hash of what the request should stick to; see [`Algorithm::key`](crate::Algorithm::key).
+    /// The hash of what the request should stick to; see [`Algorithm::key`](crate::Algorithm::key). Custom algorithms get
+    /// that of the client's IP address.
     pub hash: u64,
     /// Fresh random bits.
     pub random: u64,

@@ -103,8 +103,8 @@ reasons! {
     CredentialsRefused "credentials-refused" "The user name or the password is wrong.";
     AuthRefused "auth-refused" "The route's authentication service does not let the request pass, and has answered it.";
     AuthFailed "auth-failed" "The route's authentication service gave no valid answer in time, so the request is refused.";
-    FilterAnswered "filter-answered" "The route's external filter has answered the request itself.";
-    FilterFailed "filter-failed" "The route's external filter gave no valid answer in time, so the request is refused.";
+    FilterAnswered "filter-answered" "A filter of the route has answered the request itself.";
+    FilterFailed "filter-failed" "A filter of the route gave no valid answer in time, so the request is refused.";
     CredentialsRepeated "credentials-repeated" "The request has two Authorization fields, and a target might believe the other one.";
     TokenMalformed "token-malformed" "The token is not a signed JSON Web Token, or is too long.";
     TokenUntrusted "token-untrusted" "The token is not signed by one of the accepted keys, or with an algorithm that is not allowed.";

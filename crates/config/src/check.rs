@@ -8,6 +8,7 @@ mod compress;
 mod datagram_checks;
 mod datagrams;
 mod discover;
+mod extension;
 mod guard;
 mod health;
 mod jwt;
@@ -82,6 +83,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
 
     let config = Config {
         admin,
+        extensions: cx.source.extensions().cloned().unwrap_or_default(),
         workers: top::workers(writer(&tops, first, TOP.workers)),
         grace: writer(&tops, first, TOP.grace).duration(TOP.grace),
         pid_file: writer(&tops, first, TOP.pid_file).plain(TOP.pid_file).map(Into::into),

@@ -3,6 +3,7 @@
 mod aside;
 mod discover;
 mod dns;
+mod extension;
 mod guard;
 mod health;
 mod jwt;
@@ -19,6 +20,7 @@ mod zones;
 pub use aside::*;
 pub use discover::*;
 pub use dns::*;
+pub use extension::*;
 pub use guard::*;
 pub use health::*;
 pub use jwt::*;

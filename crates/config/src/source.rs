@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::checked::Config;
+use crate::checked::{Config, Extensions};
 
 /// The only access to the files, environment variables and secrets that a configuration names.
 ///
@@ -62,6 +62,11 @@ pub trait Source {
     /// The configuration in use, which the new one replaces; `None` at a start. Certificate files that are broken
     /// now keep their last valid content from there.
     fn running(&self) -> Option<&Config> {
+        None
+    }
+
+    /// What the program around us has added, if anything.
+    fn extensions(&self) -> Option<&Extensions> {
         None
     }
 

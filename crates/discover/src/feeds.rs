@@ -6,6 +6,7 @@
 //! ```
 
 mod consul;
+mod custom;
 mod dns;
 mod docker;
 mod file;

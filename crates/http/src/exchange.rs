@@ -107,6 +107,11 @@ impl Exchange<'_> {
             {
                 return next;
             }
+            if self.ask.policed.filtering.is_some()
+                && let Some(next) = Box::pin(self.run_filters(parts)).await
+            {
+                return next;
+            }
         }
         match self.ask.deed(&view) {
             Deed::Forward(pool) => self.forward(pool).await,
@@ -495,6 +500,9 @@ impl Exchange<'_> {
         if let Some(lines) = &self.ask.policed.lines
             && let Some(parts) = self.ask.choice.parts(self.view)
         {
+            if let Some(filtering) = &self.ask.policed.filtering {
+                filtering.answer(head);
+            }
             policies::edit_answer(parts, lines, self.view.config.tls.is_some(), head);
         }
     }

@@ -21,7 +21,10 @@ use std::rc::Rc;
 use evenkeel_base::Reason;
 use evenkeel_config::ClientBy;
 use evenkeel_net::{Buffers, Lent};
-use evenkeel_policy::{Accepted, Preflight, Rewrite, Values, Variable, add_security_headers, edit_fields};
+use evenkeel_policy::filter::Filtering;
+use evenkeel_policy::{
+    Accepted, Preflight, Rewrite, Values, Variable, add_security_headers, edit_fields, is_read_as,
+};
 use evenkeel_route::canonical_path;
 use evenkeel_state::{Bearer, Check, Needs, Parts, Place, RouteAction};
 use evenkeel_wire::{FieldKind, Forwarding, Kinds, Method, RequestHead, cookie};
@@ -48,6 +51,8 @@ pub(crate) struct Policed {
     pub(crate) is_mirrored: bool,
     /// What other services are asked about the request before it may go on.
     pub(crate) questions: Option<Box<Questions>>,
+    /// Set if the route's filters get to see the request.
+    pub(crate) filtering: Option<Box<Filtering>>,
     /// Which codings the client accepts, if answers may be compressed.
     pub(crate) accepted: Option<Accepted>,
     /// Who sends the request, if it has a valid token.
@@ -191,6 +196,10 @@ pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) {
     }
     if policed.answered.is_none() && policed.refused.is_none() {
         policed.questions = Questions::new(&policies.asides, seen);
+        if !policies.filters.is_empty() {
+            policed.filtering = Some(Box::new(Filtering::new(seen.client_ip())));
+            policed.lines.get_or_insert_with(|| seen.reading.buffers.text());
+        }
     }
     policed.is_mirrored = policies
         .asides
@@ -288,12 +297,6 @@ pub(crate) fn edit_request(parts: &Parts, seen: &Seen<'_>, policed: &Policed, he
     edit_fields(head, &lines, |name| {
         rules.drops(name) || parts.telling.iter().any(|header| is_read_as(name, header))
     });
-}
-
-/// Whether a target may take one header for the other: many programs read `_` as `-`.
-fn is_read_as(name: &[u8], header: &str) -> bool {
-    let read = |byte: &u8| if *byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
-    name.iter().map(read).eq(header.as_bytes().iter().map(read))
 }
 
 /// Edits the head of an answer, which a body may follow.

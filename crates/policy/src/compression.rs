@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use evenkeel_base::ContentCoding;
 
-use crate::edit_fields;
+use crate::headers::{edit_fields, fields};
 
 /// Which answers are compressed, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,15 +133,6 @@ impl Fate {
             changed.iter().any(|changed| name.eq_ignore_ascii_case(changed))
         });
     }
-}
-
-/// The fields of a complete head.
-fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let lines = head.split(|byte| *byte == b'\n').skip(1).take_while(|line| !matches!(*line, [] | [b'\r']));
-    lines.filter_map(|line| {
-        let colon = line.iter().position(|byte| *byte == b':')?;
-        Some((&line[..colon], line[colon + 1..].trim_ascii()))
-    })
 }
 
 /// Whether a list has this word, regardless of case.

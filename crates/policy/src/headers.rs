@@ -41,19 +41,35 @@ impl HeaderRules {
     /// Appends the lines that are set and added. A field whose value comes out empty is left out.
     pub fn write(&self, out: &mut Vec<u8>, values: &impl Values) {
         for (name, value) in self.set.iter().chain(&self.add) {
-            let line = out.len();
-            value.write(values, out);
-            // No value can end its line.
-            out[line..].iter_mut().filter(|byte| byte.is_ascii_control()).for_each(|byte| *byte = b' ');
-            out.truncate(line + out[line..].trim_ascii_end().len());
-            let blank = out[line..].len() - out[line..].trim_ascii_start().len();
-            if out.len() == line {
-                continue;
-            }
-            out.splice(line..line + blank, name.bytes().chain(*b": "));
-            out.extend_from_slice(b"\r\n");
+            write_line(out, name, |out| value.write(values, out));
         }
     }
+}
+
+/// Appends a field line, unless what `value` appends is blank.
+pub(crate) fn write_line(out: &mut Vec<u8>, name: &str, value: impl FnOnce(&mut Vec<u8>)) {
+    let line = out.len();
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(b": ");
+    let begin = out.len();
+    value(out);
+    // No value can end its line.
+    out[begin..].iter_mut().for_each(|byte| *byte = if byte.is_ascii_control() { b' ' } else { *byte });
+    out.truncate(begin + out[begin..].trim_ascii_end().len());
+    if out.len() == begin {
+        return out.truncate(line);
+    }
+    out.drain(begin..out.len() - out[begin..].trim_ascii_start().len());
+    out.extend_from_slice(b"\r\n");
+}
+
+/// The fields of a complete head.
+pub(crate) fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let lines = head.split(|byte| *byte == b'\n').skip(1).take_while(|line| !matches!(*line, [] | [b'\r']));
+    lines.filter_map(|line| {
+        let colon = line.iter().position(|byte| *byte == b':')?;
+        Some((&line[..colon], line[colon + 1..].trim_ascii()))
+    })
 }
 
 /// Edits the field lines in `head`, which begin after its first line and end with a blank line or with `head`: removes

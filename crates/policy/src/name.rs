@@ -37,3 +37,9 @@ pub fn field_name(name: &str) -> Result<Box<str>, FieldNameError> {
     let is_valid = !name.is_empty() && name.bytes().all(is_token);
     is_valid.then(|| name.to_ascii_lowercase().into()).ok_or(FieldNameError::Invalid)
 }
+
+/// Whether a target may take one header for the other: many programs read `_` as `-`.
+pub fn is_read_as(name: &[u8], header: &str) -> bool {
+    let read = |byte: &u8| if *byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
+    name.len() == header.len() && name.iter().map(read).eq(header.as_bytes().iter().map(read))
+}

@@ -15,7 +15,7 @@ use crate::http::{self, Http1, Wire};
 use crate::http2::Http2;
 use crate::patience::patiently;
 use crate::plan::{Call, Plan};
-use crate::{datagram, exec, grpc, mysql, postgres, redis, smtp};
+use crate::{custom, datagram, exec, grpc, mysql, postgres, redis, smtp};
 
 /// How often to repeat a probe that failed while this thread was stalled, before giving up without an
 /// outcome.
@@ -87,6 +87,7 @@ async fn ask_once(plan: &Plan) -> Result<(), Fault> {
 async fn ask_one(plan: &Plan, question: &Question, call: &Call) -> Result<(), Fault> {
     match &question.check {
         Check::Exec { command } => return exec::run(command, &call.destination).await,
+        Check::Custom(check) => return custom::check(&**check, &call.destination).await,
         Check::Dns { query, record, codes, address } => {
             let asked = datagram::Asked { query, record: *record, codes, address: *address };
             return datagram::dns(&call.destination, asked).await;
@@ -126,7 +127,7 @@ async fn check(
         // The connection is open by now, and the TLS handshake is done.
         Check::Tcp | Check::Tls { .. } => Ok(()),
         // They need no connection, and were asked before.
-        Check::Exec { .. } | Check::Dns { .. } | Check::Udp { .. } => Ok(()),
+        Check::Exec { .. } | Check::Custom(_) | Check::Dns { .. } | Check::Udp { .. } => Ok(()),
         Check::Grpc { service, .. } => {
             let (is_secure, head_bytes) = (call.peer.is_some(), plan.form.limits.head_bytes);
             let question = grpc::Question { service, authority: &call.host, is_secure, head_bytes };

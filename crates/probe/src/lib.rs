@@ -9,6 +9,7 @@
 
 mod active;
 mod ask;
+mod custom;
 mod datagram;
 mod exec;
 mod fault;

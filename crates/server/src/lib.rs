@@ -91,6 +91,6 @@ pub use explain::explain;
 pub use log_file::LogError;
 pub use options::Options;
 pub use running::{Running, Server, run};
-pub use source::{Files, LoadError, load_file, load_stdin, load_text};
+pub use source::{Files, LoadError, load_file, load_file_with, load_stdin, load_text};
 pub use start_error::StartError;
 pub use stop::Ending;

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use evenkeel_config::limits::{
     MAX_AUTHORITIES_BYTES, MAX_CERTIFICATE_BYTES, MAX_CERTIFICATE_FILES, MAX_FILE_BYTES, MAX_SECRET_BYTES,
 };
-use evenkeel_config::{Config, Hints, Problems, Source, load_with_hints};
+use evenkeel_config::{Config, Extensions, Hints, Problems, Source, load_with_hints};
 
 use crate::words::cause;
 
@@ -51,8 +51,16 @@ impl std::error::Error for LoadError {}
 /// # Errors
 /// If the file cannot be read, or all its problems.
 pub fn load_file(path: &Path) -> Result<(Config, Hints), LoadError> {
+    load_file_with(path, Extensions::new())
+}
+
+/// [`load_file`] for a file that may use these extensions.
+///
+/// # Errors
+/// Like [`load_file`].
+pub fn load_file_with(path: &Path, extensions: Extensions) -> Result<(Config, Hints), LoadError> {
     let text = read_main(path).map_err(|cause| LoadError::Unreadable { path: path.to_owned(), cause })?;
-    load_beside(&text, path, &Files::beside(path))
+    load_beside(&text, path, &Files::beside(path).with(extensions))
 }
 
 /// [`load_file`] for a process that runs with this configuration: accepts only a regular file, so that it never
@@ -138,6 +146,7 @@ pub struct Files {
     included: RefCell<Included>,
     /// See [`Source::running`].
     running: Option<Arc<Config>>,
+    extensions: Extensions,
 }
 
 impl Files {
@@ -152,7 +161,19 @@ impl Files {
             known.insert(real, path.to_string_lossy().into_owned());
         }
         let folder = path.parent().map(Path::to_owned).unwrap_or_default();
-        Self { folder, known: RefCell::new(known), included: RefCell::default(), running: None }
+        Self {
+            folder,
+            known: RefCell::new(known),
+            included: RefCell::default(),
+            running: None,
+            extensions: Extensions::new(),
+        }
+    }
+
+    /// The same with extensions that a configuration may use.
+    #[must_use]
+    pub fn with(self, extensions: Extensions) -> Self {
+        Self { extensions, ..self }
     }
 
     /// Which files were asked for.
@@ -217,6 +238,10 @@ impl Source for Files {
 
     fn running(&self) -> Option<&Config> {
         self.running.as_deref()
+    }
+
+    fn extensions(&self) -> Option<&Extensions> {
+        Some(self.running().map_or(&self.extensions, |running| &running.extensions))
     }
 
     fn has_address(&self, address: IpAddr) -> bool {

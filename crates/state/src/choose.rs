@@ -299,6 +299,7 @@ impl Pool {
         let hash = match (self.config.algorithm.key(), caller.client) {
             (HashKey::ClientIp, ClientAddr::Ip(addr)) => hash_ip(addr.ip()),
             (HashKey::ClientIpPort, ClientAddr::Ip(addr)) => hash_ip_port(addr),
+            (_, ClientAddr::Ip(addr)) if self.config.custom_algorithm.is_some() => hash_ip(addr.ip()),
             _ => 0,
         };
         // All workers share this counter; algorithms that do not need it should not contend for its cache

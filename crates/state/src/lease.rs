@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
-use evenkeel_balance::{Algorithm, Slot};
+use evenkeel_balance::Slot;
 use evenkeel_base::{Destination, Reason, TargetId, WorkerId};
 use evenkeel_config::PoolProtocol;
 use evenkeel_health::Outcome;
@@ -209,7 +209,7 @@ impl Lease {
     /// Another target answered the same request while this one had already taken so long. That is no failure, but
     /// `peak-ewma` learns that it is at least this slow.
     pub fn outpaced(&self, latency_us: u64) {
-        if self.pool.config.algorithm == Algorithm::PeakEwma {
+        if self.pool.config.chooses_by_latency() {
             self.seat().live.latency.learn(latency_us, uptime());
         }
     }
@@ -247,7 +247,7 @@ impl Lease {
     /// For everything that depends on how long answers take.
     fn mind(&self, latency_us: u64, is_good: bool) {
         let config = &self.pool.config;
-        if config.algorithm == Algorithm::PeakEwma {
+        if config.chooses_by_latency() {
             self.seat().live.latency.learn(latency_us, uptime());
         }
         let is_slow = config.breaker.as_ref().is_some_and(|breaker| breaker.is_slow(latency_us));

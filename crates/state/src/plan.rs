@@ -137,7 +137,7 @@ impl Needs {
     pub const REQUEST: Self = Self(2);
     /// When the client gets an answer, a target's or our own: its head is edited.
     pub const ANSWER: Self = Self(4);
-    /// Before targets are asked: another service is asked about the request.
+    /// Before targets are asked: another service or a filter is asked about the request.
     pub const ASIDE: Self = Self(8);
     /// When a target has answered: the body may be compressed.
     pub const BODY: Self = Self(16);
@@ -203,7 +203,7 @@ impl Parts {
             .with(Needs::JUDGE, is_guarded)
             .with(Needs::REQUEST, !policies.request.is_empty() || changes_url || !telling.is_empty())
             .with(Needs::ANSWER, !policies.response.is_empty() || tells_browsers)
-            .with(Needs::ASIDE, !policies.asides.is_empty())
+            .with(Needs::ASIDE, !policies.asides.is_empty() || !policies.filters.is_empty())
             .with(Needs::BODY, policies.compress.on().is_some());
         (!needs.is_empty()).then(|| {
             let telling = telling.into_iter().collect();

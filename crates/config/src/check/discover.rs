@@ -5,6 +5,7 @@ use std::sync::Arc;
 use evenkeel_base::{PoolName, TargetAddr};
 use evenkeel_pki::{Client, Terms};
 
+use super::extension;
 use super::pool_tls::authorities;
 use super::secret::token;
 use crate::address;
@@ -16,12 +17,13 @@ use crate::read::{Item, Reader};
 type DiscoverReader<'a> = Reader<'a, keys::Discover>;
 
 /// The ways to discover targets, of which a pool has one.
-const FEEDS: [Key<keys::Discover, ()>; 6] = [
+const FEEDS: [Key<keys::Discover, ()>; 7] = [
     DISCOVER.dns.untyped(),
     DISCOVER.file.untyped(),
     DISCOVER.http.untyped(),
     DISCOVER.docker.untyped(),
     DISCOVER.consul.untyped(),
+    DISCOVER.custom.untyped(),
     DISCOVER.agents.untyped(),
 ];
 
@@ -82,6 +84,9 @@ fn feed(reader: &DiscoverReader<'_>) -> Option<Feed> {
     }
     if let Some(item) = reader.item(DISCOVER.docker) {
         return item.read(address::target).map(Feed::Docker);
+    }
+    if let Some(item) = reader.item(DISCOVER.custom) {
+        return extension::find(&item, "feed", |all| &all.feeds).map(Feed::Custom);
     }
     if let Some(item) = reader.item(DISCOVER.http) {
         return asked(reader, &item).map(Feed::Http);

@@ -9,6 +9,7 @@ use evenkeel_wire::is_token;
 use toml::de::DeValue;
 
 use super::datagram_checks::{self, expects_only};
+use super::extension;
 use super::pool_tls::authorities;
 use super::secret::token;
 use crate::checked::{Check, HealthCheck, HealthTls, HttpCheck, Login, Question};
@@ -74,14 +75,19 @@ fn several(
 }
 
 fn question(pool: &Reader<'_, keys::Pool>, reader: &HealthReader<'_>, speaks_tls: bool) -> Option<Question> {
-    let asking = reader.word(HEALTH.check);
+    let custom = extension::instead_of_word(reader, HEALTH.check);
+    // A custom check has no keys of its own, like `tcp`.
+    let asking = if custom.is_some() { Some(Asking::Tcp) } else { reader.word(HEALTH.check) };
     if let Some(asking) = asking {
         refuse_others(reader, asking);
     }
     let user = || reader.plain(HEALTH.user).map(str::to_owned);
     let role = || reader.word(HEALTH.role).unwrap_or_default();
     let check = match asking? {
-        Asking::Tcp => Some(Check::Tcp),
+        Asking::Tcp => match custom {
+            Some(item) => extension::find(&item, "check", |all| &all.checks).map(Check::Custom),
+            None => Some(Check::Tcp),
+        },
         Asking::Tls => tls_check(reader, speaks_tls, &pool.key_place(POOL.health)),
         Asking::Grpc => Some(Check::Grpc {
             service: reader.text(HEALTH.service).unwrap_or_default().into(),

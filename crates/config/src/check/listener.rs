@@ -228,6 +228,7 @@ const HTTP_ONLY: &[Key<keys::Listener, ()>] = &[
     LISTENER.jwt.untyped(),
     LISTENER.headers.untyped(),
     LISTENER.cors.untyped(),
+    LISTENER.filters.untyped(),
     LISTENER.security_headers.untyped(),
 ];
 

@@ -7,7 +7,7 @@ use evenkeel_policy::{Cors, HeaderRules, QueryRules, Rewrite, Template, field_na
 use toml::de::DeValue;
 
 use super::pools::PoolUse;
-use super::{aside, compress, guard};
+use super::{aside, compress, extension, guard};
 use crate::checked::{Jwt, Policies};
 use crate::keys::{
     self, CORS, HEADERS, Key, LISTENER, List, Map, REQUEST_HEADERS, RESPONSE_HEADERS, REWRITE, REWRITE_QUERY,
@@ -26,6 +26,7 @@ pub(super) fn read(
     let (request, response) = headers(&route.table_or_presets(ROUTE.headers), regex);
     Policies {
         guard: guard::read(route, jwt),
+        filters: extension::filters(route, ROUTE.filters),
         asides: aside::read(route, uses),
         rewrite: rewrite(&route.table_or_presets(ROUTE.rewrite), regex),
         request,
@@ -45,6 +46,7 @@ pub(super) fn of_listener(listener: &Reader<'_, keys::Listener>) -> Policies {
         cors: compress::setting(listener, LISTENER.cors, read_cors),
         security_headers: listener.flag(LISTENER.security_headers).then_some(true),
         compress: compress::setting(listener, LISTENER.compress, compress::read),
+        filters: extension::filters(listener, LISTENER.filters),
         ..Policies::default()
     }
 }

@@ -4,12 +4,14 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use evenkeel_balance::Algorithm;
 use evenkeel_base::{PoolName, TargetAddr, Weight};
 use evenkeel_wire::GrpcStatus;
 use toml::de::DeValue;
 
 use super::affinity::affinity;
 use super::discover::discover;
+use super::extension;
 use super::health::health;
 use super::hint_unless_ours;
 use super::pool_tls::{self, Schemes};
@@ -39,13 +41,15 @@ pub(super) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
     let source = source(reader, &targets);
     let send_proxy_protocol = reader.word(POOL.send_proxy_protocol);
     refuse_shared(reader, protocol, send_proxy_protocol.is_some() || source == Some(SourceAddr::Client));
-    let algorithm = reader.word(POOL.algorithm);
+    let custom = extension::instead_of_word(reader, POOL.algorithm);
+    let algorithm = if custom.is_some() { Some(Algorithm::RoundRobin) } else { reader.word(POOL.algorithm) };
     let tls = pool_tls::read(reader, &schemes, protocol);
     let discover = discover(reader);
     if discover.as_ref().is_some_and(|discover| matches!(discover.feed, Feed::Agents(_))) {
         check_agents(reader);
     }
     Some(Pool {
+        custom_algorithm: custom.and_then(|item| extension::find(&item, "algorithm", |all| &all.algorithms)),
         targets,
         discover,
         emergency,

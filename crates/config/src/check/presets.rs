@@ -79,6 +79,7 @@ impl Default for Config {
     fn default() -> Self {
         from_nothing(|reader| Self {
             admin: Some(Admin::default()),
+            extensions: Default::default(),
             workers: WorkerCount::Auto,
             grace: reader.duration(TOP.grace),
             pid_file: None,
@@ -102,6 +103,7 @@ impl Pool {
         from_nothing(|reader| Self {
             name,
             algorithm: reader.word(POOL.algorithm).unwrap_or(Algorithm::RoundRobin),
+            custom_algorithm: None,
             targets: Vec::new(),
             discover: None,
             emergency: None,

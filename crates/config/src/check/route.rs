@@ -116,6 +116,7 @@ fn refuse_http_only(reader: &RouteReader<'_>, when: &WhenReader<'_>) {
         ROUTE.cors.untyped(),
         ROUTE.security_headers.untyped(),
         ROUTE.external.untyped(),
+        ROUTE.filters.untyped(),
         ROUTE.mirror.untyped(),
         ROUTE.compress.untyped(),
     ];

@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel_base::{PoolName, TargetAddr};
 use evenkeel_pki::{Client, Peer};
 
-use super::{Secret, SecretFrom};
+use super::{Asker, Custom, Listed, Secret, SecretFrom};
 
 /// `[pool.NAME.discover]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +53,8 @@ pub enum Feed {
     Docker(TargetAddr),
     /// The healthy instances of a service that a Consul agent knows.
     Consul(Endpoint),
+    /// The program around us.
+    Custom(Custom<Asker<PoolName, Vec<Listed>>>),
     /// The agents that have registered this endpoint; `None`: any endpoint, each with a pool of its own.
     Agents(Option<PoolName>),
 }
@@ -70,6 +72,7 @@ impl Feed {
             Self::Http(endpoint) => ("http", endpoint.url.clone()),
             Self::Docker(address) => ("docker", address.to_string()),
             Self::Consul(endpoint) => ("consul", endpoint.url.clone()),
+            Self::Custom(feed) => ("custom", feed.name().to_owned()),
             Self::Agents(None) => ("agents", ANY_ENDPOINT.to_owned()),
             Self::Agents(Some(endpoint)) => ("agents", endpoint.to_string()),
         }

@@ -9,7 +9,7 @@ use evenkeel_base::{Regex, TargetAddr};
 use evenkeel_pki::{Client, Peer};
 
 use super::pool::own_name;
-use super::{DnsCode, DnsRecord, Secret, SecretFrom};
+use super::{Asker, Custom, DnsCode, DnsRecord, Secret, SecretFrom};
 
 /// `[pool.NAME.health]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,11 +102,13 @@ pub enum Check {
     },
     /// The server must greet with a status of 220.
     Smtp,
+    /// The program around us decides.
+    Custom(Custom<Asker<TargetAddr, ()>>),
 }
 
 impl Check {
     /// As configurations write it.
-    pub const fn as_str(&self) -> &'static str {
+    pub fn as_str(&self) -> &str {
         match self {
             Self::Tcp => "tcp",
             Self::Tls { .. } => "tls",
@@ -119,6 +121,7 @@ impl Check {
             Self::Postgres { .. } => "postgres",
             Self::Mysql { .. } => "mysql",
             Self::Smtp => "smtp",
+            Self::Custom(check) => check.word(),
         }
     }
 }

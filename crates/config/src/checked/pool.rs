@@ -10,7 +10,7 @@ use evenkeel_base::{PoolName, ProxyVersion, TargetAddr, Weight};
 use evenkeel_pki::{Certificate, Client, Peer, TokenKey};
 use evenkeel_wire::GrpcStatus;
 
-use super::{CertificateFiles, Discover, HealthCheck, SecretFrom, TlsVersion};
+use super::{CertificateFiles, Custom, CustomAlgorithm, Discover, HealthCheck, SecretFrom, TlsVersion};
 
 /// After how many failures in a row to report a target as failing if nothing says how many eject it.
 pub const REPORTED_FAILURES: u16 = 3;
@@ -22,6 +22,8 @@ pub struct Pool {
     pub name: PoolName,
     /// How a target is chosen.
     pub algorithm: Algorithm,
+    /// Chooses instead, if it can; `algorithm` is round robin then.
+    pub custom_algorithm: Option<Custom<dyn CustomAlgorithm>>,
     /// In the order of the configuration. Addresses are unique. May be empty, to be filled by the API.
     pub targets: Vec<Target>,
     /// Where further targets are listed.
@@ -87,6 +89,16 @@ impl fmt::Display for SourceAddr {
 }
 
 impl Pool {
+    /// The algorithm as the configuration writes it.
+    pub fn algorithm_name(&self) -> &str {
+        self.custom_algorithm.as_ref().map_or(self.algorithm.as_str(), Custom::word)
+    }
+
+    /// Whether the algorithm may ask for the smoothed latency of targets.
+    pub fn chooses_by_latency(&self) -> bool {
+        self.algorithm == Algorithm::PeakEwma || self.custom_algorithm.is_some()
+    }
+
     /// After how many failures in a row a target is ejected, or at least reported as failing: nobody would learn
     /// of an outage otherwise.
     pub fn failures_in_a_row(&self) -> u16 {

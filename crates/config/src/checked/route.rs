@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use evenkeel_base::{PoolName, RouteName};
+use evenkeel_policy::filter::Filter;
 use evenkeel_policy::{Compression, Cors, HeaderRules, Rewrite};
 use evenkeel_route::When;
 
-use super::{Asides, ClientBy, Guard, Setting};
+use super::{Asides, ClientBy, Custom, Guard, Setting};
 use crate::location::Location;
 
 /// One rule of `[[listener.NAME.route]]`.
@@ -44,6 +45,8 @@ pub struct Policies {
     pub guard: Guard,
     /// Whom it asks besides its targets.
     pub asides: Asides,
+    /// Code of the program around us that sees its requests, in this order.
+    pub filters: Vec<Custom<dyn Filter>>,
 }
 
 impl Policies {
@@ -56,6 +59,7 @@ impl Policies {
             cors: self.cors.or(&listener.cors).clone(),
             security_headers: self.security_headers.or(listener.security_headers),
             compress: self.compress.or(&listener.compress).clone(),
+            filters: [&listener.filters[..], &self.filters].concat(),
             ..self.clone()
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evenkeel_base::BindAddr;
 
+use super::extension::Extensions;
 use super::{Listener, MetricsExport, Pool, Tracing, VirtualRouter};
 
 /// A complete and valid configuration.
@@ -17,6 +18,8 @@ use super::{Listener, MetricsExport, Pool, Tracing, VirtualRouter};
 pub struct Config {
     /// The admin API; `None` for `bind = "off"`.
     pub admin: Option<Admin>,
+    /// What the program around us has added, used or not. Changes while it runs may use the same.
+    pub extensions: Extensions,
     /// The number of data workers.
     pub workers: WorkerCount,
     /// How long a graceful stop, or a removed listener, waits for its connections.

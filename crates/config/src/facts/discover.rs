@@ -13,6 +13,7 @@ pub(super) fn discover(pool: &str, discover: &Discover) -> Block {
         Feed::Http(_) => block.text(DISCOVER.http, &written),
         Feed::Docker(_) => block.text(DISCOVER.docker, &written),
         Feed::Consul(_) => block.text(DISCOVER.consul, &written),
+        Feed::Custom(_) => block.text(DISCOVER.custom, &written),
         Feed::Agents(_) => block.text(DISCOVER.agents, &written),
     }
     if let Some(endpoint) = discover.feed.endpoint() {

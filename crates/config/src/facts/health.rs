@@ -40,7 +40,7 @@ fn settings(block: &mut Block, health: &HealthCheck) {
 fn question(block: &mut Block, question: &Question) {
     block.text(HEALTH.check, question.check.as_str());
     match &question.check {
-        Check::Tcp | Check::Smtp => {}
+        Check::Tcp | Check::Smtp | Check::Custom(_) => {}
         Check::Tls { own } => {
             block.maybe_text(HEALTH.host, own.as_ref().and_then(|own| own.host.as_ref()));
             block.texts(HEALTH.ca, own.iter().flat_map(|own| &own.ca));

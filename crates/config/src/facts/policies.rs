@@ -3,16 +3,18 @@
 use evenkeel_policy::{Cors, HeaderRules, Rewrite, Template};
 
 use super::{Block, Value, aside, compress, guard};
-use crate::checked::Policies;
+use crate::checked::{Custom, Policies};
 use crate::keys::{
     CORS, HEADERS, Key, LISTENER, Map, REQUEST_HEADERS, REWRITE, REWRITE_QUERY, REWRITE_REGEX, ROUTE,
 };
 
 /// Adds the policies to a route's block.
 pub(super) fn write(route: &mut Block, policies: &Policies) {
-    let Policies { rewrite, request, response, cors, security_headers, compress, guard, asides } = policies;
+    let Policies { rewrite, request, response, cors, security_headers, compress, guard, asides, filters } =
+        policies;
     guard::guard(route, guard);
     aside::write(route, asides);
+    route.texts(ROUTE.filters, filters.iter().map(Custom::name));
     route.push(ROUTE.rewrite, rewriting(rewrite), rewrite.is_empty());
     headers(route, ROUTE.headers, request, response);
     compress::setting_of(route, ROUTE.cors, cors, |cors| sites(cors));
@@ -28,6 +30,7 @@ pub(super) fn write_of_listener(listener: &mut Block, policies: &Policies) {
     headers(listener, LISTENER.headers, &policies.request, &policies.response);
     compress::setting_of(listener, LISTENER.cors, &policies.cors, |cors| sites(cors));
     listener.flag(LISTENER.security_headers, policies.security_headers == Some(true));
+    listener.texts(LISTENER.filters, policies.filters.iter().map(Custom::name));
 }
 
 fn headers<T, V>(block: &mut Block, key: Key<T, V>, request: &HeaderRules, response: &HeaderRules) {

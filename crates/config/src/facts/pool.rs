@@ -14,7 +14,7 @@ use crate::keys::{
 pub(crate) fn pool(pool: &Pool) -> Vec<Block> {
     let name = pool.name.as_str();
     let mut block = Block::new(&["pool", name]).telling();
-    block.word(POOL.algorithm, pool.algorithm);
+    block.text(POOL.algorithm, pool.algorithm_name());
     block.maybe_text(POOL.emergency, pool.emergency.as_ref());
     block.word(POOL.protocol, pool.protocol);
     block.maybe_text(POOL.source, pool.source);

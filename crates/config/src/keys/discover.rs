@@ -10,7 +10,7 @@ use crate::limits::{MAX_ENTRIES, MAX_PATH_BYTES, MAX_TARGETS, MAX_URL_BYTES};
 
 table! {
     /// Takes the pool's targets from elsewhere, in addition to those in `targets`, and follows changes. Write exactly
-    /// one of `dns`, `file`, `http`, `docker`, `consul` and `agents`. If it fails, the last known targets stay in use. Targets
+    /// one of `dns`, `file`, `http`, `docker`, `consul`, `custom` and `agents`. If it fails, the last known targets stay in use. Targets
     /// that it no longer lists get nothing new, and finish everything in progress.
     DISCOVER: Discover = "pool.NAME.discover", alone dns;
 
@@ -29,6 +29,8 @@ table! {
     /// The URL of a Consul agent with the name of a service; parameters such as `tag` and `dc` may follow. The targets
     /// are the instances that pass Consul's own checks.
     consul: Text = text("a URL such as \"http://127.0.0.1:8500/web?tag=v2\"", MAX_URL_BYTES);
+    /// A feed that a program has added which uses [the library](library.md).
+    custom: Text = text("the name of a feed", 64);
     /// The targets are the agents that have registered this endpoint at a listener with `protocol = "tunnel"`: programs
     /// that connect to the balancer, for example from behind a NAT, and serve through that connection. With `"*"`, each
     /// endpoint gets a pool of its own with the settings of this one; HTTP requests name theirs with the header
@@ -38,7 +40,7 @@ table! {
     ca: List = one_or_list(&Kind::Form { what: "a file with certificates" }, MAX_ENTRIES);
     /// `http` and `consul`: a secret to send as `Authorization: Bearer …`, stored in `env` or `file` as for `[admin]`.
     token: One<Secret> = one();
-    /// `file`: how often to look whether it has changed. `http`: the time from one request to the next, except for long
+    /// `file`: how often to look whether it has changed. `http` and `custom`: the time from one request to the next, except for long
     /// polls.
     interval: Duration = wait(seconds(2));
     /// If fewer targets than this are listed, none is removed.

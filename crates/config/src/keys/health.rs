@@ -22,7 +22,7 @@ table! {
     /// certificate. `http`: it must answer as expected. `grpc`: its gRPC health service (`grpc.health.v1`) must report
     /// that `service` is serving. `redis`: it must answer `PING`. `postgres`: it must accept sessions. `mysql` and
     /// `smtp`: it must greet. `exec`: a program must exit with status 0. `dns`: it must answer a query. `udp`: it must not
-    /// refuse a datagram, and answer it if `expect` says so.
+    /// refuse a datagram, and answer it if `expect` says so. Programs that use [the library](library.md) can add `custom:NAME`.
     check: Asking = word().or_text("tcp");
     /// HTTP: the path and query to request.
     path: Text = text("a path such as \"/healthz\"", MAX_URL_BYTES).or_text("/");

@@ -15,6 +15,7 @@ use crate::limits::{
 };
 
 pub(super) const NETWORK: Kind = Kind::Form { what: "a network such as \"10.0.0.0/8\", or an address" };
+pub(super) const FILTER: Kind = Kind::Form { what: "the name of a filter" };
 
 const HTTPS: &str = "write protocol = \"http\", and add [listener.NAME.tls] with its certificates";
 
@@ -81,6 +82,8 @@ table! {
     cors: Switch<Cors> = switch(false);
     /// `security_headers` for all routes that do not say otherwise. Only with `protocol = "http"`.
     security_headers: bool = flag(false);
+    /// `filters` for all routes, before their own. Only with `protocol = "http"`.
+    filters: List = one_or_list(&FILTER, MAX_ENTRIES);
     jwt: One<Jwt> = one();
     tls: One<Tls> = one();
     http: One<Http> = one();

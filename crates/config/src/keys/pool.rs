@@ -25,7 +25,7 @@ table! {
     /// A named set of targets, and how to balance over them.
     POOL: Pool = "pool.NAME";
 
-    /// How a target is chosen.
+    /// How a target is chosen. Programs that use [the library](library.md) can add `custom:NAME`.
     algorithm: Algorithm = word().or_text("round-robin");
     /// The targets, as addresses or tables. The list may be empty and be filled through the API. It may only be left out
     /// if the pool has `discover`.

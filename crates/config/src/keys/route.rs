@@ -7,7 +7,7 @@ use evenkeel_route::{HostPattern, PathPattern};
 
 use super::define::table;
 use super::hold::*;
-use super::listener::NETWORK;
+use super::listener::{FILTER, NETWORK};
 use super::{BasicAuth, Compress, External, ForwardAuth, Jwt, Kind, Mirror, RateLimit};
 use crate::checked::ClientBy;
 use crate::limits::{
@@ -67,6 +67,9 @@ table! {
     basic_auth: One<BasicAuth> = one();
     forward_auth: One<ForwardAuth> = one();
     external: One<External> = one();
+    /// Filters that a program has added which uses [the library](library.md). They see requests in this order, after those of
+    /// the listener.
+    filters: List = one_or_list(&FILTER, MAX_ENTRIES);
     mirror: One<Mirror> = one();
     /// Who may use this route by a signed token, in addition to what the listener requires, or with keys of its own. `false`:
     /// nobody needs a token here.

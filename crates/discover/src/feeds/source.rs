@@ -7,6 +7,7 @@ use evenkeel_base::PoolName;
 use evenkeel_config::{Discover, Endpoint, Feed};
 
 use super::consul::Consul;
+use super::custom::Program;
 use super::dns::{Addresses, Services};
 use super::docker::Docker;
 use super::file::File;
@@ -21,6 +22,7 @@ pub(super) enum Source {
     Http(Http),
     Docker(Docker),
     Consul(Consul),
+    Program(Program),
 }
 
 impl Source {
@@ -35,13 +37,14 @@ impl Source {
             Feed::Http(endpoint) => Self::Http(Http::new(site(endpoint), interval)),
             Feed::Docker(address) => Self::Docker(Docker::new(Site::at(address, names), pool.clone())),
             Feed::Consul(endpoint) => Self::Consul(Consul::new(site(endpoint))),
+            Feed::Custom(list) => Self::Program(Program::new(list.clone(), pool.clone(), interval)),
             Feed::Agents(_) => return None,
         })
     }
 
     /// Whether it waits by itself before it asks again after an error. The caller must do so for all others.
     pub(super) fn is_patient(&self) -> bool {
-        matches!(self, Self::File(_))
+        matches!(self, Self::File(_) | Self::Program(_))
     }
 
     /// Waits until something may have changed, and asks.
@@ -52,6 +55,7 @@ impl Source {
             Self::File(source) => source.next().await,
             Self::Http(source) => source.next().await,
             Self::Docker(source) => source.next().await,
+            Self::Program(source) => source.next().await,
             Self::Consul(source) => source.next().await,
         }
     }

@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use evenkeel_server::{load_file, load_text};
+use evenkeel_config::{Extensions, load};
+use evenkeel_server::{Files, load_file_with};
 
 use crate::{Error, LoadBalancingAlgorithm};
 
@@ -14,7 +15,13 @@ pub struct Config(pub(crate) Result<evenkeel_server::Config, Error>);
 impl Config {
     /// Reads a configuration file, as `evenkeel run` does.
     pub fn from_file(path: impl AsRef<Path>) -> Self {
-        Self(load_file(path.as_ref()).map(|(config, _)| config).map_err(|error| Error(error.to_string())))
+        Self::from_file_with(path, Extensions::new())
+    }
+
+    /// Reads a configuration file that may use these extensions.
+    pub fn from_file_with(path: impl AsRef<Path>, extensions: Extensions) -> Self {
+        let loaded = load_file_with(path.as_ref(), extensions);
+        Self(loaded.map(|(config, _)| config).map_err(|error| Error(error.to_string())))
     }
 
     /// Whether it is valid.
@@ -33,7 +40,10 @@ pub struct ConfigBuilder {
     servers: Vec<String>,
     algorithm: Option<LoadBalancingAlgorithm>,
     health: Option<String>,
+    listener: String,
+    pool: String,
     more: String,
+    extensions: Extensions,
 }
 
 impl ConfigBuilder {
@@ -71,6 +81,27 @@ impl ConfigBuilder {
         self
     }
 
+    /// Code of your own, which the configuration may then use by name; see [`extend`](crate::extend).
+    #[must_use]
+    pub fn extensions(mut self, extensions: Extensions) -> Self {
+        self.extensions = extensions;
+        self
+    }
+
+    /// Adds keys of a configuration file to the listener, such as `compress = true`.
+    #[must_use]
+    pub fn listener(mut self, keys: impl AsRef<str>) -> Self {
+        self.listener.extend([keys.as_ref(), "\n"]);
+        self
+    }
+
+    /// Adds keys of a configuration file to the pool, such as `slow_start = "1m"`.
+    #[must_use]
+    pub fn pool(mut self, keys: impl AsRef<str>) -> Self {
+        self.pool.extend([keys.as_ref(), "\n"]);
+        self
+    }
+
     /// Adds tables of a configuration file, such as `[pool.main.retry]`. The listener and the pool of this builder are called
     /// `main`.
     #[must_use]
@@ -83,7 +114,7 @@ impl ConfigBuilder {
     /// Checks everything. Problems are reported when the server runs, or by [`Config::check`].
     pub fn build(self) -> Config {
         let text = self.text();
-        let loaded = load_text(&text, Path::new("ConfigBuilder"));
+        let loaded = load(&text, "ConfigBuilder", &Files::here().with(self.extensions));
         Config(loaded.map_err(|problems| Error(problems.lines().join("\n"))))
     }
 
@@ -97,6 +128,7 @@ impl ConfigBuilder {
         if let Some(listen) = &self.listen {
             let _ = writeln!(text, "bind = {}", quoted(listen));
         }
+        text.push_str(&self.listener);
         let servers: Vec<String> = self.servers.iter().map(|server| quoted(server)).collect();
         let _ = writeln!(text, "[pool.main]\ntargets = [{}]", servers.join(", "));
         if let Some(algorithm) = self.algorithm {
@@ -105,7 +137,7 @@ impl ConfigBuilder {
         if let Some(path) = &self.health {
             let _ = writeln!(text, "health = {}", quoted(path));
         }
-        text + &self.more
+        text + &self.pool + &self.more
     }
 }
 

@@ -30,6 +30,21 @@ pub use config::{Config, ConfigBuilder};
 pub use evenkeel_balance::Algorithm as LoadBalancingAlgorithm;
 pub use server::{Error, Server};
 
+/// Algorithms, health checks, feeds of targets and filters of your own.
+///
+/// Implement one of the four traits, give it a name in [`Extensions`](extend::Extensions), and use that name in the
+/// configuration. This crate's `examples` have a complete program for each.
+pub mod extend {
+    pub use evenkeel_balance::{Loads, Pick, Slot, Ticket};
+    pub use evenkeel_base::TargetAddr;
+    pub use evenkeel_config::{
+        CustomAlgorithm as Algorithm, CustomCheck as Check, CustomDiscovery as Discovery, Eligible,
+        Extensions, Failure, Listed,
+    };
+    pub use evenkeel_policy::FieldNameError;
+    pub use evenkeel_policy::filter::{Answer, Filter, HeaderName, Headers, Request, Verdict};
+}
+
 /// What most programs need.
 pub mod prelude {
     pub use crate::{ConfigBuilder, LoadBalancingAlgorithm, Server};

@@ -23,15 +23,14 @@ impl std::error::Error for Error {}
 /// A balancer. Dropping it stops it: open connections get the configured `grace`, and are then cut.
 #[derive(Debug)]
 pub struct Server {
-    /// Until it starts.
-    config: Option<Config>,
+    config: Config,
     running: Option<Running>,
 }
 
 impl Server {
     /// A balancer that has not started yet.
     pub fn new(config: Config) -> Self {
-        Self { config: Some(config), running: None }
+        Self { config, running: None }
     }
 
     /// Starts it, and returns once it accepts clients. Does nothing if it has started.
@@ -39,8 +38,10 @@ impl Server {
     /// # Errors
     /// The configuration is invalid, or an address cannot be listened on.
     pub async fn start(&mut self) -> Result<(), Error> {
-        let Some(Config(config)) = self.config.take() else { return Ok(()) };
-        let config = config?;
+        if self.running.is_some() {
+            return Ok(());
+        }
+        let config = self.config.0.clone()?;
         let (sender, started) = oneshot::channel();
         // Starting waits for names and sockets, which would block the caller's runtime.
         let thread = std::thread::Builder::new().name("start-evenkeel".into()).spawn(move || {
@@ -61,6 +62,19 @@ impl Server {
         if let Some(running) = &mut self.running {
             running.ended().await;
         }
+        Ok(())
+    }
+
+    /// Adopts another configuration without interrupting anybody. Blocks until it is in force, which takes milliseconds.
+    ///
+    /// # Errors
+    /// It is invalid, or an address cannot be listened on. Nothing has changed then.
+    pub fn reload(&mut self, config: Config) -> Result<(), Error> {
+        let checked = config.0.clone()?;
+        if let Some(running) = &self.running {
+            running.reload(checked).map_err(|refused| Error(refused.to_string()))?;
+        }
+        self.config = config;
         Ok(())
     }
 

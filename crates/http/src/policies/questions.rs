@@ -2,10 +2,10 @@
 
 use evenkeel_config::{Asides, AuthCache, ForwardAuth};
 use evenkeel_net::Lent;
-use evenkeel_policy::{Values as _, Variable, edit_fields};
+use evenkeel_policy::{Values as _, Variable, edit_fields, is_read_as};
 use evenkeel_wire::{FieldKind, end_head, forwarded, write_field, write_fields, write_request_line};
 
-use super::{Seen, is_read_as};
+use super::Seen;
 
 /// What other services are asked about a request.
 #[derive(Debug)]

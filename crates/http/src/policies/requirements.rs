@@ -57,6 +57,10 @@ pub(crate) fn requirements(parts: &Parts, seen: &Seen<'_>, policed: &Policed) ->
         let state = format!("a service of the pool {pool} decides, which was not asked now");
         Requirement { key, is_met: true, state }
     }));
+    all.extend(parts.policies.filters.iter().map(|filter| {
+        let state = format!("{} decides, which was not asked now", filter.name());
+        Requirement { key: "filters", is_met: true, state }
+    }));
     all
 }
 

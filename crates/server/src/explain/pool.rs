@@ -55,7 +55,7 @@ pub(super) fn explain(scene: &Scene<'_>, pool: &Arc<Pool>, wish: Wish, explanati
     }
     explanation.pool = Some(ExplainedPool {
         name: pool.name().to_string(),
-        algorithm: pool.config.algorithm.to_string(),
+        algorithm: pool.config.algorithm_name().to_owned(),
         chosen: chosen.map(|target| target.address.to_string()),
         why,
         targets: listed.iter().chain(late).map(|target| candidate(target)).collect(),
@@ -100,6 +100,7 @@ fn why(pool: &Pool, target: &Target, by: ChosenBy) -> &'static str {
         _ => {}
     }
     match pool.config.algorithm {
+        _ if pool.config.custom_algorithm.is_some() => "by the algorithm of this program",
         Algorithm::RoundRobin => "it is its turn; the next request gets another one",
         Algorithm::LeastConnections => "it has the fewest connections for its weight",
         Algorithm::Random => "drawn at random; the next request may get another one",

@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_balance::{Algorithm, Candidate, Slot, Table, build, hash_bytes, hash_target, reduced_weights};
+use evenkeel_balance::{
+    Algorithm, Candidate, Slot, Table, build, build_custom, hash_bytes, hash_target, reduced_weights,
+};
 use evenkeel_base::{Destination, IdMap, PoolName, Reason, TargetAddr, Way, Weight};
-use evenkeel_config::{Action, AffinityBy, PoolProtocol, Service, SourceAddr};
+use evenkeel_config::{Action, AffinityBy, Eligible, PoolProtocol, Service, SourceAddr};
 use evenkeel_health::State;
 
 use super::agents::Vacant;
@@ -169,7 +171,7 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
     let shares = |target: &Arc<Target>| (target.weight.as_u16(), state.slow_start.tenths(target.id));
     let weights = reduced_weights(&targets.iter().map(shares).collect::<Vec<_>>());
     let fail_open = FailOpen::of(&state.config, &targets);
-    let tiers = build_tiers(state.config.algorithm, fail_open, &targets, &weights);
+    let tiers = build_tiers(&state.config, fail_open, &targets, &weights);
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
     let by_number = matches!(by, Some(AffinityBy::Header(_))).then(|| {
         let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
@@ -193,7 +195,7 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
         fail_open,
         streak_limit: streak_limit(&state.config),
         is_limited: state.config.has_limit(),
-        minds_latency: state.config.algorithm == Algorithm::PeakEwma
+        minds_latency: state.config.chooses_by_latency()
             || state.config.breaker.is_some()
             || state.config.judges_speed(),
     }
@@ -259,7 +261,7 @@ fn build_target(
 }
 
 fn build_tiers(
-    algorithm: Algorithm,
+    config: &evenkeel_config::Pool,
     fail_open: FailOpen,
     targets: &[Arc<Target>],
     weights: &[u16],
@@ -269,7 +271,13 @@ fn build_tiers(
         for (candidate, target) in candidates.iter_mut().zip(targets) {
             candidate.available = target.tier(fail_open) == Some(tier);
         }
-        build(algorithm, &candidates)
+        let Some(custom) = &config.custom_algorithm else { return build(config.algorithm, &candidates) };
+        let eligible = |&(slot, weight): &(Slot, u16)| Eligible {
+            slot,
+            address: targets[slot.0 as usize].address.clone(),
+            weight,
+        };
+        build_custom(&candidates, &|members| custom.build(&members.iter().map(eligible).collect::<Vec<_>>()))
     })
 }
 

@@ -1,6 +1,10 @@
 //! The library as a program uses it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // tests
 
+mod bugs;
+mod examples;
+mod kit;
+
 use evenkeel::prelude::*;
 use evenkeel_testkit::{Load, LoadPlan, Origin, judge};
 
@@ -31,7 +35,10 @@ async fn a_program_balances_two_servers_exactly_evenly() {
 async fn what_is_wrong_is_said_when_it_runs() {
     let missing = ConfigBuilder::new().upstream_servers(["http://user:pw@a", "ftp://b"]).build();
     let told = missing.check().unwrap_err().to_string();
-    let failed = Server::new(missing).run().await.unwrap_err().to_string();
+    let mut server = Server::new(missing);
+    assert!(server.start().await.is_err());
+    // Spawned, to show that it can move between the threads of a runtime.
+    let failed = tokio::spawn(async move { server.run().await }).await.unwrap().unwrap_err().to_string();
     assert_eq!(failed, told);
     assert!(
         failed.contains("`bind` is missing") && failed.contains("ftp") && !failed.contains("pw"),

@@ -1,0 +1,42 @@
+//! Targets that the program around us lists.
+
+use std::time::Duration;
+
+use evenkeel_base::PoolName;
+use evenkeel_config::{Asker, Custom, Listed, targets_of_json};
+use serde_json::{Value as Json, json};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::site::Answer;
+
+/// A feed of the program, which is asked again and again.
+pub(super) struct Program {
+    list: Custom<Asker<PoolName, Vec<Listed>>>,
+    pool: PoolName,
+    interval: Duration,
+    is_first: bool,
+}
+
+impl Program {
+    pub(super) fn new(
+        list: Custom<Asker<PoolName, Vec<Listed>>>,
+        pool: PoolName,
+        interval: Duration,
+    ) -> Self {
+        Self { list, pool, interval, is_first: true }
+    }
+
+    pub(super) async fn next(&mut self) -> Answer {
+        if !std::mem::take(&mut self.is_first) {
+            sleep(self.interval).await;
+        }
+        // In a task of its own, a panic ends nothing else. Dropping the set aborts it.
+        let mut task = JoinSet::from_iter([(self.list)(self.pool.clone())]);
+        let listed = task.join_next().await.and_then(Result::ok).ok_or("it has panicked")?;
+        let entry = |Listed { address, weight, priority }| json!({ "address": address, "weight": weight, "priority": priority });
+        let entries: Json = listed.map_err(|error| error.to_string())?.into_iter().map(entry).collect();
+        // The same limits and messages as for every other list.
+        targets_of_json(entries.to_string().as_bytes())
+    }
+}

@@ -1,0 +1,39 @@
+//! A filter of your own: tells servers the tenant that a host stands for, and browsers how long the answer took.
+
+use std::time::Instant;
+
+use evenkeel::extend::{Extensions, Failure, Filter, HeaderName, Request, Verdict};
+use evenkeel::prelude::*;
+
+struct Tenants {
+    tenant: HeaderName,
+    timing: HeaderName,
+}
+
+impl Filter for Tenants {
+    fn request(&self, request: &mut Request<'_>) -> Verdict {
+        let host = request.headers.values("host").next().unwrap_or_default().to_ascii_lowercase();
+        let Some(tenant) = host.strip_suffix(b".shop.example") else {
+            return Verdict::Respond { status: 404, body: "there is no such shop\n".into() };
+        };
+        request.headers.set(&self.tenant, tenant);
+
+        let (timing, begun) = (self.timing.clone(), Instant::now());
+        request.on_answer(move |answer| {
+            answer.headers.add(&timing, format!("shop;dur={}", begun.elapsed().as_millis()));
+        });
+        Verdict::Pass
+    }
+}
+
+pub(crate) fn extended(builder: ConfigBuilder) -> Result<ConfigBuilder, Failure> {
+    let tenants = Tenants { tenant: "x-tenant".parse()?, timing: "server-timing".parse()? };
+    Ok(builder.extensions(Extensions::new().filter("tenants", tenants)).listener("filters = ['tenants']"))
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Failure> {
+    let builder = ConfigBuilder::new().listen_address("127.0.0.1:8080");
+    let builder = builder.upstream_servers(["127.0.0.1:8081", "127.0.0.1:8082"]);
+    Ok(Server::new(extended(builder)?.build()).run().await?)
+}

@@ -1,0 +1,209 @@
+//! Filters of the program around us, and what they may do to requests and answers.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use crate::headers::{fields, write_line};
+use crate::{FieldNameError, HeaderRules, edit_fields, is_read_as};
+
+/// Looks at the head of each request, and changes it, answers it, or arranges to change the head of its answer.
+///
+/// It runs on the worker, after all other policies of the route, and must not block. A panic costs that request.
+pub trait Filter: Send + Sync + 'static {
+    /// Decides about a request.
+    fn request(&self, request: &mut Request<'_>) -> Verdict;
+}
+
+/// What a filter makes of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// It goes on.
+    Pass,
+    /// It gets this answer; no further filter and no target sees it.
+    Respond {
+        /// 200 to 599; with any other, the request is refused (`filter-failed`).
+        status: u16,
+        /// Plain text.
+        body: String,
+    },
+}
+
+/// The name of a header field that filters may change: none that frames a message or concerns a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeaderName(Box<str>);
+
+impl FromStr for HeaderName {
+    type Err = FieldNameError;
+
+    fn from_str(name: &str) -> Result<Self, FieldNameError> {
+        HeaderRules::name(name).map(Self)
+    }
+}
+
+/// The header fields of a request or an answer.
+#[derive(Debug)]
+pub struct Headers<'h>(&'h mut Vec<u8>);
+
+impl Headers<'_> {
+    /// The values of all fields with this name, whatever its case.
+    pub fn values(&self, name: &str) -> impl Iterator<Item = &[u8]> {
+        fields(self.0).filter(|(own, _)| own.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| value)
+    }
+
+    /// Adds a field, unless its value is empty. Control characters become spaces.
+    pub fn add(&mut self, name: &HeaderName, value: impl AsRef<[u8]>) {
+        let mut line = Vec::new();
+        write_line(&mut line, &name.0, |out| out.extend_from_slice(value.as_ref()));
+        edit_fields(self.0, &line, |_| false);
+    }
+
+    /// Removes all fields with this name, also if they have `_` for `-`, which many programs read alike.
+    pub fn remove(&mut self, name: &HeaderName) {
+        edit_fields(self.0, &[], |own| is_read_as(own, &name.0));
+    }
+
+    /// Replaces all fields with this name.
+    pub fn set(&mut self, name: &HeaderName, value: impl AsRef<[u8]>) {
+        self.remove(name);
+        self.add(name, value);
+    }
+
+    /// A word of the first line.
+    fn word(&self, index: usize) -> &str {
+        let word = self.0.split(u8::is_ascii_whitespace).nth(index).unwrap_or_default();
+        std::str::from_utf8(word).unwrap_or_default()
+    }
+}
+
+/// A request as a target would get it, whichever version of HTTP the client speaks.
+#[derive(Debug)]
+pub struct Request<'r> {
+    /// Its header fields.
+    pub headers: Headers<'r>,
+    filtering: &'r mut Filtering,
+}
+
+impl Request<'_> {
+    /// Such as `GET`.
+    pub fn method(&self) -> &str {
+        self.headers.word(0)
+    }
+
+    /// Path and query, after the route's `rewrite`.
+    pub fn path_and_query(&self) -> &str {
+        self.headers.word(1)
+    }
+
+    /// The client's address, as access rules see it; `None` on a unix socket.
+    pub fn client(&self) -> Option<IpAddr> {
+        self.filtering.client
+    }
+
+    /// Lets `edit` change the final answer, whoever gives it. It is called again if a target's answer turns out to be broken and
+    /// an error replaces it, and not at all if the client leaves first.
+    pub fn on_answer(&mut self, edit: impl Fn(&mut Answer<'_>) + 'static) {
+        self.filtering.edits.push(Box::new(edit));
+    }
+}
+
+/// An answer, before the route's rules for headers and its compression.
+#[derive(Debug)]
+pub struct Answer<'a> {
+    /// Its header fields.
+    pub headers: Headers<'a>,
+}
+
+impl Answer<'_> {
+    /// Such as 200.
+    pub fn status(&self) -> u16 {
+        self.headers.word(1).parse().unwrap_or_default()
+    }
+}
+
+/// The way of one request through the filters of its route.
+pub struct Filtering {
+    client: Option<IpAddr>,
+    edits: Vec<AnswerEdit>,
+}
+
+type AnswerEdit = Box<dyn Fn(&mut Answer<'_>)>;
+
+impl Filtering {
+    /// For a request of this client.
+    pub fn new(client: Option<IpAddr>) -> Self {
+        Self { client, edits: Vec::new() }
+    }
+
+    /// Shows a valid head, which a body may follow, to one filter after the other, until one answers.
+    pub fn request<'f>(
+        &mut self,
+        filters: impl Iterator<Item = &'f dyn Filter>,
+        head: &mut Vec<u8>,
+    ) -> Verdict {
+        let mut request = Request { headers: Headers(head), filtering: self };
+        filters
+            .map(|filter| filter.request(&mut request))
+            .find(|verdict| *verdict != Verdict::Pass)
+            .unwrap_or(Verdict::Pass)
+    }
+
+    /// Lets them change the answer, in reverse order.
+    pub fn answer(&self, head: &mut Vec<u8>) {
+        let mut answer = Answer { headers: Headers(head) };
+        self.edits.iter().rev().for_each(|edit| edit(&mut answer));
+    }
+}
+
+impl fmt::Debug for Filtering {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Filtering").field("client", &self.client).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Leaves its name in both heads, and answers requests for it.
+    struct Mark(&'static str);
+
+    impl Filter for Mark {
+        fn request(&self, request: &mut Request<'_>) -> Verdict {
+            let (name, mark) = ("x-by".parse().unwrap(), self.0);
+            request.headers.add(&name, format!("{mark} {}", request.method()));
+            request.on_answer(move |answer| answer.headers.add(&name, format!("{mark} {}", answer.status())));
+            if request.path_and_query() == mark {
+                Verdict::Respond { status: 403, body: mark.into() }
+            } else {
+                Verdict::Pass
+            }
+        }
+    }
+
+    #[test]
+    fn filters_are_asked_until_one_answers_and_see_the_answer_in_reverse_order() {
+        let filters: [&dyn Filter; 3] = [&Mark("/a"), &Mark("/b"), &Mark("/c")];
+        let (mut filtering, mut head) = (Filtering::new(None), b"PUT /b HTTP/1.1\r\n\r\n".to_vec());
+        assert_eq!(
+            filtering.request(filters.into_iter(), &mut head),
+            Verdict::Respond { status: 403, body: "/b".into() }
+        );
+        assert_eq!(head, b"PUT /b HTTP/1.1\r\nx-by: /a PUT\r\nx-by: /b PUT\r\n\r\n");
+        let mut head = b"HTTP/1.1 403 \r\n\r\n".to_vec();
+        filtering.answer(&mut head);
+        assert_eq!(head, b"HTTP/1.1 403 \r\nx-by: /b 403\r\nx-by: /a 403\r\n\r\n");
+    }
+
+    #[test]
+    fn no_filter_can_change_where_a_message_ends() {
+        for name in ["Content-Length", "transfer-encoding", "a: b\r\nc", ""] {
+            assert!(name.parse::<HeaderName>().is_err(), "{name}");
+        }
+        let mut head = b"PUT / HTTP/1.1\r\nX-A: 1\r\nx_a: 2\r\n\r\nx-a: body\r\n".to_vec();
+        let mut headers = Headers(&mut head);
+        assert_eq!(headers.values("x-a").collect::<Vec<_>>(), [b"1"]);
+        headers.set(&"x-a".parse().unwrap(), "3\r\n\r\nGET");
+        assert_eq!(head, b"PUT / HTTP/1.1\r\nx-a: 3    GET\r\n\r\nx-a: body\r\n");
+    }
+}

@@ -1,0 +1,90 @@
+//! Extensions with bugs, and configurations that name the wrong ones.
+
+use evenkeel::extend::*;
+use evenkeel_testkit::{Origin, PATIENCE, wait_until};
+
+use crate::kit::{Program, builder};
+
+struct Bug;
+
+impl Algorithm for Bug {
+    fn build(&self, _: &[Eligible]) -> Pick {
+        Box::new(|_, _| panic!("in an algorithm"))
+    }
+}
+
+impl Check for Bug {
+    async fn check(&self, _: &TargetAddr) -> Result<(), Failure> {
+        panic!("in a check")
+    }
+}
+
+impl Discovery for Bug {
+    async fn list(&self, _: &str) -> Result<Vec<Listed>, Failure> {
+        panic!("in a feed")
+    }
+}
+
+impl Filter for Bug {
+    fn request(&self, request: &mut Request<'_>) -> Verdict {
+        match request.path_and_query() {
+            "/bug/request" => panic!("in a filter"),
+            "/bug/status" => return Verdict::Respond { status: 101, body: String::new() },
+            _ => request.on_answer(|_| panic!("in a filter of answers")),
+        }
+        Verdict::Pass
+    }
+}
+
+fn bugs() -> Extensions {
+    Extensions::new().algorithm("bug", Bug).check("bug", Bug).discovery("bug", Bug).filter("bug", Bug)
+}
+
+const POOL: &str =
+    "algorithm = 'custom:bug'\nhealth.check = 'custom:bug'\ndiscover.custom = 'bug'\nfail_open = true";
+
+#[tokio::test]
+async fn a_panic_in_an_extension_costs_one_request_at_most() {
+    let [a, b] = ["a", "b"].map(Origin::start);
+    let mut program = Program::start(builder(&[&a, &b]).extensions(bugs()).pool(POOL)).await;
+    program.wait_feed_fault("it has panicked");
+    let fault = || program.admin.target("main", &a).fault;
+    wait_until("the check to fail", PATIENCE, || fault().as_deref() == Some("the check has panicked"));
+
+    // The API knows the extensions, too, and leaves the others as they are.
+    let plan = program.admin.set_route(
+        "main",
+        "bug",
+        r#"{"when": {"path": "/bug/**"}, "pool": "main", "filters": "bug"}"#,
+    );
+    assert_eq!(plan.changes.len(), 1, "{plan:?}");
+    for (path, verdict) in [
+        ("/bug/request", (500, "internal")),
+        ("/bug/answer", (500, "internal")),
+        ("/bug/status", (503, "filter-failed")),
+    ] {
+        assert_eq!(program.client().get(path).verdict(), verdict, "{path}");
+        assert_eq!(program.client().get("/").status, 200);
+    }
+    wait_until("all leases to return", PATIENCE, || program.admin.pool("main").in_flight == 0);
+
+    program.server.reload(builder(&[&b]).build()).unwrap();
+    wait_until("the mended configuration", PATIENCE, || program.client().get("/bug/request").origin() == "b");
+}
+
+#[test]
+fn a_name_that_the_program_does_not_have_is_refused() {
+    let problems = |extensions| {
+        let builder =
+            builder(&[]).extensions(extensions).pool(POOL.replace("bug", "x")).listener("filters = 'x'");
+        builder.build().check().unwrap_err().to_string()
+    };
+    for (told, advice) in
+        [(problems(bugs()), "it may be \"bug\""), (problems(Extensions::new()), "as a library")]
+    {
+        for kind in ["algorithm", "check", "feed", "filter"] {
+            assert!(told.contains(&format!("this program has no {kind} \"x\"")), "{told}");
+        }
+        assert_eq!(told.matches(advice).count(), 4, "{told}");
+    }
+}

@@ -1,0 +1,42 @@
+//! A balancer in this process, with an admin API.
+
+use evenkeel::prelude::*;
+use evenkeel_testkit::{Addr, Admin, Client, Origin, PATIENCE, TempDir, wait_until};
+
+pub(crate) struct Program {
+    pub(crate) server: Server,
+    pub(crate) admin: Admin,
+    _dir: TempDir,
+}
+
+pub(crate) fn builder(origins: &[&Origin]) -> ConfigBuilder {
+    let builder = ConfigBuilder::new().listen_address("127.0.0.1:0").toml("[workers]\ncount = 2");
+    builder.upstream_servers(origins.iter().map(ToString::to_string))
+}
+
+impl Program {
+    pub(crate) async fn start(builder: ConfigBuilder) -> Self {
+        let dir = TempDir::new();
+        let mut server =
+            Server::new(builder.toml(dir.fill_in("[admin]\nbind = 'unix:{dir}/admin.sock'")).build());
+        server.start().await.unwrap();
+        Self { server, admin: Admin::new(Addr::Unix(dir.path().join("admin.sock")), None), _dir: dir }
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        Client::connect(self.server.address().unwrap())
+    }
+
+    /// Waits until this origin answers several requests in a row.
+    #[track_caller]
+    pub(crate) fn wait_only(&self, origin: &str) {
+        wait_until(origin, PATIENCE, || (0..4).all(|_| self.client().get("/").origin() == origin));
+    }
+
+    /// Waits until the feed is said to have this fault.
+    #[track_caller]
+    pub(crate) fn wait_feed_fault(&self, part: &str) {
+        let fault = || self.admin.pool("main").discovery.unwrap().fault.unwrap_or_default();
+        wait_until(part, PATIENCE, || fault().contains(part));
+    }
+}
