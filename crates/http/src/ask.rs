@@ -141,12 +141,11 @@ impl Reading<'_> {
         if decide::is_too_large(self.view, choice, &request) {
             policed.refused = Some(Reason::BodyTooLarge);
         }
-        if let Some(parts) = choice.parts(self.view) {
-            policies::prepare(parts, &seen, &mut policed);
-        }
+        let rewritten =
+            choice.parts(self.view).and_then(|parts| policies::prepare(parts, &seen, &mut policed));
         let mut outgoing = self.buffers.text();
         if policed.refused.is_none() {
-            compose::compose(&mut outgoing, &seen, share, &policed);
+            compose::compose(&mut outgoing, &seen, share, &policed, rewritten.as_ref());
         }
         let ask = Ask {
             method: request.method,

@@ -11,6 +11,7 @@ mod basic;
 mod guard;
 mod questions;
 mod requirements;
+mod rewritten;
 mod tokens;
 
 use std::cell::OnceCell;
@@ -22,12 +23,9 @@ use evenkeel_base::Reason;
 use evenkeel_config::ClientBy;
 use evenkeel_net::{Buffers, Lent};
 use evenkeel_policy::filter::Filtering;
-use evenkeel_policy::{
-    Accepted, Preflight, Rewrite, Values, Variable, add_security_headers, edit_fields, is_read_as,
-};
-use evenkeel_route::canonical_path;
+use evenkeel_policy::{Accepted, Preflight, Values, Variable, add_security_headers, edit_fields, is_read_as};
 use evenkeel_state::{Bearer, Check, Needs, Parts, Place, RouteAction};
-use evenkeel_wire::{FieldKind, Forwarding, Kinds, Method, RequestHead, cookie};
+use evenkeel_wire::{FieldKind, Forwarding, Kinds, Method, RequestHead, cookie, write_ip};
 
 pub(crate) use self::questions::{Question, Questions, introduce, lines_of};
 use crate::grpc::GrpcCall;
@@ -35,6 +33,7 @@ use crate::reading::{Choice, Reading, RequestTarget};
 use crate::tracing::Trace;
 pub use requirements::Requirement;
 pub(crate) use requirements::requirements;
+pub(crate) use rewritten::Rewritten;
 
 /// What the policies have decided about a request, kept until it is answered.
 #[derive(Debug, Default)]
@@ -43,8 +42,6 @@ pub(crate) struct Policed {
     pub(crate) refused: Option<Reason>,
     /// A policy answers it, with this status and no body.
     pub(crate) answered: Option<u16>,
-    /// What the target gets instead of the URL that the client has sent.
-    pub(crate) rewritten: Option<Box<Rewritten>>,
     /// Field lines for the answer, whoever gives it. `None`: the answer is not edited.
     pub(crate) lines: Option<Lent<Vec<u8>>>,
     /// A copy of the request is to be sent elsewhere.
@@ -81,14 +78,6 @@ impl Policed {
     }
 }
 
-/// A new URL for the target.
-#[derive(Debug)]
-pub(crate) struct Rewritten {
-    /// Path and query.
-    pub(crate) target: String,
-    pub(crate) host: Option<String>,
-}
-
 /// A request as policies see it: as the client has sent it.
 pub(crate) struct Seen<'r> {
     pub(crate) reading: &'r Reading<'r>,
@@ -99,8 +88,8 @@ pub(crate) struct Seen<'r> {
     pub(crate) trace: Option<Trace>,
     /// What the groups of the route's regular expression match.
     groups: OnceCell<Vec<String>>,
-    /// Chosen when it is first asked for.
-    id: OnceCell<String>,
+    /// Chosen when it is first asked for, unless the request has a usable one.
+    id: OnceCell<[u8; 32]>,
 }
 
 impl<'r> Seen<'r> {
@@ -150,25 +139,34 @@ impl<'r> Seen<'r> {
 
     /// The id that was chosen for the request, or else the one that it came with.
     pub(crate) fn known_id(&self) -> Option<&[u8]> {
-        self.id.get().map(String::as_bytes).or_else(|| self.request.fields.find("x-request-id"))
+        self.id.get().map(|id| &id[..]).or_else(|| self.request.fields.find("x-request-id"))
     }
 
     /// The request's own id if it has a usable one, so that it stays the same over several proxies.
-    fn id(&self) -> &str {
+    fn id(&self) -> &[u8] {
         let is_usable =
             |id: &&[u8]| (1..=MAX_ID_BYTES).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic);
-        self.id.get_or_init(|| match self.request.fields.find("x-request-id").filter(is_usable) {
-            Some(id) => String::from_utf8_lossy(id).into_owned(),
-            None => format!("{:016x}{:016x}", self.reading.worker.random(), self.reading.worker.random()),
-        })
+        let draw = || {
+            let bits = [self.reading.worker.random(), self.reading.worker.random()];
+            std::array::from_fn(|at| b"0123456789abcdef"[(bits[at / 16] >> (at % 16 * 4)) as usize & 15])
+        };
+        match self.id.get() {
+            Some(drawn) => drawn,
+            None => self
+                .request
+                .fields
+                .find("x-request-id")
+                .filter(is_usable)
+                .unwrap_or_else(|| self.id.get_or_init(draw)),
+        }
     }
 }
 
 /// A longer id is replaced: it would be repeated in every log on the way.
 const MAX_ID_BYTES: usize = 128;
 
-/// Lets the policies judge a request, and prepares what they change of it and of its answer.
-pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) {
+/// Lets the policies judge a request, and prepares what they change of it and of its answer. Returns its new URL, if any.
+pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) -> Option<Rewritten> {
     let policies = &parts.policies;
     if parts.needs.has(Needs::ANSWER) {
         let lines = policed.lines.get_or_insert_with(|| seen.reading.buffers.text());
@@ -188,9 +186,10 @@ pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) {
     if parts.needs.has(Needs::JUDGE) && policed.refused.is_none() {
         policed.refused = guard::judge(parts, seen, policed).err();
     }
+    let mut rewritten = None;
     if !policies.rewrite.is_empty() && policed.answered.is_none() && policed.refused.is_none() {
-        match rewrite(&policies.rewrite, seen) {
-            Ok(rewritten) => policed.rewritten = Some(Box::new(rewritten)),
+        match Rewritten::new(&policies.rewrite, seen) {
+            Ok(new) => rewritten = Some(new),
             Err(reason) => policed.refused = Some(reason),
         }
     }
@@ -206,6 +205,7 @@ pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) {
         .mirror
         .as_ref()
         .is_some_and(|mirror| seen.reading.worker.random() % 100 < u64::from(mirror.percent));
+    rewritten
 }
 
 /// Which pool of its route a request gets, if there are several.
@@ -215,7 +215,7 @@ pub(crate) fn share(seen: &Seen<'_>) -> usize {
         Ok(RouteAction::Endpoints(endpoints)) => return endpoints.find(endpoint_of(seen.request)),
         _ => return 0,
     };
-    let mut address = Vec::new();
+    let mut address = seen.reading.buffers.text();
     let key = match &split.by {
         None => None,
         Some(ClientBy::Address) => {
@@ -253,30 +253,6 @@ fn text_of<'r>(request: &RequestHead<'r>, name: &str) -> Option<&'r str> {
     std::str::from_utf8(request.fields.find(name)?).ok()
 }
 
-/// The new URL. It is checked as if a client had sent it, since parts of it come from one.
-fn rewrite(rules: &Rewrite, seen: &Seen<'_>) -> Result<Rewritten, Reason> {
-    let mut target = match &*seen.target.path {
-        "*" => "*".to_owned(),
-        path => canonical_path(&rules.path(path, seen))?.into_owned(),
-    };
-    let query = match seen.target.query {
-        query if !rules.query.is_empty() => rules.query.query(query, seen),
-        query => query.map(str::to_owned),
-    };
-    if let Some(query) = query {
-        target.push('?');
-        target.push_str(&query);
-    }
-    let host = rules.host.as_ref().map(|host| {
-        let mut text = Vec::new();
-        host.write(seen, &mut text);
-        let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte);
-        let is_valid = !text.is_empty() && text.iter().all(is_host);
-        String::from_utf8(text).ok().filter(|_| is_valid).ok_or(Reason::BadHost)
-    });
-    Ok(Rewritten { target, host: host.transpose()? })
-}
-
 /// Edits the head for the target: everything but its last lines, which concern the connection.
 pub(crate) fn edit_request(parts: &Parts, seen: &Seen<'_>, policed: &Policed, head: &mut Vec<u8>) {
     let rules = &parts.policies.request;
@@ -307,7 +283,9 @@ pub(crate) fn edit_answer(parts: &Parts, lines: &[u8], is_secure: bool, head: &m
         policies.cors.on().is_some()
             && name.get(..cors.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(cors))
     };
-    edit_fields(head, lines, |name| policies.response.drops(name) || is_ours(name));
+    if !lines.is_empty() || !policies.response.is_empty() || policies.cors.on().is_some() {
+        edit_fields(head, lines, |name| policies.response.drops(name) || is_ours(name));
+    }
     if policies.security_headers == Some(true) {
         add_security_headers(head, is_secure);
     }
@@ -319,13 +297,13 @@ impl Values for Seen<'_> {
         let text = match variable {
             Variable::ClientIp => {
                 if let Some(ip) = self.client_ip() {
-                    // Writing to memory does not fail.
-                    let _ = write!(out, "{}", ip.to_canonical());
+                    write_ip(out, ip);
                 }
                 return;
             }
             Variable::ClientPort => {
                 if let evenkeel_base::ClientAddr::Ip(address) = self.reading.client {
+                    // Writing to memory does not fail.
                     let _ = write!(out, "{}", address.port());
                 }
                 return;
@@ -341,7 +319,7 @@ impl Values for Seen<'_> {
                 }
                 return;
             }
-            Variable::RequestId => self.id(),
+            Variable::RequestId => return out.extend_from_slice(self.id()),
             Variable::TlsVersion => secured.and_then(|secured| secured.version).unwrap_or_default(),
             Variable::TlsServerName => {
                 secured.and_then(|secured| secured.server_name.as_deref()).unwrap_or_default()

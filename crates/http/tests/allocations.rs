@@ -38,40 +38,29 @@ const CHUNKED: [&[u8]; 2] =
 
 const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
-struct Http(evenkeel_http::Plane);
-
-impl Plane for Http {
-    const PROTOCOL: &'static str = "http";
+/// What follows the keys that every listener has.
+const SETTINGS: [&str; 3] = [
     // HTTP/1 clients are served all the same.
-    const SETTINGS: &'static str = "http.h2c = true";
+    "http.h2c = true",
+    "[tracing]\notlp = \"http://127.0.0.1:9\"\nsample = \"0%\"",
+    "http.request_id = true\nsecurity_headers = true\ncors = { origins = 'https://*.example', expose = ['a', 'b'] }\n\
+     rate_limit = { rate = '1000000/s' }\nheaders.request.set = { x-client = '{client_ip}' }\n\
+     route = [{ split = { app = 1 }, split_by = 'client-ip', allow = '127.0.0.0/8', max_requests = 9, rewrite = { \
+     strip_prefix = '/some', add_prefix = '/some', host = 'a', query = { set = { p = '{path}' }, remove = 'q' } } }]",
+];
+/// With tracing, of which no request is reported.
+type Traced = Http<1>;
+type Policed = Http<2>;
+
+/// The plane with one of [`SETTINGS`].
+struct Http<const WITH: usize = 0>(evenkeel_http::Plane);
+
+impl<const WITH: usize> Plane for Http<WITH> {
+    const PROTOCOL: &'static str = "http";
+    const SETTINGS: &'static str = SETTINGS[WITH];
 
     fn new(buffers: Buffers) -> Self {
         Self(evenkeel_http::Plane::new(buffers, Direct))
-    }
-
-    fn serve(
-        &self,
-        open: Admitted,
-        client: Stream,
-        drain: DrainSignal,
-    ) -> impl Future<Output = ()> + 'static {
-        self.0.serve(open, client, drain)
-    }
-
-    fn tick(&self) {
-        self.0.tick();
-    }
-}
-
-/// The same with tracing, of which no request is reported.
-struct Traced(Http);
-
-impl Plane for Traced {
-    const PROTOCOL: &'static str = "http";
-    const SETTINGS: &'static str = "[tracing]\notlp = \"http://127.0.0.1:9\"\nsample = \"0%\"";
-
-    fn new(buffers: Buffers) -> Self {
-        Self(Http::new(buffers))
     }
 
     fn serve(
@@ -164,6 +153,13 @@ fn a_get_allocates_nothing() {
 #[test]
 fn a_request_that_is_traced_but_not_reported_allocates_nothing() {
     Exchange { request: &[GET], answer: &[SMALL] }.assert_free_with::<Traced>();
+}
+
+#[test]
+fn rules_limits_and_rewriting_allocate_nothing() {
+    let request =
+        b"GET /some/where?q=1&r HTTP/1.1\r\nHost: www.example\r\nOrigin: https://app.example\r\n\r\n";
+    Exchange { request: &[request], answer: &[SMALL] }.assert_free_with::<Policed>();
 }
 
 #[test]

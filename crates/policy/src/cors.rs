@@ -1,8 +1,10 @@
 //! Tells browsers which other sites may read an answer (CORS; <https://fetch.spec.whatwg.org/#http-cors-protocol>).
 
 use std::fmt;
-use std::fmt::Write as _;
+use std::io::Write as _;
 use std::str::FromStr;
+
+use crate::headers::write_line;
 
 /// Which other sites may do what.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,9 +70,12 @@ impl Origin {
         match &self.below {
             None => origin.eq_ignore_ascii_case(&self.written),
             Some((scheme, parent)) => {
-                let origin = origin.to_ascii_lowercase();
-                let host = origin.strip_prefix(&**scheme).and_then(|host| host.strip_suffix(&**parent));
-                host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '@', ':']))
+                let Some((begin, rest)) = origin.split_at_checked(scheme.len()) else { return false };
+                let Some((host, end)) = rest.split_at_checked(rest.len().saturating_sub(parent.len())) else {
+                    return false;
+                };
+                let is_below = begin.eq_ignore_ascii_case(scheme) && end.eq_ignore_ascii_case(parent);
+                is_below && !host.is_empty() && !host.contains(['/', '@', ':'])
             }
         }
     }
@@ -88,44 +93,35 @@ pub struct Preflight<'r> {
 impl Cors {
     /// Appends the header lines for an answer to a request from `origin`, if any.
     pub fn write(&self, origin: Option<&str>, preflight: Option<Preflight<'_>>, out: &mut Vec<u8>) {
-        let mut lines = String::new();
         let is_same_for_all = self.origins.is_empty() && !self.credentials;
         if !is_same_for_all {
-            lines.push_str("vary: origin\r\n");
+            out.extend_from_slice(b"vary: origin\r\n");
         }
-        let allowed =
-            origin.filter(|from| self.origins.is_empty() || self.origins.iter().any(|one| one.is(from)));
-        if let Some(origin) = allowed {
-            // Writing to a text does not fail.
-            let _ = write!(
-                lines,
-                "access-control-allow-origin: {}\r\n",
-                if is_same_for_all { "*" } else { origin }
-            );
-            if self.credentials {
-                lines.push_str("access-control-allow-credentials: true\r\n");
-            }
-            match preflight {
-                Some(asked) => self.write_preflight(asked, &mut lines),
-                None => write_list(&mut lines, "access-control-expose-headers", &self.expose, ""),
-            }
+        let is_allowed = |from: &&str| self.origins.is_empty() || self.origins.iter().any(|one| one.is(from));
+        let Some(origin) = origin.filter(is_allowed) else { return };
+        write_list(out, "access-control-allow-origin", &[], if is_same_for_all { "*" } else { origin });
+        if self.credentials {
+            out.extend_from_slice(b"access-control-allow-credentials: true\r\n");
         }
-        out.extend_from_slice(lines.as_bytes());
-    }
-
-    fn write_preflight(&self, asked: Preflight<'_>, lines: &mut String) {
-        write_list(lines, "access-control-allow-methods", &self.methods, asked.method);
-        write_list(lines, "access-control-allow-headers", &self.headers, asked.headers);
-        let _ = write!(lines, "access-control-max-age: {}\r\n", self.max_age_s);
+        let Some(asked) = preflight else {
+            return write_list(out, "access-control-expose-headers", &self.expose, "");
+        };
+        write_list(out, "access-control-allow-methods", &self.methods, asked.method);
+        write_list(out, "access-control-allow-headers", &self.headers, asked.headers);
+        // Writing to memory does not fail.
+        let _ = write!(out, "access-control-max-age: {}\r\n", self.max_age_s);
     }
 }
 
 /// A list, or what was asked for if everything is allowed. Without either there is no line.
-fn write_list(lines: &mut String, name: &str, allowed: &[Box<str>], asked: &str) {
-    let value = if allowed.is_empty() { asked.to_owned() } else { allowed.join(", ") };
-    if !value.is_empty() {
-        let _ = write!(lines, "{name}: {value}\r\n");
-    }
+fn write_list(out: &mut Vec<u8>, name: &str, allowed: &[Box<str>], asked: &str) {
+    write_line(out, name, |out| {
+        out.extend_from_slice(allowed.first().map_or(asked, |first| first).as_bytes());
+        for further in allowed.iter().skip(1) {
+            out.extend_from_slice(b", ");
+            out.extend_from_slice(further.as_bytes());
+        }
+    });
 }
 
 #[cfg(test)]

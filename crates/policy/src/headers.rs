@@ -1,5 +1,7 @@
 //! Rules that set, add and remove header fields.
 
+use std::ops::Range;
+
 use crate::{FieldNameError, Template, Values, field_name};
 
 /// What happens to the header fields of a head. Names are in lower case.
@@ -74,45 +76,81 @@ pub(crate) fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 
 /// Edits the field lines in `head`, which begin after its first line and end with a blank line or with `head`: removes
 /// those whose name `is_dropped`, and inserts `lines` behind the last one.
-pub fn edit_fields(head: &mut Vec<u8>, lines: &[u8], is_dropped: impl Fn(&[u8]) -> bool) {
-    let from = head.iter().position(|byte| *byte == b'\n').map_or(head.len(), |end| end + 1);
+pub fn edit_fields(head: &mut Vec<u8>, lines: &[u8], is_dropped: impl FnMut(&[u8]) -> bool) {
+    let gap = drop_fields(head, is_dropped);
+    replace(head, gap, lines);
+}
+
+/// Moves the lines that stay together. Returns the gap between the last one and what follows the fields.
+fn drop_fields(head: &mut [u8], mut is_dropped: impl FnMut(&[u8]) -> bool) -> Range<usize> {
+    let from = line_length(head);
     let (mut read, mut write) = (from, from);
-    while read < head.len() {
-        let rest = &head[read..];
-        let length = rest.iter().position(|byte| *byte == b'\n').map_or(rest.len(), |end| end + 1);
-        if rest.starts_with(b"\r\n") {
-            break;
-        }
-        let colon = rest.iter().position(|byte| *byte == b':').unwrap_or(0);
-        if !is_dropped(&rest[..colon]) {
-            head.copy_within(read..read + length, write);
+    while read < head.len() && !head[read..].starts_with(b"\r\n") {
+        let line = &head[read..read + line_length(&head[read..])];
+        let length = line.len();
+        if !is_dropped(&line[..find(line, b':').unwrap_or(0)]) {
+            if write < read {
+                head.copy_within(read..read + length, write);
+            }
             write += length;
         }
         read += length;
     }
-    head.splice(write..read, lines.iter().copied());
+    write..read
+}
+
+fn line_length(text: &[u8]) -> usize {
+    find(text, b'\n').map_or(text.len(), |end| end + 1)
+}
+
+/// Searches eight bytes at a time: most of what a rule costs is finding the lines.
+#[inline]
+fn find(text: &[u8], wanted: u8) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let (words, rest) = text.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word) ^ u64::from_le_bytes([wanted; 8]);
+        // The lowest bit that is set belongs to the first byte that is zero.
+        let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
+        if zeros != 0 {
+            return Some(index * 8 + zeros.trailing_zeros() as usize / 8);
+        }
+    }
+    rest.iter().position(|byte| *byte == wanted).map(|at| words.len() * 8 + at)
+}
+
+/// Like `Vec::splice`, which copies byte by byte.
+fn replace(text: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
+    let (before, end) = (text.len(), old.start + new.len());
+    let after = end + before - old.end;
+    text.resize(before.max(after), 0);
+    text.copy_within(old.end..before, end);
+    text[old.start..end].copy_from_slice(new);
+    text.truncate(after);
 }
 
 /// Adds the headers with which browsers protect their users, unless they are there. `is_secure`: the client uses TLS.
 pub fn add_security_headers(head: &mut Vec<u8>, is_secure: bool) {
-    const HEADERS: [(&str, &str); 4] = [
-        ("x-content-type-options", "nosniff"),
-        ("x-frame-options", "SAMEORIGIN"),
-        ("referrer-policy", "strict-origin-when-cross-origin"),
+    const LINES: [&[u8]; 4] = [
+        b"x-content-type-options: nosniff\r\n",
+        b"x-frame-options: SAMEORIGIN\r\n",
+        b"referrer-policy: strict-origin-when-cross-origin\r\n",
         // Browsers ignore it without TLS, as they must.
-        ("strict-transport-security", "max-age=31536000"),
+        b"strict-transport-security: max-age=31536000\r\n",
     ];
-    let mut lines = Vec::new();
-    for (name, value) in HEADERS.iter().take(if is_secure { 4 } else { 3 }) {
-        let mut fields = head.split(|byte| *byte == b'\n').take_while(|line| *line != b"\r");
-        let is_it = |line: &[u8]| {
-            line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name.as_bytes())
-        };
-        if !fields.any(is_it) {
-            lines.extend_from_slice(format!("{name}: {value}\r\n").as_bytes());
+    let mut missing = [true, true, true, is_secure];
+    let note = |name: &[u8]| {
+        for (line, is_missing) in LINES.iter().zip(&mut missing) {
+            *is_missing &=
+                !(line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name));
         }
+        false
+    };
+    let mut end = drop_fields(head, note).end;
+    for (line, _) in LINES.iter().zip(missing).filter(|(_, is_missing)| *is_missing) {
+        replace(head, end..end, line);
+        end += line.len();
     }
-    edit_fields(head, &lines, |_| false);
 }
 
 impl HeaderRules {

@@ -36,25 +36,32 @@ impl Rewrite {
         *self == Self::default()
     }
 
-    /// The new path. It may still contain what is not canonical: the caller must check it as if a client had sent it.
-    pub fn path(&self, path: &str, values: &impl Values) -> String {
-        let mut path = match &self.strip_prefix {
-            Some(prefix) => without_prefix(path, prefix).to_owned(),
-            None => path.to_owned(),
-        };
+    /// Appends the new path. It may still contain what is not canonical: the caller must check it as if a client had sent it.
+    pub fn write_path(&self, path: &str, values: &impl Values, out: &mut Vec<u8>) {
+        let path = self.strip_prefix.as_ref().map_or(path, |prefix| without_prefix(path, prefix)).as_bytes();
+        out.extend_from_slice(
+            self.add_prefix.as_deref().unwrap_or_default().trim_end_matches('/').as_bytes(),
+        );
+        let begin = out.len();
         if let Some((regex, to)) = &self.regex
-            && let groups = regex.groups(path.as_bytes())
+            && let groups = regex.groups(path)
             && let Some(whole) = groups.first().cloned()
         {
-            let mut new = path.as_bytes()[..whole.start].to_vec();
-            to.write(&Grouped { values, text: path.as_bytes(), groups }, &mut new);
-            new.extend_from_slice(&path.as_bytes()[whole.end..]);
-            path = escaped(&new);
+            out.extend_from_slice(&path[..whole.start]);
+            to.write(&Grouped { values, text: path, groups }, out);
+            out.extend_from_slice(&path[whole.end..]);
+            // Existing escapes stay.
+            escape(out, begin, |byte| {
+                byte.is_ascii_graphic()
+                    && !matches!(byte, b'"' | b'#' | b'<' | b'>' | b'?' | b'\\' | b'^' | b'`' | b'{'..=b'}')
+            });
+        } else {
+            out.extend_from_slice(path);
         }
-        match &self.add_prefix {
-            Some(prefix) => format!("{}/{}", prefix.trim_end_matches('/'), path.trim_start_matches('/')),
-            None if path.starts_with('/') => path,
-            None => format!("/{path}"),
+        match out[begin..].iter().take_while(|byte| **byte == b'/').count() {
+            0 => out.insert(begin, b'/'),
+            slashes if self.add_prefix.is_some() => drop(out.drain(begin + 1..begin + slashes)),
+            _ => {}
         }
     }
 }
@@ -97,62 +104,67 @@ impl QueryRules {
         self.set.is_empty() && self.remove.is_empty()
     }
 
-    /// The new query; `None` if nothing is left of it.
-    pub fn query(&self, query: Option<&str>, values: &impl Values) -> Option<String> {
+    /// Appends the new query with its `?`, if anything is left of it.
+    pub fn write(&self, query: Option<&str>, values: &impl Values, out: &mut Vec<u8>) {
         let is_dropped = |pair: &&str| {
-            let name = unescaped(pair.split('=').next().unwrap_or_default());
-            let is_it = |known: &str| known.as_bytes() == name;
+            let is_it = |known: &str| known.bytes().eq(unescaped(pair.split('=').next().unwrap_or_default()));
             self.remove.iter().any(|known| is_it(known)) || self.set.iter().any(|(known, _)| is_it(known))
         };
-        let kept = query.into_iter().flat_map(|query| query.split('&')).filter(|pair| !is_dropped(pair));
-        let mut pairs: Vec<String> = kept.map(str::to_owned).collect();
-        for (name, value) in &self.set {
-            let mut text = Vec::new();
-            value.write(values, &mut text);
-            pairs.push(format!("{}={}", form_escaped(name.as_bytes()), form_escaped(&text)));
+        let mut separator = b'?';
+        for pair in query.into_iter().flat_map(|query| query.split('&')).filter(|pair| !is_dropped(pair)) {
+            out.push(std::mem::replace(&mut separator, b'&'));
+            out.extend_from_slice(pair.as_bytes());
         }
-        (!pairs.is_empty()).then(|| pairs.join("&"))
+        let is_unreserved =
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~');
+        for (name, value) in &self.set {
+            out.push(std::mem::replace(&mut separator, b'&'));
+            let begin = out.len();
+            out.extend_from_slice(name.as_bytes());
+            escape(out, begin, is_unreserved);
+            out.push(b'=');
+            let begin = out.len();
+            value.write(values, out);
+            escape(out, begin, is_unreserved);
+        }
     }
 }
 
-/// The text with everything as `%XX` that a path cannot contain; existing escapes stay.
-fn escaped(text: &[u8]) -> String {
-    let is_fine = |byte: u8| byte.is_ascii_graphic() && !b"\"#<>?\\^`{|}".contains(&byte);
-    text.iter()
-        .map(|byte| if is_fine(*byte) { char::from(*byte).into() } else { format!("%{byte:02X}") })
-        .collect()
-}
-
-fn form_escaped(text: &[u8]) -> String {
-    let is_fine = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.iter()
-        .map(|byte| if is_fine(*byte) { char::from(*byte).into() } else { format!("%{byte:02X}") })
-        .collect()
+/// Writes everything from `begin` on as `%XX` that is not fine.
+fn escape(text: &mut Vec<u8>, begin: usize, is_fine: impl Fn(u8) -> bool) {
+    let Some(first) = (begin..text.len()).find(|at| !is_fine(text[*at])) else { return };
+    let (end, digit) = (text.len(), |value: u8| b"0123456789ABCDEF"[usize::from(value)]);
+    for at in first..end {
+        match text[at] {
+            byte if is_fine(byte) => text.push(byte),
+            byte => text.extend([b'%', digit(byte >> 4), digit(byte & 15)]),
+        }
+    }
+    text.drain(first..end);
 }
 
 /// The bytes that a form-encoded name represents.
-fn unescaped(text: &str) -> Vec<u8> {
-    let (mut out, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-    while let [byte, tail @ ..] = rest {
+fn unescaped(text: &str) -> impl Iterator<Item = u8> {
+    let mut rest = text.as_bytes();
+    std::iter::from_fn(move || {
+        let (byte, tail) = rest.split_first()?;
         let digits = tail.get(..2).filter(|_| *byte == b'%').and_then(|two| std::str::from_utf8(two).ok());
-        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(decoded) => {
-                out.push(decoded);
-                rest = &tail[2..];
-            }
-            None => {
-                out.push(if *byte == b'+' { b' ' } else { *byte });
-                rest = tail;
-            }
-        }
-    }
-    out
+        let decoded = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        rest = if decoded.is_some() { &tail[2..] } else { tail };
+        Some(decoded.unwrap_or(if *byte == b'+' { b' ' } else { *byte }))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::template::tests::Named;
+
+    fn written(write: impl FnOnce(&mut Vec<u8>)) -> String {
+        let mut out = Vec::new();
+        write(&mut out);
+        String::from_utf8(out).unwrap()
+    }
 
     #[test]
     fn paths_are_rewritten_step_by_step() {
@@ -177,6 +189,7 @@ mod tests {
             (strip("/v1"), "/v11/a", "/v11/a"),
             (strip("/v1"), "/a/v1", "/a/v1"),
             (add("/app"), "/a", "/app/a"),
+            (add("/app"), "///a", "/app/a"),
             (add("/app/"), "/", "/app/"),
             (regex("^/u/(\\d+)", "/users/$1"), "/u/7/x", "/users/7/x"),
             (regex("^/u/(\\d+)", "/users/$1"), "/v/7/x", "/v/7/x"),
@@ -185,7 +198,7 @@ mod tests {
             (regex("$", "?x#y z"), "/a", "/a%3Fx%23y%20z"),
             (all, "/v1/u/7", "/app/users/7"),
         ] {
-            assert_eq!(rewrite.path(path, &Named), expected, "{rewrite:?} {path}");
+            assert_eq!(written(|out| rewrite.write_path(path, &Named, out)), expected, "{rewrite:?} {path}");
         }
     }
 
@@ -200,9 +213,9 @@ mod tests {
             (Some("a=1&utm=2&%75tm&b"), "a=1&b&who%20am%20i=%3Cmethod%3E%26"),
             (Some("who+am+i=forged&who%20am%20i"), "who%20am%20i=%3Cmethod%3E%26"),
         ] {
-            assert_eq!(rules.query(query, &Named).as_deref(), Some(expected), "{query:?}");
+            assert_eq!(written(|out| rules.write(query, &Named, out)), format!("?{expected}"), "{query:?}");
         }
         let rules = QueryRules { remove: vec!["a".into()], ..QueryRules::default() };
-        assert_eq!((rules.query(Some("a=1"), &Named), rules.query(None, &Named)), (None, None));
+        assert_eq!([Some("a=1"), None].map(|query| written(|out| rules.write(query, &Named, out))), ["", ""]);
     }
 }

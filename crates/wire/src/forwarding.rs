@@ -158,7 +158,7 @@ fn write_token_or_quoted(out: &mut Vec<u8>, text: &str) {
 }
 
 /// The address as text; an IPv4-mapped IPv6 address is written as IPv4.
-fn write_ip(out: &mut Vec<u8>, ip: IpAddr) {
+pub fn write_ip(out: &mut Vec<u8>, ip: IpAddr) {
     match ip.to_canonical() {
         // Every request needs this, and it is four times as fast as `Display`.
         IpAddr::V4(v4) => {

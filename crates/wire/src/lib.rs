@@ -39,7 +39,7 @@ pub use chunked::{ChunkDecoder, ChunkLimits, Scanned, Step};
 pub use client_hello::{Hello, peek_hello};
 pub use cookies::cookie;
 pub use fields::{Field, FieldKind, Fields, Kinds, MAX_HEADERS, MAX_NOMINATIONS, Scratch};
-pub use forwarding::{Forwarding, forwarded, forwarded_for, is_back};
+pub use forwarding::{Forwarding, forwarded, forwarded_for, is_back, write_ip};
 pub use frame_meter::{FrameFault, FrameMeter, PREFACE};
 pub use frame_order::ErrorCode;
 pub use grpc::{

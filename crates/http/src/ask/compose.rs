@@ -8,11 +8,17 @@ use evenkeel_wire::{
 };
 
 use super::decide::forwards_left;
-use crate::policies::{self, Policed, Seen};
+use crate::policies::{self, Policed, Rewritten, Seen};
 use crate::reading::RequestTarget;
 
 /// `share`: which pool of the route.
-pub(super) fn compose(out: &mut Vec<u8>, seen: &Seen<'_>, share: usize, policed: &Policed) {
+pub(super) fn compose(
+    out: &mut Vec<u8>,
+    seen: &Seen<'_>,
+    share: usize,
+    policed: &Policed,
+    rewritten: Option<&Rewritten>,
+) {
     let Seen { reading, request, target, choice, .. } = seen;
     let (view, (forwarding, mut skip)) = (reading.view, seen.forwarding());
     let pool = choice.pool(view, share);
@@ -20,12 +26,12 @@ pub(super) fn compose(out: &mut Vec<u8>, seen: &Seen<'_>, share: usize, policed:
     if trace.is_some() {
         skip = skip.with(FieldKind::Trace);
     }
-    match &policed.rewritten {
+    match rewritten {
         None => write_target_line(out, request, target),
-        Some(new) => write_request_line(out, request.method_text, &new.target),
+        Some(new) => write_request_line(out, request.method_text, new.target()),
     }
-    if let Some(host) = policed.rewritten.as_ref().and_then(|new| new.host.as_ref()) {
-        write_field(out, "host", host.as_bytes());
+    if let Some(host) = rewritten.and_then(Rewritten::host) {
+        write_field(out, "host", host);
         skip = skip.with(FieldKind::Host);
     } else if request.fields.get(FieldKind::Host).is_none() {
         // HTTP/1.0 clients may omit Host, but HTTP/1.1 requires it: take it from the request target, or like

@@ -1,0 +1,54 @@
+//! The URL that a target gets instead of the one that the client has sent.
+
+use std::borrow::Cow;
+
+use evenkeel_base::Reason;
+use evenkeel_net::Lent;
+use evenkeel_policy::Rewrite;
+use evenkeel_route::canonical_path;
+
+use super::Seen;
+
+/// A new URL.
+#[derive(Debug)]
+pub(crate) struct Rewritten {
+    /// Path and query, then the host if that changes.
+    text: Lent<Vec<u8>>,
+    target_end: usize,
+}
+
+impl Rewritten {
+    /// It is checked as if a client had sent it, since parts of it come from one.
+    pub(super) fn new(rules: &Rewrite, seen: &Seen<'_>) -> Result<Self, Reason> {
+        let mut text = seen.reading.buffers.text();
+        match &*seen.target.path {
+            "*" => text.push(b'*'),
+            path => rules.write_path(path, seen, &mut text),
+        }
+        if let Cow::Owned(canonical) = canonical_path(str::from_utf8(&text).map_err(|_| Reason::BadTarget)?)?
+        {
+            text.clear();
+            text.extend_from_slice(canonical.as_bytes());
+        }
+        rules.query.write(seen.target.query, seen, &mut text);
+        let target_end = text.len();
+        if let Some(host) = &rules.host {
+            host.write(seen, &mut text);
+            let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte);
+            if text.len() == target_end || !text[target_end..].iter().all(is_host) {
+                return Err(Reason::BadHost);
+            }
+        }
+        Ok(Self { text, target_end })
+    }
+
+    /// Path and query.
+    pub(crate) fn target(&self) -> &str {
+        // It consists of texts and escapes.
+        str::from_utf8(&self.text[..self.target_end]).unwrap_or_default()
+    }
+
+    pub(crate) fn host(&self) -> Option<&[u8]> {
+        Some(&self.text[self.target_end..]).filter(|host| !host.is_empty())
+    }
+}
