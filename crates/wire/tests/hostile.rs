@@ -6,6 +6,7 @@
 use proptest::prelude::*;
 
 mod any_bytes;
+mod any_fields;
 #[path = "../../../tests/mutated.rs"]
 mod mutated;
 mod samples;
@@ -17,6 +18,23 @@ fn mutated_requests() {
     let bad = samples::MALFORMED_REQUESTS.iter().map(|sample| sample.1);
     let all: Vec<_> = samples::VALID_REQUESTS.iter().map(|sample| sample.1).chain(bad).collect();
     mutated::hold_for_mutations(&all, 1, ROUNDS, any_bytes::request);
+}
+
+#[test]
+fn mutated_cookies() {
+    let all: [&[u8]; 2] =
+        [b"Cookie: a=id=1; xid=2;id=\"3\"; id=4", b"cookie: ID=1; id\r\nx: id=2\r\ncookie: id= ;="];
+    mutated::hold_for_mutations(&all, 8, ROUNDS / 3, any_fields::cookies);
+}
+
+#[test]
+fn mutated_claims_about_the_client() {
+    let all: [&[u8]; 3] = [
+        b"X-Forwarded-For: 10.0.0.1, [::1]:80\r\nx-forwarded-for: 10.0.0.2\r\nX-Real-IP: 10.0.0.3",
+        b"Forwarded: for=\"[::1]\";by=_ekfedcba9876543210, for=a\r\nX-Forwarded-Proto: https",
+        b"Connection: x-forwarded-for, forwarded\r\nX-Forwarded-Host: b\r\nForwarded: ",
+    ];
+    mutated::hold_for_mutations(&all, 9, ROUNDS / 3, any_fields::forwarding);
 }
 
 #[test]
