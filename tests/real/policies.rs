@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_testkit::{Client, Config, Evenkeel, Origin, need};
+use evenkeel_testkit::{Client, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, need, wait_until};
 
 use crate::support::start;
 use crate::world::ask;
@@ -237,4 +237,55 @@ fn what_a_listener_says_holds_for_all_answers_unless_a_route_says_otherwise() {
     client.send("POST /more HTTP/1.1\r\nhost: a\r\norigin: https://a.test\r\ncontent-length: 2\r\n\r\nhi");
     let refused = client.answer("POST");
     assert_eq!((refused.status, refused.header("access-control-allow-origin")), (413, Some("*")));
+}
+
+/// Routes without policies take a shortcut.
+#[test]
+fn policies_that_change_nothing_give_the_same_bytes_as_none() {
+    let origin = Origin::start("a");
+    let idle = "pool = 'app'\nrewrite = { strip_prefix = '/none', query.remove = 'none' }\ndeny = '192.0.2.1'\n\
+                headers = { request.remove = 'x-none', response.remove = 'x-none' }\nrate_limit.rate = '1000/s'";
+    let proxy = start(Config::http().target(&origin));
+    let exchange = |request: &str| {
+        let mut client = Client::connect(proxy.web());
+        client.send(request);
+        let mut answer = client.answer(request.split(' ').next().unwrap());
+        answer.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("date"));
+        let seen = origin.journal().last().unwrap();
+        let head = seen.head.unwrap();
+        (
+            head.first_line.clone(),
+            head.headers.clone(),
+            seen.body_hash,
+            answer.status,
+            answer.headers,
+            answer.body,
+        )
+    };
+    let requests = [
+        "GET / HTTP/1.0\r\n\r\n",
+        "GET //a/../%7eb%2fc?x=%zz&&y HTTP/1.1\r\nHost: a:1\r\nX-A: 1\r\nx-a:\r\nConnection: x-b\r\nx-b: 2\r\n\r\n",
+        "HEAD http://a? HTTP/1.1\r\nhost: a\r\n\r\n",
+        "OPTIONS * HTTP/1.1\r\nhost: a\r\nmax-forwards: 3\r\n\r\n",
+        "POST /nonesuch HTTP/1.1\r\nhost: a\r\ncontent-length: 11\r\n\r\nx-none: 1\r\n",
+        "PUT / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
+    ];
+    let fast = requests.map(exchange);
+    proxy.reload(Config::http().routes_alone().target(&origin).route("", idle));
+    assert_eq!(requests.map(exchange), fast);
+    assert_eq!(origin.journal().len(), 2 * requests.len());
+}
+
+#[test]
+fn a_target_that_hangs_is_overtaken_by_a_second_one() {
+    need!("curl");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    let hedged = "algorithm = 'first'\npassive = false\nretry = { hedge = true, budget_percent = 100 }";
+    let proxy = listening(Config::http().targets([&a, &b]).pool(hedged));
+    let load = Load::start(proxy.web(), LoadPlan::default());
+    let after = || proxy.admin.metric("evenkeel_pool_hedge_after_seconds", &[]);
+    wait_until("the usual time to be known", PATIENCE, || after() > 0.0);
+    load.stop();
+    a.set(|origin| origin.hang = Some(Hang::Answer));
+    assert!(both(&proxy, "/", &[]).iter().all(|answer| answer.header("x-origin") == Some("b")));
 }

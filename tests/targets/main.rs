@@ -10,6 +10,7 @@ mod affinity;
 mod algorithms;
 mod bonds;
 mod breaker;
+mod changes_under_load;
 mod discovery;
 mod drain;
 mod ejection;

@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    Client, Config, Cut, Hang, Load, LoadPlan, Origin, PATIENCE, RequestEnd, Rules, assert_timed_out, hash,
-    judge, judge_by, reserve_port, wait_until,
+    AfterScript, AnswerStyle, Behaviour, Client, Config, Cut, Hang, Load, LoadPlan, Origin, PATIENCE,
+    RequestEnd, Rules, assert_timed_out, hash, judge, judge_by, reserve_port, wait_until,
 };
 
 use crate::kit::{assert_refused, get, ms, wait_told};
@@ -127,18 +127,29 @@ fn retries_for_statuses_add_a_fifth_at_most() {
 
 /// Two balancers in a row, both of which retry: only the one next to the servers does.
 #[test]
-fn retries_of_two_in_a_row_do_not_multiply() {
-    let origins = ["a", "b", "c", "d"].map(Origin::start);
-    let inner = start(on_503(20).pool("passive = false").targets(&origins));
-    let outer = start(on_503(20).pool("passive = false").target(inner.web()));
-    origins.iter().for_each(|origin| origin.set(|o| o.status = 503));
-    let began = Instant::now();
-    let plan = LoadPlan { connections: 8, requests: Some(2000), ..LoadPlan::default() };
-    let client = Load::run(outer.web(), plan);
-    let seconds = began.elapsed().as_secs() as usize + 1;
-    let reached: usize = origins.iter().map(|origin| origin.journal().len()).sum();
-    println!("two in a row: N={} requests, {reached} at the servers, {seconds} s", client.records.len());
-    assert!((2201..=2000 * 12 / 10 + 3 * (seconds + 1)).contains(&reached), "{reached} for 2000");
+fn f20_retries_of_two_in_a_row_do_not_multiply() {
+    let overloads: [fn(&mut Behaviour); 3] = [
+        |o| o.status = 503,
+        |o| o.answer = AnswerStyle::Script(b"HTTP/1.1 2".to_vec(), AfterScript::Close),
+        |o| o.delay_head = ms(300),
+    ];
+    for (case, overload) in overloads.into_iter().enumerate() {
+        let origins = ["a", "b", "c", "d"].map(Origin::start);
+        let retry = "retry = { on = ['connect', 'stale', 'failure', '502', '503', '504'], backoff = '0' }";
+        let eager = || Config::http().pool("passive = false").pool(retry);
+        let two_doors = eager().bind(["127.0.0.1:0", "127.0.0.2:0"]).listener("timeouts.response = '50ms'");
+        let inner = start(two_doors.targets(&origins));
+        let outer = start(eager().targets(inner.listener_addrs("web")));
+        origins.iter().for_each(|origin| origin.set(overload));
+        let began = Instant::now();
+        Load::run(outer.web(), LoadPlan { connections: 32, requests: Some(1000), ..LoadPlan::default() });
+        // Three retries per second are always allowed.
+        let most = 1200 + 3 * (began.elapsed().as_secs() + 2);
+        let tries: u64 = inner.admin.targets("app").iter().map(|target| target.requests).sum();
+        let reached: u64 = origins.iter().map(|origin| origin.journal().len() as u64).sum();
+        println!("two in a row, case {case}: N=1000 requests, {tries} tries, {reached} at the servers");
+        assert!((1101..=most).contains(&tries) && reached <= tries, "case {case}: {tries}, {reached}");
+    }
 }
 
 #[test]
