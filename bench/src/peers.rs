@@ -104,6 +104,9 @@ impl Peer {
     /// Whether it can do this work: a TCP relay takes no part in the HTTP rows, nor does nginx without its
     /// stream module (Debian: `libnginx-mod-stream`) in the TCP rows.
     pub(crate) fn can(&self, work: &Work) -> bool {
+        if work.policy.is_some() {
+            return self.is_ours();
+        }
         match self.kind {
             // The others need a socket for each flow.
             _ if work.flows > 0 => self.is_ours(),

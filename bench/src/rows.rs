@@ -52,6 +52,8 @@ pub(crate) enum Aim {
     OfNginx(f64),
     /// The first figure of the last variant is at most this many times that of the first.
     Growth(f64),
+    /// The first figure of every variant exceeds that of the first by at most this.
+    Added(f64),
     /// This figure is below this value, in every variant.
     Below(usize, f64),
 }
@@ -98,6 +100,13 @@ pub(crate) struct Work {
     pub(crate) targets: usize,
     /// Path prefixes that are routed to the pool; 0 for no routing.
     pub(crate) routes: usize,
+    /// Keys that each of these routes has, in Evenkeel's own words; other proxies take no part then.
+    pub(crate) policy: Option<String>,
+    /// Further keys of Evenkeel's listener, and of its pool.
+    pub(crate) listener_keys: String,
+    pub(crate) pool_keys: String,
+    /// So many clients take turns, told apart by the header `x-client`; 0 for no such header.
+    pub(crate) clients: usize,
     /// The configuration is reloaded during the run.
     pub(crate) reloads: bool,
     /// How many connections the proxy must be able to hold.
@@ -159,6 +168,10 @@ impl Default for Work {
             workers: 1,
             targets: 1,
             routes: 0,
+            policy: None,
+            listener_keys: String::new(),
+            pool_keys: String::new(),
+            clients: 0,
             reloads: false,
             most_connections: 4000,
             shared_cores: false,
@@ -210,7 +223,7 @@ mod tests {
         let names: std::collections::BTreeSet<&str> = rows.iter().map(|row| &*row.name).collect();
         assert_eq!(names.len(), rows.len());
         for row in rows {
-            let grows = row.aims.iter().any(|aim| matches!(aim, Aim::Growth(_)));
+            let grows = row.aims.iter().any(|aim| matches!(aim, Aim::Growth(_) | Aim::Added(_)));
             assert!(
                 !row.aims.is_empty() && !row.variants.is_empty() && (!grows || row.variants.len() > 1),
                 "{row:?}"

@@ -38,6 +38,16 @@ fn judge(row: &Row, aim: Aim, entries: &[Measured]) -> String {
             let (first, last) = (&row.variants[0].label, &row.variants[last].label);
             (format!("{} with {last} at most {bound:.2} × that with {first}", head(0)), growth, bound)
         }
+        Aim::Added(bound) => {
+            let first = ours().find(|entry| entry.variant == 0).map(|entry| entry.figure(0));
+            let added =
+                ours().filter(|entry| entry.variant > 0).filter_map(|entry| Some(entry.figure(0) - first?));
+            (
+                format!("{} at most {bound} more than with {}", head(0), row.variants[0].label),
+                worst(added.collect()),
+                bound,
+            )
+        }
         Aim::Below(column, bound) => {
             let figures = ours().map(|entry| entry.figure(column)).collect();
             (format!("{} below {bound}", head(column)), worst(figures), bound)
@@ -77,6 +87,9 @@ mod tests {
         let grown =
             verdicts("targets", &[("evenkeel", 0, 10.0), ("evenkeel", 1, 30.0), ("evenkeel", 2, 11.0)]);
         assert_eq!(grown, ["met: cost with 10,000 targets at most 1.20 × that with 10 targets: 1.10"]);
+        let added =
+            verdicts("policies", &[("evenkeel", 0, 10.0), ("evenkeel", 1, 10.5), ("evenkeel", 2, 10.1)]);
+        assert_eq!(added, ["MISSED: cost at most 0.3 more than with no policy: 0.50"]);
         let late = verdicts("start", &[("evenkeel", 0, 20.0), ("evenkeel", 1, 120.0)]);
         assert_eq!(late, ["MISSED: cost below 100: 120.00"]);
     }

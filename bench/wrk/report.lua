@@ -1,5 +1,5 @@
 -- What wrk is told behind the address: `upload=BYTES` makes every request a POST of so many, `routes=N` asks for N path
--- prefixes in turn. Both 0: GET /.
+-- prefixes in turn. `clients=N` asks for the first of them, with one of N values of x-client in turn. All 0: GET /.
 function init(args)
   local told = {}
   for _, word in ipairs(args) do
@@ -10,7 +10,16 @@ function init(args)
     wrk.method = 'POST'
     wrk.body = string.rep('x', told.upload)
   end
-  if (told.routes or 0) > 0 then
+  if (told.clients or 0) > 0 then
+    local form, count = wrk.format(nil, '/r00000/x', { ['x-client'] = '%07d' }), told.clients
+    -- Not the same ones as while warming up.
+    math.randomseed(os.time())
+    local turn = math.random(count)
+    request = function()
+      turn = (turn + 1) % count
+      return string.format(form, turn)
+    end
+  elseif (told.routes or 0) > 0 then
     local requests, count, turn = {}, told.routes, 0
     for number = 0, count - 1 do
       requests[number] = wrk.format(nil, string.format('/r%05d/x', number))

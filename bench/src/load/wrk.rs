@@ -26,9 +26,13 @@ pub(super) fn load(stand: &Stand<'_>, proxy: &Proxy, seconds: u32) -> Result<Loa
     if work.close {
         words.extend(["--header".to_owned(), "Connection: close".to_owned()]);
     }
+    if work.policy.is_some() {
+        words.extend(["--header".to_owned(), "Origin: https://app.example".to_owned()]);
+    }
     words.push(work.url(proxy.address));
     // The arguments after the address are for the script.
     words.extend([format!("upload={}", work.upload), format!("routes={}", work.routes)]);
+    words.push(format!("clients={}", work.clients));
     let wrk = stand.ground.start_beside("wrk", words)?;
     parse(&wrk.finish(Duration::from_secs(seconds.into()) + GRACE)?)
 }
