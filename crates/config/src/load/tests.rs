@@ -240,7 +240,7 @@ fn around(path: &str, line: &str) -> String {
             format!("{whole}{pool}[pool.app.health]\n{check}{line}")
         }
         "pool.NAME.discover" => {
-            let is_feed = ["dns", "file", "http", "docker", "consul", "agents"].into_iter().any(is);
+            let is_feed = ["dns", "file", "http", "docker", "consul", "custom", "agents"].into_iter().any(is);
             let feed = if is_feed { "" } else { "dns = \"a:1\"\n" };
             format!("{whole}{pool}[pool.app.discover]\n{feed}{line}")
         }

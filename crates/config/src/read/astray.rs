@@ -55,8 +55,12 @@ impl<'a, T: Table> Reader<'a, T> {
     /// so the key was probably meant to be above the header.
     fn outside(&self, word: &str) -> Option<String> {
         let (outer, _) = T::SECTION.path.rsplit_once('.').unwrap_or_default();
+        // `headers = "1s"` among timeouts is a misspelt `header`, not a table in the wrong place.
+        let is_table =
+            self.table.and_then(|table| table.get(word)).is_some_and(|value| value.get_ref().is_table());
+        let is_misspelt = !is_table && nearest(word, Self::known()).is_some();
         let is_plain = |section: &Section| {
-            let key = section.key(word);
+            let key = section.key(word).filter(|key| !(is_misspelt && matches!(key.kind, Kind::Table(_))));
             key.is_some_and(|key| !matches!(key.kind, Kind::Tables(_) | Kind::Named(_) | Kind::Later))
         };
         if sections().iter().any(|section| section.path == outer && !outer.is_empty() && is_plain(section)) {
