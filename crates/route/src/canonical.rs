@@ -28,7 +28,7 @@ pub fn canonical_path(path: &str) -> Result<Cow<'_, str>, Reason> {
     for &byte in bytes {
         let plain = match CLASS[usize::from(byte)] {
             Class::Plain => true,
-            Class::Dot => before != b'/',
+            Class::Dot => before != b'/' && before != b';',
             _ => false,
         };
         if !plain {
@@ -259,6 +259,7 @@ mod tests {
             "/..",
             "/a/../..",
             "/%2e%2e/x",
+            "/a;../x",
             "/%00",
             "/%",
             "/%2",
