@@ -15,6 +15,7 @@
 mod key;
 mod listing;
 mod records;
+mod resume;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]

@@ -33,4 +33,4 @@ pub use flows::{Answer, Ended, FlowId, FlowKey, FlowTerms, Flows, Summary};
 pub use key::ClientKey;
 pub use outlets::Peer;
 pub use records::Remembered;
-pub use table::ClientTable;
+pub use table::{ClientTable, Sighting};

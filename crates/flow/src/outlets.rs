@@ -197,6 +197,16 @@ impl Outlets {
         self.lanes[lane as usize].free(now_ns, most)
     }
 
+    /// Makes this the next socket that the target gets, if it has had none with such a number. Those that are skipped rest.
+    pub(crate) fn skip_to(&mut self, peer: Peer, socket: u32, now_ns: u64) {
+        let lane = self.lane(peer);
+        let lane = &mut self.lanes[lane as usize];
+        for skipped in lane.flows.len() as u32..socket {
+            lane.flows.push(NOBODY);
+            lane.rest(skipped, now_ns + REST_NS, false);
+        }
+    }
+
     /// The socket that has rested longest, even if that is not long enough.
     pub(crate) fn next_best(&mut self, lane: u32, most: u32) -> Option<u32> {
         self.lanes[lane as usize].next_best(most)

@@ -14,7 +14,7 @@ pub struct Remembered {
     /// Where it was originally sent, so that it can return there after a fail-over. Otherwise the same as
     /// `target`.
     pub first: TargetId,
-    /// When it was last looked up or remembered, on the caller's timeline.
+    /// When it was last looked up, remembered or learned, on the caller's timeline.
     pub last_seen: Duration,
     /// How often it came: 1 for a new client, plus 1 each time it was found. Saturates at `u32::MAX`.
     pub uses: u32,
@@ -34,6 +34,8 @@ pub(crate) struct ClientRecord {
     pub(crate) target: TargetId,
     pub(crate) first: TargetId,
     uses: u32,
+    /// 0 if the client was last seen here. Otherwise, another table has told of it, so long after it saw the client.
+    lag_ms: u32,
     /// The record used next after this one.
     newer: u32,
     /// The record used last before this one.
@@ -56,6 +58,22 @@ impl ClientRecord {
 
     pub(crate) fn see(&mut self, now_ns: u64) {
         self.last_seen_ns = now_ns;
+        self.lag_ms = 0;
+    }
+
+    /// Another table has seen the client, `age` ago.
+    pub(crate) fn hear_of(&mut self, age: Duration, now_ns: u64) {
+        self.last_seen_ns = now_ns;
+        self.lag_ms = u32::try_from(age.as_millis()).unwrap_or(u32::MAX).max(1);
+    }
+
+    pub(crate) fn is_learned(&self) -> bool {
+        self.lag_ms > 0
+    }
+
+    /// For how long nobody has seen the client. That may be longer than this process has been running.
+    pub(crate) fn age_ns(&self, now_ns: u64) -> u64 {
+        now_ns.saturating_sub(self.last_seen_ns).saturating_add(u64::from(self.lag_ms) * 1_000_000)
     }
 
     pub(crate) fn count_use(&mut self) {
@@ -128,6 +146,7 @@ impl ClientRecords {
             target,
             first: target,
             uses: 1,
+            lag_ms: 0,
             newer: NONE,
             older: NONE,
         };

@@ -1,5 +1,7 @@
 //! The table of remembered clients.
 
+mod sharing;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -8,6 +10,8 @@ use evenkeel_base::TargetId;
 use crate::index::Index;
 use crate::key::ClientKey;
 use crate::records::{ClientRecords, Remembered};
+
+pub use sharing::Sighting;
 
 /// Remembers where a limited number of clients were sent. When it is full, a new client replaces the least
 /// recently seen one.
@@ -194,7 +198,7 @@ impl ClientTable {
     }
 
     fn is_expired(&self, record: u32, now_ns: u64) -> bool {
-        let unseen_ns = now_ns.saturating_sub(self.records.at(record).last_seen_ns());
+        let unseen_ns = self.records.at(record).age_ns(now_ns);
         self.ttl_ns.is_some_and(|ttl_ns| unseen_ns > ttl_ns)
     }
 
