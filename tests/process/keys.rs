@@ -122,6 +122,8 @@ impl Around {
         match table.split('.').next().unwrap_or_default() {
             "listener" => self.listener(key.strip_prefix("listener.NAME.")?),
             "pool" => self.pool(key.strip_prefix("pool.NAME.")?),
+            "sync" => Some(self.sync(key)),
+            "privileges" => Some(self.privileges(key)),
             "vrrp" => self.vrrp(key.strip_prefix("vrrp.NAME.")?),
             "tracing" | "metrics" => self.telemetry(key),
             _ => self.process(key),

@@ -46,6 +46,17 @@ fn a_virtual_router_without_rights_is_refused_with_the_remedy() {
     // Whoever runs this test without the rights needs no help to lack them.
     let launch =
         if may_join_networks() { launch.wrap(&["setpriv", "--bounding-set", "-net_raw"]) } else { launch };
+    let dir = evenkeel_testkit::TempDir::new();
+    let mut doctor = evenkeel_testkit::command("setpriv");
+    doctor
+        .args(may_join_networks().then_some("--bounding-set=-net_raw"))
+        .args([crate::support::BIN, "doctor"]);
+    let advice = doctor.arg(dir.write("a.toml", &Config::http().more(vrrp).to_string())).output().unwrap();
+    let advice = String::from_utf8(advice.stdout).unwrap();
+    assert!(
+        advice.contains("\nsetcap cap_net_admin,") && advice.contains("no interface \"none0\""),
+        "{advice}"
+    );
     let failed = launch.try_start().unwrap_err();
     assert_eq!(failed.status.and_then(|status| status.code()), Some(1), "{failed}");
     assert!(failed.stderr.contains("`setcap cap_net_admin,cap_net_raw+ep /"), "{failed}");

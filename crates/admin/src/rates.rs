@@ -80,7 +80,7 @@ impl Rates {
     pub(crate) fn of(&self, view: &ListenerView, now: Duration) -> Lately {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let before = known.get(&view.config.name).map_or(Sample::default(), |[before, _]| *before);
-        Sample::of(view, now).since(before, view.live.cells().count())
+        Sample::of(view, now).since(before, view.live.workers())
     }
 }
 

@@ -6,6 +6,7 @@
 //! Does not know: sockets, clocks, configuration files, HTTP, or any other crate here.
 
 mod addr;
+mod capability;
 mod coding;
 mod destination;
 mod hidden;
@@ -16,6 +17,7 @@ mod reason;
 mod regex;
 
 pub use addr::{AddrError, BindAddr, ClientAddr, TargetAddr, reached};
+pub use capability::Capability;
 pub use coding::ContentCoding;
 pub use destination::{Destination, Principal, ProxyVersion, Way};
 pub use hidden::forges;

@@ -37,6 +37,7 @@ reasons! {
     TargetReset "target-reset" "The target reset the connection.";
     IdleTimeout "idle-timeout" "There was no data for the whole idle timeout.";
     Draining "draining" "The listener, target or process is draining.";
+    HandedOver "handed-over" "The connection or flow goes on in the process that has replaced this one.";
     ClosedByAdmin "closed-by-admin" "An operator closed the connection.";
     FlowReplaced "flow-replaced" "A newer UDP flow needed its place: the listener has reached max_connections, or the sockets for targets have run out.";
 
@@ -189,7 +190,7 @@ reasons! {
     Recovered "recovered" "The target had failed in real traffic, and was still used; now it works again.";
     PeerSilent "peer-silent" "The node that had a virtual router's addresses is silent, or has left.";
     PeerPreferred "peer-preferred" "A node with a higher priority has a virtual router's addresses.";
-    Unfit "unfit" "A pool that a virtual router depends on has no available target.";
+    Unfit "unfit" "This node cannot serve the clients of a virtual router: a pool lacks targets, a worker is stalled, or the check fails.";
     GivenUp "given-up" "An operator made this node give up a virtual router's addresses.";
     PolicyChanged "policy-changed" "The pool's health policy has changed, and the earlier verdict no longer applies.";
     Added "added" "The target was added.";
@@ -263,6 +264,14 @@ impl Reason {
     /// Whether we temporarily ran out of a resource, which says nothing about the target.
     pub const fn is_our_own(self) -> bool {
         matches!(self, Self::Overloaded | Self::LocalPortsExhausted | Self::QueueTimeout)
+    }
+}
+
+impl std::str::FromStr for Reason {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::ALL.iter().copied().find(|reason| reason.as_str() == text).ok_or("there is no such reason")
     }
 }
 

@@ -22,9 +22,11 @@ mod pool;
 mod pool_tls;
 mod pools;
 mod presets;
+mod privileges;
 mod route;
 mod secret;
 mod spoken;
+mod sync;
 mod telemetry;
 mod tls;
 mod top;
@@ -71,6 +73,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
     let pools = named(cx, &tops, TOP.pool, pool::read);
     let listeners = named(cx, &tops, TOP.listener, |named| listener::read(named, &mut uses, &mut binds));
     let routers = named(cx, &tops, TOP.vrrp, |named| vrrp::read(named, &mut uses));
+    let sync = sync::read(writer(&tops, first, TOP.sync), &mut binds).map(Arc::new);
     vrrp::check(cx, &routers);
     totals::check(cx, &pools, &listeners);
     pools::check(cx, &tops, &pools, &uses);
@@ -85,6 +88,8 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
         admin,
         extensions: cx.source.extensions().cloned().unwrap_or_default(),
         workers: top::workers(writer(&tops, first, TOP.workers)),
+        privileges: privileges::read(writer(&tops, first, TOP.privileges)),
+        sync,
         grace: writer(&tops, first, TOP.grace).duration(TOP.grace),
         pid_file: writer(&tops, first, TOP.pid_file).plain(TOP.pid_file).map(Into::into),
         state_dir: writer(&tops, first, TOP.state_dir).plain(TOP.state_dir).map(Into::into),

@@ -64,30 +64,7 @@ impl fmt::Display for Change {
 pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = Changes { subject: Subject::Process, list: Vec::new() };
     changes.blocks(&facts::top(old), &facts::top(new), &facts::top(&in_force(old, new)), 0);
-    if old.admin.as_ref().map(|a| &a.token) != new.admin.as_ref().map(|a| &a.token)
-        && old.admin.as_ref().map(|a| &a.token_from) == new.admin.as_ref().map(|a| &a.token_from)
-    {
-        changes.push("admin.token changed");
-    }
-    for (name, old, new) in [
-        (
-            "tracing",
-            old.tracing.as_ref().map(|one| &one.collector),
-            new.tracing.as_ref().map(|one| &one.collector),
-        ),
-        (
-            "metrics",
-            old.metrics.as_ref().map(|one| &one.collector),
-            new.metrics.as_ref().map(|one| &one.collector),
-        ),
-    ] {
-        if let (Some(old), Some(new)) = (old, new)
-            && old.headers != new.headers
-            && old.headers_from == new.headers_from
-        {
-            changes.push(format!("{name}.headers changed"));
-        }
-    }
+    changes.secrets(old, new);
     paired(
         &old.listeners,
         &new.listeners,
@@ -174,6 +151,40 @@ impl Changes {
     fn add(&mut self, what: &str, needs_restart: bool) {
         // A value may have several lines, but a change is one.
         self.list.push(Change { subject: self.subject.clone(), what: shown_as_line(what), needs_restart });
+    }
+
+    /// Secrets may have changed although they are stored where they were.
+    fn secrets(&mut self, old: &Config, new: &Config) {
+        if old.admin.as_ref().map(|a| &a.token) != new.admin.as_ref().map(|a| &a.token)
+            && old.admin.as_ref().map(|a| &a.token_from) == new.admin.as_ref().map(|a| &a.token_from)
+        {
+            self.push("admin.token changed");
+        }
+        for (name, old, new) in [
+            (
+                "tracing",
+                old.tracing.as_ref().map(|one| &one.collector),
+                new.tracing.as_ref().map(|one| &one.collector),
+            ),
+            (
+                "metrics",
+                old.metrics.as_ref().map(|one| &one.collector),
+                new.metrics.as_ref().map(|one| &one.collector),
+            ),
+        ] {
+            if let (Some(old), Some(new)) = (old, new)
+                && old.headers != new.headers
+                && old.headers_from == new.headers_from
+            {
+                self.push(format!("{name}.headers changed"));
+            }
+        }
+        if let (Some(old), Some(new)) = (&old.sync, &new.sync)
+            && old.key != new.key
+            && old.secret_from == new.secret_from
+        {
+            self.push("sync.secret changed");
+        }
     }
 
     fn listener(&mut self, old: &Listener, new: &Listener) {

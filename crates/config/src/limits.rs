@@ -40,6 +40,8 @@ pub const MAX_POOLS: usize = 10_000;
 /// The most targets per pool. Picking one examines no more than fits a CPU cache, but a change rebuilds them
 /// all.
 pub const MAX_TARGETS: usize = 50_000;
+/// The most machines that share their client tables. Each tells every other one, so the work grows with their number.
+pub const MAX_SYNC_PEERS: usize = 32;
 
 /// The most routes over all listeners, since the whole table is rebuilt on every reload.
 pub const MAX_ROUTES: usize = 20_000;

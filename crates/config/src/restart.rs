@@ -13,6 +13,7 @@ pub fn in_force(old: &Config, new: &Config) -> Config {
     Config {
         listeners: new.listeners.iter().map(|listener| with_certificates(old, listener)).collect(),
         workers: old.workers,
+        privileges: old.privileges.clone(),
         admin: old.admin.as_ref().map(|old| admin(old, new.admin.as_ref())),
         ..new.clone()
     }

@@ -40,6 +40,7 @@ impl Source for Golden {
         match name {
             "ADMIN_TOKEN" => Some("correct-horse".into()),
             "COLLECTOR_HEADERS" => Some("api-key=1234, x-team = a b".into()),
+            "EVENKEEL_SYNC_SECRET" => Some("0123456789abcdef".repeat(2)),
             "EMPTY_TOKEN" => Some("  ".into()),
             _ => None,
         }

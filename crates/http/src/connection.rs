@@ -152,11 +152,28 @@ impl Connection {
             });
         }
         if self.drain.is_draining() && !self.hurried {
+            if self.hand_over() {
+                return Poll::Ready(Err(Reason::HandedOver));
+            }
             self.hurried = true;
             self.client.deadline.set(LAST_CALL);
         }
         ready!(self.client.deadline.poll_passed(cx));
         Poll::Ready(Err(if self.hurried { Reason::Draining } else { Reason::IdleTimeout }))
+    }
+
+    /// Leaves an idle connection to the process that replaces this one, if its socket is all that there is to know.
+    #[cold]
+    fn hand_over(&self) -> bool {
+        let is_plain =
+            self.bound.is_none() && !self.client.has_bytes() && self.admitted.view.config.proxies.is_none();
+        is_plain && self.drain.hand_over(self.client.stream())
+    }
+
+    /// It was idle in another process.
+    pub(crate) fn resumed(mut self) -> Self {
+        self.client.deadline.set(self.admitted.view.http.settings.keep_alive_timeout);
+        self
     }
 
     /// Whether the bytes so far are an incomplete HTTP/2 preface. Few clients send it in pieces.

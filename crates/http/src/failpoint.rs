@@ -1,7 +1,8 @@
-//! Panics on demand, so that a test can show what a panic costs. Exists only in debug builds, and works only
+//! Panics or stalls on demand, so that a test can show what that costs. Exists only in debug builds, and works only
 //! if the process was started with `EVENKEEL_FAILPOINTS=1`.
 
-/// Panics if the request has the header `x-evenkeel-failpoint: panic`.
+/// Panics if the request has the header `x-evenkeel-failpoint: panic`. With `stall`, it blocks the worker for as long
+/// as the working directory has a file of that name.
 #[cfg(debug_assertions)]
 #[allow(clippy::panic)] // what it is for
 pub(crate) fn check(fields: &evenkeel_wire::Fields<'_>) {
@@ -10,6 +11,12 @@ pub(crate) fn check(fields: &evenkeel_wire::Fields<'_>) {
     let on = *ON.get_or_init(|| std::env::var_os("EVENKEEL_FAILPOINTS").is_some_and(|v| v == "1"));
     if on && fields.find("x-evenkeel-failpoint") == Some(b"panic") {
         std::panic::panic_any("fail point: panic");
+    }
+    while on
+        && fields.find("x-evenkeel-failpoint") == Some(b"stall")
+        && std::path::Path::new("stall").exists()
+    {
+        std::thread::sleep(std::time::Duration::from_millis(10));
     }
 }
 

@@ -37,6 +37,17 @@ impl Plane {
         Serving::of(Guest { connection, slots: self.slots.clone() })
     }
 
+    /// The same for a connection that was idle in the process before.
+    pub fn resume(
+        &self,
+        admitted: Admitted,
+        client: Stream,
+        drain: DrainSignal,
+    ) -> impl Future<Output = ()> + use<> {
+        let connection = Connection::new(Rc::clone(&self.shared), admitted, client, drain).resumed();
+        Serving::of(Guest { connection, slots: self.slots.clone() })
+    }
+
     /// Tells a client that was not admitted why.
     pub fn refuse(&self, visit: Visit, client: Stream, reason: Reason) -> impl Future<Output = ()> + use<> {
         connection::refuse(Rc::clone(&self.shared), visit, client, reason)

@@ -1,11 +1,14 @@
 //! Tells the connections of a listener, on one worker, that it is draining.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Deref;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
 use tokio::sync::Notify;
+
+use crate::stream::Stream;
 
 /// Starts the drain.
 #[derive(Debug, Default)]
@@ -20,6 +23,13 @@ struct Shared {
     draining: Cell<bool>,
     started: Notify,
     watchers: RefCell<Seats>,
+    successor: OnceCell<Box<dyn Successor>>,
+}
+
+/// The process that goes on with a listener.
+pub trait Successor: std::fmt::Debug {
+    /// Offers it a connection. Returns whether it is taken.
+    fn take(&self, connection: OwnedFd) -> bool;
 }
 
 /// Tasks to wake when draining starts. A connection registers once, not per request.
@@ -91,6 +101,12 @@ impl Drain {
         DrainSignal(Rc::clone(&self.0))
     }
 
+    /// Starts draining, because another process goes on.
+    pub fn start_for(&self, successor: impl Successor + 'static) {
+        let _ = self.0.successor.set(Box::new(successor));
+        self.start();
+    }
+
     /// Starts draining; this cannot be undone.
     pub fn start(&self) {
         self.0.draining.set(true);
@@ -105,6 +121,18 @@ impl DrainSignal {
     #[inline]
     pub fn is_draining(&self) -> bool {
         self.0.draining.get()
+    }
+
+    /// Whether another process goes on with the listener.
+    pub fn has_successor(&self) -> bool {
+        self.0.successor.get().is_some()
+    }
+
+    /// Leaves a connection to that process, if there is one and the connection is a plain socket. If so, the stream must be
+    /// dropped without any further use.
+    pub fn hand_over(&self, stream: &Stream) -> bool {
+        let both = self.0.successor.get().zip(stream.socket());
+        both.is_some_and(|(successor, socket)| socket.share().is_ok_and(|copy| successor.take(copy)))
     }
 
     /// The same signal for a task that also waits for other things; see [`DrainWatch::wake_me`].

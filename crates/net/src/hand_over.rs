@@ -7,17 +7,20 @@ use std::time::Duration;
 
 use evenkeel_base::BindAddr;
 use rustix::cmsg_space;
+use rustix::io::retry_on_intr;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair, sockopt,
 };
 
 use crate::listen::{BoundSocket, Transport};
+use crate::socket::Socket;
+use crate::stream::Stream;
 
 /// The most sockets in one message; the kernel allows 253.
 const AT_ONCE: usize = 200;
-/// More than a name and a path.
-const LABEL_BYTES: usize = 8192;
+/// The longest message.
+const MESSAGE_BYTES: usize = 64 << 10;
 
 /// One end of a connection between two processes, which keeps messages apart.
 #[derive(Debug)]
@@ -42,13 +45,14 @@ impl Handover {
         Ok((Self(pair.0), Self(pair.1)))
     }
 
-    /// Receives wait for at most this long.
+    /// Sending and receiving wait for at most this long.
     pub fn set_patience(&self, patience: Duration) -> io::Result<()> {
+        sockopt::set_socket_timeout(&self.0, sockopt::Timeout::Send, Some(patience))?;
         Ok(sockopt::set_socket_timeout(&self.0, sockopt::Timeout::Recv, Some(patience))?)
     }
 
-    /// Sends a text, and copies of these sockets.
-    pub fn send(&self, label: &str, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
+    /// Sends a message of at most 64 KiB, and copies of these sockets. If they are many, it is repeated with some each time.
+    pub fn send(&self, message: impl AsRef<[u8]>, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
         let mut rest = sockets;
         loop {
             let (now, later) = rest.split_at(rest.len().min(AT_ONCE));
@@ -57,7 +61,9 @@ impl Handover {
             if !now.is_empty() {
                 control.push(SendAncillaryMessage::ScmRights(now));
             }
-            sendmsg(&self.0, &[IoSlice::new(label.as_bytes())], &mut control, SendFlags::NOSIGNAL)?;
+            retry_on_intr(|| {
+                sendmsg(&self.0, &[IoSlice::new(message.as_ref())], &mut control, SendFlags::NOSIGNAL)
+            })?;
             rest = later;
             if rest.is_empty() {
                 return Ok(());
@@ -65,13 +71,14 @@ impl Handover {
         }
     }
 
-    /// The next text with its sockets; `None` if the other process has closed its end.
-    pub fn receive(&self) -> io::Result<Option<(String, Vec<OwnedFd>)>> {
-        let (mut text, mut sockets) = (vec![0; LABEL_BYTES], Vec::new());
+    /// The next message with its sockets; `None` if the other process has closed its end.
+    pub fn receive(&self) -> io::Result<Option<(Vec<u8>, Vec<OwnedFd>)>> {
+        let (mut text, mut sockets) = (vec![0; MESSAGE_BYTES], Vec::new());
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(AT_ONCE))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
-        let received =
-            recvmsg(&self.0, &mut [IoSliceMut::new(&mut text)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+        let received = retry_on_intr(|| {
+            recvmsg(&self.0, &mut [IoSliceMut::new(&mut text)], &mut control, RecvFlags::CMSG_CLOEXEC)
+        })?;
         for message in control.drain() {
             if let RecvAncillaryMessage::ScmRights(received) = message {
                 sockets.extend(received);
@@ -81,7 +88,7 @@ impl Handover {
         if text.is_empty() && sockets.is_empty() {
             return Ok(None);
         }
-        Ok(Some((String::from_utf8_lossy(&text).into_owned(), sockets)))
+        Ok(Some((text, sockets)))
     }
 }
 
@@ -93,6 +100,13 @@ impl BoundSocket {
             (Transport::Stream, BindAddr::Unix(_)) => Self::Unix(socket.into()),
             (Transport::Stream, BindAddr::Ip(_) | BindAddr::Any(_)) => Self::Tcp(socket.into()),
         }
+    }
+}
+
+impl Stream {
+    /// A connection that another process has accepted.
+    pub fn handed(socket: OwnedFd) -> io::Result<Self> {
+        Ok(Socket::new(socket)?.into())
     }
 }
 
@@ -122,9 +136,9 @@ mod tests {
         // Connected while nobody accepts.
         let _client = TcpStream::connect(at).unwrap();
         let (label, mut sockets) = theirs.receive().unwrap().unwrap();
-        assert_eq!((label.as_str(), sockets.len()), ("web", AT_ONCE));
+        assert_eq!((&label[..], sockets.len()), (&b"web"[..], AT_ONCE));
         assert_eq!(theirs.receive().unwrap().unwrap().1.len(), 1);
-        assert_eq!(theirs.receive().unwrap().unwrap().0, "end");
+        assert_eq!(theirs.receive().unwrap().unwrap().0, b"end");
         assert!(theirs.receive().unwrap().is_none());
         let BoundSocket::Tcp(listener) =
             BoundSocket::handed(Transport::Stream, &BindAddr::Ip(at), sockets.pop().unwrap())

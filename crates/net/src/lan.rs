@@ -59,10 +59,52 @@ impl Interface {
         netlink::release(self.index, (address, prefix))
     }
 
-    /// Sends an Ethernet frame.
+    /// The interface on top of this one that has this Ethernet address (macvlan). If it does not exist yet, it is added, and
+    /// is down. Its name is `prefix` with the index of this one.
+    pub fn with_mac(&self, prefix: &str, mac: [u8; 6]) -> io::Result<Self> {
+        let name = format!("{prefix}.{:x}", self.index);
+        match Self::find(&name) {
+            Ok(found) if found.mac == mac => Ok(found),
+            _ => netlink::add_macvlan(&name, self.index, mac).and_then(|()| Self::find(&name)),
+        }
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Sets it up or down.
+    pub fn set_up(&self, is_up: bool) -> io::Result<()> {
+        netlink::set_link(self.index, is_up)
+    }
+
+    /// Removes one that [`Interface::with_mac`] has added.
+    pub fn remove(&self) -> io::Result<()> {
+        netlink::remove_link(self.index)
+    }
+
+    /// Opens it for Ethernet frames.
+    pub fn frames(&self) -> io::Result<Frames> {
+        let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
+        Ok(Frames { socket, interface: sys::link_address(self.index)? })
+    }
+}
+
+/// Sends Ethernet frames. Keep it: closing it blocks for milliseconds.
+#[derive(Debug)]
+pub struct Frames {
+    socket: Socket,
+    interface: SockAddr,
+}
+
+impl Frames {
+    /// Sends one. If the interface has no room for it, it is lost as it could be on the wire.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
-        let socket = Socket::new(Domain::PACKET, Type::RAW, None)?;
-        socket.send_to(frame, &sys::link_address(self.index)?).map(drop)
+        match self.socket.send_to(frame, &self.interface) {
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::ENOBUFS)) => Ok(()),
+            sent => sent.map(drop),
+        }
     }
 }
 

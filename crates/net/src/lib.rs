@@ -8,6 +8,7 @@
 // The runtime's types may be used only here, where they are wrapped.
 #![allow(clippy::disallowed_types)]
 
+mod activation;
 mod buffer;
 mod conduit;
 mod cork;
@@ -24,6 +25,7 @@ mod lan;
 mod listen;
 mod netlink;
 mod pipe;
+pub mod process;
 mod relay;
 #[cfg(test)]
 mod relay_tests;
@@ -32,23 +34,25 @@ mod shelf;
 mod socket;
 mod stream;
 mod sys;
+mod tickets;
 mod tls;
 mod tls_client;
 mod tls_server;
 mod transport;
 mod tunnel;
 
+pub use activation::Activated;
 pub use buffer::{Buffer, Buffers};
 pub use conduit::{Conduit, Denial};
 pub use cork::{Cork, Inspect};
 pub use descriptors::{descriptor_limit, keep_descriptors, short_of_descriptors};
 pub use dial::{Dial, DialError, Dialling, Direct, connect, is_local, may_use_any_address};
-pub use drain::{Drain, DrainSignal, DrainWatch};
+pub use drain::{Drain, DrainSignal, DrainWatch, Successor};
 pub use framing::Framing;
 pub use hand_over::Handover;
 pub use handshakes::Handshakes;
 pub use introduction::{introduction, proxy_header};
-pub use lan::{Interface, Neighbours, Received, may_join_networks};
+pub use lan::{Frames, Interface, Neighbours, Received, may_join_networks};
 pub use listen::{BindError, BoundSocket, Listener, Queue, Transport, bind, bind_guarded};
 pub use relay::{Broken, Direction, Patience, relay};
 pub use shelf::{Lent, Shelf};
@@ -59,8 +63,9 @@ pub use sys::release_heap;
 pub use sys::{
     cpu_count, give_way, ignore_signals, raise_descriptor_limit, use_small_pages, wait_for_room, watched,
 };
+pub use tickets::{Tickets, random_bytes};
 pub use tls::Agreed;
 pub use tls_client::{TlsSocket, reach, secure};
-pub use tls_server::{Refused, Tickets, TlsOffer, TlsServer, accept_tls};
+pub use tls_server::{Refused, TlsOffer, TlsServer, accept_tls};
 pub use transport::Carried;
 pub use tunnel::Tunnel;

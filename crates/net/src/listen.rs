@@ -9,6 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener as StdUnixListener;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -201,12 +202,16 @@ fn tcp_socket(
         SocketAddr::V4(_) => socket.set_freebind_v4(roams)?,
         SocketAddr::V6(_) => socket.set_freebind_v6(roams)?,
     }
-    // Accepted sockets inherit these options, which saves a system call each per connection.
-    socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
-    socket.set_tcp_nodelay(true)?;
-    socket.set_keepalive(true)?;
+    tune(&socket)?;
     socket.bind(&SockAddr::from(addr))?;
     Ok(socket)
+}
+
+/// Accepted sockets inherit these options, which saves a system call each per connection.
+pub(crate) fn tune(socket: &Socket) -> io::Result<()> {
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
+    socket.set_tcp_nodelay(true)?;
+    socket.set_keepalive(true)
 }
 
 fn bind_unix(path: &Path, workers: usize, mode: Option<u32>) -> io::Result<(Vec<BoundSocket>, BindAddr)> {
@@ -244,7 +249,7 @@ fn remove_dead_socket(path: &Path) -> io::Result<()> {
 /// A listening socket on its worker.
 #[derive(Debug)]
 pub struct Listener {
-    socket: AsyncFd<OwnedFd>,
+    socket: AsyncFd<Arc<OwnedFd>>,
     is_unix: bool,
     in_hand: RefCell<Option<InHand>>,
 }
@@ -261,13 +266,18 @@ impl Listener {
             BoundSocket::Unix(listener) => (OwnedFd::from(listener), true),
             BoundSocket::Udp(_) => return Err(io::ErrorKind::InvalidInput.into()),
         };
-        let socket = sys::watched(socket, Interest::READABLE)?;
+        let socket = sys::watched_shared(socket, Interest::READABLE)?;
         Ok(Self { socket, is_unix, in_hand: RefCell::default() })
     }
 
     /// A second descriptor of the socket, for another process.
     pub fn share(&self) -> io::Result<OwnedFd> {
         self.socket.get_ref().try_clone()
+    }
+
+    /// The socket for as long as it is open, for other threads.
+    pub fn handle(&self) -> Weak<OwnedFd> {
+        Arc::downgrade(self.socket.get_ref())
     }
 
     /// Changes the accept queue's settings; clients already in it stay.

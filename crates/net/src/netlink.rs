@@ -82,6 +82,34 @@ pub(crate) fn link(name: &str) -> io::Result<(u32, [u8; 6])> {
     found.ok_or_else(|| io::Error::from_raw_os_error(libc::ENODEV))
 }
 
+/// Adds an interface with its own Ethernet address on top of another one. It is down.
+pub(crate) fn add_macvlan(name: &str, parent: u32, mac: [u8; 6]) -> io::Result<()> {
+    const MODE: u16 = 1;
+    /// In private mode, the parent would not get multicast of other machines with the same Ethernet address.
+    const BRIDGE: u32 = 4;
+    let (mut body, mut kind, mut settings) = (vec![0; 16], Vec::new(), Vec::new());
+    attribute(&mut settings, MODE, &BRIDGE.to_ne_bytes());
+    attribute(&mut kind, libc::IFLA_INFO_KIND, b"macvlan");
+    attribute(&mut kind, libc::IFLA_INFO_DATA, &settings);
+    attribute(&mut body, libc::IFLA_IFNAME, &[name.as_bytes(), b"\0"].concat());
+    attribute(&mut body, libc::IFLA_LINK, &parent.to_ne_bytes());
+    attribute(&mut body, libc::IFLA_ADDRESS, &mac);
+    attribute(&mut body, libc::IFLA_LINKINFO, &kind);
+    ask(libc::RTM_NEWLINK, libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL, &body, |_, _| {})
+}
+
+/// Sets an interface up or down.
+pub(crate) fn set_link(index: u32, is_up: bool) -> io::Result<()> {
+    let up = libc::IFF_UP.cast_unsigned();
+    let body = [0, index, if is_up { up } else { 0 }, up].map(u32::to_ne_bytes);
+    ask(libc::RTM_SETLINK, libc::NLM_F_ACK, body.as_flattened(), |_, _| {})
+}
+
+/// Removes an interface.
+pub(crate) fn remove_link(index: u32) -> io::Result<()> {
+    ask(libc::RTM_DELLINK, libc::NLM_F_ACK, [0, index, 0, 0].map(u32::to_ne_bytes).as_flattened(), |_, _| {})
+}
+
 /// The addresses of the interface with this index, the primary one first.
 pub(crate) fn addresses(index: u32) -> io::Result<Vec<IpAddr>> {
     let mut found = Vec::new();

@@ -39,6 +39,11 @@ impl Socket {
         Ok(Self { fd: sys::watched(socket, BOTH)?, resets, write_failed, aside })
     }
 
+    /// A second descriptor, for another process.
+    pub(crate) fn share(&self) -> io::Result<OwnedFd> {
+        self.fd.get_ref().try_clone()
+    }
+
     /// Reads at most `most` bytes into the buffer, which takes memory only if something has arrived.
     #[inline]
     pub(crate) fn poll_read(

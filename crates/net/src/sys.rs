@@ -1,5 +1,5 @@
 //! System calls that no library wraps. This file has every `unsafe` block of the product, except for those that
-//! move many datagrams at once (`datagram::batch`).
+//! move many datagrams at once (`datagram::batch`), and those about the process itself (`process`).
 #![allow(unsafe_code)]
 
 use std::io;
@@ -71,6 +71,15 @@ pub fn watched(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedF
     // SAFETY: an `OwnedFd` is open, refers to the same file as long as it lives, and belongs to the AsyncFd
     // alone.
     Ok(unsafe { AsyncFd::register_with_interest(socket, interest) }?)
+}
+
+/// The same for a socket that other threads may duplicate.
+pub(crate) fn watched_shared(
+    socket: OwnedFd,
+    interest: Interest,
+) -> io::Result<AsyncFd<std::sync::Arc<OwnedFd>>> {
+    // SAFETY: the descriptor stays open and the same while the AsyncFd has its `Arc`.
+    Ok(unsafe { AsyncFd::register_with_interest(std::sync::Arc::new(socket), interest) }?)
 }
 
 /// A pipe for `splice`; both ends are non-blocking.

@@ -1,9 +1,8 @@
 //! The server's side of TLS: what a listener offers, and the handshake.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use evenkeel_base::Reason;
@@ -11,12 +10,13 @@ use evenkeel_pki::client_fault;
 use evenkeel_wire::{Opening, read_proxy_header};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ProducesTickets, ResolvesServerCert};
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::{AlertDescription, Error, NamedGroup, ServerConfig, ServerConnection};
 
 use crate::buffer::Buffers;
 use crate::handshakes::{Handshakes, Permit};
 use crate::stream::Stream;
+use crate::tickets::Tickets;
 use crate::tls::Session;
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
@@ -27,32 +27,6 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
     Arc::new(provider)
 });
-
-/// The keys for session tickets, shared by all workers and kept across reloads. Each listener has its own,
-/// and gets new ones when it changes what it requires of clients: rustls checks a client's certificate only
-/// in a full handshake, so an old ticket would otherwise give access that it was not issued for
-/// (CVE-2025-23419).
-#[derive(Debug, Clone, Default)]
-pub struct Tickets(Arc<Mutex<HashMap<String, Keys>>>);
-
-#[derive(Debug)]
-struct Keys {
-    /// What was required of the clients that hold tickets.
-    asked: String,
-    keys: Arc<dyn ProducesTickets>,
-}
-
-impl Tickets {
-    fn of(&self, listener: &str, asked: &str) -> Result<Arc<dyn ProducesTickets>, Error> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Keys { keys, .. }) = known.get(listener).filter(|known| known.asked == asked) {
-            return Ok(Arc::clone(keys));
-        }
-        let keys = aws_lc_rs::Ticketer::new()?;
-        known.insert(listener.to_owned(), Keys { asked: asked.to_owned(), keys: Arc::clone(&keys) });
-        Ok(keys)
-    }
-}
 
 /// What a listener offers to TLS clients, and requires of them.
 #[derive(Debug)]
@@ -111,7 +85,7 @@ impl TlsServer {
         };
         let mut config = builder.with_cert_resolver(offer.certificates);
         config.alpn_protocols = offer.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        config.ticketer = tickets.of(offer.listener, &asked)?;
+        config.ticketer = tickets.of(offer.listener, &asked);
         // Tickets hold the whole session state, so any worker can resume any session.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(Self { config: Arc::new(config), max_handshakes: offer.max_handshakes })

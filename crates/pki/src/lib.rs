@@ -3,7 +3,7 @@
 //!
 //! Owns: reading a certificate chain and its key, the names and times for which it is valid, choosing among
 //! several, OCSP responses, verifying client certificates, verifying servers with an explanation if that fails,
-//! and tokens that only we can make.
+//! tokens that only we can make, and messages and session tickets that only we can read.
 //!
 //! Does not know: files, clocks, or connections.
 
@@ -13,7 +13,9 @@ mod certificates;
 mod client;
 mod clients;
 mod provider;
+mod seal;
 mod staple;
+mod tickets;
 mod token;
 mod verify;
 
@@ -22,6 +24,8 @@ pub use certificate::{Certificate, Fault};
 pub use certificates::Certificates;
 pub use client::{Client, Peer, Terms, is_server_name};
 pub use clients::{AuthorityFault, ClientAuthority, Identity, client_cert, sha256};
+pub use seal::Seal;
 pub use staple::StapleFault;
+pub use tickets::TicketKeys;
 pub use token::{Token, TokenKey};
 pub use verify::{client_fault, server_fault};

@@ -23,6 +23,16 @@ impl TokenKey {
         Self(hmac(b"evenkeel token key", secret))
     }
 
+    /// The key itself as text, for the process that replaces this one. It can be parsed again.
+    pub fn reveal(&self) -> String {
+        BASE64URL_NOPAD.encode(&self.0)
+    }
+
+    /// Another key for each context, which tells nothing about this one.
+    pub(crate) fn derive(&self, context: &[u8]) -> [u8; 32] {
+        hmac(&self.0, &[b"derive\n", context].concat())
+    }
+
     /// The token for `name`, which is valid only in this scope: a pseudonym of 8 bytes, and 16 bytes that prove that we
     /// made it.
     pub fn token(&self, scope: &str, name: &str) -> Token {
@@ -34,6 +44,15 @@ impl TokenKey {
         let mut token = [0; 32];
         BASE64URL_NOPAD.encode_mut(&bytes, &mut token);
         token
+    }
+}
+
+impl std::str::FromStr for TokenKey {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let bytes = BASE64URL_NOPAD.decode(text.as_bytes()).unwrap_or_default();
+        bytes.try_into().map(Self).map_err(|_| "this is no key")
     }
 }
 

@@ -31,6 +31,21 @@ impl Drop for Group {
 /// Runs a program until it ends. Dropping this kills it, with everything that it started.
 pub(crate) async fn run(command: &[String], target: &Destination) -> Result<(), Fault> {
     let words: Vec<String> = command.iter().map(|word| filled_in(word, target)).collect();
+    execute(&words).await
+}
+
+/// Runs a program with its arguments, as a probe would. Dropping this kills it, with everything that it started.
+///
+/// # Errors
+/// Why it has not succeeded, with its first line of output.
+pub async fn run_program(words: Vec<String>) -> Result<(), String> {
+    execute(&words).await.map_err(|fault| match fault {
+        Fault::Target { reason, what } => what.unwrap_or_else(|| reason.to_string()),
+        Fault::Ours => "no process can be started".to_owned(),
+    })
+}
+
+async fn execute(words: &[String]) -> Result<(), Fault> {
     let Some((program, arguments)) = words.split_first() else { return Err(Fault::Ours) };
     let failed = |error: std::io::Error| match error.raw_os_error() {
         // Out of descriptors, processes or memory: that is not the target's fault.

@@ -34,6 +34,7 @@ use evenkeel_base::SplitMix64;
 use evenkeel_state::Registry;
 
 pub use active::MAX_PROBES;
+pub use exec::run_program;
 pub use passive::SAMPLE_EVERY;
 pub use roster::RECOVERY_INTERVAL;
 

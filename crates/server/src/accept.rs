@@ -1,5 +1,7 @@
 //! How a worker takes in clients: from a socket's accept queue, through admission, to their listener's plane.
 
+mod second_hand;
+
 use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
@@ -9,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use evenkeel_base::{ClientAddr, Reason};
 use evenkeel_config::{Cipher, LogField, Protocol, Tls};
 use evenkeel_net::rt::{self, mpsc};
-use evenkeel_net::{Buffers, DrainSignal, Handshakes, Refused, Stream, Tickets, accept_tls};
+use evenkeel_net::{Buffers, Drain, DrainSignal, Handshakes, Refused, Stream, Tickets, accept_tls};
 use evenkeel_pki::{Identity, client_cert, sha256};
 use evenkeel_state::{Admitted, Entered, HandshakeCell, Introduction, Secured, Visit, Worker};
 use evenkeel_wire::{Hello, Ja4, ja4, peek_hello};
@@ -30,6 +32,8 @@ const MAX_FAILURES_LOGGED: u32 = 25;
 pub(crate) struct Shared {
     pub(crate) worker: Rc<Worker>,
     pub(crate) doors: Doors,
+    /// Started once the flows of the process before are here; until then, datagrams wait in their sockets.
+    pub(crate) receives: Drain,
     buffers: Buffers,
     tcp: evenkeel_tcp::Plane,
     http: evenkeel_http::Plane,
@@ -63,6 +67,7 @@ impl Shared {
             http: evenkeel_http::Plane::new(buffers.clone(), reach),
             tunnel,
             doors,
+            receives: Drain::default(),
             tickets,
             handshakes: Handshakes::default(),
             buffers,
@@ -94,7 +99,9 @@ impl Shared {
     ) -> std::io::Result<()> {
         let serving = self.udp.serve(Rc::clone(&receiving.door))?;
         let receiving = Rc::clone(receiving);
+        let receives = self.receives.signal();
         self.track(async move {
+            receives.started().await;
             serving.await;
             // Close the socket before telling the control side.
             drop(receiving);

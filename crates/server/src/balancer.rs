@@ -5,24 +5,28 @@ use std::fmt;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_admin::Refusal;
 use evenkeel_base::{BindAddr, ListenerName, Reason};
 use evenkeel_config::{Change, Config, Hints, Problems, in_force};
-use evenkeel_net::BindError;
+use evenkeel_net::{BindError, Tickets};
 use evenkeel_state::Registry;
+use evenkeel_udp::MovedSocket;
 use tokio::sync::Notify;
 
-use crate::legacy::Legacy;
+use crate::legacy::Inherited;
 use crate::listeners::Listeners;
 use crate::log_file::LogError;
 use crate::logs::{Logs, OpenedLogs};
 use crate::pid_file::PidFile;
 use crate::rights;
+use crate::sharing::Sharing;
 use crate::source::{LoadError, load_again};
+use crate::spot::Spot;
+use crate::successor::Successor;
 use crate::tell::Teller;
 
 /// Why a configuration was not adopted. Nothing was changed.
@@ -106,8 +110,10 @@ pub(crate) struct Balancer {
     pid_file: Mutex<Option<PidFile>>,
     /// A copy of the admin API's socket, for a process that takes over.
     admin: Option<(BindAddr, OwnedFd)>,
-    /// The process that has taken over, or 0.
-    pub(crate) successor: AtomicU32,
+    sharing: Mutex<Sharing>,
+    pub(crate) tickets: Tickets,
+    /// The process that has taken over.
+    pub(crate) successor: OnceLock<Arc<Successor>>,
     /// Notified when it has.
     pub(crate) relieved: Notify,
 }
@@ -120,6 +126,9 @@ pub(crate) struct Owned {
     pub(crate) pid_file: Option<PidFile>,
     /// A copy of the admin API's socket.
     pub(crate) admin: Option<(BindAddr, OwnedFd)>,
+    pub(crate) sharing: Sharing,
+    /// Shared, so that any worker can resume a client's TLS session.
+    pub(crate) tickets: Tickets,
 }
 
 impl Balancer {
@@ -131,7 +140,7 @@ impl Balancer {
         teller: Teller,
         logs: Arc<Logs>,
     ) -> Self {
-        let Owned { file, pid_file, admin } = owned;
+        let Owned { file, pid_file, admin, sharing, tickets } = owned;
         Self {
             registry,
             file,
@@ -145,7 +154,9 @@ impl Balancer {
             bound: Mutex::default(),
             pid_file: Mutex::new(pid_file),
             admin,
-            successor: AtomicU32::new(0),
+            sharing: Mutex::new(sharing),
+            tickets,
+            successor: OnceLock::new(),
             relieved: Notify::new(),
         }
     }
@@ -155,6 +166,8 @@ impl Balancer {
         let mut listeners = self.listeners.lock().await;
         let config = Arc::clone(&self.registry.snapshot().config);
         let prepared = listeners.prepare(&config)?;
+        let sharing = self.sharing().prepare(&config)?;
+        self.sharing().commit(sharing, &self.registry, &self.teller);
         listeners.commit(&config, prepared).await;
         listeners.forget_inherited();
         self.note_bound(&listeners);
@@ -167,12 +180,26 @@ impl Balancer {
     /// The balancer is stopping.
     pub(crate) async fn one_change(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, String> {
         let alone = self.registry.one_change().await;
-        if self.draining.load(Relaxed) { Err(Refused::Draining.to_string()) } else { Ok(alone) }
+        if self.is_ending() { Err(Refused::Draining.to_string()) } else { Ok(alone) }
     }
 
     /// A copy of each listening socket.
-    pub(crate) async fn share(&self) -> Vec<Legacy> {
+    pub(crate) async fn share(&self) -> io::Result<Inherited> {
         self.listeners.lock().await.share().await
+    }
+
+    /// Ends all UDP flows, and returns them for a process that has taken over.
+    pub(crate) async fn take_flows(&self) -> Vec<(usize, Spot, MovedSocket)> {
+        self.listeners.lock().await.take_flows().await
+    }
+
+    /// Whether it drains, or is about to.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.draining.load(Relaxed) || self.successor.get().is_some()
+    }
+
+    pub(crate) fn sharing(&self) -> MutexGuard<'_, Sharing> {
+        self.sharing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A copy of the admin API's socket, if it is on.
@@ -208,13 +235,15 @@ impl Balancer {
         // Before taking any lock, since a disk may be slow.
         let opened = OpenedLogs::of(&in_force(&self.registry.snapshot().config, &config)).await;
         let mut listeners = self.listeners.lock().await;
-        if self.draining.load(Relaxed) {
+        if self.is_ending() {
             return Err(Refused::Draining);
         }
         let prepared = listeners.prepare(&config).map_err(Refused::Bind)?;
+        let sharing = self.sharing().prepare(&config).map_err(Refused::Bind)?;
         let logs = self.logs.prepare(opened).map_err(Refused::Log)?;
         self.move_pid_file(config.pid_file.as_deref())?;
         let changes = self.registry.apply(config);
+        self.sharing().commit(sharing, &self.registry, &self.teller);
         let config = Arc::clone(&self.registry.snapshot().config);
         if self.logs.take(logs) {
             listeners.log_to(self.logs.access()).await;
@@ -233,6 +262,11 @@ impl Balancer {
         let mut file = self.pid_file.lock().unwrap_or_else(PoisonError::into_inner);
         let moved = file.as_mut().map_or(Ok(()), |file| file.stand_at(path));
         moved.map_err(|error| Refused::File(error.to_string()))
+    }
+
+    /// Called when a new process has failed to take over.
+    pub(crate) fn restore_pid_file(&self) {
+        self.pid_file.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(PidFile::restore);
     }
 
     /// Called when the process is about to end.
@@ -263,7 +297,7 @@ impl Balancer {
     pub(crate) async fn drain(&self) {
         let mut listeners = self.listeners.lock().await;
         self.draining.store(true, Relaxed);
-        listeners.drain(self.successor().is_some()).await;
+        listeners.drain(self.successor.get()).await;
     }
 
     /// Cuts the remaining connections.

@@ -171,10 +171,12 @@ fn new_program<'c>(now: &Config, new: &'c Config) -> Option<&'c str> {
 
 fn programs(config: &Config) -> impl Iterator<Item = &Vec<String>> {
     let health = config.pools.iter().filter_map(|pool| pool.health.as_ref());
-    health.flat_map(|health| &health.questions).filter_map(|question| match &question.check {
+    let probes = health.flat_map(|health| &health.questions).filter_map(|question| match &question.check {
         Check::Exec { command } => Some(command),
         _ => None,
-    })
+    });
+    let of_routers = config.routers.iter().flat_map(|router| [&router.check, &router.on_change]);
+    probes.chain(of_routers.filter(|command| !command.is_empty()))
 }
 
 fn plan(changes: &[Change], hints: &Hints) -> Plan {

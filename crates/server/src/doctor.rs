@@ -4,6 +4,7 @@
 //! The kernel itself is asked where such an answer would go, so any set-up that works is accepted.
 
 mod system;
+mod vrrp;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -40,7 +41,7 @@ impl fmt::Display for Missing {
 
 /// What this machine lacks for this configuration. Takes some milliseconds per target, and resolves their names.
 pub fn doctor(config: &Config) -> Vec<Missing> {
-    examine(config, &ThisMachine)
+    [examine(config, &ThisMachine), vrrp::examine(config, &ThisMachine)].concat()
 }
 
 /// Whether the configuration needs anything that [`doctor`] checks.

@@ -1,25 +1,58 @@
-//! What a process leaves to the one that replaces it: its listening sockets, so that no client is refused, and the
-//! addresses that it shares with other machines.
+//! What a process leaves to the one that replaces it. It goes through the new process's standard input: nobody else can
+//! reach that, and it needs no name.
 //!
-//! The sockets go through the new process's standard input: nobody else can reach it, and it needs no name.
+//! ```text
+//!  old (`successor`)                                new (`predecessor`)
+//!  listening sockets, keys, END           ───────▶  starts
+//!                                         ◀───────  PREPARED
+//!  roles, verdicts, counters, clients, END───────▶  accepts connections
+//!                                         ◀───────  READY: until here, the old one has given up nothing
+//!  counters, clients, UDP flows, END      ───────▶  receives datagrams, serves the admin API
+//!  idle connections, counters, clients …  ───────▶  until the old one has ended
+//! ```
+//!
+//! A message is a label, and fields on further lines. Unknown labels are skipped, since the versions may differ.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::str::FromStr;
 
-use evenkeel_base::{BindAddr, ListenerName, RouterName};
-use evenkeel_net::{BoundSocket, Handover};
+use evenkeel_base::{BindAddr, ListenerName};
+use evenkeel_net::{Activated, BoundSocket, Handover};
+use evenkeel_pki::{TicketKeys, TokenKey};
 
 use crate::spot::Spot;
 
 /// Set for a process whose standard input has a legacy.
 pub(crate) const VARIABLE: &str = "EVENKEEL_TAKES_OVER";
-/// Labels of messages. Those of sockets are followed by the listener, its configured and its actual address.
+/// Followed by the listener, its configured and its actual address.
 const SOCKETS: &str = "sockets";
+const WORKERS: &str = "workers";
+const ACTIVATED: &str = "activated";
 const ADMIN: &str = "admin";
-const ROUTER: &str = "router";
-const END: &str = "end";
-const READY: &str = "ready";
+const SYNC: &str = "sync";
+/// Followed by a virtual router whose addresses are here,
+pub(crate) const ROUTER: &str = "router";
+/// or were left on request.
+pub(crate) const GIVEN_UP: &str = "given-up";
+const COOKIES: &str = "cookies";
+const TICKETS: &str = "tickets";
+/// Followed by a note for the registry.
+pub(crate) const NOTE: &str = "note\n";
+/// Followed by a batch of a client table, which is no text.
+pub(crate) const CLIENTS: &[u8] = b"clients\n";
+/// A socket towards targets; followed by the worker, the listener's address and the socket's number.
+pub(crate) const OUTLET: &str = "outlet";
+/// Followed by flows of the last such socket.
+pub(crate) const FLOWS: &str = "flows";
+/// A connection; followed by the worker and the listener.
+pub(crate) const IDLE: &str = "idle";
+pub(crate) const END: &str = "end";
+pub(crate) const PREPARED: &str = "prepared";
+pub(crate) const READY: &str = "ready";
+
+/// A message, and the socket that it is about.
+pub(crate) type Message = (Vec<u8>, Option<OwnedFd>);
 
 /// The sockets of one address, one per worker.
 #[derive(Debug)]
@@ -33,28 +66,36 @@ pub(crate) struct Legacy {
 /// What a process takes over when it starts; usually nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
-    sockets: Vec<Legacy>,
+    pub(crate) sockets: Vec<Legacy>,
+    /// How many workers the process before had.
+    pub(crate) workers: Option<usize>,
+    /// The sockets of the service manager.
+    pub(crate) activated: Vec<Activated>,
     /// The admin API's socket.
     pub(crate) admin: Option<(BindAddr, OwnedFd)>,
-    /// The virtual routers whose addresses this machine has.
-    pub(crate) routers: Vec<RouterName>,
-    /// Told once this process serves.
-    from: Option<Handover>,
+    /// That of `[sync]`.
+    pub(crate) sync: Option<(BindAddr, OwnedFd)>,
+    /// For cookies without a configured secret.
+    pub(crate) cookie_key: Option<TokenKey>,
+    pub(crate) ticket_keys: Option<TicketKeys>,
 }
 
 impl Inherited {
-    /// Receives the legacy, if there is one.
+    /// Receives the legacy of the process before, and returns it with the connection to that; or else the sockets of the
+    /// service manager.
     ///
     /// # Errors
-    /// The process before ended meanwhile.
-    pub(crate) fn receive() -> io::Result<Self> {
+    /// The process before ended meanwhile, or a socket is of no use.
+    pub(crate) fn receive() -> io::Result<(Self, Option<Handover>)> {
+        let mut inherited = Self::default();
         if std::env::var_os(VARIABLE).is_none() {
-            return Ok(Self::default());
+            inherited.activate(evenkeel_net::process::passed_sockets())?;
+            return Ok((inherited, None));
         }
         let from = Handover::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let mut inherited = Self::default();
         loop {
             let (label, mut sockets) = from.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+            let label = String::from_utf8_lossy(&label);
             let parts: Vec<&str> = label.split('\n').collect();
             match *parts.as_slice() {
                 [SOCKETS, name, configured, at] => {
@@ -67,19 +108,29 @@ impl Inherited {
                     }
                 }
                 [ADMIN, at] => inherited.admin = Some(parsed(at)?).zip(sockets.pop()),
-                [ROUTER, name] => inherited.routers.push(known(RouterName::new(name))?),
+                [SYNC, at] => inherited.sync = Some(parsed(at)?).zip(sockets.pop()),
+                [WORKERS, count] => inherited.workers = Some(parsed(count)?),
+                [ACTIVATED] => inherited.activate(sockets)?,
+                [COOKIES, key] => inherited.cookie_key = Some(parsed(key)?),
+                [TICKETS, period, key, previous] => {
+                    let keys = [parsed(key)?, parsed(previous)?];
+                    inherited.ticket_keys = Some(TicketKeys { period: parsed(period)?, keys });
+                }
                 [END] => break,
                 // From a later version: it concerns something that this one does not have.
                 _ => {}
             }
         }
-        inherited.from = Some(from);
-        Ok(inherited)
+        Ok((inherited, Some(from)))
     }
 
-    /// How many workers the process before had.
-    pub(crate) fn workers(&self) -> Option<usize> {
-        self.sockets.first().map(|legacy| legacy.sockets.len()).filter(|workers| *workers > 0)
+    fn activate(&mut self, sockets: Vec<OwnedFd>) -> io::Result<()> {
+        sockets.into_iter().try_for_each(|socket| Activated::new(socket).map(|one| self.activated.push(one)))
+    }
+
+    /// The service manager's socket with this address.
+    pub(crate) fn activated(&self, at: &Spot) -> Option<&Activated> {
+        self.activated.iter().find(|one| one.transport == at.transport && one.address == at.address)
     }
 
     /// The sockets for this address, with the actual address. If the kernel chose the port, they belong to the listener
@@ -101,49 +152,23 @@ impl Inherited {
         Some((at, sockets))
     }
 
-    /// Takes the connection to the process before, to tell it later that this one serves.
-    pub(crate) fn predecessor(&mut self) -> Option<Predecessor> {
-        self.from.take().map(Predecessor)
-    }
-}
-
-/// The process that this one replaces.
-#[derive(Debug)]
-pub(crate) struct Predecessor(Handover);
-
-impl Predecessor {
-    /// It may stop now.
-    pub(crate) fn relieve(self) {
-        // If it has ended already, nothing is left to do.
-        let _ = self.0.send(READY, &[]);
-    }
-}
-
-/// Leaves everything to the process at the other end, and waits until it serves.
-///
-/// # Errors
-/// It has ended, or has not started in time.
-pub(crate) fn leave(
-    to: &Handover,
-    sockets: &[Legacy],
-    admin: Option<&(BindAddr, OwnedFd)>,
-    routers: &[RouterName],
-) -> io::Result<()> {
-    for legacy in sockets {
-        let label = format!("{SOCKETS}\n{}\n{}\n{}", legacy.name, legacy.configured, legacy.at);
-        let descriptors: Vec<_> = legacy.sockets.iter().map(AsFd::as_fd).collect();
-        to.send(&label, &descriptors)?;
-    }
-    if let Some((at, socket)) = admin {
-        to.send(&format!("{ADMIN}\n{at}"), &[socket.as_fd()])?;
-    }
-    for router in routers {
-        to.send(&format!("{ROUTER}\n{router}"), &[])?;
-    }
-    to.send(END, &[])?;
-    match to.receive()? {
-        Some((label, _)) if label == READY => Ok(()),
-        _ => Err(io::ErrorKind::UnexpectedEof.into()),
+    /// Sends all of it to the process at the other end.
+    pub(crate) fn send(self, to: &Handover) -> io::Result<()> {
+        for legacy in &self.sockets {
+            let label = format!("{SOCKETS}\n{}\n{}\n{}", legacy.name, legacy.configured, legacy.at);
+            to.send(label, &legacy.sockets.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
+        }
+        to.send(ACTIVATED, &self.activated.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
+        for (label, bound) in [(ADMIN, &self.admin), (SYNC, &self.sync)] {
+            bound.iter().try_for_each(|(at, socket)| to.send(format!("{label}\n{at}"), &[socket.as_fd()]))?;
+        }
+        let workers = self.workers.map(|count| format!("{WORKERS}\n{count}"));
+        let cookies = self.cookie_key.map(|key| format!("{COOKIES}\n{}", key.reveal()));
+        let tickets = self.ticket_keys.map(|TicketKeys { period, keys }| {
+            format!("{TICKETS}\n{period}\n{}\n{}", keys[0].reveal(), keys[1].reveal())
+        });
+        workers.into_iter().chain(cookies).chain(tickets).try_for_each(|text| to.send(text, &[]))?;
+        to.send(END, &[])
     }
 }
 
@@ -176,7 +201,6 @@ mod tests {
             legacy("c", "127.0.0.1:80", "127.0.0.1:80"),
         ];
         let mut inherited = Inherited { sockets, ..Inherited::default() };
-        assert_eq!(inherited.workers(), Some(1));
         let mut taken = |listener, at| inherited.take(&name(listener), &address(at)).map(|taken| taken.0);
         assert_eq!(taken("b", "127.0.0.1:0"), Some(address("127.0.0.1:4712")));
         assert_eq!(taken("b", "127.0.0.1:0"), None);

@@ -6,21 +6,28 @@
 //! or the other. Closing a socket and opening a new one would refuse the clients in between.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::os::fd::OwnedFd;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_base::{BindAddr, ListenerName};
 use evenkeel_config::{Config, Listener};
 use evenkeel_net::rt::mpsc;
-use evenkeel_net::{BindError, BoundSocket, Queue, bind};
+use evenkeel_net::{Activated, BindError, BoundSocket, Queue, bind};
 use evenkeel_state::LogWriter;
+use evenkeel_udp::MovedSocket;
 
 use crate::legacy::{Inherited, Legacy};
 use crate::spot::Spot;
-use crate::worker::{Opened, WorkerCommand};
+use crate::successor::Successor;
+use crate::worker::{Opened, Reply, WorkerCommand};
 
 /// How long to wait for workers to close a socket: they still accept the clients in its queue.
 const CLOSING: Duration = Duration::from_secs(1);
+
+/// How long workers may take to give up their sockets or flows: less than the new process waits for flows.
+const ANSWERING: Duration = Duration::from_secs(4);
 
 /// The addresses in use.
 #[derive(Debug)]
@@ -29,7 +36,7 @@ pub(crate) struct Listeners {
     held: HashMap<ListenerName, Held>,
     /// The listeners for which this process connects to another balancer.
     agents: Vec<ListenerName>,
-    /// Sockets of the process that this one replaces, until it has started.
+    /// Sockets of the process that this one replaces, until it has started; and those of the service manager.
     inherited: Inherited,
 }
 
@@ -87,11 +94,13 @@ enum SocketOrigin {
 struct Bound {
     at: Spot,
     sockets: Vec<BoundSocket>,
+    /// No other process has them.
+    is_new: bool,
 }
 
 impl Drop for Bound {
     fn drop(&mut self) {
-        if !self.sockets.is_empty() {
+        if self.is_new && !self.sockets.is_empty() {
             self.at.unlink();
         }
     }
@@ -142,7 +151,7 @@ impl Listeners {
             let sockets = self.held.get_mut(&name).map(|held| &mut held.sockets);
             let Some(served) = sockets.and_then(|sockets| sockets.remove(&spot)) else { continue };
             self.tell_all(|| WorkerCommand::Close { at: served.at.clone() }).await;
-            served.at.unlink();
+            self.unlink(&served.at);
             closed.push(served);
         }
         let is_gone = |name: &&ListenerName| config.listener(name.as_str()).is_none();
@@ -185,19 +194,17 @@ impl Listeners {
     }
 
     /// A copy of each socket, for a process that takes over.
-    pub(crate) async fn share(&self) -> Vec<Legacy> {
-        let (sender, mut shared) = mpsc::channel(1);
-        let ask = async {
-            self.tell_all(|| WorkerCommand::Share(sender.clone())).await;
-            drop(sender);
-        };
+    pub(crate) async fn share(&self) -> io::Result<Inherited> {
         let mut all: HashMap<Spot, Vec<OwnedFd>> = HashMap::new();
-        let take = async {
-            while let Some((at, socket)) = shared.recv().await {
-                all.entry(at).or_default().push(socket);
-            }
-        };
-        tokio::join!(ask, take);
+        let (shared, silent) = self.ask_all(WorkerCommand::Share).await;
+        if let Some(worker) = silent {
+            return Err(io::Error::other(format!(
+                "worker {worker} is stalled, and keeps its sockets; restart instead"
+            )));
+        }
+        for (_, at, socket) in shared {
+            all.entry(at).or_default().push(socket);
+        }
         let mut legacies = Vec::new();
         for (name, held) in &self.held {
             for (configured, served) in &held.sockets {
@@ -206,20 +213,61 @@ impl Listeners {
                 legacies.push(Legacy { name, configured, at, sockets });
             }
         }
-        legacies
+        let activated =
+            self.inherited.activated.iter().map(|one| Activated::new(one.as_fd().try_clone_to_owned()?));
+        Ok(Inherited {
+            sockets: legacies,
+            activated: activated.collect::<io::Result<_>>()?,
+            ..Inherited::default()
+        })
     }
 
-    /// Tells every worker to accept no more clients, and to end when its connections have. `is_replaced`: another process
-    /// goes on with the sockets.
-    pub(crate) async fn drain(&mut self, is_replaced: bool) {
-        self.tell_all(|| WorkerCommand::Drain { is_replaced }).await;
-        let sockets = self.held.drain().flat_map(|(_, held)| held.sockets.into_values());
-        sockets.filter(|_| !is_replaced).for_each(|served| served.at.unlink());
+    /// The UDP flows of each worker, which end here.
+    pub(crate) async fn take_flows(&self) -> Vec<(usize, Spot, MovedSocket)> {
+        self.ask_all(WorkerCommand::LeaveFlows).await.0
+    }
+
+    /// The answers in the order of the workers: flows must meet their socket again at the same one. Also a worker that
+    /// has not answered, if any.
+    async fn ask_all<T>(
+        &self,
+        command: fn(Reply<T>) -> WorkerCommand,
+    ) -> (Vec<(usize, Spot, T)>, Option<usize>) {
+        let (mut asked, mut all) = (Vec::new(), Vec::new());
+        for worker in &self.workers {
+            let (reply, answer) = tokio::sync::oneshot::channel();
+            let _ = worker.send(command(reply)).await;
+            asked.push(answer);
+        }
+        let (deadline, mut silent) = (tokio::time::Instant::now() + ANSWERING, None);
+        for (worker, answer) in asked.into_iter().enumerate() {
+            match tokio::time::timeout_at(deadline, answer).await {
+                Ok(Ok(answer)) => all.extend(answer.into_iter().map(|(at, one)| (worker, at, one))),
+                _ => silent = Some(worker),
+            }
+        }
+        (all, silent)
+    }
+
+    /// Tells every worker to accept no more clients, and to end when its connections have. `successor` goes on with the
+    /// sockets.
+    pub(crate) async fn drain(&mut self, successor: Option<&Arc<Successor>>) {
+        self.tell_all(|| WorkerCommand::Drain(successor.cloned())).await;
+        let sockets =
+            std::mem::take(&mut self.held).into_values().flat_map(|held| held.sockets.into_values());
+        sockets.filter(|_| successor.is_none()).for_each(|served| self.unlink(&served.at));
+    }
+
+    /// The service manager goes on listening on its sockets.
+    fn unlink(&self, at: &Spot) {
+        if self.inherited.activated(at).is_none() {
+            at.unlink();
+        }
     }
 
     /// Closes what the process before had, and this configuration has not.
     pub(crate) fn forget_inherited(&mut self) {
-        self.inherited = Inherited::default();
+        self.inherited.sockets.clear();
     }
 
     /// Closes the workers' command channels: those still draining cut their connections and end.
@@ -244,11 +292,16 @@ impl Listeners {
             return Ok(SocketOrigin::Held(holder.clone()));
         }
         if let Some((at, sockets)) = self.inherited.take(&listener.name, spot) {
-            return Ok(SocketOrigin::Bound(Bound { at, sockets }));
+            return Ok(SocketOrigin::Bound(Bound { at, sockets, is_new: false }));
+        }
+        if let Some(activated) = self.inherited.activated(spot) {
+            let failed = |source| BindError { address: spot.address.clone(), source };
+            let sockets = activated.sockets(self.workers.len()).map_err(failed)?;
+            return Ok(SocketOrigin::Bound(Bound { at: spot.clone(), sockets, is_new: false }));
         }
         let Spot { transport, address } = spot;
         let (sockets, address) = bind(*transport, address, self.workers.len(), self.overlaps(spot), roams)?;
-        Ok(SocketOrigin::Bound(Bound { at: Spot { transport: *transport, address }, sockets }))
+        Ok(SocketOrigin::Bound(Bound { at: Spot { transport: *transport, address }, sockets, is_new: true }))
     }
 
     /// Whether this process already listens on an address with this port, which the kernel may consider the

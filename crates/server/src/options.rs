@@ -17,7 +17,7 @@ pub struct Options {
     pub announce: bool,
     /// Handle signals: reload on SIGHUP, drain on SIGTERM, and others; see the manual.
     pub signals: bool,
-    /// Take over the sockets of the process that started this one to replace it.
+    /// Take over the sockets of the process that started this one to replace it, or those of systemd.
     pub takes_over: bool,
     /// Notify systemd of start, reload and stop, if it started us (`sd_notify(3)`).
     pub service_manager: bool,

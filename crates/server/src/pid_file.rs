@@ -15,6 +15,13 @@ const MAX_BYTES: usize = 64;
 pub(crate) struct PidFile(Option<Written>);
 
 impl PidFile {
+    /// Writes it again, after another process has overwritten or removed it.
+    pub(crate) fn restore(&self) {
+        if let Some(Written(place)) = self.0.as_ref().filter(|written| refuse_other(&written.0).is_ok()) {
+            let _ = replace(place, &format!("{}\n", std::process::id()), None);
+        }
+    }
+
     /// Writes the file at its new path and removes the old one. If it cannot be written, nothing changes.
     pub(crate) fn stand_at(&mut self, path: Option<&Path>) -> Result<(), StartError> {
         let failed = |source| StartError::PidFile { path: path.unwrap_or(Path::new("")).to_owned(), source };

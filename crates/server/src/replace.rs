@@ -1,21 +1,36 @@
 //! Replaces this process by a new one of the program that is at the same path now, without refusing a client: the new one
 //! gets the listening sockets, and this one stops once it serves.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use evenkeel_base::RouterName;
 use evenkeel_net::Handover;
-use evenkeel_state::RouterRole;
+use evenkeel_state::Registry;
+use tokio::sync::oneshot;
 
 use crate::balancer::Balancer;
-use crate::legacy::{self, Legacy, VARIABLE};
-use crate::notice::aside;
+use crate::legacy::{Inherited, VARIABLE};
+use crate::successor::Successor;
+use crate::{init, privileges};
+
+/// The path of our program, where a newer version may be by now. It is found out at the start, since Linux would follow a
+/// file that is renamed.
+pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
+    // As it was called, because that may be a symbolic link that an installation changes.
+    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    match std::env::current_exe() {
+        Ok(running) if !called.is_absolute() || called.canonicalize().ok().as_ref() != Some(&running) => {
+            running
+        }
+        _ => called,
+    }
+});
 
 /// How long the new process may take to serve: as long as a large configuration takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -25,41 +40,74 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// # Errors
 /// Why the new one does not serve. This one goes on.
 pub(crate) async fn replace_process(balancer: &Arc<Balancer>) -> Result<u32, String> {
-    if std::process::id() == 1 {
-        return Err(
-            "this is process 1, whose end would end its container; start a new container instead".into()
-        );
-    }
-    let _alone = balancer.one_change().await?;
-    let sockets = balancer.share().await;
-    let admin = balancer.admin_socket().map_err(|error| error.to_string())?;
-    let routers = balancer.registry.routers().list().into_iter();
-    let active = routers.filter(|(_, live)| live.status().role == RouterRole::Active).map(|(name, _)| name);
-    let active: Vec<RouterName> = active.collect();
-    let started = aside(move || start(&sockets, admin.as_ref(), &active)).await;
-    let process = started.unwrap_or_else(|| Err("no thread could be started".into()))?;
-    balancer.replaced_by(process);
-    Ok(process)
+    // In a task of its own: it must not stop halfway if a client of the API goes away.
+    tokio::spawn(replace(Arc::clone(balancer))).await.map_err(|error| error.to_string())?
 }
 
-fn start(
-    sockets: &[Legacy],
-    admin: Option<&(evenkeel_base::BindAddr, OwnedFd)>,
-    routers: &[RouterName],
-) -> Result<u32, String> {
-    let failed = |error: std::io::Error| format!("the new process cannot be started: {error}");
+async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
+    let _alone = balancer.one_change().await?;
+    let (legacy, registry) = (legacy(&balancer).await?, Arc::clone(&balancer.registry));
+    let (sender, started) = oneshot::channel();
+    // The new process inherits the priority and the capabilities of this thread.
+    let thread =
+        std::thread::Builder::new().name("hand-over".into()).spawn(move || match start(legacy, registry) {
+            Ok((successor, send_all)) => {
+                let _ = sender.send(Ok(successor));
+                send_all();
+            }
+            Err(why) => drop(sender.send(Err(why))),
+        });
+    thread.map_err(failed)?;
+    let successor = Arc::new(started.await.map_err(failed)?.inspect_err(|_| balancer.restore_pid_file())?);
+    if init::is_first_process()
+        && let Err(error) = init::stand_for(successor.process)
+    {
+        balancer.teller.error(&format!("the container will end with this process: {error}"));
+    }
+    balancer.replaced_by(&successor);
+    successor.send_news();
+    successor.send_flows(balancer.take_flows().await);
+    tokio::spawn(Arc::clone(&successor).keep_told());
+    balancer.stop.notify_one();
+    Ok(successor.process)
+}
+
+async fn legacy(balancer: &Balancer) -> Result<Inherited, String> {
+    let sockets = balancer.share().await.map_err(failed)?;
+    Ok(Inherited {
+        workers: Some(balancer.workers),
+        admin: balancer.admin_socket().map_err(failed)?,
+        sync: balancer.sharing().socket().map_err(failed)?,
+        cookie_key: Some(balancer.registry.own_key().clone()),
+        ticket_keys: balancer.tickets.keys(),
+        ..sockets
+    })
+}
+
+fn start(legacy: Inherited, registry: Arc<Registry>) -> Result<(Successor, impl FnOnce()), String> {
     let (ours, theirs) = Handover::pair().map_err(failed)?;
     ours.set_patience(PATIENCE).map_err(failed)?;
-    let mut command = Command::new(program().map_err(failed)?);
-    command.args(std::env::args_os().skip(1)).env(VARIABLE, "1").stdin(Stdio::from(OwnedFd::from(theirs)));
-    let mut child = command.spawn().map_err(failed)?;
-    // Its standard input is a copy: ours must be closed, so that its end can be noticed.
-    drop(command);
-    match legacy::leave(&ours, sockets, admin, routers) {
-        Ok(()) => Ok(child.id()),
-        // A connection that ends tells that the process does.
-        Err(error) => Err(why(&mut child, error.kind() == ErrorKind::WouldBlock)),
+    let mut child =
+        spawn(theirs, &registry).map_err(|error| failed(format!("{}: {error}", PROGRAM.display())))?;
+    // A connection that ends tells that the process does.
+    Successor::brief(child.id(), ours, legacy, registry)
+        .map_err(|error| why(&mut child, error.kind() == ErrorKind::WouldBlock))
+}
+
+fn spawn(input: Handover, registry: &Registry) -> io::Result<Child> {
+    let mut command = Command::new(&*PROGRAM);
+    command.args(std::env::args_os().skip(1)).env(VARIABLE, "1").stdin(Stdio::from(OwnedFd::from(input)));
+    // From now on, systemd's watchdog is meant for the new process.
+    command.env_remove("WATCHDOG_PID");
+    privileges::pass_on(&registry.snapshot().config, &mut command)?;
+    if init::is_first_process() {
+        command.process_group(0);
     }
+    command.spawn()
+}
+
+fn failed(error: impl std::fmt::Display) -> String {
+    format!("the new process cannot be started: {error}")
 }
 
 /// Why the new process does not serve; it is ended if necessary.
@@ -74,27 +122,19 @@ fn why(child: &mut Child, is_late: bool) -> String {
     format!("the new process has ended ({status}); its messages say why")
 }
 
-/// The path of our program, where a newer version may be by now.
-fn program() -> std::io::Result<PathBuf> {
-    let program = std::env::current_exe()?;
-    // As Linux shows a file that was replaced.
-    let text = program.to_string_lossy();
-    Ok(text.strip_suffix(" (deleted)").map_or_else(|| program.clone(), PathBuf::from))
-}
-
 impl Balancer {
-    /// Another process serves now: this one stops, and leaves everything where it is.
-    fn replaced_by(&self, process: u32) {
-        self.successor.store(process, Relaxed);
+    /// Another process serves now: this one leaves everything where it is.
+    fn replaced_by(&self, successor: &Arc<Successor>) {
+        let _ = self.successor.set(Arc::clone(successor));
         for (_, live) in self.registry.routers().list() {
             live.is_left.store(true, Relaxed);
         }
+        self.sharing().stop();
         self.relieved.notify_one();
-        self.stop.notify_one();
     }
 
     /// Whether another process has taken over.
     pub(crate) fn successor(&self) -> Option<u32> {
-        Some(self.successor.load(Relaxed)).filter(|process| *process != 0)
+        self.successor.get().map(|successor| successor.process)
     }
 }

@@ -10,6 +10,13 @@ pub(crate) fn check(config: &Config) -> Result<(), String> {
     if config.routers.is_empty() || evenkeel_net::may_join_networks() {
         return Ok(());
     }
+    if crate::privileges::are_dropped() {
+        return Err(
+            "[vrrp] needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW, which this process has not kept; \
+                    restart it with them"
+                .to_owned(),
+        );
+    }
     let program = std::env::current_exe().unwrap_or_else(|_| "evenkeel".into());
     Err(format!(
         "[vrrp] needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW; run `setcap cap_net_admin,cap_net_raw+ep {}`, or \

@@ -12,23 +12,37 @@ use tokio::sync::oneshot;
 
 use crate::balancer::Refused;
 use crate::options::Options;
-use crate::serve;
+use crate::source::load_file;
 use crate::start_error::StartError;
 use crate::started::Started;
 use crate::stop::Ending;
+use crate::{init, privileges, replace, serve};
 
-/// Runs a balancer as the whole process: returns when it was asked to stop and has stopped.
+/// Runs a balancer as the whole process: returns when it was asked to stop and has stopped. With `[privileges]`, the
+/// process must have no other threads yet.
 ///
 /// # Errors
 /// If it cannot start; see [`StartError`].
-pub fn run(config: Config, options: Options) -> Result<Ending, StartError> {
+pub fn run(config: Config, mut options: Options) -> Result<Ending, StartError> {
+    std::sync::LazyLock::force(&replace::PROGRAM);
+    privileges::confine(&config).map_err(StartError::Rights)?;
+    if let Some(Err(error)) =
+        options.file.as_ref().filter(|_| privileges::are_dropped()).map(|file| load_file(file))
+    {
+        options
+            .hints
+            .push(format!("with [privileges], reloads and upgrades will fail: {}", Refused::from(error)));
+    }
     let release_memory = options.release_memory;
     let running = Server::start_with(config, options)?;
     if let Some(release) = release_memory {
         // This thread has read the configuration, and only waits from now on.
         release();
     }
-    Ok(running.wait())
+    let ending = running.wait();
+    release_memory.iter().for_each(|release| release());
+    init::outlive();
+    Ok(ending)
 }
 
 /// Starts balancers. Several in one process are independent of each other.
@@ -53,6 +67,11 @@ impl Server {
     /// # Errors
     /// Like [`Server::start`].
     pub fn start_with(config: Config, options: Options) -> Result<Running, StartError> {
+        if config.privileges.is_some() && !privileges::are_dropped() {
+            return Err(StartError::Rights(
+                "[privileges] concerns the whole process; a library cannot apply it".into(),
+            ));
+        }
         let (started, serves) = sync_channel(1);
         let (alive, ended) = oneshot::channel::<()>();
         // The name shown by `top` and debuggers.

@@ -15,6 +15,7 @@ use evenkeel_net::rt::mpsc;
 use evenkeel_net::{BindError, BoundSocket, Queue, Tickets, Transport};
 use evenkeel_state::{LogWriter, Registry};
 use evenkeel_tunnel::{Roll, Switchboard, keep_roll};
+use evenkeel_vrrp::Programs;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -24,17 +25,21 @@ use crate::listeners::Listeners;
 use crate::logs::Logs;
 use crate::options::Options;
 use crate::pid_file::PidFile;
+use crate::predecessor::Predecessor;
+use crate::pulse::Pulse;
 use crate::release::Release;
 use crate::seed::seed;
 use crate::service::ServiceManager;
+use crate::sharing::Sharing;
 use crate::signals::{self, Asked};
+use crate::spot::Spot;
 use crate::start_error::StartError;
 use crate::started::Started;
 use crate::stop::{self, Ending};
 use crate::telemetry::Telemetry;
 use crate::tell::{StandardError, Teller};
-use crate::worker::{self, Agents, WorkerCommand};
-use crate::{certificates, control, descriptors, doctor, losses, memory, rights, watch};
+use crate::worker::{self, Agents, WorkerCommand, Workers};
+use crate::{certificates, control, descriptors, doctor, losses, memory, rights, watch, watchdog};
 
 /// How long start-up waits for the feeds of pools, and then for names to resolve. Names without an answer by then are marked unresolved, and
 /// served once they have one.
@@ -101,33 +106,17 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     let (asked, wishes) = if options.signals { signals::heed() } else { Default::default() };
     let manager = ServiceManager::new(options.service_manager);
     rights::check(&config).map_err(StartError::Rights)?;
-    let mut inherited = if options.takes_over {
-        Inherited::receive().map_err(StartError::Control)?
-    } else {
-        Inherited::default()
-    };
-    let (took_over, predecessor) = (std::mem::take(&mut inherited.routers), inherited.predecessor());
-    // Each worker has its own sockets, and none may be left without one.
-    let workers = inherited.workers().unwrap_or_else(|| worker_count(&config));
-    let (admin_socket, admin) = bind_admin(&config, inherited.admin.take())?.unzip();
+    let received = options.takes_over.then(Inherited::receive).transpose();
+    let (mut inherited, handover) = received.map_err(StartError::Inherited)?.unwrap_or_default();
+    let (admin_socket, mut admin) = bind_admin(&config, &mut inherited)?.unzip();
     let admin_copy = admin_socket.as_ref().map(|socket| socket.as_fd().try_clone_to_owned()).transpose();
     let admin_copy =
         admin.as_ref().map(|admin| admin.address.clone()).zip(admin_copy.map_err(StartError::Control)?);
-    let mut pid_file = options.pid_file.then(PidFile::default);
-    if let Some(file) = &mut pid_file {
-        file.stand_at(config.pid_file.as_deref())?;
-    }
-    let logs = Arc::new(Logs::start(&config, teller.clone()).await.map_err(StartError::Log)?);
-    let seed = seed();
-    let registry = Arc::new(Registry::new(workers, config, seed));
+    let (seed, places) = (seed(), places(options.file.as_deref()));
     let release = Arc::new(Release::new(options.release_memory));
-    let threads = start_workers(workers, &registry, seed, logs.access().as_ref(), &teller, &release);
-    let (senders, threads): (Vec<_>, _) = threads.map_err(StartError::Worker)?.into_iter().unzip();
-    let places = places(options.file.as_deref());
-    let listeners = Listeners::new(senders, inherited);
-    let owned = Owned { file: options.file, pid_file, admin: admin_copy };
-    let balancer = Balancer::new(Arc::clone(&registry), workers, listeners, owned, teller, logs);
-    let balancer = Arc::new(balancer);
+    let (balancer, workers, threads) =
+        assemble(config, &options, inherited, admin_copy, teller, seed, &release).await?;
+    let registry = Arc::clone(&balancer.registry);
 
     // First, since they may list names.
     let mut feeds = Feeds::new(Arc::clone(&registry), places);
@@ -136,6 +125,12 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     let mut discovery = Discovery::new(Arc::clone(&registry));
     tokio::spawn(balancer.teller.clone().tell_all(discovery.troubles()));
     discovery.resolve_once(FIRST_RESOLUTION).await;
+    let predecessor = match handover {
+        Some(from) => Some(Predecessor::ask(from, Arc::clone(&registry), workers.clone()).await),
+        None => None,
+    };
+    let predecessor = predecessor.transpose().map_err(StartError::Inherited)?;
+    let took_over = predecessor.as_ref().map(|one| one.routers.clone()).unwrap_or_default();
     balancer.listen().await.map_err(StartError::Listener)?;
     tokio::spawn(balancer.teller.clone().tell_events(Arc::clone(&registry)));
     tokio::spawn(memory::watch(Arc::clone(&balancer)));
@@ -145,11 +140,24 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     tokio::spawn(evenkeel_probe::run(registry, seed));
     tokio::spawn(discovery.run());
     tokio::spawn(feeds.run());
-    let routers = tokio::spawn(evenkeel_vrrp::run(Arc::clone(&balancer.registry), took_over));
+    let programs = Programs {
+        run: |words| Box::pin(evenkeel_probe::run_program(words)),
+        troubles: balancer.teller.troubles(),
+    };
+    let routers = tokio::spawn(evenkeel_vrrp::run(Arc::clone(&balancer.registry), programs, took_over));
     watch::while_wanted(&balancer).await;
     tokio::spawn(certificates::follow(Arc::clone(&balancer)));
     tokio::spawn(certificates::warn(Arc::clone(&balancer)));
     tokio::spawn(doctor::warn(Arc::clone(&balancer)));
+    // Before the admin API is served, whose counters must not fall behind those that the old process has shown.
+    if let Some(predecessor) = predecessor {
+        predecessor.relieve().await;
+    }
+    for worker in 0..balancer.workers {
+        workers.tell(worker, WorkerCommand::Receive).await;
+    }
+    admin.iter_mut().for_each(|admin| admin.is_left = admin.is_activated);
+    tokio::spawn(watchdog::watch(Arc::clone(&balancer), workers, manager, options.signals));
     let api = control::api(&balancer);
     let telemetry = Telemetry::start(&balancer, &api);
     if let Some(socket) = admin_socket {
@@ -161,10 +169,52 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
         serving.announce();
     }
     manager.ready();
-    if let Some(predecessor) = predecessor {
-        predecessor.relieve();
-    }
     Ok(serving)
+}
+
+/// Opens the files and starts the workers, which have no sockets yet. `admin`: a copy of the admin API's socket.
+async fn assemble(
+    config: Config,
+    options: &Options,
+    mut inherited: Inherited,
+    admin: Option<(BindAddr, OwnedFd)>,
+    teller: Teller,
+    seed: u64,
+    release: &Arc<Release>,
+) -> Result<(Arc<Balancer>, Workers, Vec<thread::JoinHandle<()>>), StartError> {
+    // Each worker has its own sockets, and none may be left without one.
+    let count = inherited.workers.unwrap_or_else(|| worker_count(&config));
+    warn_of_unused(&inherited, &config, &teller);
+    let mut pid_file = options.pid_file.then(PidFile::default);
+    if let Some(file) = &mut pid_file {
+        file.stand_at(config.pid_file.as_deref())?;
+    }
+    let logs = Arc::new(Logs::start(&config, teller.clone()).await.map_err(StartError::Log)?);
+    let registry = Arc::new(Registry::with_key(count, config, seed, inherited.cookie_key.take()));
+    let tickets = inherited.ticket_keys.take().map(Tickets::from).unwrap_or_default();
+    let pulses: Vec<Arc<Pulse>> = (0..count).map(|_| Arc::default()).collect();
+    let threads = start_workers(&pulses, &tickets, &registry, seed, logs.access().as_ref(), &teller, release);
+    let (senders, threads): (Vec<_>, _) = threads.map_err(StartError::Worker)?.into_iter().unzip();
+    let workers = Workers(senders.iter().map(mpsc::Sender::downgrade).zip(pulses).collect());
+    let sharing = Sharing::new(inherited.sync.take());
+    let owned = Owned { file: options.file.clone(), pid_file, admin, sharing, tickets };
+    let balancer = Balancer::new(registry, count, Listeners::new(senders, inherited), owned, teller, logs);
+    Ok((Arc::new(balancer), workers, threads))
+}
+
+/// Clients of a socket that nobody accepts from would wait forever.
+fn warn_of_unused(inherited: &Inherited, config: &Config, teller: &Teller) {
+    for activated in &inherited.activated {
+        let at = Spot { transport: activated.transport, address: activated.address.clone() };
+        let is_used = config.admin.as_ref().is_some_and(|admin| admin.bind == at.address)
+            || config.listeners.iter().any(|listener| Spot::all(listener).any(|spot| spot == at));
+        if !is_used {
+            teller.tell(&format!(
+                "systemd has passed a socket for {at}, but no listener has bind = \"{}\"",
+                at.address
+            ));
+        }
+    }
 }
 
 impl Serving {
@@ -188,6 +238,9 @@ impl Serving {
         let _ = (&mut self.routers).await;
         let grace = self.balancer.registry.snapshot().config.grace;
         let ending = stop::drain(&self.balancer, self.workers, grace, self.asked).await;
+        if let Some(successor) = self.balancer.successor.get() {
+            successor.finish().await;
+        }
         self.telemetry.finish().await;
         self.balancer.logs.finish();
         self.balancer.remove_pid_file();
@@ -244,26 +297,26 @@ fn worker_count(config: &Config) -> usize {
 type WorkerThread = (mpsc::Sender<WorkerCommand>, thread::JoinHandle<()>);
 
 fn start_workers(
-    count: usize,
+    pulses: &[Arc<Pulse>],
+    tickets: &Tickets,
     registry: &Arc<Registry>,
     seed: u64,
     log: Option<&LogWriter>,
     teller: &Teller,
     release: &Arc<Release>,
 ) -> std::io::Result<Vec<WorkerThread>> {
-    // Shared, so that any worker can resume a client's TLS session.
-    let tickets = Tickets::default();
+    let count = pulses.len();
     let (board, transfers) = Switchboard::new(count);
     let (roll, changes) = Roll::new();
     tokio::spawn(keep_roll(Arc::clone(registry), changes));
     let ids = (0..count).filter_map(|id| u16::try_from(id).ok()).map(WorkerId);
-    let start = |(id, transfers)| {
+    let start = |((id, transfers), pulse)| {
         let (teller, release) = (teller.clone(), Arc::clone(release));
         let (board, roll) = (board.clone(), roll.clone());
         let agents = Agents { board, transfers, roll, identity: AgentId(seed), workers: count };
-        worker::start(id, registry, seed, log.cloned(), teller, release, (tickets.clone(), agents))
+        worker::start(id, registry, seed, log.cloned(), teller, release, (tickets.clone(), agents, pulse))
     };
-    ids.zip(transfers).map(start).collect()
+    ids.zip(transfers).zip(pulses.iter().cloned()).map(start).collect()
 }
 
 /// The address of the admin API. If it is a unix socket, its file is removed on drop.
@@ -271,6 +324,8 @@ struct AdminSocket {
     address: BindAddr,
     /// Another process goes on with it.
     is_left: bool,
+    /// It belongs to the service manager.
+    is_activated: bool,
 }
 
 impl Drop for AdminSocket {
@@ -283,15 +338,22 @@ impl Drop for AdminSocket {
     }
 }
 
-/// `inherited`: the socket of the process before.
 fn bind_admin(
     config: &Config,
-    inherited: Option<(BindAddr, OwnedFd)>,
+    inherited: &mut Inherited,
 ) -> Result<Option<(BoundSocket, AdminSocket)>, StartError> {
+    let handed = inherited.admin.take();
     let Some(admin) = &config.admin else { return Ok(None) };
-    if let Some((address, socket)) = inherited.filter(|(address, _)| *address == admin.bind) {
-        let socket = BoundSocket::handed(Transport::Stream, &address, socket);
-        return Ok(Some((socket, AdminSocket { address, is_left: false })));
+    let activated = inherited.activated(&Spot { transport: Transport::Stream, address: admin.bind.clone() });
+    let handed = match activated {
+        Some(socket) => Some(socket.as_fd().try_clone_to_owned().map_err(StartError::Inherited)?),
+        None => handed.filter(|(address, _)| *address == admin.bind).map(|(_, socket)| socket),
+    };
+    if let Some(socket) = handed {
+        // If this process fails to start, the other one still needs its file.
+        let at =
+            AdminSocket { address: admin.bind.clone(), is_left: true, is_activated: activated.is_some() };
+        return Ok(Some((BoundSocket::handed(Transport::Stream, &admin.bind, socket), at)));
     }
     let bound = evenkeel_net::bind_guarded(&admin.bind, admin.mode.bits());
     let (mut sockets, address) = bound.map_err(StartError::Admin)?;
@@ -299,7 +361,7 @@ fn bind_admin(
     let Some(socket) = sockets.pop() else { return Ok(None) };
     let listening = socket.listen(Queue { backlog: ADMIN_BACKLOG, defer: false });
     listening.map_err(|source| StartError::Admin(BindError { address: address.clone(), source }))?;
-    Ok(Some((socket, AdminSocket { address, is_left: false })))
+    Ok(Some((socket, AdminSocket { address, is_left: false, is_activated: false })))
 }
 
 /// The admin address in the form that `--api` takes.

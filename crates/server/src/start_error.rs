@@ -25,6 +25,8 @@ pub enum StartError {
     Log(LogError),
     /// The thread of the control side, or its runtime, cannot start.
     Control(io::Error),
+    /// The sockets of the process before, or of the service manager, cannot be used.
+    Inherited(io::Error),
     /// The process lacks a right that the configuration needs; says which, and what to do.
     Rights(String),
     /// A data worker cannot start.
@@ -45,6 +47,9 @@ impl fmt::Display for StartError {
             }
             Self::Log(error) => error.fmt(f),
             Self::Control(error) => write!(f, "cannot start the control runtime: {error}"),
+            Self::Inherited(error) => {
+                write!(f, "cannot use the sockets that were passed to this process: {error}")
+            }
             Self::Rights(missing) => f.write_str(missing),
             Self::Worker(error) => write!(f, "cannot start the data workers: {error}"),
             Self::Defect => f.write_str("a bug in Evenkeel; please report it with the messages above"),

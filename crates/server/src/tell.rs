@@ -147,6 +147,13 @@ impl Teller {
         told.send(style.line(level, message, fields));
     }
 
+    /// A channel whose lines become warnings.
+    pub(crate) fn troubles(&self) -> mpsc::Sender<String> {
+        let (sender, troubles) = mpsc::channel(WAITING_LINES);
+        tokio::spawn(self.clone().tell_all(troubles));
+        sender
+    }
+
     /// Reports problems found by other parts.
     pub(crate) async fn tell_all(self, mut troubles: mpsc::Receiver<String>) {
         while let Some(trouble) = troubles.recv().await {

@@ -8,19 +8,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_base::{AgentId, ListenerName, WorkerId};
+use evenkeel_base::{AgentId, BindAddr, ListenerName, WorkerId};
 use evenkeel_net::datagram::DatagramListener;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{BoundSocket, Buffers, Drain, Listener, Queue, Tickets, Transport};
 use evenkeel_state::{LogBatch, LogWriter, Registry, Worker};
 use evenkeel_tunnel::{Roll, Switchboard, Transfers};
-use evenkeel_udp::{Closing, Door};
+use evenkeel_udp::{Closing, Door, MovedSocket};
+use tokio::sync::{oneshot, watch};
 
 use crate::accept::Shared;
 use crate::known::{Accepting, Known, Receiving};
 use crate::outposts::Outposts;
+use crate::pulse::Pulse;
 use crate::release::Release;
 use crate::spot::Spot;
+use crate::successor::{ForListener, Successor};
 use crate::tell::Teller;
 
 /// A command to a worker. If the channel closes, the worker cuts its remaining connections and ends.
@@ -52,12 +55,50 @@ pub(crate) enum WorkerCommand {
     /// Use another access log, or none.
     Log(Option<LogWriter>),
     /// Answer with a copy of each listening socket, for a process that takes over.
-    Share(mpsc::Sender<(Spot, OwnedFd)>),
-    /// Accept no more clients, let connections finish, then end.
-    Drain {
-        /// Another process goes on with the sockets.
-        is_replaced: bool,
-    },
+    Share(Reply<OwnedFd>),
+    /// Receive no more datagrams, and answer with the flows.
+    LeaveFlows(Reply<MovedSocket>),
+    /// Go on with flows of the process before.
+    ResumeFlows(Spot, MovedSocket),
+    /// There are no more such flows: begin to receive datagrams.
+    Receive,
+    /// Go on with an idle connection of the process before.
+    Resume(ListenerName, OwnedFd),
+    /// Also accept from this socket of a stalled worker, until the channel closes.
+    Cover(BindAddr, OwnedFd, watch::Receiver<()>),
+    /// Accept no more clients, let connections finish, then end. Another process may go on with the sockets.
+    Drain(Option<Arc<Successor>>),
+}
+
+/// A worker's answer: things by the address that they belong to.
+pub(crate) type Reply<T> = oneshot::Sender<Vec<(Spot, T)>>;
+
+/// All workers, without keeping them from ending.
+#[derive(Debug, Clone)]
+pub(crate) struct Workers(pub(crate) Vec<(mpsc::WeakSender<WorkerCommand>, Arc<Pulse>)>);
+
+impl Workers {
+    pub(crate) fn pulses(&self) -> impl Iterator<Item = &Pulse> {
+        self.0.iter().map(|(_, pulse)| &**pulse)
+    }
+
+    pub(crate) async fn tell(&self, worker: usize, command: WorkerCommand) {
+        if let Some(commands) = self.0.get(worker).and_then(|(commands, _)| commands.upgrade()) {
+            let _ = commands.send(command).await;
+        }
+    }
+
+    /// Lets all others accept the clients of a worker, also those that wait already, until the result is dropped.
+    pub(crate) fn cover(&self, stalled: usize) -> watch::Sender<()> {
+        let covered = watch::Sender::new(());
+        let others = self.0.iter().enumerate().filter(|(worker, _)| *worker != stalled);
+        for commands in others.filter_map(|(_, (commands, _))| commands.upgrade()) {
+            for (at, socket) in self.0[stalled].1.sockets() {
+                let _ = commands.try_send(WorkerCommand::Cover(at, socket, covered.subscribe()));
+            }
+        }
+        covered
+    }
 }
 
 /// A socket for one worker.
@@ -93,7 +134,7 @@ pub(crate) fn start(
     log: Option<LogWriter>,
     teller: Teller,
     release: Arc<Release>,
-    (tickets, agents): (Tickets, Agents),
+    (tickets, agents, pulse): (Tickets, Agents, Arc<Pulse>),
 ) -> std::io::Result<(mpsc::Sender<WorkerCommand>, std::thread::JoinHandle<()>)> {
     let (sender, commands) = mpsc::channel(COMMANDS);
     let registry = Arc::clone(registry);
@@ -104,7 +145,9 @@ pub(crate) fn start(
             let tunnel = evenkeel_tunnel::Plane::new(id, buffers.clone(), agents.board, agents.roll);
             let transferring = rt::spawn_local(tunnel.transfer(agents.transfers));
             let shared = Rc::new(Shared::new(worker, release, tickets, tunnel, buffers));
-            work(shared, commands, &teller, (agents.identity, agents.workers)).await;
+            let working =
+                work(shared, commands, &teller, Arc::clone(&pulse), (agents.identity, agents.workers));
+            rt::either(pulse.beat(), working).await;
             transferring.abort();
         });
         if let Err(error) = result {
@@ -118,11 +161,12 @@ async fn work(
     shared: Rc<Shared>,
     mut commands: mpsc::Receiver<WorkerCommand>,
     teller: &Teller,
+    pulse: Arc<Pulse>,
     (identity, workers): (AgentId, usize),
 ) {
     let ticker = rt::spawn_local(tick(Rc::clone(&shared)));
     let outposts = Outposts::new(Rc::clone(&shared), teller.clone(), identity, workers);
-    let mut serving = Serving::new(Rc::clone(&shared), outposts);
+    let mut serving = Serving::new(Rc::clone(&shared), outposts, pulse);
     while let Some(command) = commands.recv().await {
         match command {
             WorkerCommand::Serve { name, queue, at, socket: None } => serving.give(&at, &name, queue),
@@ -135,15 +179,26 @@ async fn work(
             WorkerCommand::Remove { name } => serving.remove(&name),
             WorkerCommand::Connect(names) => serving.connect(&names),
             WorkerCommand::Log(writer) => shared.worker.log.switch(writer),
-            WorkerCommand::Share(reply) => {
-                for copy in serving.share() {
-                    let _ = reply.send(copy).await;
+            WorkerCommand::Share(reply) => drop(reply.send(serving.share())),
+            WorkerCommand::LeaveFlows(reply) => drop(reply.send(serving.leave_flows().await)),
+            WorkerCommand::ResumeFlows(at, moved) => {
+                if let Some(receiving) = serving.receiving.get(&at) {
+                    receiving.door.resume(moved);
                 }
             }
-            WorkerCommand::Drain { is_replaced } => {
-                serving.stop(is_replaced);
+            WorkerCommand::Receive => shared.receives.start(),
+            WorkerCommand::Resume(name, socket) => serving.resume(&name, socket),
+            WorkerCommand::Cover(at, socket, until) => shared.cover(&at, socket, until),
+            WorkerCommand::Drain(successor) => {
+                serving.stop(successor.as_ref());
                 // Until all connections end, or the control side gives up and closes the channel.
-                let dropped = async { while commands.recv().await.is_some() {} };
+                let dropped = async {
+                    while let Some(command) = commands.recv().await {
+                        if let WorkerCommand::Resume(name, socket) = command {
+                            serving.resume(&name, socket);
+                        }
+                    }
+                };
                 rt::either(shared.all_closed(), dropped).await;
                 break;
             }
@@ -168,11 +223,12 @@ struct Serving {
     /// For UDP. Those for TCP are in `shared.doors`.
     receiving: HashMap<Spot, Rc<Receiving>>,
     outposts: Outposts,
+    pulse: Arc<Pulse>,
 }
 
 impl Serving {
-    fn new(shared: Rc<Shared>, outposts: Outposts) -> Self {
-        Self { shared, listeners: HashMap::new(), receiving: HashMap::new(), outposts }
+    fn new(shared: Rc<Shared>, outposts: Outposts, pulse: Arc<Pulse>) -> Self {
+        Self { shared, listeners: HashMap::new(), receiving: HashMap::new(), outposts, pulse }
     }
 
     fn connect(&mut self, names: &[ListenerName]) {
@@ -199,6 +255,7 @@ impl Serving {
             return Ok(());
         }
         let socket = Listener::serve(opened.socket)?;
+        self.pulse.accepts(at.address.clone(), socket.handle());
         let accepting = Rc::new(Accepting { socket, stop: Drain::default(), listener });
         self.shared.doors.insert(at.address.clone(), Rc::clone(&accepting));
         self.shared.accept(accepting, opened.open);
@@ -210,7 +267,9 @@ impl Serving {
         if let Some(receiving) = self.receiving.get(at) {
             receiving.listener.replace(listener);
             receiving.door.give(name.clone());
-        } else if let Some(accepting) = self.shared.doors.get(&at.address) {
+        } else if let Some(accepting) =
+            self.shared.doors.get(&at.address).filter(|_| at.transport == Transport::Stream)
+        {
             accepting.listener.replace(listener);
             // If the kernel refuses to change the queue, it stays as it is.
             let _ = accepting.socket.set_queue(queue);
@@ -234,6 +293,20 @@ impl Serving {
         streams.chain(datagrams).collect()
     }
 
+    async fn leave_flows(&mut self) -> Vec<(Spot, MovedSocket)> {
+        let mut all = Vec::new();
+        for (at, receiving) in self.receiving.drain() {
+            all.extend(receiving.door.hand_over().await.into_iter().map(|moved| (at.clone(), moved)));
+        }
+        all
+    }
+
+    fn resume(&self, name: &ListenerName, socket: OwnedFd) {
+        if let Some(listener) = self.listeners.get(name) {
+            self.shared.resume(listener, socket);
+        }
+    }
+
     fn remove(&mut self, name: &ListenerName) {
         if let Some(gone) = self.listeners.remove(name) {
             gone.connections.start();
@@ -241,10 +314,17 @@ impl Serving {
     }
 
     /// Accepts no more clients, and tells the connections to finish.
-    fn stop(&mut self, is_replaced: bool) {
+    fn stop(&mut self, successor: Option<&Arc<Successor>>) {
         self.shared.doors.take_all().iter().for_each(|accepting| accepting.stop.start());
-        let closing = if is_replaced { Closing::Replaced } else { Closing::Quietly };
+        let closing = if successor.is_some() { Closing::Replaced } else { Closing::Quietly };
         self.receiving.drain().for_each(|(_, receiving)| receiving.door.close(closing));
-        self.listeners.values().for_each(|listener| listener.connections.start());
+        for (name, Known { connections, .. }) in self.listeners.iter().map(|(name, known)| (name, &**known)) {
+            match successor {
+                Some(next) => {
+                    connections.start_for(ForListener(Arc::clone(next), self.shared.worker.id, name.clone()));
+                }
+                None => connections.start(),
+            }
+        }
     }
 }

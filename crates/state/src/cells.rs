@@ -3,11 +3,15 @@
 //! Each cell belongs to one worker, which increments with a plain load and store, no locked instruction.
 //! Readers sum over the workers; a sum may lag by the latest increments, but never decreases.
 
+mod named;
+
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use evenkeel_base::Reason;
 use evenkeel_config::Cipher;
+
+pub(crate) use named::Named;
 
 /// Keeps its content on its own cache lines. 128 bytes, since CPUs prefetch lines in pairs.
 #[derive(Debug, Default)]

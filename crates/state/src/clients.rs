@@ -3,12 +3,12 @@
 //! A client's connections may land on any worker, so the table is shared. With 64 shards, two workers rarely
 //! meet; the lock is held for one look-up, never across an await.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_base::{SplitMix64, TargetId};
-use evenkeel_flow::{ClientKey, ClientTable, Remembered};
+use evenkeel_flow::{ClientKey, ClientTable, Remembered, Sighting};
 
 const SHARDS: usize = 64;
 
@@ -61,6 +61,25 @@ impl ClientTables {
         self.shard(ip).remember(ClientKey::from(ip), target, now);
     }
 
+    /// See [`ClientTable::sightings`]; shard by shard, each when it is asked for.
+    pub fn sightings(
+        &self,
+        since: Option<Duration>,
+        now: Duration,
+    ) -> impl Iterator<Item = Vec<Sighting>> + Send {
+        self.shards.iter().map(move |shard| lock(shard).sightings(since, now))
+    }
+
+    /// Adopts what another process has seen, unless something newer is known.
+    pub fn learn(&self, sighting: Sighting, now: Duration) {
+        self.shard(sighting.client.into()).learn(sighting, now);
+    }
+
+    /// Where another process has sent a client, unless it has been seen here since.
+    pub fn learned(&self, ip: IpAddr, now: Duration) -> Option<TargetId> {
+        self.shard(ip).learned(ClientKey::from(ip), now)
+    }
+
     pub(crate) fn remove_target(&self, target: TargetId) {
         for shard in &self.shards {
             lock(shard).remove_target(target);
@@ -98,6 +117,11 @@ impl ClientTables {
         all.truncate(n);
         all
     }
+}
+
+/// What a client table knows a flow by: an address that belongs to nobody (RFC 4193), the same on all machines.
+pub fn flow_alias(client: SocketAddr) -> IpAddr {
+    IpAddr::V6(((0xfc_u128 << 120) | u128::from(evenkeel_balance::hash_ip_port(client))).into())
 }
 
 fn shard_capacity(capacity: u32) -> u32 {

@@ -78,6 +78,8 @@ pub(crate) enum Command<'c> {
     Discovered { pool: &'c str, targets: Vec<evenkeel_config::Target> },
     /// These are all agents of some endpoints now.
     Registered(Vec<(PoolName, Vec<evenkeel_config::Target>)>),
+    /// Agents of these endpoints are about to connect: requests wait for them.
+    Expect(&'c [PoolName]),
     /// Outcomes of probes or traffic, for targets of one pool.
     Judge { pool: &'c str, outcomes: &'c [(TargetId, Outcome)] },
     /// A target of this pool has served its first client.
@@ -309,6 +311,7 @@ impl Ledger {
             Command::Edit { pool, address, edit } => self.edit(pool, address, edit, now)?,
             Command::Discovered { pool, targets } => self.discovered(pool, targets, now),
             Command::Registered(endpoints) => self.registered(endpoints, now),
+            Command::Expect(endpoints) => self.expect_agents(endpoints, now),
             Command::Judge { pool, outcomes } => self.judge(pool, outcomes, now),
             Command::Prove { pool } => {
                 if let Some(state) = self.pools.get_mut(pool) {

@@ -9,6 +9,7 @@
 mod access_log;
 mod admit;
 mod atomic;
+mod carry;
 mod cells;
 mod choose;
 mod clients;
@@ -39,6 +40,7 @@ mod target;
 mod tests;
 mod throttle;
 mod tokens;
+mod vitals;
 mod way;
 mod worker;
 
@@ -49,7 +51,7 @@ pub use cells::{
     Totals,
 };
 pub use choose::{Bond, Caller, ChosenBy, MAX_TRIES, Tried};
-pub use clients::{ClientTables, RememberedClient};
+pub use clients::{ClientTables, RememberedClient, flow_alias};
 pub use clock::uptime;
 pub use connections::{ConnectionCell, ConnectionId, ConnectionView, Connections, LiveConnection};
 pub use connections::{FlowCommand, FlowReport, FlowRequest, FlowTables};
@@ -76,4 +78,5 @@ pub use snapshot::{ListenerLive, ListenerView, Published, Snapshot};
 pub use spans::{SpanBatch, Spans};
 pub use target::{Fault, Listing, Stale, Standing, Target, TargetLive};
 pub use tokens::{Bearer, KeySet, Tokens};
+pub use vitals::Vitals;
 pub use worker::{HeldPool, MEMORY_FULL_PERCENT, View, Worker};

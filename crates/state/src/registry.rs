@@ -13,6 +13,7 @@ use evenkeel_base::{PoolName, Reason, TargetAddr, TargetId};
 use evenkeel_config::edit::TargetEdit;
 use evenkeel_config::{Change, Config, Expiry};
 use evenkeel_health::Outcome;
+use evenkeel_pki::TokenKey;
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::clock::uptime;
@@ -26,6 +27,7 @@ use crate::snapshot::{Published, Snapshot};
 use crate::spans::Spans;
 use crate::target::{Fault, Stale};
 use crate::tokens::KeySet;
+use crate::vitals::Vitals;
 
 /// Capacity for outcomes from the planes. If it is full, later failures report the same again.
 const SIGNALS: usize = 1024;
@@ -43,13 +45,21 @@ pub struct Registry {
     deferred: Notify,
     ledger: Mutex<Ledger>,
     changing: tokio::sync::Mutex<()>,
+    own_key: TokenKey,
+    vitals: Vitals,
 }
 
 impl Registry {
     /// A registry for `workers` data workers that has adopted this configuration.
     pub fn new(workers: usize, config: Config, seed: u64) -> Self {
+        Self::with_key(workers, config, seed, None)
+    }
+
+    /// The same, with the [`Registry::own_key`] of an earlier one, whose cookies stay valid.
+    pub fn with_key(workers: usize, config: Config, seed: u64, key: Option<TokenKey>) -> Self {
+        let own_key = key.unwrap_or_else(own_key);
         let (signals, received) = mpsc::channel(SIGNALS);
-        let ledger = Ledger::new(workers, config, seed, signals, own_key(), uptime());
+        let ledger = Ledger::new(workers, config, seed, signals, own_key.clone(), uptime());
         Self {
             published: Arc::new(Published::new(Arc::clone(ledger.last()))),
             events: Arc::new(Events::new()),
@@ -61,7 +71,19 @@ impl Registry {
             deferred: Notify::new(),
             ledger: Mutex::new(ledger),
             changing: tokio::sync::Mutex::default(),
+            own_key,
+            vitals: Vitals::default(),
         }
+    }
+
+    /// What cookies are signed with if no secret is configured.
+    pub fn own_key(&self) -> &TokenKey {
+        &self.own_key
+    }
+
+    /// How workers and the sharing of client tables are doing.
+    pub fn vitals(&self) -> &Vitals {
+        &self.vitals
     }
 
     /// What the planes read.
@@ -196,6 +218,11 @@ impl Registry {
             self.events.emit(EventKind::Keys { source: source.to_owned(), fault: what }, reason);
         }
         is_new
+    }
+
+    /// Lets requests for these endpoints wait for agents, and publishes all pending changes.
+    pub(crate) fn expect_agents(&self, endpoints: &[PoolName]) {
+        let _ = self.change(Command::Expect(endpoints), Origin::Operator);
     }
 
     /// Handles a report from a plane.

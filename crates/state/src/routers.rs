@@ -42,7 +42,7 @@ pub struct RouterStatus {
     pub reason: Option<Reason>,
     /// The priority that it tells others.
     pub priority: u8,
-    /// What keeps it from taking part.
+    /// What keeps it from taking part, or makes it unfit.
     pub fault: Option<String>,
     /// The machine heard last, with its priority.
     pub peer: Option<(IpAddr, u8)>,

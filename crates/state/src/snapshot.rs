@@ -104,6 +104,8 @@ pub struct ListenerLive {
     cells: Box<[Padded<ListenerCell>]>,
     log_dropped: AtomicU64,
     neighbours: OnceLock<ClientTables>,
+    /// What earlier processes have counted.
+    pub(crate) inherited: OnceLock<Box<ListenerCell>>,
 }
 
 /// How many addresses a listener remembers for flows by address, and for how long: as many as a pool does by
@@ -118,11 +120,13 @@ impl ListenerLive {
             cells: (0..workers).map(|_| Padded::default()).collect(),
             log_dropped: AtomicU64::new(0),
             neighbours: OnceLock::new(),
+            inherited: OnceLock::new(),
         }
     }
 
     /// Where the flows of each client's address go (UDP, `flow = "client-address"`). Shared by all workers, as
-    /// each of them gets some of an address's ports. `seed` must not be known to clients.
+    /// each of them gets some of an address's ports. With `[sync]`, also where each single flow goes.
+    /// `seed` must not be known to clients.
     pub fn neighbours(&self, seed: impl FnOnce() -> u64) -> &ClientTables {
         self.neighbours.get_or_init(|| ClientTables::new(NEIGHBOURS, NEIGHBOURS_TTL, seed()))
     }
@@ -133,9 +137,14 @@ impl ListenerLive {
         &self.cells[usize::from(worker.0)]
     }
 
-    /// Every worker's cell, to be summed.
+    /// Every worker's cell, and that of earlier processes, to be summed.
     pub fn cells(&self) -> impl Iterator<Item = &ListenerCell> {
-        self.cells.iter().map(|cell| &cell.0)
+        self.cells.iter().map(|cell| &cell.0).chain(self.inherited.get().map(Box::as_ref))
+    }
+
+    /// How many workers count.
+    pub fn workers(&self) -> usize {
+        self.cells.len()
     }
 
     /// Takes one of `max` places, to be given back with [`ListenerLive::leave`]. `false` if there is none.

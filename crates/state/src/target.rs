@@ -1,8 +1,8 @@
 //! A target as the planes see it.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
@@ -236,6 +236,8 @@ pub struct TargetLive {
     proof: AtomicU8,
     fault: ArcSwapOption<Fault>,
     cells: Box<[Padded<TargetCell>]>,
+    /// What earlier processes have counted. It is shown, but the target is not judged by it.
+    pub(crate) inherited: OnceLock<Box<TargetCell>>,
 }
 
 impl TargetLive {
@@ -250,6 +252,7 @@ impl TargetLive {
             latency: KnownLatency::default(),
             proof: AtomicU8::new(UNPROVED),
             fault: ArcSwapOption::empty(),
+            inherited: OnceLock::new(),
             cells: (0..workers).map(|_| Padded::default()).collect(),
         }
     }
@@ -306,7 +309,11 @@ impl TargetLive {
 
     /// Sums over all workers.
     pub fn totals(&self) -> Totals {
-        Totals::of(self.cells.iter().map(|cell| &cell.0))
+        Totals::of(self.cells())
+    }
+
+    pub(crate) fn cells(&self) -> impl Iterator<Item = &TargetCell> {
+        self.cells.iter().map(|cell| &cell.0).chain(self.inherited.get().map(Box::as_ref))
     }
 
     /// Answers by class, and tries without an answer, summed over all workers: what a target is judged by. A

@@ -21,6 +21,8 @@ use crate::here::Here;
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an agent has to close the connection after it was told to leave.
 const PARTING: Duration = Duration::from_secs(1);
+/// How long an agent serves both processes in an upgrade: longer than clients have for their last requests to the old one.
+const OVERLAP: Duration = Duration::from_secs(6);
 /// How often transferred bytes are counted.
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -113,6 +115,11 @@ impl Served {
         let leaving = async {
             // Either side may begin.
             rt::either(drain.started(), tunnel.retired()).await;
+            if drain.has_successor() && greeting.agent.is_some() {
+                // Agents of ours make their next connection at once, and go on serving this one.
+                tunnel.go_away(GoAway::Normal);
+                rt::timeout(OVERLAP, tunnel.retired()).await;
+            }
             enrolled.leave().await;
             // Whoever has chosen this agent just before still finds it.
             rt::sleep(LOOK).await;

@@ -6,6 +6,18 @@ use std::os::fd::OwnedFd;
 use evenkeel_base::ListenerName;
 use evenkeel_net::Drain;
 use evenkeel_net::datagram::DatagramListener;
+use evenkeel_net::rt::mpsc;
+
+/// A socket towards targets with its flows, on their way to another process.
+#[derive(Debug)]
+pub struct MovedSocket {
+    /// The socket.
+    pub socket: OwnedFd,
+    /// Its number among those with its local address.
+    pub number: u32,
+    /// A line of less than 250 bytes for each flow.
+    pub flows: Vec<String>,
+}
 
 /// A socket that receives for a listener.
 #[derive(Debug)]
@@ -16,6 +28,10 @@ pub struct Door {
     is_given: Cell<bool>,
     pub(crate) ending: Drain,
     closing: Cell<Closing>,
+    /// The flows of the process before, until they are served.
+    pub(crate) arriving: RefCell<Vec<MovedSocket>>,
+    /// Who wants the flows for the next process.
+    pub(crate) leaving: RefCell<Option<mpsc::Sender<Vec<MovedSocket>>>>,
 }
 
 /// How a socket closes. In each case, it begins no more flows.
@@ -34,8 +50,16 @@ pub enum Closing {
 impl Door {
     /// A socket of this listener.
     pub fn new(socket: DatagramListener, listener: ListenerName) -> Self {
-        let (ending, closing) = Default::default();
-        Self { socket, listener: RefCell::new(listener), is_given: Cell::new(true), ending, closing }
+        let (ending, closing, arriving, leaving) = Default::default();
+        Self {
+            socket,
+            listener: RefCell::new(listener),
+            is_given: Cell::new(true),
+            ending,
+            closing,
+            arriving,
+            leaving,
+        }
     }
 
     /// From now on it receives for this listener. Its flows stay.
@@ -48,6 +72,19 @@ impl Door {
     pub fn close(&self, closing: Closing) {
         self.closing.set(closing);
         self.ending.start();
+    }
+
+    /// Goes on with flows of the process before. Call it before the socket is served.
+    pub fn resume(&self, moved: MovedSocket) {
+        self.arriving.borrow_mut().push(moved);
+    }
+
+    /// Closes it, and returns the flows that another process can go on with.
+    pub async fn hand_over(&self) -> Vec<MovedSocket> {
+        let (sender, mut moved) = mpsc::channel(1);
+        self.leaving.replace(Some(sender));
+        self.close(Closing::Replaced);
+        moved.recv().await.unwrap_or_default()
     }
 
     /// A second descriptor of the socket, for another process.

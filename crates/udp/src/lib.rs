@@ -11,6 +11,7 @@ mod commands;
 mod door;
 mod flow;
 mod headers;
+mod moves;
 mod plane;
 mod proxied;
 mod questions;
@@ -18,6 +19,6 @@ mod responding;
 mod serving;
 mod upstream;
 
-pub use door::{Closing, Door};
+pub use door::{Closing, Door, MovedSocket};
 pub use plane::Plane;
 pub use serving::Responder;

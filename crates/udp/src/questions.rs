@@ -10,7 +10,7 @@ use evenkeel_config::{FlowBy, OnDown};
 use evenkeel_flow::{FlowId, FlowKey, FlowTerms, Peer};
 use evenkeel_net::datagram::{Arrived, Batch, Parcel, is_ours};
 use evenkeel_net::detour;
-use evenkeel_state::{Lease, Search};
+use evenkeel_state::{Lease, Search, flow_alias};
 
 use crate::door::Closing;
 use crate::flow::{Held, Tie};
@@ -113,7 +113,7 @@ impl Serving {
     }
 
     /// Whether a client may begin a flow; `from` is the client, or its proxy.
-    fn admit(&self, from: SocketAddr, client: SocketAddr) -> Result<(), Reason> {
+    pub(crate) fn admit(&self, from: SocketAddr, client: SocketAddr) -> Result<(), Reason> {
         self.screen(from, client)?;
         if self.ending.is_draining() {
             Err(Reason::Draining)
@@ -150,6 +150,12 @@ impl Serving {
         let neighbours = is_by_address.then(|| view.live.neighbours(|| self.worker.random()));
         match refused_by {
             Some((lease, reason)) => search.replaces(lease, reason),
+            None if self.is_shared => {
+                // Only for a flow that comes from another machine: one that has ended here is balanced anew.
+                let shared = view.live.neighbours(|| self.worker.random());
+                let known = shared.learned(flow_alias(client), evenkeel_state::uptime());
+                known.into_iter().for_each(|target| search.prefer(target));
+            }
             None => {
                 let known = neighbours.and_then(|all| all.look_up(client.ip(), evenkeel_state::uptime()));
                 known.into_iter().for_each(|known| search.prefer(known.target));
@@ -160,17 +166,19 @@ impl Serving {
         Ok(lease)
     }
 
-    /// With `flow = "client-address"`, sends the client's other flows to the same target.
-    fn remember(&self, client: SocketAddr, target: TargetId) {
-        if self.settings.flow == FlowBy::ClientAddress
+    /// With `flow = "client-address"`, sends the client's other flows to the same target. With `[sync]`, lets other
+    /// machines know.
+    pub(crate) fn remember(&self, client: SocketAddr, target: TargetId) {
+        if (self.is_shared || self.settings.flow == FlowBy::ClientAddress)
             && let Some(view) = &self.view
         {
             let neighbours = view.live.neighbours(|| self.worker.random());
-            neighbours.remember(client.ip(), target, evenkeel_state::uptime());
+            let known_as = if self.is_shared { flow_alias(client) } else { client.ip() };
+            neighbours.remember(known_as, target, evenkeel_state::uptime());
         }
     }
 
-    fn begin(&mut self, key: FlowKey, lease: Lease, now: Duration) -> Result<FlowId, Reason> {
+    pub(crate) fn begin(&mut self, key: FlowKey, lease: Lease, now: Duration) -> Result<FlowId, Reason> {
         let peer = self.upstream.peer(lease.destination()).ok_or_else(|| {
             lease.failed(Reason::NotResolved);
             Reason::NotResolved

@@ -60,6 +60,8 @@ pub(crate) struct Serving {
     pub(crate) dropped: u32,
     /// The kernel had no memory for the last attempt to receive.
     pub(crate) is_starved: bool,
+    /// Other machines are told where flows go.
+    pub(crate) is_shared: bool,
     /// What is counted as open in the metrics.
     sockets: usize,
 }
@@ -107,6 +109,7 @@ impl Serving {
             settled: Duration::ZERO,
             dropped: 0,
             is_starved: false,
+            is_shared: false,
             sockets: 0,
             door,
         };
@@ -118,6 +121,7 @@ impl Serving {
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, batch: &mut Batch) -> Poll<()> {
         self.renew();
         self.ending.wake_me(cx);
+        self.move_flows();
         let mut rounds = ROUNDS;
         loop {
             let questions = self.poll_questions(cx, batch);
@@ -202,6 +206,9 @@ impl Serving {
         let splits = flow == FlowBy::Datagram || has_header || view.config.proxies.is_some();
         self.settings = Settings { flow, on_down, proxy_header, splits, max_sockets };
         self.flows.set_terms(FlowTerms { idle: idle_timeout, answers, sockets: max_sockets });
+        // Other flows are over before anybody could hear of them.
+        let lasts = flow == FlowBy::Client && answers.unwrap_or(0) == 0;
+        self.is_shared = lasts && self.worker.config().sync.is_some();
     }
 
     /// Ends quiet flows, and closes sockets that nobody needs any more.

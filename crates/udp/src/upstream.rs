@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::fd::OwnedFd;
 use std::task::{Context, Poll};
 
 use evenkeel_base::Destination;
@@ -55,7 +56,16 @@ impl Upstream {
     }
 
     /// Makes sure that a socket is open.
-    pub(crate) fn ensure(&mut self, (group, number): SocketNumber) -> io::Result<()> {
+    pub(crate) fn ensure(&mut self, socket: SocketNumber) -> io::Result<()> {
+        self.ensure_with(socket, None)
+    }
+
+    /// The same, by the socket of another process if there is one.
+    pub(crate) fn ensure_with(
+        &mut self,
+        (group, number): SocketNumber,
+        handed: Option<OwnedFd>,
+    ) -> io::Result<()> {
         let group_sockets = &mut self.groups[usize::from(group)];
         let index = number as usize;
         if group_sockets.sockets.len() <= index {
@@ -63,7 +73,10 @@ impl Upstream {
         }
         if group_sockets.sockets[index].is_none() {
             let event = u64::from(group) << 32 | u64::from(number);
-            let socket = self.all.open(group_sockets.source, event)?;
+            let socket = match handed {
+                Some(handed) => self.all.watch(handed, group_sockets.source, event)?,
+                None => self.all.open(group_sockets.source, event)?,
+            };
             if group_sockets.is_transparent {
                 socket.make_transparent()?;
             }
@@ -75,6 +88,13 @@ impl Upstream {
 
     pub(crate) fn socket(&self, (group, number): SocketNumber) -> Option<&TargetSocket> {
         self.groups.get(usize::from(group))?.sockets.get(number as usize)?.as_ref()
+    }
+
+    /// Takes a socket out, for another process.
+    pub(crate) fn release(&mut self, (group, number): SocketNumber) -> Option<OwnedFd> {
+        let socket = self.groups.get_mut(usize::from(group))?.sockets.get_mut(number as usize)?.take()?;
+        self.open -= 1;
+        Some(self.all.release(socket))
     }
 
     /// Closes sockets that are no longer needed. `needed`: how many a group needs.

@@ -2,14 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use crate::advert::{CHECKSUM_AT, PROTOCOL};
 use crate::checksum::{Sum, pseudo_header};
 
 type Mac = [u8; 6];
 
 const BROADCAST: Mac = [0xff; 6];
-/// Ethernet's address for `ff02::1`, all nodes.
-const ALL_NODES: Mac = [0x33, 0x33, 0, 0, 0, 1];
 const ARP: [u8; 2] = [0x08, 0x06];
+const IPV4: [u8; 2] = [0x08, 0x00];
 const IPV6: [u8; 2] = [0x86, 0xdd];
 const ICMPV6: u8 = 58;
 /// Receivers ignore what has passed a router.
@@ -21,6 +21,26 @@ pub(crate) fn announcement(address: IpAddr, mac: Mac) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => arp(address, mac),
         IpAddr::V6(address) => neighbour(address, mac),
+    }
+}
+
+/// An advertisement to the group, from a virtual MAC address: it shows switches where that is.
+pub(crate) fn advertisement(message: Vec<u8>, from: IpAddr, group: IpAddr, mac: Mac) -> Vec<u8> {
+    match (from, group) {
+        (IpAddr::V4(from), IpAddr::V4(group)) => {
+            let len = u16::try_from(20 + message.len()).unwrap_or(u16::MAX).to_be_bytes();
+            // Network control, and not to be fragmented.
+            let fixed = [0x45, 0xc0, len[0], len[1], 0, 0, 0x40, 0, HOP_LIMIT, PROTOCOL, 0, 0];
+            let mut head = [&fixed[..], &from.octets(), &group.octets()].concat();
+            let mut sum = Sum::default();
+            sum.add(&head);
+            head[10..12].copy_from_slice(&sum.finish().to_be_bytes());
+            [&[1, 0, 0x5e][..], &group.octets()[1..], &mac, &IPV4, &head, &message].concat()
+        }
+        (IpAddr::V6(from), IpAddr::V6(group)) => {
+            multicast_v6(message, (PROTOCOL, CHECKSUM_AT as usize), from, group, mac)
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -38,15 +58,26 @@ fn neighbour(address: Ipv6Addr, mac: Mac) -> Vec<u8> {
     /// The option with our Ethernet address, eight bytes long.
     const AT: [u8; 2] = [2, 1];
     let to = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-    let mut message =
-        [&[ADVERTISEMENT, 0, 0, 0, OVERRIDE, 0, 0, 0], &address.octets()[..], &AT, &mac].concat();
+    let message = [&[ADVERTISEMENT, 0, 0, 0, OVERRIDE, 0, 0, 0], &address.octets()[..], &AT, &mac].concat();
+    multicast_v6(message, (ICMPV6, 2), address, to, mac)
+}
+
+/// A frame with this message of a protocol, which gets its checksum.
+fn multicast_v6(
+    mut message: Vec<u8>,
+    (protocol, checksum_at): (u8, usize),
+    from: Ipv6Addr,
+    group: Ipv6Addr,
+    mac: Mac,
+) -> Vec<u8> {
     let mut sum = Sum::default();
-    pseudo_header(&mut sum, address.into(), to.into(), message.len(), ICMPV6);
+    pseudo_header(&mut sum, from.into(), group.into(), message.len(), protocol);
     sum.add(&message);
-    message[2..4].copy_from_slice(&sum.finish().to_be_bytes());
+    message[checksum_at..][..2].copy_from_slice(&sum.finish().to_be_bytes());
     let len = u16::try_from(message.len()).unwrap_or(u16::MAX).to_be_bytes();
-    let head = [0x60, 0, 0, 0, len[0], len[1], ICMPV6, HOP_LIMIT];
-    [&ALL_NODES[..], &mac, &IPV6, &head, &address.octets(), &to.octets(), &message].concat()
+    let head = [0x60, 0, 0, 0, len[0], len[1], protocol, HOP_LIMIT];
+    [&[0x33, 0x33][..], &group.octets()[12..], &mac, &IPV6, &head, &from.octets(), &group.octets(), &message]
+        .concat()
 }
 
 #[cfg(test)]

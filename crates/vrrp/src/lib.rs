@@ -2,7 +2,8 @@
 //! them may fail.
 //!
 //! Owns: the messages between the machines (`advert`), the election of the active one (`election`), telling the network
-//! where an address is (`announce`), and following the configuration.
+//! where an address is (`announce`, `virtual_mac`), whether this machine should have it (`fitness`), and following
+//! the configuration.
 //!
 //! Does not know: what the addresses are used for, listeners, or connections.
 
@@ -10,8 +11,11 @@ mod advert;
 mod announce;
 mod checksum;
 mod election;
+mod fitness;
 mod node;
+mod programs;
 mod seat;
+mod virtual_mac;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +28,12 @@ use tokio::task::JoinSet;
 
 use crate::node::Node;
 
+pub use node::Before;
+pub use programs::Programs;
+
 /// Takes part in the elections of all virtual routers in the configuration, until dropped: then the addresses are left
-/// to other machines at once. `took_over`: this machine has had the addresses of these, by a process that this one
-/// replaces.
-pub async fn run(registry: Arc<Registry>, mut took_over: Vec<RouterName>) {
+/// to other machines at once. `before`: how they stood in the process that this one replaces.
+pub async fn run(registry: Arc<Registry>, programs: Programs, mut before: BTreeMap<RouterName, Before>) {
     let mut changes = registry.subscribe();
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<RouterName, watch::Sender<Arc<VirtualRouter>>> = BTreeMap::new();
@@ -39,8 +45,8 @@ pub async fn run(registry: Arc<Registry>, mut took_over: Vec<RouterName>) {
         for router in &config.routers {
             let Some(sender) = running.get(&router.name) else {
                 let (sender, receiver) = watch::channel(Arc::clone(router));
-                let is_active = took_over.iter().any(|name| *name == router.name);
-                tasks.spawn(Node::new(Arc::clone(&registry), receiver).run(is_active));
+                let node = Node::new(Arc::clone(&registry), receiver);
+                tasks.spawn(node.run(programs.clone(), before.remove(&router.name)));
                 running.insert(router.name.clone(), sender);
                 continue;
             };
@@ -52,7 +58,7 @@ pub async fn run(registry: Arc<Registry>, mut took_over: Vec<RouterName>) {
                 is_new
             });
         }
-        took_over.clear();
+        before.clear();
         tokio::select! {
             _ = changes.changed() => {}
             Some(_) = tasks.join_next() => {}

@@ -13,6 +13,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::advert::Version;
 use crate::election::{Election, Heard, Role, Step, Terms};
+use crate::fitness;
+use crate::programs::Programs;
 use crate::seat::{Fault, MESSAGE_BYTES, Said, Seat};
 
 /// How long to wait before trying again to take part.
@@ -28,11 +30,24 @@ pub(crate) struct Node {
     configs: watch::Receiver<Arc<VirtualRouter>>,
     router: Arc<VirtualRouter>,
     live: Arc<RouterLive>,
+    /// Why `check` fails.
+    checked: watch::Sender<Option<String>>,
+    /// For `on_change`.
+    roles: watch::Sender<RouterRole>,
+}
+
+/// How a virtual router stood in the process before, unless that was an ordinary backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Before {
+    /// The addresses are here.
+    Active,
+    /// An operator has made it leave them.
+    GivenUp,
 }
 
 /// Why a node leaves its seat.
 enum Leaving {
-    /// The virtual router is no longer configured.
+    /// The virtual router is no longer configured, or left to another process.
     Removed,
     /// Its new settings need another seat.
     Moved,
@@ -49,11 +64,29 @@ impl Node {
     pub(crate) fn new(registry: Arc<Registry>, mut configs: watch::Receiver<Arc<VirtualRouter>>) -> Self {
         let router = Arc::clone(&configs.borrow_and_update());
         let live = registry.routers().add(&router.name, router.priority);
-        Self { registry, name: router.name.clone(), configs, router, live }
+        let (checked, roles) = (watch::Sender::new(None), watch::Sender::new(RouterRole::Backup));
+        Self { registry, name: router.name.clone(), configs, router, live, checked, roles }
     }
 
-    /// Takes part until the virtual router is no longer configured. `is_active`: the addresses are here already.
-    pub(crate) async fn run(mut self, mut is_active: bool) {
+    /// Takes part until the virtual router is no longer configured.
+    pub(crate) async fn run(mut self, programs: Programs, before: Option<Before>) {
+        let is_active = before == Some(Before::Active);
+        if before == Some(Before::GivenUp) {
+            self.live.update(|status| status.reason = Some(Reason::GivenUp));
+            self.live.give_up.notify_one();
+        }
+        if !is_active && !self.router.check.is_empty() {
+            self.checked.send_replace(Some("check: no result yet".to_owned()));
+        }
+        tokio::select! {
+            _ = programs.check(self.configs.clone(), self.checked.clone()) => {}
+            () = programs.tell(self.configs.clone(), self.roles.subscribe()) => {}
+            () = self.keep_seat(is_active) => {}
+        }
+    }
+
+    /// `is_active`: the addresses are here already.
+    async fn keep_seat(&mut self, mut is_active: bool) {
         loop {
             let left = match Seat::open(&self.router, Arc::clone(&self.live)) {
                 Ok(seat) => self.serve(seat, std::mem::take(&mut is_active)).await,
@@ -75,12 +108,15 @@ impl Node {
     }
 
     async fn serve(&mut self, mut seat: Seat, is_active: bool) -> Leaving {
+        if self.live.status().role != RouterRole::Backup {
+            self.set_role(RouterRole::Backup, Reason::Recovered, None);
+        }
         let mut election = Election::new(self.terms(), self.is_fit(), uptime());
         if is_active {
             election.hurry(uptime());
-        }
-        if self.live.status().role == RouterRole::Faulty {
-            self.set_role(RouterRole::Backup, Reason::Recovered, None);
+        } else {
+            // A process that was killed has left its virtual MAC address up.
+            seat.leave();
         }
         let Err(leaving) = self.take_part(&mut seat, &mut election).await;
         leaving
@@ -88,15 +124,26 @@ impl Node {
 
     async fn take_part(&mut self, seat: &mut Seat, election: &mut Election) -> Result<Infallible, Leaving> {
         let mut changes = self.registry.subscribe();
+        let (mut stalled, mut checked) =
+            (self.registry.vitals().stalled.subscribe(), self.checked.subscribe());
         let mut extend = interval(EXTEND_EVERY);
         extend.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (live, mut buffer, mut announcements) = (Arc::clone(&self.live), vec![0; MESSAGE_BYTES], 0);
         loop {
             let wait = election.due().saturating_sub(uptime());
             let step = tokio::select! {
-                said = seat.listen(&mut buffer) => self.hear(election, seat, &said?),
+                said = seat.listen(&mut buffer) => {
+                    let step = self.hear(election, seat, &said?);
+                    if step.advertise.is_some() {
+                        // Neighbours may have learned of a rival. Not at once: two that disagree must not flood the network.
+                        announcements = announcements.max(2);
+                    }
+                    step
+                }
                 () = sleep(wait) => election.poll(uptime()),
                 _ = changes.changed() => election.judge(self.is_fit(), uptime()),
+                _ = stalled.changed() => election.judge(self.is_fit(), uptime()),
+                _ = checked.changed() => election.judge(self.is_fit(), uptime()),
                 () = live.give_up.notified() => election.give_up(uptime()),
                 changed = self.configs.changed() => {
                     if changed.is_err() {
@@ -116,27 +163,42 @@ impl Node {
                     Step::default()
                 }
             };
-            self.live.update(|status| status.priority = election.priority());
+            if live.is_left.load(std::sync::atomic::Ordering::Relaxed) {
+                // The process that has taken over decides now.
+                return Err(Leaving::Removed);
+            }
             if step.change.is_some_and(|(role, _)| role == Role::Active) {
-                // First, since others stop waiting once they are told.
-                seat.hold(&self.router.addresses)?;
                 announcements = ANNOUNCEMENTS;
             }
-            if let Some(priority) = step.advertise {
-                seat.advertise(priority)?;
-            }
-            match step.change {
-                Some((Role::Active, why)) => {
-                    seat.announce();
-                    self.set_role(RouterRole::Active, why, None);
-                }
-                Some((Role::Backup, why)) => {
-                    seat.leave();
-                    self.set_role(RouterRole::Backup, why, None);
-                }
-                None => {}
-            }
+            self.carry_out(&step, seat, election)?;
         }
+    }
+
+    fn carry_out(&self, step: &Step, seat: &mut Seat, election: &Election) -> Result<(), Fault> {
+        self.live.update(|status| status.priority = election.priority());
+        if step.change.is_some_and(|(role, _)| role == Role::Active) {
+            // First, since others stop waiting once they are told.
+            seat.hold(&self.router.addresses)?;
+        }
+        if let Some(priority) = step.advertise {
+            seat.advertise(priority)?;
+        }
+        match step.change {
+            Some((Role::Active, why)) => {
+                seat.announce();
+                self.set_role(RouterRole::Active, why, self.flaw());
+            }
+            Some((Role::Backup, why)) => {
+                seat.leave();
+                if why == Reason::PeerPreferred && !self.router.virtual_mac {
+                    // After a split, the winner may not have heard of us, and must announce the addresses again.
+                    seat.advertise(election.priority())?;
+                }
+                self.set_role(RouterRole::Backup, why, self.flaw());
+            }
+            None => {}
+        }
+        Ok(())
     }
 
     fn hear(&self, election: &mut Election, seat: &Seat, said: &Said) -> Step {
@@ -168,6 +230,7 @@ impl Node {
                 router.router_id,
                 is_ipv4,
                 router.version,
+                router.virtual_mac,
                 router.unicast_peers.clone(),
             )
         };
@@ -193,16 +256,16 @@ impl Node {
         }
     }
 
-    /// Whether every pool that matters can serve.
+    /// Why this machine should not have the addresses.
+    fn flaw(&self) -> Option<String> {
+        fitness::flaw(&self.router, &self.registry).or_else(|| self.checked.borrow().clone())
+    }
+
+    /// Whether there is no flaw. If there is one, the status shows it.
     fn is_fit(&self) -> bool {
-        let snapshot = self.registry.snapshot();
-        let serves = |name: &evenkeel_base::PoolName| {
-            snapshot
-                .pools
-                .get(name)
-                .is_none_or(|pool| pool.available() > 0 || pool.config.emergency.is_some())
-        };
-        self.router.pools.iter().all(serves)
+        let flaw = self.flaw();
+        self.live.update(|status| status.fault.clone_from(&flaw));
+        flaw.is_none()
     }
 
     fn set_role(&self, role: RouterRole, why: Reason, fault: Option<String>) {
@@ -215,6 +278,7 @@ impl Node {
             (status.role, status.since, status.reason) = (role, SystemTime::now(), Some(why));
             status.fault.clone_from(&fault);
         });
+        self.roles.send_if_modified(|known| std::mem::replace(known, role) != role);
         let (name, from) = (self.name.clone(), before.role);
         self.registry.events().emit(EventKind::Router { name, from, to: role, fault }, why);
     }

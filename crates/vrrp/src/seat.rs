@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_config::VirtualRouter;
-use evenkeel_net::{Interface, Neighbours};
+use evenkeel_net::{Frames, Interface, Neighbours};
 use evenkeel_state::RouterLive;
 
 use crate::advert::{Advert, CHECKSUM_AT, Covered, LEAVES, Malformed, PROTOCOL, Version};
-use crate::announce::announcement;
+use crate::announce::{advertisement, announcement};
+use crate::virtual_mac;
 
 /// To whom VRRP is sent (RFC 9568 §5.1.1.2 and §5.1.2.2).
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
@@ -50,7 +51,11 @@ pub(crate) struct Said {
 /// Dropping it gives the addresses up, and says so.
 #[derive(Debug)]
 pub(crate) struct Seat {
+    /// The one that gets the addresses.
     interface: Interface,
+    /// It is our own, with the virtual MAC address.
+    is_virtual: bool,
+    frames: Frames,
     neighbours: Neighbours,
     /// Our own address, from which we advertise.
     own: IpAddr,
@@ -71,9 +76,8 @@ impl Seat {
             Interface::find(name).map_err(|error| Fault::of(&format!("interface {name}"), &error))?;
         let is_ipv4 = router.addresses.iter().any(|(address, _)| address.is_ipv4());
         let is_own = |address: &&IpAddr| match address {
-            IpAddr::V4(_) => {
-                is_ipv4 && !router.addresses.iter().any(|(virtual_one, _)| virtual_one == *address)
-            }
+            _ if router.addresses.iter().any(|(shared, _)| shared == *address) => false,
+            IpAddr::V4(_) => is_ipv4,
             IpAddr::V6(address) => !is_ipv4 && address.is_unicast_link_local(),
         };
         let Some(own) = interface.addresses().iter().find(is_own).copied() else {
@@ -87,7 +91,24 @@ impl Seat {
         let peers = if router.unicast_peers.is_empty() { vec![group] } else { router.unicast_peers.clone() };
         let advert = advert(router, version);
         let (covered, held) = (Covered::Message, Vec::new());
-        Ok(Self { interface, neighbours, own, version, covered, held, advert, peers, live })
+        let frames = interface.frames().map_err(|error| Fault::of(&format!("Ethernet on {name}"), &error))?;
+        let is_virtual = router.virtual_mac;
+        let interface =
+            if is_virtual { virtual_mac::open(&interface, router.router_id, is_ipv4) } else { Ok(interface) };
+        let interface = interface.map_err(|error| Fault::of("virtual_mac", &error))?;
+        Ok(Self {
+            interface,
+            is_virtual,
+            frames,
+            neighbours,
+            own,
+            version,
+            covered,
+            held,
+            advert,
+            peers,
+            live,
+        })
     }
 
     /// Our own address.
@@ -104,9 +125,12 @@ impl Seat {
         self.advert.priority = priority;
         for peer in &self.peers {
             let message = self.advert.encode(self.own, *peer, self.covered);
-            self.neighbours
-                .send(*peer, &message)
-                .map_err(|error| Fault::of("sending to the others", &error))?;
+            let sent = if self.is_virtual {
+                self.frames.send(&advertisement(message, self.own, *peer, self.interface.mac()))
+            } else {
+                self.neighbours.send(*peer, &message)
+            };
+            sent.map_err(|error| Fault::of("sending to the others", &error))?;
         }
         Ok(())
     }
@@ -134,6 +158,9 @@ impl Seat {
     pub(crate) fn hold(&mut self, addresses: &[(IpAddr, u8)]) -> Result<(), Fault> {
         let gone: Vec<_> = self.held.iter().filter(|held| !addresses.contains(held)).copied().collect();
         gone.into_iter().for_each(|address| self.release(address));
+        if self.is_virtual {
+            self.interface.set_up(true).map_err(|error| Fault::of("virtual_mac", &error))?;
+        }
         for (address, prefix) in addresses {
             let held = self.interface.hold(*address, *prefix, LEASE);
             held.map_err(|error| Fault::of(&format!("adding the address {address}"), &error))?;
@@ -148,7 +175,7 @@ impl Seat {
     pub(crate) fn announce(&self) {
         for (address, _) in &self.held {
             // An interface without Ethernet needs no announcement.
-            let _ = self.interface.send(&announcement(*address, self.interface.mac()));
+            let _ = self.frames.send(&announcement(*address, self.interface.mac()));
         }
     }
 
@@ -156,6 +183,9 @@ impl Seat {
     pub(crate) fn leave(&mut self) {
         while let Some(address) = self.held.pop() {
             self.release(address);
+        }
+        if self.is_virtual {
+            let _ = self.interface.set_up(false);
         }
     }
 
@@ -168,9 +198,15 @@ impl Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        if !self.held.is_empty() && !self.live.is_left.load(Relaxed) {
+        if self.live.is_left.load(Relaxed) {
+            return;
+        }
+        if !self.held.is_empty() {
             let _ = self.advertise(LEAVES);
             self.leave();
+        }
+        if self.is_virtual {
+            let _ = self.interface.remove();
         }
     }
 }

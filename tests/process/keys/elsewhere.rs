@@ -20,9 +20,39 @@ impl Around {
             "unicast_peers" => ("", "unicast_peers = '192.0.2.1'"),
             "version" => ("", "version = 2"),
             "pools" => ("", "pools = 'app'"),
+            "min_available_percent" => ("pools = 'app'", "pools = 'app'\nmin_available_percent = 9"),
+            "check" => ("", "check = 'true'"),
+            "check_interval" => ("", "check_interval = '9s'"),
+            "on_change" => ("", "on_change = 'true'"),
+            "virtual_mac" => ("", "virtual_mac = true"),
             _ => return None,
         };
         Some(Trial { before: of(before), after: of(after), effect: Effect::Told })
+    }
+
+    /// `tests/pair` shows effects.
+    pub(super) fn sync(&self, key: &str) -> Trial {
+        let table = "[sync]\nbind = '127.0.0.1:0'\npeers = '127.0.0.1:1'\nsecret = { env = 'COOKIE_SECRET' }";
+        let before = match key {
+            "sync.bind" => table.replace("1:0", "2:0"),
+            "sync.peers" => table.replace("1:1", "1:2"),
+            _ => table.replace("env = 'COOKIE_SECRET'", "file = '{dir}/cookie-secret'"),
+        };
+        Trial { before: self.base().more(before), after: self.base().more(table), effect: Effect::Told }
+    }
+
+    /// `tests/pair` shows effects.
+    pub(super) fn privileges(&self, key: &str) -> Trial {
+        let value = match key {
+            "privileges.keep" => "'CAP_NET_RAW'",
+            "privileges.seccomp" => "true",
+            _ => "'other'",
+        };
+        Trial {
+            before: self.base(),
+            after: self.base().top(format!("{key} = {value}")),
+            effect: Effect::Restart,
+        }
     }
 
     /// Nobody listens at the other balancer; `tests/agents` shows effects.

@@ -19,15 +19,15 @@ pub(super) const GRANTED: &[(&str, &str)] = &[
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("base", "regex"),
     ("wire", "data-encoding sha1"),
-    ("pki", "data-encoding rustls x509-parser"),
+    ("pki", "aws-lc-rs data-encoding rustls x509-parser"),
     ("config api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
     ("state", "arc-swap jiff tokio"),
-    ("net", "libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls"),
+    ("net", "backtrace libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls"),
     ("http", "bytes data-encoding h2 http httpdate"),
     ("dns", "hickory-proto ipnet"),
     ("probe", "bytes fallible-iterator h2 hickory-resolver http postgres-protocol rustix tokio"),
     ("discover", "hickory-resolver http-body-util hyper hyper-util serde_json tokio"),
-    ("vrrp", "tokio"),
+    ("sync vrrp", "tokio"),
     ("admin", "axum http-body-util hyper hyper-util jiff serde serde_json subtle tokio utoipa utoipa-axum"),
     ("server", "inotify jiff libc sd-notify tokio"),
 ];

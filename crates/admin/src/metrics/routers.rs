@@ -18,4 +18,12 @@ pub(super) fn write(text: &mut Text, routers: &Routers) {
     for (labels, status) in &all {
         text.sample(labels, status.takeovers);
     }
+    text.family(
+        "evenkeel_vrrp_ignored_total",
+        Kind::Counter,
+        "Malformed advertisements for a virtual router.",
+    );
+    for (labels, status) in &all {
+        text.sample(labels, status.ignored);
+    }
 }

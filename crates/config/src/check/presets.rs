@@ -81,6 +81,8 @@ impl Default for Config {
             admin: Some(Admin::default()),
             extensions: Default::default(),
             workers: WorkerCount::Auto,
+            privileges: None,
+            sync: None,
             grace: reader.duration(TOP.grace),
             pid_file: None,
             state_dir: None,

@@ -35,6 +35,16 @@ pub(super) fn read(named: &NamedTable<'_, keys::Vrrp>, uses: &mut Vec<PoolUse>) 
         check_old(reader, is_ipv4, advertise_interval);
     }
     let peers = reader.entries(VRRP.unicast_peers);
+    let (virtual_mac, min_available_percent) =
+        (reader.flag(VRRP.virtual_mac), reader.number(VRRP.min_available_percent));
+    if virtual_mac && !peers.is_empty() {
+        let message = "switches learn where a virtual MAC address is from multicast advertisements";
+        reader.conflict(VRRP.virtual_mac, message, "remove either `virtual_mac` or `unicast_peers`");
+    }
+    if min_available_percent > 0 && !reader.has(VRRP.pools) {
+        reader.conflict(VRRP.min_available_percent, "this concerns no pool", "name them in `pools`");
+    }
+    let words = |key| reader.entries(key).iter().filter_map(Item::text).map(str::to_owned).collect();
     let (interface, router_id) = (reader.plain(VRRP.interface), reader.maybe(VRRP.router_id));
     let router = VirtualRouter {
         interface: interface.unwrap_or_default().to_owned(),
@@ -45,6 +55,11 @@ pub(super) fn read(named: &NamedTable<'_, keys::Vrrp>, uses: &mut Vec<PoolUse>) 
         unicast_peers: peers.iter().filter_map(|peer| self::peer(peer, is_ipv4)).collect(),
         version,
         pools: reader.entries(VRRP.pools).iter().filter_map(|pool| self::pool(pool, uses)).collect(),
+        min_available_percent,
+        check: words(VRRP.check),
+        check_interval: reader.duration(VRRP.check_interval),
+        on_change: words(VRRP.on_change),
+        virtual_mac,
         // Return early only here, once every key has been checked.
         name: name.ok()?,
         addresses,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use evenkeel_base::BindAddr;
 
 use super::extension::Extensions;
-use super::{Listener, MetricsExport, Pool, Tracing, VirtualRouter};
+use super::{Listener, MetricsExport, Pool, Privileges, TableSync, Tracing, VirtualRouter};
 
 /// A complete and valid configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub struct Config {
     pub extensions: Extensions,
     /// The number of data workers.
     pub workers: WorkerCount,
+    /// What the process gives up; `None`: nothing.
+    pub privileges: Option<Privileges>,
+    /// With whom client tables are shared; `None`: nobody.
+    pub sync: Option<Arc<TableSync>>,
     /// How long a graceful stop, or a removed listener, waits for its connections.
     pub grace: Duration,
     /// The file for the process id.

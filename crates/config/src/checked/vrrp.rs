@@ -26,4 +26,14 @@ pub struct VirtualRouter {
     pub version: u8,
     /// The pools that must be able to serve.
     pub pools: Vec<PoolName>,
+    /// The share of its targets that each of them needs, from 0 to 100.
+    pub min_available_percent: u8,
+    /// A program that must succeed, with its arguments; empty: none.
+    pub check: Vec<String>,
+    /// How often it is run, and how long it may take.
+    pub check_interval: Duration,
+    /// A program that is told of each new role, with its arguments; empty: none.
+    pub on_change: Vec<String>,
+    /// The Ethernet address moves, too. Only with multicast.
+    pub virtual_mac: bool,
 }

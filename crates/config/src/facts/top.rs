@@ -2,10 +2,12 @@
 
 use super::{Block, secret};
 use crate::checked::{
-    AccessLog, Admin, Collector, Config, Log, LogField, MetricsExport, Tracing, WorkerCount,
+    AccessLog, Admin, Collector, Config, Log, LogField, MetricsExport, Privileges, TableSync, Tracing,
+    WorkerCount,
 };
 use crate::keys::{
-    self, ACCESS_LOG, ADMIN, Key, LOG, List, METRICS, One, RESOLVER, TOP, TRACING, Text, WORKERS,
+    self, ACCESS_LOG, ADMIN, Key, LOG, List, METRICS, One, PRIVILEGES, RESOLVER, SYNC, TOP, TRACING, Text,
+    WORKERS,
 };
 
 pub(crate) fn top(config: &Config) -> Vec<Block> {
@@ -30,6 +32,8 @@ pub(crate) fn top(config: &Config) -> Vec<Block> {
     resolver.duration(RESOLVER.max_stale, known.max_stale.unwrap_or_default());
 
     let mut blocks = vec![top, admin(config.admin.as_ref()), workers, resolver];
+    blocks.extend(config.privileges.as_ref().map(privileges));
+    blocks.extend(config.sync.as_deref().map(sync));
     blocks.extend(config.access_log.as_ref().map(access_log));
     blocks.push(log(config.log));
     blocks.extend(config.tracing.as_deref().map(tracing));
@@ -50,6 +54,24 @@ fn admin(admin: Option<&Admin>) -> Block {
     }
     block.flag(ADMIN.open_metrics, admin.open_metrics);
     block.maybe_text(ADMIN.audit_log, admin.audit_log.as_ref().map(|path| path.display()));
+    block
+}
+
+fn privileges(privileges: &Privileges) -> Block {
+    let mut block = Block::new(&["privileges"]).telling();
+    block.maybe_text(PRIVILEGES.user, privileges.user.as_ref());
+    block.maybe_text(PRIVILEGES.group, privileges.group.as_ref());
+    block.maybe_text(PRIVILEGES.chroot, privileges.chroot.as_ref().map(|path| path.display()));
+    block.texts(PRIVILEGES.keep, privileges.keep.iter().map(|kept| kept.as_str()));
+    block.flag(PRIVILEGES.seccomp, privileges.seccomp);
+    block
+}
+
+fn sync(sync: &TableSync) -> Block {
+    let mut block = Block::new(&["sync"]).telling();
+    block.text(SYNC.bind, &sync.bind);
+    block.texts(SYNC.peers, &sync.peers);
+    block.push(SYNC.secret, secret(&sync.secret_from), false);
     block
 }
 

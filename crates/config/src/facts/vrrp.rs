@@ -18,5 +18,10 @@ pub(crate) fn vrrp(router: &VirtualRouter) -> Block {
     block.texts(VRRP.unicast_peers, &router.unicast_peers);
     block.number(VRRP.version, router.version);
     block.texts(VRRP.pools, router.pools.iter().map(evenkeel_base::PoolName::as_str));
+    block.number(VRRP.min_available_percent, router.min_available_percent);
+    block.texts(VRRP.check, &router.check);
+    block.duration(VRRP.check_interval, router.check_interval);
+    block.texts(VRRP.on_change, &router.on_change);
+    block.flag(VRRP.virtual_mac, router.virtual_mac);
     block
 }

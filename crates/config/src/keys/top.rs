@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::define::table;
 use super::hold::*;
 use super::word::words;
-use super::{Kind, Listener, Metrics, Pool, Secret, Tracing, Vrrp};
+use super::{Kind, Listener, Metrics, Pool, Privileges, Secret, TableSync, Tracing, Vrrp};
 use crate::checked::{LineFormat, LogField, LogFormat, LogLevel, LogTime, OnNxdomain};
 use crate::limits::{MAX_ADDRESSES, MAX_ENTRIES, MAX_LOG_HEADERS, MAX_PATH_BYTES, MAX_WORKERS, MIN_WAIT};
 
@@ -28,6 +28,8 @@ table! {
     state_dir: Text = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES);
     admin: One<Admin> = one();
     workers: One<Workers> = one();
+    privileges: One<Privileges> = one();
+    sync: One<TableSync> = one();
     resolver: One<Resolver> = one();
     access_log: Switch<AccessLog> = switch(false);
     log: One<Log> = one();

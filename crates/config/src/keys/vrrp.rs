@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::Kind;
 use super::define::table;
 use super::hold::*;
-use crate::limits::{MAX_ENTRIES, MAX_INTERFACE_BYTES};
+use crate::limits::{MAX_ENTRIES, MAX_INTERFACE_BYTES, MAX_PATH_BYTES};
+
+const WORD: Kind = Kind::Text { what: "a program or an argument", max: MAX_PATH_BYTES };
 
 table! {
     /// A virtual router (VRRP, RFC 9568): addresses that one of several machines has. If it fails, another one takes
@@ -32,4 +34,17 @@ table! {
     version: u8 = count(2, 3).or(3);
     /// Leave the addresses to another machine while one of these pools has no available target.
     pools: List = one_or_list(&Kind::Text { what: "the name of a pool", max: 64 }, MAX_ENTRIES);
+    /// Also leave them while less than this share of the targets of one of `pools` is available.
+    min_available_percent: u8 = count(0, 100).or(0);
+    /// A program with its arguments. The addresses are left to another machine once it has failed twice in a row, until it
+    /// has succeeded twice.
+    check: List = one_or_list(&WORD, MAX_ENTRIES);
+    /// How often `check` is run, and how long it may take.
+    check_interval: Duration = time(Duration::from_millis(100), seconds(3600), seconds(2));
+    /// A program with its arguments, run when the role of this machine has changed: for example to move an address through
+    /// the API of a cloud. `{role}` stands for `active`, `backup` or `faulty`, and `{name}` for the virtual router.
+    on_change: List = one_or_list(&WORD, MAX_ENTRIES);
+    /// Use the Ethernet address of the virtual router, which moves with the addresses, instead of that of the interface. For
+    /// neighbours that ignore gratuitous ARP.
+    virtual_mac: bool = flag(false);
 }

@@ -17,8 +17,11 @@ pub(crate) fn run(of: Run) -> Result<Exit, Failure> {
     };
     let missing = doctor(&config);
     if missing.is_empty() {
-        let why =
-            if needs_doctor(&config) { "nothing is missing" } else { "no pool has source = \"client\"" };
+        let why = if needs_doctor(&config) || !config.routers.is_empty() {
+            "nothing is missing"
+        } else {
+            "no pool has source = \"client\""
+        };
         return screen::print(&format!("# {}: ok, {why}\n", file.display()));
     }
     let script: String = missing.iter().map(ToString::to_string).collect();

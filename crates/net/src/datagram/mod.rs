@@ -52,6 +52,13 @@ pub(crate) fn bind(
         SocketAddr::V4(_) => socket.set_freebind_v4(roams)?,
         SocketAddr::V6(_) => socket.set_freebind_v6(roams)?,
     }
+    tune(&socket, address)?;
+    socket.bind(&SockAddr::from(address))?;
+    Ok(socket.into())
+}
+
+/// Sets the options of a listener's socket with this address.
+pub(crate) fn tune(socket: &Socket, address: SocketAddr) -> io::Result<()> {
     sys::set_receive_buffer(socket.as_fd(), LISTENER_BYTES);
     if address.ip().is_unspecified() {
         // Answers must come from the address that the client wrote to.
@@ -60,8 +67,7 @@ pub(crate) fn bind(
     // Older kernels lack these, which costs only speed, or a number in the metrics.
     let _ = sys::receive_joined(socket.as_fd());
     let _ = sys::tell_drops(socket.as_fd());
-    socket.bind(&SockAddr::from(address))?;
-    Ok(socket.into())
+    Ok(())
 }
 
 fn open(address: SocketAddr) -> io::Result<Socket> {

@@ -100,11 +100,22 @@ impl TargetSockets {
         sys::tell_refusals(socket.as_fd(), address.is_ipv6())?;
         let _ = sys::receive_joined(socket.as_fd());
         socket.bind(&SockAddr::from(address))?;
-        let port = socket.local_addr()?.as_socket().map_or(0, |address| address.port());
-        let socket = OwnedFd::from(socket);
+        self.watch(socket.into(), source, number)
+    }
+
+    /// Watches a socket that has this local address, and may have been opened by another process.
+    pub fn watch(&self, socket: OwnedFd, source: IpAddr, number: u64) -> io::Result<TargetSocket> {
+        let address = socket2::SockRef::from(&socket).local_addr()?.as_socket();
+        let address = address.filter(|address| address.ip() == source).ok_or(io::ErrorKind::InvalidInput)?;
         // Each arrival is reported once, so whoever reads must read everything.
         epoll::add(&self.epoll, &socket, EventData::new_u64(number), EventFlags::IN | EventFlags::ET)?;
-        Ok(TargetSocket { socket, is_ipv6: address.is_ipv6(), _port: OurPort::new(port) })
+        Ok(TargetSocket { socket, is_ipv6: address.is_ipv6(), _port: OurPort::new(address.port()) })
+    }
+
+    /// Stops watching a socket, so that another process can have it.
+    pub fn release(&self, socket: TargetSocket) -> OwnedFd {
+        let _ = epoll::delete(&self.epoll, &socket.socket);
+        socket.socket
     }
 
     /// Sockets with something to read, to be read until nothing is left.

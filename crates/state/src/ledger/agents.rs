@@ -58,6 +58,17 @@ impl Ledger {
         self.enlist(now);
     }
 
+    /// Treats endpoints as if their last agent had just gone.
+    pub(super) fn expect_agents(&mut self, endpoints: &[PoolName], now: Duration) {
+        endpoints.iter().for_each(|endpoint| self.open_pools(endpoint, now));
+        for state in self.pools.values_mut().filter(|state| state.found.listed.is_empty()) {
+            if endpoint_of(&state.config).is_some_and(|endpoint| endpoints.contains(endpoint)) {
+                (state.vacant, state.built) = (Vacant::Awaiting(now), None);
+                self.is_changed = true;
+            }
+        }
+    }
+
     /// Gives an endpoint its own pools, where it should have some.
     fn open_pools(&mut self, endpoint: &PoolName, now: Duration) {
         let new = |pool| for_endpoint(pool, endpoint).filter(|own| !self.pools.contains_key(&own.name));

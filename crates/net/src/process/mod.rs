@@ -1,0 +1,59 @@
+//! The process itself: its privileges, what it has inherited, its children, and the stacks of its threads.
+#![allow(unsafe_code)]
+
+mod privileges;
+mod seccomp;
+mod stack;
+
+use std::os::fd::{FromRawFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpgid};
+
+pub use privileges::{drop_privileges, find_group, find_user, pass_on_capabilities};
+pub use seccomp::restrict_system_calls;
+pub use stack::Thread;
+
+/// The sockets that a service manager has passed to this process (sd_listen_fds(3)); none after the first call.
+pub fn passed_sockets() -> Vec<OwnedFd> {
+    const FIRST: i32 = 3;
+    static IS_TAKEN: AtomicBool = AtomicBool::new(false);
+    let number = |name| std::env::var(name).ok()?.parse::<u32>().ok();
+    if number("LISTEN_PID") != Some(std::process::id()) || IS_TAKEN.swap(true, Relaxed) {
+        return Vec::new();
+    }
+    // SAFETY: `fcntl` touches no memory. Whatever this process opens has FD_CLOEXEC, so a descriptor without it was
+    // inherited, and the variables say that it is ours. It is taken once.
+    let own = |fd| unsafe {
+        let is_passed =
+            libc::fcntl(fd, libc::F_GETFD) == 0 && libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) == 0;
+        is_passed.then(|| OwnedFd::from_raw_fd(fd))
+    };
+    (FIRST..).take(number("LISTEN_FDS").unwrap_or(0) as usize).map_while(own).collect()
+}
+
+/// Sends a signal to the processes of a group, if there are any.
+pub fn signal_group(group: u32, signal: i32) {
+    if let Some((group, signal)) = Pid::from_raw(group.cast_signed()).zip(Signal::from_named_raw(signal)) {
+        let _ = kill_process_group(group, signal);
+    }
+}
+
+/// Blocks until this process has no child in a group any more. Returns the exit code of the last one, as a shell shows it.
+pub fn wait_for_group(group: u32) -> i32 {
+    let mut code = 0;
+    while let Some(group) = Pid::from_raw(group.cast_signed()) {
+        match waitpgid(group, WaitOptions::empty()) {
+            Ok(Some((_, status))) => {
+                code = status
+                    .exit_status()
+                    .or(status.terminating_signal().map(|signal| 128 + signal))
+                    .unwrap_or(1);
+            }
+            Ok(None) | Err(Errno::INTR) => {}
+            Err(_) => break,
+        }
+    }
+    code
+}

@@ -1,0 +1,75 @@
+//! The stack of a thread that does not cooperate. A signal makes it note its return addresses; the thread that asks turns
+//! them into names, since that takes memory and locks.
+
+use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Ignored by default, and of no other use to us.
+const SIGNAL: i32 = libc::SIGURG;
+/// A thread that waits for a disk handles no signal.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The thread that is to answer, or 0.
+static ASKED: AtomicI32 = AtomicI32::new(0);
+static FRAMES: [AtomicUsize; 32] = [const { AtomicUsize::new(0) }; 32];
+
+/// A thread of this process.
+#[derive(Debug, Clone, Copy)]
+pub struct Thread(i32);
+
+impl Thread {
+    /// The one that calls this.
+    pub fn current() -> Self {
+        Self(rustix::thread::gettid().as_raw_nonzero().get())
+    }
+
+    /// The functions that it is in, innermost first; empty if it does not answer. This may block for seconds, and installs a
+    /// handler for `SIGURG`.
+    pub fn stack(self) -> Vec<String> {
+        static ALONE: Mutex<()> = Mutex::new(());
+        let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+        // The unwinder sets itself up on its first use, which must not be in a handler.
+        backtrace::trace(|_| false);
+        FRAMES.iter().for_each(|frame| frame.store(0, SeqCst));
+        ASKED.store(self.0, SeqCst);
+        // SAFETY: the handler has the right signature, and writes only atomics. Interrupted calls are restarted.
+        unsafe {
+            libc::signal(SIGNAL, note_frames as extern "C" fn(i32) as libc::sighandler_t);
+            libc::syscall(libc::SYS_tgkill, libc::getpid(), self.0, SIGNAL);
+        }
+        let begun = Instant::now();
+        while ASKED.load(SeqCst) != 0 && begun.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        ASKED.store(0, SeqCst);
+        let frames = FRAMES.iter().map(|frame| frame.load(SeqCst)).take_while(|address| *address != 0);
+        let mut names: Vec<String> = frames.flat_map(describe).collect();
+        backtrace::clear_symbol_cache();
+        let handler = names.iter().rposition(|name| name.contains("note_frames"));
+        names.split_off(handler.map_or(0, |index| index + 1))
+    }
+}
+
+extern "C" fn note_frames(_signal: i32) {
+    if ASKED.load(SeqCst) != Thread::current().0 {
+        return;
+    }
+    let mut free = FRAMES.iter();
+    let note =
+        |frame: &backtrace::Frame| free.next().map(|slot| slot.store(frame.ip() as usize, SeqCst)).is_some();
+    // SAFETY: on Linux, the unwinder needs no synchronisation and does not allocate.
+    unsafe { backtrace::trace_unsynchronized(note) };
+    ASKED.store(0, SeqCst);
+}
+
+/// Several names if functions were inlined.
+fn describe(address: usize) -> Vec<String> {
+    let mut names = Vec::new();
+    backtrace::resolve(address as *mut _, |symbol| {
+        let place = symbol.filename().and_then(|file| file.file_name()).zip(symbol.lineno());
+        let place = place.map(|(file, line)| format!(" ({}:{line})", file.display())).unwrap_or_default();
+        names.extend(symbol.name().map(|name| format!("{name:#}{place}")));
+    });
+    if names.is_empty() { vec![format!("{address:#x}")] } else { names }
+}

@@ -1,0 +1,120 @@
+//! The new process's side of an upgrade; `legacy` shows the order of things.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_base::{ListenerName, RouterName};
+use evenkeel_net::Handover;
+use evenkeel_state::{Registry, uptime};
+use evenkeel_sync::Tables;
+use evenkeel_udp::MovedSocket;
+use evenkeel_vrrp::Before;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::legacy::{CLIENTS, END, FLOWS, GIVEN_UP, IDLE, Message, NOTE, OUTLET, PREPARED, READY, ROUTER};
+use crate::spot::Spot;
+use crate::worker::{WorkerCommand, Workers};
+
+/// How long anything waits for the old process once this one serves. It usually takes milliseconds.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How many of its messages are read ahead.
+const WAITING: usize = 64;
+
+/// The process that this one replaces.
+pub(crate) struct Predecessor {
+    from: Arc<Handover>,
+    messages: mpsc::Receiver<Message>,
+    registry: Arc<Registry>,
+    workers: Workers,
+    tables: Tables,
+    notes: Vec<String>,
+    /// `None`: a socket for which there was no descriptor.
+    flows: Vec<Option<(usize, Spot, MovedSocket)>>,
+    /// How its virtual routers stood.
+    pub(crate) routers: BTreeMap<RouterName, Before>,
+}
+
+impl Predecessor {
+    /// Asks for what it knows about targets and clients, and adopts that.
+    pub(crate) async fn ask(from: Handover, registry: Arc<Registry>, workers: Workers) -> io::Result<Self> {
+        let (from, (sender, messages)) = (Arc::new(from), mpsc::channel(WAITING));
+        let reading = Arc::clone(&from);
+        std::thread::Builder::new().name("take-over".into()).spawn(move || {
+            while let Ok(Some((message, mut sockets))) = reading.receive()
+                && sender.blocking_send((message, sockets.pop())).is_ok()
+            {}
+        })?;
+        from.send(PREPARED, &[])?;
+        let (tables, notes, flows, routers) = Default::default();
+        let mut predecessor = Self { from, messages, registry, workers, tables, notes, flows, routers };
+        predecessor.listen().await;
+        Ok(predecessor)
+    }
+
+    /// Lets it stop, gives its flows to the workers, and goes on listening in the background.
+    pub(crate) async fn relieve(mut self) {
+        // If it has ended already, nothing is left to do.
+        let _ = self.from.send(READY, &[]);
+        let _ = timeout(PATIENCE, self.listen()).await;
+        for (worker, at, moved) in std::mem::take(&mut self.flows).into_iter().flatten() {
+            self.workers.tell(worker, WorkerCommand::ResumeFlows(at, moved)).await;
+        }
+        tokio::spawn(async move {
+            // The next upgrade waits until the idle connections are here.
+            let registry = Arc::clone(&self.registry);
+            let alone = registry.one_change().await;
+            let _ = timeout(PATIENCE, self.listen()).await;
+            drop(alone);
+            while self.listen().await {
+                // Too late: their clients have begun new ones.
+                self.flows.clear();
+            }
+        });
+    }
+
+    /// Handles messages up to the next `END`. Returns whether more may come.
+    async fn listen(&mut self) -> bool {
+        let goes_on = loop {
+            let Some((message, socket)) = self.messages.recv().await else { break false };
+            if message == END.as_bytes() {
+                break true;
+            } else if let Some(batch) = message.strip_prefix(CLIENTS) {
+                self.tables.renew(&self.registry.snapshot());
+                self.tables.learn(batch, uptime());
+            } else {
+                self.handle(&String::from_utf8_lossy(&message), socket).await;
+            }
+        };
+        self.registry.inherit(std::mem::take(&mut self.notes).iter().map(String::as_str));
+        goes_on
+    }
+
+    async fn handle(&mut self, message: &str, socket: Option<OwnedFd>) -> Option<()> {
+        match message.split('\n').collect::<Vec<_>>().as_slice() {
+            [OUTLET, worker, at, number] => {
+                let read = |socket| {
+                    let moved = MovedSocket { socket, number: number.parse().ok()?, flows: Vec::new() };
+                    Some((worker.parse().ok()?, at.parse().ok()?, moved))
+                };
+                self.flows.push(socket.and_then(read));
+            }
+            [label @ (ROUTER | GIVEN_UP), name] => {
+                let before = if *label == ROUTER { Before::Active } else { Before::GivenUp };
+                self.routers.insert(RouterName::new(name).ok()?, before);
+            }
+            [FLOWS, flows @ ..] => {
+                self.flows.last_mut()?.as_mut()?.2.flows.extend(flows.iter().copied().map(str::to_owned));
+            }
+            [IDLE, worker, listener] => {
+                let (worker, listener) = (worker.parse().ok()?, ListenerName::new(listener).ok()?);
+                self.workers.tell(worker, WorkerCommand::Resume(listener, socket?)).await;
+            }
+            _ => self.notes.push(message.strip_prefix(NOTE)?.to_owned()),
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,81 @@
+//! A connection between two machines that know the same secret.
+//!
+//! ```text
+//!  both:      MAGIC · 16 random bytes              the keys of both directions derive from these and the secret
+//!  both:      [identity]                           [ ]: length (2) · sealed message
+//!  sender:    [batch] … []                         a round
+//!  receiver:  [NEWS] or [ALL]                      it has them, and wants this next
+//! ```
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use evenkeel_pki::{Seal, TokenKey};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// The protocol with its version.
+const MAGIC: &[u8; 16] = b"evenkeel sync 1\n";
+/// How long any step may take. A peer that works sends something four times a second.
+const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const NEWS: &[u8] = b"news";
+pub(crate) const ALL: &[u8] = b"all";
+
+/// Which end of a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Sender,
+    Receiver,
+}
+
+pub(crate) struct Link {
+    stream: TcpStream,
+    ours: Seal,
+    theirs: Seal,
+}
+
+impl Link {
+    /// Returns it with the identity of the other end, once that has proved to know the key.
+    pub(crate) async fn open(
+        mut stream: TcpStream,
+        side: Side,
+        key: &TokenKey,
+        identity: &[u8],
+    ) -> io::Result<(Self, Vec<u8>)> {
+        stream.set_nodelay(true)?;
+        let random = evenkeel_net::random_bytes::<16>()
+            .ok_or_else(|| io::Error::other("there are no random numbers"))?;
+        let (said, mut heard) = ([*MAGIC, random].concat(), [0; 32]);
+        in_time(stream.write_all(&said)).await?;
+        in_time(stream.read_exact(&mut heard)).await?;
+        if !heard.starts_with(MAGIC) {
+            return Err(io::Error::other("something else listens there"));
+        }
+        // With the side in it, nothing that we say can be sent back to us.
+        let seal = |is_sender: bool, from: &[u8], to: &[u8]| {
+            Seal::new(key, &[&[u8::from(is_sender)], from, to].concat()).ok_or(ErrorKind::OutOfMemory)
+        };
+        let (ours, theirs) =
+            (seal(side == Side::Sender, &said, &heard)?, seal(side != Side::Sender, &heard, &said)?);
+        let mut link = Self { stream, ours, theirs };
+        link.send(identity.to_vec()).await?;
+        let other = link.receive().await?;
+        Ok((link, other))
+    }
+
+    pub(crate) async fn send(&mut self, message: Vec<u8>) -> io::Result<()> {
+        let sealed = self.ours.close(message).ok_or(ErrorKind::InvalidInput)?;
+        let len = u16::try_from(sealed.len()).map_err(io::Error::other)?;
+        in_time(self.stream.write_all(&[&len.to_be_bytes()[..], &sealed].concat())).await
+    }
+
+    pub(crate) async fn receive(&mut self) -> io::Result<Vec<u8>> {
+        let mut sealed = vec![0; in_time(self.stream.read_u16()).await?.into()];
+        in_time(self.stream.read_exact(&mut sealed)).await?;
+        self.theirs.open(sealed).ok_or_else(|| io::Error::other("it has another `secret`"))
+    }
+}
+
+pub(crate) async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(PATIENCE, step).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+}

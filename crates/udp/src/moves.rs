@@ -1,0 +1,116 @@
+//! Flows that pass to another process in an upgrade. They take their sockets along, so targets see the same port, and
+//! answers that arrive meanwhile wait in the kernel.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::time::Instant;
+
+use evenkeel_base::{ClientAddr, Reason, TargetId};
+use evenkeel_config::FlowBy;
+use evenkeel_flow::{FlowKey, Peer};
+use evenkeel_state::{Search, uptime};
+
+use crate::door::MovedSocket;
+use crate::serving::Serving;
+
+/// A flow between two processes.
+struct Moved {
+    key: FlowKey,
+    target: SocketAddr,
+    is_proven: bool,
+    answers_due: u32,
+}
+
+impl Moved {
+    fn line(&self) -> String {
+        let Self { key, target, is_proven, answers_due } = self;
+        format!("{} {} {target} {is_proven} {answers_due}", key.client(), key.local())
+    }
+
+    fn read(line: &str) -> Option<Self> {
+        let mut words = line.split(' ');
+        Some(Self {
+            key: FlowKey::new(words.next()?.parse().ok()?, words.next()?.parse().ok()?),
+            target: words.next()?.parse().ok()?,
+            is_proven: words.next()?.parse().ok()?,
+            answers_due: words.next()?.parse().ok()?,
+        })
+    }
+}
+
+impl Serving {
+    /// Takes in flows that have arrived, and gives up all if they are asked for.
+    pub(crate) fn move_flows(&mut self) {
+        let arriving = self.door.arriving.take();
+        if !arriving.is_empty() && self.can_move() {
+            self.resume(arriving);
+        }
+        if let Some(reply) = self.door.leaving.take().filter(|_| self.can_move()) {
+            let _ = reply.try_send(self.leave());
+        }
+    }
+
+    /// The keys of other flows contain numbers that mean nothing in another process. They end with their last answers.
+    fn can_move(&self) -> bool {
+        self.settings.flow != FlowBy::Datagram
+            && self.view.as_ref().is_some_and(|view| view.config.proxies.is_none())
+    }
+
+    #[cold]
+    fn leave(&mut self) -> Vec<MovedSocket> {
+        let (mut by_socket, now) = (BTreeMap::<_, Vec<String>>::new(), uptime());
+        while let Some((flow, is_proven)) = self.flows.any() {
+            let ((number, peer), answers_due) = (self.flows.outlet(flow), self.flows.answers_due(flow));
+            let moved = Moved { key: self.flows.key(flow), target: peer.address, is_proven, answers_due };
+            by_socket.entry((peer.group, number)).or_default().push(moved.line());
+            let ended = self.flows.end(flow, Reason::HandedOver, now);
+            self.close(ended);
+        }
+        let with_socket =
+            |(at, flows)| Some(MovedSocket { socket: self.upstream.release(at)?, number: at.1, flows });
+        by_socket.into_iter().filter_map(with_socket).collect()
+    }
+
+    #[cold]
+    fn resume(&mut self, sockets: Vec<MovedSocket>) {
+        let all = self.view.iter().filter_map(|view| view.default_pool()).flat_map(|pool| &pool.targets);
+        let targets: HashMap<_, _> =
+            all.flat_map(|one| one.resolved().iter().map(|at| (*at, one.id))).collect();
+        let (mut peers, mut last, most) = (BTreeSet::new(), 0, self.flows.terms().sockets);
+        for MovedSocket { socket, number, flows } in sockets.into_iter().filter(|moved| moved.number <= most)
+        {
+            let mut socket = Some(socket);
+            for moved in flows.iter().filter_map(|line| Moved::read(line)) {
+                let target = targets.get(&moved.target);
+                peers.extend(target.and_then(|target| self.resume_one(&moved, *target, number, &mut socket)));
+            }
+            last = last.max(number);
+        }
+        // These sockets may still get late answers to flows that had ended.
+        peers.into_iter().for_each(|peer| self.flows.reserve(peer, last + 1, uptime()));
+    }
+
+    /// If the new configuration does not allow the flow as it was, its next datagram begins another one.
+    fn resume_one(
+        &mut self,
+        moved: &Moved,
+        target: TargetId,
+        number: u32,
+        socket: &mut Option<OwnedFd>,
+    ) -> Option<Peer> {
+        let (client, now) = (moved.key.client(), uptime());
+        self.admit(client, client).ok()?;
+        let mut search =
+            Search::new(self.worker.hold(self.view.as_ref()?.default_pool()?), ClientAddr::Ip(client));
+        search.prefer(target);
+        let lease = search.now(&self.worker, Instant::now()).ok()?;
+        let peer = self.upstream.peer(lease.destination()).filter(|peer| peer.address == moved.target)?;
+        self.upstream.ensure_with((peer.group, number), socket.take()).ok()?;
+        self.flows.reserve(peer, number, now);
+        let flow = self.begin(moved.key, lease, now).ok()?;
+        self.flows.resume(flow, moved.is_proven, moved.answers_due);
+        self.remember(client, target);
+        Some(peer)
+    }
+}

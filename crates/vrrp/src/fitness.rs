@@ -1,0 +1,22 @@
+//! Whether this machine can serve the clients of a virtual router. Its listeners need no check: a configuration is adopted
+//! only once all of them are bound.
+
+use evenkeel_config::VirtualRouter;
+use evenkeel_state::{Pool, Registry};
+
+/// What is wrong with the workers or the pools, if anything.
+pub(crate) fn flaw(router: &VirtualRouter, registry: &Registry) -> Option<String> {
+    if *registry.vitals().stalled.borrow() > 0 {
+        return Some("a worker is stalled".to_owned());
+    }
+    let snapshot = registry.snapshot();
+    let mut pools = router.pools.iter().filter_map(|name| snapshot.pools.get(name));
+    pools.find_map(|pool| shortage(pool, router.min_available_percent))
+}
+
+fn shortage(pool: &Pool, min_percent: u8) -> Option<String> {
+    let (available, all) = (pool.available(), pool.targets.iter().filter(|target| !target.emergency).count());
+    let is_short =
+        available == 0 && pool.config.emergency.is_none() || available * 100 < all * usize::from(min_percent);
+    is_short.then(|| format!("pool {} has {available} of {all} targets available", pool.name()))
+}

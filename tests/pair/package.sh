@@ -1,0 +1,53 @@
+# package.sh PROGRAM FOLDER, as process 1 of new namespaces. The chroot is an overlay, so this machine stays as it is.
+set -eux
+[ $$ = 1 ]
+umask 022
+root=$2/root
+mount -t tmpfs none "$2"
+mkdir "$root" "$2/upper" "$2/work"
+mount -t overlay none -o "lowerdir=/,upperdir=$2/upper,workdir=$2/work" "$root" || exit 77
+mount -t proc none "$root/proc"
+mount -t tmpfs none "$root/run"
+mount --rbind /dev "$root/dev"
+ip link set lo up
+for revision in 1 2; do
+    REVISION=$revision COMPRESSION=none "$(dirname "$0")/../../packaging/deb/build" "$1" "$root/run"
+done
+
+# As much of systemd as the package asks for, following the installed unit.
+mkdir -p "$root/run/systemd/system" "$root/run/bin"
+cat >"$root/run/bin/systemctl" <<'END'
+#!/bin/sh
+unit() { sed -n "s/^$1=//p" /usr/lib/systemd/system/evenkeel.service; }
+main() { curl -fs http://127.0.0.1:9900/api/v1/status | sed 's/.*"pid": *\([0-9]*\).*/\1/'; }
+case $1 in
+start) setpriv --reuid "$(unit User)" --regid "$(unit User)" --clear-groups --no-new-privs $(unit ExecStart) & ;;
+show) main | grep . || echo 0 ;;
+stop) kill "$(main)" ;;
+esac
+END
+chmod +x "$root/run/bin/systemctl"
+
+exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc '
+    await() { tries=0; until eval "$1"; do [ $((tries += 1)) -lt 600 ]; sleep 0.1; done; }
+    install() { dpkg --no-triggers --path-include="*" --install /run/evenkeel_*-$1_*.deb; }
+    install 1
+    systemd-analyze verify --man=no evenkeel.service
+    ls /usr/share/man/man1/evenkeel-upgrade.1.gz /usr/share/bash-completion/completions/evenkeel
+    systemctl start evenkeel
+    await "evenkeel status"
+    old=$(systemctl show)
+    [ "$(stat -c %U /proc/$old)" = evenkeel ]
+
+    echo "# mine" >>/etc/evenkeel/evenkeel.toml
+    install 2
+    new=$(systemctl show)
+    [ $new != $old ]
+    [ "$(readlink /proc/$new/exe)" = /usr/bin/evenkeel ]
+    grep mine /etc/evenkeel/evenkeel.toml
+
+    files=$(dpkg --listfiles evenkeel | grep evenkeel)
+    dpkg --no-triggers --purge evenkeel
+    await "[ ! -e /proc/$new/exe ]"
+    for file in $files; do [ ! -e $file ]; done
+'
