@@ -1,5 +1,9 @@
 //! Virtual routers on a real network: several hosts on one switch, and keepalived as an independent peer.
 
+mod packets;
+mod programs;
+mod takeover;
+
 use evenkeel_api::VirtualRouter;
 use evenkeel_testkit::{
     Evenkeel, Netns, PATIENCE, Peer, Ready, Successor, TempDir, need, signal, skip, wait_until,
@@ -51,7 +55,7 @@ impl Lan {
              [vrrp.web]\ninterface = 'eth0'\nrouter_id = 7\naddresses = '{ADDRESS}/24'\n\
              advertise_interval = '200ms'\n{vrrp}\n"
         );
-        launch(config).wrap(&self.hosts[host].wrap()).start()
+        launch(config).env("EVENKEEL_FAILPOINTS", "1").wrap(&self.hosts[host].wrap()).start()
     }
 
     /// Who answers a client on the last host.
@@ -70,6 +74,32 @@ impl Lan {
     fn has_address(&self, host: usize) -> bool {
         self.hosts[host].ip(&["address", "show", "dev", "eth0"]).unwrap().contains(ADDRESS)
     }
+}
+
+/// Starts keepalived with priority 150, and these lines for its instance.
+fn keepalived(host: &Netns, dir: &TempDir, address: &str, lines: &str) -> Peer {
+    let conf = dir.write(
+        "keepalived.conf",
+        &format!(
+            "global_defs {{ vrrp_version 3\n vrrp_garp_master_repeat 1\n }}\n\
+             vrrp_instance web {{\n state BACKUP\n interface eth0\n virtual_router_id 7\n priority 150\n {lines}\n\
+             virtual_ipaddress {{\n {address}\n }}\n}}\n"
+        ),
+    );
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let mut keepalived = host.command("keepalived");
+    keepalived.args([
+        "-n",
+        "-l",
+        "-P",
+        "-f",
+        conf.to_str().unwrap(),
+        "-p",
+        &path("a.pid"),
+        "-r",
+        &path("b.pid"),
+    ]);
+    Peer::spawn(keepalived, &Ready::Now)
 }
 
 fn router(proxy: &Evenkeel) -> VirtualRouter {
@@ -186,28 +216,7 @@ fn keepalived_and_evenkeel_agree_on_who_is_active() {
         Err(why) => skip!("no network namespaces: {why}"),
     };
     let dir = TempDir::new();
-    let conf = dir.write(
-        "keepalived.conf",
-        &format!(
-            "global_defs {{ vrrp_version 3\n vrrp_garp_master_repeat 1\n }}\n\
-             vrrp_instance web {{\n state BACKUP\n interface eth0\n virtual_router_id 7\n priority 150\n advert_int 0.2\n\
-             virtual_ipaddress {{\n {ADDRESS}/24\n }}\n}}\n"
-        ),
-    );
-    let path = |name: &str| dir.path().join(name).display().to_string();
-    let mut keepalived = lan.hosts[1].command("keepalived");
-    keepalived.args([
-        "-n",
-        "-l",
-        "-P",
-        "-f",
-        conf.to_str().unwrap(),
-        "-p",
-        &path("a.pid"),
-        "-r",
-        &path("b.pid"),
-    ]);
-    let peer = Peer::spawn(keepalived, &Ready::Now);
+    let peer = keepalived(&lan.hosts[1], &dir, &format!("{ADDRESS}/24"), "version 3\n advert_int 0.2");
     wait_until("keepalived to be active", PATIENCE, || lan.has_address(1));
 
     // One with a lower priority waits; with a higher one, it takes over.
