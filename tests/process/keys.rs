@@ -711,6 +711,8 @@ fn every_key_takes_effect_or_is_said_to_need_a_restart() {
     let mut found = BTreeMap::new();
     keys(&schema, "", &mut found);
     assert!(found.len() > 80, "{found:?}");
+    // They need an interface of their own, which `tests/real/dsr` has.
+    found.retain(|key, _| !key.starts_with("listener.NAME.dsr."));
     if !may_join_networks() {
         // Refused, as `tests/process/start.rs` shows.
         found.retain(|key, _| !key.starts_with("vrrp."));

@@ -12,6 +12,7 @@ mod compression;
 mod curl;
 mod dashboard;
 mod dns;
+mod dsr;
 mod examples;
 mod grpc;
 mod guards;

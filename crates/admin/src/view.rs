@@ -110,7 +110,11 @@ pub(crate) fn pool(pool: &Pool, history: &History) -> api::Pool {
         available: pool.available().saturating_sub(failing.count()),
         stale: pool.targets.iter().filter(|target| !target.emergency && target.stale.is_some()).count(),
         emergency: config.emergency.as_ref().map(ToString::to_string),
-        in_flight: pool.targets.iter().map(|target| u64::from(target.live.in_flight())).sum(),
+        in_flight: pool
+            .targets
+            .iter()
+            .map(|target| u64::from(target.live.in_flight()) + target.live.forwarded.open())
+            .sum(),
         waiting: u64::from(pool.live.waiting()),
         clients: pool.clients.as_ref().map(|clients| clients.len()),
         check,

@@ -58,6 +58,7 @@ pub use algorithm::{Algorithm, HashKey, UnknownAlgorithm};
 pub use candidate::{Candidate, Slot};
 pub use custom::Pick;
 pub use hash::{hash_bytes, hash_ip, hash_ip_port, hash_target};
+pub use maglev::{MAGLEV_ENTRIES, maglev_table};
 pub use share::reduced_weights;
 pub use table::{Table, build, build_custom, pick};
 pub use ticket::{Loads, Ticket};

@@ -2,7 +2,7 @@
 
 use evenkeel_base::SplitMix64;
 
-use crate::candidate::Slot;
+use crate::candidate::{Candidate, Slot};
 use crate::hash::mix;
 use crate::member::{Choose, Eligible};
 use crate::scan::{MAX_WALK, by_key, scan};
@@ -19,6 +19,24 @@ const SIZES: [u64; 3] = [2_039, 65_537, 1_048_573];
 const ENTRIES_EACH: u64 = 100;
 
 const FREE: u32 = u32::MAX;
+
+/// The number of entries of a [`maglev_table`]: a prime, with 100 entries for each of 163 targets. It does not depend on the
+/// pool, since nearly all flows would move when that grows.
+pub const MAGLEV_ENTRIES: usize = 16_381;
+
+/// A lookup table for a forwarder that cannot call [`pick`](crate::pick): the keys of the candidates that can get work,
+/// whatever their priorities and their order; empty if there are none.
+pub fn maglev_table(candidates: &[Candidate]) -> Vec<u64> {
+    let working = (0..).map(Slot).zip(candidates).filter(|(_, candidate)| candidate.can_get_work());
+    let members = working.map(|(slot, one)| Eligible { slot, key: one.key, weight: one.bounded_weight() });
+    let members = by_key(members.collect());
+    if members.is_empty() {
+        return Vec::new();
+    }
+    let (table, _) = fill(&members, MAGLEV_ENTRIES as u64);
+    let slots = table.iter().filter_map(|index| members.get(*index as usize)).map(|member| member.slot);
+    slots.filter_map(|slot| candidates.get(slot.0 as usize)).map(|candidate| candidate.key).collect()
+}
 
 pub(crate) struct Maglev {
     /// Indices into `members`.
@@ -136,7 +154,7 @@ mod tests {
 
     #[test]
     fn sizes_are_primes_with_a_hundred_entries_each() {
-        for size in SIZES {
+        for size in SIZES.into_iter().chain([MAGLEV_ENTRIES as u64]) {
             assert!((2..).take_while(|d| d * d <= size).all(|divisor| size % divisor != 0), "{size}");
         }
         for candidates in [0, 1, 20, 21, 655, 656, 10_485] {

@@ -8,6 +8,7 @@ mod compress;
 mod datagram_checks;
 mod datagrams;
 mod discover;
+mod dsr;
 mod extension;
 mod guard;
 mod health;
@@ -75,6 +76,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
     let routers = named(cx, &tops, TOP.vrrp, |named| vrrp::read(named, &mut uses));
     let sync = sync::read(writer(&tops, first, TOP.sync), &mut binds).map(Arc::new);
     vrrp::check(cx, &routers);
+    dsr::check(cx, &pools, &listeners, &routers);
     totals::check(cx, &pools, &listeners);
     pools::check(cx, &tops, &pools, &uses);
     binds::check(cx, &binds);

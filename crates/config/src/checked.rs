@@ -3,6 +3,7 @@
 mod aside;
 mod discover;
 mod dns;
+mod dsr;
 mod extension;
 mod guard;
 mod health;
@@ -22,6 +23,7 @@ mod zones;
 pub use aside::*;
 pub use discover::*;
 pub use dns::*;
+pub use dsr::*;
 pub use extension::*;
 pub use guard::*;
 pub use health::*;

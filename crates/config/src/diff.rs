@@ -125,7 +125,7 @@ fn paired<'a, T>(
 }
 
 fn listener_line(listener: &Listener) -> String {
-    let binds: Vec<String> = listener.bind.iter().map(ToString::to_string).collect();
+    let binds = listener.bind_texts();
     let to = listener.pool().map_or(String::new(), |pool| format!(" → pool {pool}"));
     let agent = listener.agent.as_ref().map(|agent| format!("agent of {}", agent.to.url));
     let bound = (!binds.is_empty()).then(|| format!("on {}", binds.join(", ")));

@@ -3,6 +3,7 @@
 mod aside;
 mod compress;
 mod discover;
+mod dsr;
 mod guard;
 mod health;
 mod listener;

@@ -34,6 +34,12 @@ pub const MAX_AUTHORITIES_BYTES: usize = 4 << 20;
 /// The most listeners, since each needs a socket and an accept queue per worker.
 pub const MAX_LISTENERS: usize = 1_000;
 
+/// The most DSR listeners per interface, since each has a table of 128 KiB to fill when its pool changes.
+pub const MAX_DSR_LISTENERS: usize = 64;
+
+/// The most targets of a DSR listener: each of them still gets 16 entries of its table.
+pub const MAX_DSR_TARGETS: usize = 1_000;
+
 /// The most pools, since each has a table, counters, perhaps probes, and a label in the metrics.
 pub const MAX_POOLS: usize = 10_000;
 

@@ -74,6 +74,9 @@ pub fn one_liner(
             Service::Http(Arc::new(http))
         }
         Protocol::Dns => return Err(UsageError("zones need a configuration file".to_owned())),
+        Protocol::Dsr => {
+            return Err(UsageError("direct server return needs a configuration file".to_owned()));
+        }
         Protocol::Udp => {
             let settings = udp_settings(&Reader::absent(&cx), idle_timeout);
             let answers = is_dns(&bind).then_some(1);

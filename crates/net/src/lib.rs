@@ -17,6 +17,7 @@ mod descriptors;
 pub mod detour;
 mod dial;
 mod drain;
+pub mod forwarding;
 mod framing;
 mod hand_over;
 mod handshakes;

@@ -26,6 +26,14 @@ pub fn give_way() {
     let _ = rustix::process::setpriority_process(None, 10);
 }
 
+/// Whole seconds of `CLOCK_MONOTONIC`, the clock of programs in the kernel.
+pub fn monotonic_seconds() -> u32 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the kernel writes one `timespec`, which outlives the call.
+    unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
+    u32::try_from(time.tv_sec).unwrap_or_default()
+}
+
 /// Disables huge pages for this process, whatever the system's setting. They speed up programs that use
 /// gigabytes; ours uses megabytes, of which they took twice as many without making it faster.
 pub fn use_small_pages() {

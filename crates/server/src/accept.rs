@@ -171,7 +171,7 @@ impl Shared {
             Protocol::Http => self.track(self.http.serve(admitted, stream, drain)),
             Protocol::Tunnel => self.track(self.tunnel.serve(admitted, stream, drain)),
             // A reload has just given the listener this protocol; its former clients are let go.
-            Protocol::Udp => {
+            Protocol::Udp | Protocol::Dsr => {
                 stream.reset_on_drop(true);
                 let mut admitted = admitted;
                 return admitted.ends(Reason::Draining);
@@ -266,7 +266,9 @@ impl Shared {
         match protocol {
             Protocol::Http => {}
             Protocol::Tunnel => return self.tunnel.refuse(&visit, &stream, reason),
-            Protocol::Tcp | Protocol::Udp | Protocol::Dns => return self.tcp.refuse(&visit, &stream, reason),
+            Protocol::Tcp | Protocol::Udp | Protocol::Dns | Protocol::Dsr => {
+                return self.tcp.refuse(&visit, &stream, reason);
+            }
         }
         let (shared, refusal) = (Rc::clone(self), self.http.refuse(visit, stream, reason));
         self.refusals.set(self.refusals.get() + 1);

@@ -1,6 +1,7 @@
 //! The running balancer as its control side sees it: the one place where configurations are adopted, whoever
 //! asks for it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -26,6 +27,7 @@ use crate::rights;
 use crate::sharing::Sharing;
 use crate::source::{LoadError, load_again};
 use crate::spot::Spot;
+use crate::start_error::StartError;
 use crate::successor::Successor;
 use crate::tell::Teller;
 
@@ -36,6 +38,8 @@ pub enum Refused {
     Config(Problems),
     /// An address could not be listened on.
     Bind(BindError),
+    /// Direct server return cannot be set up.
+    Dsr(evenkeel_dsr::Error),
     /// A log could not be opened.
     Log(LogError),
     /// The configuration file could not be read, or a file that it names could not be written.
@@ -51,7 +55,7 @@ impl Refused {
     pub fn reason(&self) -> Reason {
         match self {
             Self::Config(_) | Self::File(_) | Self::Log(_) => Reason::BadConfig,
-            Self::Bind(_) => Reason::BindFailed,
+            Self::Bind(_) | Self::Dsr(_) => Reason::BindFailed,
             Self::NoFile => Reason::NotFound,
             Self::Draining => Reason::Draining,
         }
@@ -62,6 +66,7 @@ impl Refused {
         match self {
             Self::Config(problems) => problems.lines(),
             Self::Bind(error) => vec![error.to_string()],
+            Self::Dsr(error) => vec![error.to_string()],
             Self::Log(error) => vec![error.to_string()],
             Self::File(error) => vec![error.clone()],
             Self::NoFile => vec!["the process was started without a configuration file".to_owned()],
@@ -100,6 +105,7 @@ pub(crate) struct Balancer {
     pub(crate) started: SystemTime,
     pub(crate) teller: Teller,
     pub(crate) logs: Arc<Logs>,
+    pub(crate) dsr: evenkeel_dsr::Plane,
     /// Notified to make the balancer stop.
     pub(crate) stop: Notify,
     pub(crate) draining: AtomicBool,
@@ -141,7 +147,13 @@ impl Balancer {
         logs: Arc<Logs>,
     ) -> Self {
         let Owned { file, pid_file, admin, sharing, tickets } = owned;
+        let told = teller.clone();
+        let report = move |report| match report {
+            evenkeel_dsr::Report::News(line) => told.info(&line),
+            evenkeel_dsr::Report::Trouble(line) => told.tell(&line),
+        };
         Self {
+            dsr: evenkeel_dsr::Plane::new(Arc::clone(&registry), evenkeel_vrrp::announcement, report),
             registry,
             file,
             workers,
@@ -161,15 +173,18 @@ impl Balancer {
         }
     }
 
-    /// Opens the listeners of the first configuration, which the registry has already adopted.
-    pub(crate) async fn listen(&self) -> Result<(), BindError> {
+    /// Opens the listeners of the first configuration, which the registry has already adopted. `takes_over`: from a
+    /// process that still runs.
+    pub(crate) async fn listen(&self, takes_over: bool) -> Result<(), StartError> {
         let mut listeners = self.listeners.lock().await;
         let config = Arc::clone(&self.registry.snapshot().config);
-        let prepared = listeners.prepare(&config)?;
-        let sharing = self.sharing().prepare(&config)?;
+        let programs = self.dsr.prepare(&config, takes_over).await.map_err(StartError::Dsr)?;
+        let prepared = listeners.prepare(&config).map_err(StartError::Listener)?;
+        let sharing = self.sharing().prepare(&config).map_err(StartError::Listener)?;
         self.sharing().commit(sharing, &self.registry, &self.teller);
         listeners.commit(&config, prepared).await;
         listeners.forget_inherited();
+        self.dsr.start(programs).await;
         self.note_bound(&listeners);
         Ok(())
     }
@@ -238,6 +253,7 @@ impl Balancer {
         if self.is_ending() {
             return Err(Refused::Draining);
         }
+        let programs = self.dsr.prepare(&config, false).await.map_err(Refused::Dsr)?;
         let prepared = listeners.prepare(&config).map_err(Refused::Bind)?;
         let sharing = self.sharing().prepare(&config).map_err(Refused::Bind)?;
         let logs = self.logs.prepare(opened).map_err(Refused::Log)?;
@@ -250,6 +266,7 @@ impl Balancer {
         }
         self.teller.adopt(&config.log);
         let gone = listeners.commit(&config, prepared).await;
+        self.dsr.commit(programs).await;
         self.note_bound(&listeners);
         if !gone.is_empty() {
             self.cut_later(gone, config.grace);
@@ -293,11 +310,21 @@ impl Balancer {
         self.bound.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The same as text, and with the addresses of DSR listeners, which have no sockets.
+    pub(crate) fn addresses(&self) -> BTreeMap<String, Vec<String>> {
+        let texts = |addresses: Vec<_>| addresses.iter().map(BindAddr::to_string).collect();
+        let snapshot = self.registry.snapshot();
+        let forwarding = snapshot.config.listeners.iter().filter(|listener| listener.dsr().is_some());
+        let bound = self.bound().into_iter().map(|(name, at)| (name.to_string(), texts(at)));
+        bound.chain(forwarding.map(|listener| (listener.name.to_string(), listener.bind_texts()))).collect()
+    }
+
     /// Accepts no more clients; connections may finish.
     pub(crate) async fn drain(&self) {
         let mut listeners = self.listeners.lock().await;
         self.draining.store(true, Relaxed);
         listeners.drain(self.successor.get()).await;
+        self.dsr.stop().await;
     }
 
     /// Cuts the remaining connections.

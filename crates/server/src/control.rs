@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_admin::{Access, Api, AuditLog, Control, Facts, Listening, Refusal, RoutePlace, SavedEdit};
 use evenkeel_api::{Explain, Explanation, Plan};
-use evenkeel_base::{BindAddr, Reason};
+use evenkeel_base::Reason;
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints};
@@ -145,8 +145,7 @@ impl Control for Controlled {
     }
 
     fn bound(&self) -> Vec<(String, Vec<String>)> {
-        let texts = |addresses: Vec<_>| addresses.iter().map(BindAddr::to_string).collect();
-        self.balancer.bound().into_iter().map(|(name, at)| (name.to_string(), texts(at))).collect()
+        self.balancer.addresses().into_iter().collect()
     }
 
     fn facts(&self) -> Facts {

@@ -2,7 +2,9 @@
 //! routes that bring the targets' answers back to this process instead of on to the clients.
 //!
 //! The kernel itself is asked where such an answer would go, so any set-up that works is accepted.
+//! What direct server return needs is in `dsr`.
 
+mod dsr;
 mod system;
 mod vrrp;
 
@@ -14,6 +16,7 @@ use std::sync::Arc;
 use evenkeel_base::PoolName;
 use evenkeel_config::{Config, SourceAddr};
 
+pub use self::dsr::advice_for_targets;
 use self::system::{System, ThisMachine};
 use crate::balancer::Balancer;
 
@@ -41,22 +44,28 @@ impl fmt::Display for Missing {
 
 /// What this machine lacks for this configuration. Takes some milliseconds per target, and resolves their names.
 pub fn doctor(config: &Config) -> Vec<Missing> {
-    [examine(config, &ThisMachine), vrrp::examine(config, &ThisMachine)].concat()
+    [examine(config, &ThisMachine), vrrp::examine(config, &ThisMachine), dsr::examine(config, &ThisMachine)]
+        .concat()
 }
 
 /// Whether the configuration needs anything that [`doctor`] checks.
 pub fn needs_doctor(config: &Config) -> bool {
+    is_transparent(config) || config.listeners.iter().any(|listener| listener.dsr().is_some())
+}
+
+fn is_transparent(config: &Config) -> bool {
     config.pools.iter().any(|pool| pool.source == Some(SourceAddr::Client))
 }
 
-/// Says in one line if something is missing, when the balancer starts.
+/// Says in one line if something is missing, when the balancer starts. Direct server return reports for itself.
 pub(crate) async fn warn(balancer: Arc<Balancer>) {
     let config = Arc::clone(&balancer.registry.snapshot().config);
-    if !needs_doctor(&config) {
+    if !is_transparent(&config) {
         return;
     }
     // It waits for other programs and for name servers.
-    let missing = tokio::task::spawn_blocking(move || doctor(&config)).await.unwrap_or_default();
+    let missing =
+        tokio::task::spawn_blocking(move || examine(&config, &ThisMachine)).await.unwrap_or_default();
     if let [first, others @ ..] = &missing[..] {
         let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
         let line = format!(
@@ -68,7 +77,7 @@ pub(crate) async fn warn(balancer: Arc<Balancer>) {
 }
 
 fn examine(config: &Config, system: &dyn System) -> Vec<Missing> {
-    if !needs_doctor(config) {
+    if !is_transparent(config) {
         return Vec::new();
     }
     let mut all = Vec::new();

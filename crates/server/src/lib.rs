@@ -91,7 +91,7 @@ mod worker;
 
 pub use balancer::Refused;
 pub use check::check;
-pub use doctor::{Missing, doctor, needs_doctor};
+pub use doctor::{Missing, advice_for_targets, doctor, needs_doctor};
 pub use evenkeel_base::{BindAddr, ListenerName};
 pub use evenkeel_config::{Change, Config, Problems};
 pub use explain::explain;

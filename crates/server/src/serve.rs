@@ -131,7 +131,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     };
     let predecessor = predecessor.transpose().map_err(StartError::Inherited)?;
     let took_over = predecessor.as_ref().map(|one| one.routers.clone()).unwrap_or_default();
-    balancer.listen().await.map_err(StartError::Listener)?;
+    balancer.listen(predecessor.is_some()).await?;
     tokio::spawn(balancer.teller.clone().tell_events(Arc::clone(&registry)));
     tokio::spawn(memory::watch(Arc::clone(&balancer)));
     tokio::spawn(descriptors::tell_shortage(balancer.teller.clone()));
@@ -252,7 +252,7 @@ impl Serving {
     fn announce(&self) {
         let snapshot = self.balancer.registry.snapshot();
         let mut listening = Vec::new();
-        for (name, addresses) in self.balancer.bound() {
+        for (name, addresses) in self.balancer.addresses() {
             let Some(listener) = snapshot.config.listener(name.as_str()) else { continue };
             let to = match (listener.pool(), listener.routes().len()) {
                 (Some(pool), 0) => format!("pool {pool}"),
@@ -262,7 +262,6 @@ impl Serving {
                 (None, routes) => format!("{routes} routes"),
             };
             let to = listener.dns().map_or(to, |dns| format!("names in {}", dns.zones.join(", ")));
-            let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
             listening.push(format!("{name} on {} → {to}", addresses.join(", ")));
         }
         let workers = self.balancer.workers;

@@ -19,6 +19,7 @@ impl Spot {
     pub(crate) fn all(listener: &Listener) -> impl Iterator<Item = Self> + '_ {
         let transports: &[Transport] = match listener.protocol() {
             Protocol::Udp => &[Transport::Datagram],
+            Protocol::Dsr => &[],
             Protocol::Dns => &[Transport::Stream, Transport::Datagram],
             Protocol::Tcp | Protocol::Http | Protocol::Tunnel => &[Transport::Stream],
         };

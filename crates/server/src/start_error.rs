@@ -12,6 +12,8 @@ use crate::log_file::{LogError, advised};
 pub enum StartError {
     /// A listener cannot listen.
     Listener(BindError),
+    /// Direct server return cannot be set up.
+    Dsr(evenkeel_dsr::Error),
     /// The admin API cannot listen.
     Admin(BindError),
     /// The pid file cannot be written.
@@ -39,6 +41,7 @@ impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Listener(error) => error.fmt(f),
+            Self::Dsr(error) => error.fmt(f),
             Self::Admin(error) => {
                 write!(f, "admin API: {error}; change `bind` in [admin] (or --admin), or set it to \"off\"")
             }

@@ -161,6 +161,11 @@ impl ListenerLive {
         self.open.fetch_sub(1, Relaxed);
     }
 
+    /// Replaces a number of flows in the kernel, which count as open connections, by a newer one.
+    pub fn recount(&self, before: u32, now: u32) {
+        self.open.fetch_add(now.wrapping_sub(before), Relaxed);
+    }
+
     /// Connections open now.
     pub fn open(&self) -> u32 {
         self.open.load(Relaxed)

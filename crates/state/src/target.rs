@@ -13,6 +13,7 @@ use evenkeel_pki::Peer;
 
 use crate::atomic::AtomicU32;
 use crate::cells::{Counter, Padded, TargetCell, Totals, in_flight};
+use crate::forwarded::Forwarded;
 
 /// Whether a target may be chosen, and why not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -235,6 +236,8 @@ pub struct TargetLive {
     /// See [`UNPROVED`].
     proof: AtomicU8,
     fault: ArcSwapOption<Fault>,
+    /// What the kernel has sent to it, past the workers.
+    pub forwarded: Forwarded,
     cells: Box<[Padded<TargetCell>]>,
     /// What earlier processes have counted. It is shown, but the target is not judged by it.
     pub(crate) inherited: OnceLock<Box<TargetCell>>,
@@ -253,6 +256,7 @@ impl TargetLive {
             proof: AtomicU8::new(UNPROVED),
             fault: ArcSwapOption::empty(),
             inherited: OnceLock::new(),
+            forwarded: Forwarded::default(),
             cells: (0..workers).map(|_| Padded::default()).collect(),
         }
     }
@@ -309,7 +313,7 @@ impl TargetLive {
 
     /// Sums over all workers.
     pub fn totals(&self) -> Totals {
-        Totals::of(self.cells())
+        self.forwarded.added_to(Totals::of(self.cells()))
     }
 
     pub(crate) fn cells(&self) -> impl Iterator<Item = &TargetCell> {

@@ -30,6 +30,7 @@
 
 mod admin;
 mod body;
+mod bpf_fs;
 mod client;
 mod config;
 mod corruption;
@@ -58,6 +59,7 @@ mod wire;
 
 pub use admin::Admin;
 pub use body::{BodyCheck, hash};
+pub use bpf_fs::BpfFs;
 pub use client::{Client, get};
 pub use config::{ALGORITHMS, Config};
 pub use evenkeel::{Evenkeel, Failed, Launch, Successor};

@@ -1,5 +1,6 @@
 //! Network namespaces and the virtual cables between them, for links that are really cut, routed or filtered.
 
+use std::os::fd::AsFd;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -70,6 +71,17 @@ impl Netns {
     /// The words to put before a command to run it inside; see `Launch::wrap`.
     pub fn wrap(&self) -> [&str; 4] {
         ["ip", "netns", "exec", &self.name]
+    }
+
+    /// Runs `work` on a thread inside it. Sockets that it opens stay there, whoever uses them.
+    pub fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let file = std::fs::File::open(format!("/var/run/netns/{}", self.name)).expect("the namespace");
+        let inside = || {
+            rustix::thread::move_into_link_name_space(file.as_fd(), None).expect("entering the namespace");
+            work()
+        };
+        std::thread::scope(|threads| threads.spawn(inside).join())
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Runs `ip` inside.

@@ -17,7 +17,7 @@ const HOP_LIMIT: u8 = 255;
 
 /// A gratuitous ARP request (RFC 5227 §3), or an unsolicited neighbour advertisement (RFC 4861 §7.2.6): this address
 /// is at `mac` from now on.
-pub(crate) fn announcement(address: IpAddr, mac: Mac) -> Vec<u8> {
+pub fn announcement(address: IpAddr, mac: Mac) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => arp(address, mac),
         IpAddr::V6(address) => neighbour(address, mac),

@@ -26,6 +26,7 @@ use evenkeel_state::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+pub use crate::announce::announcement;
 use crate::node::Node;
 
 pub use node::Before;

@@ -48,7 +48,7 @@ pub(super) fn write(text: &mut Text, snapshot: &Snapshot) {
     each(
         "evenkeel_listener_requests_total",
         Kind::Counter,
-        "Received requests (HTTP) or datagrams (UDP).",
+        "Received requests (HTTP), datagrams (UDP) or packets (DSR).",
         |row| row.2.requests,
     );
     each("evenkeel_listener_bytes_in_total", Kind::Counter, "Bytes from clients.", |row| row.2.bytes_in);

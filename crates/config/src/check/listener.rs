@@ -10,7 +10,7 @@ use super::discover::endpoint;
 use super::networks::networks;
 use super::pools::{PoolUse, pool_name};
 use super::secret::token;
-use super::{guard, jwt, policies, route, tls};
+use super::{dsr, guard, jwt, policies, route, tls};
 use crate::address;
 use crate::checked::{
     AccessList, Agent, FlowBy, HeaderOn, HttpService, HttpSettings, Listener, OnDown, PathForm, Protocol,
@@ -94,8 +94,17 @@ fn service(
         let advice = "write protocol = \"dns\", or remove it";
         reader.conflict(LISTENER.dns, "`dns` is only for protocol = \"dns\"", advice);
     }
+    if reader.has(LISTENER.dsr) && protocol.is_some_and(|protocol| protocol != Protocol::Dsr) {
+        let advice = "write protocol = \"dsr\", or remove it";
+        reader.conflict(LISTENER.dsr, "`dsr` is only for protocol = \"dsr\"", advice);
+    }
     match protocol {
         Some(Protocol::Dns) => super::zones::read(reader, uses).map(|dns| Service::Dns(dns.into())),
+        Some(Protocol::Dsr) => {
+            refuse_others(reader, Protocol::Dsr, &dsr::foreign_keys());
+            missing_pool(named, "a DSR listener needs a `pool`");
+            dsr::read(named, pool_name(reader, LISTENER.pool, uses), idle_timeout(reader)).map(Service::Dsr)
+        }
         Some(Protocol::Tcp) => tcp(named, uses).map(Service::Tcp),
         Some(Protocol::Udp) => Some(Service::Udp(udp(named, uses))),
         Some(Protocol::Tunnel) => Some(Service::Tunnel(tunnel(reader))),
@@ -287,6 +296,9 @@ fn addresses(named: &NamedListener<'_>, protocol: Option<Protocol>, binds: &mut 
     let entries = item.entries();
     if entries.is_empty() && matches!(item.value, toml::de::DeValue::Array(_)) {
         item.problem("`bind` is empty", Some("write at least one address, such as \":80\"".into()));
+    }
+    if protocol == Some(Protocol::Dsr) {
+        return Vec::new();
     }
     let mut all = Vec::new();
     for entry in entries {

@@ -7,14 +7,14 @@ use std::time::Duration;
 use evenkeel_base::{BindAddr, ListenerName, PoolName};
 use ipnet::IpNet;
 
-use super::{DnsService, Endpoint, Jwt, Policies, RateLimit, Route, Secret, SecretFrom, Tls};
+use super::{DnsService, DsrService, Endpoint, Jwt, Policies, RateLimit, Route, Secret, SecretFrom, Tls};
 
 /// `[listener.NAME]`: the settings that are common to all protocols.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
     /// The table's name.
     pub name: ListenerName,
-    /// At least one, unless there is an `agent`.
+    /// At least one, unless there is an `agent`, or the protocol is `dsr`, which has no sockets.
     pub bind: Vec<BindAddr>,
     /// Another balancer, whose clients are served like those who connect to `bind`.
     pub agent: Option<Arc<Agent>>,
@@ -53,6 +53,8 @@ pub struct Agent {
 pub enum Service {
     /// `protocol = "tcp"`.
     Tcp(TcpService),
+    /// `protocol = "dsr"`.
+    Dsr(DsrService),
     /// `protocol = "http"`. Shared, so that a connection can keep it.
     Http(Arc<HttpService>),
     /// `protocol = "dns"`.
@@ -155,6 +157,8 @@ pub struct HttpService {
 pub enum Protocol {
     /// See [`TcpService`].
     Tcp,
+    /// See [`DsrService`].
+    Dsr,
     /// See [`HttpService`].
     Http,
     /// See [`DnsService`].
@@ -170,6 +174,7 @@ impl Protocol {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
+            Self::Dsr => "dsr",
             Self::Http => "http",
             Self::Dns => "dns",
             Self::Udp => "udp",
@@ -180,7 +185,7 @@ impl Protocol {
     /// The default protocols offered inside TLS, by their ALPN names.
     pub const fn alpn(self) -> &'static [&'static str] {
         match self {
-            Self::Tcp | Self::Udp | Self::Dns => &[],
+            Self::Tcp | Self::Udp | Self::Dns | Self::Dsr => &[],
             Self::Http => &["h2", "http/1.1"],
             Self::Tunnel => &["http/1.1"],
         }
@@ -192,6 +197,7 @@ impl Listener {
     pub fn protocol(&self) -> Protocol {
         match self.service {
             Service::Tcp(_) => Protocol::Tcp,
+            Service::Dsr(_) => Protocol::Dsr,
             Service::Http(_) => Protocol::Http,
             Service::Dns(_) => Protocol::Dns,
             Service::Udp(_) => Protocol::Udp,
@@ -203,6 +209,7 @@ impl Listener {
     pub fn pool(&self) -> Option<&PoolName> {
         match &self.service {
             Service::Tcp(tcp) => tcp.pool.as_ref(),
+            Service::Dsr(dsr) => dsr.pool.as_ref(),
             Service::Http(http) => http.pool.as_ref(),
             Service::Dns(_) => None,
             Service::Udp(udp) => udp.pool.as_ref(),
@@ -215,7 +222,7 @@ impl Listener {
         match &self.service {
             Service::Tcp(tcp) => &tcp.routes,
             Service::Http(http) => &http.routes,
-            Service::Dns(_) | Service::Udp(_) | Service::Tunnel(_) => &[],
+            Service::Dns(_) | Service::Dsr(_) | Service::Udp(_) | Service::Tunnel(_) => &[],
         }
     }
 
@@ -223,6 +230,7 @@ impl Listener {
     pub fn idle_timeout(&self) -> Option<Duration> {
         match &self.service {
             Service::Tcp(tcp) => tcp.idle_timeout,
+            Service::Dsr(dsr) => dsr.idle_timeout,
             Service::Http(http) => http.idle_timeout,
             Service::Dns(_) => None,
             Service::Udp(udp) => udp.idle_timeout,
@@ -234,6 +242,20 @@ impl Listener {
     pub fn takes_http2(&self) -> bool {
         let is_offered = |tls: &Arc<Tls>| tls.alpn.iter().any(|name| name == "h2");
         self.http().is_some_and(|http| self.tls.as_ref().map_or(http.settings.h2c, is_offered))
+    }
+
+    /// The settings that only listeners for direct server return have.
+    pub fn dsr(&self) -> Option<&DsrService> {
+        match &self.service {
+            Service::Dsr(dsr) => Some(dsr),
+            _ => None,
+        }
+    }
+
+    /// The entries of `bind`, whatever the protocol.
+    pub fn bind_texts(&self) -> Vec<String> {
+        let forwarded = self.dsr().into_iter().flat_map(|dsr| &dsr.addresses).map(ToString::to_string);
+        self.bind.iter().map(ToString::to_string).chain(forwarded).collect()
     }
 
     /// The settings that only HTTP listeners have.

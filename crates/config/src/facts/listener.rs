@@ -16,7 +16,8 @@ use crate::keys::{
 pub(crate) fn listener(listener: &Listener) -> Vec<Block> {
     let name = listener.name.as_str();
     let mut block = Block::new(&["listener", name]).telling();
-    block.push(LISTENER.bind, Value::texts(&listener.bind), listener.bind.is_empty());
+    let bind = listener.bind_texts();
+    block.push(LISTENER.bind, Value::texts(&bind), bind.is_empty());
     block.word(LISTENER.protocol, listener.protocol());
     block.maybe_text(LISTENER.pool, listener.pool());
     if let Some(allow) = &listener.access.allow {
@@ -47,6 +48,7 @@ pub(crate) fn listener(listener: &Listener) -> Vec<Block> {
         block.push(LISTENER.jwt, guard::jwt(jwt), false);
     }
     let mut blocks = vec![block];
+    blocks.extend(listener.dsr().map(|settings| super::dsr::dsr(name, settings)));
     blocks.extend(listener.tls.as_ref().map(|settings| tls(name, settings, listener.protocol())));
     if let Some(HttpService { settings, .. }) = listener.http() {
         let trusts = HttpSettings::trusts_forwarded(listener.agent.is_some(), !listener.bind.is_empty());

@@ -6,7 +6,7 @@ use super::ProxyMode;
 use super::define::table;
 use super::hold::*;
 use super::word::words;
-use super::{Compress, Cors, Dns, Headers, Jwt, Kind, RateLimit, Route, Secret, Table};
+use super::{Compress, Cors, Dns, Dsr, Headers, Jwt, Kind, RateLimit, Route, Secret, Table};
 use crate::checked::{Cipher, ClientPolicy, FlowBy, HeaderOn, OnDown, PathForm, Protocol, TlsVersion};
 use crate::limits::{
     MAX_AGENT_CONNECTIONS, MAX_ALPN, MAX_ANSWERS, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES,
@@ -27,12 +27,14 @@ table! {
     LISTENER: Listener = "listener.NAME";
 
     /// The addresses to listen on. `:PORT` means all IPv4 and IPv6 addresses; for port 0 the kernel chooses a
-    /// free port. Required unless there is an `agent`.
+    /// free port. Required unless there is an `agent`. With `protocol = "dsr"`: addresses that the targets have, too, with
+    /// a port, a range (`10.0.0.9:5000-5999`) or all ports (`10.0.0.9:*`).
     bind: List = one_or_list(
         &Kind::Form { what: "an address such as \"0.0.0.0:80\", \":80\" or \"unix:/run/web.sock\"" }, MAX_BINDS);
     /// `tcp` relays bytes unchanged. `http` means HTTP/1.0, HTTP/1.1 and, over TLS or if enabled by `h2c`,
     /// HTTP/2. `udp` relays datagrams. `tunnel` accepts agents, which serve through the connections that they open: see
-    /// `discover.agents` of pools. `dns` answers queries with the addresses of targets.
+    /// `discover.agents` of pools. `dns` answers queries with the addresses of targets. `dsr` forwards packets to
+    /// targets that answer their clients directly.
     protocol: Protocol = word()
         .later(&[("https", HTTPS), ("http2", HTTP2), ("h2", HTTP2), ("h2c", HTTP2)])
         .required();
@@ -92,6 +94,7 @@ table! {
     dns: One<Dns> = one();
     tunnel: One<Tunnel> = one();
     agent: One<Agent> = one();
+    dsr: One<Dsr> = one();
     route: Many<Route> = many();
 }
 

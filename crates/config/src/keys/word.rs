@@ -39,7 +39,7 @@ impl Word for jwt::Algorithm {
 }
 
 impl Word for Protocol {
-    const ALL: &'static [Self] = &[Self::Tcp, Self::Http, Self::Udp, Self::Dns, Self::Tunnel];
+    const ALL: &'static [Self] = &[Self::Tcp, Self::Http, Self::Udp, Self::Dns, Self::Dsr, Self::Tunnel];
 
     fn as_str(self) -> &'static str {
         self.as_str()

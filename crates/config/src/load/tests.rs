@@ -259,6 +259,13 @@ fn around(path: &str, line: &str) -> String {
                 "[listener.web]\nbind = \":80\"\nprotocol = \"tunnel\"\nallow = []\n[listener.web.tunnel]\n{line}{pool}"
             )
         }
+        "listener.NAME.dsr" => {
+            let listener = "[listener.web]\nbind = \"10.0.0.9:*\"\nprotocol = \"dsr\"\npool = \"app\"\n";
+            format!(
+                "{listener}{pool}[listener.web.dsr]\n{}{line}",
+                field("interface", "interface = \"eth0\"\n")
+            )
+        }
         "listener.NAME.agent" => {
             let connect = field("connect", "connect = \"http://a:1\"\n");
             format!("{whole}{pool}[listener.web.agent]\n{connect}{line}")

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use evenkeel_server::{check, doctor, needs_doctor};
+use evenkeel_server::{advice_for_targets, check, doctor, needs_doctor};
 
 use crate::cli::Run;
 use crate::exit::Exit;
@@ -22,9 +22,9 @@ pub(crate) fn run(of: Run) -> Result<Exit, Failure> {
         } else {
             "no pool has source = \"client\""
         };
-        return screen::print(&format!("# {}: ok, {why}\n", file.display()));
+        return screen::print(&format!("# {}: ok, {why}\n{}", file.display(), advice_for_targets(&config)));
     }
     let script: String = missing.iter().map(ToString::to_string).collect();
-    screen::print(&script)?;
+    screen::print(&(script + &advice_for_targets(&config)))?;
     Ok(Exit::Failed)
 }

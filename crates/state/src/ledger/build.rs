@@ -183,6 +183,7 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
         config: Arc::clone(&state.config),
         slots: if state.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
         seats: targets.iter().map(|target| Seat::of(target)).collect(),
+        weights: weights.into(),
         targets,
         live: Arc::clone(&state.live),
         clients: state.clients.clone(),

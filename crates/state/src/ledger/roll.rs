@@ -97,6 +97,6 @@ impl Ledger {
 
 impl PoolState {
     fn is_at_work(&self, target: &Target) -> bool {
-        self.members.get(&target.address).is_some_and(|member| member.live.in_flight() > 0)
+        self.members.get(&target.address).is_some_and(|member| member.live.totals().in_flight > 0)
     }
 }

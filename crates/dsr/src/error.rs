@@ -1,0 +1,51 @@
+//! What this plane has to say.
+
+use std::fmt;
+
+/// Why packets cannot be forwarded. Displayed as one line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    /// What is wrong.
+    pub what: String,
+    /// The remedy, for a root shell; empty if there is no single one.
+    pub commands: Vec<String>,
+}
+
+/// A line for the log.
+#[derive(Debug)]
+pub enum Report {
+    /// Normal operation.
+    News(String),
+    /// Something does not work. Reported once while it lasts.
+    Trouble(String),
+}
+
+impl Error {
+    pub(crate) fn new(what: impl Into<String>) -> Self {
+        Self { what: what.into(), commands: Vec::new() }
+    }
+
+    /// With the innermost cause, which is the kernel's.
+    pub(crate) fn caused(what: &str, error: &dyn std::error::Error) -> Self {
+        if let Some(source) = error.source() {
+            return Self::caused(what, source);
+        }
+        let cause = error.to_string().to_lowercase();
+        Self::new(format!("{what}: {}", cause.split(" (os error").next().unwrap_or_default()))
+    }
+}
+
+impl From<aya::maps::MapError> for Error {
+    fn from(error: aya::maps::MapError) -> Self {
+        Self::caused("cannot use a table in the kernel", &error)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "direct server return: {}", self.what)?;
+        if self.commands.is_empty() { Ok(()) } else { write!(f, "; run `{}`", self.commands.join(" && ")) }
+    }
+}
+
+impl std::error::Error for Error {}

@@ -1,0 +1,353 @@
+//! The real program in the real kernel, one frame at a time (`BPF_PROG_TEST_RUN`).
+
+use std::net::{IpAddr, SocketAddr};
+
+use aya::programs::{TestRun, TestRunOptions};
+use evenkeel_base::SplitMix64;
+use evenkeel_config::NoSource;
+use evenkeel_net::forwarding::{is_permitted, monotonic_seconds};
+use evenkeel_testkit::{TempDir, command, need, skip};
+
+use super::*;
+
+const LINK: Link = Link { index: 1, mac: [2, 0, 0, 0, 1, 0], mtu: 1500, is_veth: false };
+const ROUTER: [u8; 6] = [2, 0, 0, 0, 2, 0];
+const BIND: &str = "bind = ['10.0.0.9:80', '[fd00::9]:80']";
+/// A client and its service, in both versions.
+const ENDS: [(&str, &str); 2] = [("192.0.2.1:999", "10.0.0.9:80"), ("[2001:db8::1]:999", "[fd00::9]:80")];
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+const FIN: u8 = 1;
+const SYN: u8 = 2;
+const ACK: u8 = 16;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Fate {
+    Dropped,
+    Passed,
+    Sent(Vec<u8>),
+}
+
+/// The program for a listener with these keys, and with one target.
+macro_rules! program {
+    ($($keys:tt)*) => {{
+        if !is_permitted() {
+            skip!("no right to load XDP programs");
+        }
+        Program::with(&format!($($keys)*))
+    }};
+}
+
+impl Program {
+    fn with(keys: &str) -> Self {
+        let listener = "listener.a.protocol = 'dsr'\nlistener.a.pool = 'a'\nlistener.a.dsr.interface = 'e'";
+        let prefixed =
+            |line: &str| format!("{}{line}\n", if line.starts_with("pool.") { "" } else { "listener.a." });
+        let text =
+            format!("pool.a.targets = []\n{listener}\n{}", keys.lines().map(prefixed).collect::<String>());
+        let config = evenkeel_config::load(&text, "test", &NoSource).unwrap();
+        let mut program =
+            Self::load([Service::of(&config.listeners[0], &config).unwrap()].into(), None).unwrap();
+        program.lease(LINK, u32::MAX).unwrap();
+        program.weigh([(1, 1)]);
+        program
+    }
+
+    /// Targets by their numbers, with weights.
+    fn weigh(&mut self, targets: impl IntoIterator<Item = (u8, u16)>) {
+        let target = |(number, weight)| {
+            (u64::from(number), (Hop { mac: [2, 0, 0, 0, 0, number], tunnel: None }, weight))
+        };
+        self.fill(0, targets.into_iter().map(target).collect()).unwrap();
+    }
+
+    fn tunnel(&mut self, from: &str, to: &str) {
+        let tunnel = Some((from.parse().unwrap(), to.parse().unwrap()));
+        self.fill(0, [(1, (Hop { mac: ROUTER, tunnel }, 1))].into()).unwrap();
+    }
+
+    fn run(&mut self, frame: &[u8]) -> Fate {
+        let mut out = vec![0; 2048];
+        let options =
+            TestRunOptions { data_in: Some(frame), data_out: Some(&mut out), ..TestRunOptions::new() };
+        let result = self.xdp().unwrap().test_run(options).unwrap();
+        out.truncate(result.data_size_out as usize);
+        match result.return_value {
+            1 => Fate::Dropped,
+            2 if out == frame => Fate::Passed,
+            3 => Fate::Sent(out),
+            other => panic!("verdict {other}: {frame:?} became {out:?}"),
+        }
+    }
+
+    /// The number of the target that gets a packet, which must be unchanged.
+    fn target(&mut self, packet: &[u8]) -> Option<u8> {
+        let Fate::Sent(out) = self.run(&frame(&[], packet)) else { return None };
+        assert_eq!((&out[6..12], &out[14..]), (&LINK.mac[..], packet));
+        Some(out[5])
+    }
+
+    /// The targets of so many connections of one client.
+    fn spread(&mut self, count: u16, flags: u8) -> Vec<u8> {
+        let packets = (1..=count).map(|port| tcp(&format!("192.0.2.1:{port}"), "10.0.0.9:80", flags));
+        packets.map(|packet| self.target(&packet).unwrap()).collect()
+    }
+}
+
+fn frame(tags: &[u8], packet: &[u8]) -> Vec<u8> {
+    let kind = if packet[0] >> 4 == 4 { [8, 0] } else { [0x86, 0xdd] };
+    [&LINK.mac[..], &ROUTER, tags, &kind, packet].concat()
+}
+
+fn host(address: &str) -> IpAddr {
+    address.parse().unwrap_or_else(|_| address.parse::<SocketAddr>().unwrap().ip())
+}
+
+fn ip(from: &str, to: &str, protocol: u8, payload: &[u8]) -> Vec<u8> {
+    let len = |more: usize| ((payload.len() + more) as u16).to_be_bytes();
+    match (host(from), host(to)) {
+        (IpAddr::V4(from), IpAddr::V4(to)) => {
+            let head = [
+                &[0x45, 0][..],
+                &len(20),
+                &[0, 0, 0x40, 0, 64, protocol, 0, 0],
+                &from.octets(),
+                &to.octets(),
+            ];
+            [&summed(head.concat(), 10, &[]), payload].concat()
+        }
+        (IpAddr::V6(from), IpAddr::V6(to)) => {
+            [&[0x60, 0, 0, 0][..], &len(0), &[protocol, 64], &from.octets(), &to.octets(), payload].concat()
+        }
+        _ => panic!("two versions"),
+    }
+}
+
+/// With the checksum of a pseudo header and these bytes (RFC 1071).
+fn summed(mut bytes: Vec<u8>, at: usize, pseudo: &[u8]) -> Vec<u8> {
+    let sum: u32 =
+        [pseudo, &bytes].concat().chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(pair[1])).sum();
+    bytes[at..at + 2].copy_from_slice(&(!((sum - 1) % 0xffff + 1) as u16).to_be_bytes());
+    bytes
+}
+
+fn segment(from: &str, to: &str, flags: u8) -> Vec<u8> {
+    let port = |address: &str| address.parse::<SocketAddr>().unwrap().port().to_be_bytes();
+    [&port(from)[..], &port(to), &[0; 8], &[0x50, flags], &[0; 10]].concat()
+}
+
+fn tcp(from: &str, to: &str, flags: u8) -> Vec<u8> {
+    ip(from, to, TCP, &segment(from, to, flags))
+}
+
+fn too_large(from: &str, to: &str, mtu: u32, quoted: &[u8]) -> Vec<u8> {
+    let (protocol, kind) = if host(to).is_ipv4() { (1, [3, 4, 0, 0]) } else { (58, [2, 0, 0, 0]) };
+    let message = [&kind, &mtu.to_be_bytes(), quoted].concat();
+    let head = ip(from, to, protocol, &message);
+    let pseudo =
+        if protocol == 1 { Vec::new() } else { [&head[8..40], &head[4..6], &[0, protocol]].concat() };
+    ip(from, to, protocol, &summed(message, 2, &pseudo))
+}
+
+/// `offset`: in units of 8 bytes.
+fn fragment(from: &str, to: &str, id: u8, offset: u8, payload: &[u8]) -> Vec<u8> {
+    if host(to).is_ipv6() {
+        return ip(from, to, 44, &[&[TCP, 0, 0, offset << 3 | 1, 0, 0, 0, id], payload].concat());
+    }
+    let mut packet = ip(from, to, TCP, payload);
+    packet[5..8].copy_from_slice(&[id, 0x20, offset]);
+    packet
+}
+
+#[test]
+fn only_the_configured_ports_and_transports_are_taken() {
+    let mut program =
+        program!("bind = ['10.0.0.9:80', '10.0.0.9:5001-5999', '10.0.0.8:*']\ndsr.transport = 'tcp'");
+    let client = ENDS[0].0;
+    for to in ["9:80", "9:5001", "9:5500", "9:5999", "8:1", "8:65535"].map(|end| format!("10.0.0.{end}")) {
+        assert_eq!(program.target(&tcp(client, &to, SYN)), Some(1), "{to}");
+        assert_eq!(program.run(&frame(&[], &ip(client, &to, UDP, &segment(client, &to, 0)))), Fate::Passed);
+    }
+    for to in ["9:81", "9:5000", "9:6000", "7:80"].map(|end| format!("10.0.0.{end}")) {
+        assert_eq!(program.run(&frame(&[], &tcp(client, &to, SYN))), Fate::Passed, "{to}");
+    }
+    assert_eq!(program.target(&tcp(ENDS[1].0, "[a00:9::]:80", SYN)), None, "the same bytes in IPv6");
+    let mut frame = frame(&[], &tcp(client, "10.0.0.9:80", SYN));
+    for (mac, is_ours) in [([2; 6], false), ([0xff; 6], false), ([0, 0, 0x5e, 0, 1, 7], true)] {
+        frame[..6].copy_from_slice(&mac);
+        assert_eq!(program.run(&frame) != Fate::Passed, is_ours, "{mac:?}");
+    }
+    program.lease(LINK, monotonic_seconds() - 2).unwrap();
+    assert_eq!(program.run(&frame), Fate::Passed, "without its process");
+}
+
+#[test]
+fn flows_follow_the_weights_and_stay_while_their_targets_serve() {
+    let mut program = program!("{BIND}");
+    program.weigh([(1, 3), (2, 1)]);
+    let first = program.spread(4000, SYN);
+    assert!((2900..3100).contains(&first.iter().filter(|target| **target == 1).count()));
+    program.weigh([(1, 0), (2, 0), (3, 1)]);
+    for flags in [SYN, ACK, FIN, ACK] {
+        assert_eq!(program.spread(4000, flags), first);
+    }
+    assert_eq!(program.spread(4000, SYN), [3; 4000], "the same ports, but new connections");
+    assert_eq!(program.counts(0).unwrap().forwarded[2], (3, [4000, 4000 * 44, 4000]));
+    program.weigh([(2, 1)]);
+    assert_eq!(program.spread(4000, ACK), [2; 4000]);
+}
+
+#[test]
+fn even_without_remembered_flows_one_target_of_ten_moves_at_most_12_percent() {
+    let (mut ten, mut nine) = (program!("{BIND}"), program!("{BIND}"));
+    ten.weigh((1..=10).map(|number| (number, 1)));
+    nine.weigh((1..=9).map(|number| (number, 1)));
+    let (before, after) = (ten.spread(10_000, ACK), nine.spread(10_000, ACK));
+    let moved = before.iter().zip(&after).filter(|(before, after)| before != after).count();
+    assert!((900..=1200).contains(&moved), "{moved}");
+    assert_eq!(
+        before[..12],
+        [9, 1, 1, 3, 3, 7, 6, 4, 5, 9, 10, 8],
+        "balancers of other versions count on these"
+    );
+}
+
+#[test]
+fn a_pool_that_keeps_clients_ignores_their_ports() {
+    for key in ["algorithm = 'ip-hash'", "affinity.by = 'client-ip'"] {
+        let mut program = program!("{BIND}\npool.a.{key}");
+        program.weigh([(1, 1), (2, 1)]);
+        assert!(program.spread(100, SYN).windows(2).all(|pair| pair[0] == pair[1]));
+        let clients = (0..200).map(|last| tcp(&format!("192.0.2.{last}:9"), "10.0.0.9:80", SYN));
+        assert!((70..130).contains(&clients.filter(|packet| program.target(packet) == Some(1)).count()));
+    }
+}
+
+#[test]
+fn a_flood_of_flows_is_forwarded_in_bounded_memory() {
+    let mut program = program!("{BIND}\nmax_connections = 5000");
+    program.weigh([(1, 1), (2, 1)]);
+    assert_eq!(program.spread(20_000, SYN), program.spread(20_000, ACK));
+    assert!(program.flows.lock().unwrap().keys().count() <= 5000);
+}
+
+#[test]
+fn fragments_and_icmp_errors_go_where_their_flow_goes() {
+    let mut program = program!("{BIND}");
+    for ((client, service), router) in ENDS.into_iter().zip(["198.51.100.1", "2001:db8:9::1"]) {
+        program.weigh([(1, 1)]);
+        assert_eq!(program.target(&tcp(client, service, SYN)), Some(1));
+        program.weigh([(1, 0), (2, 1)]);
+        assert_eq!(program.target(&too_large(router, service, 1400, &tcp(service, client, ACK))), Some(1));
+        assert_eq!(program.target(&too_large(router, client, 1400, &tcp(service, client, ACK))), None);
+        let other = client.replace("999", "998");
+        for (client, target) in [(client, 1), (&other, 2)] {
+            let first = fragment(client, service, target, 0, &segment(client, service, ACK));
+            assert_eq!(program.target(&first), Some(target));
+        }
+        let later = [1, 2, 3].map(|id| program.target(&fragment(client, service, id, 3, &[7; 8])));
+        assert_eq!(later, [Some(1), Some(2), None]);
+    }
+}
+
+#[test]
+fn ports_are_found_behind_options() {
+    let mut program = program!("{BIND}");
+    let [(client, service), (client6, service6)] = ENDS;
+    let mut packet = ip(client, service, TCP, &[vec![1; 8], segment(client, service, SYN)].concat());
+    packet[0] += 2;
+    assert_eq!(program.target(&packet), Some(1));
+    let payload = [&[TCP, 1][..], &[0; 14], &segment(client6, service6, SYN)].concat();
+    assert_eq!(program.target(&ip(client6, service6, 60, &payload)), Some(1));
+}
+
+#[test]
+fn vlan_tags_are_kept_in_all_modes_and_tunnels_tell_their_mtu() {
+    let mut program = program!("{BIND}");
+    for tags in [&[][..], &[0x81, 0, 0, 5], &[0x88, 0xa8, 0, 7, 0x81, 0, 0, 5]] {
+        let back = |packet: &[u8]| [&ROUTER, &LINK.mac, &frame(tags, packet)[12..]].concat();
+        for ((client, service), inner) in ENDS.into_iter().zip([4, 41]) {
+            let small = tcp(client, service, ACK);
+            let sized = |bytes| {
+                ip(
+                    client,
+                    service,
+                    TCP,
+                    &[segment(client, service, ACK), vec![7; bytes - small.len()]].concat(),
+                )
+            };
+            program.fill(0, [(1, (Hop { mac: ROUTER, tunnel: None }, 1))].into()).unwrap();
+            assert_eq!(program.run(&frame(tags, &sized(1500))), Fate::Sent(back(&sized(1500))));
+            for (from, to, mtu) in [("10.0.0.1", "10.1.0.1", 1480), ("fd00::1", "fd01::1", 1460)] {
+                program.tunnel(from, to);
+                let Fate::Sent(mut sent) = program.run(&frame(tags, &sized(mtu))) else { panic!("not sent") };
+                if host(to).is_ipv6() {
+                    // The flow label.
+                    sent[15 + tags.len()..][..3].fill(0);
+                }
+                assert_eq!(sent, back(&ip(from, to, inner, &sized(mtu))));
+                let error = too_large(service, client, mtu as u32, &sized(mtu + 1)[..128]);
+                assert_eq!(program.run(&frame(tags, &sized(mtu + 1))), Fate::Sent(back(&error)));
+            }
+        }
+    }
+    assert_eq!(program.counts(0).unwrap().dropped, [0, 0, 0, 12]);
+}
+
+#[test]
+fn what_is_dropped_is_counted_by_reason() {
+    let mut program = program!("{BIND}\nallow = ['192.0.0.0/8', '192.1.1.0/24']\ndeny = '192.1.0.0/16'");
+    let [(client, service), (client6, service6)] = ENDS;
+    assert_eq!(program.target(&tcp(client, service, SYN)), Some(1));
+    assert_eq!(program.target(&tcp(client6, service6, SYN)), None);
+    for from in ["192.1.1.1:9", "193.0.0.1:9", "224.0.0.1:9", "255.255.255.255:9", "0.0.0.0:9", "192.0.2.1:0"]
+    {
+        assert_eq!(program.run(&frame(&[], &tcp(from, service, SYN))), Fate::Dropped, "{from}");
+    }
+    program.weigh([]);
+    assert_eq!(program.run(&frame(&[], &tcp(client, service, SYN))), Fate::Dropped);
+    assert_eq!(program.counts(0).unwrap().dropped, [1, 3, 4, 0]);
+}
+
+#[test]
+fn damaged_frames_are_never_changed_behind_their_ethernet_addresses() {
+    let (mut program, mut random) = (program!("{BIND}"), SplitMix64::new(1));
+    for (client, service) in ENDS {
+        for packet in
+            [tcp(client, service, SYN), too_large(client, service, 1400, &tcp(service, client, ACK))]
+        {
+            let whole = frame(&[0x81, 0, 0, 5], &packet);
+            assert!(matches!(program.run(&whole), Fate::Sent(_)));
+            (14..whole.len()).for_each(|len| assert_eq!(program.run(&whole[..len]), Fate::Passed));
+            for _ in 0..2000 {
+                let mut damaged = whole.clone();
+                damaged[random.below(whole.len() as u64) as usize] = random.next_u64() as u8;
+                if let Fate::Sent(sent) = program.run(&damaged) {
+                    assert_eq!(sent[12..], damaged[12..]);
+                }
+            }
+        }
+    }
+}
+
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bpf");
+
+#[test]
+fn sources_and_object_have_their_recorded_hashes() {
+    let said = command("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(SOURCES).output().unwrap();
+    assert!(said.status.success(), "run crates/dsr/bpf/build: {said:?}");
+}
+
+#[test]
+fn clang_builds_the_committed_object() {
+    need!("clang");
+    let copy = TempDir::new();
+    let build = ["-c", "cp \"$0\"/build \"$0\"/*.[ch] . && sh build", SOURCES];
+    assert!(command("sh").args(build).current_dir(copy.path()).status().unwrap().success());
+    let read = |name| std::fs::read(copy.path().join(name)).unwrap();
+    let version = include_str!("../../bpf/clang-version");
+    if read("clang-version") != version.as_bytes() {
+        skip!("the XDP program compiles, but only clang {} gives the same bytes", version.trim());
+    }
+    assert!(read("dsr.o") == OBJECT, "run crates/dsr/bpf/build");
+}
