@@ -21,7 +21,7 @@ pub(crate) struct Peer {
     /// One of [`KNOWN`]; determines how it is configured and started.
     pub(crate) kind: &'static str,
     pub(crate) version: String,
-    program: PathBuf,
+    pub(crate) program: PathBuf,
     /// The directive that loads nginx's stream module, if there is one.
     stream_module: Option<String>,
 }
@@ -110,6 +110,7 @@ impl Peer {
         match self.kind {
             // The others need a socket for each flow.
             _ if work.flows > 0 => self.is_ours(),
+            _ if work.dsr.is_some() => self.is_ours(),
             "pen" => work.tcp || work.udp,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),
             "haproxy" => !work.udp,

@@ -34,6 +34,7 @@ pub(crate) enum Run {
     Latency,
     Idle,
     Start,
+    Packets,
     Reload,
     Bulk,
     Datagrams,
@@ -78,6 +79,8 @@ pub(crate) struct Work {
     pub(crate) rsa: bool,
     /// Clients resume their TLS sessions.
     pub(crate) resumes: bool,
+    /// Only in the row that compares the two: whether packets are forwarded by direct server return, or relayed.
+    pub(crate) dsr: Option<bool>,
     /// Clients use HTTP/2.
     pub(crate) http2: bool,
     /// The number of concurrent requests on an HTTP/2 connection.
@@ -157,6 +160,7 @@ impl Default for Work {
             tls: false,
             rsa: false,
             resumes: false,
+            dsr: None,
             http2: false,
             streams: 1,
             access_log: false,

@@ -6,6 +6,7 @@ mod datagrams;
 mod idle;
 mod latency;
 mod mixed;
+mod packets;
 mod reload;
 mod start;
 
@@ -23,6 +24,7 @@ pub(crate) fn measure(run: Run, stand: &Stand<'_>) -> Result<Sample> {
         Run::Latency => latency::measure(stand),
         Run::Idle => idle::measure(stand),
         Run::Start => start::measure(stand),
+        Run::Packets => packets::measure(stand),
         Run::Reload => reload::measure(stand),
         Run::Bulk => bulk::measure(stand),
         Run::Datagrams => datagrams::measure(stand),
