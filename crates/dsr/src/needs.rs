@@ -57,7 +57,7 @@ fn rights() -> Result<(), Error> {
     }
     let program = std::env::current_exe().unwrap_or_else(|_| "evenkeel".into());
     let what = "XDP needs the capabilities CAP_BPF, CAP_PERFMON, CAP_NET_ADMIN and CAP_NET_RAW \
-                (in a systemd unit: AmbientCapabilities)";
+                (in a systemd unit: AmbientCapabilities; with [privileges]: a restart)";
     let command = format!(
         "setcap cap_bpf,cap_perfmon,cap_net_admin,cap_net_raw+ep {}",
         quoted(&program.to_string_lossy())

@@ -131,6 +131,8 @@ impl Shared {
     }
 
     fn commit(&self, prepared: Prepared) {
+        // The last counts of programs that end.
+        self.follow(false);
         let mut devices = self.devices();
         devices.retain(|name, _| prepared.devices.contains_key(name));
         for (name, device) in prepared.devices {

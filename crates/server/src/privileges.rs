@@ -78,10 +78,13 @@ fn needed(config: &Config) -> Vec<Capability> {
         });
     let is_transparent = config.pools.iter().any(|pool| pool.source == Some(SourceAddr::Client));
     let has_routers = !config.routers.is_empty();
+    let has_dsr = config.listeners.iter().any(|listener| listener.dsr().is_some());
     let needs = [
         (Capability::NetBindService, ports.any(|port| (1..FIRST_UNPRIVILEGED_PORT).contains(&port))),
-        (Capability::NetAdmin, has_routers || is_transparent),
-        (Capability::NetRaw, has_routers),
+        (Capability::NetAdmin, has_routers || is_transparent || has_dsr),
+        (Capability::NetRaw, has_routers || has_dsr),
+        (Capability::Perfmon, has_dsr),
+        (Capability::Bpf, has_dsr),
     ];
     needs.into_iter().filter_map(|(capability, is_needed)| is_needed.then_some(capability)).collect()
 }

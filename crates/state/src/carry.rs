@@ -39,7 +39,7 @@ impl Snapshot {
     /// Notes of the counters of listeners and targets. They are totals, so later ones replace earlier ones.
     pub fn counts(&self) -> Vec<String> {
         let mut notes = self.of_targets(|target| {
-            let sums = TargetCell::sums(target.live.cells());
+            let sums = TargetCell::sums(target.live.cells().chain([&target.live.forwarded.as_cell()]));
             (!sums.is_empty()).then(|| format!("counts\n{sums}"))
         });
         for (name, view) in &self.listeners {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
-use crate::cells::Totals;
+use crate::cells::{TargetCell, Totals};
 
 /// What the kernel has sent to a target, over all listeners.
 #[derive(Debug, Default)]
@@ -27,6 +27,14 @@ impl Forwarded {
     /// Flows open now.
     pub fn open(&self) -> u64 {
         self.open.load(Relaxed).into()
+    }
+
+    /// The counts that go on in the next process.
+    pub(crate) fn as_cell(&self) -> TargetCell {
+        let cell = TargetCell::default();
+        cell.started.add(self.flows.load(Relaxed));
+        cell.bytes_to.add(self.bytes.load(Relaxed));
+        cell
     }
 
     pub(crate) fn added_to(&self, mut totals: Totals) -> Totals {

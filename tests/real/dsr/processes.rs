@@ -63,6 +63,19 @@ fn an_upgrade_loses_no_packet_and_no_flow() {
     assert_unbroken(&connections);
     is_done.store(true, Relaxed);
     client.join().unwrap();
+    let before = connections.iter().filter(|(_, target)| *target == 0).count() as u64;
+    wait_until("the counters", PATIENCE, || proxy.admin.target("app", "10.0.0.10:9000").requests >= before);
+}
+
+#[test]
+fn a_process_that_has_dropped_its_privileges_can_still_load_programs() {
+    let lan = lan!(1);
+    let config = |keys| lan.config(keys) + "[privileges]\nseccomp = true";
+    let proxy = lan.start(&config(""));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", proxy.pid())).unwrap();
+    assert!(status.contains("CapEff:\t000000c000003000"), "{status}");
+    proxy.reload(config("max_connections = 9000"));
+    ask(&lan.flow(V4), 1);
 }
 
 #[test]
