@@ -9,7 +9,7 @@ use quote::ToTokens;
 use super::Done;
 
 /// Folders without anything written by hand.
-const NOT_OURS: &[&str] = &[".git", "target", "node_modules", "corpus", "artifacts"];
+const NOT_OURS: &[&str] = &["target", "node_modules", "corpus", "artifacts"];
 
 /// One text file.
 #[derive(Debug)]
@@ -36,6 +36,10 @@ fn walk(root: &Path, below: &str, files: &mut Vec<File>) -> Done {
     for entry in fs::read_dir(&folder).map_err(|e| format!("{}: {e}", folder.display()))?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let path = if below.is_empty() { name.clone() } else { format!("{below}/{name}") };
+        // In a worktree, it is a file.
+        if name == ".git" {
+            continue;
+        }
         if !entry.path().is_dir() {
             let bytes = fs::read(entry.path()).map_err(|e| format!("{path}: {e}"))?;
             files.extend(String::from_utf8(bytes).ok().map(|text| File::new(&path, text)).transpose()?);
