@@ -148,6 +148,7 @@ fn a_network_keeps_its_target_until_that_drains() {
             )
         };
         assert_eq!(seen(), ["192.0.2.1", "192.0.2.2"], "{by}");
+        assert_eq!(proxy.admin.pool("app").clients.unwrap_or(0), 0, "networks displace no client");
         assert!(["192.0.2.1", "192.0.2.2"].contains(&&*addresses(&proxy, "")), "by the resolver's address");
         assert_says(&proxy, "www.lb.test +subnet=10.0.0.0/24", &["10.0.0.0/24/24"]);
         proxy.admin.change("POST", &drain_path("app", "192.0.2.1:80"), "");

@@ -58,7 +58,7 @@ fn look_up(visit: &Visit, reply: &mut Reply) -> Option<()> {
     let subnet = reply.subnet.filter(|net| net.prefix_len() > 0);
     let client = subnet.map_or(visit.client, |net| ClientAddr::Ip((net.addr(), 0).into()));
     let caller = visit.worker.caller(client, Instant::now());
-    let mut pools = Pools { config, zones, caller, name: None, first: None };
+    let mut pools = Pools { config, zones, caller, is_subnet: subnet.is_some(), name: None, first: None };
     if let Some(asked) = reply.question() {
         zone::answer(config, &asked, &mut pools, &mut reply.message);
     }
@@ -91,6 +91,7 @@ struct Pools<'v> {
     config: &'v DnsService,
     zones: &'v Zones,
     caller: Caller,
+    is_subnet: bool,
     name: Option<usize>,
     first: Option<SocketAddr>,
 }
@@ -98,8 +99,10 @@ struct Pools<'v> {
 impl Targets for Pools<'_> {
     fn choose(&mut self, name: usize, family: Family) -> Option<Vec<SocketAddr>> {
         self.name = Some(name);
-        let chosen =
-            self.zones.refer(name, family, &self.caller, self.config.max_answers.into()).or_else(|| {
+        let chosen = self
+            .zones
+            .refer(name, family, &self.caller, self.is_subnet, self.config.max_answers.into())
+            .or_else(|| {
                 // More than `max_answers`: nobody knows which of them works.
                 let failed = self.zones.fall_back(name, family, self.config.on_all_down)?;
                 Some(failed.take(MAX_DNS_ANSWERS as usize).collect())

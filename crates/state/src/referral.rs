@@ -113,12 +113,14 @@ impl Zones {
     }
 
     /// At most `most` addresses of available targets, the best one first; none if they all have the other family.
-    /// `None`: no target is available.
+    /// `None`: no target is available. `is_claimed`: the caller's address is only what a query says, so it is not
+    /// remembered: anybody could displace all real clients. A hash then stands in for affinity.
     pub fn refer(
         &self,
         name: usize,
         family: Family,
         caller: &Caller,
+        is_claimed: bool,
         most: usize,
     ) -> Option<Vec<SocketAddr>> {
         let (pool, tried) = (&*self.pools[name], Tried::default());
@@ -133,14 +135,18 @@ impl Zones {
         let hash = caller.known_as.map_or(0, hash_ip);
         let memory = clients(pool).zip(caller.known_as);
         // Unlike a proxied client, it leaves a draining target, which would otherwise never be idle.
-        let known = memory
-            .and_then(|(clients, ip)| pool.slots.get(&clients.look_up(ip, caller.now)?.target).copied())
-            .filter(|slot| among.admits(*slot) && among.target(*slot).tier(pool.fail_open) == Some(tier));
+        let serves =
+            |slot: &Slot| among.admits(*slot) && among.target(*slot).tier(pool.fail_open) == Some(tier);
+        let known = memory.and_then(|(clients, ip)| match pool.config.algorithm.key() {
+            HashKey::ClientIp | HashKey::ClientIpPort if is_claimed => None,
+            _ if is_claimed => by_hash(pool, hash, serves),
+            _ => pool.slots.get(&clients.look_up(ip, caller.now)?.target).copied().filter(serves),
+        });
         let mut random = SplitMix64::new(if known.is_some() { hash } else { caller.random });
         let mut ticket = || Ticket { sequence: random.next_u64(), hash, random: random.next_u64() };
         let first =
             known.or_else(|| among.in_turn(table, family, &self.live.turns[name][family as usize], ticket()));
-        if let Some(((clients, ip), slot)) = memory.zip(first) {
+        if let Some(((clients, ip), slot)) = memory.zip(first).filter(|_| !is_claimed) {
             clients.remember(ip, among.target(slot).id, caller.now);
         }
         among.family = family;
@@ -186,6 +192,16 @@ impl Zones {
 fn clients(pool: &Pool) -> Option<&ClientTables> {
     let affinity = pool.config.affinity.as_ref()?;
     pool.clients.as_deref().filter(|_| matches!(affinity.by, AffinityBy::ClientIp))
+}
+
+/// Weighted rendezvous hashing, for a pool whose table is that of another algorithm.
+fn by_hash(pool: &Pool, hash: u64, serves: impl Fn(&Slot) -> bool) -> Option<Slot> {
+    let score = |target: &Target| {
+        let roll = SplitMix64::new(hash ^ u64::from(target.id.0)).next_u64() as f64 / u64::MAX as f64;
+        roll.ln() / f64::from(target.weight.as_u16())
+    };
+    let all = (0..).map(Slot).zip(&pool.targets).filter(|(slot, _)| serves(slot));
+    all.map(|(slot, target)| (slot, score(target))).max_by(|a, b| a.1.total_cmp(&b.1)).map(|(slot, _)| slot)
 }
 
 /// The targets that may still be added to an answer.
