@@ -46,3 +46,11 @@ fn probes_find_the_address_that_is_silent() {
     assert_eq!(client.who_at_last(), name);
     assert_eq!(Asker::new(proxy.web()).who_at_last(), name);
 }
+
+#[test]
+fn probes_ask_all_addresses_although_the_first_passes() {
+    let (_proxy, _names, _client, [_used, (other, _)]) =
+        twins("health = { check = 'udp', send = 'hi', interval = '1s', timeout = '1s' }");
+    let before = other.heard();
+    wait_until("a probe", PATIENCE, || other.heard() > before);
+}

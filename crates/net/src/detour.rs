@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,10 +17,19 @@ const LOST: Duration = Duration::from_millis(250);
 static MEMORY: LazyLock<(Instant, Mutex<Detour<SocketAddr>>)> =
     LazyLock::new(|| (Instant::now(), Mutex::default()));
 
+/// Spares workers the lock while no address has failed. Written under the lock.
+static IS_EMPTY: AtomicBool = AtomicBool::new(true);
+
 /// Locked only for a few look-ups, and only when connecting to a name with several addresses.
 fn memory() -> MutexGuard<'static, Detour<SocketAddr>> {
     // A panic cannot leave it half-changed.
     MEMORY.1.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn change(edit: impl FnOnce(&mut Detour<SocketAddr>)) {
+    let mut memory = memory();
+    edit(&mut memory);
+    IS_EMPTY.store(memory.is_empty(), Relaxed);
 }
 
 fn now() -> Duration {
@@ -28,15 +38,11 @@ fn now() -> Duration {
 
 /// The addresses in the order in which to try them.
 pub fn sorted(addresses: &[SocketAddr]) -> Cow<'_, [SocketAddr]> {
-    if addresses.len() < 2 {
-        return addresses.into();
-    }
-    let memory = memory();
-    if memory.is_empty() {
+    if addresses.len() < 2 || IS_EMPTY.load(Relaxed) {
         return addresses.into();
     }
     let mut sorted = addresses.to_vec();
-    memory.sort(&mut sorted, now());
+    memory().sort(&mut sorted, now());
     sorted.into()
 }
 
@@ -59,17 +65,13 @@ impl Attempt {
     pub fn ended(mut self, reason: Option<Reason>) {
         self.has_ended = true;
         match reason {
-            None => {
-                let mut memory = memory();
-                if !memory.is_empty() {
-                    memory.served(&self.address);
-                }
-            }
+            None if IS_EMPTY.load(Relaxed) => {}
+            None => change(|memory| memory.served(&self.address)),
             // Says nothing about the address.
             Some(reason)
                 if reason.is_our_own()
                     || matches!(reason, Reason::SourceNotLocal | Reason::SourceForbidden) => {}
-            Some(_) => memory().failed(self.address, now()),
+            Some(_) => change(|memory| memory.failed(self.address, now())),
         }
     }
 }
@@ -77,7 +79,7 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if !self.has_ended && self.begun.elapsed() >= LOST {
-            memory().failed(self.address, now());
+            change(|memory| memory.failed(self.address, now()));
         }
     }
 }

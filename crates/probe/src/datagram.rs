@@ -88,7 +88,8 @@ async fn udp_at(
     if is_there { Ok(()) } else { Err(Reason::ProbeBody.into()) }
 }
 
-/// Asks the addresses of a name until one passes, each within its share of the timeout. Flows avoid those that fail.
+/// Asks all addresses of a name, each within its share of the timeout, and passes if any does. Flows may be at any of
+/// them, and leave only those that were seen to fail.
 async fn any_address<F: Future<Output = Result<(), Fault>>>(
     to: &Destination,
     ask: impl Fn(SocketAddr, Duration) -> F,
@@ -97,20 +98,20 @@ async fn any_address<F: Future<Output = Result<(), Fault>>>(
         return ask(*only, to.timeout()).await;
     }
     let share = to.timeout() / to.addresses().len().max(1) as u32;
-    let mut verdict = None;
+    let (mut verdict, mut has_passed) = (None, false);
     for &address in detour::sorted(to.addresses()).iter() {
         let attempt = Attempt::new(address);
         let result = tokio::time::timeout(share, ask(address, share)).await;
         let result = result.unwrap_or_else(|_| Err(Reason::ProbeTimeout.into()));
         attempt.ended(result.is_err().then_some(Reason::ProbeFailed));
         match result {
-            Ok(()) => return Ok(()),
+            Ok(()) => has_passed = true,
             // An address of a family that this machine lacks must not hide what the others did.
             Err(Fault::Ours) if verdict.is_some() => {}
             Err(fault) => verdict = Some(fault),
         }
     }
-    Err(verdict.unwrap_or_else(|| Reason::ProbeFailed.into()))
+    if has_passed { Ok(()) } else { Err(verdict.unwrap_or_else(|| Reason::ProbeFailed.into())) }
 }
 
 async fn send(to: &Destination, address: SocketAddr, bytes: &[u8]) -> Result<DatagramSocket, Fault> {
