@@ -337,11 +337,12 @@ impl Around {
             "timeouts.keep_alive" => self.seen(web(&format!("timeouts.keep_alive = {SOON}")), |world| {
                 ends_soon(Client::idle(world.proxy.web()))
             }),
-            "udp.flow" | "udp.answers" | "udp.on_down" | "udp.proxy_header" | "udp.max_sockets" => {
+            "udp.flow" | "udp.answers" | "udp.on_down" | "udp.proxy_header" | "udp.trusted_header"
+            | "udp.max_sockets" => {
                 let value = match key {
                     "udp.flow" => "'none'",
                     "udp.on_down" => "'keep'",
-                    "udp.proxy_header" => "'every'",
+                    "udp.proxy_header" | "udp.trusted_header" => "'every'",
                     _ => "7",
                 };
                 let udp = |line: &str| self.base().more_listener("datagrams", "udp", "app", line);

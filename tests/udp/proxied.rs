@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use evenkeel_testkit::{Config, PATIENCE, command, need, wait_until};
+use evenkeel_testkit::{Config, Netns, PATIENCE, command, need, skip, wait_until};
 
 use crate::kit::{Asker, Echo, quiet_address, wait_ended};
-use crate::support::start;
+use crate::support::{BIN, start};
 
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const SENDS: &str = "send_proxy_protocol = 'v2'";
-const REQUIRES: &str = "proxy_protocol = 'require'\ntrusted = '127.0.0.1'";
+const REQUIRES: &str = "proxy_protocol = 'require'\ntrusted = '127.0.0.1'\nudp.trusted_header = 'every'";
 
 /// A datagram from 192.0.2.`host`:9 to 10.0.0.1:53, with the id `x`.
 fn from(host: u8, payload: &str) -> Vec<u8> {
@@ -69,10 +69,9 @@ fn the_clients_of_a_proxy_have_flows_of_their_own() {
     let front = Asker::new(proxy.web());
     for (host, name) in [(1, "a"), (2, "b"), (2, "b"), (1, "a")] {
         assert_eq!(echoed(&front, &from(host, "who?")), name.as_bytes());
-        assert_eq!(front.who(), name, "without a header, it is the client that was named last");
     }
-    front.send(&from(66, "who?"));
     front.send(b"who?");
+    front.send(&from(66, "who?"));
     wait_ended(&proxy, "address-denied", 1);
     wait_ended(&proxy, "proxy-header-missing", 1);
     assert!(proxy.admin.connections().iter().any(|flow| flow.client == "192.0.2.2:9"));
@@ -106,4 +105,55 @@ fn bad_headers_are_dropped_by_name_and_good_ones_passed_on() {
         (Some([stranger.addr(), proxy.web()]), from(1, "hi"))
     );
     assert_eq!(split(&echoed(&Asker::new(proxy.web()), b"plain")).1, b"plain");
+}
+
+#[test]
+fn no_header_is_believed_until_the_kind_of_proxy_is_known() {
+    let text = "[listener.web]\nbind = ':53'\nprotocol = 'udp'\npool = 'app'\nproxy_protocol = 'require'\n\
+                trusted = '127.0.0.1'\n[pool.app]\ntargets = ['192.0.2.1:53']";
+    let path = format!("{}/proxied-{}.toml", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::write(&path, text).unwrap();
+    let output = command(BIN).args(["check", &path]).output().unwrap();
+    std::fs::remove_file(path).unwrap();
+    let said = format!("{output:?}");
+    assert!(!output.status.success() && said.contains("needs `udp.trusted_header`"), "{said}");
+}
+
+#[test]
+fn a_client_that_was_named_once_cannot_rename_its_flow() {
+    let server = Echo::start("a");
+    let config = Config::udp().target(&server).pool(SENDS).listener(REQUIRES.replace("every", "first"));
+    let proxy = start(config.listener("udp.proxy_header = 'every'"));
+    let front = Asker::new(proxy.web());
+    assert_eq!(echoed(&front, &from(1, "one")), from(1, "one"));
+    front.send(&from(2, "forged"));
+    assert_eq!(echoed(&front, b"two"), from(1, "two"));
+    wait_ended(&proxy, "proxy-header-bad", 1);
+}
+
+#[test]
+fn a_header_cannot_name_an_address_that_no_client_has() {
+    let server = Echo::start("a");
+    let proxy = start(Config::udp().target(&server).listener(REQUIRES));
+    for ip in [[224, 0, 0, 1], [255; 4], [0; 4]] {
+        let mut datagram = from(1, "hi");
+        datagram[16..20].copy_from_slice(&ip);
+        Asker::new(proxy.web()).send(&datagram);
+    }
+    wait_ended(&proxy, "bad-source", 3);
+}
+
+#[test]
+fn a_transparent_target_that_leads_back_gets_nothing() {
+    if let Err(error) = Netns::new() {
+        skip!("no privileges for transparent sockets: {error}");
+    }
+    for host in ["127.0.0.1", ""] {
+        let address = quiet_address();
+        let config = Config::udp().target(&address).bind([&address.replace("127.0.0.1", host)]);
+        let proxy = start(config.pool("source = 'client'").listener(REQUIRES.replace("require", "accept")));
+        Asker::new(address.parse().unwrap()).send(&from(1, "round and round"));
+        wait_ended(&proxy, "loop", 1);
+        assert_eq!(proxy.admin.listener("web").requests, 1);
+    }
 }

@@ -47,7 +47,7 @@ reasons! {
     StreamRefused "stream-refused" "An HTTP/2 stream never became a request: its head was malformed or far too large, or it came beyond a limit or after a GOAWAY.";
     TlsNotExpected "tls-not-expected" "The client uses TLS on a port for plain HTTP.";
     PlainHttpOnTls "plain-http-on-tls" "The client uses plain HTTP on a port for TLS.";
-    ProxyHeaderBad "proxy-header-bad" "The proxy in front began the connection with a malformed PROXY header.";
+    ProxyHeaderBad "proxy-header-bad" "The proxy in front began the connection with a malformed PROXY header, or a UDP flow has a second one.";
     ProxyHeaderMissing "proxy-header-missing" "The listener requires a PROXY header, but the connection began with something else.";
     ProxyHeaderTimeout "proxy-header-timeout" "The PROXY header did not arrive in time.";
     ProxyNotTrusted "proxy-not-trusted" "The listener requires a PROXY header, but does not trust the address that connected.";

@@ -32,12 +32,18 @@ impl Serving {
             return if proxies.is_required { Err(Reason::ProxyNotTrusted) } else { Ok(None) };
         }
         let port = FlowKey::new(from, to);
+        let on = self.view.as_ref().and_then(|view| view.config.udp()?.trusted_header);
+        let owner = if on == Some(HeaderOn::First) { self.proxied.latest(&port) } else { None };
         let Some((header, len)) = read_datagram_header(batch.bytes(slot))? else {
-            return match self.proxied.latest(&port) {
+            return match owner {
                 None if proxies.is_required => Err(Reason::ProxyHeaderMissing),
-                latest => Ok(latest),
+                owner => Ok(owner),
             };
         };
+        // The proxy has named its client already, so the client wrote this.
+        if owner.is_some() {
+            return Err(Reason::ProxyHeaderBad);
+        }
         let client = self.proxied.read(&port, &header);
         batch.replace(slot, len, &[]);
         Ok(Some(client))

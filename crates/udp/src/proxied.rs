@@ -1,8 +1,10 @@
 //! Clients behind a proxy, as its PROXY headers describe them.
 //!
 //! Some proxies use one port for many clients, and name the client in each datagram. Others use a port for one client
-//! at a time, and name it once. So each client has flows of its own, and a datagram without a header belongs to the one
-//! that was named last. All this is kept beside the flows, which need no room for it on other listeners.
+//! at a time, and name it once. So each client has flows of its own, and with the latter, a datagram without a header
+//! belongs to the one that was named last.
+//!
+//! All this is kept beside the flows, which need no room for it on other listeners.
 
 use std::cell::Cell;
 use std::collections::HashMap;

@@ -127,8 +127,8 @@ impl Serving {
     /// Whether an answer can be sent to `from`, and the client may have one.
     pub(crate) fn screen(&self, from: SocketAddr, client: SocketAddr) -> Result<(), Reason> {
         let view = self.view.as_ref().ok_or(Reason::Draining)?;
-        let is_broadcast = matches!(from.ip(), IpAddr::V4(ip) if ip.is_broadcast());
-        if is_broadcast || from.ip().is_multicast() || from.ip().is_unspecified() || from.port() == 0 {
+        let is_bad = |ip: IpAddr| ip == Ipv4Addr::BROADCAST || ip.is_multicast() || ip.is_unspecified();
+        if is_bad(from.ip()) || is_bad(client.ip()) || from.port() == 0 {
             Err(Reason::BadSource)
         } else if !view.config.access.admits(Some(client.ip())) {
             Err(Reason::AddressDenied)
@@ -201,6 +201,10 @@ impl Serving {
     fn open_socket(&mut self, mut flow: FlowId, now: Duration) -> Result<FlowId, Reason> {
         let (mut number, peer) = self.flows.outlet(flow);
         let reason = match self.upstream.ensure((peer.group, number)).map_err(|error| error.kind()) {
+            Ok(()) if self.upstream.leads_back(peer, self.door.socket.local_addr()) => {
+                self.flows.payload(flow).lease.failed(Reason::Loop);
+                Reason::Loop
+            }
             Ok(()) => return Ok(flow),
             Err(ErrorKind::PermissionDenied) => Reason::SourceForbidden,
             Err(ErrorKind::AddrNotAvailable) => Reason::SourceNotLocal,

@@ -1,14 +1,15 @@
 //! The sockets towards targets, opened when they are needed.
 
+use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::task::{Context, Poll};
 
-use evenkeel_base::Destination;
+use evenkeel_base::{Destination, reached};
 use evenkeel_flow::Peer;
 use evenkeel_net::datagram::{Readiness, TargetSocket, TargetSockets};
-use evenkeel_net::detour;
+use evenkeel_net::{detour, is_local};
 
 /// Sockets with the same local address.
 #[derive(Debug)]
@@ -28,11 +29,13 @@ pub(crate) struct Upstream {
     all: TargetSockets,
     groups: Vec<Group>,
     open: usize,
+    /// Which addresses of targets are this machine's, until the next `settle`: asking takes system calls.
+    local: HashMap<IpAddr, bool>,
 }
 
 impl Upstream {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self { all: TargetSockets::new()?, groups: Vec::new(), open: 0 })
+        Ok(Self { all: TargetSockets::new()?, groups: Vec::new(), open: 0, local: HashMap::new() })
     }
 
     /// The target that a lease leads to, at an address that has not failed lately; `None` if it has no address.
@@ -53,6 +56,16 @@ impl Upstream {
     /// Whether the sockets of a group send from the addresses of clients.
     pub(crate) fn is_transparent(&self, group: u16) -> bool {
         self.groups[usize::from(group)].is_transparent
+    }
+
+    /// Whether a transparent target is the listener itself, which could not tell our datagrams from those of clients.
+    pub(crate) fn leads_back(&mut self, peer: Peer, listener: SocketAddr) -> bool {
+        if !self.is_transparent(peer.group) || peer.address.port() != listener.port() {
+            return false;
+        }
+        let ip = reached(peer.address).ip();
+        let is_covered = listener.ip().is_unspecified() && (listener.is_ipv6() || ip.is_ipv4());
+        ip == listener.ip() || (is_covered && *self.local.entry(ip).or_insert_with(|| is_local(ip)))
     }
 
     /// Makes sure that a socket is open.
@@ -99,6 +112,7 @@ impl Upstream {
 
     /// Closes sockets that are no longer needed. `needed`: how many a group needs.
     pub(crate) fn settle(&mut self, needed: impl Fn(u16) -> usize) {
+        self.local.clear();
         for (number, group) in (0..).zip(&mut self.groups) {
             let needed = needed(number);
             if needed < group.sockets.len() {

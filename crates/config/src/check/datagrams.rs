@@ -1,4 +1,4 @@
-//! Refuses pools of UDP listeners that need a connection to their targets.
+//! Refuses pools of UDP listeners that need a connection to their targets, and PROXY headers of unclear origin.
 
 use std::collections::HashSet;
 
@@ -10,6 +10,7 @@ use crate::checked::{Check, Feed, Listener, Pool};
 use crate::read::Cx;
 
 pub(super) fn check(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], listeners: &[Placed<'_, Listener>]) {
+    listeners.iter().for_each(|listener| check_proxies(cx, listener));
     let listeners = || listeners.iter().filter_map(|listener| listener.value.as_ref());
     let udp = listeners().filter(|listener| listener.udp().is_some());
     let used: HashSet<&str> = udp.flat_map(pools_of).collect();
@@ -47,5 +48,19 @@ pub(super) fn check(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], listeners: &[Placed
                 format!("the targets of the pool {:?} serve UDP, but are probed by TCP", placed.name);
             cx.hint(&placed.place, message, "write check = \"udp\", or \"dns\", in its `health`");
         }
+    }
+}
+
+/// A header that a client wrote looks like one of its proxy, so any guess about the proxy would let forged ones pass.
+fn check_proxies(cx: &Cx<'_>, placed: &Placed<'_, Listener>) {
+    let Some(listener) = &placed.value else { return };
+    if listener.proxies.is_some() && listener.udp().is_some_and(|udp| udp.trusted_header.is_none()) {
+        let message = format!(
+            "the UDP listener {:?} has `proxy_protocol`, which needs `udp.trusted_header`",
+            placed.name
+        );
+        let advice = "make the proxies put a header on every datagram, and write udp.trusted_header = \"every\"; \
+                      with \"first\", their clients can forge addresses";
+        cx.problem(&placed.place, message, Some(advice.into()));
     }
 }

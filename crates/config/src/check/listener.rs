@@ -223,6 +223,7 @@ pub(crate) fn udp_settings(reader: &Reader<'_, keys::Udp>, idle_timeout: Option<
         answers: reader.maybe(UDP.answers),
         on_down: reader.word(UDP.on_down).unwrap_or(OnDown::Move),
         proxy_header: reader.word(UDP.proxy_header).unwrap_or(HeaderOn::First),
+        trusted_header: reader.word(UDP.trusted_header),
         max_sockets: reader.number(UDP.max_sockets),
         idle_timeout,
     }

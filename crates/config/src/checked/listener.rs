@@ -98,6 +98,8 @@ pub struct UdpService {
     pub on_down: OnDown,
     /// Which datagrams get a PROXY header, if their pool sends one.
     pub proxy_header: HeaderOn,
+    /// Which datagrams of trusted proxies have their header; set if there are such proxies.
+    pub trusted_header: Option<HeaderOn>,
     /// The most sockets per worker towards one target.
     pub max_sockets: u32,
     /// A flow without a datagram in either direction ends after this time; `None`: never.

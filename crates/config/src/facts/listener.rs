@@ -83,6 +83,9 @@ fn udp(listener: &str, settings: &UdpService) -> Block {
     block.maybe(UDP.answers, settings.answers);
     block.word(UDP.on_down, settings.on_down);
     block.word(UDP.proxy_header, settings.proxy_header);
+    if let Some(on) = settings.trusted_header {
+        block.word(UDP.trusted_header, on);
+    }
     block.number(UDP.max_sockets, settings.max_sockets);
     block
 }

@@ -224,6 +224,10 @@ table! {
     /// and the first after it has moved. `every`: all, as name servers expect it. With `answers = 0`, all have it in any
     /// case, since flows share a socket.
     proxy_header: HeaderOn = word().or_text("first");
+    /// Which datagrams the `trusted` proxies put their header on. Required with `proxy_protocol`. `every`: all, so that no
+    /// client can forge one. `first`: only a client's first one; a client can then pretend to be another whenever it has no
+    /// flow, so `allow` and `deny` do not hold.
+    trusted_header: HeaderOn = word();
     /// The most sockets per worker. One socket can serve a flow of every target at the same time, so this is also
     /// the most flows per target and worker. Beyond that, a new one replaces another (`flow-replaced`).
     max_sockets: u32 = count(1, MAX_TARGET_SOCKETS).or(10_000);
