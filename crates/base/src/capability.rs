@@ -11,8 +11,6 @@ pub enum Capability {
     NetRaw = 13,
     /// For programs in the kernel that compute with pointers.
     Perfmon = 38,
-    /// To load programs into the kernel that compute with pointers, as those for packets do.
-    Perfmon = 38,
     /// To load programs into the kernel.
     Bpf = 39,
 }
@@ -20,7 +18,7 @@ pub enum Capability {
 impl Capability {
     /// All of them.
     pub const ALL: &'static [Self] =
-        &[Self::NetBindService, Self::NetAdmin, Self::NetRaw, Self::Perfmon, Self::Perfmon, Self::Bpf];
+        &[Self::NetBindService, Self::NetAdmin, Self::NetRaw, Self::Perfmon, Self::Bpf];
 
     /// Its name, as systemd writes it.
     pub fn as_str(self) -> &'static str {
@@ -28,7 +26,6 @@ impl Capability {
             Self::NetBindService => "CAP_NET_BIND_SERVICE",
             Self::NetAdmin => "CAP_NET_ADMIN",
             Self::NetRaw => "CAP_NET_RAW",
-            Self::Perfmon => "CAP_PERFMON",
             Self::Perfmon => "CAP_PERFMON",
             Self::Bpf => "CAP_BPF",
         }
