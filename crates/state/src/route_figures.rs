@@ -34,7 +34,8 @@ struct RouteCell {
 impl RouteFigures {
     /// `old`: the figures of the listener so far.
     pub(crate) fn new(routes: &[Route], workers: usize, old: Option<&Self>) -> Self {
-        let mut counted: Vec<usize> = (0..routes.len()).collect();
+        let mut counted: Vec<usize> =
+            (0..routes.len()).filter(|index| !may_show_secret(&routes[*index])).collect();
         // Whoever names a route wants to find it again.
         counted.sort_by_key(|index| routes[*index].name.is_none());
         counted.truncate(MAX_COUNTED_ROUTES);
@@ -80,6 +81,11 @@ impl RouteFigures {
             (&**label, sum)
         })
     }
+}
+
+/// Whether its label has values from requests, such as an API key. Metrics may be open to all, and scrapers store them.
+fn may_show_secret(Route { name, when, .. }: &Route) -> bool {
+    name.is_none() && !(when.headers.is_empty() && when.cookies.is_empty() && when.query.is_empty())
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use crate::view::route_totals;
 pub(super) fn write(text: &mut Text, snapshot: &Snapshot) {
     let row =
         |(listener, route, totals)| (Labels::new().with("listener", listener).with("route", route), totals);
-    let rows: Vec<_> = route_totals(snapshot).map(row).collect();
+    // There may be thousands of routes that nobody uses.
+    let rows: Vec<_> = route_totals(snapshot).filter(|(_, _, totals)| totals.started > 0).map(row).collect();
     let totals = || rows.iter().map(|(labels, totals)| (labels, totals));
     text.family("evenkeel_route_requests_total", Kind::Counter, "Requests that have ended.");
     totals().for_each(|(labels, totals)| text.sample(labels, totals.started));
