@@ -289,3 +289,31 @@ fn a_target_that_hangs_is_overtaken_by_a_second_one() {
     a.set(|origin| origin.hang = Some(Hang::Answer));
     assert!(both(&proxy, "/", &[]).iter().all(|answer| answer.header("x-origin") == Some("b")));
 }
+
+#[test]
+fn underscores_get_no_header_past_the_rules() {
+    need!("curl");
+    let origin = Origin::start("a");
+    let rules = "headers.request = { remove = 'x-user', set = { x-role = 'guest' } }";
+    let proxy = listening(Config::http().target(&origin).listener(rules));
+    both(&proxy, "/", &["-H", "X_User: root", "-H", "x_role: admin", "-H", "x_else: 1"]);
+    let requests = origin.journal().take();
+    assert_eq!(requests.len(), 2);
+    for seen in requests {
+        let values = ["x_user", "x_role", "x-role", "x_else"].map(|name| seen.header(name));
+        assert_eq!(values, [None, None, Some("guest"), Some("1")]);
+    }
+}
+
+#[test]
+fn a_listener_answers_preflights_that_match_no_route() {
+    need!("curl");
+    let origin = Origin::start("a");
+    let config = Config::http().routes_alone().target(&origin).listener("cors = true");
+    let proxy = listening(config.route("method = 'POST'", "pool = 'app'"));
+    let preflight =
+        ["-X", "OPTIONS", "-H", "origin: https://a.test", "-H", "access-control-request-method: POST"];
+    for answer in both(&proxy, "/", &preflight) {
+        assert_eq!((answer.status, answer.header("access-control-allow-methods")), (204, Some("POST")));
+    }
+}

@@ -271,7 +271,7 @@ pub(crate) fn edit_request(parts: &Parts, seen: &Seen<'_>, policed: &Policed, he
         lines.extend_from_slice(&bearer.lines);
     }
     edit_fields(head, &lines, |name| {
-        rules.drops(name) || parts.telling.iter().any(|header| is_read_as(name, header))
+        rules.drops_from_request(name) || parts.telling.iter().any(|header| is_read_as(name, header))
     });
 }
 

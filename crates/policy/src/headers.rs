@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::{FieldNameError, Template, Values, field_name};
+use crate::{FieldNameError, Template, Values, field_name, is_read_as};
 
 /// What happens to the header fields of a head. Names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,6 +38,12 @@ impl HeaderRules {
     pub fn drops(&self, name: &[u8]) -> bool {
         let is_it = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
         self.remove.iter().any(|known| is_it(known)) || self.set.iter().any(|(known, _)| is_it(known))
+    }
+
+    /// Like [`Self::drops`], but also for names that a target [may read alike](is_read_as): clients choose the spelling.
+    pub fn drops_from_request(&self, name: &[u8]) -> bool {
+        self.remove.iter().any(|known| is_read_as(name, known))
+            || self.set.iter().any(|(known, _)| is_read_as(name, known))
     }
 
     /// Appends the lines that are set and added. A field whose value comes out empty is left out.
