@@ -72,3 +72,21 @@ fn a_server_that_answers_no_questions_is_ejected() {
     assert_eq!(proxy.admin.targets("app")[1].reason.as_deref(), Some("error-share"));
     assert_eq!(proxy.admin.targets("app")[0].state, TargetState::Up);
 }
+
+#[test]
+fn flows_stay_with_a_target_that_is_down_while_the_pool_fails_open() {
+    let (a, b) = (Echo::start("a"), Echo::start("b"));
+    // Both answer clients, but only one passes the probe.
+    let pool = "health = { check = 'udp', send = 'who?', expect.body = 'a', interval = '5s', timeout = '5s', fall = 1 }\n\
+                fail_open = true\nfail_open_below_percent = 100";
+    let config = || Config::udp().target(&a).target(&b).pool(pool);
+    let proxy = start(config());
+    let states = || proxy.admin.targets("app").iter().map(|target| target.state).collect::<Vec<_>>();
+    wait_until("the verdicts", 3 * PATIENCE, || states() == [TargetState::Up, TargetState::Down]);
+    let clients = [(); 8].map(|()| Asker::new(proxy.web()));
+    let before = clients.each_ref().map(Asker::who);
+    assert!(before.iter().any(|name| name == "b"), "{before:?}");
+    // Flows are judged again after any change.
+    proxy.reload(config().listener("idle_timeout = '1h'"));
+    assert_eq!(clients.each_ref().map(Asker::who), before);
+}

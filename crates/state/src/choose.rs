@@ -248,8 +248,7 @@ impl Pool {
 
     /// While too few targets are left, those that are down keep their clients, which would otherwise all end up on the rest.
     fn keeps_clients(&self, target: &Target) -> bool {
-        target.serves_remembered()
-            || matches!(target.standing(), Standing::Down(_)) && target.tier(self.fail_open) == Some(0)
+        target.serves_remembered() || self.fails_open_to(target)
     }
 
     fn remember(&self, caller: &Caller, slot: Slot) {

@@ -162,13 +162,17 @@ impl FailOpen {
         if !config.fail_open {
             return Self::Never;
         }
-        let priorities = |tier| {
-            let serving = targets.iter().filter(|target| target.weight.as_u16() > 0);
-            serving.filter(move |target| target.tier(Self::Last) == Some(tier)).map(|target| target.priority)
-        };
-        let Some(priority) = priorities(0).min() else { return Self::Last };
-        let [left, down] = [0, 4].map(|tier| priorities(tier).filter(|own| *own == priority).count());
-        let is_few = left * 100 < (left + down) * usize::from(config.fail_open_below_percent);
+        let members = || targets.iter().filter(|target| target.weight.as_u16() > 0 && !target.emergency);
+        let serving = || members().filter(|target| target.tier(Self::Last) == Some(0));
+        let Some(priority) = serving().map(|target| target.priority).min() else { return Self::Last };
+        let left = serving().filter(|target| target.priority == priority).count();
+        let failed = members()
+            .filter(|target| target.priority == priority)
+            .filter(|target| {
+                matches!(target.standing(), Standing::Down(_) | Standing::Ejected(_) | Standing::Open(_))
+            })
+            .count();
+        let is_few = left * 100 < (left + failed) * usize::from(config.fail_open_below_percent);
         if is_few { Self::Now { priority } } else { Self::Last }
     }
 }
@@ -200,6 +204,11 @@ impl Pool {
     /// The member with this identity.
     pub fn target(&self, id: TargetId) -> Option<&Arc<Target>> {
         self.targets.iter().find(|target| target.id == id)
+    }
+
+    /// Whether this member is down, but is used like those that are up, because too few of them are left.
+    pub fn fails_open_to(&self, target: &Target) -> bool {
+        matches!(target.standing(), Standing::Down(_)) && target.tier(self.fail_open) == Some(0)
     }
 
     /// The most concurrent leases over all targets now; `None`: no limit.

@@ -231,6 +231,23 @@ fn below_the_threshold_targets_that_are_down_share_the_work_of_their_priority() 
 }
 
 #[test]
+fn ejected_targets_count_as_missing_for_the_threshold() {
+    let registry =
+        registry(&format!("{THREE}\nfail_open = true\nfail_open_below_percent = 50\nhealth = true"));
+    for (target, outcome) in [
+        (1, Outcome::ProbeOk),
+        (1, Outcome::ConnectErrors(3)),
+        (2, Outcome::ProbeFailed(Reason::ProbeTimeout)),
+    ] {
+        registry.handle("app", &[(id(&registry.snapshot(), target), outcome)]);
+        registry.settle();
+    }
+    let mut used = [(); 4].map(|()| port(&lease(&pool(&registry.snapshot()), "9.9.9.9:1").unwrap()));
+    used.sort_unstable();
+    assert_eq!(used, [2, 2, 3, 3]);
+}
+
+#[test]
 fn below_the_threshold_clients_stay_with_targets_that_are_down() {
     let keys = "fail_open = true\nfail_open_below_percent = 100\nhealth = true\naffinity.by = 'client-ip'";
     let registry = registry(&format!("{THREE}\n{keys}"));

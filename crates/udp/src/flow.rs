@@ -28,7 +28,7 @@ pub(crate) struct Held {
 /// Whether a flow may stay with its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tie {
-    /// The target is up.
+    /// The target is up, or is used as if it were.
     Good,
     /// The target is draining, and not known to have failed.
     Draining,
@@ -42,7 +42,9 @@ impl Tie {
     /// Judges by the newest snapshot.
     pub(crate) fn judge(lease: &Lease, address: SocketAddr, worker: &Worker) -> Self {
         let Some(target) = lease.renewed(worker) else { return Self::Ending };
+        let is_needed = || worker.pool(lease.pool().name()).is_some_and(|pool| pool.fails_open_to(&target));
         match target.standing() {
+            Standing::Down(_) if is_needed() && target.resolved().contains(&address) => Self::Good,
             Standing::Down(_) | Standing::Ejected(_) | Standing::Open(_) => Self::Broken,
             Standing::Draining if matches!(target.health, State::Down { .. }) => Self::Broken,
             Standing::Draining => Self::Draining,
