@@ -177,3 +177,26 @@ fn discovery_and_tracing() {
         assert!(example.origins[target].journal().last().unwrap().header("traceparent").is_some());
     }
 }
+
+#[test]
+fn mirror() {
+    need!("curl");
+    let example = Example::start("mirror", &[]);
+    let next = &example.origins["10.0.0.9:8080"];
+    next.set(|origin| origin.status = 500);
+    assert_eq!(example.statuses("/"), [200; 2]);
+    wait_until("both copies", PATIENCE, || next.journal().len() == 2);
+}
+
+#[test]
+fn slow_servers() {
+    need!("curl");
+    let example = Example::start("slow-servers", &[]);
+    assert_eq!(example.statuses("/"), [200; 2]);
+    assert!(example.proxy.admin.metric("evenkeel_pool_limit", &[]) > 0.0);
+    wait_until("the usual time to be known", 3 * PATIENCE, || {
+        let mut client = Client::connect(example.proxy.web());
+        (0..100).for_each(|_| drop(client.get("/")));
+        example.proxy.admin.metric("evenkeel_pool_hedge_after_seconds", &[]) > 0.0
+    });
+}
