@@ -131,6 +131,7 @@ INLINE enum verdict forward(struct context *context, struct frame *frame, const 
     struct service *service = service_at(&member->key.to);
     if (!service) return PASS;
     if (has_bad_source(packet) || !member->key.client_port) return refuse(service, BAD_SOURCE);
+    if (packet->hops <= 1) return refuse(service, LOOP);
     if (!admits(service, &member->key)) return refuse(service, ADDRESS_DENIED);
     if (packet->part == FIRST) {
         struct flow_key key = fragment_key(packet);
@@ -151,7 +152,7 @@ INLINE enum verdict forward(struct context *context, struct frame *frame, const 
     }
     frame->ethernet.to = target->next_hop;
     if (target->tunnel) return encapsulate(context, frame, packet, target, hash_of(&member->key, service));
-    return write_frame(context, frame, 0, frame->type) ? TRANSMIT : DROP;
+    return relay(context, frame);
 }
 
 // 00:00:5e:00:01:xx and 00:00:5e:00:02:xx (RFC 9568 §7.3).

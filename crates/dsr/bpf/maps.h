@@ -45,6 +45,6 @@ struct counter { u64 packets, bytes, flows; };
 MAP(counters, PER_CPU_ARRAY, u32, struct counter);
 
 // By service.
-enum reason { NO_TARGET, ADDRESS_DENIED, BAD_SOURCE, TOO_LARGE, REASONS };
+enum reason { NO_TARGET, ADDRESS_DENIED, BAD_SOURCE, TOO_LARGE, LOOP, REASONS };
 struct dropped { u64 packets[REASONS]; };
 MAP(drops, PER_CPU_ARRAY, u32, struct dropped);

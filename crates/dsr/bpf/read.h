@@ -49,7 +49,7 @@ INLINE void *read_ipv4(struct ipv4 *ip, void *end, struct packet *packet) {
     if (ip->version_words >> 4 != 4 || header_bytes < sizeof *ip) return 0;
     *packet = (struct packet){
         .from = {{ip->from}}, .to = {{ip->to}}, .bytes = net16(ip->bytes), .id = ip->id, .version = 4,
-        .protocol = ip->protocol, .class = ip->class,
+        .protocol = ip->protocol, .class = ip->class, .hops = ip->hops,
         .part = fragment & OFFSET ? LATER : fragment & MORE_FRAGMENTS ? FIRST : WHOLE,
     };
     return (void *)ip + header_bytes;

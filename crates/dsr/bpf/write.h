@@ -47,6 +47,21 @@ INLINE void write_ipv4(struct ipv4 *ip, u32 from, u32 to, u8 protocol, u8 class,
     ip->checksum = checksum(ip, sizeof *ip, 0);
 }
 
+// Counts as a hop, so that a packet cannot circle between two balancers forever.
+INLINE enum verdict relay(struct context *context, const struct frame *frame) {
+    struct ipv4 *ip = write_frame(context, frame, 0, frame->type);
+    if (!ip || !FITS(ip, END(context))) return DROP;
+    if (frame->type == TYPE_IPV6) {
+        ((struct ipv6 *)ip)->hops--;
+    } else {
+        // RFC 1624, equation 3.
+        u32 sum = (u16)~ip->checksum + (u16)~net16(1 << 8);
+        ip->hops--;
+        ip->checksum = ~(sum + (sum >> 16));
+    }
+    return TRANSMIT;
+}
+
 // RFC 2003 and RFC 2473. The flow label lets routers and the target's network card tell flows apart (RFC 6438).
 INLINE enum verdict encapsulate(struct context *context, const struct frame *frame, const struct packet *packet,
                                 const struct target *target, u32 hash) {

@@ -15,9 +15,9 @@ use evenkeel_state::{Pool, Snapshot, Target};
 
 use crate::accounts::{Accounts, Census};
 use crate::error::{Error, Report};
-use crate::hops::{Hops, address_among};
+use crate::hops::{EXPECTED, Hops, REPEATED, address_among};
 use crate::needs;
-use crate::pins::Pins;
+use crate::pins::{Pins, Provisional};
 use crate::program::{Program, Service, Targets, max_flows};
 
 /// How long a program goes on without its process: enough for a restart, and longer than a virtual router's address stays
@@ -37,6 +37,8 @@ pub(crate) struct Device {
     pub(crate) accounts: Accounts,
     pub(crate) hops: Hops,
     link: Link,
+    /// A map that was created for this program, until that starts: a refused reload must not leave it behind.
+    new_flows: Provisional,
     announcement: Announcement,
     announcements_left: u8,
     /// Member of the multicast groups in which neighbours ask for announced IPv6 addresses.
@@ -61,6 +63,7 @@ impl Device {
         let pins = pins.map_or_else(|| Pins::open(&settings, link, takes_over).map(Arc::new), Ok)?;
         pins.suits(&settings, link)?;
         let flows = pins.flows(max_flows(&services));
+        let new_flows = Provisional((!flows.exists()).then(|| flows.clone()));
         let mut program = Program::load(services.into(), Some(&flows))?;
         if pins.mode(link).is_none() {
             pins.attach(program.xdp()?, &settings, link)?;
@@ -73,6 +76,7 @@ impl Device {
             hops,
             link,
             announcement,
+            new_flows,
             announcements_left: 0,
             groups,
             troubles,
@@ -90,7 +94,8 @@ impl Device {
         }
         // With only some of its targets, a table would send the flows of another balancer astray.
         self.follow(snapshot);
-        while self.hops.expects_answer() {
+        self.new_flows.0 = None;
+        while self.hops.lacks_answer(if before.is_some() { EXPECTED } else { REPEATED }) {
             std::thread::sleep(SOON);
             self.follow(snapshot);
         }
@@ -204,8 +209,8 @@ impl Device {
             groups.iter().try_for_each(|group| socket.join_multicast_v6(group, self.link.index))?;
             self.groups = Some(socket);
         }
-        let interface = Interface::find(&self.settings().interface)?;
-        addresses.iter().try_for_each(|ip| interface.send(&(self.announcement)(*ip, self.link.mac)))
+        let frames = Interface::find(&self.settings().interface)?.frames()?;
+        addresses.iter().try_for_each(|ip| frames.send(&(self.announcement)(*ip, self.link.mac)))
     }
 
     /// Reports a trouble, unless it is known.

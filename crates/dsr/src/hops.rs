@@ -11,7 +11,9 @@ use crate::error::Error;
 use crate::layout::Hop;
 
 /// How long a new neighbour is expected to answer any moment.
-const EXPECTED: Duration = Duration::from_millis(250);
+pub(crate) const EXPECTED: Duration = Duration::from_millis(250);
+/// The same if the first question was lost: the kernel repeats it after a second.
+pub(crate) const REPEATED: Duration = Duration::from_millis(1250);
 /// When its silence is reported: the kernel has asked three times by then.
 const OVERDUE: Duration = Duration::from_secs(3);
 
@@ -50,9 +52,9 @@ impl Hops {
         Ok(known.hop)
     }
 
-    /// Whether it is worth asking again in a moment.
-    pub(crate) fn expects_answer(&self) -> bool {
-        self.0.values().any(|known| known.hop.is_none() && known.since.elapsed() < EXPECTED)
+    /// Whether a way is missing that was first asked for within this time.
+    pub(crate) fn lacks_answer(&self, within: Duration) -> bool {
+        self.0.values().any(|known| known.hop.is_none() && known.since.elapsed() < within)
     }
 
     /// Forgets the ways that nobody has asked for since the last call. The others are looked up again.

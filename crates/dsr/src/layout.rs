@@ -9,8 +9,8 @@ use evenkeel_net::forwarding::Link;
 use ipnet::IpNet;
 
 /// `enum reason`.
-pub(crate) const REASONS: [Reason; 4] =
-    [Reason::NoTarget, Reason::AddressDenied, Reason::BadSource, Reason::DatagramTooLarge];
+pub(crate) const REASONS: [Reason; 5] =
+    [Reason::NoTarget, Reason::AddressDenied, Reason::BadSource, Reason::DatagramTooLarge, Reason::Loop];
 /// In seconds: 34 years, which can be added to the clock.
 const FOREVER: u32 = 1 << 30;
 /// The length of both kinds of [`Prefix`].

@@ -15,6 +15,7 @@ use aya::programs::links::{FdLink, PinnedLink};
 use aya::programs::{ProgramError, Xdp};
 use evenkeel_config::{DsrService, XdpMode};
 use evenkeel_net::forwarding::Link;
+use libc::ENOLINK;
 
 use crate::error::Error;
 use crate::program::Flows;
@@ -95,10 +96,16 @@ impl Pins {
     /// Attaches a program. If there is one of ours already, it is replaced between two packets.
     pub(crate) fn attach(&self, program: &mut Xdp, settings: &DsrService, link: Link) -> Result<(), Error> {
         let pinned = self.pinned(link).and_then(|pinned| pinned.try_into().ok());
-        if let Some(Ok(id)) = pinned.map(|pinned| program.attach_to_link(pinned)) {
-            // From now on, only the file holds the link.
-            drop(program.take_link(id));
-            return Ok(());
+        match pinned.map(|pinned| program.attach_to_link(pinned)) {
+            Some(Ok(id)) => {
+                // From now on, only the file holds the link.
+                drop(program.take_link(id));
+                return Ok(());
+            }
+            Some(Err(ProgramError::SyscallError(error)))
+                if error.io_error.raw_os_error() == Some(ENOLINK) => {}
+            Some(Err(error)) => return Err(Error::caused("cannot replace the XDP program", &error)),
+            None => {}
         }
         // Links to an interface that is gone.
         self.files().filter(|path| !is_flows(path)).for_each(|path| drop(fs::remove_file(path)));
@@ -167,6 +174,18 @@ impl Drop for Pins {
         if self.lock.try_lock().is_ok() {
             self.files().for_each(|path| drop(fs::remove_file(path)));
             let _ = fs::remove_dir(&self.folder);
+        }
+    }
+}
+
+/// A file that is removed on drop, unless its path is taken out before.
+#[derive(Debug)]
+pub(crate) struct Provisional(pub(crate) Option<PathBuf>);
+
+impl Drop for Provisional {
+    fn drop(&mut self) {
+        if let Some(path) = &self.0 {
+            let _ = fs::remove_file(path);
         }
     }
 }

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::device::{Announcement, Device, SOON};
 use crate::error::{Error, Report};
+use crate::hops::EXPECTED;
 use crate::program::Service;
 
 /// How often leases are renewed, counters read, and neighbours looked up.
@@ -154,7 +155,7 @@ impl Shared {
             device.follow(&self.registry.snapshot());
             device.reports.drain(..).for_each(&self.report);
         }
-        devices.values().any(|device| device.hops.expects_answer())
+        devices.values().any(|device| device.hops.lacks_answer(EXPECTED))
     }
 
     /// Returns how long the counting itself took.

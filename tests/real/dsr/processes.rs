@@ -119,6 +119,11 @@ fn what_cannot_work_is_refused_and_disturbs_nothing() {
     }
     for (config, why) in [
         (config.replace("eth0", "none0"), "interface none0: no such device"),
+        (
+            lan.config("max_connections = 9000")
+                + "[listener.b]\nbind = '192.0.2.1:1'\nprotocol = 'tcp'\npool = 'app'",
+            "192.0.2.1",
+        ),
         (config.replace("eth0", "lo"), "not an Ethernet interface"),
         (config.replace("/first", "/second"), "needs a restart"),
         (lan.config("dsr.xdp = 'native'"), "needs a restart"),
@@ -126,6 +131,7 @@ fn what_cannot_work_is_refused_and_disturbs_nothing() {
         proxy.write_config(config);
         let answer = proxy.admin.ask("POST", "/api/v1/reload", "").text();
         assert!(answer.contains(why) && answer.contains("bind-failed"), "{answer}");
+        assert_eq!(lan.pins.path().join("first/eth0").read_dir().unwrap().count(), 2, "a link and its flows");
         ask(&lan.flow(V4), 1);
     }
     proxy.reload("[listener.web]\nbind = ':80'\nprotocol = 'tcp'\npool = 'app'\n[pool.app]\ntargets = ['10.0.0.10:9000']");

@@ -23,7 +23,7 @@ pub(super) const GRANTED: &[(&str, &str)] = &[
     ("config api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
     ("state", "arc-swap jiff tokio"),
     ("net", "backtrace libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls"),
-    ("dsr", "aya ipnet tokio"),
+    ("dsr", "aya ipnet libc tokio"),
     ("http", "bytes data-encoding h2 http httpdate"),
     ("dns", "hickory-proto ipnet"),
     ("probe", "bytes fallible-iterator h2 hickory-resolver http postgres-protocol rustix tokio"),

@@ -80,10 +80,10 @@ impl Program {
         }
     }
 
-    /// The number of the target that gets a packet, which must be unchanged.
+    /// The number of the target that gets a packet, which must be unchanged but for one hop.
     fn target(&mut self, packet: &[u8]) -> Option<u8> {
         let Fate::Sent(out) = self.run(&frame(&[], packet)) else { return None };
-        assert_eq!((&out[6..12], &out[14..]), (&LINK.mac[..], packet));
+        assert_eq!((&out[6..12], &out[14..]), (&LINK.mac[..], &aged(packet, 1)[..]));
         Some(out[5])
     }
 
@@ -131,6 +131,19 @@ fn summed(mut bytes: Vec<u8>, at: usize, pseudo: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// After so many hops, and with a valid checksum.
+fn aged(packet: &[u8], hops: u8) -> Vec<u8> {
+    let mut packet = packet.to_vec();
+    if packet[0] >> 4 == 6 {
+        packet[7] -= hops;
+        return packet;
+    }
+    packet[8] -= hops;
+    packet[10..12].fill(0);
+    let payload = packet.split_off(usize::from(packet[0] & 15) * 4);
+    [summed(packet, 10, &[]), payload].concat()
+}
+
 fn segment(from: &str, to: &str, flags: u8) -> Vec<u8> {
     let port = |address: &str| address.parse::<SocketAddr>().unwrap().port().to_be_bytes();
     [&port(from)[..], &port(to), &[0; 8], &[0x50, flags], &[0; 10]].concat()
@@ -156,7 +169,7 @@ fn fragment(from: &str, to: &str, id: u8, offset: u8, payload: &[u8]) -> Vec<u8>
     }
     let mut packet = ip(from, to, TCP, payload);
     packet[5..8].copy_from_slice(&[id, 0x20, offset]);
-    packet
+    aged(&packet, 0)
 }
 
 #[test]
@@ -256,7 +269,7 @@ fn ports_are_found_behind_options() {
     let [(client, service), (client6, service6)] = ENDS;
     let mut packet = ip(client, service, TCP, &[vec![1; 8], segment(client, service, SYN)].concat());
     packet[0] += 2;
-    assert_eq!(program.target(&packet), Some(1));
+    assert_eq!(program.target(&aged(&packet, 0)), Some(1));
     let payload = [&[TCP, 1][..], &[0; 14], &segment(client6, service6, SYN)].concat();
     assert_eq!(program.target(&ip(client6, service6, 60, &payload)), Some(1));
 }
@@ -277,7 +290,7 @@ fn vlan_tags_are_kept_in_all_modes_and_tunnels_tell_their_mtu() {
                 )
             };
             program.fill(0, [(1, (Hop { mac: ROUTER, tunnel: None }, 1))].into()).unwrap();
-            assert_eq!(program.run(&frame(tags, &sized(1500))), Fate::Sent(back(&sized(1500))));
+            assert_eq!(program.run(&frame(tags, &sized(1500))), Fate::Sent(back(&aged(&sized(1500), 1))));
             for (from, to, mtu) in [("10.0.0.1", "10.1.0.1", 1480), ("fd00::1", "fd01::1", 1460)] {
                 program.tunnel(from, to);
                 let Fate::Sent(mut sent) = program.run(&frame(tags, &sized(mtu))) else { panic!("not sent") };
@@ -291,7 +304,7 @@ fn vlan_tags_are_kept_in_all_modes_and_tunnels_tell_their_mtu() {
             }
         }
     }
-    assert_eq!(program.counts(0).unwrap().dropped, [0, 0, 0, 12]);
+    assert_eq!(program.counts(0).unwrap().dropped, [0, 0, 0, 12, 0]);
 }
 
 #[test]
@@ -304,13 +317,14 @@ fn what_is_dropped_is_counted_by_reason() {
     {
         assert_eq!(program.run(&frame(&[], &tcp(from, service, SYN))), Fate::Dropped, "{from}");
     }
+    assert_eq!(program.target(&aged(&tcp(client, service, SYN), 63)), None);
     program.weigh([]);
     assert_eq!(program.run(&frame(&[], &tcp(client, service, SYN))), Fate::Dropped);
-    assert_eq!(program.counts(0).unwrap().dropped, [1, 3, 4, 0]);
+    assert_eq!(program.counts(0).unwrap().dropped, [1, 3, 4, 0, 1]);
 }
 
 #[test]
-fn damaged_frames_are_never_changed_behind_their_ethernet_addresses() {
+fn damaged_frames_are_never_changed_behind_their_hop_limit_and_checksum() {
     let (mut program, mut random) = (program!("{BIND}"), SplitMix64::new(1));
     for (client, service) in ENDS {
         for packet in
@@ -323,7 +337,7 @@ fn damaged_frames_are_never_changed_behind_their_ethernet_addresses() {
                 let mut damaged = whole.clone();
                 damaged[random.below(whole.len() as u64) as usize] = random.next_u64() as u8;
                 if let Fate::Sent(sent) = program.run(&damaged) {
-                    assert_eq!(sent[12..], damaged[12..]);
+                    assert_eq!(sent[30..], damaged[30..]);
                 }
             }
         }
