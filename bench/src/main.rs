@@ -15,6 +15,9 @@ mod options;
 mod origin;
 mod page;
 mod peers;
+#[allow(dead_code, reason = "shared with the command line, which uses all of it")]
+#[path = "../../crates/evenkeel/src/progress.rs"]
+mod progress;
 mod rows;
 mod runs;
 mod stand;
@@ -38,6 +41,7 @@ use machine::Placement;
 use options::{Options, Part};
 use origin::Origin;
 use peers::Peer;
+use progress::Progress;
 use rows::{Row, Run};
 use stand::Stand;
 use table::Measured;
@@ -118,11 +122,13 @@ fn measure_row(row: &Row, peers: &[Peer], options: &Options) -> Result<Vec<Measu
     }
     let count = entries.len();
     ensure!(count > 0, "this is no work for any of these peers");
-    for round in 0..options.runs as usize {
-        (0..count).for_each(|turn| run(&mut entries[(round + turn) % count], false));
-    }
-    if options.syscalls && matches!(row.run, Run::ClosedLoop | Run::Workers) {
-        entries.iter_mut().for_each(|entry| run(entry, true));
+    let measured = count * options.runs as usize;
+    let traced =
+        if options.syscalls && matches!(row.run, Run::ClosedLoop | Run::Workers) { count } else { 0 };
+    let progress = Progress::counted(&row.name, (measured + traced) as u64);
+    for turn in 0..measured + traced {
+        run(&mut entries[(turn / count + turn) % count], turn >= measured);
+        progress.set(turn as u64 + 1);
     }
     Ok(entries)
 }

@@ -24,6 +24,7 @@ mod packaging;
 mod panic;
 mod peaks;
 mod ports;
+mod progress;
 mod reload;
 mod routes_live;
 mod save;

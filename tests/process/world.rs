@@ -20,10 +20,11 @@ pub(crate) struct Said {
 }
 
 impl Said {
-    /// What it printed; panics unless it succeeded without a complaint. A hint is not a complaint.
+    /// What it printed; panics unless it succeeded without a complaint. Hints and progress are none.
     #[track_caller]
     pub(crate) fn fine(self) -> String {
-        let complains = self.stderr.lines().any(|line| !line.starts_with("hint: "));
+        let complains =
+            self.stderr.lines().any(|line| !line.starts_with("hint: ") && !line.ends_with(" so far"));
         assert!(self.code == Some(0) && !complains, "{self:?}");
         self.stdout
     }

@@ -19,6 +19,7 @@ mod guards;
 mod haproxy;
 mod http2;
 mod http2_targets;
+mod import;
 mod mail;
 mod nginx;
 mod policies;

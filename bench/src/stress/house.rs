@@ -12,6 +12,7 @@ use crate::generator::{HEAD_START, Plan, Told, list, run_beside};
 use crate::ground::{Ground, wait_until};
 use crate::origin::Origin;
 use crate::peers::Peer;
+use crate::progress::Progress;
 use crate::rows::Work;
 use crate::stand::{Proxy, ask, is_in_force, start};
 use crate::usage::{Used, used};
@@ -129,7 +130,9 @@ impl<'a> House<'a> {
         };
         let everywhere = [&*cores.load, &cores.proxy].concat();
         let plans = [(&requests, &*cores.load), (&questions, &*everywhere)];
+        let progress = Progress::waiting(&format!("{} for {}s", phase.name(), length.as_secs()));
         let (([told, admin], ()), used) = used(group, cores, || run_beside(plans, inject))?;
+        drop(progress);
         let stage = Stage { phase, offered, length, told, used, admin };
         // A sign of life: the test takes minutes.
         let (phase, good, errors) = (phase.name(), stage.good_per_second(), list(&stage.told.errors));

@@ -3,6 +3,7 @@
 
 mod examples;
 mod explain;
+mod import;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -21,6 +22,7 @@ use evenkeel_config::target_address;
 use crate::access::{ApiUrl, Token};
 use crate::screen::Failure;
 pub(crate) use explain::Explain;
+pub(crate) use import::Import;
 pub(crate) use values::{AdminBind, Limit, Probe, States, TlsFiles};
 
 /// The names of algorithms, for help and completions.
@@ -94,6 +96,9 @@ pub(crate) enum Verb {
     /// Check a configuration file, and print all problems
     #[command(after_help = examples::CHECK)]
     Check(Check),
+    /// Translate a configuration of pen, HAProxy or nginx, and list what could not be translated
+    #[command(after_help = import::EXAMPLES)]
+    Import(Import),
     /// Show what this machine lacks for a configuration file, as commands for a root shell
     #[command(after_help = examples::DOCTOR)]
     Doctor(Run),

@@ -14,6 +14,7 @@ use evenkeel_server::load_text;
 
 use crate::cli::Demo;
 use crate::exit::Exit;
+use crate::progress::Progress;
 use crate::screen::Failure;
 use crate::self_signed::SelfSigned;
 use crate::serve;
@@ -35,6 +36,7 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, Failure> {
         return server::run(name, at);
     }
     let failed = |name, error| Failure::failed(format!("the demo cannot start its server {name}: {error}"));
+    let progress = Progress::waiting("starting three servers, and making a certificate");
     let any = SocketAddr::from((LOOPBACK, 0));
     let started = NAMES.map(|name| Server::start(name, any).map_err(|error| failed(name, error)));
     let servers = started.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -50,6 +52,7 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, Failure> {
         load_text(&text, Path::new("demo")).map_err(|problems| Failure::failed(problems.render(false)))?;
     // Print the program's name as it was called, so that the examples can be pasted.
     let program = quoted(std::env::args().next().unwrap_or_else(|| "evenkeel".to_owned()));
+    drop(progress);
     print_hints(&program, &doors, &servers);
     for server in servers {
         std::thread::spawn(|| server.keep());

@@ -14,6 +14,7 @@ mod demo;
 mod exit;
 #[cfg(test)]
 mod fake_api;
+mod progress;
 mod screen;
 mod self_signed;
 mod serve;
@@ -56,6 +57,7 @@ fn run(cli: Cli) -> Result<Exit, Failure> {
         Verb::Udp(line) => verbs::one_line::run(Protocol::Udp, &line),
         Verb::Origin(origin) => verbs::origin::run(origin),
         Verb::Check(check) => verbs::check::run(&check),
+        Verb::Import(import) => verbs::import::run(&import),
         Verb::Doctor(of) => verbs::doctor::run(of),
         Verb::Explain(asked) => verbs::explain::run(&global, &asked),
         Verb::Reload => verbs::reload::run(&global),

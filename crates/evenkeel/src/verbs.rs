@@ -5,6 +5,7 @@ pub(crate) mod completions;
 pub(crate) mod connection;
 pub(crate) mod doctor;
 pub(crate) mod explain;
+pub(crate) mod import;
 pub(crate) mod man;
 pub(crate) mod one_line;
 pub(crate) mod origin;

@@ -174,6 +174,11 @@ impl When {
         (order, host, self.path_rank(), self.further_conditions())
     }
 
+    /// Whether this route wins over the other where both match, whichever comes first in the file.
+    pub fn outranks(&self, other: &Self) -> bool {
+        self.precedence() > other.precedence()
+    }
+
     pub(crate) fn path_rank(&self) -> PathRank {
         self.path.as_ref().map_or_else(PathRank::default, PathPattern::rank)
     }

@@ -21,6 +21,7 @@ pub(super) const GRANTED: &[(&str, &str)] = &[
     ("wire", "data-encoding sha1"),
     ("pki", "aws-lc-rs data-encoding rustls x509-parser"),
     ("config api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
+    ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap jiff tokio"),
     ("net", "backtrace libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls"),
     ("dsr", "aya ipnet libc tokio"),

@@ -25,7 +25,8 @@ pub(crate) fn run(check: &Check) -> Result<Exit, Failure> {
     }
 }
 
-fn content(config: &Config) -> String {
+/// How much there is in it.
+pub(super) fn content(config: &Config) -> String {
     let targets = config.pools.iter().map(|pool| pool.targets.len()).sum();
     let (listeners, pools) = (config.listeners.len(), config.pools.len());
     format!("{}, {}, {}", plural(listeners, "listener"), plural(pools, "pool"), plural(targets, "target"))

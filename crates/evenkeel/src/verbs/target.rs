@@ -1,5 +1,6 @@
 //! `evenkeel target`: change the targets of a pool while it serves.
 
+use std::io::IsTerminal;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use evenkeel_server::words::plural;
 use crate::cli::{Global, Save, Share, Target, TargetArgs, Then};
 use crate::client::{Change, Client};
 use crate::exit::Exit;
+use crate::progress::Progress;
 use crate::screen::{self, Failure};
 use crate::verbs::connection::close_served;
 
@@ -21,17 +23,35 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Makes the change and prints the result.
 pub(crate) fn run(global: &Global, target: &Target) -> Result<Exit, Failure> {
     let mut client = Client::new(global)?;
-    // Wait for the end of a drain even if nobody reads the output any more.
-    let told = make(&mut client, target, &mut |line| screen::print_more(line).map(drop))?;
+    let told =
+        make(&mut client, target, &mut drain_report(std::io::stdout().is_terminal(), screen::print_more))?;
     screen::print(&told)
 }
 
-/// Returns the final message; `say` gets those before it.
-fn make(
-    client: &mut Client,
-    target: &Target,
-    say: &mut dyn FnMut(&str) -> Result<(), Failure>,
-) -> Result<String, Failure> {
+/// Hears at each look how much is in flight, and how much time is left at most.
+type Report<'r> = dyn FnMut(u64, Option<Duration>) -> Result<(), Failure> + 'r;
+
+/// A bar on a terminal, and otherwise a line for each change.
+fn drain_report<'r>(
+    is_terminal: bool,
+    mut print: impl FnMut(&str) -> Result<bool, Failure> + 'r,
+) -> Box<Report<'r>> {
+    let (mut shown, mut told) = (None, None);
+    Box::new(move |in_flight, left| {
+        let first = || (in_flight, is_terminal.then(|| Progress::bar("draining", in_flight)).flatten());
+        if let (at_first, Some(bar)) = shown.get_or_insert_with(first) {
+            let left = left.map_or(String::new(), |left| format!(", at most {}s left", left.as_secs()));
+            bar.tell(at_first.saturating_sub(in_flight), format!("{in_flight} in flight{left}"));
+        } else if told.replace(in_flight) != Some(in_flight) {
+            // Wait for the end of a drain even if nobody reads the output any more.
+            print(&format!("{in_flight} in flight\n"))?;
+        }
+        Ok(())
+    })
+}
+
+/// Returns the final message; `say` hears of a drain that is waited for.
+fn make(client: &mut Client, target: &Target, say: &mut Report<'_>) -> Result<String, Failure> {
     match target {
         Target::Add { place, share, save } => add(client, place, share, *save),
         Target::Remove { place, save } => remove(client, place, *save),
@@ -95,7 +115,7 @@ fn close(client: &mut Client, place: &TargetArgs) -> Result<String, Failure> {
     close_served(client, Some(place.pool.as_str()), Some(&place.address.to_string()))
 }
 
-/// Reports how much is in flight whenever that changes, until nothing is left, or until the time is up and
+/// Reports how much is in flight, until nothing is left, or until the time is up and
 /// connections are to be closed.
 fn follow(
     client: &mut Client,
@@ -103,10 +123,9 @@ fn follow(
     timeout: Option<Duration>,
     then: Option<Then>,
     look_every: Duration,
-    say: &mut dyn FnMut(&str) -> Result<(), Failure>,
+    say: &mut Report<'_>,
 ) -> Result<String, Failure> {
     let begun = Instant::now();
-    let mut told = None;
     loop {
         let Some(target) = look(client, place)? else {
             return Ok(format!("{} is no longer in {}\n", place.address, place.pool));
@@ -117,14 +136,11 @@ fn follow(
                 place.address, place.pool, target.in_flight
             )));
         }
-        if told != Some(target.in_flight) {
-            told = Some(target.in_flight);
-            say(&format!("{} in flight\n", target.in_flight))?;
-        }
+        let left = timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
+        say(target.in_flight, left)?;
         if target.in_flight == 0 {
             return Ok(format!("drained {} in {}\n", place.address, place.pool));
         }
-        let left = timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
         if left.is_some_and(|left| left.is_zero()) {
             if then == Some(Then::Close) {
                 return close(client, place);

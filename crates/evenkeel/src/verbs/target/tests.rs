@@ -45,7 +45,7 @@ fn asked(words: &[&str]) -> (String, String) {
     let api = FakeApi::start(|_| Reply::Json(200, String::new()));
     let cli = Cli::try_parse_from([&["evenkeel", "target"], words].concat()).unwrap();
     let Verb::Target(target) = cli.verb else { panic!("{words:?}") };
-    make(&mut api.client(), &target, &mut |_| Ok(())).unwrap();
+    make(&mut api.client(), &target, &mut |_, _| Ok(())).unwrap();
     let mut asked = api.asked();
     assert_eq!(asked.len(), 1);
     let asked = asked.remove(0);
@@ -120,10 +120,18 @@ fn followed_by(
         Reply::Json(200, serde_json::to_string(&last).unwrap())
     });
     let mut lines = Vec::new();
-    let end = follow(&mut api.client(), &place(), timeout, then, Duration::from_millis(1), &mut |line| {
+    let print = |line: &str| {
         lines.push(line.trim_end().to_owned());
-        Ok(())
-    });
+        Ok(true)
+    };
+    let end = follow(
+        &mut api.client(),
+        &place(),
+        timeout,
+        then,
+        Duration::from_millis(1),
+        &mut drain_report(false, print),
+    );
     (lines, end)
 }
 

@@ -1,0 +1,47 @@
+//! What `evenkeel import` imports.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use evenkeel_import::Dialect;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  evenkeel import haproxy /etc/haproxy/haproxy.cfg > evenkeel.toml
+  evenkeel import nginx /etc/nginx/nginx.conf --prove > evenkeel.toml
+  evenkeel import pen -- -r -F /etc/pen.cfg 80 www1:8000 www2:8000
+
+It exits with 1 if requests are refused in place of a rule that could not be translated, or if
+--prove finds a difference, and with 78 if the original cannot be read or the result has problems.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    /// Whose configuration it is
+    balancer: Balancer,
+    /// Its file; for pen, one with command lines, commands of penctl, or both
+    #[arg(required_unless_present = "arguments", value_hint = clap::ValueHint::FilePath)]
+    pub(crate) file: Option<PathBuf>,
+    /// pen's arguments, in place of a file
+    #[arg(last = true, conflicts_with = "file")]
+    pub(crate) arguments: Vec<String>,
+    /// Start both balancers on loopback, ask them the same requests, and show the differences
+    #[arg(long)]
+    pub(crate) prove: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Balancer {
+    Pen,
+    Haproxy,
+    Nginx,
+}
+
+impl Import {
+    pub(crate) fn dialect(&self) -> Dialect {
+        match self.balancer {
+            Balancer::Pen => Dialect::Pen,
+            Balancer::Haproxy => Dialect::Haproxy,
+            Balancer::Nginx => Dialect::Nginx,
+        }
+    }
+}

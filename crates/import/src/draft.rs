@@ -1,0 +1,166 @@
+//! The configuration that is being made, and its text.
+
+use std::fmt::Write;
+
+use crate::routes::{Route, orders};
+use crate::statement::{Line, Note, account};
+use crate::table::Table;
+use crate::values::{is_bare, list, text};
+use crate::when::When;
+
+/// The pool without targets, by which listeners that cannot answer refuse.
+const REFUSED: &str = "refused";
+
+/// The result of an import.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Translation {
+    /// Our configuration, not yet checked. It quotes the original's lines, and ends with the notes.
+    pub toml: String,
+    /// The gravest first, and equal reasons together.
+    pub notes: Vec<Note>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Draft {
+    pub(crate) top: Table,
+    pub(crate) listeners: Vec<Listener>,
+    pools: Vec<Pool>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Http,
+    #[default]
+    Tcp,
+    Udp,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Listener {
+    pub(crate) name: String,
+    pub(crate) protocol: Protocol,
+    pub(crate) binds: Vec<String>,
+    pub(crate) table: Table,
+    pub(crate) certificates: Vec<Table>,
+    /// The first that matches is meant.
+    pub(crate) routes: Vec<Route>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Pool {
+    pub(crate) name: String,
+    pub(crate) table: Table,
+    pub(crate) targets: Vec<Table>,
+}
+
+impl Draft {
+    /// Adds a listener under a name like its own.
+    pub(crate) fn listen(&mut self, mut listener: Listener) {
+        listener.name =
+            free_name(&listener.name, |name| self.listeners.iter().any(|known| known.name == name));
+        self.listeners.push(listener);
+    }
+
+    /// Adds a pool under a name like its own, unless it is there already. Returns that name as a value.
+    pub(crate) fn pool(&mut self, mut pool: Pool) -> String {
+        let differs = |known: &Pool| {
+            known.table.content() != pool.table.content()
+                || known.targets.iter().map(Table::content).ne(pool.targets.iter().map(Table::content))
+        };
+        let name = free_name(&pool.name, |name| {
+            name == REFUSED || self.pools.iter().any(|known| known.name == name && differs(known))
+        });
+        if self.pools.iter().all(|known| known.name != name) {
+            pool.name.clone_from(&name);
+            self.pools.push(pool);
+        }
+        text(name)
+    }
+
+    /// The text, with an account of the original's `lines`.
+    pub(crate) fn finish(&self, program: &str, lines: &[Line]) -> Translation {
+        let mut toml = format!(
+            "# Imported from {program}. Lines that were not translated exactly are listed at the end.\n"
+        );
+        if self.top.has("") {
+            self.top.write("", &mut toml);
+        }
+        toml.push_str(&self.tables());
+        let notes = account(lines);
+        for alike in notes.chunk_by(|a, b| (a.fate, &a.why) == (b.fate, &b.why)) {
+            let _ = writeln!(toml, "\n# {}: {}", alike[0].fate.as_str(), alike[0].why);
+            toml.extend(alike.iter().map(|note| format!("#   {}\n", note.quote)));
+        }
+        Translation { toml, notes }
+    }
+
+    /// Listeners and pools, without the settings of the process.
+    pub(crate) fn tables(&self) -> String {
+        let mut out = String::new();
+        self.listeners.iter().for_each(|listener| listener.write(&mut out));
+        for pool in &self.pools {
+            pool.table.write(&format!("[pool.{}]\n", pool.name), &mut out);
+            write_list("targets", &pool.targets, &mut out);
+        }
+        if self.listeners.iter().any(|listener| listener.routes.iter().any(|route| listener.drops(route))) {
+            let _ = writeln!(
+                out,
+                "\n# Without targets, so that its clients are refused.\n[pool.{REFUSED}]\ntargets = []"
+            );
+        }
+        out
+    }
+}
+
+impl Listener {
+    /// Whether the route is a refusal that this protocol has no answer for.
+    fn drops(&self, route: &Route) -> bool {
+        self.protocol != Protocol::Http && !route.table.has("pool")
+    }
+
+    fn write(&self, out: &mut String) {
+        let mut routes = self.routes.clone();
+        for route in routes.iter_mut().filter(|route| self.drops(route)) {
+            route.table = route.table.replaced_by("pool", &text(REFUSED));
+        }
+        let mut table = self.table.clone();
+        if let Some(last) = routes.pop_if(|last| matches!(last.table.content()[..], [("pool", _)])) {
+            table.extend(&last.table);
+        }
+        let protocol = match self.protocol {
+            Protocol::Http => "http",
+            Protocol::Tcp => "tcp",
+            Protocol::Udp => "udp",
+        };
+        table.write(
+            &format!("[listener.{}]\nbind = {}\nprotocol = \"{protocol}\"\n", self.name, list(&self.binds)),
+            out,
+        );
+        if !self.certificates.is_empty() {
+            write_list("tls.certificates", &self.certificates, out);
+        }
+        for (route, order) in routes.iter().zip(orders(&routes)) {
+            let mut head = format!("[[listener.{}.route]]\n", self.name);
+            head.extend(order.map(|order| format!("order = {order}\n")));
+            head.extend((route.when != When::default()).then(|| format!("when = {}\n", route.when.toml())));
+            route.table.write(&head, out);
+        }
+    }
+}
+
+fn write_list(key: &str, elements: &[Table], out: &mut String) {
+    let _ = writeln!(out, "{key} = [\n{}]", elements.iter().map(Table::element).collect::<String>());
+}
+
+/// A valid name that is like the wanted one.
+fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let mut stem =
+        wanted.split(|c| !is_bare(c)).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("-");
+    // Room for a number within 64 bytes.
+    stem.truncate(56);
+    if stem.is_empty() {
+        stem.push_str("main");
+    }
+    let numbered = (2_u32..).map(|number| format!("{stem}-{number}"));
+    std::iter::once(stem.clone()).chain(numbered).find(|name| !is_taken(name)).unwrap_or_default()
+}

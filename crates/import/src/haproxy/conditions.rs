@@ -1,0 +1,260 @@
+//! ACLs, and the conditions that are made of them.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::networks::network;
+use crate::pattern::Pattern;
+use crate::routes::Case;
+use crate::statement::{Fate, Line};
+use crate::values::number;
+use crate::when::{Field, When};
+
+/// What one ACL line asks.
+#[derive(Debug)]
+enum Test {
+    /// Whether the request is in one of these sets, as far as this layer tells.
+    Request(Layer, Vec<When>),
+    IsTls,
+    /// Whether the client has made more requests than this.
+    Exceeds(u64),
+    Unknown,
+}
+
+/// What a rule can see of a client, besides its address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layer {
+    Address,
+    /// The TLS hello of a connection that passes through.
+    Hello,
+    /// A TLS session without HTTP.
+    Session,
+    Http,
+}
+
+/// What is known where a condition is judged.
+pub(super) struct View {
+    pub(super) layer: Layer,
+    pub(super) is_tls: bool,
+    /// What earlier rules have changed; routes only see it as it came.
+    pub(super) changed: Vec<Field>,
+}
+
+/// Tests of which one must hold.
+type Acl = Vec<(Rc<Test>, Line)>;
+
+/// The named ACLs of a section.
+pub(super) struct Acls(BTreeMap<String, Acl>);
+
+/// The `if` or `unless` of a rule.
+#[derive(Debug)]
+pub(super) struct Condition {
+    /// How many words come before it.
+    pub(super) start: usize,
+    is_unless: bool,
+    /// One of the lists must hold, and in it every ACL must have the result beside it.
+    alternatives: Vec<Vec<(bool, Acl)>>,
+}
+
+impl Acls {
+    pub(super) fn new(lines: &[Line]) -> Self {
+        let mut acls = BTreeMap::<String, Acl>::new();
+        for line in lines.iter().filter(|line| line.is("acl")) {
+            let test = test(&line.rest(2)).unwrap_or_else(|| {
+                line.note(Fate::Missing, "routes have no such condition");
+                Test::Unknown
+            });
+            acls.entry(line.word(1).to_owned()).or_default().push((test.into(), line.clone()));
+        }
+        Self(acls)
+    }
+
+    pub(super) fn condition(&self, line: &Line) -> Condition {
+        let words = line.words();
+        let start = words.iter().position(|word| matches!(*word, "if" | "unless")).unwrap_or(words.len());
+        let (mut alternatives, mut terms, mut wanted) = (Vec::new(), Vec::new(), true);
+        let own = |words: &[&str]| vec![(Rc::new(test(words).unwrap_or(Test::Unknown)), line.clone())];
+        let mut rest = words.iter().copied().skip(start + 1);
+        while let Some(word) = rest.next() {
+            let name = word.trim_start_matches('!');
+            wanted ^= (word.len() - name.len()) % 2 == 1;
+            let acl = match name {
+                "" => continue,
+                "||" | "or" | "OR" => {
+                    alternatives.push(std::mem::take(&mut terms));
+                    continue;
+                }
+                "{" => own(&rest.by_ref().take_while(|word| *word != "}").collect::<Vec<_>>()),
+                _ if let Some(acl) = self.0.get(name) => acl.clone(),
+                "TRUE" => own(&["always_true"]),
+                "FALSE" => own(&["always_false"]),
+                "LOCALHOST" => own(&["src", "127.0.0.0/8", "::1"]),
+                "METH_GET" => own(&["method", "GET", "HEAD"]),
+                _ => own(&name.strip_prefix("METH_").map_or(Vec::new(), |method| vec!["method", method])),
+            };
+            terms.push((std::mem::replace(&mut wanted, true), acl));
+        }
+        alternatives.push(terms);
+        Condition { start, is_unless: line.word(start) == "unless", alternatives }
+    }
+}
+
+impl Condition {
+    /// Whether the rule applies; `None` if that depends on something that routes cannot ask.
+    pub(super) fn holds(&self, case: &mut Case, view: &View) -> Option<bool> {
+        let mut fails = |(wanted, acl): &(bool, Acl)| {
+            Some(any(acl, |(test, line)| test.holds(case, view, line))? != *wanted)
+        };
+        Some(any(&self.alternatives, |terms| Some(!any(terms, &mut fails)?))? != self.is_unless)
+    }
+
+    /// The number of requests, if all it asks is whether a client has made more.
+    pub(super) fn rate(&self) -> Option<(u64, &Line)> {
+        if let [terms] = &self.alternatives[..]
+            && let [(true, acl)] = &terms[..]
+            && let [(test, line)] = &acl[..]
+            && let (Test::Exceeds(most), false) = (&**test, self.is_unless)
+        {
+            return Some((*most, line));
+        }
+        None
+    }
+}
+
+/// "Or" in three-valued logic: what is unknown does not matter if something else holds.
+fn any<T>(all: &[T], mut holds: impl FnMut(&T) -> Option<bool>) -> Option<bool> {
+    let mut result = Some(false);
+    for one in all {
+        match holds(one) {
+            Some(true) => return Some(true),
+            Some(false) => {}
+            None => result = None,
+        }
+    }
+    result
+}
+
+impl Test {
+    fn holds(&self, case: &mut Case, view: &View, line: &Line) -> Option<bool> {
+        match self {
+            Self::Request(layer, sets) => {
+                let is_changed = sets.iter().flat_map(|when| when.texts.keys()).any(|field| match field {
+                    Field::Cookie(_) => view.changed.contains(&Field::Header("cookie".to_owned())),
+                    Field::Host => view.changed.contains(&Field::Header("host".to_owned())),
+                    other => view.changed.contains(other),
+                });
+                ([Layer::Address, view.layer].contains(layer) && !is_changed).then(|| case.holds(sets, line))
+            }
+            Self::IsTls => (view.layer != Layer::Address).then_some(view.is_tls),
+            Self::Exceeds(_) | Self::Unknown => None,
+        }
+    }
+}
+
+/// Reads `FETCH [FLAGS] VALUES`.
+fn test(words: &[&str]) -> Option<Test> {
+    let (fetch, mut values) = words.split_first()?;
+    let (mut folds, mut method) = (false, None);
+    loop {
+        match values {
+            ["-i", rest @ ..] => (folds, values) = (true, rest),
+            ["-m", name, rest @ ..] => (method, values) = (Some(*name), rest),
+            ["-n", rest @ ..] => values = rest,
+            ["--", rest @ ..] => break values = rest,
+            [flag, ..] if flag.starts_with('-') => return None,
+            _ => break,
+        }
+    }
+    Some(match (*fetch, method, values) {
+        ("always_true", None, []) => Test::Request(Layer::Address, vec![When::default()]),
+        ("always_false", None, []) => Test::Request(Layer::Address, Vec::new()),
+        ("ssl_fc", None, []) => Test::IsTls,
+        ("src", None | Some("ip"), _) => Test::Request(
+            Layer::Address,
+            When::networks(&values.iter().map(|word| network(word)).collect::<Option<Vec<_>>>()?),
+        ),
+        ("method", None | Some("str"), _) if folds || !values.concat().contains(char::is_lowercase) => {
+            Test::Request(Layer::Http, When::methods(values))
+        }
+        ("sc_http_req_rate(0)" | "sc0_http_req_rate", None, ["gt", most]) => Test::Exceeds(number(most)?),
+        _ => text_test(fetch, method, folds, values)?,
+    })
+}
+
+fn text_test(fetch: &str, method: Option<&str>, folds: bool, values: &[&str]) -> Option<Test> {
+    let lowered = fetch.strip_suffix(",lower").filter(|_| !values.concat().contains(char::is_uppercase));
+    let (fetch, folds) = (lowered.unwrap_or(fetch), folds || lowered.is_some());
+    let (name, argument) =
+        fetch.strip_suffix(')').and_then(|call| call.split_once('(')).unwrap_or((fetch, ""));
+    let suffixed = name
+        .rsplit_once('_')
+        .filter(|(_, suffix)| ["beg", "end", "sub", "reg", "dir", "dom"].contains(suffix));
+    let (name, suffix) = suffixed.unwrap_or((name, "str"));
+    let (name, method) = (name.strip_prefix("req.").unwrap_or(name), method.unwrap_or(suffix));
+    let (layer, field) = match name {
+        _ if fetch.contains(',') => return None,
+        "path" => (Layer::Http, Field::Path),
+        "url"
+            if method == "beg"
+                && values.iter().all(|value| value.starts_with('/') && !value.contains('?')) =>
+        {
+            (Layer::Http, Field::Path)
+        }
+        "ssl_sni" | "req_ssl_sni" => (Layer::Hello, Field::Host),
+        "ssl_fc_sni" => (Layer::Session, Field::Host),
+        _ if argument.is_empty() => return None,
+        "hdr" | "fhdr" if argument.eq_ignore_ascii_case("host") => (Layer::Http, Field::Host),
+        "hdr" | "fhdr" => (Layer::Http, Field::Header(argument.to_ascii_lowercase())),
+        "url_param" | "urlp" => (Layer::Http, Field::Query(argument.to_owned())),
+        "cook" => (Layer::Http, Field::Cookie(argument.to_owned())),
+        _ => return None,
+    };
+    let is_list = name == "hdr" && field != Field::Host;
+    let set = |pattern| When {
+        lists: is_list.then(|| field.clone()).into_iter().collect(),
+        ..When::text(field.clone(), pattern)
+    };
+    let patterns = match method {
+        "found" if field == Field::Host => vec![Pattern::search(".", false)?],
+        "found" => vec![Pattern::around("", "", false)],
+        _ => values.iter().map(|value| pattern(&field, method, folds, value)).collect::<Option<_>>()?,
+    };
+    Some(Test::Request(layer, patterns.into_iter().map(set).collect()))
+}
+
+fn pattern(field: &Field, method: &str, folds: bool, value: &str) -> Option<Pattern> {
+    let folds = folds || *field == Field::Host;
+    // Routes see hosts without a port, paths in canonical form, and decoded parameters.
+    let value = match field {
+        Field::Host
+            if method == "str"
+                && let Some((host, port)) = value.rsplit_once(':')
+                && number(port).is_some() =>
+        {
+            host
+        }
+        Field::Host if value.replace("(?:", "").contains(':') => return None,
+        Field::Path
+            if value.contains("//") || value.contains(['%', '<', '>', '"', '`']) || !value.is_ascii() =>
+        {
+            return None;
+        }
+        Field::Path if method != "reg" && value.contains(['{', '}', '|', '^']) => return None,
+        Field::Query(_) if value.contains('%') || (method != "reg" && value.contains('+')) => return None,
+        _ => value,
+    };
+    let between = |ends: &str| {
+        let word = regex_syntax::escape(value.trim_matches(|c| ends.contains(c)));
+        Pattern::search(&format!("^(?:.*[{ends}])?{word}(?:[{ends}].*)?$"), folds)
+    };
+    match method {
+        "str" => Some(Pattern::exact(value, folds)),
+        "beg" => Some(Pattern::around(value, "", folds)),
+        "end" => Some(Pattern::around("", value, folds)),
+        "sub" => Pattern::search(&regex_syntax::escape(value), folds),
+        "reg" => Pattern::search(value, folds),
+        "dir" => between("/?"),
+        "dom" => between("/?.:"),
+        _ => None,
+    }
+}

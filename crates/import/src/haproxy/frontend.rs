@@ -1,0 +1,215 @@
+//! A frontend as listeners.
+
+use super::conditions::Layer;
+use super::rules::Request;
+use super::sections::{Proxy, Sections};
+use super::syntax::{address, options};
+use crate::draft::{Draft, Listener, Protocol};
+use crate::networks::Access;
+use crate::routes::explore;
+use crate::statement::{Error, Fate, Line};
+use crate::table::Table;
+use crate::values::{list, number, text};
+
+pub(super) fn translate(sections: &Sections<'_>, proxy: &Proxy, draft: &mut Draft) -> Result<(), Error> {
+    if let Some(line) = proxy.last("option httplog, option tcplog") {
+        draft.top.set("access_log.format", text("text"), line);
+        line.note(Fate::Changed, "the access log has its own format, and goes to standard output");
+    }
+    for binds in proxy.all("bind").chunk_by(|a, b| a.rest(2) == b.rest(2)) {
+        let is_tls = options(&binds[0].rest(2)).contains(&("ssl", ""));
+        let mut listener = Listener {
+            name: format!("{}{}", proxy.head.word(1), if is_tls { "-tls" } else { "" }),
+            protocol: if proxy.is_http() { Protocol::Http } else { Protocol::Tcp },
+            binds: binds.iter().flat_map(|line| addresses(line)).collect(),
+            ..Listener::default()
+        };
+        if listener.binds.is_empty() {
+            continue;
+        }
+        [&proxy.head]
+            .into_iter()
+            .chain(proxy.last("mode"))
+            .chain(binds.iter().copied())
+            .for_each(|line| listener.table.cite(line));
+        limits(sections, proxy, &mut listener.table);
+        let closed =
+            bind(sections, binds[0], is_tls, &mut listener).or(admission(proxy, binds[0], &mut listener)?);
+        let layer = match listener.protocol {
+            Protocol::Http => Layer::Http,
+            _ if is_tls => Layer::Session,
+            _ => Layer::Hello,
+        };
+        let mut timeouts_ms = Vec::new();
+        listener.routes = explore(&proxy.head, &mut |case| {
+            closed.clone().unwrap_or_else(|| {
+                Request::new(case, layer, is_tls).decide(sections, proxy, draft, &mut timeouts_ms)
+            })
+        })?;
+        if proxy.is_http() {
+            listener.table.set_longest("timeouts.response", &timeouts_ms);
+        } else if !listener.table.has("idle_timeout") {
+            timeouts_ms.extend(proxy.timeout_ms("client"));
+            listener.table.set_longest("idle_timeout", &timeouts_ms);
+        }
+        draft.listen(listener);
+    }
+    Ok(())
+}
+
+fn addresses(line: &Line) -> Vec<String> {
+    let ours = |word| {
+        let address = address(word);
+        if address.is_none() {
+            line.note(
+                Fate::Missing,
+                &format!("nothing listens on {word}: only single ports and unix sockets are translated"),
+            );
+        }
+        let address = address?.replace("localhost:", "127.0.0.1:");
+        if address.starts_with("[::]") && !line.words().iter().any(|word| matches!(*word, "v4v6" | "v6only"))
+        {
+            line.note(Fate::Changed, "this is for IPv6 alone; write `:PORT` for IPv4, too");
+        }
+        Some(if line.words().contains(&"v4v6") { address.replace("[::]", "") } else { address })
+    };
+    line.word(1).split(',').filter_map(ours).collect()
+}
+
+fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
+    for (line, key) in [
+        (proxy.last("maxconn").or(sections.global("maxconn")), "max_connections"),
+        (proxy.last("backlog"), "backlog"),
+    ] {
+        if let Some((line, count)) =
+            line.and_then(|line| Some((line, number(line.word(1)).filter(|count| *count > 0)?)))
+        {
+            table.set(key, count, line);
+            if line.is("maxconn") {
+                line.note(
+                    Fate::Changed,
+                    "each listener counts by itself, and further clients are refused instead of kept waiting",
+                );
+            }
+        }
+    }
+    let is_used = |back: &&Proxy| {
+        let mut naming = proxy
+            .rules
+            .iter()
+            .map(|(line, _)| line)
+            .chain(proxy.last("default_backend"))
+            .chain([&proxy.head]);
+        naming.any(|line| line.word(1) == back.head.word(1))
+    };
+    let tunnels: Vec<_> =
+        sections.proxies.iter().filter(is_used).filter_map(|back| back.timeout_ms("tunnel")).collect();
+    table.set_longest("idle_timeout", &tunnels);
+    if proxy.is_http() {
+        for (name, key) in [
+            ("http-request", "header"),
+            ("client", "body"),
+            ("client", "write"),
+            ("http-keep-alive", "keep_alive"),
+        ] {
+            table.set_longest(&format!("timeouts.{key}"), proxy.timeout_ms(name).as_slice());
+        }
+    }
+}
+
+/// Applies the options of a `bind`. Returns a refusal if one of them may restrict access, and is not understood.
+fn bind(sections: &Sections<'_>, bind: &Line, is_tls: bool, listener: &mut Listener) -> Option<Table> {
+    let (mut closed, Listener { table, certificates, .. }) = (None, listener);
+    let defaults = sections.global("ssl-default-bind-options").filter(|_| is_tls);
+    for (line, first) in defaults.map(|line| (line, 1)).into_iter().chain([(bind, 2)]) {
+        for (name, value) in options(&line.rest(first)) {
+            match (name, value) {
+                (
+                    "ssl"
+                    | "name"
+                    | "id"
+                    | "v4v6"
+                    | "v6only"
+                    | "no-sslv3"
+                    | "no-tlsv10"
+                    | "no-tlsv11"
+                    | "prefer-client-ciphers",
+                    _,
+                )
+                | ("ssl-min-ver", "TLSv1.2")
+                | ("verify", "none") => {}
+                ("crt", _) => {
+                    let (mut certificate, path) = (Table::default(), sections.path("crt-base", value));
+                    certificate.set(
+                        if sections.source.is_folder(&path) { "directory" } else { "cert" },
+                        text(path),
+                        line,
+                    );
+                    certificates.extend(is_tls.then_some(certificate));
+                }
+                ("alpn", _) => {
+                    table.set("tls.alpn", list(value.split(',').filter(|name| *name != "http/1.0")), line);
+                }
+                ("ssl-min-ver", "TLSv1.3") | ("force-tlsv13" | "no-tlsv12", _) => {
+                    table.set("tls.min_version", text("1.3"), line);
+                }
+                ("verify", _) => table.set("tls.client_certificate", text(value), line),
+                ("ca-file", _) => table.set("tls.client_ca", text(sections.path("ca-base", value)), line),
+                ("crl-file", _) => table.set("tls.client_crl", text(sections.path("ca-base", value)), line),
+                ("accept-proxy", _) => table.set("proxy_protocol", text("require"), line),
+                ("defer-accept", _) => table.set("defer_accept", true, line),
+                ("proto", "h2") => table.set("http.h2c", true, line),
+                ("backlog", _) if let Some(count) = number(value) => table.set("backlog", count, line),
+                ("maxconn", _) if let Some(count) = number(value) => {
+                    table.set("max_connections", count, line);
+                }
+                (
+                    "ciphers" | "ciphersuites" | "curves" | "ecdhe" | "ssl-min-ver" | "ssl-max-ver"
+                    | "no-tls-tickets" | "allow-0rtt",
+                    _,
+                )
+                | ("tfo" | "thread" | "process" | "mss" | "nice" | "npn" | "transparent", _) => {
+                    line.note(Fate::Missing, &format!("`{name}` is not translated"));
+                }
+                _ => {
+                    closed = Some(Table::closed(
+                        line,
+                        &format!("`{name}` is not understood, and may restrict access"),
+                    ));
+                }
+            }
+        }
+    }
+    if !table.has("tls.client_certificate") {
+        table.unset("tls.client_");
+    }
+    if certificates.is_empty() {
+        table.unset("tls.");
+    }
+    closed.or_else(|| (is_tls && certificates.is_empty()).then(|| Table::closed(bind, "it has no `crt`")))
+}
+
+/// Translates `tcp-request connection`. Returns a refusal if that is not possible.
+fn admission(proxy: &Proxy, bind: &Line, listener: &mut Listener) -> Result<Option<Table>, Error> {
+    const KEYWORD: &str = "tcp-request connection";
+    let routes = explore(&proxy.head, &mut |case| {
+        Request::new(case, Layer::Address, false).run(proxy, KEYWORD).err().unwrap_or_default()
+    })?;
+    let mut access = Access::default();
+    for route in &routes {
+        access.push(
+            !route.table.has("respond"),
+            Some(&route.when.from[..]).filter(|from| !from.is_empty()),
+            bind,
+        );
+        listener.table.cite_all(&route.table);
+    }
+    // These rules see the proxy in front, and not the client that it names.
+    if listener.table.has("proxy_protocol") {
+        listener.table.set("trusted", list(access.admitted()), bind);
+    } else {
+        access.write(&mut listener.table);
+    }
+    let is_bypassed = !access.is_open() && listener.binds.iter().any(|address| address.starts_with("unix:"));
+    Ok(is_bypassed.then(|| Table::closed(bind, "rules for connections do not apply to unix sockets")))
+}

@@ -1,0 +1,317 @@
+//! The way of a request through the rules of a frontend and a backend, in HAProxy's order.
+
+use std::rc::Rc;
+
+use super::answers::{answer, redirect, template};
+use super::backend;
+use super::conditions::{Condition, Layer, View};
+use super::sections::{Proxy, Sections};
+use crate::draft::Draft;
+use crate::pattern::Pattern;
+use crate::routes::Case;
+use crate::statement::{Fate, Line, UNKNOWN};
+use crate::table::{Header, Table};
+use crate::values::{list, milliseconds, replacement, verbatim};
+use crate::when::{Field, When};
+
+const UNDECIDED: &str = "routes cannot ask this condition";
+
+/// Actions that neither admit nor refuse. Conditions that read what they store are unknown.
+const HARMLESS: &str = "* capture, * set-var*, * unset-var*, * set-log-level, * set-nice, * set-tos, * set-mark, * cache-*, * sc-*, \
+    * track-sc*, * set-priority-*, * set-timeout, * early-hint, http-response replace-*, http-response set-status, \
+    tcp-request * track-sc*, tcp-request * set-var*, tcp-request * capture";
+
+/// `Err` is an answer that ends the way.
+type Step<T = ()> = Result<T, Table>;
+
+pub(super) struct Request<'a> {
+    case: &'a mut Case,
+    view: View,
+    route: Table,
+    /// The rate limit, which also counts requests that get no target.
+    limit: Table,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn new(case: &'a mut Case, layer: Layer, is_tls: bool) -> Self {
+        Self {
+            case,
+            view: View { layer, is_tls, changed: Vec::new() },
+            route: Table::default(),
+            limit: Table::default(),
+        }
+    }
+
+    /// The whole way. Adds the pool at its end to the draft, and its `timeout server` to `timeouts_ms`.
+    pub(super) fn decide(
+        mut self,
+        sections: &Sections<'_>,
+        front: &Proxy,
+        draft: &mut Draft,
+        timeouts_ms: &mut Vec<(u64, Line)>,
+    ) -> Table {
+        if let Err(answer) = self.forward(sections, front, draft, timeouts_ms) {
+            self.route = answer;
+        }
+        self.route.extend(&self.limit);
+        self.run(front, "http-after-response").err().unwrap_or(self.route)
+    }
+
+    fn forward(
+        &mut self,
+        sections: &Sections<'_>,
+        front: &Proxy,
+        draft: &mut Draft,
+        timeouts_ms: &mut Vec<(u64, Line)>,
+    ) -> Step {
+        self.run(front, "tcp-request session")?;
+        self.enter(front)?;
+        let (back, line) = self.choose(sections, front)?;
+        if back.is_http() && self.view.layer != Layer::Http {
+            back.head
+                .note(Fate::Changed, "its frontend has `mode tcp`, so connections are relayed unchanged");
+            if let Some((rule, _)) = back.rules.first() {
+                return Err(Table::closed(rule, "the frontend needs `mode http` for this"));
+            }
+        }
+        let is_apart = !Rc::ptr_eq(&front.head, &back.head);
+        if is_apart {
+            self.enter(back)?;
+        }
+        self.run(back, "use-server")?;
+        if is_apart {
+            self.run(back, "http-response")?;
+        }
+        self.run(front, "http-response")?;
+        if is_apart {
+            self.run(back, "http-after-response")?;
+        }
+        if self.view.layer == Layer::Http {
+            [front, back].into_iter().for_each(|proxy| self.options(proxy));
+        }
+        self.route.set("pool", draft.pool(backend::pool(sections, back)?), &line);
+        timeouts_ms.extend(back.timeout_ms("server"));
+        Ok(())
+    }
+
+    fn enter(&mut self, proxy: &Proxy) -> Step {
+        if let Some(line) = &proxy.unknown {
+            return Err(Table::closed(line, UNKNOWN));
+        }
+        self.run(proxy, "tcp-request content")?;
+        if self.view.layer != Layer::Http {
+            return Ok(());
+        }
+        if let Some(line) = proxy.last("monitor-uri").filter(|_| !proxy.head.is("backend")) {
+            line.note(Fate::Changed, "the answer has no body, and the request may have a query");
+            self.page(Pattern::exact(line.word(1), false), 200, line)?;
+        }
+        self.run(proxy, "http-request")?;
+        if let Some(line) = proxy.last("stats uri").or(proxy.last("stats")) {
+            let uri = if line.is("stats uri") { line.word(2) } else { "/haproxy?stats" };
+            self.page(
+                uri.split_once('?')
+                    .map_or(Pattern::around(uri, "", false), |(path, _)| Pattern::exact(path, false)),
+                404,
+                line,
+            )?;
+        }
+        self.run(proxy, "redirect")
+    }
+
+    /// A page that HAProxy serves itself.
+    fn page(&mut self, path: Pattern, status: u64, line: &Line) -> Step {
+        if self.case.holds(&[When::text(Field::Path, path)], line) {
+            Err(Table::answer(status, line))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn choose<'s>(&mut self, sections: &'s Sections<'_>, front: &Proxy) -> Step<(&'s Proxy, Line)> {
+        let mut chosen = front.last("default_backend").or(front.head.is("listen").then_some(&front.head));
+        for (line, condition) in front.rules.iter().filter(|(line, _)| line.word(0) == "use_backend") {
+            if condition.holds(self.case, &self.view).ok_or_else(|| Table::closed(line, UNDECIDED))? {
+                chosen = Some(line);
+                break;
+            }
+        }
+        let line = chosen.ok_or_else(|| Table::answer(503, &front.head))?;
+        let back = sections
+            .backend(line.word(1))
+            .ok_or_else(|| Table::closed(line, "no enabled backend has this name"))?;
+        Ok((back, line.clone()))
+    }
+
+    /// Runs the rules with this keyword.
+    pub(super) fn run(&mut self, proxy: &Proxy, keyword: &str) -> Step {
+        if keyword.starts_with("http-") && self.view.layer != Layer::Http {
+            return Ok(());
+        }
+        let mut rules = proxy.rules.iter().filter(|(line, _)| line.is(keyword)).peekable();
+        while let Some((line, condition)) = rules.next() {
+            let words = line.words();
+            let skipped = if line.is("redirect, use-server") { 0 } else { keyword.split(' ').count() };
+            let action = words.get(skipped..condition.start).unwrap_or_default();
+            if action == ["track-sc0", "src"] || self.rate_limit(proxy, line, condition).is_some() {
+                continue;
+            }
+            if line.is(HARMLESS) {
+                line.note(Fate::Missing, "there is no such action");
+                continue;
+            }
+            match (action, condition.holds(self.case, &self.view)) {
+                (_, Some(false)) => {}
+                (["allow" | "accept"], Some(true)) => {
+                    self.case.cite(line);
+                    break;
+                }
+                (["allow" | "accept"], None) if rules.peek().is_none() => {}
+                (["allow" | "accept"], None) => {
+                    line.note(Fate::Closed, "routes cannot ask this condition, so it exempts nobody");
+                }
+                (
+                    [
+                        verb @ ("set-header" | "add-header" | "del-header" | "replace-header"
+                        | "replace-value"),
+                        name,
+                        value @ ..,
+                    ],
+                    holds,
+                ) if value.first() != Some(&"-m") => {
+                    self.header(line, verb, name, value.first().copied().filter(|_| holds.is_some()));
+                    if holds.is_none() && *verb == "del-header" {
+                        line.note(
+                            Fate::Changed,
+                            "routes cannot ask this condition, so the header is always removed",
+                        );
+                    }
+                }
+                (["auth", ..], _) => {
+                    return Err(Table::closed(
+                        line,
+                        "make a file with `htpasswd -B`, and name it in `basic_auth`",
+                    ));
+                }
+                (_, None) => return Err(Table::closed(line, UNDECIDED)),
+                (_, Some(true)) => {
+                    self.act(action, line).unwrap_or_else(|| Err(Table::closed(line, UNKNOWN)))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn act(&mut self, action: &[&str], line: &Line) -> Option<Step> {
+        let (from, to) = match action {
+            ["deny", options @ ..] => return answer(403, options, line).map(Err),
+            ["return", options @ ..] => return answer(200, options, line).map(Err),
+            ["redirect", kind, to, options @ ..] => {
+                return redirect(&self.view, kind, to, options, line).map(Err);
+            }
+            ["reject" | "silent-drop" | "tarpit", ..] => {
+                if self.view.layer == Layer::Http {
+                    line.note(Fate::Changed, "the request is answered with 403 at once");
+                }
+                return Some(Err(Table::answer(403, line)));
+            }
+            _ if self.route.has("rewrite.regex") => return None,
+            ["set-path", to] => match to
+                .strip_prefix("%[path,regsub(")
+                .and_then(|call| call.strip_suffix(")]")?.split_once(','))
+            {
+                Some((from, to)) if !to.contains([',', '\\', '"']) => {
+                    (Pattern::search(from, false).map(|_| from.to_owned())?, verbatim(to))
+                }
+                _ => ("^.*$".to_owned(), template(&self.view, to)?),
+            },
+            ["replace-path", from, to] => {
+                let to = (1..=9).fold(template(&self.view, to)?, |to, group| {
+                    to.replace(&format!("\\{group}"), &format!("${{{group}}}"))
+                });
+                (format!("^{}$", Pattern::search(from, false)?.regex()), to)
+            }
+            _ => return None,
+        };
+        self.route.set("rewrite.regex", replacement(&from, &to), line);
+        self.view.changed.push(Field::Path);
+        Some(Ok(()))
+    }
+
+    fn header(&mut self, line: &Line, verb: &str, name: &str, value: Option<&str>) {
+        let side = if line.is("http-request") { "request" } else { "response" };
+        // In an answer, `hdr` means a header of that answer.
+        let value = value.filter(|value| side == "request" || !value.contains("hdr("));
+        match (verb, value.and_then(|value| template(&self.view, value))) {
+            ("del-header", _) => self.route.header(side, name, Header::Remove, line),
+            ("set-header", Some(value)) => self.route.header(side, name, Header::Set(value), line),
+            // We send our own, and none of the client's.
+            ("add-header", Some(value)) if name.to_ascii_lowercase().starts_with("x-forwarded-") => {
+                self.route.header(side, name, Header::Set(value), line);
+            }
+            ("add-header", Some(value)) => self.route.header(side, name, Header::Add(value), line),
+            _ if side == "request" => self.route.withhold(name, line),
+            _ => line.note(Fate::Missing, "this cannot be expressed"),
+        }
+        self.view.changed.push(Field::Header(name.to_ascii_lowercase()));
+    }
+
+    /// Recognises `deny if { sc_http_req_rate(0) gt N }` for clients that are tracked by their addresses.
+    fn rate_limit(&mut self, proxy: &Proxy, line: &Line, condition: &Condition) -> Option<()> {
+        let (most, acl) = condition.rate().filter(|_| line.is("http-request deny") && !self.limit.has(""))?;
+        let (tracking, _) = proxy.rules.iter().find(|(line, _)| line.words().contains(&"track-sc0"))?;
+        let table =
+            proxy.last("stick-table").filter(|_| tracking.words().ends_with(&["track-sc0", "src"]))?;
+        let period = table
+            .words()
+            .into_iter()
+            .find_map(|word| word.split_once("http_req_rate(")?.1.split(')').next())?;
+        let period_ms = milliseconds(period, 1).filter(|ms| *ms > 0)?;
+        let units = [("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
+        let (unit, ms) = units
+            .into_iter()
+            .find(|(_, ms)| (most * ms).is_multiple_of(period_ms))
+            .unwrap_or(("d", 86_400_000));
+        [table, tracking, acl].into_iter().for_each(|line| self.limit.cite(line));
+        self.limit.set(
+            "rate_limit",
+            format!("{{ rate = \"{}/{unit}\", burst = {most} }}", most * ms / period_ms),
+            line,
+        );
+        line.note(
+            Fate::Changed,
+            "each route counts by itself, refused requests do not count, and they get 429",
+        );
+        Some(())
+    }
+
+    /// Settings that frontends and backends both may have.
+    fn options(&mut self, proxy: &Proxy) {
+        if let Some(line) = proxy.last("option forwardfor") {
+            let options = line.rest(2);
+            let name = options.iter().skip_while(|word| **word != "header").nth(1);
+            if name.is_some() || self.view.changed.contains(&Field::Header("x-forwarded-for".to_owned())) {
+                self.route.header(
+                    "request",
+                    name.unwrap_or(&"x-forwarded-for"),
+                    Header::Set("{client_ip}".to_owned()),
+                    line,
+                );
+            }
+            line.note(
+                Fate::Changed,
+                "what the client has sent in this header is replaced; see `http.trust_forwarded`",
+            );
+        }
+        if let Some(line) = proxy.last("compression algo") {
+            self.route.set("compress.algorithms", list(["gzip"]), line);
+            if let Some(line) = proxy.last("compression type") {
+                let types = line
+                    .rest(2)
+                    .into_iter()
+                    .map(|name| format!("{name}{}", if name.ends_with('/') { "*" } else { "" }));
+                self.route.set("compress.types", list(types), line);
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Frontends and backends with their defaults, and the keywords that are not translated.
+
+use super::conditions::{Acls, Condition};
+use crate::statement::Fate::{Changed, Closed, Missing, Unneeded};
+use crate::statement::{Error, Line, Remark, Source, UNKNOWN};
+use crate::values::milliseconds;
+
+/// The keywords of rules, which may end with a condition.
+pub(super) const RULES: &str = "http-request, http-response, http-after-response, tcp-request connection, tcp-request session, \
+    tcp-request content, redirect, use_backend, use-server";
+
+/// The other keywords that are translated.
+const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server, default-server, balance, hash-type, cookie, \
+    stick on src, stick-table, retries, maxconn, backlog, source, monitor-uri, compression algo, compression type, disabled, \
+    enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
+    timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
+    option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option";
+
+pub(super) const GLOBAL: &[Remark] = &[
+    (
+        Missing,
+        "user, group, uid, gid, chroot",
+        "the rights of the process are not imported; see packaging/evenkeel.service",
+    ),
+    (Unneeded, "daemon, master-worker, pidfile, ulimit-n, log, log-*", "this is left to the service manager"),
+    (Changed, "stats", "the admin API takes its place, at 127.0.0.1:9900"),
+    (
+        Changed,
+        "ssl-default-*, ssl-dh-param-file",
+        "TLS 1.2 and 1.3 are used, with all ciphers that are secure",
+    ),
+    (
+        Unneeded,
+        "tune.*, cpu-map, zero-warning, strict-limits, spread-checks, default-path config, quiet, node, description",
+        "it tunes HAProxy",
+    ),
+];
+
+const PROXY: &[Remark] = &[
+    (Unneeded, "log, no log", "logs go to standard output and standard error"),
+    (
+        Unneeded,
+        "option redispatch, option http-keep-alive, http-reuse, tcp-request inspect-delay",
+        "Evenkeel does so by itself",
+    ),
+    (
+        Unneeded,
+        "description, id, fullconn, option dontlog*, option log*, option splice-*, option tcp-smart-*, option tcpka, option clitcpka, \
+         option srvtcpka, option contstats, option socket-stats, option http-ignore-probes, option prefer-last-server",
+        "it tunes HAProxy",
+    ),
+    (Changed, "option http-server-close, option httpclose", "connections are kept open and used again"),
+    (
+        Missing,
+        "stats",
+        "the dashboard takes its place, at the address of the admin API; the path of this page answers 404",
+    ),
+    (Missing, "errorfile*, errorloc*, http-error", "Evenkeel has its own error pages"),
+    (Missing, "log-*, capture, unique-id-*, declare", "see `[access_log]` and `http.request_id`"),
+    (
+        Missing,
+        "tcp-check, option tcp-check, option ssl-hello-chk, option ldap-check, option external-check, external-check",
+        "probes only connect; see docs/health-checks.md",
+    ),
+    (Missing, "server-template", "see `discover` in docs/discovery.md"),
+    (Missing, "retry-on", "see `retry.on` of pools"),
+    (Missing, "option abortonclose", "see `abort_on_close` of listeners"),
+    (
+        Missing,
+        "option, timeout, stick, compression, filter compression, filter cache, email-alert, monitor, rate-limit, hash-balance-factor",
+        "there is no such setting",
+    ),
+];
+
+pub(super) struct Sections<'a> {
+    pub(super) global: Vec<Line>,
+    pub(super) proxies: Vec<Proxy>,
+    pub(super) source: &'a dyn Source,
+}
+
+/// A `frontend`, `backend` or `listen`.
+pub(super) struct Proxy {
+    pub(super) head: Line,
+    /// Those of its `defaults` first; without rules and ACLs.
+    lines: Vec<Line>,
+    pub(super) rules: Vec<(Line, Condition)>,
+    /// A line that is not understood, so that nothing may pass.
+    pub(super) unknown: Option<Line>,
+}
+
+impl<'a> Sections<'a> {
+    pub(super) fn new(sections: &[Line], source: &'a dyn Source) -> Result<Self, Error> {
+        let (mut global, mut proxies) = (Vec::new(), Vec::new());
+        let mut defaults: Vec<(&str, Vec<Line>)> = Vec::new();
+        for head in sections {
+            if head.is("global") {
+                global.extend_from_slice(head.children());
+                continue;
+            }
+            if !head.is("defaults, frontend, backend, listen") {
+                head.note(Missing, "this section is not translated");
+                continue;
+            }
+            let inherited = match head.words()[..] {
+                [.., "from", name] => {
+                    let found = defaults.iter().rfind(|(known, _)| *known == name);
+                    Some(found.ok_or_else(|| head.error("there are no such `defaults` above"))?)
+                }
+                [_, _, _, ..] => {
+                    return Err(head.error("only a name may follow; write addresses with `bind`"));
+                }
+                _ => defaults.last().filter(|_| !head.is("defaults")),
+            };
+            let lines = [inherited.map_or(&[][..], |(_, lines)| lines), head.children()].concat();
+            if head.is("defaults") {
+                defaults.push((head.word(1), lines));
+            } else if lines
+                .iter()
+                .rfind(|line| line.is("disabled, enabled"))
+                .is_some_and(|line| line.is("disabled"))
+            {
+                head.note(Unneeded, "it is disabled");
+            } else {
+                proxies.push(Proxy::new(head, lines));
+            }
+        }
+        Ok(Self { global, proxies, source })
+    }
+
+    pub(super) fn global(&self, phrases: &str) -> Option<&Line> {
+        self.global.iter().rfind(|line| line.is(phrases))
+    }
+
+    pub(super) fn backend(&self, name: &str) -> Option<&Proxy> {
+        self.proxies.iter().find(|proxy| proxy.head.word(1) == name && !proxy.head.is("frontend"))
+    }
+
+    /// The path of a file, which may be relative to `crt-base` or `ca-base`.
+    pub(super) fn path(&self, base: &str, file: &str) -> String {
+        let Some(base) = self.global(base).filter(|_| !file.starts_with('/')) else {
+            return self.source.absolute(file);
+        };
+        base.note(Unneeded, "paths are written in full");
+        self.source.absolute(&format!("{}/{file}", base.word(1)))
+    }
+}
+
+impl Proxy {
+    fn new(head: &Line, mut lines: Vec<Line>) -> Self {
+        let acls = Acls::new(&lines);
+        let rules = lines
+            .extract_if(.., |line| line.is(RULES))
+            .map(|line| (line.clone(), acls.condition(&line)))
+            .collect();
+        lines.retain(|line| !line.is("acl"));
+        let mut unknown = None;
+        for line in lines.iter().filter(|line| !line.is(SETTINGS) && line.remark(PROXY).is_none()) {
+            line.note(Closed, UNKNOWN);
+            unknown = Some(line.clone());
+        }
+        Self { head: head.clone(), lines, rules, unknown }
+    }
+
+    pub(super) fn all(&self, phrases: &str) -> Vec<&Line> {
+        self.lines.iter().filter(|line| line.is(phrases)).collect()
+    }
+
+    /// The last of these lines, unless a `no option` follows it.
+    pub(super) fn last(&self, phrases: &str) -> Option<&Line> {
+        let at = self.lines.iter().rposition(|line| line.is(phrases))?;
+        let undoes = |later: &Line| later.is("no option") && later.word(2) == self.lines[at].word(1);
+        (!self.lines[at..].iter().any(undoes)).then(|| &self.lines[at])
+    }
+
+    pub(super) fn is_http(&self) -> bool {
+        self.last("mode").is_some_and(|line| line.word(1) == "http")
+    }
+
+    pub(super) fn timeout_ms(&self, name: &str) -> Option<(u64, Line)> {
+        let line = self.last(&format!("timeout {name}"))?;
+        let ms = milliseconds(line.word(2), 1).filter(|ms| *ms > 0);
+        if ms.is_none() {
+            line.note(Missing, "this time cannot be expressed; the default applies");
+        }
+        Some((ms?, line.clone()))
+    }
+}

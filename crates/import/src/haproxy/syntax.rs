@@ -1,0 +1,135 @@
+//! Lines, words and sections.
+
+use crate::statement::{Error, Line, Reader, Source, Statement};
+
+const SECTIONS: &str = "global, defaults, frontend, backend, listen, userlist, peers, resolvers, mailers, cache, program, \
+    http-errors, ring, log-forward, fcgi-app, crt-store, traces, acme";
+
+/// The sections, each with its lines.
+pub(crate) fn read(reader: &mut Reader<'_>, name: &str, text: &str) -> Result<Vec<Line>, Error> {
+    let mut sections: Vec<(Line, Vec<Line>)> = Vec::new();
+    for (index, line) in text.lines().enumerate() {
+        let place = format!("{name}:{}", index + 1);
+        let words = split(line, reader.source).map_err(|why| Error::at(&place, &why))?;
+        let line = Statement::new(&place, &with_lists(reader, &place, words)?, None);
+        match sections.last_mut() {
+            _ if line.words().is_empty() => {}
+            _ if line.is(".*") => {
+                return Err(
+                    line.error("conditional blocks are not supported; keep only the lines that apply")
+                );
+            }
+            _ if line.is(SECTIONS) => sections.push((line, Vec::new())),
+            Some((_, lines)) => lines.push(line),
+            None => {
+                return Err(line.error(
+                    "this is in no section, such as `global` or `frontend`; is it a file of HAProxy?",
+                ));
+            }
+        }
+    }
+    Ok(sections
+        .into_iter()
+        .map(|(head, lines)| Statement::new(&head.place, &head.words(), Some(lines)))
+        .collect())
+}
+
+/// Puts the values of each `-f FILE` behind the flags of its condition.
+fn with_lists(reader: &mut Reader<'_>, place: &str, mut words: Vec<String>) -> Result<Vec<String>, Error> {
+    let has_conditions = words.iter().any(|word| matches!(&**word, "acl" | "{"));
+    for at in (0..words.len().saturating_sub(1)).rev() {
+        if !has_conditions || words[at] != "-f" || at + 1 == words.len() {
+            continue;
+        }
+        let files = reader.include(place, &words[at + 1], 0)?;
+        let values = files.iter().flat_map(|(_, text)| text.lines()).map(str::trim);
+        let values: Vec<_> =
+            values.filter(|value| !value.is_empty() && !value.starts_with('#')).map(str::to_owned).collect();
+        words.drain(at..at + 2);
+        let end = words.iter().skip(at).position(|word| word == "}").map_or(words.len(), |end| at + end);
+        words.splice(end..end, values);
+    }
+    Ok(words)
+}
+
+fn split(line: &str, source: &dyn Source) -> Result<Vec<String>, String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut chars = line.chars().peekable();
+    while let Some(c) = chars.next() {
+        match (quote, c) {
+            (None, '#') => break,
+            (None, ' ' | '\t' | '\r') => words.extend(word.take()),
+            (None, '"' | '\'') => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            (Some(open), _) if open == c => quote = None,
+            (None | Some('"'), '\\') => {
+                let escaped = chars.next_if(|c| " #\\'\"nrtx".contains(*c) || (*c == '$' && quote.is_some()));
+                word.get_or_insert_default().push(match escaped {
+                    Some('n') => '\n',
+                    Some('r') => '\r',
+                    Some('t') => '\t',
+                    Some('x') => u8::from_str_radix(&chars.by_ref().take(2).collect::<String>(), 16)
+                        .map_err(|_| "`\\x` needs two hexadecimal digits")?
+                        .into(),
+                    other => other.unwrap_or('\\'),
+                });
+            }
+            (Some('"'), '$')
+                if chars.peek().is_some_and(|c| c.is_ascii_alphabetic() || "{_".contains(*c)) =>
+            {
+                let name: String = match chars.next_if_eq(&'{') {
+                    Some(_) => chars.by_ref().take_while(|c| *c != '}').collect(),
+                    None => std::iter::from_fn(|| chars.next_if(|c| c.is_ascii_alphanumeric() || *c == '_'))
+                        .collect(),
+                };
+                let (name, default) = name
+                    .split_once('-')
+                    .map_or((&*name, None), |(name, value)| (name, Some(value.to_owned())));
+                let value = source
+                    .env(name)
+                    .or(default)
+                    .ok_or(format!("the variable {name} is not set; set it as for HAProxy"))?;
+                word.get_or_insert_default().push_str(&value);
+            }
+            _ => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    quote.map_or(Ok(words), |open| Err(format!("a {open} is not closed")))
+}
+
+/// The options of a `bind` or `server` with their values. All but the listed ones have one.
+pub(super) fn options<'w>(words: &[&'w str]) -> Vec<(&'w str, &'w str)> {
+    const FLAGS: &str = "ssl check backup disabled enabled send-proxy send-proxy-v2 send-proxy-v2-ssl send-proxy-v2-ssl-cn \
+        check-ssl check-send-proxy check-via-socks4 agent-check accept-proxy defer-accept v4v6 v6only tfo transparent \
+        strict-sni allow-0rtt prefer-client-ciphers non-stick stick ssl-reuse tls-tickets generate-certificates";
+    let mut words = words.iter().copied();
+    let next = || {
+        let name = words.next()?;
+        let is_flag = name.starts_with("no-")
+            || name.starts_with("force-")
+            || FLAGS.split(' ').any(|flag| flag == name);
+        Some((name, if is_flag { "" } else { words.next().unwrap_or_default() }))
+    };
+    std::iter::from_fn(next).collect()
+}
+
+/// An address as we write it; `None` for ranges of ports, relative ports and other families.
+pub(super) fn address(word: &str) -> Option<String> {
+    let (family, word) = word.split_once('@').unwrap_or(("", word));
+    if word.starts_with('/') && matches!(family, "" | "unix") {
+        return Some(format!("unix:{word}"));
+    }
+    let (host, port) = word
+        .rsplit_once(':')
+        .filter(|(_, port)| matches!(family, "" | "ipv4" | "ipv6") && !port.starts_with('+'))?;
+    let port = port.parse::<u16>().ok()?;
+    Some(match host.trim_matches(['[', ']']) {
+        "" | "*" if family == "ipv6" => format!("[::]:{port}"),
+        "" | "*" => format!("0.0.0.0:{port}"),
+        host if host.contains(':') => format!("[{host}]:{port}"),
+        host => format!("{host}:{port}"),
+    })
+}

@@ -1,0 +1,43 @@
+//! nginx: the servers on an address become a listener, their locations routes, and upstreams pools.
+
+mod directives;
+mod listeners;
+mod locations;
+mod relocate;
+mod request;
+mod script;
+mod syntax;
+mod upstream;
+
+pub(crate) use relocate::relocate;
+pub(crate) use syntax::read;
+
+use crate::draft::Draft;
+use crate::statement::{Error, Fate, Line, flattened};
+use crate::values::{duration, milliseconds, number, text};
+
+pub(crate) fn translate(lines: &[Line]) -> Result<Draft, Error> {
+    let mut draft = Draft::default();
+    for line in lines {
+        match line.words()[..] {
+            ["http" | "stream"] => {
+                directives::remark_all(line);
+                listeners::translate(line, &mut draft)?;
+            }
+            ["worker_processes", count] => draft.top.set(
+                "workers.count",
+                number(count).map_or(text(count), |count| count.to_string()),
+                line,
+            ),
+            ["worker_shutdown_timeout", time] if let Some(ms) = milliseconds(time, 1_000) => {
+                draft.top.set("grace", duration(ms), line);
+            }
+            _ if line.remark(directives::REMARKS).is_some() => {}
+            _ => line.note(Fate::Missing, "there is no such setting"),
+        }
+    }
+    for line in flattened(lines).into_iter().filter(|line| line.is("access_log") && line.word(1) != "off") {
+        draft.top.set("access_log.format", text("combined"), line);
+    }
+    Ok(draft)
+}

@@ -1,0 +1,178 @@
+//! Which directives are known, and which of them apply to a block.
+
+use crate::networks::{Access, network};
+use crate::statement::Fate::{Changed, Closed, Missing, Unneeded};
+use crate::statement::{Line, Remark, UNKNOWN};
+use crate::table::Table;
+use crate::values::milliseconds;
+
+const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, server_name, return, rewrite, break, internal, allow, \
+    deny, auth_basic, auth_basic_user_file, auth_request, limit_req, limit_req_zone, client_max_body_size, add_header, gzip, gzip_types, \
+    gzip_min_length, proxy_pass, grpc_pass, proxy_set_header, proxy_hide_header, proxy_connect_timeout, proxy_read_timeout, \
+    proxy_timeout, proxy_responses, proxy_protocol, proxy_bind, proxy_next_upstream, proxy_next_upstream_tries, proxy_ssl, \
+    proxy_ssl_verify, proxy_ssl_name, proxy_ssl_trusted_certificate, proxy_ssl_certificate, proxy_ssl_certificate_key, \
+    ssl_certificate, ssl_certificate_key, ssl_protocols, ssl_verify_client, ssl_client_certificate, ssl_crl, keepalive_timeout, \
+    client_header_timeout, client_body_timeout, send_timeout, set_real_ip_from, real_ip_header";
+
+pub(super) const REMARKS: &[Remark] = &[
+    (Missing, "user", "the rights of the process are not imported; see packaging/evenkeel.service"),
+    (
+        Unneeded,
+        "pid, daemon, master_process, error_log, worker_rlimit_*",
+        "this is left to the service manager",
+    ),
+    (
+        Changed,
+        "access_log, log_format",
+        "there is one access log for all requests, or none; it goes to standard output",
+    ),
+    (
+        Unneeded,
+        "proxy_http_version, proxy_redirect off, proxy_buffering off, proxy_request_buffering off, server_tokens, tcp_nodelay, http2 on, \
+         gzip_vary, satisfy all, proxy_ssl_server_name, underscores_in_headers on, limit_req_status 429, ssl_preread, proxy_pass_header",
+        "Evenkeel does so by itself",
+    ),
+    (
+        Unneeded,
+        "events, load_module, worker_*, pcre_jit, sendfile*, tcp_nopush, aio, types*, server_names_hash_*, variables_hash_*, map_hash_*, \
+         proxy_headers_hash_*, proxy_buffer*, proxy_busy_*, proxy_temp_*, proxy_max_temp_*, client_body_buffer_size, \
+         client_body_temp_path, client_header_buffer_size, keepalive_requests, reset_timedout_connection, lingering_*, log_*, \
+         open_file_cache*, ssl_session_*, ssl_buffer_size, gzip_*, http2_*",
+        "it tunes nginx",
+    ),
+    (
+        Changed,
+        "ssl_ciphers, ssl_prefer_server_ciphers, ssl_dhparam, ssl_ecdh_curve, proxy_ssl_protocols, proxy_ssl_ciphers",
+        "TLS 1.2 and 1.3 are used, with all ciphers that are secure",
+    ),
+    (Changed, "default_type", "the answers of `return` are plain text"),
+    (Changed, "limit_req_status", "the status is 429"),
+    (Closed, "satisfy any", "clients need both an allowed address and a password"),
+    (
+        Missing,
+        "root, alias, index, try_files, autoindex*, fastcgi_*, uwsgi_*, scgi_*",
+        "Evenkeel serves no files or scripts; make their server a target",
+    ),
+    (Missing, "include", "no file matches; if there are some where nginx runs, import there"),
+    (Missing, "stub_status", "see `/metrics` of the admin API"),
+    (Missing, "error_page, proxy_intercept_errors", "Evenkeel has its own error pages"),
+    (Missing, "map, geo, split_clients, set, auth_request_set", "variables are not translated"),
+    (
+        Missing,
+        "limit_conn*, limit_rate*",
+        "there is no such limit for each client; see docs/limits-and-access.md",
+    ),
+    (
+        Missing,
+        "proxy_cache*, proxy_no_cache, expires, etag",
+        "there is no cache; `headers` can set `cache-control`",
+    ),
+    (Missing, "resolver*", "see `[resolver]`"),
+    (
+        Missing,
+        "proxy_redirect, proxy_cookie_*, proxy_send_timeout, proxy_next_upstream_timeout, proxy_ignore_*, proxy_socket_keepalive, \
+         proxy_request_buffering, grpc_read_timeout, grpc_send_timeout, charset*, sub_filter*, ssl_stapling*, ssl_trusted_certificate, \
+         ssl_early_data, http2, http3*, brotli*, mirror*, large_client_header_buffers, absolute_redirect, port_in_redirect, \
+         server_name_in_redirect, chunked_transfer_encoding, real_ip_recursive, limit_req_log_level",
+        "this is not translated",
+    ),
+];
+
+/// Notes all directives in a block that are not translated, whether or not a request gets there.
+pub(super) fn remark_all(block: &Line) {
+    for line in block.children() {
+        if line.is("server, location, limit_except, if") {
+            remark_all(line);
+        } else if is_unknown(line) {
+            line.note(Closed, UNKNOWN);
+        }
+    }
+}
+
+fn is_unknown(line: &Line) -> bool {
+    !line.is(TRANSLATED) && line.remark(REMARKS).is_none()
+}
+
+/// `Err` is an answer that ends the way of a request.
+pub(super) type Step<T = ()> = Result<T, Table>;
+
+/// Blocks within each other, beginning with `http` or `stream`.
+#[derive(Clone)]
+pub(super) struct Scope<'l>(Vec<&'l Line>);
+
+impl<'l> Scope<'l> {
+    pub(super) fn new(top: &'l Line, server: &'l Line) -> Self {
+        Self(vec![top, server])
+    }
+
+    pub(super) fn top(&self) -> &'l Line {
+        self.0[0]
+    }
+
+    pub(super) fn innermost(&self) -> &'l Line {
+        self.0[self.0.len() - 1]
+    }
+
+    pub(super) fn enter(&mut self, block: &'l Line) {
+        self.0.push(block);
+    }
+
+    /// These directives in the innermost block that has any of them.
+    pub(super) fn all(&self, phrases: &str) -> Vec<&'l Line> {
+        self.0
+            .iter()
+            .rev()
+            .map(|block| block.all(phrases))
+            .find(|lines| !lines.is_empty())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn last(&self, name: &str) -> Option<&'l Line> {
+        self.all(name).pop()
+    }
+
+    /// The directive, unless it says `off`.
+    pub(super) fn on(&self, name: &str) -> Option<&'l Line> {
+        self.last(name).filter(|line| line.word(1) != "off")
+    }
+
+    pub(super) fn time_ms(&self, name: &str) -> Option<(u64, Line)> {
+        let line = self.last(name)?;
+        let ms = milliseconds(line.word(1), 1_000).filter(|ms| *ms > 0);
+        if ms.is_none() {
+            line.note(Missing, "this time cannot be expressed; the default applies");
+        }
+        Some((ms?, line.clone()))
+    }
+
+    /// Refuses if any of its directives is not understood.
+    pub(super) fn vet(&self) -> Step {
+        let unknown = self.0.iter().flat_map(|block| block.children()).find(|line| is_unknown(line));
+        unknown.map_or(Ok(()), |line| Err(Table::closed(line, UNKNOWN)))
+    }
+
+    /// The directive by which nginx takes the addresses of clients from a header.
+    pub(super) fn real_ip(&self) -> Option<&'l Line> {
+        let header = self.last("real_ip_header");
+        let is_header = self.top().is("http") && header.is_none_or(|line| line.word(1) != "proxy_protocol");
+        self.last("set_real_ip_from").filter(|_| is_header).map(|from| header.unwrap_or(from))
+    }
+
+    pub(super) fn access(&self) -> Step<Access> {
+        let mut access = Access::default();
+        for line in self.all("allow, deny") {
+            match (line.word(1), network(line.word(1))) {
+                ("all", _) => access.push(line.is("allow"), None, line),
+                _ if self.real_ip().is_some() => {
+                    return Err(Table::closed(
+                        line,
+                        "it is about an address in a header; see `http.trust_forwarded`",
+                    ));
+                }
+                (_, Some(network)) => access.push(line.is("allow"), Some(&[network]), line),
+                (_, None) => return Err(Table::closed(line, "this is not a network")),
+            }
+        }
+        Ok(access)
+    }
+}

@@ -1,0 +1,243 @@
+//! The way of a request through a server, in the order of nginx's phases.
+
+use super::directives::{Scope, Step};
+use super::locations::{self, parts};
+use super::script::{Script, template};
+use super::syntax::url;
+use super::upstream;
+use crate::draft::Draft;
+use crate::routes::Case;
+use crate::statement::{Fate, Line};
+use crate::table::{Header, Table};
+use crate::values::{list, number, replacement, size, text, verbatim};
+use crate::when::When;
+
+/// nginx's limit without `client_max_body_size`.
+pub(super) const DEFAULT_BODY_BYTES: u64 = 1 << 20;
+/// Routes have no word for it.
+const UNLIMITED_BYTES: u64 = 1 << 53;
+
+pub(super) struct Request<'a, 'l> {
+    scope: Scope<'l>,
+    script: Script<'a>,
+}
+
+impl<'a, 'l: 'a> Request<'a, 'l> {
+    /// `scope` ends with the server.
+    pub(super) fn new(case: &'a mut Case, scope: Scope<'l>, is_tls: bool) -> Self {
+        let script = Script {
+            case,
+            server: scope.innermost(),
+            is_tls,
+            has_real_ip: scope.real_ip().is_some(),
+            groups: None,
+        };
+        Self { scope, script }
+    }
+
+    /// The whole way. Adds the pool at its end to the draft, and its `proxy_read_timeout` to `timeouts_ms`.
+    pub(super) fn decide(mut self, draft: &mut Draft, timeouts_ms: &mut Vec<(u64, Line)>) -> Table {
+        let (Ok(mut route) | Err(mut route)) = self.forward(draft);
+        if route.has("pool") {
+            timeouts_ms.extend(self.scope.time_ms("proxy_read_timeout"));
+        }
+        for line in self.scope.all("add_header") {
+            match template(line.word(2), self.script.server, false) {
+                Some(value) if line.word(1).eq_ignore_ascii_case("content-type") => {
+                    route.header("response", line.word(1), Header::Set(value), line);
+                }
+                Some(value) => route.header("response", line.word(1), Header::Add(value), line),
+                None => line.note(Fate::Missing, "there is no such variable"),
+            }
+            if line.word(3) != "always" {
+                line.note(Fate::Changed, "the header is added to errors, too");
+            }
+        }
+        route
+    }
+
+    fn forward(&mut self, draft: &mut Draft) -> Step<Table> {
+        self.scope.vet()?;
+        self.script.run(self.scope.innermost())?;
+        let (found, _) = locations::find(self.script.case, self.scope.innermost())?;
+        found.iter().for_each(|location| self.scope.enter(location));
+        let location = self.scope.innermost();
+        if let Some(line) = self.scope.last("internal") {
+            return Err(Table::answer(404, line));
+        }
+        self.script.has_real_ip |= self.scope.real_ip().is_some();
+        let limited = location.all("limit_except").pop().filter(|block| !self.is_exempt(block));
+        limited.iter().for_each(|block| self.scope.enter(block));
+        self.scope.vet()?;
+        let mut route = self.script.run(self.scope.innermost())?;
+        self.guard(&mut route)?;
+        let Some(pass) =
+            limited.into_iter().chain([location]).find_map(|block| block.all("proxy_pass, grpc_pass").pop())
+        else {
+            location.note(
+                Fate::Missing,
+                "nginx serves files or scripts for requests that end here; they get 404",
+            );
+            route.unset("rewrite");
+            route.extend(&Table::answer(404, location));
+            return Ok(route);
+        };
+        if let Some(line) = location.all("try_files").pop() {
+            return Err(Table::closed(line, "which requests are passed on depends on files"));
+        }
+        route.set("pool", draft.pool(upstream::pool(&self.scope, pass)?), pass);
+        match (parts(location).1, url(pass.word(1)).2) {
+            (from, to) if to.is_empty() || from == to || route.has("rewrite") => {}
+            (from, to) if from.ends_with('/') && to.ends_with('/') => {
+                for (key, prefix) in [("rewrite.strip_prefix", from), ("rewrite.add_prefix", to)]
+                    .into_iter()
+                    .filter(|(_, prefix)| *prefix != "/")
+                {
+                    route.set(key, text(prefix.trim_end_matches('/')), pass);
+                }
+            }
+            (from, to) => route.set(
+                "rewrite.regex",
+                replacement(&format!("^{}", regex_syntax::escape(from)), &verbatim(to)),
+                pass,
+            ),
+        }
+        if pass.is("proxy_pass") {
+            self.headers(pass, &mut route);
+        }
+        self.compress(&mut route);
+        Ok(route)
+    }
+
+    /// Whether the request has one of the methods of a `limit_except`.
+    fn is_exempt(&mut self, block: &Line) -> bool {
+        let mut methods = block.rest(1);
+        if methods.iter().any(|method| method.eq_ignore_ascii_case("GET")) {
+            methods.push("HEAD");
+        }
+        self.script.case.holds(&When::methods(&methods), block)
+    }
+
+    fn guard(&self, route: &mut Table) -> Step {
+        let scope = &self.scope;
+        if let Some(line) = scope.on("auth_request") {
+            return Err(Table::closed(
+                line,
+                "`forward_auth` does this, but with other headers; see docs/other-services.md",
+            ));
+        }
+        let access = scope.access()?;
+        if let Some(line) = scope.last("deny").filter(|_| access.admitted().is_empty()) {
+            return Err(Table::answer(403, line));
+        }
+        access.write(route);
+        if let Some((realm, users)) = scope.on("auth_basic").zip(scope.last("auth_basic_user_file")) {
+            route.set("basic_auth.realm", text(realm.word(1)), realm);
+            route.set("basic_auth.users", text(users.word(1)), users);
+        }
+        if let Some(line) = scope.real_ip() {
+            line.note(
+                Fate::Missing,
+                "clients have the address of the proxy in front; see `http.trust_forwarded`",
+            );
+        }
+        if let Some(line) = scope.last("client_max_body_size") {
+            let bytes = size(line.word(1)).ok_or_else(|| Table::closed(line, "this is not a size"))?;
+            route.set("max_body_bytes", if bytes == 0 { UNLIMITED_BYTES } else { bytes }, line);
+        }
+        for line in scope.all("limit_req") {
+            match self.rate_limit(line, route) {
+                Some(()) => line.note(
+                    Fate::Changed,
+                    "each route counts by itself, nothing is delayed, and refusals have status 429",
+                ),
+                None => line.note(Fate::Missing, "a route has one rate limit, by address, header or cookie"),
+            }
+        }
+        Ok(())
+    }
+
+    fn rate_limit(&self, line: &Line, route: &mut Table) -> Option<()> {
+        fn option<'w>(line: &'w Line, name: &str) -> Option<&'w str> {
+            line.words().into_iter().find_map(|word| word.strip_prefix(name)?.split(':').next())
+        }
+        let zones = self.scope.top().all("limit_req_zone");
+        let zone = zones
+            .into_iter()
+            .find(|zone| option(zone, "zone=") == option(line, "zone="))
+            .filter(|_| !route.has("rate_limit"))?;
+        let key = match zone.word(1) {
+            "$binary_remote_addr" | "$remote_addr" => "client-ip".to_owned(),
+            key if key.matches('$').count() != 1 => return None,
+            key if let Some(name) = key.strip_prefix("$cookie_") => format!("cookie:{name}"),
+            key => format!("header:{}", key.strip_prefix("$http_")?.replace('_', "-")),
+        };
+        let (rate, burst) =
+            (option(zone, "rate=")?.replace("r/", "/"), option(line, "burst=").map_or(Some(0), number)?);
+        route.set("rate_limit.key", text(key), zone);
+        route.set("rate_limit.rate", text(rate), zone);
+        // nginx counts the requests beyond the first.
+        route.set("rate_limit.burst", burst + 1, line);
+        Some(())
+    }
+
+    fn headers(&self, pass: &Line, route: &mut Table) {
+        let host = url(pass.word(1)).1;
+        route.set("rewrite.host", text(if host.starts_with("unix:") { "localhost" } else { host }), pass);
+        for line in self.scope.all("proxy_set_header") {
+            let name = line.word(1).to_ascii_lowercase();
+            match (&*name, line.word(2)) {
+                ("host", "$proxy_host") => route.cite(line),
+                ("host", "$http_host") => {
+                    route.unset("rewrite.host");
+                    route.cite(line);
+                }
+                ("connection" | "upgrade", _)
+                | ("x-forwarded-proto", "$scheme")
+                | ("x-forwarded-for", "$remote_addr") => {
+                    line.note(Fate::Unneeded, "Evenkeel does so by itself");
+                }
+                ("x-forwarded-for", "$proxy_add_x_forwarded_for") => {
+                    line.note(
+                        Fate::Changed,
+                        "what the client has sent in this header is replaced; see `http.trust_forwarded`",
+                    );
+                }
+                (_, "") => route.header("request", &name, Header::Remove, line),
+                (_, value) => match template(value, self.script.server, false) {
+                    Some(value) => route.header("request", &name, Header::Set(value), line),
+                    None => route.withhold(&name, line),
+                },
+            }
+        }
+        if route.value("rewrite.host") == Some(&text(host)) && self.scope.last("proxy_redirect").is_none() {
+            pass.note(Fate::Changed, "redirects of targets keep the host in `rewrite.host`; remove that key if they can do without");
+        }
+        for line in self.scope.all("proxy_hide_header") {
+            route.header("response", line.word(1), Header::Remove, line);
+        }
+    }
+
+    fn compress(&self, route: &mut Table) {
+        let Some(gzip) = self.scope.on("gzip") else { return };
+        route.set("compress.algorithms", list(["gzip"]), gzip);
+        let lines = self.scope.all("gzip_types");
+        let types: Vec<_> = lines
+            .iter()
+            .flat_map(|line| line.rest(1))
+            .filter(|name| *name != "text/html")
+            .chain(["text/html"])
+            .collect();
+        match lines.last() {
+            Some(line) if types.contains(&"*") => {
+                line.note(Fate::Changed, "all kinds of text are compressed");
+            }
+            line => route.set("compress.types", list(types), line.unwrap_or(&gzip)),
+        }
+        if let Some((line, bytes)) =
+            self.scope.last("gzip_min_length").and_then(|line| Some((line, size(line.word(1))?)))
+        {
+            route.set("compress.min_bytes", bytes, line);
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Directives, blocks and `include`.
+
+use std::iter::Peekable;
+use std::str::Chars;
+
+use crate::statement::{Error, Line, MAX_DEPTH, Reader, Statement};
+
+/// The directives that name a file, relative to the configuration.
+const WITH_PATH: &str = "ssl_certificate, ssl_certificate_key, ssl_client_certificate, ssl_crl, auth_basic_user_file, \
+    proxy_ssl_certificate, proxy_ssl_certificate_key, proxy_ssl_trusted_certificate";
+
+/// The directives of a whole configuration. The file of a single site is taken for the content of `http`.
+pub(crate) fn read(reader: &mut Reader<'_>, name: &str, text: &str) -> Result<Vec<Line>, Error> {
+    let lines = Parser::new(name, text).block(reader, 0, false)?;
+    if lines.iter().any(|line| line.is("server")) {
+        let http = Statement::new(name, &["http"], Some(lines));
+        return Ok(vec![http]);
+    }
+    Ok(lines)
+}
+
+struct Parser<'t> {
+    name: &'t str,
+    chars: Peekable<Chars<'t>>,
+    line: usize,
+}
+
+impl<'t> Parser<'t> {
+    fn new(name: &'t str, text: &'t str) -> Self {
+        Self { name, chars: text.chars().peekable(), line: 1 }
+    }
+
+    fn block(&mut self, reader: &mut Reader<'_>, depth: usize, is_inner: bool) -> Result<Vec<Line>, Error> {
+        let (mut lines, mut words, mut place) = (Vec::new(), Vec::<String>::new(), String::new());
+        loop {
+            self.skip_blanks();
+            if words.is_empty() {
+                place = format!("{}:{}", self.name, self.line);
+            }
+            let failed = |why| Err(Error::at(&place, why));
+            let block = match (self.next_if(|_| true), words.is_empty()) {
+                (None, true) if !is_inner => return Ok(lines),
+                (Some('}'), true) if is_inner => return Ok(lines),
+                (None, true) => return failed("a `}` is missing"),
+                (None | Some('}'), false) => return failed("a `;` is missing"),
+                (Some(';' | '{' | '}'), true) => return failed("a directive is expected here"),
+                (Some('{'), false) if depth >= MAX_DEPTH => return failed("blocks are nested too deeply"),
+                (Some('{'), false) if words[0].ends_with("_lua_block") => {
+                    return failed("Lua cannot be imported; see docs/other-services.md");
+                }
+                (Some('{'), false) => Some(self.block(reader, depth + 1, true)?),
+                (Some(';'), false) => None,
+                (Some(first), _) => {
+                    words.push(self.word(first).ok_or_else(|| Error::at(&place, "a quote is not closed"))?);
+                    continue;
+                }
+            };
+            let line = Statement::new(&place, &std::mem::take(&mut words), block);
+            if line.is("include") {
+                let files = reader.include(&place, line.word(1), depth)?;
+                // It stays for a note: the files may be on another machine.
+                lines.extend(files.is_empty().then_some(line));
+                for (name, text) in files {
+                    lines.extend(Parser::new(&name, &text).block(reader, depth + 1, false)?);
+                }
+            } else if line.is(WITH_PATH) {
+                lines.push(Statement::new(
+                    &place,
+                    &[line.word(0), &reader.source.absolute(line.word(1))],
+                    None,
+                ));
+            } else {
+                lines.push(line);
+            }
+        }
+    }
+
+    fn next_if(&mut self, fits: impl FnOnce(&char) -> bool) -> Option<char> {
+        self.chars.next_if(fits).inspect(|c| self.line += usize::from(*c == '\n'))
+    }
+
+    fn skip_blanks(&mut self) {
+        while let Some(c) = self.next_if(|c| c.is_ascii_whitespace() || *c == '#') {
+            while c == '#' && self.next_if(|c| *c != '\n').is_some() {}
+        }
+    }
+
+    fn word(&mut self, first: char) -> Option<String> {
+        let quote = Some(first).filter(|c| matches!(c, '"' | '\''));
+        let (mut word, mut first) = (String::new(), Some(first).filter(|_| quote.is_none()));
+        loop {
+            let ends = |c: &char| c.is_ascii_whitespace() || *c == ';' || (*c == '{' && !word.ends_with('$'));
+            match first.take().or_else(|| self.next_if(|c| quote.is_some() || !ends(c))) {
+                end if end == quote => return Some(word),
+                Some('\\') => match self.next_if(|_| true)? {
+                    'n' => word.push('\n'),
+                    'r' => word.push('\r'),
+                    't' => word.push('\t'),
+                    c @ ('"' | '\'' | '\\') => word.push(c),
+                    c => word.extend(['\\', c]),
+                },
+                c => word.push(c?),
+            }
+        }
+    }
+}
+
+/// An address of `listen` or of a server as we write it.
+pub(super) fn address(word: &str, default_port: u16) -> String {
+    if word.parse::<u16>().is_ok() {
+        format!("0.0.0.0:{word}")
+    } else if word.contains(':') && !word.ends_with(']') {
+        word.replace('*', "0.0.0.0")
+    } else {
+        format!("{}:{default_port}", word.replace('*', "0.0.0.0"))
+    }
+}
+
+/// The scheme, host and path of a `proxy_pass`; the first and the last may be empty.
+pub(super) fn url(word: &str) -> (&str, &str, &str) {
+    let (scheme, rest) = word.split_once("://").unwrap_or(("", word));
+    let end = match rest.strip_prefix("unix:") {
+        Some(socket) => socket.find(':').map(|end| end + "unix:".len()),
+        None => rest.find('/'),
+    };
+    let (host, path) = rest.split_at(end.unwrap_or(rest.len()));
+    (scheme, host, path.trim_start_matches(':'))
+}

@@ -1,0 +1,188 @@
+//! The conditions of a route, as a set of requests.
+
+use std::collections::BTreeMap;
+
+use evenkeel_route::{HostPattern, PathPattern};
+use ipnet::IpNet;
+
+use crate::pattern::Pattern;
+use crate::values::{key, list, text};
+
+/// A text in a request.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Field {
+    Host,
+    Path,
+    /// By its name in lower case.
+    Header(String),
+    Query(String),
+    Cookie(String),
+}
+
+/// The requests that meet all of these conditions; an empty list is no condition.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct When {
+    pub(crate) texts: BTreeMap<Field, Pattern>,
+    pub(crate) methods: Vec<String>,
+    pub(crate) from: Vec<IpNet>,
+    /// The headers in `texts` whose pattern is for one of their values between commas.
+    pub(crate) lists: Vec<Field>,
+}
+
+impl When {
+    pub(crate) fn text(field: Field, pattern: Pattern) -> Self {
+        if field == Field::Path && pattern.covers(&Pattern::around("/", "", false)) {
+            return Self::default();
+        }
+        Self { texts: BTreeMap::from([(field, pattern)]), ..Self::default() }
+    }
+
+    /// Nothing if there are no methods.
+    pub(crate) fn methods(methods: &[&str]) -> Vec<Self> {
+        let of = |methods: &[&str]| methods.iter().map(|method| method.to_ascii_uppercase()).collect();
+        methods.chunks(64).map(|methods| Self { methods: of(methods), ..Self::default() }).collect()
+    }
+
+    /// Several if there are more networks than a route may have, and nothing if there are none.
+    pub(crate) fn networks(networks: &[IpNet]) -> Vec<Self> {
+        networks.chunks(1_000).map(|from| Self { from: from.to_vec(), ..Self::default() }).collect()
+    }
+
+    /// Whether all requests of the other are among its own. In doubt, no.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        fn all_in<T>(own: &[T], theirs: &[T], has: fn(&T, &T) -> bool) -> bool {
+            own.is_empty()
+                || (!theirs.is_empty() && theirs.iter().all(|one| own.iter().any(|own| has(own, one))))
+        }
+        let covers = |(field, own): (&Field, &Pattern)| {
+            other.texts.get(field).is_some_and(|theirs| self.reads_alike(other, field) && own.covers(theirs))
+        };
+        self.texts.iter().all(covers)
+            && all_in(&self.methods, &other.methods, String::eq)
+            && all_in(&self.from, &other.from, |own, one| own.contains(one))
+    }
+
+    /// The requests that are in both; `None` if no conditions say that.
+    pub(crate) fn intersection(&self, other: &Self) -> Option<Vec<Self>> {
+        let mut texts = Vec::new();
+        for (field, theirs) in &other.texts {
+            let both = match self.texts.get(field) {
+                Some(own) if *field <= Field::Path => own.intersection(theirs),
+                // The others can be repeated, so that each pattern matches another value.
+                Some(own) => {
+                    (self.reads_alike(other, field) && own.covers(theirs)).then(|| vec![theirs.clone()])
+                }
+                None => Some(vec![theirs.clone()]),
+            };
+            if both.as_ref().is_some_and(Vec::is_empty) {
+                return Some(Vec::new());
+            }
+            texts.push((field, both));
+        }
+        let methods = common(&self.methods, &other.methods, String::eq);
+        let Some((methods, from)) =
+            methods.zip(common(&self.from, &other.from, |own, one| own.contains(one)))
+        else {
+            return Some(Vec::new());
+        };
+        let mut all = vec![Self {
+            texts: self.texts.clone(),
+            methods,
+            from,
+            lists: [&self.lists[..], &other.lists].concat(),
+        }];
+        for (field, patterns) in texts {
+            let with = |when: &Self, pattern: &Pattern| {
+                let mut when = when.clone();
+                when.texts.insert(field.clone(), pattern.clone());
+                when
+            };
+            all = patterns?.iter().flat_map(|pattern| all.iter().map(|when| with(when, pattern))).collect();
+        }
+        Some(all)
+    }
+
+    /// Whether a request can be in both; one that repeats a header, cookie or parameter can have two values. In doubt, yes.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let may_share = |field| {
+            let both = self
+                .texts
+                .get(field)
+                .zip(other.texts.get(field))
+                .and_then(|(own, theirs)| own.intersection(theirs));
+            both.is_none_or(|both| !both.is_empty())
+        };
+        [Field::Host, Field::Path].iter().all(may_share)
+            && common(&self.methods, &other.methods, String::eq).is_some()
+            && common(&self.from, &other.from, |own, one| own.contains(one)).is_some()
+    }
+
+    fn reads_alike(&self, other: &Self, field: &Field) -> bool {
+        self.lists.contains(field) == other.lists.contains(field)
+    }
+
+    /// As an inline table.
+    pub(crate) fn toml(&self) -> String {
+        let pair = |field: &Field| {
+            let name = match field {
+                Field::Host => "host".to_owned(),
+                Field::Path => "path".to_owned(),
+                Field::Header(name) => format!("header.{}", key(name)),
+                Field::Query(name) => format!("query.{}", key(name)),
+                Field::Cookie(name) => format!("cookie.{}", key(name)),
+            };
+            Some(format!("{name} = {}", text(self.written(field)?)))
+        };
+        let mut pairs: Vec<_> = self.texts.keys().filter_map(pair).collect();
+        pairs.extend((!self.methods.is_empty()).then(|| format!("method = {}", list(&self.methods))));
+        pairs.extend((!self.from.is_empty()).then(|| format!("from = {}", list(&self.from))));
+        format!("{{ {} }}", pairs.join(", "))
+    }
+
+    /// Conditions that are as specific as these for the table of routes.
+    pub(crate) fn rank(&self) -> evenkeel_route::When {
+        let others = self.texts.keys().filter(|field| **field > Field::Path);
+        evenkeel_route::When {
+            host: self.written(&Field::Host).and_then(|host| host.parse().ok()),
+            path: self.written(&Field::Path).and_then(|path| path.parse().ok()),
+            methods: self.methods.clone(),
+            from: self.from.iter().map(|net| (net.addr(), net.prefix_len())).collect(),
+            headers: others.map(|_| (String::new(), evenkeel_route::Wanted::Is(String::new()))).collect(),
+            ..evenkeel_route::When::default()
+        }
+    }
+
+    /// The simplest way to write a condition.
+    fn written(&self, field: &Field) -> Option<String> {
+        let pattern = self.texts.get(field)?;
+        let regex = pattern.regex();
+        if self.lists.contains(field) && regex != ".*" {
+            return Some(format!(r"~(?:.*,\s*)?{regex}(?:\s*,.*)?"));
+        }
+        let plain = match pattern.literals(*field == Field::Host) {
+            Some((text, None)) if !text.contains(['*', '~']) => Some(text),
+            Some((head, Some(tail))) if *field == Field::Host && head.is_empty() => Some(format!("*{tail}")),
+            _ => None,
+        };
+        let is_valid = |text: &String| match field {
+            Field::Host => text.parse::<HostPattern>().is_ok(),
+            Field::Path => text.parse::<PathPattern>().is_ok(),
+            _ => true,
+        };
+        Some(plain.filter(is_valid).unwrap_or_else(|| format!("~{regex}")))
+    }
+}
+
+/// What two lists have in common, where an empty one has everything; `None` if that is nothing.
+fn common<T: Clone + Ord>(a: &[T], b: &[T], has: fn(&T, &T) -> bool) -> Option<Vec<T>> {
+    if a.is_empty() || b.is_empty() {
+        return Some([a, b].concat());
+    }
+    let inside = |inner: &[T], outer: &[T]| -> Vec<T> {
+        inner.iter().filter(|one| outer.iter().any(|outer| has(outer, one))).cloned().collect()
+    };
+    let mut both = [inside(a, b), inside(b, a)].concat();
+    both.sort();
+    both.dedup();
+    (!both.is_empty()).then_some(both)
+}

@@ -1,0 +1,54 @@
+//! Translations as `config` reads them and `route` decides by them. Those beside the real programs are in `tests/real`.
+#![allow(clippy::unwrap_used, clippy::panic)] // tests
+
+mod access;
+mod account;
+mod settings;
+
+use evenkeel_config::{Config, NoSource};
+use evenkeel_import::{Dialect, Error, Original, Source, Translation};
+
+/// Has one file, which includes itself.
+struct Files;
+
+impl Source for Files {
+    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, String> {
+        Ok((pattern == "itself")
+            .then(|| ("itself".to_owned(), "include itself;".to_owned()))
+            .into_iter()
+            .collect())
+    }
+
+    fn absolute(&self, path: &str) -> String {
+        path.to_owned()
+    }
+
+    fn is_folder(&self, _: &str) -> bool {
+        false
+    }
+
+    fn env(&self, _: &str) -> Option<String> {
+        None
+    }
+}
+
+fn translate(dialect: Dialect, text: &str) -> Result<Translation, Error> {
+    Original { dialect, name: "f", text, source: &Files }.translate()
+}
+
+/// A translation that must be valid.
+fn checked(dialect: Dialect, text: &str) -> (Translation, Config) {
+    let translation = translate(dialect, text).unwrap();
+    let config = evenkeel_config::load(&translation.toml, "result", &NoSource);
+    let config = config.unwrap_or_else(|problems| panic!("{text}\n{}\n{problems}", translation.toml));
+    (translation, config)
+}
+
+/// A whole configuration around some lines.
+fn around(dialect: Dialect, lines: &str) -> String {
+    match dialect {
+        Dialect::Haproxy => format!("listen web\nbind :80\nmode http\n{lines}\nserver last z:80\n"),
+        Dialect::Nginx => format!("server {{ location / {{ proxy_pass http://z; }}\n{lines} }}"),
+        Dialect::Pen => format!("pen 80 z\n{lines}"),
+    }
+}

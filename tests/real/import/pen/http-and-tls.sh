@@ -1,0 +1,1 @@
+pen -H -E site.pem -F servers.pen 443
