@@ -18,6 +18,7 @@ mod log_files;
 mod logs;
 mod memory;
 mod metrics;
+mod monitoring;
 mod names;
 mod origin;
 mod packaging;

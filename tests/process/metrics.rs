@@ -12,7 +12,7 @@ use crate::world::tell;
 type Sample = (String, String, f64);
 
 /// Parses a page in Prometheus' text format 0.0.4; panics if it is malformed.
-fn parsed(page: &str) -> (HashMap<String, String>, Vec<Sample>) {
+pub(crate) fn parsed(page: &str) -> (HashMap<String, String>, Vec<Sample>) {
     let (mut kinds, mut helps, mut samples) = (HashMap::new(), HashSet::new(), Vec::new());
     let (mut family, mut closed, mut seen) = (String::new(), HashSet::new(), HashSet::new());
     assert!(page.ends_with('\n'), "the last line ends, too");

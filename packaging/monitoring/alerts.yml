@@ -1,0 +1,98 @@
+# Alerts for Prometheus; see docs/monitoring.md.
+groups:
+  - name: evenkeel
+    rules:
+      - alert: EvenkeelUnreachable
+        expr: up{job="evenkeel"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes."
+
+      - alert: EvenkeelNotReady
+        expr: evenkeel_ready == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} accepts no work; see `evenkeel status`."
+
+      - alert: EvenkeelPoolDown
+        expr: max by (instance, pool) (evenkeel_target_up) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No target of {{ $labels.pool }} works; `evenkeel status targets` says why."
+
+      - alert: EvenkeelTargetsDown
+        expr: sum by (instance, pool) (evenkeel_pool_targets{state=~"down|ejected|failing|open|half-open|unresolved"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Some targets of {{ $labels.pool }} do not work; `evenkeel status targets` says why."
+
+      - alert: EvenkeelServerErrors
+        expr: sum by (instance, pool) (rate(evenkeel_target_answers_total{class="5xx"}[5m])) / sum by (instance, pool) (rate(evenkeel_target_answers_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "More than 5 % of the answers of {{ $labels.pool }} are errors."
+
+      - alert: EvenkeelRequestsFail
+        expr: sum by (instance, listener, reason) (rate(evenkeel_requests_ended_total{reason=~"no-target|queue-full|queue-timeout|breaker-open|request-timeout|connect-refused|connect-timeout"}[5m])) > 0.1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Requests to {{ $labels.listener }} end with {{ $labels.reason }}."
+
+      - alert: EvenkeelSlowAnswers
+        expr: histogram_quantile(0.99, sum by (instance, pool, le) (rate(evenkeel_target_latency_seconds_bucket[5m]))) > 2
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "One answer in a hundred of {{ $labels.pool }} takes more than two seconds."
+
+      - alert: EvenkeelListenerAlmostFull
+        expr: evenkeel_listener_connections_open / evenkeel_listener_connections_max > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.listener }} is near its `max_connections`."
+
+      - alert: EvenkeelCannotAccept
+        expr: increase(evenkeel_accept_errors_total[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.listener }} lacks descriptors or memory."
+
+      - alert: EvenkeelDiscoveryFails
+        expr: evenkeel_pool_discovery_up == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The targets of {{ $labels.pool }} are not up to date; see `evenkeel status pools`."
+
+      - alert: EvenkeelCertificateExpires
+        expr: evenkeel_certificate_expires_days < 14
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.file }} is valid for less than two weeks."
+
+      - alert: EvenkeelCertificateBroken
+        expr: evenkeel_certificate_broken == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.file }} is broken, and a restart would fail; see `evenkeel status certificates`."
+
+      - alert: EvenkeelLogLinesLost
+        expr: increase(evenkeel_access_log_dropped_total[10m]) > 0 or increase(evenkeel_audit_log_dropped_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} loses log lines; look at its disk."
+
+      - alert: EvenkeelPanic
+        expr: increase(evenkeel_panics_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A bug has ended a connection of {{ $labels.listener }}; please report it with the log."
