@@ -5,6 +5,8 @@ mod examples;
 mod explain;
 mod import;
 #[cfg(test)]
+mod manual;
+#[cfg(test)]
 mod tests;
 mod values;
 

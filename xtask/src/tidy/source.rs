@@ -40,6 +40,10 @@ fn walk(root: &Path, below: &str, files: &mut Vec<File>) -> Done {
         if name == ".git" {
             continue;
         }
+        // What the site links to is read where it is.
+        if below.starts_with("site/") && entry.path().is_symlink() {
+            continue;
+        }
         if !entry.path().is_dir() {
             let bytes = fs::read(entry.path()).map_err(|e| format!("{path}: {e}"))?;
             files.extend(String::from_utf8(bytes).ok().map(|text| File::new(&path, text)).transpose()?);
