@@ -16,7 +16,6 @@ mod origin;
 mod page;
 mod peers;
 #[allow(dead_code, reason = "shared with the command line, which uses all of it")]
-#[path = "../../crates/evenkeel/src/progress.rs"]
 mod progress;
 mod rows;
 mod runs;

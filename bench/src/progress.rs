@@ -1,0 +1,1 @@
+../../crates/evenkeel/src/progress.rs
