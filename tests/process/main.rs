@@ -30,6 +30,7 @@ mod reload;
 mod routes_live;
 mod save;
 mod signals;
+mod slow;
 mod start;
 mod stop;
 mod upgrade;

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_api::Traffic;
 use evenkeel_base::{ListenerName, PoolName, TargetId};
-use evenkeel_state::{Registry, Snapshot};
+use evenkeel_state::{Registry, Snapshot, uptime};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::sample::Sample;
@@ -59,7 +59,7 @@ struct Last {
 }
 
 impl History {
-    /// Looks every second, until the history or the registry are dropped.
+    /// Looks every second, also at what waits for the flight recorder, until the history or the registry are dropped.
     pub(crate) async fn follow(this: Weak<Self>, registry: Weak<Registry>) {
         let mut ticks = interval(Duration::from_secs(1));
         // If the control side was busy, the next second covers the time.
@@ -69,6 +69,7 @@ impl History {
             let now = ticks.tick().await;
             let (Some(this), Some(registry)) = (this.upgrade(), registry.upgrade()) else { return };
             this.lock().pass(&registry.snapshot(), now - last, SystemTime::now());
+            registry.recorder().collect(&registry.snapshot(), uptime());
             last = now;
         }
     }

@@ -19,7 +19,7 @@ use crate::control::{Control, Refusal};
 use crate::extract::{NoParams, Params};
 use crate::guard::guard;
 use crate::handlers::{
-    changes, configuration, events, explain, health, history, listing, routers, routes, traffic,
+    changes, configuration, events, explain, health, history, listing, routers, routes, slow, traffic,
 };
 use crate::history::History;
 use crate::rates::Rates;
@@ -93,6 +93,7 @@ fn described() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(traffic::clients))
         .routes(routes!(traffic::connections, traffic::close_served))
         .routes(routes!(traffic::close))
+        .routes(routes!(slow::slow))
         .routes(routes!(explain::explain))
         .routes(routes!(routers::list))
         .routes(routes!(routers::give_up))

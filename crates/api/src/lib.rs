@@ -14,6 +14,7 @@ mod overview;
 mod paths;
 mod recent;
 mod route;
+mod slow;
 mod status;
 mod target;
 mod traffic;
@@ -29,10 +30,11 @@ pub use explain::{
 pub use overview::{ListenerRoute, Overview};
 pub use paths::{
     PREFIX, connection_path, connections_path, drain_path, give_up_path, pool_path, route_path, routes_path,
-    target_path, targets_path,
+    slow_path, target_path, targets_path,
 };
 pub use recent::{History, Traffic};
 pub use route::{Route, RouteFigures, RouteKeys};
+pub use slow::{FailedTry, Phases, RecordedRequest, Slow};
 pub use status::{
     Certificate, Discovery, Health, Listener, ListenerTls, Pool, Status, TokenKeys, Upgrade, VirtualRouter,
 };

@@ -53,6 +53,11 @@ pub fn connections_path(pool: Option<&str>, address: Option<&str>) -> String {
     format!("{PREFIX}/connections?{}", pairs.join("&"))
 }
 
+/// `/api/v1/slow?pool={pool}`: the slow and failed requests of this pool, or of all.
+pub fn slow_path(pool: Option<&str>) -> String {
+    format!("{PREFIX}/slow{}", pool.map(|pool| format!("?pool={}", segment(pool))).unwrap_or_default())
+}
+
 /// Percent-encodes everything except the unreserved characters of RFC 3986 §2.3, and `:`, which is allowed in
 /// a segment. If a segment has only dots, they are encoded too, because it would otherwise be removed when
 /// the path is normalised.

@@ -259,7 +259,7 @@ impl Check {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Status {
-    /// What to list: pools, targets, listeners, certificates, clients, connections or vrrp [default: an overview]
+    /// What to list: pools, targets, slow, listeners, certificates, clients, connections or vrrp [default: an overview]
     #[arg(hide_possible_values = true)]
     pub(crate) view: Option<View>,
     /// Print JSON for programs, with exact numbers
@@ -283,6 +283,8 @@ pub(crate) enum View {
     Pools,
     /// Targets of all pools
     Targets,
+    /// The slowest and the last failed requests, and where their time went
+    Slow,
     /// Listeners
     Listeners,
     /// Requests, statuses and latencies of the routes of HTTP listeners

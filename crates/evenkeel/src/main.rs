@@ -18,6 +18,7 @@ mod progress;
 mod screen;
 mod self_signed;
 mod serve;
+mod slow;
 mod spoken;
 mod table;
 mod verbs;

@@ -9,9 +9,10 @@ use std::time::Duration;
 use evenkeel_base::{Reason, TargetId};
 use evenkeel_config::PoolProtocol;
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{Buffer, Direction, DrainSignal, Patience, relay};
+use evenkeel_net::{Buffer, Direction, DrainSignal, Lent, Patience, relay};
 use evenkeel_state::{
-    Admitted, Bond, Failure, Fault, HeldPool, Lease, Pool, RetryDecision, Search, Sent, Target, View,
+    Admitted, Bond, FailedTry, Failure, Fault, HeldPool, Lease, Pool, RetryDecision, Search, Sent, Target,
+    View,
 };
 use evenkeel_wire::{Asked, Framing, Method, Version, end_head, write_field};
 
@@ -43,7 +44,7 @@ pub(crate) enum Next {
     Ended,
 }
 
-/// What a request did, for the access log.
+/// What a request did, for the access log and the flight recorder.
 #[derive(Debug, Default)]
 pub(crate) struct Course {
     pub(crate) status: u16,
@@ -55,6 +56,10 @@ pub(crate) struct Course {
     pub(crate) queued: Duration,
     pub(crate) connected: Duration,
     pub(crate) first_byte: Duration,
+    last_target: Option<TargetId>,
+    failed_tries: Vec<FailedTry>,
+    /// The head that the last target got. Keeping it costs less than copying anything from it.
+    sent: Option<Lent<Vec<u8>>>,
 }
 
 /// One request on its way.
@@ -169,6 +174,7 @@ impl Exchange<'_> {
                 self.course.target = Some(Arc::clone(lease.target()));
             }
             self.course.attempts += 1;
+            self.course.last_target = Some(lease.id());
             if let Some(next) = self.ask_target(&mut search, &lease).await {
                 return next;
             }
@@ -253,10 +259,7 @@ impl Exchange<'_> {
         let mut upload = Transfer::new(head, rest, Lane::Raw, allowed, buffers).keeping(kept);
         let mut answer = buffers.buffer();
         let (expecting, patience) = (self.expecting(lease), self.patience(lease));
-        // The target's response time starts with this try; the time spent on earlier tries is not its doing.
-        let at_once = self.course.attempts == 1 && target.reused && self.course.queued.is_zero();
-        let begun = if at_once { self.started } else { Instant::now() };
-        self.course.connected = if target.reused { Duration::ZERO } else { begun - self.started };
+        let begun = self.begin_try(target);
         let expects = self.ask.expects;
         let asking = Asking { shared: self.shared, http, drain: self.drain, client: self.client, expects };
         let hedge = patience.map(|after| Hedge {
@@ -279,6 +282,7 @@ impl Exchange<'_> {
                     Raced::Second(second) => {
                         lease.outpaced((Instant::now() - begun).as_micros() as u64);
                         self.mirror(&upload);
+                        self.course.sent = Some(upload.into_sent());
                         return AfterTry::Over(Box::pin(self.deliver_second(*second)).await);
                     }
                 }
@@ -295,25 +299,52 @@ impl Exchange<'_> {
                     lease.found(None);
                 }
                 if self.is_given_up(search, lease, &reply, &upload) {
-                    self.ask.outgoing = upload.into_head(&mut self.client.buffer);
+                    self.note_failed_try(lease, Reason::TargetFailed);
+                    self.take_back(upload);
                     return AfterTry::Elsewhere;
                 }
                 self.course.first_byte = now - self.started;
                 self.mirror(&upload);
                 let leg = Leg { target, upload: &mut upload, answer: &mut answer };
-                if !reply.is_final && lease.pool().config.retry.on_status.contains(&reply.status) {
-                    add_field(&mut reply.head, TRIES, &self.course.attempts.to_string());
-                }
+                self.mark_tries(lease, &mut reply);
                 self.bind_client(lease, &mut reply.head);
-                AfterTry::Over(self.deliver(lease, reply, leg).await)
+                let next = self.deliver(lease, reply, leg).await;
+                self.course.sent = Some(upload.into_sent());
+                AfterTry::Over(next)
             }
             Err(trouble) => {
                 if let Some(what) = target.stream().fault() {
                     lease.found(Some(Fault { reason: Reason::TlsBroken, what }));
                 }
-                self.ask.outgoing = upload.into_head(&mut self.client.buffer);
+                self.take_back(upload);
                 self.judge(search, lease, trouble).await
             }
+        }
+    }
+
+    /// Returns when the target's response time starts: the time spent on earlier tries is not its doing.
+    #[inline]
+    fn begin_try(&mut self, target: &Upstream) -> Instant {
+        let at_once = self.course.attempts == 1 && target.reused && self.course.queued.is_zero();
+        let begun = if at_once { self.started } else { Instant::now() };
+        self.course.connected = if target.reused { Duration::ZERO } else { begun - self.started };
+        begun
+    }
+
+    /// Tells a balancer in front that this status has been retried already.
+    #[inline]
+    fn mark_tries(&self, lease: &Lease, reply: &mut Reply) {
+        if !reply.is_final && lease.pool().config.retry.on_status.contains(&reply.status) {
+            add_field(&mut reply.head, TRIES, &self.course.attempts.to_string());
+        }
+    }
+
+    /// After a failed try: makes the request ready for another one, unless part of its body is gone.
+    fn take_back(&mut self, upload: Transfer) {
+        if upload.is_whole() {
+            self.ask.outgoing = upload.into_head(&mut self.client.buffer);
+        } else {
+            self.course.sent = Some(upload.into_sent());
         }
     }
 
@@ -378,6 +409,7 @@ impl Exchange<'_> {
             Trouble::Gone(reason) => return AfterTry::Over(self.gone(reason)),
             Trouble::Target { reason, failure, is_unread } => (reason, failure, is_unread),
         };
+        self.note_failed_try(lease, reason);
         let (is_whole, is_idempotent) = (self.ask.outgoing.is_some(), self.ask.method.is_idempotent());
         match search.failed(lease, Sent { is_whole, is_idempotent, is_unread }, failure, reason) {
             RetryDecision::Again => AfterTry::Again,
@@ -559,5 +591,6 @@ mod asides;
 mod compressed;
 mod glance;
 mod hedged;
+mod recorded;
 #[cfg(test)]
 mod tests;

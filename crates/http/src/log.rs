@@ -20,6 +20,7 @@ impl Drop for Exchange<'_> {
             return;
         }
         let reason = self.course.reason.unwrap_or_else(|| self.admitted.reason());
+        self.record(reason);
         line(self, reason);
         span::report(self, reason);
         self.admitted.cell().request_ends.count(reason);

@@ -205,6 +205,11 @@ impl Transfer {
         Some(self.before)
     }
 
+    /// The head, unless the framing of chunks has taken its place.
+    pub(crate) fn into_sent(self) -> Lent<Vec<u8>> {
+        self.before
+    }
+
     /// Removes from the sender's buffer what has been forwarded.
     fn consume(&mut self, buffer: &mut Buffer, n: usize) {
         self.body_taken = true;

@@ -2,7 +2,7 @@
 //!
 //! Owns: the [`Registry`] (the only writer of routing state), the [`Snapshot`] it publishes in one swap, the
 //! per-worker counters, the [`Lease`] that counts one use of a target and reports its outcome, the queue, the
-//! client tables, the list of open connections, and the stream of events.
+//! client tables, the list of open connections, the flight recorder, and the stream of events.
 //!
 //! Does not know: sockets, HTTP, probes, the admin API's wire form, or how a configuration was written.
 
@@ -18,6 +18,7 @@ mod connections;
 mod cookies;
 mod events;
 mod feed;
+mod flight;
 mod forwarded;
 mod guard;
 mod introduction;
@@ -28,6 +29,7 @@ mod passwords;
 mod plan;
 mod pool;
 mod queue;
+mod recorder;
 mod referral;
 mod registry;
 mod retry;
@@ -61,6 +63,7 @@ pub use cookies::Cookies;
 pub use evenkeel_config::edit::{Duty, TargetEdit};
 pub use events::{Event, EventKind, Events};
 pub use feed::{FeedLive, Heard};
+pub use flight::{FailedTry, Flight, RequestLine, SLOW_FROM, Sampler};
 pub use forwarded::Forwarded;
 pub use guard::{Place, Places, RateLimiter};
 pub use introduction::{Introduction, own_id};
@@ -71,6 +74,7 @@ pub use passwords::{Check, Passwords};
 pub use plan::{Needs, Parts, RouteAction, RoutePlan, Split};
 pub use pool::{Pool, PoolLive, Seen, Signal};
 pub use queue::{Grant, Outlook, Queued};
+pub use recorder::{Record, Recorder};
 pub use referral::{Family, Zones};
 pub use registry::Registry;
 pub use retry::{Failure, RetryDecision, Sent, decide};

@@ -14,6 +14,7 @@ use crate::cells::{Padded, PoolCell};
 use crate::clients::ClientTables;
 use crate::cookies::Cookies;
 use crate::feed::FeedLive;
+use crate::flight::Sampler;
 use crate::target::{Standing, Target, TargetLive};
 
 /// What a plane reports about a target.
@@ -261,6 +262,8 @@ pub struct PoolLive {
     pub(crate) signals: mpsc::Sender<Signal>,
     /// How its feed is doing, if it has one.
     pub feed: FeedLive,
+    /// Which of its requests the flight recorder wants.
+    pub sampler: Sampler,
     budget: Mutex<RetryBudget>,
     cells: Box<[Padded<PoolCell>]>,
 }
@@ -281,6 +284,7 @@ impl PoolLive {
             version: AtomicU64::new(0),
             signals,
             feed: FeedLive::default(),
+            sampler: Sampler::default(),
             budget: Mutex::new(RetryBudget::new(budget_percent, FREE_RETRIES_PER_SECOND)),
             cells: (0..workers).map(|_| Padded::default()).collect(),
         }

@@ -22,6 +22,7 @@ use crate::cookies::own_key;
 use crate::events::{EventKind, Events};
 use crate::ledger::{Command, Effects, Ledger, Origin, RegistryError, Renewed, fault_of};
 use crate::pool::{Seen, Signal};
+use crate::recorder::Recorder;
 use crate::routers::Routers;
 use crate::snapshot::{Published, Snapshot};
 use crate::spans::Spans;
@@ -40,6 +41,7 @@ pub struct Registry {
     connections: Arc<Connections>,
     routers: Routers,
     spans: Arc<Spans>,
+    recorder: Arc<Recorder>,
     changes: watch::Sender<u64>,
     signals: Mutex<Option<mpsc::Receiver<Signal>>>,
     deferred: Notify,
@@ -66,6 +68,7 @@ impl Registry {
             connections: Arc::new(Connections::new(workers)),
             routers: Routers::default(),
             spans: Arc::new(Spans::new()),
+            recorder: Arc::new(Recorder::new()),
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),
             deferred: Notify::new(),
@@ -120,6 +123,11 @@ impl Registry {
     /// The spans of traced requests.
     pub fn spans(&self) -> &Arc<Spans> {
         &self.spans
+    }
+
+    /// The flight recorder.
+    pub fn recorder(&self) -> &Arc<Recorder> {
+        &self.recorder
     }
 
     /// Receives the number of each new generation.

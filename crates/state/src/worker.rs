@@ -15,6 +15,7 @@ use crate::choose::Caller;
 use crate::clock::uptime_at;
 use crate::connections::Connections;
 use crate::pool::Pool;
+use crate::recorder::Recorder;
 use crate::registry::Registry;
 use crate::snapshot::{ListenerView, Published};
 use crate::spans::SpanBatch;
@@ -81,6 +82,8 @@ pub struct Worker {
     pub log: LogBatch,
     /// This worker's spans of traced requests.
     pub spans: SpanBatch,
+    /// The flight recorder of all workers.
+    pub recorder: Arc<Recorder>,
     published: Arc<Published>,
     random: RefCell<SplitMix64>,
     generation: Cell<u64>,
@@ -122,6 +125,7 @@ impl Worker {
             connections: Arc::clone(registry.connections()),
             log,
             spans: SpanBatch::new(Arc::clone(registry.spans())),
+            recorder: Arc::clone(registry.recorder()),
             published: Arc::clone(registry.published()),
             random: RefCell::new(SplitMix64::new(seed ^ (u64::from(id.0) << 48))),
             generation: Cell::new(0),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_base::{ClientAddr, Reason};
 use evenkeel_net::{Buffer, Direction, Patience, Stream, reach, relay, rt};
-use evenkeel_state::{Admitted, Failure, Fault, Lease, Meter, RetryDecision, Search, Sent, Visit};
+use evenkeel_state::{Admitted, FailedTry, Failure, Fault, Lease, Meter, RetryDecision, Search, Sent, Visit};
 
 use crate::log::{self, Course};
 use crate::peek;
@@ -26,7 +26,7 @@ pub(crate) async fn serve(shared: Rc<Shared>, open: Admitted, client: Stream) {
         // Boxed: rarely needed, and larger than the state of every connection.
         Box::pin(peek::pool(open, client, &mut ahead, &mut course.hello)).await
     };
-    let pool = match pool.map(|pool| open.worker.hold(pool)) {
+    let pool = match pool {
         Ok(pool) => pool,
         Err(reason) => {
             client.reset_on_drop(true);
@@ -34,10 +34,15 @@ pub(crate) async fn serve(shared: Rc<Shared>, open: Admitted, client: Stream) {
         }
     };
     course.pool = Some(pool.name().clone());
-    let mut search = Search::new(pool, open.live.client);
-    let reason = match connect(&shared, &mut search, open, client, &mut ahead, course).await {
-        Ok((lease, target)) => carry(&shared, open, &lease, (client, ahead), &target).await,
+    let mut search = Search::new(open.worker.hold(pool), open.live.client);
+    let begun = rt::Instant::now();
+    let reason = match connect(&shared, &mut search, open, client, &mut ahead, course, begun).await {
+        Ok((lease, target)) => {
+            log::record(open, pool, course, begun.elapsed(), Reason::Finished);
+            carry(&shared, open, &lease, (client, ahead), &target).await
+        }
         Err(reason) => {
+            log::record(open, pool, course, begun.elapsed(), reason);
             client.reset_on_drop(true);
             reason
         }
@@ -79,6 +84,7 @@ async fn connect(
     client: &Stream,
     ahead: &mut Buffer,
     course: &mut Course,
+    begun: rt::Instant,
 ) -> Result<(Lease, Stream), Reason> {
     let aborts = open.view.config.abort_on_close;
     let gone = async {
@@ -98,6 +104,7 @@ async fn connect(
         let found = found?;
         let lease = found.ok_or(Reason::ClientReset)?;
         course.attempts += 1;
+        course.last_target = Some(lease.id());
         let dialled = rt::Instant::now();
         let dialling = async {
             if shared.doors.lead_back(&open.view.config.name, lease.destination()) {
@@ -118,6 +125,7 @@ async fn connect(
             rt::Either::Right(()) => return Err(Reason::ClientReset),
         };
         let reason = error.reason;
+        course.failed_tries.push(FailedTry { target: lease.id(), reason, after: begun.elapsed() });
         lease.found(error.what().map(|what| Fault { reason, what }));
         lease.cell().connect_errors.add(1);
         if search.failed(&lease, UNSENT, Failure::Dial, reason) != RetryDecision::Elsewhere {

@@ -1,12 +1,12 @@
-//! One access log line per connection.
+//! One access log line per connection, and a record of those that waited long for a target, or in vain.
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use evenkeel_base::{PoolName, Reason};
+use evenkeel_base::{PoolName, Reason, TargetId};
 use evenkeel_net::Stream;
-use evenkeel_state::{Secured, Target, Visit};
+use evenkeel_state::{Admitted, FailedTry, Flight, Pool, RequestLine, Secured, Target, Visit};
 
 /// What a connection did, for the access log.
 #[derive(Debug, Default)]
@@ -18,6 +18,37 @@ pub(crate) struct Course {
     pub(crate) attempts: u32,
     pub(crate) queued: Duration,
     pub(crate) connected: Duration,
+    pub(crate) last_target: Option<TargetId>,
+    pub(crate) failed_tries: Vec<FailedTry>,
+}
+
+/// Tells the flight recorder how the search for a target has ended, if that is worth a record.
+pub(crate) fn record(
+    open: &Admitted,
+    pool: &Arc<Pool>,
+    course: &mut Course,
+    total: Duration,
+    reason: Reason,
+) {
+    let failed_tries = std::mem::take(&mut course.failed_tries);
+    if !pool.live.sampler.takes(total, reason.is_failure()) {
+        return;
+    }
+    let flight = Flight {
+        ended: SystemTime::now(),
+        listener: open.live.listener.clone(),
+        client: open.live.client,
+        line: RequestLine::of(b""),
+        status: 0,
+        reason,
+        target: course.last_target,
+        failed_tries,
+        queued: course.queued,
+        connected: None,
+        answered: None,
+        total,
+    };
+    open.worker.recorder.put(pool, flight);
 }
 
 /// Logs a client, if the access log is on. `served` is `None` for one that was not admitted.

@@ -9,4 +9,5 @@ pub(crate) mod history;
 pub(crate) mod listing;
 pub(crate) mod routers;
 pub(crate) mod routes;
+pub(crate) mod slow;
 pub(crate) mod traffic;

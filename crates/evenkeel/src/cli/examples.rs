@@ -90,6 +90,7 @@ pub(super) const STATUS: &str = "\
 Examples:
   evenkeel status
   evenkeel status targets --pool app --status unhealthy
+  evenkeel status slow --pool app
   evenkeel status certificates
   evenkeel status connections --watch
   evenkeel status targets --json | jq '.[].address'

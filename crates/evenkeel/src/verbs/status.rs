@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use evenkeel_api::{
     Certificate, Client as Remembered, Connection, Listener, PREFIX, Pool, Status, Target, VirtualRouter,
-    targets_path,
+    slow_path, targets_path,
 };
-use evenkeel_base::Reason;
+use evenkeel_base::{PoolName, Reason};
 use evenkeel_server::words::{age, bytes, count, plural};
 use serde::Serialize;
 
@@ -16,6 +16,7 @@ use crate::cli::{self, Global, View};
 use crate::client::{ApiError, Client};
 use crate::exit::Exit;
 use crate::screen::{self, Failure, harmless};
+use crate::slow;
 use crate::spoken;
 use crate::table::{self, Look};
 
@@ -113,6 +114,11 @@ fn page(client: &mut Client, subject: Option<View>, asked: &cli::Status, look: L
             Ok(shown(asked, &targets, look, |targets, look| {
                 table::targets(targets, look) + &table::faults(targets)
             }))
+        }
+        View::Slow => {
+            pools(client, asked)?;
+            let requests = client.read(&slow_path(asked.pool.as_ref().map(PoolName::as_str)))?;
+            Ok(if asked.json { json(asked, &requests) } else { slow::page(&requests) })
         }
         View::Listeners => {
             pools(client, asked)?;

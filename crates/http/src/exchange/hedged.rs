@@ -32,6 +32,7 @@ impl Exchange<'_> {
             self.course.target = Some(Arc::clone(lease.target()));
         }
         self.course.attempts += 1;
+        self.course.last_target = Some(lease.id());
         self.course.first_byte = self.started.elapsed();
         let buffers = &self.shared.buffers;
         let mut upload = Transfer::new(buffers.text(), Rest::Done, Lane::Raw, 0, buffers);

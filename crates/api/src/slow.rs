@@ -1,0 +1,79 @@
+//! What the flight recorder has kept.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The requests that were slow or have failed: up to 10 of each kind for a pool, and 100 in all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Slow {
+    /// The slowest of the last 10 to 15 minutes that have not failed, the slowest first.
+    pub slowest: Vec<RecordedRequest>,
+    /// The last ones that a target or the balancer has failed, the newest first.
+    pub failed: Vec<RecordedRequest>,
+}
+
+/// A request (HTTP), or a client's wait for a connection to a target (TCP).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordedRequest {
+    /// When it ended (RFC 3339, UTC).
+    pub time: String,
+    /// The listener that it came to.
+    pub listener: String,
+    /// The client's address and port, or `unix`.
+    pub client: String,
+    /// Method and path as the target gets them, without the query; null for TCP, or if they are no longer known.
+    pub request: Option<String>,
+    /// Its pool.
+    pub pool: String,
+    /// The target that was tried last; null if none was.
+    pub target: Option<String>,
+    /// The status that the client got; null if it got none.
+    pub status: Option<u16>,
+    /// The named reason for its end; `target-failed` if the target answered with 5xx.
+    pub reason: String,
+    /// How long it took, in microseconds.
+    pub total_us: u64,
+    /// What it spent this time on.
+    pub phases: Phases,
+    /// The tries that failed, in their order.
+    pub failed_tries: Vec<FailedTry>,
+}
+
+/// The parts of a request's time, in microseconds. The one in which it ended has the rest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Phases {
+    /// Waiting until a target had room.
+    pub queue_us: u64,
+    /// Tries that failed and were repeated.
+    pub retries_us: u64,
+    /// Connecting to the last target, including TLS.
+    pub connect_us: u64,
+    /// Sending the request, and waiting for the head of the answer.
+    pub first_byte_us: u64,
+    /// Passing on the body of the answer.
+    pub body_us: u64,
+}
+
+impl Phases {
+    /// Each with its name, in their order.
+    pub fn named(&self) -> [(&'static str, u64); 5] {
+        [
+            ("queue", self.queue_us),
+            ("retries", self.retries_us),
+            ("connect", self.connect_us),
+            ("first byte", self.first_byte_us),
+            ("body", self.body_us),
+        ]
+    }
+}
+
+/// A try that brought no answer for the client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailedTry {
+    /// Who was tried; null if that is no longer known.
+    pub target: Option<String>,
+    /// The named reason.
+    pub reason: String,
+    /// When it failed, in microseconds since the request began.
+    pub after_us: u64,
+}
