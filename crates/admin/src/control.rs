@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use evenkeel_api::{Explain, Explanation, Plan};
 use evenkeel_base::{PoolName, Reason, TargetAddr};
@@ -12,7 +12,18 @@ use evenkeel_config::edit::{RouteChange, RouteKeys, TargetEdit};
 /// What the API needs from the surrounding process, which implements it.
 pub trait Control: Send + Sync + 'static {
     /// Reads the configuration file again and adopts it.
-    fn reload(&self) -> impl Future<Output = Result<Plan, Refusal>> + Send;
+    fn reload(&self, how: Reload) -> impl Future<Output = Result<Plan, Refusal>> + Send;
+
+    /// Keeps the configuration of a [`Reload::UntilConfirmed`]; `false` if none waits for that. The caller keeps other changes
+    /// out.
+    fn confirm(&self) -> bool;
+
+    /// The earlier configurations, the newest first: when each was replaced, and what was changed then.
+    fn revisions(&self) -> Vec<(SystemTime, Vec<String>)>;
+
+    /// Adopts the configuration of so many steps ago, or with `dry_run` only returns what that would change. The caller keeps
+    /// other changes out.
+    fn rollback(&self, steps: usize, dry_run: bool) -> impl Future<Output = Result<Plan, Refusal>> + Send;
 
     /// Replaces the process by a new one, and returns its id once it serves.
     fn upgrade(&self) -> impl Future<Output = Result<u32, Refusal>> + Send;
@@ -55,6 +66,17 @@ pub trait Control: Send + Sync + 'static {
     fn facts(&self) -> Facts;
 }
 
+/// How the configuration file is reloaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reload {
+    /// It is adopted.
+    Now,
+    /// Nothing is changed; the answer says what would be.
+    DryRun,
+    /// It is adopted, and undone after this time unless it has been confirmed.
+    UntilConfirmed(Duration),
+}
+
 /// Facts about the process.
 #[derive(Debug, Clone)]
 pub struct Facts {
@@ -68,6 +90,8 @@ pub struct Facts {
     pub workers: usize,
     /// The file that [`Control::reload`] reads and [`Control::save`] writes.
     pub config_file: Option<PathBuf>,
+    /// In how many seconds an unconfirmed configuration is undone.
+    pub rollback_in_s: Option<u64>,
     /// Whether the process is stopping.
     pub draining: bool,
     /// Whether all listeners accept clients.
@@ -161,7 +185,10 @@ type Pending<'c, T> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + Send + '
 
 /// [`Control`] as a trait object, so that handlers are not compiled for each implementation.
 pub(crate) trait AnyControl: Send + Sync {
-    fn reload(&self) -> Pending<'_, Plan>;
+    fn reload(&self, how: Reload) -> Pending<'_, Plan>;
+    fn confirm(&self) -> bool;
+    fn revisions(&self) -> Vec<(SystemTime, Vec<String>)>;
+    fn rollback(&self, steps: usize, dry_run: bool) -> Pending<'_, Plan>;
     fn upgrade(&self) -> Pending<'_, u32>;
     fn replace(&self, text: String, if_match: Option<String>, dry_run: bool) -> Pending<'_, Plan>;
     fn change_route(&self, place: RoutePlace, change: RouteChange) -> Pending<'_, (Plan, Option<RouteKeys>)>;
@@ -173,8 +200,20 @@ pub(crate) trait AnyControl: Send + Sync {
 }
 
 impl<C: Control> AnyControl for C {
-    fn reload(&self) -> Pending<'_, Plan> {
-        Box::pin(Control::reload(self))
+    fn reload(&self, how: Reload) -> Pending<'_, Plan> {
+        Box::pin(Control::reload(self, how))
+    }
+
+    fn confirm(&self) -> bool {
+        Control::confirm(self)
+    }
+
+    fn revisions(&self) -> Vec<(SystemTime, Vec<String>)> {
+        Control::revisions(self)
+    }
+
+    fn rollback(&self, steps: usize, dry_run: bool) -> Pending<'_, Plan> {
+        Box::pin(Control::rollback(self, steps, dry_run))
     }
 
     fn upgrade(&self) -> Pending<'_, u32> {

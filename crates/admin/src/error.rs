@@ -22,7 +22,9 @@ fn status(reason: Reason) -> StatusCode {
         Reason::NotFound => StatusCode::NOT_FOUND,
         Reason::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
         Reason::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
-        Reason::AlreadyExists | Reason::NeedsRestart | Reason::BindFailed => StatusCode::CONFLICT,
+        Reason::AlreadyExists | Reason::NotConfirmed | Reason::NeedsRestart | Reason::BindFailed => {
+            StatusCode::CONFLICT
+        }
         Reason::Conflict => StatusCode::PRECONDITION_FAILED,
         Reason::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Reason::BadContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,

@@ -83,6 +83,7 @@ impl App {
             targets_unknown: count(Standing::Unknown),
             targets_total: standing.len(),
             config_file: facts.config_file.map(|path| path.display().to_string()),
+            rollback_in_s: facts.rollback_in_s,
             ready: facts.ready && !facts.draining,
             draining: facts.draining,
             events: self.registry.events().count(),

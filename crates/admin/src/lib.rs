@@ -38,6 +38,6 @@ mod view;
 
 pub use access::Access;
 pub use audit::{AuditEntry, AuditLog};
-pub use control::{Control, Facts, Refusal, RoutePlace, SavedEdit};
+pub use control::{Control, Facts, Refusal, Reload, RoutePlace, SavedEdit};
 pub use router::Api;
 pub use serve::{Listening, serve};

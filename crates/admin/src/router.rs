@@ -19,7 +19,8 @@ use crate::control::{Control, Refusal};
 use crate::extract::{NoParams, Params};
 use crate::guard::guard;
 use crate::handlers::{
-    changes, configuration, events, explain, health, history, listing, routers, routes, slow, traffic,
+    changes, configuration, events, explain, health, history, listing, revisions, routers, routes, slow,
+    traffic,
 };
 use crate::history::History;
 use crate::rates::Rates;
@@ -100,6 +101,9 @@ fn described() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(events::events))
         .routes(routes!(configuration::show, configuration::replace))
         .routes(routes!(configuration::reload))
+        .routes(routes!(revisions::list))
+        .routes(routes!(revisions::rollback))
+        .routes(routes!(revisions::confirm))
         .routes(routes!(configuration::upgrade))
         .routes(routes!(describe))
 }

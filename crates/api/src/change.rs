@@ -88,6 +88,57 @@ pub struct Plan {
     /// effect.
     #[serde(default)]
     pub hints: Vec<String>,
+    /// What clients would notice of the changes; only in a dry run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Effect>,
+    /// In how many seconds it is undone, unless it is confirmed; omitted if it needs no confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub rollback_in_s: Option<u64>,
+}
+
+/// One consequence of a new configuration for the traffic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Effect {
+    /// What happens.
+    pub kind: EffectKind,
+    /// To what: an address, `LISTENER`, `LISTENER/ROUTE`, `POOL` or `POOL/TARGET`.
+    pub subject: String,
+    /// The same in a sentence, with the current figures.
+    pub text: String,
+}
+
+words! {
+    /// What a new configuration does to the traffic.
+    EffectKind {
+        /// Clients are accepted at an address.
+        AddressOpens "address-opens",
+        /// Clients are refused at an address.
+        AddressCloses "address-closes",
+        /// The open connections of a listener end, because it is removed or changes its protocol.
+        ListenerDrains "listener-drains",
+        /// A route comes, goes, or leads elsewhere.
+        RouteMoves "route-moves",
+        /// All clients get a full budget under a rate limit.
+        LimitResets "limit-resets",
+        /// A target begins to get traffic.
+        TargetJoins "target-joins",
+        /// A target gets no new clients.
+        TargetDrains "target-drains",
+        /// A pool forgets which client belongs to which target.
+        AffinityResets "affinity-resets",
+    }
+}
+
+/// An earlier configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Revision {
+    /// How many steps back it is: 1 is the one before the current one.
+    pub steps: usize,
+    /// When it was replaced (RFC 3339, UTC).
+    pub until: String,
+    /// What was changed then: the first ten lines, and how many more there were.
+    pub changes: Vec<String>,
 }
 
 /// For a field that is present: null is refused, unless `T` allows it.

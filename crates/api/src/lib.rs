@@ -20,7 +20,7 @@ mod target;
 mod traffic;
 mod words;
 
-pub use change::{Duty, EditTarget, NewTarget, Plan};
+pub use change::{Duty, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
 pub use error::{ErrorBody, ErrorDetail};
 pub use event::{Event, EventKind};
 pub use explain::{

@@ -51,6 +51,9 @@ pub struct Status {
     pub targets_total: usize,
     /// The file that `reload` reads; null if there is none.
     pub config_file: Option<String>,
+    /// In how many seconds the configuration is undone, unless it is confirmed; null if it needs no confirmation.
+    #[serde(default)]
+    pub rollback_in_s: Option<u64>,
     /// Whether the process accepts work: it has started, and is not stopping.
     pub ready: bool,
     /// Whether the process is stopping.

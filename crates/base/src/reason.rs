@@ -225,6 +225,7 @@ reasons! {
     Conflict "conflict" "The configuration has changed since it was read.";
     UpgradeFailed "upgrade-failed" "The new process does not serve, so this one goes on.";
     SaveFailed "save-failed" "The change is in effect, but could not be written to the file.";
+    NotConfirmed "not-confirmed" "The configuration was not confirmed in time.";
     NeedsRestart "needs-restart" "The change takes effect only after a restart.";
     BadContentType "bad-content-type" "The body has the wrong content type.";
     WrongMethod "wrong-method" "The path exists, but does not support this method.";

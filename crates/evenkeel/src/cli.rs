@@ -1,6 +1,7 @@
 //! The command line: the single definition of every verb and option, used for the parser, the help, the man
 //! pages and the shell completions.
 
+mod changing;
 mod examples;
 mod explain;
 mod import;
@@ -23,6 +24,7 @@ use evenkeel_config::target_address;
 
 use crate::access::{ApiUrl, Token};
 use crate::screen::Failure;
+pub(crate) use changing::{Plan, Reload, Replay, Rollback};
 pub(crate) use explain::Explain;
 pub(crate) use import::Import;
 pub(crate) use values::{AdminBind, Limit, Probe, States, TlsFiles};
@@ -107,9 +109,21 @@ pub(crate) enum Verb {
     /// Explain what would become of a request: its route, pool and target, and why
     #[command(after_help = examples::EXPLAIN, override_usage = explain::USAGE)]
     Explain(Explain),
+    /// Show what a configuration would change in the running process, and what clients would notice
+    #[command(after_help = examples::PLAN)]
+    Plan(Plan),
+    /// Show which requests of an access log would go elsewhere with a configuration
+    #[command(after_help = examples::REPLAY)]
+    Replay(Replay),
     /// Reload the configuration of the running process, and print what changed
     #[command(after_help = examples::RELOAD)]
-    Reload,
+    Reload(Reload),
+    /// Keep the configuration of a `reload --confirm`
+    #[command(after_help = examples::CONFIRM)]
+    Confirm,
+    /// Return to one of the last ten configurations of the running process
+    #[command(after_help = examples::ROLLBACK)]
+    Rollback(Rollback),
     /// Replace the running process by the program that is at its path now; no client is refused
     #[command(after_help = examples::UPGRADE)]
     Upgrade,
@@ -137,8 +151,19 @@ pub(crate) enum Verb {
 }
 
 /// The verbs that talk to a running process, or may do so.
-const API_VERBS: [&str; 8] =
-    ["explain", "reload", "upgrade", "status", "target", "route", "connection", "vrrp"];
+const API_VERBS: &[&str] = &[
+    "explain",
+    "plan",
+    "reload",
+    "confirm",
+    "rollback",
+    "upgrade",
+    "status",
+    "target",
+    "route",
+    "connection",
+    "vrrp",
+];
 
 impl Verb {
     /// Whether it talks to a running process.
@@ -146,7 +171,10 @@ impl Verb {
         matches!(
             self,
             Self::Explain(Explain { live: true, .. })
-                | Self::Reload
+                | Self::Plan(_)
+                | Self::Reload(_)
+                | Self::Confirm
+                | Self::Rollback(_)
                 | Self::Upgrade
                 | Self::Status(_)
                 | Self::Target(_)

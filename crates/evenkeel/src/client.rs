@@ -10,7 +10,7 @@ mod tests;
 use std::io;
 use std::time::Duration;
 
-use evenkeel_api::ErrorBody;
+use evenkeel_api::{ErrorBody, PREFIX};
 use evenkeel_server::words::cause;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
@@ -172,7 +172,10 @@ impl Client {
             .header(HOST, self.url.host())
             .header(ACCEPT, HeaderValue::from_static("application/json"));
         if !body.is_empty() {
-            request = request.header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            let is_config =
+                path.split('?').next().and_then(|path| path.strip_prefix(PREFIX)) == Some("/config");
+            let kind = if is_config { "application/toml" } else { "application/json" };
+            request = request.header(CONTENT_TYPE, HeaderValue::from_static(kind));
         }
         if let Some(bearer) = self.token.as_ref().and_then(Token::bearer) {
             request = request.header(AUTHORIZATION, bearer);
@@ -258,6 +261,11 @@ impl<'p> Change<'p> {
     /// A POST without a body.
     pub(crate) fn post(path: &'p str) -> Self {
         Self { method: Method::POST, path, body: None }
+    }
+
+    /// A PUT of this text.
+    pub(crate) fn put(path: &'p str, text: String) -> Self {
+        Self { method: Method::PUT, path, body: Some(text) }
     }
 
     /// A PATCH.

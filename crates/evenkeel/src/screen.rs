@@ -72,6 +72,12 @@ pub(crate) fn print(text: &str) -> Result<Exit, Failure> {
     print_more(text).map(|_| Exit::Ok)
 }
 
+/// [`print`] for programs.
+pub(crate) fn print_json(value: &impl serde::Serialize) -> Result<Exit, Failure> {
+    let json = serde_json::to_string_pretty(value).map_err(|error| Failure::failed(error.to_string()))?;
+    print(&format!("{json}\n"))
+}
+
 /// [`print`] for continuous output; `false` once nobody reads any more.
 pub(crate) fn print_more(text: &str) -> Result<bool, Failure> {
     let mut out = io::stdout().lock();

@@ -23,6 +23,7 @@ use crate::listeners::Listeners;
 use crate::log_file::LogError;
 use crate::logs::{Logs, OpenedLogs};
 use crate::pid_file::PidFile;
+use crate::revisions::Revisions;
 use crate::rights;
 use crate::sharing::Sharing;
 use crate::source::{LoadError, load_again};
@@ -112,6 +113,7 @@ pub(crate) struct Balancer {
     /// One change at a time: binding and adopting must not interleave.
     listeners: tokio::sync::Mutex<Listeners>,
     bound: Mutex<Vec<(ListenerName, Vec<BindAddr>)>>,
+    revisions: Mutex<Revisions>,
     /// Empty if no pid file is wanted.
     pid_file: Mutex<Option<PidFile>>,
     /// A copy of the admin API's socket, for a process that takes over.
@@ -164,6 +166,7 @@ impl Balancer {
             draining: AtomicBool::new(false),
             listeners: tokio::sync::Mutex::new(listeners),
             bound: Mutex::default(),
+            revisions: Mutex::default(),
             pid_file: Mutex::new(pid_file),
             admin,
             sharing: Mutex::new(sharing),
@@ -192,9 +195,14 @@ impl Balancer {
     /// Keeps other changes out until it is dropped.
     ///
     /// # Errors
-    /// The balancer is stopping.
+    /// The balancer is stopping, or may yet have to undo a reload.
     pub(crate) async fn one_change(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, String> {
         let alone = self.registry.one_change().await;
+        if self.revisions().unconfirmed.is_some() {
+            return Err(
+                "the configuration waits for a confirmation; confirm it or roll it back first".to_owned()
+            );
+        }
         if self.is_ending() { Err(Refused::Draining.to_string()) } else { Ok(alone) }
     }
 
@@ -225,12 +233,21 @@ impl Balancer {
     /// Reads the file again and adopts it. Returns the changes, and hints about oddities in the file.
     pub(crate) async fn reload(self: &Arc<Self>) -> Result<(Vec<Change>, Hints), Refused> {
         // So that the file read last is the one in force.
-        let _alone = self.registry.one_change().await;
-        let loaded = match &self.file {
-            Some(path) => load_aside(path.clone(), Arc::clone(&self.registry.snapshot().config)).await,
-            None => Err(Refused::NoFile),
-        };
-        let adopted = match loaded {
+        self.reload_holding(&self.registry.one_change().await).await
+    }
+
+    /// Reads and checks the file.
+    pub(crate) async fn load(&self) -> Result<(Config, Hints), Refused> {
+        let path = self.file.clone().ok_or(Refused::NoFile)?;
+        load_aside(path, Arc::clone(&self.registry.snapshot().config)).await
+    }
+
+    /// [`Balancer::reload`] for whoever already keeps other changes out.
+    pub(crate) async fn reload_holding(
+        self: &Arc<Self>,
+        _alone: &tokio::sync::MutexGuard<'_, ()>,
+    ) -> Result<(Vec<Change>, Hints), Refused> {
+        let adopted = match self.load().await {
             Ok((config, hints)) => {
                 hints.list.iter().for_each(|hint| self.teller.tell(&hint.to_string()));
                 self.adopt(config).await.map(|changes| (changes, hints))
@@ -258,6 +275,7 @@ impl Balancer {
         let sharing = self.sharing().prepare(&config).map_err(Refused::Bind)?;
         let logs = self.logs.prepare(opened).map_err(Refused::Log)?;
         self.move_pid_file(config.pid_file.as_deref())?;
+        let before = Arc::clone(&self.registry.snapshot().config);
         let changes = self.registry.apply(config);
         self.sharing().commit(sharing, &self.registry, &self.teller);
         let config = Arc::clone(&self.registry.snapshot().config);
@@ -268,10 +286,21 @@ impl Balancer {
         let gone = listeners.commit(&config, prepared).await;
         self.dsr.commit(programs).await;
         self.note_bound(&listeners);
+        self.revisions().keep(&before, &changes);
         if !gone.is_empty() {
             self.cut_later(gone, config.grace);
         }
         Ok(changes)
+    }
+
+    /// Whether the rights and addresses that a configuration needs are to be had. Changes nothing.
+    pub(crate) async fn could_adopt(&self, config: &Config) -> Result<(), Refused> {
+        rights::check(config).map_err(Refused::File)?;
+        self.listeners.lock().await.could_bind(config).map_err(Refused::Bind)
+    }
+
+    pub(crate) fn revisions(&self) -> MutexGuard<'_, Revisions> {
+        self.revisions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The last step that can fail.

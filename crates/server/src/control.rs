@@ -3,8 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::SystemTime;
 
-use evenkeel_admin::{Access, Api, AuditLog, Control, Facts, Listening, Refusal, RoutePlace, SavedEdit};
+use evenkeel_admin::{
+    Access, Api, AuditLog, Control, Facts, Listening, Refusal, Reload, RoutePlace, SavedEdit,
+};
 use evenkeel_api::{Explain, Explanation, Plan};
 use evenkeel_base::Reason;
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
@@ -16,11 +19,13 @@ use evenkeel_state::Registry;
 use crate::balancer::{Balancer, Refused};
 use crate::check::unwritable;
 use crate::descriptors::room_of_api;
+use crate::effects::effects;
 use crate::explain::explain_with;
 use crate::files;
 use crate::notice::aside;
 use crate::one_route::{self, Edited};
 use crate::replace::replace_process;
+use crate::rollback;
 use crate::seed::seed;
 use crate::source::{included_by, load_text_again, read_regular};
 
@@ -64,10 +69,66 @@ struct Controlled {
     balancer: Arc<Balancer>,
 }
 
+impl Controlled {
+    /// What adopting a configuration would change, or why it would be refused.
+    async fn dry_run(&self, config: &Config, hints: &Hints) -> Result<Plan, Refusal> {
+        self.balancer.could_adopt(config).await?;
+        let now = self.balancer.registry.snapshot();
+        let bad_already = unwritable(&now.config);
+        let mut refused = unwritable(config);
+        refused.retain(|one| !bad_already.contains(one));
+        if !refused.is_empty() {
+            let lines: Vec<_> = refused.into_iter().map(|(_, message)| message).collect();
+            return Err(Refusal::from(Refused::File(lines.join("; "))));
+        }
+        Ok(Plan {
+            effects: effects(&now, config),
+            ..plan(&evenkeel_config::diff(&now.config, config), hints)
+        })
+    }
+
+    /// What adopting a configuration has changed.
+    fn adopted(&self, changes: &[Change], hints: &Hints) -> Plan {
+        Plan { rollback_in_s: self.balancer.revisions().rollback_in_s(), ..plan(changes, hints) }
+    }
+}
+
 impl Control for Controlled {
-    async fn reload(&self) -> Result<Plan, Refusal> {
-        let (changes, hints) = self.balancer.reload().await.map_err(Refusal::from)?;
-        Ok(plan(&changes, &hints))
+    async fn reload(&self, how: Reload) -> Result<Plan, Refusal> {
+        let (changes, hints) = match how {
+            Reload::Now => self.balancer.reload().await?,
+            Reload::DryRun => {
+                let (config, hints) = self.balancer.load().await?;
+                return self.dry_run(&config, &hints).await;
+            }
+            Reload::UntilConfirmed(time) => {
+                // In a task of its own, so that the timer is set even if the reload cuts off whoever asks for it.
+                let task = tokio::spawn(rollback::reload_until_confirmed(Arc::clone(&self.balancer), time));
+                task.await.map_err(|_| Refusal::new(Reason::Internal, "an internal error; see the log"))??
+            }
+        };
+        Ok(self.adopted(&changes, &hints))
+    }
+
+    fn confirm(&self) -> bool {
+        self.balancer.revisions().confirm().is_some()
+    }
+
+    fn revisions(&self) -> Vec<(SystemTime, Vec<String>)> {
+        self.balancer.revisions().earlier.iter().map(|kept| (kept.until, kept.changes.clone())).collect()
+    }
+
+    async fn rollback(&self, steps: usize, dry_run: bool) -> Result<Plan, Refusal> {
+        let config = rollback::earlier(&self.balancer, steps).await?;
+        if let Some(program) = new_program(&self.balancer.registry.snapshot().config, &config) {
+            return Err(Refusal::new(Reason::BadConfig, refused_program(program)));
+        }
+        if dry_run {
+            return self.dry_run(&config, &Hints::default()).await;
+        }
+        let changes = self.balancer.adopt(config).await?;
+        self.balancer.revisions().returned_to(&self.balancer.registry.snapshot().config);
+        Ok(self.adopted(&changes, &Hints::default()))
     }
 
     async fn upgrade(&self) -> Result<u32, Refusal> {
@@ -84,24 +145,18 @@ impl Control for Controlled {
         let now = Arc::clone(&self.balancer.registry.snapshot().config);
         let loaded = load_text_again(&text, &path, &now);
         let (config, hints) = loaded.map_err(|error| Refusal::from(Refused::from(error)))?;
-        if let Some(program) = new_program(&now, &config) {
-            let message =
-                format!("a program for health checks ({program:?}) can only be configured in the file");
+        let only_in_file = new_program(&now, &config).map(refused_program);
+        if dry_run {
+            // The text may be meant for the file.
+            let mut plan = self.dry_run(&config, &hints).await?;
+            plan.hints.extend(only_in_file);
+            return Ok(plan);
+        }
+        if let Some(message) = only_in_file {
             return Err(Refusal::new(Reason::BadConfig, message));
         }
-        let changes = if dry_run {
-            let bad_already = unwritable(&now);
-            let mut refused = unwritable(&config);
-            refused.retain(|one| !bad_already.contains(one));
-            if !refused.is_empty() {
-                let lines: Vec<_> = refused.into_iter().map(|(_, message)| message).collect();
-                return Err(Refusal::from(Refused::File(lines.join("; "))));
-            }
-            evenkeel_config::diff(&now, &config)
-        } else {
-            self.balancer.adopt(config).await.map_err(Refusal::from)?
-        };
-        Ok(plan(&changes, &hints))
+        let changes = self.balancer.adopt(config).await?;
+        Ok(self.adopted(&changes, &hints))
     }
 
     async fn change_route(
@@ -116,7 +171,7 @@ impl Control for Controlled {
         let busy = || Refusal::new(Reason::Overloaded, "no thread could be started");
         let Edited { config, keys, hints } = edited.ok_or_else(busy)??;
         let changes = self.balancer.adopt(config).await.map_err(Refusal::from)?;
-        Ok((Plan { hints, ..plan(&changes, &Hints::default()) }, keys))
+        Ok((Plan { hints, ..self.adopted(&changes, &Hints::default()) }, keys))
     }
 
     fn config(&self) -> (String, String) {
@@ -156,6 +211,7 @@ impl Control for Controlled {
             started: self.balancer.started,
             workers: self.balancer.workers,
             config_file: self.balancer.file.clone(),
+            rollback_in_s: self.balancer.revisions().rollback_in_s(),
             draining,
             ready: !draining,
         }
@@ -166,6 +222,10 @@ impl Control for Controlled {
 fn new_program<'c>(now: &Config, new: &'c Config) -> Option<&'c str> {
     let known: Vec<_> = programs(now).collect();
     programs(new).find(|command| !known.contains(command))?.first().map(String::as_str)
+}
+
+fn refused_program(program: &str) -> String {
+    format!("a program for health checks ({program:?}) can only be configured in the file")
 }
 
 fn programs(config: &Config) -> impl Iterator<Item = &Vec<String>> {
@@ -183,6 +243,7 @@ fn plan(changes: &[Change], hints: &Hints) -> Plan {
         needs_restart: changes.iter().any(Change::needs_restart),
         changes: changes.iter().map(ToString::to_string).collect(),
         hints: hints.lines(),
+        ..Plan::default()
     }
 }
 

@@ -135,6 +135,16 @@ impl Listeners {
         Ok(prepared)
     }
 
+    /// Binds each new port for a moment, without listening. Unix sockets would leave traces, and a port of ours could take
+    /// datagrams from those who serve it: they are not tried.
+    pub(crate) fn could_bind(&self, config: &Config) -> Result<(), BindError> {
+        let spots = config.listeners.iter().flat_map(|listener| Spot::all(listener));
+        let mut new = spots.filter(|spot| spot.port().is_some() && !self.overlaps(spot));
+        new.try_for_each(|spot| {
+            bind(spot.transport, &spot.address, 1, false, roams(config, &spot.address)).map(drop)
+        })
+    }
+
     /// Hands the sockets to the workers, and closes those that `config` no longer has. Returns the removed
     /// listeners, whose connections drain.
     pub(crate) async fn commit(&mut self, config: &Config, prepared: Prepared) -> Vec<ListenerName> {

@@ -81,7 +81,10 @@ pub fn load_stdin() -> Result<(Config, Hints), LoadError> {
 }
 
 /// The text of a configuration, and the path that messages name. `-` is standard input.
-pub(crate) fn read_whole(path: &Path) -> Result<(String, PathBuf), LoadError> {
+///
+/// # Errors
+/// If it cannot be read, or is too large.
+pub fn read_whole(path: &Path) -> Result<(String, PathBuf), LoadError> {
     let is_stdin = path == Path::new("-");
     let shown = if is_stdin { Path::new("<stdin>") } else { path };
     let read = if is_stdin { read_at_most(io::stdin().lock(), MAX_FILE_BYTES) } else { read_main(path) };

@@ -239,9 +239,7 @@ impl Teller {
                 self.info(&format!("configuration reloaded: {changes}"));
             }
             EventKind::Config { lines, adopted: false } => {
-                let why = lines.join("; ");
-                let message = format!("configuration refused ({reason}), nothing changed: {why}");
-                self.say(LogLevel::Error, &message, &[("reason", reason)]);
+                self.say(LogLevel::Error, &not_adopted(event.reason, lines), &[("reason", reason)]);
             }
         }
     }
@@ -250,4 +248,12 @@ impl Teller {
 /// Whether this standing is a failure, not an operator's decision.
 fn is_bad(standing: &str) -> bool {
     matches!(standing, "failing" | "down" | "ejected" | "open" | "unresolved")
+}
+
+fn not_adopted(reason: Reason, lines: &[String]) -> String {
+    let why = lines.join("; ");
+    match reason {
+        Reason::NotConfirmed => format!("configuration not confirmed in time: {why}"),
+        _ => format!("configuration refused ({reason}), nothing changed: {why}"),
+    }
 }

@@ -1,5 +1,7 @@
 //! The configuration as a whole: showing, replacing and reloading it.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::{Extension, Json};
@@ -8,6 +10,7 @@ use serde::Deserialize;
 
 use crate::app::{Answer, App, Peer, Shared, outcome};
 use crate::audit::AuditEntry;
+use crate::control::Reload;
 use crate::extract::{NoParams, Nothing, Params, Toml, bad_input, flag};
 
 pub(crate) type Headers<const N: usize> = [(HeaderName, HeaderValue); N];
@@ -64,9 +67,39 @@ pub(crate) async fn replace(
     Ok(([tag(&app.control.config().1)], Json(plan)))
 }
 
+/// How long a configuration may wait for its confirmation.
+const CONFIRM_WITHIN: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
+
+/// Whether to adopt the file, and for how long.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ReloadQuery {
+    /// `1`: only report what would change.
+    #[serde(default, deserialize_with = "flag")]
+    #[param(required = false)]
+    dry_run: bool,
+    /// Undo it after this time, from `1s` to `24h`, unless `POST confirm` comes first.
+    #[param(required = false)]
+    confirm: Option<String>,
+}
+
+impl ReloadQuery {
+    fn how(&self) -> Result<Reload, String> {
+        match (self.confirm.as_deref().map(evenkeel_config::read_duration).transpose()?, self.dry_run) {
+            (None, false) => Ok(Reload::Now),
+            (None, true) => Ok(Reload::DryRun),
+            (Some(_), true) => Err("a dry run needs no confirmation".to_owned()),
+            (Some(time), false) if CONFIRM_WITHIN.contains(&time) => Ok(Reload::UntilConfirmed(time)),
+            (Some(_), false) => Err("the time for a confirmation must be 1s to 24h".to_owned()),
+        }
+    }
+}
+
 /// Reloads the configuration file, or changes nothing.
-#[utoipa::path(post, path = "/api/v1/reload", tag = "configuration", responses(
-    (status = 200, description = "What changed.", body = Plan),
+#[utoipa::path(post, path = "/api/v1/reload", tag = "configuration", params(ReloadQuery), responses(
+    (status = 200, description = "What changed or, with `dry_run`, would change.", body = Plan),
     (status = 409, description = "It is impossible to listen on an address; nothing was changed.", body = ErrorBody),
     (status = 422, description = "The file has problems, which are all listed; nothing was changed.",
         body = ErrorBody),
@@ -74,17 +107,22 @@ pub(crate) async fn replace(
 pub(crate) async fn reload(
     State(app): Shared,
     Extension(peer): Extension<Peer>,
-    Params(NoParams {}): Params<NoParams>,
+    Params(query): Params<ReloadQuery>,
     Nothing: Nothing,
 ) -> Answer<Json<Plan>> {
-    let result = app.control.reload().await;
-    app.record_plan(&peer, "reload", &result);
+    let how = query.how().map_err(|error| bad_input(error).at("confirm"))?;
+    let result = app.control.reload(how).await;
+    match how {
+        Reload::Now => app.record_plan(&peer, "reload", &result),
+        Reload::UntilConfirmed(_) => app.record_plan(&peer, "reload-until-confirmed", &result),
+        Reload::DryRun => {}
+    }
     result.map(Json)
 }
 
 impl App {
     /// The problems of a refused configuration are not recorded, since they may quote it.
-    fn record_plan(&self, peer: &Peer, what: &'static str, result: &Answer<Plan>) {
+    pub(crate) fn record_plan(&self, peer: &Peer, what: &'static str, result: &Answer<Plan>) {
         self.record_changes(AuditEntry::new(peer.client, what, outcome(result)), result);
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod explain;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod listing;
+pub(crate) mod revisions;
 pub(crate) mod routers;
 pub(crate) mod routes;
 pub(crate) mod slow;

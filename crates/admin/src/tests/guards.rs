@@ -42,7 +42,11 @@ fn every_path_wants_the_token_but_the_probes() {
     for unknown in ["/dashboard", "/api/v1/secrets", "/healthz", "/metrics/"] {
         assert_eq!(stage.get(unknown).status, 401, "{unknown}");
     }
-    assert_eq!(stage.registry.snapshot().generation, 1 + 4, "with the right token: drain, reload, removals");
+    assert_eq!(
+        stage.registry.snapshot().generation,
+        1 + 5,
+        "with the right token: drain, reload, rollback, removals"
+    );
 }
 
 #[test]

@@ -18,7 +18,8 @@ use tokio::sync::oneshot;
 
 use super::contract;
 use crate::{
-    Access, Api, AuditEntry, AuditLog, Control, Facts, Listening, Refusal, RoutePlace, SavedEdit, serve,
+    Access, Api, AuditEntry, AuditLog, Control, Facts, Listening, Refusal, Reload, RoutePlace, SavedEdit,
+    serve,
 };
 
 pub(super) const CONFIG: &str = r#"
@@ -85,14 +86,26 @@ impl Process {
         };
         let needs_restart = changes.iter().any(evenkeel_config::Change::needs_restart);
         let changes = changes.iter().map(ToString::to_string).collect();
-        Ok(Plan { changes, needs_restart, hints: hints.lines() })
+        Ok(Plan { changes, needs_restart, hints: hints.lines(), ..Plan::default() })
     }
 }
 
 impl Control for Process {
-    async fn reload(&self) -> Result<Plan, Refusal> {
+    async fn reload(&self, how: Reload) -> Result<Plan, Refusal> {
         let text = self.script().file_text.clone();
-        self.adopt(&text, false)
+        self.adopt(&text, how == Reload::DryRun)
+    }
+
+    fn confirm(&self) -> bool {
+        true
+    }
+
+    fn revisions(&self) -> Vec<(SystemTime, Vec<String>)> {
+        vec![(SystemTime::UNIX_EPOCH, vec!["pool old: removed".to_owned()])]
+    }
+
+    async fn rollback(&self, _steps: usize, dry_run: bool) -> Result<Plan, Refusal> {
+        self.adopt(CONFIG, dry_run)
     }
 
     async fn upgrade(&self) -> Result<u32, Refusal> {
@@ -153,6 +166,7 @@ impl Control for Process {
             started: SystemTime::UNIX_EPOCH,
             workers: 2,
             config_file: script.config_file.clone(),
+            rollback_in_s: None,
             draining: script.draining,
             ready: script.ready,
         }

@@ -79,9 +79,37 @@ Examples:
 
 Nothing is sent to a target. Besides HTTP requests, it explains tcp :3306, tls HOST:PORT and udp :53.";
 
+pub(super) const PLAN: &str = "\
+Examples:
+  evenkeel plan
+  evenkeel plan new.toml
+
+Nothing is changed. The running process reads the text as if it were in its own file, so relative paths start there.
+The exit code is 78 if it has problems.";
+
+pub(super) const REPLAY: &str = "\
+Example:
+  evenkeel replay new.toml --log access.json
+
+Nothing is sent, and no process needs to run.";
+
+pub(super) const CONFIRM: &str = "\
+Example:
+  evenkeel reload --confirm 60s
+  evenkeel confirm";
+
+pub(super) const ROLLBACK: &str = "\
+Examples:
+  evenkeel rollback
+  evenkeel rollback --list
+  evenkeel rollback 3 --dry-run
+
+The file stays as it is. A rollback is a change, too: a second one undoes it.";
+
 pub(super) const RELOAD: &str = "\
 Examples:
   evenkeel reload
+  evenkeel reload --confirm 60s
   evenkeel reload --api unix:/run/evenkeel.sock
 
 The exit code is 78 if the new configuration was refused; the old one then stays in use.";

@@ -26,8 +26,7 @@ pub(crate) fn run(global: &Global, asked: &cli::Explain) -> Result<Exit, Failure
         }
     };
     if asked.json {
-        let json = serde_json::to_string_pretty(&explanation);
-        return screen::print(&format!("{}\n", json.map_err(|error| Failure::failed(error.to_string()))?));
+        return screen::print_json(&explanation);
     }
     screen::print(&told(&explanation))
 }

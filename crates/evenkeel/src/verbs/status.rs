@@ -275,6 +275,7 @@ fn summary(status: &Status) -> String {
     // A path may be long, so it gets a line of its own.
     let file = status.config_file.as_deref().map(|file| format!("configuration: {}", harmless(file)));
     text.push_str(&format!("{}\n", file.as_deref().unwrap_or("no configuration file")));
+    text.extend(status.rollback_in_s.map(|left_s| super::reload::unconfirmed(left_s) + "\n"));
     if status.panics > 0 {
         text.push_str(&format!(
             "{} connections ended in a panic: please report this with the log\n",

@@ -1,0 +1,131 @@
+//! `evenkeel replay`: which requests of an access log would go elsewhere with another configuration.
+
+mod routing;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+use evenkeel_server::words::{cause, plural};
+use serde::Serialize;
+
+use crate::cli::Replay;
+use crate::exit::Exit;
+use crate::screen::{self, Failure, harmless};
+use routing::{Comparison, Logged, Routing, Way};
+
+/// Longer lines are none of an access log.
+const MAX_LINE_BYTES: u64 = 1 << 20;
+/// The most groups that are told apart, so that any log can be read in little memory.
+const MAX_GROUPS: usize = 10_000;
+const EXAMPLES: usize = 3;
+
+/// Reads the log, and prints what would be different.
+pub(crate) fn run(asked: &Replay) -> Result<Exit, Failure> {
+    let config = match evenkeel_server::load_file(&asked.file) {
+        Ok((config, _)) => config,
+        Err(error) => return screen::refuse(error),
+    };
+    let (routing, log) = (Routing::new(&config), asked.log.display());
+    let report = if asked.log == Path::new("-") {
+        replay(&routing, io::stdin().lock())
+    } else {
+        File::open(&asked.log).and_then(|file| replay(&routing, BufReader::new(file)))
+    };
+    let report = report.map_err(|error| Failure::failed(format!("cannot read {log}: {}", cause(&error))))?;
+    if report.same + report.moved + report.undecided == 0 {
+        return Err(Failure::failed(format!(
+            "{log} has no HTTP request that was routed; it must be an access log with format = \"json\", not compressed"
+        )));
+    }
+    if asked.json { screen::print_json(&report) } else { screen::print(&report.text()) }
+}
+
+/// Every line is counted once.
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    same: usize,
+    moved: usize,
+    undecided: usize,
+    /// Lines of other protocols, and of requests that were refused for a reason that routes do not decide.
+    skipped: usize,
+    unreadable: usize,
+    first_unreadable_line: Option<usize>,
+    /// The largest first.
+    groups: Vec<Group>,
+}
+
+/// Requests that went the same way, and would go the same other one.
+#[derive(Debug, Serialize)]
+struct Group {
+    #[serde(flatten)]
+    way: Way,
+    requests: usize,
+    examples: Vec<String>,
+}
+
+fn replay(routing: &Routing<'_>, mut log: impl BufRead) -> io::Result<Report> {
+    let (mut report, mut line) = (Report::default(), Vec::new());
+    let mut groups: BTreeMap<Way, (usize, Vec<String>)> = BTreeMap::new();
+    for number in 1.. {
+        line.clear();
+        if log.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? == 0 {
+            break;
+        }
+        if !line.ends_with(b"\n") {
+            log.skip_until(b'\n')?;
+        }
+        let Some(logged) = Logged::read(&line) else {
+            report.unreadable += 1;
+            report.first_unreadable_line.get_or_insert(number);
+            continue;
+        };
+        match routing.compare(&logged) {
+            Comparison::Same => report.same += 1,
+            Comparison::Skipped => report.skipped += 1,
+            Comparison::Other(way) => {
+                *if way.depends_on.is_some() { &mut report.undecided } else { &mut report.moved } += 1;
+                if groups.len() < MAX_GROUPS || groups.contains_key(&way) {
+                    let (requests, examples) = groups.entry(way).or_default();
+                    *requests += 1;
+                    examples.extend((*requests <= EXAMPLES).then(|| format!("line {number}: {logged}")));
+                }
+            }
+        }
+    }
+    report.groups =
+        groups.into_iter().map(|(way, (requests, examples))| Group { way, requests, examples }).collect();
+    report.groups.sort_by_key(|group| (group.way.depends_on.is_some(), Reverse(group.requests)));
+    Ok(report)
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let Self { same, moved, undecided, skipped, unreadable, .. } = *self;
+        let all = plural(same + moved + undecided, "request");
+        let more = if undecided > 0 { format!(", and {undecided} more might") } else { String::new() };
+        let mut lines = vec![format!("{moved} of {all} would go elsewhere{more}")];
+        if skipped > 0 {
+            lines.push(format!(
+                "{} left out: not HTTP, or refused for another reason",
+                plural(skipped, "line")
+            ));
+        }
+        if let Some(first) = self.first_unreadable_line {
+            lines.push(format!(
+                "{} could not be read, the first being line {first}",
+                plural(unreadable, "line")
+            ));
+        }
+        for Group { way, requests, examples } in &self.groups {
+            let route = way.route.as_ref().map(|route| format!(" (route {route})")).unwrap_or_default();
+            lines.push(String::new());
+            lines.push(format!("{requests:>8}  listener {}: {} → {}{route}", way.listener, way.from, way.to));
+            lines.extend(way.depends_on.iter().map(|what| format!("{:10}depending on {what}", "")));
+            lines.extend(examples.iter().map(|example| format!("{:10}{example}", "")));
+        }
+        lines.iter().map(|line| harmless(line) + "\n").collect()
+    }
+}

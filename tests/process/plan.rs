@@ -1,0 +1,207 @@
+//! What `plan` says is what then happens.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{TcpListener, TcpStream};
+
+use evenkeel_api::{EffectKind, Plan};
+use evenkeel_base::SplitMix64;
+use evenkeel_testkit::{Client, Config, Evenkeel, Hang, Origin, ReservedPort, get, reserve_port};
+
+use crate::support::start;
+use crate::world::tell;
+
+/// The parts of a configuration that are edited, each with the texts that it may have. `{0}` and `{1}` are targets.
+const PARTS: [&[&str]; 8] = [
+    &["pool = 'a'\n", "pool = 'b'\n", "", "pool = 'a'\nmax_connections = 500\n"],
+    &[
+        "",
+        "{route}name = 'shop'\nwhen.path = '/shop'\npool = 'c'\n",
+        "{route}name = 'shop'\nwhen.path = '/shop'\npool = 'c'\nmax_requests = 9\n",
+        "{route}name = 'shop'\nwhen.path = '/shop'\nrespond.status = 410\n",
+    ],
+    &["{route}name = 'login'\n", "{route}name = 'signin'\n"],
+    &[
+        "{login}",
+        "{login}rate_limit = { rate = '1/h', burst = 1 }\n",
+        "{login}rate_limit = { rate = '2/h', burst = 1 }\n",
+        "{login}rate_limit = { rate = '1/h', burst = 1, key = 'header:host' }\n",
+    ],
+    &[
+        "",
+        "[listener.side]\nbind = '{p}'\nprotocol = 'http'\npool = 'a'\n",
+        "[listener.side]\nbind = ['{p}', '{q}']\nprotocol = 'http'\npool = 'a'\n",
+        "[listener.other]\nbind = '{q}'\nprotocol = 'http'\npool = 'a'\n",
+    ],
+    &[
+        "[pool.spread]\ntargets = ['{0}']\n",
+        "[pool.spread]\ntargets = ['{0}', '{1}']\n",
+        "[pool.spread]\ntargets = ['{0}', { address = '{1}', weight = 2 }]\n",
+        "[pool.spread]\ntargets = [{ address = '{0}', weight = 0 }, '{1}']\n",
+    ],
+    &["[pool.sticky]\ntargets = ['{0}']\n", "[pool.sticky]\ntargets = ['{0}']\nalgorithm = 'p2c'\n"],
+    &[
+        "",
+        "affinity.by = 'client-ip'\n",
+        "affinity = { by = 'client-ip', ttl = '2h' }\n",
+        "affinity.by = 'header:host'\n",
+    ],
+];
+
+struct Stage {
+    origins: [Origin; 3],
+    ports: [ReservedPort; 2],
+}
+
+/// What clients see. Looking uses up their budgets, and makes them known to the pool with affinity.
+struct Seen {
+    /// A connection to each address that accepts.
+    open: BTreeMap<String, Client>,
+    side_listener: Option<String>,
+    /// Who answers `/shop`, unless it is whoever answers `/`; and that one.
+    answers: [Option<String>; 2],
+    /// The route on which a full budget was found.
+    full_budget: Option<String>,
+    targets: BTreeSet<String>,
+    /// How many clients were remembered before this look, and after it.
+    remembered: [usize; 2],
+}
+
+impl Stage {
+    fn config(&self, chosen: [usize; PARTS.len()]) -> String {
+        let [a, b, c] = &self.origins;
+        let parts: String = PARTS.iter().zip(chosen).map(|(texts, index)| texts[index]).collect();
+        let fixed =
+            ["spread", "sticky"].map(|pool| format!("{{route}}when.path = '/{pool}'\npool = '{pool}'\n"));
+        format!(
+            "grace = '10m'\nworkers.count = 1\n[listener.web]\nbind = '127.0.0.1:0'\nprotocol = 'http'\n{parts}{}\
+             [pool.a]\ntargets = ['{a}']\n[pool.b]\ntargets = ['{b}']\n[pool.c]\ntargets = ['{c}']\n",
+            fixed.concat()
+        )
+        .replace("{route}", "[[listener.web.route]]\n")
+        .replace("{login}", "when.path = '/login'\npool = 'a'\n")
+        .replace("{0}", &a.to_string())
+        .replace("{1}", &b.to_string())
+        .replace("{p}", &self.ports[0].to_string())
+        .replace("{q}", &self.ports[1].to_string())
+    }
+
+    fn look(&self, proxy: &Evenkeel) -> Seen {
+        let mut client = Client::connect(proxy.web());
+        let mut who = |path: &str| {
+            let answer = client.get(path);
+            let origin =
+                self.origins.iter().find(|origin| answer.status == 200 && answer.origin() == origin.name());
+            origin.map_or_else(|| answer.status.to_string(), ToString::to_string)
+        };
+        let (shop, rest) = (who("/shop"), who("/"));
+        let is_full = [who("/login"), who("/login")].map(|answer| answer == "429") == [false, true];
+        let login =
+            proxy.admin.routes("web").into_iter().map(|route| route.route).find(|name| name.ends_with("in"));
+        let remembered = || proxy.admin.pool("sticky").clients.unwrap_or(0);
+        let before = remembered();
+        who("/sticky");
+        let accepting = self.ports.iter().filter(|port| TcpStream::connect(port.addr()).is_ok());
+        Seen {
+            open: accepting.map(|port| (port.to_string(), Client::idle(port.addr()))).collect(),
+            side_listener: proxy.admin.listeners().into_iter().map(|one| one.name).find(|name| name != "web"),
+            answers: [Some(shop).filter(|shop| *shop != rest), Some(rest)],
+            full_budget: login.filter(|_| is_full),
+            targets: (0..6).map(|_| who("/spread")).collect(),
+            remembered: [before, remembered()],
+        }
+    }
+}
+
+/// The effects as clients have seen them.
+fn happened(mut before: Seen, after: &Seen) -> BTreeSet<(EffectKind, String)> {
+    let mut found = BTreeSet::new();
+    for (one, other, address, target) in [
+        (after, &before, EffectKind::AddressOpens, EffectKind::TargetJoins),
+        (&before, after, EffectKind::AddressCloses, EffectKind::TargetDrains),
+    ] {
+        found.extend(
+            one.open.keys().filter(|at| !other.open.contains_key(*at)).map(|at| (address, at.clone())),
+        );
+        found.extend(one.targets.difference(&other.targets).map(|at| (target, format!("spread/{at}"))));
+    }
+    let ends = |client: &mut Client| {
+        !(client.send(get("/")) && client.try_answer("GET").is_ok_and(|answer| !answer.closes()))
+    };
+    if before.open.values_mut().any(ends) {
+        found.insert((EffectKind::ListenerDrains, before.side_listener.unwrap()));
+    }
+    for (index, route) in ["web/shop", "web/default"].into_iter().enumerate() {
+        found.extend(
+            (before.answers[index] != after.answers[index])
+                .then(|| (EffectKind::RouteMoves, route.to_owned())),
+        );
+    }
+    found.extend(after.full_budget.as_ref().map(|route| (EffectKind::LimitResets, format!("web/{route}"))));
+    found.extend(
+        (after.remembered[0] < before.remembered[1])
+            .then(|| (EffectKind::AffinityResets, "sticky".to_owned())),
+    );
+    found
+}
+
+#[test]
+fn in_100_edits_clients_notice_what_was_planned_and_nothing_else() {
+    let stage =
+        Stage { origins: ["a", "b", "c"].map(Origin::start), ports: [reserve_port(), reserve_port()] };
+    let (mut chosen, mut random) = ([0; PARTS.len()], SplitMix64::new(15));
+    let mut below = |bound: usize| random.next_u64() as usize % bound;
+    let proxy = start(stage.config(chosen));
+    let (mut before, mut kinds) = (stage.look(&proxy), BTreeSet::new());
+    for edit in 0..100 {
+        for part in (0..=below(3)).map(|_| below(PARTS.len())).collect::<BTreeSet<_>>() {
+            chosen[part] = (chosen[part] + 1 + below(PARTS[part].len() - 1)) % PARTS[part].len();
+        }
+        proxy.write_config(stage.config(chosen));
+        let said = tell(&proxy, &["plan", "--json", proxy.config_path().to_str().unwrap()]).fine();
+        let plan: Plan = serde_json::from_str(&said).unwrap();
+        assert!(!plan.changes.is_empty(), "edit {edit}: {chosen:?}");
+        assert_eq!(proxy.admin.reload().changes, plan.changes, "edit {edit}");
+        let after = stage.look(&proxy);
+        let planned: BTreeSet<_> =
+            plan.effects.into_iter().map(|effect| (effect.kind, effect.subject)).collect();
+        assert_eq!(happened(before, &after), planned, "edit {edit}: {said}");
+        kinds.extend(planned.into_iter().map(|(kind, _)| kind));
+        before = after;
+    }
+    assert_eq!(kinds.len(), EffectKind::WORDS.len(), "only {kinds:?} were tried");
+}
+
+#[test]
+fn a_plan_counts_what_is_in_progress() {
+    let [a, b] = ["a", "b"].map(Origin::start);
+    let proxy = start(Config::http().target(&a).more_listener("side", "http", "app", ""));
+    assert_eq!(tell(&proxy, &["plan"]).fine(), "nothing would change\n");
+    a.set(|it| it.hang = Some(Hang::Answer));
+    let mut client = Client::connect(proxy.listener_addr("side"));
+    client.send(get("/"));
+    a.wait_requests(1);
+    proxy.write_config(Config::http().target(&b).top("grace = '45s'"));
+    let said = tell(&proxy, &["plan"]).fine();
+    for line in [
+        format!("pool app: target {a} removed"),
+        "listener side drains 1 open connection; what is left after 45s is cut".to_owned(),
+        format!("pool app: {a} gets no new clients, and finishes 1 in flight"),
+    ] {
+        assert!(said.contains(&format!("\n  {line}\n")), "{said}");
+    }
+    assert_eq!(proxy.admin.listeners().len(), 2);
+}
+
+#[test]
+fn what_a_reload_would_refuse_a_plan_refuses() {
+    let origin = Origin::start("a");
+    let proxy = start(Config::http().target(&origin));
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    proxy.write_config(Config::http().target(&origin).bind([taken.local_addr().unwrap()]));
+    assert_eq!(tell(&proxy, &["plan"]).refused(1), tell(&proxy, &["reload"]).refused(1));
+    let file = proxy.dir().join("new.toml");
+    let plan = || tell(&proxy, &["plan", file.to_str().unwrap()]).refused(78);
+    assert!(plan().contains("no such file"));
+    std::fs::write(&file, "\ngraec = '1s'").unwrap();
+    assert!(plan().contains("new.toml:2:1"), "{}", plan());
+}
