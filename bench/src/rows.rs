@@ -41,6 +41,7 @@ pub(crate) enum Run {
     Paced,
     Flows,
     Mixed,
+    Viewers,
 }
 
 /// A goal of the row, judged by the medians of Evenkeel.
@@ -110,6 +111,8 @@ pub(crate) struct Work {
     pub(crate) pool_keys: String,
     /// So many clients take turns, told apart by the header `x-client`; 0 for no such header.
     pub(crate) clients: usize,
+    /// The admin API is on, and so many dashboards are open; only Evenkeel takes part.
+    pub(crate) viewers: Option<usize>,
     /// The configuration is reloaded during the run.
     pub(crate) reloads: bool,
     /// How many connections the proxy must be able to hold.
@@ -176,6 +179,7 @@ impl Default for Work {
             listener_keys: String::new(),
             pool_keys: String::new(),
             clients: 0,
+            viewers: None,
             reloads: false,
             most_connections: 4000,
             shared_cores: false,

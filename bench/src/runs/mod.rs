@@ -9,6 +9,7 @@ mod mixed;
 mod packets;
 mod reload;
 mod start;
+mod viewers;
 
 use anyhow::Result;
 
@@ -30,6 +31,7 @@ pub(crate) fn measure(run: Run, stand: &Stand<'_>) -> Result<Sample> {
         Run::Datagrams => datagrams::measure(stand),
         Run::Paced => datagrams::paced(stand),
         Run::Flows => datagrams::flows(stand),
+        Run::Viewers => viewers::measure(stand),
         Run::Mixed => mixed::measure(stand),
     }
 }

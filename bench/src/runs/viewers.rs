@@ -1,0 +1,76 @@
+//! What open dashboards cost the control side, and the requests.
+
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use evenkeel_testkit::{Client, get};
+use procfs::process::Process;
+
+use crate::load::{load, start_warm};
+use crate::stand::Stand;
+use crate::usage::Sample;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
+    let proxy = start_warm(stand)?;
+    let admin = &PathBuf::from(format!("{}/admin.sock", stand.ground.dir()));
+    let (viewers, seconds) = (stand.work.viewers.unwrap_or_default() as u32, stand.seconds);
+    let (begun, before) = (Instant::now(), control_time(proxy.process.pid())?);
+    let (loaded, used) = stand.used(&proxy, || {
+        thread::scope(|scope| {
+            let spawn = |n| scope.spawn(move || view(admin, begun + SECOND * n / viewers, seconds));
+            let viewers: Vec<_> = (0..viewers).map(spawn).collect();
+            let loaded = load(stand, &proxy, seconds);
+            viewers
+                .into_iter()
+                .try_for_each(|viewer| viewer.join().map_err(|_| anyhow!("a viewer got no answer"))?)?;
+            loaded
+        })
+    })?;
+    ensure!(loaded.requests > 0, "not one request was answered");
+    let control = control_time(proxy.process.pid())?.saturating_sub(before);
+    let figures = vec![
+        ("CPU µs/request", 2, used.cpu_us / loaded.requests as f64),
+        ("control side, % of a core", 2, 100.0 * control.div_duration_f64(begun.elapsed())),
+        ("requests/s", 0, loaded.per_second()),
+        ("p99 ms", 2, loaded.p99_us as f64 / 1e3),
+        ("peak MiB", 1, used.peak_mib),
+    ];
+    Ok(Sample { figures, busy: Some(used.busy), errors: loaded.errors })
+}
+
+/// Asks what the page of a pool asks, which is the most of all pages.
+fn view(admin: &Path, first: Instant, seconds: u32) -> Result<()> {
+    let (mut events, mut client) = (Client::connect(admin), Client::connect(admin));
+    events.send(get("/api/v1/events"));
+    let mut newest = "0".to_owned();
+    for second in 0..seconds {
+        thread::sleep((first + SECOND * second).saturating_duration_since(Instant::now()));
+        let mut read = |path: &str| {
+            let answer = client.get(&format!("/api/v1/{path}"));
+            ensure!(answer.status == 200, "{path}: {}", answer.text());
+            Ok(answer.text())
+        };
+        for path in ["overview", "pools/app/targets?sort=state&offset=0&limit=100", "slow?pool=app"] {
+            read(path)?;
+        }
+        let history = read(&format!("history?pool=app&after={newest}"))?;
+        let (_, rest) = history.split_once("\"newest\":").context("a history without its number")?;
+        newest = rest.chars().take_while(char::is_ascii_digit).collect();
+    }
+    Ok(())
+}
+
+/// How long the threads with the program's own name have run: the control side, and the main one, which only waits.
+fn control_time(pid: u32) -> Result<Duration> {
+    let mut sum_ns = 0;
+    for task in Process::new(i32::try_from(pid)?)?.tasks()?.flatten() {
+        if task.stat().is_ok_and(|stat| stat.comm == "evenkeel") {
+            sum_ns += task.schedstat()?.sum_exec_runtime;
+        }
+    }
+    Ok(Duration::from_nanos(sum_ns))
+}
