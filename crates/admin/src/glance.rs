@@ -16,6 +16,8 @@ use crate::view::{self, ordered};
 
 /// The most targets in an overview: more than anybody can watch.
 const MAX_TARGETS: usize = 200;
+/// The most routes of a listener, likewise.
+const MAX_ROUTES: usize = 200;
 
 impl App {
     /// The overview as JSON. A new one is computed only after a second, or after a change.
@@ -108,11 +110,18 @@ impl App {
 
 fn routes(snapshot: &Snapshot) -> Vec<ListenerRoute> {
     let listeners = snapshot.config.listeners.iter();
-    let all = listeners.flat_map(|listener| listener.routes().iter().map(move |route| (listener, route)));
+    let all = listeners
+        .flat_map(|listener| listener.routes().iter().take(MAX_ROUTES).map(move |route| (listener, route)));
     let shown = all.map(|(listener, route)| {
         let (when, action) = route_texts(route);
         let pools = route.action.pools().map(ToString::to_string).collect();
-        ListenerRoute { listener: listener.name.to_string(), when, action, pools }
+        ListenerRoute {
+            listener: listener.name.to_string(),
+            route: route.label.to_string(),
+            when,
+            action,
+            pools,
+        }
     });
     // The names of a DNS listener lead to pools as routes do.
     let names = snapshot.config.listeners.iter().flat_map(|listener| {

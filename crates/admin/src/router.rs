@@ -20,7 +20,7 @@ use crate::extract::{NoParams, Params};
 use crate::guard::guard;
 use crate::handlers::{
     changes, configuration, events, explain, health, history, listing, revisions, routers, routes, slow,
-    traffic,
+    targets, traffic,
 };
 use crate::history::History;
 use crate::rates::Rates;
@@ -87,7 +87,7 @@ fn described() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(listing::certificates))
         .routes(routes!(listing::pools))
         .routes(routes!(listing::pool))
-        .routes(routes!(listing::pool_targets, changes::add))
+        .routes(routes!(targets::pool_targets, changes::add))
         .routes(routes!(listing::target, changes::edit, changes::remove))
         .routes(routes!(changes::drain))
         .routes(routes!(listing::targets))

@@ -30,7 +30,7 @@ pub use explain::{
 pub use overview::{ListenerRoute, Overview};
 pub use paths::{
     PREFIX, connection_path, connections_path, drain_path, give_up_path, pool_path, route_path, routes_path,
-    slow_path, target_path, targets_path,
+    segment, slow_path, target_path, targets_path,
 };
 pub use recent::{History, Traffic};
 pub use route::{Route, RouteFigures, RouteKeys};
@@ -38,6 +38,6 @@ pub use slow::{FailedTry, Phases, RecordedRequest, Slow};
 pub use status::{
     Certificate, Discovery, Health, Listener, ListenerTls, Pool, Status, TokenKeys, Upgrade, VirtualRouter,
 };
-pub use target::{Answers, Latency, Target, TargetState};
+pub use target::{Answers, Latency, Target, TargetOrder, TargetState};
 pub use traffic::{Client, Closed, Connection};
 pub use words::UnknownWord;

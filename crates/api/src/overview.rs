@@ -18,7 +18,7 @@ pub struct Overview {
     pub recent: Traffic,
     /// Every listener.
     pub listeners: Vec<Listener>,
-    /// Every route, in the order of the configuration.
+    /// The first 200 routes of each listener, in the order of the configuration.
     pub routes: Vec<ListenerRoute>,
     /// Every pool.
     pub pools: Vec<Pool>,
@@ -33,6 +33,8 @@ pub struct Overview {
 pub struct ListenerRoute {
     /// Its listener.
     pub listener: String,
+    /// Its name or, if it has none, its conditions as logs have them.
+    pub route: String,
     /// Its conditions, as in the configuration.
     pub when: String,
     /// What it does, such as `pool app` or `redirect 308 https://{host}{path}`.

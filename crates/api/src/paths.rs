@@ -61,7 +61,7 @@ pub fn slow_path(pool: Option<&str>) -> String {
 /// Percent-encodes everything except the unreserved characters of RFC 3986 §2.3, and `:`, which is allowed in
 /// a segment. If a segment has only dots, they are encoded too, because it would otherwise be removed when
 /// the path is normalised.
-fn segment(text: &str) -> String {
+pub fn segment(text: &str) -> String {
     let only_dots = !text.is_empty() && text.bytes().all(|b| b == b'.');
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

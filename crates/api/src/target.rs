@@ -33,6 +33,28 @@ words! {
     }
 }
 
+words! {
+    /// What targets are sorted by. Figures are those of the last second, and the largest comes first.
+    TargetOrder {
+        /// Those that do not work first, those that are up last.
+        State "state",
+        /// The lowest address first.
+        Address "address",
+        /// Their weight.
+        Weight "weight",
+        /// Requests.
+        Requests "requests",
+        /// Failed requests.
+        Errors "errors",
+        /// The median latency.
+        P50 "p50",
+        /// The 99th percentile of latencies.
+        P99 "p99",
+        /// What is in flight.
+        InFlight "in-flight",
+    }
+}
+
 impl TargetState {
     /// Those in which a target does not work, whatever operators want of it.
     pub const UNHEALTHY: [Self; 6] =

@@ -19,6 +19,8 @@ export interface Call {
   path: string;
   /** JSON, or TOML if it is a text. */
   body?: unknown;
+  /** That of the configuration which it is meant for: if somebody has changed it since, the call is refused. */
+  etag?: string | null;
 }
 
 export function setToken(token: string, isRemembered: boolean) {
@@ -39,10 +41,11 @@ function token(): string | null {
   return sessionStorage.getItem(KEY) ?? localStorage.getItem(KEY);
 }
 
-export async function send({ method, path, body }: Call, init: RequestInit = {}): Promise<Response> {
+export async function send({ method, path, body, etag }: Call, init: RequestInit = {}): Promise<Response> {
   const headers = new Headers(init.headers);
   const known = token();
   if (known !== null) headers.set("authorization", `Bearer ${known}`);
+  if (etag) headers.set("if-match", etag);
   if (body !== undefined) {
     headers.set("content-type", typeof body === "string" ? "application/toml" : "application/json");
     init.body = typeof body === "string" ? body : JSON.stringify(body);

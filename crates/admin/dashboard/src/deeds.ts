@@ -7,6 +7,8 @@ export interface Deed {
   /** What will change, in sentences. */
   effect: string[];
   call: Call;
+  /** Asks the balancer what the call would change. */
+  dryRun?: Call;
   /** The arguments of `evenkeel`. */
   line: string[];
   /** The word on the button. */
@@ -74,13 +76,15 @@ export function remove(of: Target, save: boolean): Deed {
 }
 
 /** The share of a pool's traffic that a weight gives, among targets of the same priority. */
-function share(of: Target, weight: number, others: Target[]): string {
-  const rivals = others.filter((other) => other.id !== of.id && other.priority === of.priority && other.state === "up");
+function share(of: Target, weight: number, others: Target[] | undefined): string {
+  if (!others) return "…";
+  const rivals = others.filter((other) => other.id !== of.id && other.priority === of.priority && !other.emergency
+    && (other.state === "up" || other.state === "unknown"));
   const all = rivals.reduce((sum, other) => sum + other.weight, weight);
   return all === 0 ? "0 %" : `${Math.round((weight / all) * 100)} %`;
 }
 
-export function weigh(of: Target, weight: number, others: Target[], save: boolean): Deed {
+export function weigh(of: Target, weight: number, others: Target[] | undefined, save: boolean): Deed {
   return {
     title: `Weight of ${of.address}`,
     effect: [
@@ -132,16 +136,37 @@ export function closeAll(pool: string, address: string): Deed {
   };
 }
 
-export function reload(file: string): Deed {
+export function reload(file: string, needsConfirmation: boolean): Deed {
   return {
     title: "Reload the configuration",
     effect: [
       `${file} is read again. If it has a problem, nothing changes.`,
-      "Open connections stay; changes made here and not saved are undone.",
+      ...(needsConfirmation ? ["Unless you confirm it within a minute, the balancer undoes it by itself."] : []),
     ],
-    call: { method: "POST", path: "reload" },
-    line: ["reload"],
+    call: { method: "POST", path: needsConfirmation ? "reload?confirm=60s" : "reload" },
+    dryRun: { method: "POST", path: "reload?dry_run=1" },
+    line: ["reload", ...(needsConfirmation ? ["--confirm", "60s"] : [])],
     verb: "Reload",
+  };
+}
+
+export const confirm: Deed = {
+  title: "Keep this configuration",
+  effect: ["It is no longer undone by itself."],
+  call: { method: "POST", path: "confirm" },
+  line: ["confirm"],
+  verb: "Keep it",
+};
+
+export function rollback(steps: number): Deed {
+  return {
+    title: "Return to an earlier configuration",
+    effect: ["The file stays as it is: a reload or a restart brings it back."],
+    call: { method: "POST", path: `rollback?steps=${steps}` },
+    dryRun: { method: "POST", path: `rollback?steps=${steps}&dry_run=1` },
+    line: ["rollback", String(steps)],
+    verb: "Roll back",
+    isHarsh: true,
   };
 }
 
@@ -150,6 +175,7 @@ export function replace(text: string): Deed {
     title: "Use this configuration",
     effect: ["It replaces the current one at once, until the next reload or restart. The file stays as it is."],
     call: { method: "PUT", path: "config", body: text },
+    dryRun: { method: "PUT", path: "config?dry_run=1", body: text },
     line: [],
     verb: "Use it",
     isHarsh: true,
@@ -159,13 +185,13 @@ export function replace(text: string): Deed {
 const quoted = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 /** The line for a shell. The token belongs in the environment variable `EVENKEEL_ADMIN_TOKEN`. */
-export function shellLine({ line }: Deed, origin: string): string | null {
+export function shellLine({ line }: Pick<Deed, "line">, origin: string): string | null {
   if (line.length === 0) return null;
   const api = origin === "http://127.0.0.1:9900" || origin === "http://localhost:9900" ? [] : ["--api", origin];
   return ["evenkeel", ...line, ...api].map(quoted).join(" ");
 }
 
-export function apiLine({ call }: Deed): string {
+export function apiLine({ call }: Pick<Deed, "call">): string {
   const body = call.body === undefined || typeof call.body === "string" ? "" : ` ${JSON.stringify(call.body)}`;
   return `${call.method} /api/v1/${call.path}${body}`;
 }

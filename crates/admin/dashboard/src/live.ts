@@ -1,6 +1,6 @@
 // Keeps what the page shows up to date.
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
-import { read, Refused, send } from "./api";
+import { Refused, send } from "./api";
 import type { Change, History, Traffic } from "./types";
 
 const SECOND = 1000;
@@ -8,19 +8,23 @@ const SECOND = 1000;
 /** As many events as the API keeps. */
 const MAX_EVENTS = 1024;
 const MAX_SECONDS = 900;
+/** One answer that was stuck must not freeze the page for minutes. */
+const MAX_BACKOFF = 4 * SECOND;
 
 export interface Polled<T> {
   data: T | undefined;
+  /** How long the whole list is, if the answer is a part of one. */
+  total: number;
   error: Refused | undefined;
   refresh: () => void;
 }
 
 /**
  * Reads something again and again, as long as somebody looks at the page. Answers that take long are asked for less
- * often, so that they never keep the balancer's control side busy.
+ * often, so that they never keep the balancer's control side busy. `more` gives the end of the path anew for each time.
  */
-export function usePolled<T>(path: string | null, everyMs = SECOND): Polled<T> {
-  const [state, setState] = useState<{ path: string | null; data?: T; error?: Refused }>({ path });
+export function usePolled<T>(path: string | null, everyMs = SECOND, more?: () => string): Polled<T> {
+  const [state, setState] = useState<{ path: string | null; data?: T; total?: number; error?: Refused }>({ path });
   const refresh = useRef(() => {});
   useEffect(() => {
     if (path === null) return;
@@ -38,11 +42,11 @@ export function usePolled<T>(path: string | null, everyMs = SECOND): Polled<T> {
       isAsking = true;
       const begun = performance.now();
       try {
-        const data = await read<T>(path, stop.signal);
-        setState({ path, data });
+        const answer = await send({ method: "GET", path: path + (more?.() ?? "") }, { signal: stop.signal });
+        setState({ path, data: await answer.json(), total: Number(answer.headers.get("x-total-count")) });
       } catch (error) {
         if (stop.signal.aborted) return;
-        if (error instanceof Refused) setState((old) => ({ ...old, path, error }));
+        if (error instanceof Refused) setState((old) => ({ ...(old.path === path && old), path, error }));
         if (error instanceof Refused && error.reason === "unauthorized") {
           // Until there is another token.
           isAsking = false;
@@ -51,7 +55,7 @@ export function usePolled<T>(path: string | null, everyMs = SECOND): Polled<T> {
       }
       isAsking = false;
       const took = performance.now() - begun;
-      timer = setTimeout(ask, isWanted ? 50 : Math.max(everyMs - took, took * 10));
+      timer = setTimeout(ask, isWanted ? 50 : Math.min(Math.max(everyMs - took, took * 10), everyMs + MAX_BACKOFF));
       isWanted = false;
     };
     refresh.current = ask;
@@ -64,7 +68,7 @@ export function usePolled<T>(path: string | null, everyMs = SECOND): Polled<T> {
     };
   }, [path, everyMs]);
   const data = state.path === path ? state.data : undefined;
-  return { data, error: state.error, refresh: useCallback(() => refresh.current(), []) };
+  return { data, total: state.total ?? 0, error: state.error, refresh: useCallback(() => refresh.current(), []) };
 }
 
 export interface Seconds {
@@ -77,12 +81,14 @@ export interface Seconds {
 export function useHistory(of: string): Seconds | undefined {
   const [known, setKnown] = useState<{ of: string; newest: number; ended: number; seconds: Traffic[] }>();
   const newest = known?.of === of ? known.newest : 0;
-  const answer = usePolled<History>(`history?${of ? `${of}&` : ""}after=${newest}`).data;
+  const after = useRef(0);
+  after.current = newest;
+  const answer = usePolled<History>(`history?${of ? `${of}&` : ""}after=`, SECOND, () => String(after.current)).data;
   useEffect(() => {
     if (!answer || answer.newest === newest) return;
     const ended = Math.round(Date.parse(answer.ended) / SECOND);
     const isNext = known?.of === of && answer.newest > newest;
-    const seconds = isNext ? [...known.seconds, ...answer.seconds].slice(-MAX_SECONDS) : answer.seconds;
+    const seconds = isNext ? [...known.seconds, ...answer.seconds.slice(newest - answer.newest)].slice(-MAX_SECONDS) : answer.seconds;
     setKnown({ of, newest: answer.newest, ended, seconds });
   }, [answer]);
   if (known?.of !== of) return undefined;

@@ -8,14 +8,20 @@ import { Events } from "./parts/events";
 import { restoreTheme, Theme } from "./parts/theme";
 import "./style/index.css";
 import type { Overview } from "./types";
-import { ConfigurationPage } from "./views/configuration";
+import { ConfigurationPage, Unconfirmed } from "./views/configuration";
 import { ConnectionsPage } from "./views/connections";
+import { ExplainPage } from "./views/explain";
+import { ListenerPage, ListenersPage, PoolsPage } from "./views/lists";
 import { Login } from "./views/login";
 import { OverviewPage } from "./views/overview";
 import { PoolPage } from "./views/pool";
+import { SlowPage } from "./views/slow";
 import { Reasons } from "./words";
 
-const VIEWS = [["", "Overview"], ["connections", "Connections"], ["events", "Events"], ["configuration", "Configuration"]] as const;
+const VIEWS = [
+  ["", "Overview"], ["listeners", "Listeners"], ["pools", "Pools"], ["connections", "Connections"],
+  ["slow", "Slow requests"], ["events", "Events"], ["explain", "Explain"], ["configuration", "Configuration"],
+] as const;
 
 function Page() {
   const [session, setSession] = useState(0);
@@ -45,11 +51,17 @@ function Page() {
         {hasToken() && <button class="quiet" onClick={() => { forgetToken(); location.reload(); }}>Sign out</button>}
       </header>
       {error && <p class="lost" role="alert">{error.message} What you see is old; trying again …</p>}
+      <Unconfirmed left={overview.status.rollback_in_s} />
       <main id="content" tabIndex={-1}>
         {view === "" && <OverviewPage overview={overview} events={events} />}
-        {view === "pools" && <PoolPage key={name} name={name} overview={overview} events={events} />}
+        {view === "listeners" && !name && <ListenersPage overview={overview} />}
+        {view === "listeners" && name && <ListenerPage key={name} name={name} overview={overview} events={events} />}
+        {view === "pools" && !name && <PoolsPage overview={overview} />}
+        {view === "pools" && name && <PoolPage key={name} name={name} overview={overview} events={events} />}
         {view === "connections" && <ConnectionsPage />}
-        {view === "configuration" && <ConfigurationPage overview={overview} />}
+        {view === "slow" && <SlowPage />}
+        {view === "explain" && <ExplainPage overview={overview} />}
+        {view === "configuration" && <ConfigurationPage overview={overview} events={events} />}
         {view === "events" && <><header class="title"><h1>Events</h1></header><section class="card"><Events events={events} /></section></>}
       </main>
       <footer class="bottom">

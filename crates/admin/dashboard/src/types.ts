@@ -24,6 +24,7 @@ export interface Status {
   connections: number;
   targets_total: number;
   config_file: string | null;
+  rollback_in_s: number | null;
   ready: boolean;
   draining: boolean;
   panics: number;
@@ -38,6 +39,7 @@ export interface Listener {
   protocol: string;
   bound: string[];
   pool: string | null;
+  routes: number;
   open: number;
   max_connections: number;
   accepted: number;
@@ -50,6 +52,8 @@ export interface Listener {
 
 export interface Route {
   listener: string;
+  route: string;
+  recent?: Traffic;
   when: string;
   action: string;
   pools: string[];
@@ -145,4 +149,51 @@ export interface Plan {
   changes: string[];
   needs_restart: boolean;
   hints: string[];
+  effects?: { text: string }[];
+}
+
+export interface Revision {
+  steps: number;
+  until: string;
+  changes: string[];
+}
+
+export interface RecordedRequest {
+  time: string;
+  listener: string;
+  client: string;
+  request: string | null;
+  pool: string;
+  target: string | null;
+  status: number | null;
+  reason: string;
+  total_us: number;
+  phases: Record<"queue_us" | "retries_us" | "connect_us" | "first_byte_us" | "body_us", number>;
+  failed_tries: { target: string | null; reason: string; after_us: number }[];
+}
+
+export interface Explanation {
+  outcome: "forward" | "wait" | "respond" | "refuse";
+  status: number | null;
+  reason: string | null;
+  summary: string;
+  listener: string;
+  route: { name: string; when: string } | null;
+  routes_before: { name: string; unmet: string }[];
+  more_routes_before: number;
+  requirements: { key: string; is_met: boolean; state: string }[];
+  request_changes: string[];
+  answer_headers: string[];
+  mirror?: string | null;
+  compress?: string | null;
+  pool: {
+    name: string;
+    algorithm: string;
+    chosen: string | null;
+    why: string;
+    targets: { address: string; state: State; reason: string | null }[];
+    more_targets: number;
+  } | null;
+  limits: { key: string; value: string }[];
+  assumed: string[];
 }

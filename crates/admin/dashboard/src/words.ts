@@ -40,7 +40,7 @@ export interface Refusals {
 }
 
 /** What listeners refused and what targets failed, the most frequent first. */
-export function refusals({ listeners, targets }: Overview): Refusals[] {
+export function refusals({ listeners, targets }: Pick<Overview, "listeners" | "targets">): Refusals[] {
   const refused = listeners.flatMap((listener) => {
     const all: Counts = { ...listener.connections_ended };
     for (const [reason, number] of Object.entries(listener.requests_ended)) {
@@ -101,8 +101,15 @@ export function sentence(event: Change): string {
       return `Feed of pool ${event.pool}`;
     case "router":
       return `Virtual router ${event.router} is ${event.role}`;
-    default:
+    case "keys":
+      return `Keys for tokens from ${event.file}`;
+    case "collector":
+      return "Collector of traces or metrics";
+    case "config":
+      if (event.reason === "not-confirmed") return "Nobody has confirmed the configuration";
       return event.adopted ? "A new configuration is in use" : "A configuration was refused";
+    default:
+      return event.kind;
   }
 }
 

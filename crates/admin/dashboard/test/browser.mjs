@@ -1,17 +1,27 @@
 // Uses the dashboard of a real balancer in a real browser: node test/browser.mjs PATH/TO/evenkeel [FOLDER FOR SCREENSHOTS]
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { createRequire } from "node:module";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { chromium } from "playwright-core";
 
 const [program, pictures] = process.argv.slice(2);
 const TOKEN = "correct-horse-battery-staple";
 const BROWSERS = ["/usr/bin/chromium", "/usr/bin/chromium-browser", "/usr/bin/google-chrome"];
 const folder = mkdtempSync(join(tmpdir(), "dashboard-"));
+const file = join(folder, "evenkeel.toml");
+const certificate = fileURLToPath(new URL("../../../config/tests/golden/tls/a", import.meta.url));
 const children = new Set();
+process.on("exit", () => {
+  children.forEach((child) => child.kill("SIGKILL"));
+  rmSync(folder, { recursive: true, force: true });
+});
 
 /** Starts a program, and waits for a line that contains a text. */
 function start(args, wanted, env = {}) {
@@ -36,8 +46,7 @@ async function origin(name, at = "127.0.0.1:0") {
 }
 
 async function balancer(admin, web, targets) {
-  const config = join(folder, "evenkeel.toml");
-  writeFileSync(config, `
+  writeFileSync(file, `
 [admin]
 bind = "${admin}"
 token = { env = "TOKEN" }
@@ -46,11 +55,20 @@ audit_log = "${folder}/audit.log"
 bind = "${web}"
 protocol = "http"
 pool = "app"
+[[listener.web.route]]
+name = "shop"
+when = { path = "/shop/**" }
+pool = "app"
+[listener.secure]
+bind = "127.0.0.1:0"
+protocol = "tcp"
+pool = "app"
+tls.certificates = [{ cert = "${certificate}.pem", key = "${certificate}.key" }]
 [pool.app]
 targets = ${JSON.stringify(targets)}
 health = { check = "http", interval = "200ms", timeout = "200ms" }
 `);
-  const { child, line } = await start(["run", config], "admin API:", { TOKEN });
+  const { child, line } = await start(["run", file], "admin API:", { TOKEN });
   return { child, admin: line.match(/http:\/\/([\d.:]+)/)[1] };
 }
 
@@ -75,16 +93,160 @@ async function picture(page, name) {
   if (pictures) await page.screenshot({ path: join(pictures, `${name}.png`), fullPage: true });
 }
 
+/** What a user does again and again. */
+function hands(page) {
+  const dialog = page.getByRole("dialog");
+  const press = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
+  const audited = (what) => readFileSync(join(folder, "audit.log"), "utf8").split("\n").filter((line) => line.match(`"${what}".*"done"`)).length;
+  return {
+    dialog,
+    press,
+    async open(view) {
+      await page.getByRole("navigation").getByRole("link", { name: view, exact: true }).click();
+      await page.getByRole("heading", { level: 1, name: view }).waitFor();
+    },
+    /** Reads what the open dialog says first, agrees, and finds the change in the audit log. */
+    async agree(texts, verb, entry, hasResult = false) {
+      for (const text of texts) await dialog.getByText(text).first().waitFor();
+      const before = audited(entry);
+      await press(verb, dialog);
+      if (hasResult) await press("Close", dialog);
+      await dialog.waitFor({ state: "detached" });
+      for (const begun = Date.now(); audited(entry) === before; await page.waitForTimeout(20)) {
+        assert.ok(Date.now() - begun < 30_000, `the audit log has no ${entry}`);
+      }
+    },
+  };
+}
+
+async function changeTargets({ page, admin, open, press, dialog, agree }) {
+  const { at } = await origin("blue");
+  const known = async () => (await api(admin, "GET", "pools/app/targets")).find(({ address }) => address === at);
+  const choose = async (state, choice) => {
+    await page.getByRole("row").filter({ hasText: at }).getByRole("cell", { name: state, exact: true }).waitFor();
+    await page.getByRole("button", { name: `Change ${at}` }).press("Enter");
+    await dialog.getByRole("radio", { name: choice }).press("Space");
+  };
+  await open("Pools");
+  await page.getByRole("link", { name: "app" }).click();
+  await press("Add a target");
+  await dialog.getByLabel("Address").fill(at);
+  await agree([`target add app ${at}`, "POST /api/v1/pools/app/targets"], "Add", "add-target");
+  await choose("up", "Drain");
+  await checkAccess(page, "dialog");
+  await picture(page, "drain");
+  await agree(["It gets nothing new", `target drain app ${at}`], "Drain", "drain-target");
+  await choose("draining", "Disable");
+  await agree([`target disable app ${at}`], "Disable", "edit-target");
+  await choose("disabled", "Enable");
+  await agree([`target enable app ${at}`], "Enable", "edit-target");
+  await choose("up", "Weight");
+  await dialog.getByLabel("Weight, 0 to 1000").fill("8");
+  await agree([/\d+ % → \d+ %/, "--weight 8"], "Set weight", "edit-target");
+  assert.equal((await known()).weight, 8);
+  await choose("up", "Close connections");
+  await agree([`connection close --pool app --target ${at}`], "Close all", "close-connections");
+  await choose("up", "Remove");
+  await agree(["a reload brings it back"], "Remove", "remove-target");
+  assert.equal(await known(), undefined);
+  await checkAccess(page, "pool");
+}
+
+async function lookAtRequests({ page, web, see, open, press, agree }) {
+  await open("Listeners");
+  await checkAccess(page, "listeners");
+  await page.getByRole("link", { name: "web" }).click();
+  await see("/shop/**");
+
+  await open("Slow requests");
+  for (const path of ["search?delay=300ms", "checkout?status=500"]) await (await fetch(`http://${web}/${path}`)).text();
+  await page.getByRole("region", { name: "The last that failed" }).getByText(/GET \/checkout → .* in app: 500/).waitFor();
+  await page.getByRole("region", { name: "The slowest" }).getByText(/first byte \d/).first().waitFor();
+  await checkAccess(page, "slow requests");
+  await picture(page, "slow");
+
+  await open("Explain");
+  await page.getByLabel("Request").fill("nonsense");
+  await press("Explain");
+  await see("neither a URL nor a path");
+  await page.getByLabel("Request").fill("http://example.com/shop/cart");
+  await press("Explain");
+  await see("shop: path=/shop/**");
+  await checkAccess(page, "explain");
+  await picture(page, "explain");
+
+  await open("Events");
+  await see("up → draining");
+  await checkAccess(page, "events");
+
+  await open("Connections");
+  await checkAccess(page, "connections");
+  const client = connect(Number(web.split(":")[1]), "127.0.0.1").on("error", () => {}).resume();
+  const closed = new Promise((done) => client.on("close", done));
+  client.write("GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+  await once(client, "connect");
+  await page.getByLabel("Only connections with").fill(`:${client.localPort} `);
+  await press(`Close 127.0.0.1:${client.localPort}`);
+  await agree(["It is cut at once"], "Close", "close-connection");
+  await closed;
+}
+
+async function changeConfiguration({ page, admin, see, open, press, dialog, agree }) {
+  const algorithm = async () => (await api(admin, "GET", "pools/app")).algorithm;
+  await open("Configuration");
+  await see(/\d+ days left/);
+  const written = readFileSync(file, "utf8");
+  await page.waitForFunction(() => document.querySelector("textarea").value !== "");
+  await page.getByRole("textbox").fill(written.replace('"app"', '"nowhere"'));
+  await press("What would change?");
+  await see('there is no pool "nowhere"');
+  await page.getByRole("textbox").fill(`${written.replace("/shop/", "/store/")}algorithm = "maglev"`);
+  await press("What would change?");
+  await see('what matches { path = "/store/**" } goes to pool app');
+  await press("Use it …");
+  await agree(["algorithm round-robin → maglev"], "Use it", "replace-config", true);
+  assert.equal(await algorithm(), "maglev");
+
+  await press("1 step back …");
+  await agree(["algorithm maglev → round-robin", "evenkeel rollback 1"], "Roll back", "rollback", true);
+  assert.equal(await algorithm(), "round-robin");
+  await checkAccess(page, "configuration");
+
+  writeFileSync(file, `${written.replace("/shop/", "/buy/")}algorithm = "p2c"`);
+  await press("Reload the file");
+  await dialog.getByText("With this effect").waitFor();
+  await dialog.getByLabel("Undo it unless I confirm it").check();
+  await picture(page, "reload");
+  await agree(["algorithm round-robin → p2c", "reload --confirm 60s"], "Reload", "reload-until-confirmed", true);
+  await press("Keep it …");
+  await agree(["evenkeel confirm"], "Keep it", "confirm");
+  assert.deepEqual([await algorithm(), (await api(admin, "GET", "status")).rollback_in_s], ["p2c", null]);
+}
+
+/** Another site is refused as such, before anybody asks for its token. */
+async function comeFromElsewhere(context, admin) {
+  const form = `<form method="post" action="http://${admin}/api/v1/reload"><button>Win</button></form>`;
+  const site = createServer((_, answer) => answer.setHeader("content-type", "text/html").end(form)).listen(0, "127.0.0.1");
+  await once(site, "listening");
+  const page = await context.newPage();
+  await page.goto(`http://127.0.0.1:${site.address().port}/`);
+  await page.getByRole("button").click();
+  await page.getByText('"reason":"forbidden"').waitFor();
+  await page.waitForLoadState();
+  await page.close();
+  site.close();
+}
+
 async function story(browser) {
   const [red, green] = [await origin("red"), await origin("green")];
   let running = await balancer("127.0.0.1:0", "127.0.0.1:0", [red.at, green.at]);
   const { admin } = running;
   const [{ bound: [web] }] = await api(admin, "GET", "listeners");
-  const traffic = setInterval(() => fetch(`http://${web}/`).then((answer) => answer.text()).catch(() => {}), 20);
+  const traffic = setInterval(() => fetch(`http://${web}/${Math.random() < 0.8 ? "shop/" : ""}`).then((answer) => answer.text()).catch(() => {}), 20);
 
   const context = await browser.newContext({ viewport: { width: 1280, height: 900 } });
   const page = await context.newPage();
-  page.setDefaultTimeout(15_000);
+  page.setDefaultTimeout(30_000);
   const complaints = [];
   page.on("console", (message) => {
     // The browser reports refused requests itself; some are refused on purpose.
@@ -92,6 +254,8 @@ async function story(browser) {
   });
   page.on("pageerror", (error) => complaints.push(String(error)));
   page.on("request", (request) => assert.ok(!request.url().includes(TOKEN) && request.url().startsWith(`http://${admin}/`), request.url()));
+  const asked = [];
+  page.on("request", (request) => asked.push(request.url()));
   const see = (text) => page.getByText(text).locator("visible=true").first().waitFor();
 
   await page.goto(`http://${admin}/`);
@@ -112,35 +276,21 @@ async function story(browser) {
   red.child.removeAllListeners("exit");
   red.child.kill("SIGKILL");
   await see(`${red.at} is down`);
-  console.log(`a dead target was shown after ${Date.now() - died} ms`);
   await see("Probes found the port closed.");
+  await page.locator(".node.bad", { hasText: red.at }).waitFor();
+  const took = Date.now() - died;
+  console.log(`a dead target was shown after ${took} ms`);
+  // Only an otherwise idle machine can promise a time.
+  if (process.env.EVENKEEL_TIMED) assert.ok(took < 2000);
   await picture(page, "target-down");
   await origin("red", red.at);
   await see("All 2 targets are up");
 
-  await page.getByRole("link", { name: /^app/ }).click();
-  await page.getByRole("button", { name: `Change ${green.at}` }).click();
-  await see(`target drain app ${green.at}`);
-  await checkAccess(page, "dialog");
-  await picture(page, "drain");
-  await page.getByRole("dialog").getByRole("button", { name: "Drain" }).click();
-  await see("draining");
-  const state = async () => (await api(admin, "GET", "pools/app/targets")).find(({ address }) => address === green.at).state;
-  assert.equal(await state(), "draining");
-  assert.match(readFileSync(join(folder, "audit.log"), "utf8"), /"drain-target".*"done"/);
-  await page.getByRole("button", { name: `Change ${green.at}` }).click();
-  await page.getByRole("dialog").getByRole("button", { name: "Enable" }).click();
-  await page.getByRole("dialog").waitFor({ state: "detached" });
-  await checkAccess(page, "pool");
-
-  for (const view of ["Connections", "Events", "Configuration"]) {
-    await page.getByRole("link", { name: view, exact: true }).click();
-    await page.getByRole("heading", { level: 1, name: view }).waitFor();
-    await checkAccess(page, view);
-  }
-  await page.getByRole("textbox").fill((await page.getByRole("textbox").inputValue()).replace('"app"', '"nowhere"'));
-  await page.getByRole("button", { name: "What would change?" }).click();
-  await see(/there is no pool|nowhere/);
+  const scene = { page, admin, web, see, ...hands(page) };
+  await changeTargets(scene);
+  await lookAtRequests(scene);
+  await changeConfiguration(scene);
+  await comeFromElsewhere(context, admin);
 
   // It survives a restart of the balancer.
   running.child.removeAllListeners("exit");
@@ -159,13 +309,19 @@ async function story(browser) {
   assert.ok((await table.getByRole("row").count()) < 60);
   await table.evaluate((element) => element.scrollTo(0, element.scrollHeight));
   await table.getByText(many.at(-1), { exact: true }).waitFor();
+  await table.getByRole("button", { name: "Target" }).dblclick();
+  await table.getByText(many[0], { exact: true }).waitFor();
+  await page.getByLabel("Only targets with").fill("10.0.20.7:");
+  await table.getByText("10.0.20.7:80", { exact: true }).waitFor();
+  assert.equal(await table.getByRole("row").count(), 2);
+  assert.deepEqual(asked.filter((url) => url.includes("many/targets") && !url.endsWith("limit=100")), []);
 
   // Dark, and on a phone.
   await page.emulateMedia({ colorScheme: "dark" });
   await page.setViewportSize({ width: 375, height: 740 });
-  for (const path of ["", "pools/app", "connections", "configuration"]) {
+  for (const path of ["", "listeners/web", "pools/app", "explain", "connections", "configuration"]) {
     await page.goto(`http://${admin}/#/${path}`);
-    await page.getByRole("heading", { level: 1 }).waitFor();
+    await page.locator(`nav a[href="#/${path.split("/")[0]}"][aria-current]`).waitFor();
     const excess = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
     assert.ok(excess <= 0, `#/${path} is ${excess} px too wide for a phone`);
     await checkAccess(page, `#/${path} on a phone`);
@@ -178,7 +334,7 @@ async function story(browser) {
 const limit = setTimeout(() => {
   console.error("this takes too long");
   process.exit(1);
-}, 120_000);
+}, 300_000);
 const browser = await chromium.launch({ executablePath: BROWSERS.find(existsSync), args: ["--no-sandbox"] });
 try {
   await story(browser);
@@ -186,9 +342,5 @@ try {
 } finally {
   clearTimeout(limit);
   await browser.close();
-  for (const child of children) {
-    child.removeAllListeners("exit");
-    child.kill("SIGKILL");
-  }
-  rmSync(folder, { recursive: true, force: true });
 }
+process.exit(0);

@@ -58,19 +58,6 @@ pub(crate) async fn pool(
     Ok(Json(view::pool(&pool, &app.history)))
 }
 
-/// The targets of one pool. Its emergency target, if any, is the last one.
-#[utoipa::path(get, path = "/api/v1/pools/{pool}/targets", tag = "status",
-    params(("pool" = String, Path, description = "The pool's name")),
-    responses((status = 200, body = Vec<Target>), (status = 404, body = ErrorBody)))]
-pub(crate) async fn pool_targets(
-    State(app): Shared,
-    Segments(name): Segments<String>,
-    Params(NoParams {}): Params<NoParams>,
-) -> Answer<Json<Vec<Target>>> {
-    let pool = app.pool(&name)?;
-    Ok(Json(pool.targets.iter().map(|target| view::target(&pool, target, &app.history)).collect()))
-}
-
 /// One target.
 #[utoipa::path(get, path = "/api/v1/pools/{pool}/targets/{target}", tag = "status",
     params(

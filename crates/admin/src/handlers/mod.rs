@@ -11,4 +11,5 @@ pub(crate) mod revisions;
 pub(crate) mod routers;
 pub(crate) mod routes;
 pub(crate) mod slow;
+pub(crate) mod targets;
 pub(crate) mod traffic;

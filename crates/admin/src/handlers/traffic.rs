@@ -26,7 +26,7 @@ const MAX_LIMIT: u32 = 10_000;
 const FLOWS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The total number, as a header, since the list may be shortened.
-type Total = [(HeaderName, HeaderValue); 1];
+pub(super) type Total = [(HeaderName, HeaderValue); 1];
 
 /// Which clients.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
@@ -209,6 +209,6 @@ fn limit(asked: Option<u32>) -> Answer<usize> {
     }
 }
 
-fn count(total: usize) -> Total {
+pub(super) fn count(total: usize) -> Total {
     [(HeaderName::from_static("x-total-count"), HeaderValue::from(total))]
 }

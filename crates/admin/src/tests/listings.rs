@@ -203,3 +203,25 @@ fn connections_are_cut_by_whom_they_are_served() {
     assert_eq!(stage.audited().last().unwrap()["subject"], "app");
     drop(idle);
 }
+
+#[test]
+fn a_part_of_a_pool_can_be_asked_for() {
+    let stage = Stage::new();
+    assert!(stage.call("POST", "/api/v1/pools/app/targets/10.0.0.2:80/drain", &[], b"").status < 300);
+    for (query, total, hosts) in [
+        ("search=", "3", &[1, 2, 9][..]),
+        ("offset=1&limit=1", "3", &[2]),
+        ("offset=7", "3", &[]),
+        ("sort=address&reverse=1&limit=2", "3", &[9, 2]),
+        ("sort=weight&limit=2", "3", &[2, 1]),
+        ("sort=state&limit=1", "3", &[2]),
+        ("search=drain", "1", &[2]),
+        ("search=0.9:&sort=p99", "1", &[9]),
+    ] {
+        let answer = stage.get(&format!("/api/v1/pools/app/targets?{query}"));
+        let found: Vec<evenkeel_api::Target> = answer.json();
+        let expected: Vec<_> = hosts.iter().map(|host| format!("10.0.0.{host}:80")).collect();
+        assert_eq!(found.into_iter().map(|target| target.address).collect::<Vec<_>>(), expected, "{query}");
+        assert_eq!(answer.header("x-total-count"), Some(total), "{query}");
+    }
+}

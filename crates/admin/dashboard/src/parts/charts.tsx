@@ -1,4 +1,4 @@
-// The three plots that answer most questions, for everything, a listener or a pool.
+// The three plots that answer most questions, for everything, a pool or a listener, which measures no latencies.
 import { useMemo, useState } from "preact/hooks";
 import { bytes, latency, short } from "../format";
 import { useHistory } from "../live";
@@ -45,7 +45,7 @@ export function Charts({ of, events, uptime }: Props) {
       </div>
       <div class="charts">
         <Chart title="Traffic" lines={TRAFFIC} format={short} {...shared} />
-        <Chart title="Latency" lines={LATENCY} format={latency} {...shared} />
+        {!of.startsWith("listener=") && <Chart title="Latency" lines={LATENCY} format={latency} {...shared} />}
         <Chart title="Bytes" lines={BYTES} format={bytes} isBinary {...shared} />
       </div>
     </section>

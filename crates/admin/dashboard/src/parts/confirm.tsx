@@ -18,13 +18,18 @@ export function Confirm({ deed, children, onClose }: Props) {
   const [error, setError] = useState<Refused>();
   const [plan, setPlan] = useState<Plan>();
   useEffect(() => dialog.current?.showModal(), []);
+  const [preview, setPreview] = useState<{ plan: Plan; etag: string | null }>();
+  useEffect(() => {
+    if (!deed.dryRun) return;
+    send(deed.dryRun).then(async (answer) => setPreview({ plan: await answer.json(), etag: answer.headers.get("etag") }), setError);
+  }, []);
 
   const act = async (event: Event) => {
     event.preventDefault();
     setBusy(true);
     setError(undefined);
     try {
-      const answer = await send(deed.call);
+      const answer = await send({ ...deed.call, etag: preview?.etag });
       const result = answer.status === 204 ? undefined : await answer.json();
       if (result?.changes) setPlan(result);
       else onClose(true);
@@ -33,7 +38,6 @@ export function Confirm({ deed, children, onClose }: Props) {
     }
     setBusy(false);
   };
-  const line = shellLine(deed, location.origin);
   return (
     <dialog ref={dialog} aria-labelledby="deed" onClose={() => onClose(plan !== undefined)}>
       <form onSubmit={act}>
@@ -41,20 +45,53 @@ export function Confirm({ deed, children, onClose }: Props) {
         {plan ? <Done plan={plan} /> : (
           <>
             {children}
-            <ul class="effect">{deed.effect.map((text) => <li key={text}>{text}</li>)}</ul>
-            <dl class="same">
-              {line && <Same name="Command" text={line} />}
-              <Same name="API" text={apiLine(deed)} />
-            </dl>
+            <Lines lines={deed.effect} />
+            {preview && <Changes plan={preview.plan} />}
+            <Elsewhere deed={deed} />
             {error && <Problem error={error} />}
           </>
         )}
         <footer>
           <button type="button" onClick={() => dialog.current?.close()}>{plan ? "Close" : "Cancel"}</button>
-          {!plan && <button class={deed.isHarsh ? "harsh" : "main"} disabled={isBusy}>{deed.verb}</button>}
+          {!plan && <button class={deed.isHarsh ? "harsh" : "main"} disabled={isBusy || (deed.dryRun && !preview)}>{deed.verb}</button>}
         </footer>
       </form>
     </dialog>
+  );
+}
+
+/** The result of a dry run. */
+export function Changes({ plan }: { plan: Plan }) {
+  return (
+    <div class="plan" role="status">
+      <h3>{plan.changes.length ? "This would change" : "Nothing would change"}</h3>
+      <Lines lines={plan.changes} />
+      {plan.effects && <><h3>With this effect</h3><Lines lines={plan.effects.map(({ text }) => text)} /></>}
+      {plan.needs_restart && <p class="bad">Some of it takes effect only after a restart.</p>}
+      {plan.hints.map((hint) => <pre key={hint}>{hint}</pre>)}
+    </div>
+  );
+}
+
+const MAX_LINES = 100;
+
+function Lines({ lines }: { lines: string[] }) {
+  return (
+    <ul class="effect">
+      {lines.slice(0, MAX_LINES).map((line) => <li>{line}</li>)}
+      {lines.length > MAX_LINES && <li>and {lines.length - MAX_LINES} more</li>}
+    </ul>
+  );
+}
+
+/** How to do the same in a shell, and with the API. */
+export function Elsewhere({ deed }: { deed: Pick<Deed, "call" | "line"> }) {
+  const line = shellLine(deed, location.origin);
+  return (
+    <dl class="same">
+      {line && <Same name="Command" text={line} />}
+      <Same name="API" text={apiLine(deed)} />
+    </dl>
   );
 }
 
@@ -62,7 +99,7 @@ function Done({ plan }: { plan: Plan }) {
   return (
     <div role="status">
       <p>{plan.changes.length ? "Done. This has changed:" : "Done. Nothing has changed."}</p>
-      <ul class="effect">{plan.changes.map((text) => <li key={text}>{text}</li>)}</ul>
+      <Lines lines={plan.changes} />
       {plan.needs_restart && <p class="bad">Some changes take effect only after a restart.</p>}
       {plan.hints.map((text) => <pre key={text}>{text}</pre>)}
     </div>

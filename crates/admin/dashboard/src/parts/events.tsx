@@ -1,8 +1,10 @@
 // What changed, newest first, and why.
-import { clock } from "../format";
+import { moment } from "../format";
 import type { Change } from "../types";
 import { eventTone, sentence } from "../words";
 import { Reason } from "./reason";
+
+const MAX_LINES = 20;
 
 export function Events({ events, most = 200 }: { events: Change[]; most?: number }) {
   if (events.length === 0) return <p class="nothing">Nothing has changed since the process started.</p>;
@@ -10,11 +12,12 @@ export function Events({ events, most = 200 }: { events: Change[]; most?: number
     <ol class="events">
       {events.slice(0, most).map((event) => (
         <li key={event.sequence} class={eventTone(event)}>
-          <time dateTime={event.time}>{clock(event.time)}</time>
+          <time dateTime={event.time}>{moment(event.time)}</time>
           <div>
             <b>{sentence(event)}</b>
             {!event.adopted && <Reason name={event.reason} />}
-            {event.lines?.map((line) => <small key={line}>{line}</small>)}
+            {event.lines?.slice(0, MAX_LINES).map((line) => <small>{line}</small>)}
+            {(event.lines?.length ?? 0) > MAX_LINES && <small>and {event.lines!.length - MAX_LINES} more</small>}
           </div>
         </li>
       ))}

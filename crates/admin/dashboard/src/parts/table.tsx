@@ -1,6 +1,6 @@
 // A sortable table that stays fast with ten thousand rows: only what is in view exists in the page.
 import type { ComponentChildren } from "preact";
-import { useMemo, useRef, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 
 export interface Column<T> {
   name: string;
@@ -20,6 +20,13 @@ interface Props<T> {
   id: (row: T) => string | number;
   /** Shown if there are no rows. */
   nothing: string;
+  /** If the API sorts the rows, and `rows` is only the part of them that begins at `offset`. */
+  part?: { offset: number; total: number; onView: (first: number, order: Order | undefined) => void };
+}
+
+export interface Order {
+  name: string;
+  isDown: boolean;
 }
 
 const ROW = 52;
@@ -28,30 +35,35 @@ const MAX_HEIGHT = 640;
 /** Rows above and below, so that fast scrolling shows no gaps. */
 const SPARE = 6;
 
-export function Table<T>({ label, rows, columns, id, nothing }: Props<T>) {
-  const [order, setOrder] = useState<{ name: string; isDown: boolean }>();
+export function Table<T>({ label, rows, columns, id, nothing, part }: Props<T>) {
+  const [order, setOrder] = useState<Order>();
   const [top, setTop] = useState(0);
   const place = useRef<HTMLDivElement>(null);
   const sorted = useMemo(() => {
     const key = columns.find((column) => column.name === order?.name)?.key;
-    if (!key) return rows;
+    if (!key || part) return rows;
     const sign = order!.isDown ? -1 : 1;
     return [...rows].sort((a, b) => {
       const [left, right] = [key(a), key(b)];
       return sign * (typeof left === "string" ? left.localeCompare(String(right), undefined, { numeric: true }) : left - Number(right));
     });
   }, [rows, order]);
-  if (rows.length === 0) return <p class="nothing">{nothing}</p>;
-  const begin = Math.max(0, Math.min(Math.floor(top / ROW) - SPARE, rows.length - 1));
-  const end = Math.min(rows.length, Math.ceil((top + MAX_HEIGHT) / ROW) + SPARE);
-  const height = Math.min(MAX_HEIGHT, rows.length * ROW + HEADING);
+  const { offset, total } = part ?? { offset: 0, total: rows.length };
+  const first = Math.max(0, Math.min(Math.floor(top / ROW) - SPARE, total - 1));
+  useEffect(() => part?.onView(first, order), [first, order]);
+  // A list that has become shorter has scrolled, or was made anew.
+  useEffect(() => setTop(place.current?.scrollTop ?? 0), [total]);
+  if (total === 0) return <p class="nothing">{nothing}</p>;
+  const known = (index: number) => Math.min(total, Math.max(offset, Math.min(index, offset + rows.length)));
+  const [begin, end] = [known(first), known(Math.ceil((top + MAX_HEIGHT) / ROW) + SPARE)];
+  const height = Math.min(MAX_HEIGHT, total * ROW + HEADING);
   const sort = ({ name, isNumber }: Column<T>) =>
     setOrder((old) => ({ name, isDown: old?.name === name ? !old.isDown : Boolean(isNumber) }));
   const kind = (column: Column<T>) => `${column.isNumber ? "number" : ""} ${column.isExtra ? "extra" : ""}`;
   return (
     <div class="table" ref={place} tabIndex={0} role="region" aria-label={label} style={{ maxHeight: `${height + 2}px` }}
       onScroll={() => setTop(place.current!.scrollTop)}>
-      <table aria-rowcount={rows.length + 1}>
+      <table aria-rowcount={total + 1}>
         <thead>
           <tr aria-rowindex={1}>
             {columns.map((column) => (
@@ -64,12 +76,12 @@ export function Table<T>({ label, rows, columns, id, nothing }: Props<T>) {
         </thead>
         <tbody>
           {begin > 0 && <tr aria-hidden="true" style={{ height: `${begin * ROW}px` }} />}
-          {sorted.slice(begin, end).map((row, index) => (
+          {sorted.slice(begin - offset, end - offset).map((row, index) => (
             <tr key={id(row)} aria-rowindex={begin + index + 2} style={{ height: `${ROW}px` }}>
               {columns.map((column) => <td key={column.name} class={kind(column)}>{column.cell(row)}</td>)}
             </tr>
           ))}
-          {end < rows.length && <tr aria-hidden="true" style={{ height: `${(rows.length - end) * ROW}px` }} />}
+          {end < total && <tr aria-hidden="true" style={{ height: `${(total - end) * ROW}px` }} />}
         </tbody>
       </table>
     </div>

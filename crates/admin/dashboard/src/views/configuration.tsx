@@ -1,46 +1,53 @@
 // The configuration: what is in use, and what another text would change.
 import { useEffect, useState } from "preact/hooks";
 import { type Refused, send } from "../api";
-import { type Deed, reload, replace } from "../deeds";
+import { confirm, type Deed, reload, replace, rollback } from "../deeds";
+import { count, moment, span } from "../format";
 import { usePolled } from "../live";
-import { Confirm, Problem } from "../parts/confirm";
-import type { Certificate, Overview, Plan } from "../types";
+import { Changes, Confirm, Problem } from "../parts/confirm";
+import type { Certificate, Change, Overview, Plan, Revision } from "../types";
 
-export function ConfigurationPage({ overview }: { overview: Overview }) {
-  const [current, setCurrent] = useState<string>();
-  const [text, setText] = useState("");
+export function ConfigurationPage({ overview, events }: { overview: Overview; events: Change[] }) {
+  const [{ current, text }, setTexts] = useState({ current: "", text: "" });
   const [plan, setPlan] = useState<Plan>();
   const [error, setError] = useState<Refused>();
   const [deed, setDeed] = useState<Deed>();
-  const load = async () => {
+  const [isReloading, setReloading] = useState(false);
+  const load = async (keepsEdits: boolean) => {
     const answer = await send({ method: "GET", path: "config" });
     const loaded = await answer.text();
-    setCurrent(loaded);
-    setText(loaded);
+    setTexts((old) => ({ current: loaded, text: keepsEdits && old.text !== old.current ? old.text : loaded }));
+  };
+  // Somebody else, or a missed confirmation, may replace it.
+  useEffect(() => void load(true).catch(setError), [events.find(({ kind }) => kind === "config")?.sequence]);
+  const setText = (edited: string) => {
+    setTexts((old) => ({ ...old, text: edited }));
     setPlan(undefined);
   };
-  useEffect(() => void load(), []);
   const compare = async () => {
     setError(undefined);
     setPlan(undefined);
     try {
-      const answer = await send({ method: "PUT", path: "config?dry_run=1", body: text });
+      const answer = await send(replace(text).dryRun!);
       setPlan(await answer.json());
     } catch (refused) {
       setError(refused as Refused);
     }
   };
   const file = overview.status.config_file;
-  const isChanged = current !== undefined && text !== current;
+  const isChanged = text !== current;
   const done = (isDone: boolean) => {
     setDeed(undefined);
-    if (isDone) void load();
+    setReloading(false);
+    if (!isDone) return;
+    setPlan(undefined);
+    load(false).catch(setError);
   };
   return (
     <>
       <header class="title">
         <div><h1>Configuration</h1><p>{file ?? "This process was started without a file."}</p></div>
-        {file && <button class="main" onClick={() => setDeed(reload(file))}>Reload the file</button>}
+        {file && <button class="main" onClick={() => setReloading(true)}>Reload the file</button>}
       </header>
       <Certificates />
       <section class="card" aria-labelledby="text">
@@ -55,19 +62,55 @@ export function ConfigurationPage({ overview }: { overview: Overview }) {
           <button class="main" disabled={!isChanged || !plan} onClick={() => setDeed(replace(text))}>Use it …</button>
         </footer>
       </section>
+      <Revisions onChosen={setDeed} />
+      {isReloading && file && <ReloadDialog file={file} onClose={done} />}
       {deed && <Confirm deed={deed} onClose={done} />}
     </>
   );
 }
 
-function Changes({ plan }: { plan: Plan }) {
+function ReloadDialog({ file, onClose }: { file: string; onClose: (isDone: boolean) => void }) {
+  const [needsConfirmation, setNeeded] = useState(false);
   return (
-    <div class="plan" role="status">
-      <h3>{plan.changes.length ? "This would change" : "Nothing would change"}</h3>
-      <ul>{plan.changes.map((line) => <li key={line}>{line}</li>)}</ul>
-      {plan.needs_restart && <p class="bad">Some of it takes effect only after a restart.</p>}
-      {plan.hints.map((hint) => <pre key={hint}>{hint}</pre>)}
-    </div>
+    <Confirm deed={reload(file, needsConfirmation)} onClose={onClose}>
+      <label class="check">
+        <input type="checkbox" checked={needsConfirmation} onInput={(event) => setNeeded(event.currentTarget.checked)} />
+        Undo it unless I confirm it
+      </label>
+    </Confirm>
+  );
+}
+
+/** On every page, for as long as the configuration waits for a confirmation. */
+export function Unconfirmed({ left }: { left: number | null }) {
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <>
+      {left !== null && (
+        <aside class="unconfirmed" aria-label="Unconfirmed configuration">
+          This configuration is undone in {span(left)}. <button onClick={() => setOpen(true)}>Keep it …</button>
+        </aside>
+      )}
+      {isOpen && <Confirm deed={confirm} onClose={() => setOpen(false)} />}
+    </>
+  );
+}
+
+function Revisions({ onChosen }: { onChosen: (deed: Deed) => void }) {
+  const { data } = usePolled<Revision[]>("revisions");
+  if (!data?.length) return null;
+  return (
+    <section class="card" aria-labelledby="revisions">
+      <h2 id="revisions">Earlier configurations</h2>
+      <ol class="refused revisions">
+        {data.map(({ steps, until, changes }) => (
+          <li key={steps}>
+            <button onClick={() => onChosen(rollback(steps))}>{count(steps, "step")} back …</button>
+            <div>In use until {moment(until)}, before:{changes.map((line) => <small>{line}</small>)}</div>
+          </li>
+        ))}
+      </ol>
+    </section>
   );
 }
 

@@ -8,7 +8,7 @@ import { type Column, Table } from "../parts/table";
 import type { Connection } from "../types";
 
 export function ConnectionsPage() {
-  const { data, refresh } = usePolled<Connection[]>("connections?limit=10000", 2000);
+  const { data, total, refresh } = usePolled<Connection[]>("connections?limit=10000", 2000);
   const [chosen, setChosen] = useState<Connection>();
   const [wanted, setWanted] = useState("");
   const shown = (data ?? []).filter(({ client, listener, target }) => `${client} ${listener} ${target}`.includes(wanted.trim()));
@@ -29,7 +29,7 @@ export function ConnectionsPage() {
   return (
     <>
       <header class="title">
-        <div><h1>Connections</h1><p>{data ? `${data.length.toLocaleString("en")} open` : "Loading …"}</p></div>
+        <div><h1>Connections</h1><p>{data ? `${total.toLocaleString("en")} open${total > data.length ? "; these are the oldest" : ""}` : "Loading …"}</p></div>
         <input type="search" aria-label="Only connections with" placeholder="client, listener or target" value={wanted}
           onInput={(event) => setWanted(event.currentTarget.value)} />
       </header>

@@ -1,5 +1,5 @@
 // One pool: its traffic and its targets, which can be changed here.
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { segment } from "../api";
 import { add } from "../deeds";
 import { latency, percent, short } from "../format";
@@ -7,9 +7,9 @@ import { usePolled } from "../live";
 import { Charts } from "../parts/charts";
 import { Confirm } from "../parts/confirm";
 import { Reason, StateMark } from "../parts/reason";
-import { type Column, Table } from "../parts/table";
+import { type Column, type Order, Table } from "../parts/table";
 import type { Change, Overview, Target } from "../types";
-import { byUrgency } from "../words";
+import { SlowRequests } from "./slow";
 import { TargetDialog } from "./target";
 
 interface Props {
@@ -20,15 +20,13 @@ interface Props {
 
 export function PoolPage({ name, overview, events }: Props) {
   const pool = overview.pools.find((known) => known.name === name);
-  const targets = usePolled<Target[]>(pool ? `pools/${segment(name)}/targets` : null);
-  const [opened, setOpened] = useState<number>();
+  const [opened, setOpened] = useState<Target>();
   const [isAdding, setAdding] = useState(false);
   const [wanted, setWanted] = useState("");
   const own = useMemo(() => events.filter((event) => event.pool === name), [events, name]);
-  const all = useMemo(() => [...(targets.data ?? [])].sort(byUrgency), [targets.data]);
-  const shown = all.filter(({ address, state, reason }) => `${address} ${state} ${reason}`.includes(wanted.trim()));
+  const targets = useTargets(pool ? name : null, wanted.trim());
   if (!pool) return <p class="nothing">There is no pool {name}. <a href="#/">Back to the overview</a></p>;
-  const target = all.find((known) => known.id === opened);
+  const target = targets.rows?.find((known) => known.id === opened?.id) ?? opened;
   const done = () => {
     setOpened(undefined);
     setAdding(false);
@@ -49,21 +47,48 @@ export function PoolPage({ name, overview, events }: Props) {
       <section class="card" aria-labelledby="targets">
         <header>
           <h2 id="targets">Targets</h2>
-          {all.length > 10 && (
+          {(pool.targets > 10 || wanted) && (
             <input type="search" aria-label="Only targets with" placeholder="address, state or reason" value={wanted}
               onInput={(event) => setWanted(event.currentTarget.value)} />
           )}
         </header>
-        <Table label="All targets" rows={shown} columns={columns(setOpened)} id={({ id }) => id}
-          nothing={targets.data ? "No targets." : "Loading …"} />
+        <Table label="All targets" rows={targets.rows ?? []} part={targets} columns={columns(setOpened)} id={({ id }) => id}
+          nothing={targets.rows ? "No targets." : "Loading …"} />
       </section>
-      {target && <TargetDialog target={target} others={all} hasFile={overview.status.config_file !== null} onClose={done} />}
+      <SlowRequests pool={name} />
+      {target && <TargetDialog target={target} hasFile={overview.status.config_file !== null} onClose={done} />}
       {isAdding && <AddDialog pool={name} hasFile={overview.status.config_file !== null} onClose={done} />}
     </>
   );
 }
 
-function columns(open: (id: number) => void): Column<Target>[] {
+/** Two of them are asked for, so that the rows in view are always among them. */
+const BLOCK = 50;
+
+/** What the API calls the order of each column with figures. It begins with the largest. */
+const FIGURES: Record<string, string> = {
+  "Weight": "weight", "Requests/s": "requests", "Failed": "errors", "Median": "p50", "p99": "p99", "In progress": "in-flight",
+};
+
+/** The targets around those in view. The last ones stay until others have arrived. */
+function useTargets(pool: string | null, search: string) {
+  const [offset, setOffset] = useState(0);
+  const [order, setOrder] = useState<Order>();
+  const figure = order && FIGURES[order.name];
+  const sort = figure ?? (order?.name === "Target" ? "address" : "state");
+  const reverse = order !== undefined && order.isDown !== Boolean(figure);
+  const query = `search=${encodeURIComponent(search)}&sort=${sort}&reverse=${reverse}&offset=${offset}&limit=${2 * BLOCK}`;
+  const { data, total, refresh } = usePolled<Target[]>(pool && `pools/${segment(pool)}/targets?${query}`);
+  const last = useRef({ rows: data, offset, total });
+  if (data) last.current = { rows: data, offset, total };
+  const onView = (first: number, wanted: Order | undefined) => {
+    setOffset(first - (first % BLOCK));
+    setOrder(wanted);
+  };
+  return { ...last.current, onView, refresh };
+}
+
+function columns(open: (target: Target) => void): Column<Target>[] {
   return [
     {
       name: "Target",
@@ -91,7 +116,7 @@ function columns(open: (id: number) => void): Column<Target>[] {
     { name: "In progress", key: ({ in_flight }) => in_flight, cell: ({ in_flight }) => short(in_flight), isNumber: true, isExtra: true },
     {
       name: "Change",
-      cell: ({ id, address }) => <button aria-label={`Change ${address}`} onClick={() => open(id)}>Change</button>,
+      cell: (target) => <button aria-label={`Change ${target.address}`} onClick={() => open(target)}>Change</button>,
     },
   ];
 }

@@ -1,6 +1,8 @@
 // What can be done with a target.
 import { useState } from "preact/hooks";
+import { segment } from "../api";
 import { closeAll, type Deed, disable, drain, enable, remove, weigh } from "../deeds";
+import { usePolled } from "../live";
 import { Confirm } from "../parts/confirm";
 import { Reason, StateMark } from "../parts/reason";
 import type { Target } from "../types";
@@ -19,17 +21,17 @@ const WORDS: Record<Choice, string> = {
 
 interface Props {
   target: Target;
-  others: Target[];
   hasFile: boolean;
   onClose: () => void;
 }
 
-export function TargetDialog({ target, others, hasFile, onClose }: Props) {
+export function TargetDialog({ target, hasFile, onClose }: Props) {
   const isOff = target.state === "draining" || target.state === "disabled";
   const choices: Choice[] = [isOff ? "enable" : "drain", ...(target.state === "disabled" ? [] : ["disable" as const]), "weight", "close", "remove"];
   const [choice, setChoice] = useState<Choice>(choices[0]!);
   const [weight, setWeight] = useState(target.weight);
   const [save, setSave] = useState(false);
+  const others = usePolled<Target[]>(choice === "weight" ? `pools/${segment(target.pool)}/targets` : null, 60_000).data;
   const deeds: Record<Choice, () => Deed> = {
     enable: () => enable(target),
     drain: () => drain(target),

@@ -1,6 +1,6 @@
 // The way of the traffic as nodes and links: clients → listeners → routes → pools → targets.
 import { count, latency, short } from "../../format";
-import type { Overview, Pool, State, Target } from "../../types";
+import type { Listener, Overview, Pool, State, Target } from "../../types";
 import { byUrgency, tone, type Tone } from "../../words";
 
 export interface Node {
@@ -87,29 +87,41 @@ function ways(overview: Overview, hasRoutes: boolean): Side {
   for (const listener of overview.listeners.slice(0, MAX_ROWS)) {
     const id = `listener ${listener.name}`;
     const rate = listener.recent.requests;
-    const own = overview.routes.filter((route) => route.listener === listener.name);
-    const steps = own.map((route) => ({ title: plain(route.when), detail: route.action, pools: route.pools }));
-    if (listener.pool) {
-      const detail = `pool ${listener.pool}`;
-      steps.push({ title: own.length ? "everything else" : "everything", detail, pools: [listener.pool] });
-    }
+    const steps = routeSteps(overview, listener, Math.max(2, Math.floor(MAX_ROWS / overview.listeners.length)));
     const height = hasRoutes ? Math.max(1, steps.length) : 1;
     const detail = `${perSecond(rate)} · ${listener.bound[0] ?? listener.protocol}`;
-    side.nodes.push({ id, column: 1, title: listener.name, detail, tone: "good", row: side.rows + (height - 1) / 2 });
+    const href = `#/listeners/${encodeURIComponent(listener.name)}`;
+    const tone = listener.recent.errors ? "warn" : "good";
+    side.nodes.push({ id, column: 1, title: listener.name, detail, tone, href, row: side.rows + (height - 1) / 2 });
     side.links.push({ from: "clients", to: id, rate, tone: "good" });
     steps.forEach((step, index) => {
       const from = hasRoutes ? `${id} ${index}` : id;
-      // Routes have no figures of their own, so only a listener's single way is known exactly.
-      const known = own.length && rate ? null : rate;
       if (hasRoutes) {
         side.nodes.push({ id: from, column: 2, title: step.title, detail: step.detail, tone: "idle", row: side.rows + index });
-        side.links.push({ from: id, to: from, rate: known, tone: "good" });
+        side.links.push({ from: id, to: from, rate: step.rate, tone: "good" });
       }
+      // How much goes to which of several pools is not known.
+      const known = step.pools.length > 1 && step.rate ? null : step.rate;
       step.pools.forEach((pool) => side.links.push({ from, to: `pool ${pool}`, rate: known, tone: "good" }));
     });
     side.rows += height;
   }
   return side;
+}
+
+/** The first routes of a listener, and one step for all the other traffic. */
+function routeSteps(overview: Overview, listener: Listener, room: number) {
+  const own = overview.routes.filter((route) => route.listener === listener.name);
+  const all = listener.recent.requests;
+  const steps = own.slice(0, room - 1).map(({ when, action, pools, recent }) => (
+    { title: plain(when), detail: action, pools, rate: recent?.requests ?? (all ? null : 0) }
+  ));
+  const isKnown = steps.every(({ rate }) => rate !== null);
+  const rate = isKnown ? Math.max(0, steps.reduce((left, step) => left - step.rate!, all)) : null;
+  const more = listener.routes - steps.length;
+  const pools = [...new Set([...own.slice(room - 1).flatMap(({ pools }) => pools), ...(listener.pool ? [listener.pool] : [])])];
+  const detail = more ? count(more, "more route") : `pool ${listener.pool}`;
+  return more || listener.pool ? [...steps, { title: own.length ? "everything else" : "everything", detail, pools, rate }] : steps;
 }
 
 /** Conditions without the signs of TOML. */

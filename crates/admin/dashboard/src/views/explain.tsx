@@ -1,0 +1,92 @@
+// What would become of a request, and why. Nothing is sent to a target.
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import { type Refused, send } from "../api";
+import type { Deed } from "../deeds";
+import { Elsewhere, Problem } from "../parts/confirm";
+import { Reason, StateMark } from "../parts/reason";
+import type { Explanation, Overview } from "../types";
+
+type Question = Pick<Deed, "call" | "line">;
+
+function question(form: FormData): Question {
+  const field = (name: string) => String(form.get(name)).trim();
+  const [written, listener, from] = [field("request"), field("listener"), field("from")];
+  const request = written.includes(" ") ? written : `GET ${written}`;
+  const headers = field("headers").split("\n").map((line) => line.trim()).filter(Boolean);
+  const body = { request, ...(headers.length && { headers }), ...(from && { from }), ...(listener && { listener }) };
+  const options = [...headers.map((line) => ["-H", line]), ["--from", from], ["--listener", listener]].filter(([, value]) => value);
+  return { call: { method: "POST", path: "explain", body }, line: ["explain", "--live", ...request.split(/\s+/), ...options.flat()] };
+}
+
+export function ExplainPage({ overview }: { overview: Overview }) {
+  const [{ asked, answer, error }, setResult] = useState<{ asked?: Question; answer?: Explanation; error?: Refused }>({});
+  const ask = async (event: Event) => {
+    event.preventDefault();
+    const asked = question(new FormData(event.currentTarget as HTMLFormElement));
+    try {
+      setResult({ asked, answer: await (await send(asked.call)).json() });
+    } catch (refused) {
+      setResult({ error: refused as Refused });
+    }
+  };
+  return (
+    <>
+      <header class="title"><div><h1>Explain</h1><p>What would become of a request now. Nothing is sent or counted.</p></div></header>
+      <div class="pair">
+        <form class="card stack" onSubmit={ask}>
+          <label>Request <input name="request" required placeholder="GET https://example.com/shop, tcp :3306, udp :53" /></label>
+          <label>Headers, one a line <textarea name="headers" rows={3} spellcheck={false} placeholder="x-canary: 1" /></label>
+          <label>Address of the client <input name="from" placeholder="127.0.0.1" /></label>
+          <label>Listener
+            <select name="listener">
+              <option value="">the one with its port</option>
+              {overview.listeners.map(({ name }) => <option key={name}>{name}</option>)}
+            </select>
+          </label>
+          {error && <Problem error={error} />}
+          <footer><button class="main">Explain</button></footer>
+        </form>
+        <div role="status">{asked && answer && <Answer of={answer} asked={asked} />}</div>
+      </div>
+    </>
+  );
+}
+
+function Answer({ of, asked }: { of: Explanation; asked: Question }) {
+  const { route, pool } = of;
+  const rows: [string, ComponentChildren[]][] = [
+    ["Listener", [of.listener]],
+    ["Route", [
+      route && (route.name === route.when ? route.name : `${route.name}: ${route.when}`),
+      ...of.routes_before.map(({ name, unmet }) => `not ${name}: it takes ${unmet}`),
+      of.more_routes_before > 0 && `nor ${of.more_routes_before} others`,
+    ]],
+    ["Required", of.requirements.map(({ key, is_met, state }) => (
+      <span class={is_met ? "" : "bad"}>{key}, {is_met ? "met" : "not met"}: {state}</span>
+    ))],
+    ["Request", [...of.request_changes, of.mirror]],
+    ["Answer", [...of.answer_headers, of.compress]],
+    ["Pool", pool ? [
+      `${pool.name}, ${pool.algorithm}`,
+      ...pool.targets.map(({ address, state, reason }) => (
+        <>{address} <StateMark state={state} /> <Reason name={reason} /> {address === pool.chosen && <b>← {pool.why}</b>}</>
+      )),
+      pool.more_targets > 0 && `and ${pool.more_targets} more`,
+      !pool.chosen && pool.why,
+    ] : []],
+    ["Limits", of.limits.map(({ key, value }) => `${key} ${value}`)],
+    ["Assumed", of.assumed],
+  ];
+  return (
+    <section class="card stack">
+      <h2 class={of.reason ? "bad" : ""}>{of.reason ? `Refused (${[of.status, of.reason].filter(Boolean).join(" ")}): ` : ""}{of.summary}</h2>
+      <dl class="steps">
+        {rows.filter(([, lines]) => lines.some(Boolean)).map(([name, lines]) => (
+          <div key={name}><dt>{name}</dt>{lines.filter(Boolean).map((line) => <dd>{line}</dd>)}</div>
+        ))}
+      </dl>
+      <Elsewhere deed={asked} />
+    </section>
+  );
+}

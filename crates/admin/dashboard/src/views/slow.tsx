@@ -1,0 +1,60 @@
+// "Why was it slow?": what the flight recorder has kept.
+import { segment } from "../api";
+import { latency, moment } from "../format";
+import { usePolled } from "../live";
+import { Reason } from "../parts/reason";
+import type { RecordedRequest } from "../types";
+
+const PHASES = [
+  ["queue_us", "queue"], ["retries_us", "retries"], ["connect_us", "connect"], ["first_byte_us", "first byte"], ["body_us", "body"],
+] as const;
+
+export function SlowPage() {
+  return (
+    <>
+      <header class="title"><div><h1>Slow requests</h1><p>Where their time went, and what was tried.</p></div></header>
+      <SlowRequests />
+    </>
+  );
+}
+
+export function SlowRequests({ pool }: { pool?: string }) {
+  const { data } = usePolled<Record<"slowest" | "failed", RecordedRequest[]>>(pool ? `slow?pool=${segment(pool)}` : "slow", 2000);
+  return (
+    <div class="pair">
+      <List title="The slowest of the last minutes" requests={data?.slowest} />
+      <List title="The last that failed" requests={data?.failed} />
+    </div>
+  );
+}
+
+function List({ title, requests }: { title: string; requests?: RecordedRequest[] }) {
+  return (
+    <section class="card" aria-label={title}>
+      <h2>{title}</h2>
+      {!requests?.length && <p class="nothing">{requests ? "None." : "Loading …"}</p>}
+      <ol class="refused recorded">{requests?.map((one) => <Request key={`${one.time} ${one.client} ${one.total_us}`} one={one} />)}</ol>
+    </section>
+  );
+}
+
+function Request({ one }: { one: RecordedRequest }) {
+  const phases = PHASES.filter(([key]) => one.phases[key] > 0);
+  return (
+    <li>
+      <b>{latency(one.total_us)}</b>
+      <div>
+        <span>{one.request ?? "A client"} → {one.target ?? "no target"} in {one.pool}{one.status && `: ${one.status}`}</span>
+        <div class="phases" aria-hidden="true">
+          {phases.map(([key]) => <i key={key} class={key} style={{ flexGrow: one.phases[key] }} />)}
+        </div>
+        <small>{phases.map(([key, name]) => <span key={key}><i class={key} />{name} {latency(one.phases[key])} </span>)}</small>
+        {one.failed_tries.map(({ target, reason, after_us }) => (
+          <small>Tried {target ?? "a target"}, until {latency(after_us)}: <Reason name={reason} /></small>
+        ))}
+        {one.reason !== "finished" && one.reason !== one.failed_tries.at(-1)?.reason && <Reason name={one.reason} />}
+        <small>{moment(one.time)} from {one.client} on {one.listener}</small>
+      </div>
+    </li>
+  );
+}
