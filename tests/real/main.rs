@@ -34,6 +34,7 @@ mod tls;
 mod tls_examples;
 mod tls_targets;
 mod tokens;
+mod top;
 mod vrrp;
 mod websocket;
 mod wrk;

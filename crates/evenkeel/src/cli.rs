@@ -130,6 +130,9 @@ pub(crate) enum Verb {
     /// Show the state of the running process
     #[command(after_help = examples::STATUS)]
     Status(Status),
+    /// Watch the running process in the terminal, and act on what you see
+    #[command(after_help = examples::TOP)]
+    Top,
     /// Change the targets of a pool at run time
     #[command(subcommand, after_help = examples::TARGET, subcommand_value_name = "CHANGE", subcommand_help_heading = "Changes")]
     Target(Target),
@@ -159,6 +162,7 @@ const API_VERBS: &[&str] = &[
     "rollback",
     "upgrade",
     "status",
+    "top",
     "target",
     "route",
     "connection",
@@ -177,6 +181,7 @@ impl Verb {
                 | Self::Rollback(_)
                 | Self::Upgrade
                 | Self::Status(_)
+                | Self::Top
                 | Self::Target(_)
                 | Self::Route(_)
                 | Self::Connection(_)

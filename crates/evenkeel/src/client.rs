@@ -258,6 +258,11 @@ pub(crate) struct Change<'p> {
 }
 
 impl<'p> Change<'p> {
+    /// Any request.
+    pub(crate) fn new(method: Method, path: &'p str, body: Option<String>) -> Self {
+        Self { method, path, body }
+    }
+
     /// A POST without a body.
     pub(crate) fn post(path: &'p str) -> Self {
         Self { method: Method::POST, path, body: None }

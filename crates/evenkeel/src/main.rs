@@ -68,6 +68,7 @@ fn run(cli: Cli) -> Result<Exit, Failure> {
         Verb::Rollback(asked) => verbs::rollback::run(&global, &asked),
         Verb::Upgrade => verbs::upgrade::run(&global),
         Verb::Status(status) => verbs::status::run(&global, &status),
+        Verb::Top => verbs::top::run(&global),
         Verb::Target(target) => verbs::target::run(&global, &target),
         Verb::Route(route) => verbs::route::run(&global, &route),
         Verb::Connection(connection) => verbs::connection::run(&global, &connection),

@@ -16,7 +16,8 @@ pub(crate) fn page(slow: &Slow) -> String {
     format!("Slowest:\n{}\nFailed, the newest first:\n{}", list(&slow.slowest), list(&slow.failed))
 }
 
-fn lines(one: &RecordedRequest) -> Vec<String> {
+/// What happened in one line, and then the details.
+pub(crate) fn lines(one: &RecordedRequest) -> Vec<String> {
     let status = one.status.map(|status| format!("{status} ")).unwrap_or_default();
     let (total, request) = (latency(one.total_us, 1), one.request.as_deref().unwrap_or("a client"));
     let target = one.target.as_deref().unwrap_or("no target");

@@ -16,5 +16,6 @@ pub(crate) mod rollback;
 pub(crate) mod route;
 pub(crate) mod status;
 pub(crate) mod target;
+pub(crate) mod top;
 pub(crate) mod upgrade;
 pub(crate) mod vrrp;

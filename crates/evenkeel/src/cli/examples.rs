@@ -125,6 +125,13 @@ Examples:
 
 Values of --status: up, draining, disabled, unresolved, down, ejected, open, half-open; healthy, unhealthy.";
 
+pub(super) const TOP: &str = "\
+Examples:
+  evenkeel top
+  ssh -t HOST evenkeel top
+
+Press ? for the keys, and q to quit. Nothing is changed without a confirmation.";
+
 pub(super) const TARGET: &str = "\
 Examples:
   evenkeel target add app 10.0.0.7:8080 --weight 3
