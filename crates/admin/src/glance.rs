@@ -10,14 +10,12 @@ use evenkeel_state::{Snapshot, Standing, uptime};
 
 use crate::app::App;
 use crate::clock::rfc3339;
-use crate::history::Subject;
+use crate::history::{History, MAX_ROUTES, Subject};
 use crate::process::resident_bytes;
 use crate::view::{self, ordered};
 
 /// The most targets in an overview: more than anybody can watch.
 const MAX_TARGETS: usize = 200;
-/// The most routes of a listener, likewise.
-const MAX_ROUTES: usize = 200;
 
 impl App {
     /// The overview as JSON. A new one is computed only after a second, or after a change.
@@ -56,7 +54,7 @@ impl App {
             status: self.status(snapshot),
             recent: self.history.recent(&Subject::All),
             listeners: self.listeners(snapshot),
-            routes: routes(snapshot),
+            routes: routes(snapshot, &self.history),
             pools: ordered(snapshot).map(|pool| view::pool(pool, &self.history)).collect(),
             states,
             targets,
@@ -108,7 +106,7 @@ impl App {
     }
 }
 
-fn routes(snapshot: &Snapshot) -> Vec<ListenerRoute> {
+fn routes(snapshot: &Snapshot, history: &History) -> Vec<ListenerRoute> {
     let listeners = snapshot.config.listeners.iter();
     let all = listeners
         .flat_map(|listener| listener.routes().iter().take(MAX_ROUTES).map(move |route| (listener, route)));
@@ -118,6 +116,7 @@ fn routes(snapshot: &Snapshot) -> Vec<ListenerRoute> {
         ListenerRoute {
             listener: listener.name.to_string(),
             route: route.label.to_string(),
+            recent: history.of_route(&listener.name, &route.label),
             when,
             action,
             pools,
@@ -127,6 +126,8 @@ fn routes(snapshot: &Snapshot) -> Vec<ListenerRoute> {
     let names = snapshot.config.listeners.iter().flat_map(|listener| {
         listener.dns().into_iter().flat_map(|dns| &dns.names).map(|one| ListenerRoute {
             listener: listener.name.to_string(),
+            route: one.name.clone(),
+            recent: None,
             when: one.name.clone(),
             action: format!("pool {}", one.pool),
             pools: vec![one.pool.to_string()],

@@ -20,6 +20,8 @@ pub(crate) const SECONDS: usize = 900;
 const MAX_SERIES: usize = 128;
 /// The most targets whose traffic is known, each of which takes a quarter of a KiB.
 const MAX_TARGETS: usize = 10_000;
+/// The most routes of a listener whose traffic is known and shown, likewise.
+pub(crate) const MAX_ROUTES: usize = 200;
 
 /// Whose traffic.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -41,6 +43,7 @@ struct Seconds {
     ended: Option<SystemTime>,
     series: HashMap<Subject, Series>,
     targets: HashMap<TargetId, Last>,
+    routes: HashMap<(ListenerName, String), Last>,
 }
 
 #[derive(Debug)]
@@ -84,6 +87,11 @@ impl History {
         self.lock().targets.get(&id).map(|last| last.traffic).unwrap_or_default()
     }
 
+    /// The newest second of a route, if it is counted.
+    pub(crate) fn of_route(&self, listener: &ListenerName, label: &str) -> Option<Traffic> {
+        self.lock().routes.get(&(listener.clone(), label.to_owned())).map(|last| last.traffic)
+    }
+
     /// The number of the newest second.
     pub(crate) fn newest(&self) -> u64 {
         self.lock().newest
@@ -118,11 +126,16 @@ impl Seconds {
             let sample = Sample::of_listener(view);
             all.add(&sample);
             self.add(Subject::Listener(view.config.name.clone()), sample, elapsed, passed);
+            for (label, totals) in view.figures.iter().flat_map(|figures| figures.totals()).take(MAX_ROUTES) {
+                let sample = Sample::of_totals(&totals);
+                let last = self.routes.entry((view.config.name.clone(), label.to_owned()));
+                last.or_insert_with(|| Last::new(&sample)).advance(sample, self.newest, elapsed);
+            }
         }
         for pool in snapshot.pools.values() {
             let mut sum = Sample::default();
             for target in &pool.targets {
-                let sample = Sample::of_target(target);
+                let sample = Sample::of_totals(&target.live.totals());
                 sum.add(&sample);
                 self.add_target(target.id, sample, elapsed);
             }
@@ -132,6 +145,7 @@ impl Seconds {
         self.add(Subject::All, all, elapsed, passed);
         let newest = self.newest;
         self.series.retain(|_, series| series.last.number == newest);
+        self.routes.retain(|_, last| last.number == newest);
         self.targets.retain(|_, last| last.number == newest);
     }
 

@@ -41,4 +41,8 @@ pub struct ListenerRoute {
     pub action: String,
     /// The pools that it may send requests to.
     pub pools: Vec<String>,
+    /// Its requests, 5xx answers and latencies of the last second; omitted if it has no figures of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub recent: Option<Traffic>,
 }

@@ -156,7 +156,7 @@ async function lookAtRequests({ page, web, see, open, press, agree }) {
   await open("Listeners");
   await checkAccess(page, "listeners");
   await page.getByRole("link", { name: "web" }).click();
-  await see("/shop/**");
+  await page.getByRole("row", { name: /^shop .* pool app [1-9]/ }).waitFor();
 
   await open("Slow requests");
   for (const path of ["search?delay=300ms", "checkout?status=500"]) await (await fetch(`http://${web}/${path}`)).text();

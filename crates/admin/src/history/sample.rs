@@ -5,7 +5,7 @@ use std::time::Duration;
 use evenkeel_api::Traffic;
 use evenkeel_base::Reason;
 use evenkeel_config::Protocol;
-use evenkeel_state::{BUCKET_LIMITS_US, Ends, ListenerCell, ListenerView, Target};
+use evenkeel_state::{BUCKET_LIMITS_US, Ends, ListenerCell, ListenerView, Totals};
 
 use crate::quantile::quantile_us;
 
@@ -24,8 +24,8 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub(super) fn of_target(target: &Target) -> Self {
-        let totals = target.live.totals();
+    /// Of a target or a route.
+    pub(super) fn of_totals(totals: &Totals) -> Self {
         Self {
             requests: totals.started,
             errors: totals.failures + totals.answers[4] + totals.failed_calls,

@@ -144,12 +144,14 @@ fn listeners(overview: &Overview) -> List {
 
 fn routes(overview: &Overview) -> List {
     let rows = overview.routes.iter().map(|route| {
-        let cells = [text(&route.listener), text(&route.route), text(&route.action)];
+        let unknown = || [(); 4].map(|()| figure(0, |_| "-".to_owned()));
+        let [requests, errors, _, p99] = route.recent.as_ref().map_or_else(unknown, traffic);
+        let cells = [text(&route.listener), text(&route.route), text(&route.action), requests, errors, p99];
         let details = vec![format!("{} → {}", route.when, route.action)];
         let pool = route.pools.first().cloned().map(Subject::Pool).unwrap_or_default();
         Row::new(format!("{} {}", route.listener, route.route), cells, details).about(pool)
     });
-    let list = List::new(&["LISTENER", "ROUTE", "ACTION"], rows);
+    let list = List::new(&["LISTENER", "ROUTE", "ACTION", "REQ/S", "FAIL/S", "P99"], rows);
     part_of(overview.listeners.iter().map(|listener| listener.routes).sum(), list)
 }
 

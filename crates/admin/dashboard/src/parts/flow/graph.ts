@@ -118,7 +118,7 @@ function routeSteps(overview: Overview, listener: Listener, room: number) {
   ));
   const isKnown = steps.every(({ rate }) => rate !== null);
   const rate = isKnown ? Math.max(0, steps.reduce((left, step) => left - step.rate!, all)) : null;
-  const more = listener.routes - steps.length;
+  const more = Math.max(listener.routes, own.length) - steps.length;
   const pools = [...new Set([...own.slice(room - 1).flatMap(({ pools }) => pools), ...(listener.pool ? [listener.pool] : [])])];
   const detail = more ? count(more, "more route") : `pool ${listener.pool}`;
   return more || listener.pool ? [...steps, { title: own.length ? "everything else" : "everything", detail, pools, rate }] : steps;
