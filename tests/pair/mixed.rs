@@ -47,20 +47,24 @@ fn f22_upgrades_under_mixed_connections_fail_nobody() {
         Load::start(proxy.listener_addr(name), LoadPlan { keep_alive, ..plan.clone() })
     });
 
-    let (rounds, is_over) =
+    let (exchanges, is_over) =
         (std::sync::Arc::new(AtomicU64::new(0)), std::sync::Arc::new(AtomicBool::new(false)));
-    let (counted, ends) = (rounds.clone(), is_over.clone());
+    let (counted, ends) = (exchanges.clone(), is_over.clone());
     let talking = std::thread::spawn(move || {
-        while !ends.load(Relaxed) {
-            clients.iter_mut().for_each(|exchange| exchange());
-            counted.fetch_add(1, Relaxed);
+        let mut is_last = false;
+        while !is_last {
+            is_last = ends.load(Relaxed);
+            for exchange in &mut clients {
+                exchange();
+                counted.fetch_add(1, Relaxed);
+            }
         }
     });
     let (mut processes, mut kilobytes) = (Vec::new(), Vec::<u64>::new());
     while processes.len() < upgrades && !talking.is_finished() {
-        let (next, round) = (upgrade(&proxy), rounds.load(Relaxed));
-        wait_until("everybody to be served", LONG, || {
-            rounds.load(Relaxed) > round + 1 || talking.is_finished()
+        let (next, before) = (upgrade(&proxy), exchanges.load(Relaxed));
+        wait_until("clients to be served", LONG, || {
+            exchanges.load(Relaxed) > before + 400 || talking.is_finished()
         });
         loads.iter().for_each(|load| load.wait_answers(20));
         kilobytes.push(status(next.pid, "RssAnon").trim_end_matches(" kB").parse().unwrap());
@@ -71,7 +75,7 @@ fn f22_upgrades_under_mixed_connections_fail_nobody() {
     for load in loads {
         judge(&load.stop(), &[origin.journal()]).assert_all_answered("upgrades");
     }
-    println!("{rounds:?} rounds; memory of each process in kB: {kilobytes:?}");
+    println!("{exchanges:?} exchanges; memory of each process in kB: {kilobytes:?}");
     assert!(kilobytes[upgrades - 1] < 2 * kilobytes[0], "{kilobytes:?}");
     assert_eq!(proxy.wait_exit(LONG).code(), Some(0));
     wait_until("one process to be left", LONG, || {
@@ -159,9 +163,13 @@ fn http2(at: SocketAddr) -> Live {
         let mut is_answered = false;
         while !is_answered {
             let ((mut stream, id), mut last) = (open.take().unwrap_or_else(connect), u32::MAX);
-            // If it is closed, a GOAWAY must be there to be read.
-            let _ = stream.write_all(&frame(HEADERS, 5, id, ASKED));
-            while !is_answered && id <= last {
+            let mut is_asked = false;
+            while !is_answered && id <= last && (is_asked || last == u32::MAX) {
+                // What has come meanwhile is read first: no request may follow a GOAWAY.
+                if !is_asked && is_quiet(&stream) {
+                    stream.write_all(&frame(HEADERS, 5, id, ASKED)).unwrap();
+                    is_asked = true;
+                }
                 let mut head = [0; 9];
                 stream.read_exact(&mut head).unwrap();
                 let mut body = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
@@ -177,4 +185,11 @@ fn http2(at: SocketAddr) -> Live {
             open = (last == u32::MAX).then_some((stream, id + 2));
         }
     })
+}
+
+fn is_quiet(stream: &TcpStream) -> bool {
+    stream.set_nonblocking(true).unwrap();
+    let peeked = stream.peek(&mut [0]);
+    stream.set_nonblocking(false).unwrap();
+    peeked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
 }
