@@ -34,9 +34,6 @@ pub struct Limits {
     pub received_bytes: usize,
     /// Bytes that have been written but not [flushed](crate::Mux::flush), of all streams. Above it, writers wait.
     pub queued_bytes: usize,
-    /// Acknowledge what was read at the latest after this time, and the end of each stream, too. [Resumable](crate::Resume)
-    /// streams need it on both sides; otherwise the peer only learns what it needs in order to go on.
-    pub acknowledge_after: Option<Duration>,
     /// After so much silence, the peer is asked whether it is still there. Vary it a little from tunnel to tunnel.
     pub ping_after: Duration,
     /// How long the peer may stay silent after a ping.
@@ -64,7 +61,6 @@ impl Default for Limits {
             accepted: 0,
             received_bytes: 8 * 1024 * 1024,
             queued_bytes: 256 * 1024,
-            acknowledge_after: None,
             ping_after: Duration::from_secs(15),
             ping_timeout: Duration::from_secs(10),
         }

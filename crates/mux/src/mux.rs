@@ -89,8 +89,6 @@ pub struct Mux {
     /// Streams whose writers wait for room in the tunnel.
     crowd: VecDeque<u32>,
     spares: Spares,
-    /// Streams whose readers have taken something, and when it is acknowledged at the latest.
-    debts: VecDeque<(Duration, u32)>,
 
     events: VecDeque<u32>,
     /// The peer wants no new streams.
@@ -119,7 +117,6 @@ impl Mux {
             queued_bytes: 0,
             crowd: VecDeque::new(),
             spares: Spares::default(),
-            debts: VecDeque::new(),
             events: VecDeque::new(),
             is_retired: false,
             fault: None,
@@ -197,7 +194,6 @@ impl Mux {
             return Ok(0);
         }
         stream.credit -= taken as u32;
-        stream.written += taken as u64;
         self.queued_bytes += taken;
         self.spares.append(&mut stream.unsent, &bytes[..taken]);
         self.give_turn(id.0);
@@ -213,15 +209,7 @@ impl Mux {
         let is_new = stream.touch();
         if stream.received.is_empty() {
             return match (stream.theirs, self.fault.is_some()) {
-                (End::Finishing | End::Finished, _) => {
-                    if self.limits.acknowledge_after.is_some()
-                        && self.fault.is_none()
-                        && let Some(length) = stream.acknowledge_end()
-                    {
-                        Frame { kind: Kind::Window, flags: 0, stream: id.0, length }.write(&mut self.control);
-                    }
-                    Ok(Read::End)
-                }
+                (End::Finishing | End::Finished, _) => Ok(Read::End),
                 (End::Reset, _) => Err(Reason::StreamReset),
                 (End::None, true) => Err(Reason::TunnelLost),
                 (End::None, false) => {
@@ -249,10 +237,6 @@ impl Mux {
         let most = self.limits.window(self.received_bytes);
         if let Some(length) = stream.owe(taken, most) {
             Frame { kind: Kind::Window, flags: 0, stream: id.0, length }.write(&mut self.control);
-        } else if let Some(after) = self.limits.acknowledge_after
-            && !std::mem::replace(&mut stream.is_in_debt, true)
-        {
-            self.debts.push_back((self.pulse.now + after, id.0));
         }
         if is_new {
             self.give_turn(id.0);
@@ -307,19 +291,6 @@ impl Mux {
         })
     }
 
-    /// How much of what was written the peer's reader has taken, as far as it has acknowledged that. The end counts as one byte.
-    /// Exact if both sides [acknowledge](Limits::acknowledge_after).
-    pub fn consumed(&self, id: StreamId) -> u64 {
-        self.streams.get(&id.0).map_or(0, Stream::consumed)
-    }
-
-    /// Asks for an [`Event`] for the writer once the peer has acknowledged more.
-    pub fn await_acknowledgement(&mut self, id: StreamId) {
-        if let Some(stream) = self.streams.get_mut(&id.0) {
-            stream.acknowledgement_waits = true;
-        }
-    }
-
     /// Whether a stream that waits for its next use cannot have one: it has ended, or something unexpected has arrived.
     pub fn is_stale(&self, id: StreamId) -> bool {
         let is_quiet = |stream: &Stream| {
@@ -367,7 +338,7 @@ impl Mux {
     }
 
     /// Lets time pass: sends a ping when the peer has been silent for long. Returns when to call this again, on the clock of
-    /// `now`; reading may make that [sooner](Limits::acknowledge_after).
+    /// `now`.
     ///
     /// # Errors
     /// If the tunnel has broken, for instance because the peer does not answer.
@@ -377,10 +348,7 @@ impl Mux {
                 return Err(fault);
             }
             match self.pulse.poll(&self.limits, now) {
-                Beat::Wait(due) => {
-                    self.pay_debts();
-                    return Ok(self.debts.front().map_or(due, |debt| due.min(debt.0)));
-                }
+                Beat::Wait(due) => return Ok(due),
                 Beat::Ping => {
                     self.spares.clear();
                     self.ping(now);
@@ -400,7 +368,6 @@ impl Mux {
         self.pong = None;
         self.turns.clear();
         self.crowd.clear();
-        self.debts.clear();
         self.arrivals.clear();
         self.payload = None;
         self.streams.retain(|_, stream| !stream.is_released && stream.opening != Opening::Arrived);
@@ -432,6 +399,7 @@ impl Mux {
     /// Removes a stream and everything that is counted for it.
     fn forget(&mut self, id: u32) -> Option<Stream> {
         let mut stream = self.streams.remove(&id)?;
+        self.pulse.excuse_late_frames();
         self.received_bytes -= stream.received.len();
         self.queued_bytes -= stream.unsent.len();
         self.spares.take_back(&mut stream.received);

@@ -83,6 +83,11 @@ impl Pulse {
         if self.idle_frames > MOST_IDLE_FRAMES_PER_SECOND { Err(Reason::FrameFlood) } else { Ok(()) }
     }
 
+    /// A stream is over for us, but the peer's last frames for it may be on their way. With many requests, these are no flood.
+    pub(crate) fn excuse_late_frames(&mut self) {
+        self.idle_frames = self.idle_frames.saturating_sub(2);
+    }
+
     /// What is due: a ping, nothing until some time, or the end.
     pub(crate) fn poll(&mut self, limits: &Limits, now: Duration) -> Beat {
         self.now = self.now.max(now);

@@ -1,61 +1,107 @@
-//! Streams that survive the loss of their tunnel.
+//! Streams that survive the loss of whatever carries them.
 //!
-//! ```text
-//!    ┌──── carried ◀──── resume(what they received): goes on from there ────┐
-//!    │ tunnel lost, or left                                                 │
-//!    ▼                                                                      │
-//! detached: what was received is fixed ──── told to the peer on another tunnel
-//! ```
+//! Both ends count the bytes of each direction from 0. What was written is kept until the other end's reader has taken it, so
+//! nothing is lost. On a new carrier, all that is kept is sent again, and the receiver skips what it has, so nothing arrives twice.
+//! The acknowledgements travel with the data, so relays in between need not know of any of this.
 //!
-//! Both sides count the bytes of each direction from 0. What was sent is kept until the peer acknowledges it, so nothing is lost; and a
-//! side leaves the old tunnel *before* it tells how much it has received, so nothing arrives twice.
+//! A frame is one byte for its kind and a number of eight bytes, big-endian; see `docs/agent-protocol.md`.
 
 use std::collections::VecDeque;
 
 use evenkeel_base::Reason;
 
-use crate::mux::{Mux, Read, StreamId};
+use crate::mux::Read;
 
-/// The most bytes that are kept for the peer: a full window.
-const MOST_BYTES: usize = crate::Limits::WINDOW as usize;
+/// The most bytes that are kept for the peer, and so the most that wait for our reader.
+const WINDOW: usize = crate::Limits::WINDOW as usize;
+/// So many bytes are worth an acknowledgement of their own; an idle stream keeps fewer.
+const ACKNOWLEDGED_BYTES: u64 = 16 * 1024;
+const MOST_PAYLOAD: usize = 32 * 1024;
+const HEADER: usize = 9;
 
-/// One end of a stream, apart from the tunnel that carries it. Tunnels must [acknowledge](crate::Limits::acknowledge_after) on both
-/// sides.
-///
-/// One side resumes: it opens a stream on another tunnel, tells the peer [which stream](Self::detach) goes on there, and gets the peer's
-/// answer. Each then calls [`resume`](Self::resume).
+/// So many bytes follow.
+const DATA: u8 = b'D';
+/// The data on this carrier begins at this offset, not at 0.
+const OFFSET: u8 = b'O';
+/// The reader has taken everything below this offset.
+const ACK: u8 = b'A';
+/// There is no more data.
+const END: u8 = b'E';
+/// The last frame, with a [`Close`]; answered by the same.
+const CLOSE: u8 = b'C';
+
+/// How a user has let go of its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Close {
+    Orderly = 0,
+    Reset = 1,
+    /// Without having read or written anything.
+    Untouched = 2,
+}
+
+/// One end of a stream, apart from its carrier. Its user reads and writes; whoever has the carrier passes what arrives to
+/// [`feed`](Self::feed), and sends what [`flush`](Self::flush) yields.
 #[derive(Debug, Default)]
 pub struct Resume {
     /// What the peer has not acknowledged, from the offset `acknowledged` on.
     kept: VecDeque<u8>,
     acknowledged: u64,
-    /// Up to where it was sent on the current tunnel.
-    sent: u64,
-    received: u64,
-    /// Where the current tunnel began, and how much had been written there before.
-    start: u64,
-    preamble: u64,
-    /// Nothing will be added.
     is_finished: bool,
-    /// The current tunnel knows that.
-    has_sent_end: bool,
-    /// The peer has read our end.
-    is_end_acknowledged: bool,
-    /// We have read the peer's end.
+    closed: Option<Close>,
+    /// What our reader has not taken, from the offset `taken` on.
+    received: VecDeque<u8>,
+    taken: u64,
     has_end: bool,
+    peer_closed: Option<Close>,
+    carrier: Carrier,
+}
+
+/// What has passed on the current carrier.
+#[derive(Debug, Default)]
+struct Carrier {
+    sent: u64,
+    acknowledged: u64,
+    has_sent_end: bool,
+    has_sent_close: bool,
+    /// The offset of the next byte that arrives, and how many belong to the current frame.
+    arriving: u64,
+    payload: u64,
+    header: [u8; HEADER],
+    header_bytes: usize,
 }
 
 impl Resume {
-    /// A stream that begins on a tunnel, on which this side has written so many bytes to introduce it.
-    pub fn new(preamble: u64) -> Self {
-        Self { preamble, ..Self::default() }
+    /// Takes bytes for the peer and returns how many; with 0 there is no room until something was fed.
+    ///
+    /// # Errors
+    /// If the peer is gone, or our direction was finished.
+    pub fn write(&mut self, bytes: &[u8]) -> Result<usize, Reason> {
+        if self.peer_closed.is_some() || self.is_finished {
+            return Err(Reason::StreamReset);
+        }
+        let taken = bytes.len().min(WINDOW - self.kept.len());
+        self.kept.extend(&bytes[..taken]);
+        Ok(taken)
     }
 
-    /// Takes bytes for the peer and returns how many. Call [`send`](Self::send) afterwards, if a tunnel carries the stream.
-    pub fn write(&mut self, bytes: &[u8]) -> usize {
-        let taken = bytes.len().min(MOST_BYTES - self.kept.len());
-        self.kept.extend(&bytes[..taken]);
-        taken
+    /// Moves received bytes to `space`.
+    ///
+    /// # Errors
+    /// If the stream broke off, once everything has been read that came before.
+    pub fn read(&mut self, space: &mut [u8]) -> Result<Read, Reason> {
+        if self.received.is_empty() {
+            return match self.peer_closed {
+                _ if self.has_end || self.is_unread() => Ok(Read::End),
+                Some(_) => Err(Reason::StreamReset),
+                None => Ok(Read::Empty),
+            };
+        }
+        let first = self.received.as_slices().0;
+        let count = first.len().min(space.len());
+        space[..count].copy_from_slice(&first[..count]);
+        discard(&mut self.received, count);
+        self.taken += count as u64;
+        Ok(Read::Bytes(count))
     }
 
     /// Ends our direction, after everything written.
@@ -63,103 +109,155 @@ impl Resume {
         self.is_finished = true;
     }
 
-    /// Passes to the tunnel what it has room for, and forgets what the peer has acknowledged. Call it again when an
-    /// [`Event`](crate::Event) names the stream's writer.
+    /// The user lets go. What it has written still arrives, followed by the end or, if it `resets`, by an error.
+    pub fn close(&mut self, resets: bool) {
+        self.is_finished |= !resets;
+        self.closed = Some(match resets {
+            _ if self.taken == 0 && self.written() == 0 => Close::Untouched,
+            true => Close::Reset,
+            false => Close::Orderly,
+        });
+    }
+
+    /// Gives up: there will be no other carrier.
+    pub fn abandon(&mut self) {
+        self.peer_closed.get_or_insert(Close::Reset);
+    }
+
+    /// Goes on with another carrier. Nothing from the old one may be fed any more.
+    pub fn attach(&mut self) {
+        self.carrier = Carrier::default();
+    }
+
+    /// Takes bytes from the carrier, however they were split.
     ///
     /// # Errors
-    /// If the stream or the tunnel has broken, or the peer acknowledges what it never got.
-    pub fn send(&mut self, mux: &mut Mux, id: StreamId) -> Result<(), Reason> {
-        let consumed = mux.consumed(id).saturating_sub(self.preamble);
-        self.acknowledge(self.start + consumed)?;
-        while self.sent < self.written() {
-            let at = (self.sent - self.acknowledged) as usize;
-            let (first, second) = self.kept.as_slices();
-            let next = if at < first.len() { &first[at..] } else { &second[at - first.len()..] };
-            match mux.write(id, next)? {
-                0 => break,
-                taken => self.sent += taken as u64,
+    /// If the peer violates the protocol; the stream should be abandoned.
+    pub fn feed(&mut self, mut bytes: &[u8]) -> Result<(), Reason> {
+        while !bytes.is_empty() && self.peer_closed.is_none() {
+            let known = self.taken + self.received.len() as u64;
+            let carrier = &mut self.carrier;
+            let piece;
+            if carrier.payload > 0 {
+                (piece, bytes) = bytes.split_at(bytes.len().min(carrier.payload as usize));
+                let repeated = (known - carrier.arriving).min(piece.len() as u64);
+                self.received.extend(&piece[repeated as usize..]);
+                carrier.arriving += piece.len() as u64;
+                carrier.payload -= piece.len() as u64;
+                continue;
+            }
+            (piece, bytes) = bytes.split_at(bytes.len().min(HEADER - carrier.header_bytes));
+            carrier.header[carrier.header_bytes..][..piece.len()].copy_from_slice(piece);
+            carrier.header_bytes = (carrier.header_bytes + piece.len()) % HEADER;
+            if carrier.header_bytes == 0 {
+                let [kind, number @ ..] = carrier.header;
+                self.take_frame(kind, u64::from_be_bytes(number), known)?;
             }
         }
-        if self.is_finished && self.sent == self.written() && !self.has_sent_end {
-            mux.finish(id);
-            self.has_sent_end = true;
-        }
-        if !self.kept.is_empty() || (self.is_finished && !self.is_end_acknowledged) {
-            mux.await_acknowledgement(id);
+        Ok(())
+    }
+
+    /// `known`: how many bytes have been received.
+    fn take_frame(&mut self, kind: u8, number: u64, known: u64) -> Result<(), Reason> {
+        let limit = if self.has_end { known } else { self.taken + WINDOW as u64 };
+        match kind {
+            DATA if self.carrier.arriving.saturating_add(number) > limit => {
+                return Err(Reason::WindowExceeded);
+            }
+            DATA => self.carrier.payload = number,
+            OFFSET if number <= known => self.carrier.arriving = number,
+            ACK if (self.acknowledged..=self.written()).contains(&number) => {
+                discard(&mut self.kept, (number - self.acknowledged) as usize);
+                self.acknowledged = number;
+            }
+            END if number == known => self.has_end = true,
+            OFFSET | ACK | END => return Err(Reason::BadOffset),
+            CLOSE => {
+                let how = [Close::Orderly, Close::Untouched].into_iter().find(|how| *how as u64 == number);
+                self.peer_closed = Some(how.unwrap_or(Close::Reset));
+            }
+            _ => return Err(Reason::BadFrame),
         }
         Ok(())
     }
 
-    /// Moves received bytes to `space`, as [`Mux::read`] does.
-    ///
-    /// # Errors
-    /// If the stream or the tunnel has broken. If it was the [tunnel](Reason::TunnelLost), the stream can go on elsewhere.
-    pub fn receive(&mut self, mux: &mut Mux, id: StreamId, space: &mut [u8]) -> Result<Read, Reason> {
-        if self.has_end {
-            return Ok(Read::End);
-        }
-        let read = mux.read(id, space)?;
-        match read {
-            Read::Bytes(count) => self.received += count as u64,
-            Read::Empty => {}
-            Read::End => self.has_end = true,
-        }
-        Ok(read)
+    /// Whether [`flush`](Self::flush) would yield anything.
+    pub fn has_output(&self) -> bool {
+        !self.carrier.has_sent_close
+            && (self.carrier.sent < self.written()
+                || self.taken - self.carrier.acknowledged >= ACKNOWLEDGED_BYTES
+                || self.is_finished != self.carrier.has_sent_end
+                || self.closed.or(self.peer_closed).is_some())
     }
 
-    /// How much has been received, for the peer. From now on, nothing may be received from the old tunnel, even if it still works.
-    pub fn detach(&mut self) -> u64 {
-        self.received + u64::from(self.has_end)
-    }
-
-    /// Goes on with another tunnel, on which this side has written so many bytes to introduce itself: sends again what the peer has not
-    /// received.
-    ///
-    /// # Errors
-    /// [`Reason::BadOffset`] if the peer cannot have received that much, or had received more before.
-    pub fn resume(&mut self, received: u64, preamble: u64) -> Result<(), Reason> {
-        self.acknowledge(received)?;
-        if received < self.acknowledged {
-            return Err(Reason::BadOffset);
+    /// Appends the next frames for the carrier, with at most 32 KiB of data.
+    pub fn flush(&mut self, out: &mut Vec<u8>) {
+        if !self.has_output() {
+            return;
         }
-        self.start = self.acknowledged;
-        self.sent = self.acknowledged;
-        self.preamble = preamble;
-        self.has_sent_end = false;
-        Ok(())
+        let written = self.written();
+        let carrier = &mut self.carrier;
+        if self.peer_closed.is_some() {
+            carrier.has_sent_close = true;
+            return frame(out, CLOSE, Close::Reset as u64);
+        }
+        if std::mem::replace(&mut carrier.acknowledged, self.taken) < self.taken {
+            frame(out, ACK, self.taken);
+        }
+        if carrier.sent < self.acknowledged {
+            carrier.sent = self.acknowledged;
+            frame(out, OFFSET, carrier.sent);
+        }
+        if carrier.sent < written {
+            let (at, (first, second)) = ((carrier.sent - self.acknowledged) as usize, self.kept.as_slices());
+            let next = if at < first.len() { &first[at..] } else { &second[at - first.len()..] };
+            let next = &next[..next.len().min(MOST_PAYLOAD)];
+            frame(out, DATA, next.len() as u64);
+            out.extend_from_slice(next);
+            carrier.sent += next.len() as u64;
+        }
+        if carrier.sent == written {
+            if self.is_finished && !std::mem::replace(&mut carrier.has_sent_end, true) {
+                frame(out, END, written);
+            }
+            if let Some(how) = self.closed {
+                carrier.has_sent_close = true;
+                frame(out, CLOSE, how as u64);
+            }
+        }
     }
 
-    /// Whether both sides have everything, and know it.
+    /// Whether it needs no carrier any more, once what was flushed has been sent.
     pub fn is_done(&self) -> bool {
-        self.has_end && self.is_end_acknowledged
+        self.peer_closed.is_some() && self.carrier.has_sent_close
     }
 
-    /// How many bytes are kept for the peer.
-    pub fn kept_bytes(&self) -> usize {
-        self.kept.len()
+    /// Whether the peer has reset the stream, or it was abandoned.
+    pub fn is_broken(&self) -> bool {
+        self.peer_closed == Some(Close::Reset)
+    }
+
+    /// Whether the peer has let go without reading anything, so that the same can safely be sent elsewhere.
+    pub fn is_unread(&self) -> bool {
+        self.peer_closed == Some(Close::Untouched)
     }
 
     fn written(&self) -> u64 {
         self.acknowledged + self.kept.len() as u64
     }
+}
 
-    /// The peer has received everything below this offset; the end counts as one byte.
-    fn acknowledge(&mut self, received: u64) -> Result<(), Reason> {
-        let end = self.has_sent_end || self.is_end_acknowledged;
-        if received > self.sent + u64::from(end) {
-            return Err(Reason::BadOffset);
-        }
-        let upto = received.min(self.written());
-        self.is_end_acknowledged |= received > upto;
-        let count = upto.saturating_sub(self.acknowledged) as usize;
-        self.acknowledged += count as u64;
-        if count == self.kept.len() {
-            // An idle stream holds no memory.
-            self.kept = VecDeque::new();
-        } else {
-            self.kept.drain(..count);
-        }
-        Ok(())
+fn frame(out: &mut Vec<u8>, kind: u8, number: u64) {
+    out.push(kind);
+    out.extend_from_slice(&number.to_be_bytes());
+}
+
+/// Removes the first bytes. An idle stream holds no memory.
+fn discard(bytes: &mut VecDeque<u8>, count: usize) {
+    if count == bytes.len() {
+        *bytes = VecDeque::new();
+    } else {
+        bytes.drain(..count);
     }
 }
 

@@ -54,23 +54,15 @@ pub(crate) struct Stream {
     owed: u32,
     /// How much more may be written.
     pub(crate) credit: u32,
-    /// How much was written.
-    pub(crate) written: u64,
     pub(crate) opening: Opening,
     pub(crate) ours: End,
     pub(crate) theirs: End,
-    /// Somebody has read the peer's end.
-    pub(crate) is_end_read: bool,
     /// Nobody here uses it any more; it only has to send the rest.
     pub(crate) is_released: bool,
     /// It is in the queue of those that have something to send.
     pub(crate) has_turn: bool,
     /// A reader found nothing.
     pub(crate) reader_waits: bool,
-    /// Somebody waits until the peer has read more.
-    pub(crate) acknowledgement_waits: bool,
-    /// It is in the queue of those whose readers have taken something that was not acknowledged.
-    pub(crate) is_in_debt: bool,
     /// A writer found no room.
     pub(crate) writer_waits: bool,
     /// It is in the queue of those that wait for room in the tunnel.
@@ -88,17 +80,13 @@ impl Stream {
             window: Limits::WINDOW,
             owed: 0,
             credit: Limits::WINDOW,
-            written: 0,
             opening,
             ours: End::None,
             theirs: End::None,
-            is_end_read: false,
             is_released: false,
             has_turn: false,
             reader_waits: false,
             writer_waits: false,
-            acknowledgement_waits: false,
-            is_in_debt: false,
             is_crowded: false,
             readable: false,
             writable: false,
@@ -189,16 +177,6 @@ impl Stream {
         if !self.readable && !self.writable {
             events.push_back(id);
         }
-    }
-
-    /// The end has been read. Returns what that adds to the peer's window, the first time: the end counts as one byte.
-    pub(crate) fn acknowledge_end(&mut self) -> Option<u32> {
-        (!std::mem::replace(&mut self.is_end_read, true)).then(|| 1 + std::mem::take(&mut self.owed))
-    }
-
-    /// How much of what was written the peer's reader has taken: it grants as much again.
-    pub(crate) fn consumed(&self) -> u64 {
-        (self.written + u64::from(self.credit)).saturating_sub(u64::from(Limits::WINDOW))
     }
 
     /// Whether it has anything for the peer.

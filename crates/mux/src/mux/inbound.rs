@@ -85,7 +85,6 @@ impl Mux {
         }
         if frame.kind == Kind::Window && frame.length > 0 {
             stream.credit = stream.credit.saturating_add(frame.length);
-            stream.writer_waits |= std::mem::take(&mut stream.acknowledgement_waits);
             if stream.room() > 0 {
                 stream.wake_writer(frame.stream, &mut self.events);
             }

@@ -47,13 +47,6 @@ impl Mux {
             stream.has_turn = false;
             return;
         }
-        if self.limits.acknowledge_after.is_some()
-            && stream.opening == Opening::Done
-            && let Some(length) = stream.grant(self.limits.window(self.received_bytes), 1)
-        {
-            // It costs no packet of its own.
-            Frame { kind: Kind::Window, flags: 0, stream: id, length }.write(out);
-        }
         let before = stream.unsent.len();
         stream.write_frame(id, out);
         self.queued_bytes -= before - stream.unsent.len();
@@ -68,21 +61,6 @@ impl Mux {
             self.turns.push_back(id);
         } else if stream.is_released && stream.ours == End::Finished {
             self.forget(id);
-        }
-    }
-
-    /// Acknowledges what was read some time ago, and by now is not worth waiting for more.
-    pub(super) fn pay_debts(&mut self) {
-        let most = self.limits.window(self.received_bytes);
-        while let Some((due, id)) = self.debts.front().copied()
-            && due <= self.pulse.now
-        {
-            self.debts.pop_front();
-            let Some(stream) = self.streams.get_mut(&id) else { continue };
-            stream.is_in_debt = false;
-            if let Some(length) = stream.grant(most, 1) {
-                Frame { kind: Kind::Window, flags: 0, stream: id, length }.write(&mut self.control);
-            }
         }
     }
 

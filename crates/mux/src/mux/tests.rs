@@ -12,7 +12,6 @@ const ACCEPTING: Limits = Limits {
     accepted: 256,
     received_bytes: 8 * 1024 * 1024,
     queued_bytes: 256 * 1024,
-    acknowledge_after: None,
     ping_after: Duration::from_secs(15),
     ping_timeout: Duration::from_secs(10),
 };
