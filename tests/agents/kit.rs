@@ -55,7 +55,7 @@ pub(crate) struct Shopper(Client);
 
 impl Shopper {
     pub(crate) fn new(balancer: &Evenkeel) -> Self {
-        Self(Client::connect(balancer.web()))
+        Self(Client::connect(balancer.web()).patient_for(6 * PATIENCE))
     }
 
     /// The status and the body of the answer.
@@ -95,7 +95,7 @@ pub(crate) fn under_load(balancer: &Evenkeel, meanwhile: impl FnOnce()) -> usize
 }
 
 /// Ends the load when dropped.
-struct Over<'o>(&'o AtomicBool);
+pub(crate) struct Over<'o>(pub(crate) &'o AtomicBool);
 
 impl Drop for Over<'_> {
     fn drop(&mut self) {

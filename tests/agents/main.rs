@@ -5,7 +5,9 @@
 #[path = "../support.rs"]
 mod support;
 
+mod cluster;
 mod kit;
 mod ours;
 mod piko;
 mod refusals;
+mod tokens;

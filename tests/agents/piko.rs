@@ -11,11 +11,15 @@ const LISTENER_NAME: &str = "[listener.agents]\n";
 const LISTENER: &str = "[listener.agents]\nbind = '127.0.0.1:0'";
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/agents/piko_agent.py");
 
+pub(crate) fn spawn_piko(port: u16, name: &str) -> Peer {
+    let mut command = Command::new("python3");
+    command.args([AGENT, &port.to_string(), "shop", name]);
+    Peer::spawn(command, &Ready::Says("registered".to_owned()))
+}
+
 fn start_piko(balancer: &Evenkeel, name: &str) -> Peer {
     let before = serving(balancer, "app:shop");
-    let mut command = Command::new("python3");
-    command.args([AGENT, &port(balancer).to_string(), "shop", name]);
-    let agent = Peer::spawn(command, &Ready::Says("registered".to_owned()));
+    let agent = spawn_piko(port(balancer), name);
     wait_until("the agent is a target", PATIENCE, || serving(balancer, "app:shop") > before);
     agent
 }

@@ -83,7 +83,7 @@ class Agent:
         frame = struct.pack(">BBHII", 0, kind, flags, stream, length) + payload
         mask, size = os.urandom(4), len(frame)
         head = bytes([0x82, 0x80 | size]) if size < 126 else struct.pack(">BBH", 0x82, 0xFE, size)
-        masked = bytes(byte ^ mask[at % 4] for at, byte in enumerate(frame))
+        masked = (int.from_bytes(frame, "big") ^ int.from_bytes((mask * size)[:size], "big")).to_bytes(size, "big")
         self.connection.sendall(head + mask + masked)
 
     def serve(self):

@@ -5,7 +5,7 @@ use evenkeel_testkit::{Client, Config};
 use crate::kit::listener;
 use crate::support::launch;
 
-fn greet(path: &str, fields: &str) -> String {
+pub(crate) fn greet(path: &str, fields: &str) -> String {
     format!(
         "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n{fields}\r\n"

@@ -714,6 +714,8 @@ fn every_key_takes_effect_or_is_said_to_need_a_restart() {
     assert!(found.len() > 80, "{found:?}");
     // They need an interface of their own, which `tests/real/dsr` has.
     found.retain(|key, _| !key.starts_with("listener.NAME.dsr."));
+    // They need a process that was started as a node: see `tests/agents/cluster/membership.rs`.
+    found.retain(|key, _| !key.starts_with("cluster."));
     if !may_join_networks() {
         // Refused, as `tests/process/start.rs` shows.
         found.retain(|key, _| !key.starts_with("vrrp."));

@@ -12,6 +12,7 @@ mod app;
 mod audit;
 mod certificates;
 mod clock;
+mod cluster;
 mod control;
 mod dashboard;
 mod error;

@@ -19,8 +19,8 @@ use crate::control::{Control, Refusal};
 use crate::extract::{NoParams, Params};
 use crate::guard::guard;
 use crate::handlers::{
-    changes, configuration, events, explain, health, history, listing, revisions, routers, routes, slow,
-    targets, traffic,
+    changes, cluster, configuration, events, explain, health, history, listing, revisions, routers, routes,
+    slow, targets, traffic,
 };
 use crate::history::History;
 use crate::rates::Rates;
@@ -98,6 +98,13 @@ fn described() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(explain::explain))
         .routes(routes!(routers::list))
         .routes(routes!(routers::give_up))
+        .routes(routes!(cluster::nodes))
+        .routes(routes!(cluster::agents))
+        .routes(routes!(cluster::endpoints))
+        .routes(routes!(cluster::links))
+        .routes(routes!(cluster::move_agent))
+        .routes(routes!(cluster::drain_node))
+        .routes(routes!(cluster::enable_node))
         .routes(routes!(events::events))
         .routes(routes!(configuration::show, configuration::replace))
         .routes(routes!(configuration::reload))

@@ -271,6 +271,7 @@ pub(crate) fn event(event: &Event) -> api::Event {
         from: None,
         to: None,
         file: None,
+        node: None,
         router: None,
         role: None,
         adopted: None,
@@ -303,6 +304,15 @@ pub(crate) fn event(event: &Event) -> api::Event {
         EventKind::Collector { url, fault } => {
             view.kind = api::EventKind::Collector;
             view.lines = vec![fault.as_ref().map_or_else(|| url.clone(), |fault| format!("{url}: {fault}"))];
+        }
+        EventKind::Node { node, what } => {
+            (view.kind, view.node, view.lines) =
+                (api::EventKind::Node, Some(node.clone()), vec![what.clone()]);
+        }
+        EventKind::Move { agent, node, what } => {
+            (view.kind, view.node, view.lines) =
+                (api::EventKind::Move, Some(node.clone()), vec![what.clone()]);
+            view.target = Some(format!("agent:{agent}"));
         }
         EventKind::Router { name, from: _, to, fault } => {
             view.kind = api::EventKind::Router;

@@ -15,6 +15,10 @@ words! {
         Certificate "certificate",
         /// The feed of a pool's targets.
         Discovery "discovery",
+        /// A node of the cluster.
+        Node "node",
+        /// The move of an agent's tunnel to another node.
+        Move "move",
         /// The keys that tokens are signed with.
         Keys "keys",
         /// The collector of traces or metrics.
@@ -57,6 +61,10 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub file: Option<String>,
+    /// The node; for a move, the landing node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub node: Option<String>,
     /// The virtual router.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

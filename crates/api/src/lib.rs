@@ -7,6 +7,7 @@
 //! Does not know: HTTP, how state is kept, or the form of a configuration file.
 
 mod change;
+mod cluster;
 mod error;
 mod event;
 mod explain;
@@ -21,6 +22,7 @@ mod traffic;
 mod words;
 
 pub use change::{Duty, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
+pub use cluster::{Agent, Endpoint, Link, Moved, Node, NodeState};
 pub use error::{ErrorBody, ErrorDetail};
 pub use event::{Event, EventKind};
 pub use explain::{

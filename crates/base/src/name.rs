@@ -103,6 +103,11 @@ name! {
     RouteName
 }
 
+name! {
+    /// The name of a node, unique in its cluster.
+    NodeName
+}
+
 impl PoolName {
     /// The name of the pool that a pool of many endpoints has for this one. No configured pool can have it.
     ///
@@ -132,6 +137,19 @@ pub struct TargetId(pub u32);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AgentId(pub u64);
 
+impl AgentId {
+    /// The number that follows from these random bits, for an agent that can be moved or not. That is a part of its number, so that
+    /// no two nodes or workers can ever disagree about what its streams look like.
+    pub fn new(bits: u64, is_movable: bool) -> Self {
+        Self(bits & !1 | u64::from(is_movable))
+    }
+
+    /// Whether it follows the commands of a cluster, and resumes streams.
+    pub fn is_movable(self) -> bool {
+        self.0 & 1 == 1
+    }
+}
+
 impl fmt::Display for AgentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
@@ -151,6 +169,10 @@ impl FromStr for AgentId {
         }
     }
 }
+
+/// Identifies a node from its start to its end. Chosen at random, so that no clock is needed to tell two starts apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct NodeId(pub u64);
 
 /// The index of a data worker, from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

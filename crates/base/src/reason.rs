@@ -150,6 +150,14 @@ reasons! {
     AnswerTooManyHeaders "answer-too-many-headers" "The target's answer has more fields than the pool's max_headers.";
     Loop "loop" "A request returned to the listener that had forwarded it, or a TCP or UDP target leads back to a listener of this process.";
     UnexpectedAnswer "unexpected-answer" "A target sent a datagram that belongs to no flow, such as an answer that came too late.";
+    NodeJoined "node-joined" "A node takes part in the cluster.";
+    NodeUnreachable "node-unreachable" "A node is silent, refuses connections, or has another key.";
+    NodeLeft "node-left" "A node has stopped, and said so.";
+    NodeNameTaken "node-name-taken" "An older node of the cluster has the same name.";
+    Moved "moved" "A tunnel of an agent was moved to another node.";
+    LandingRefused "landing-refused" "No node has agreed to take an agent.";
+    LandingUnreachable "landing-unreachable" "An agent could not connect to the node that it should move to.";
+    LandingUnhealthy "landing-unhealthy" "The node that an agent should move to has not confirmed that it reaches the agent.";
     TunnelLost "tunnel-lost" "The tunnel to an agent broke, or its other end fell silent.";
     TunnelRetired "tunnel-retired" "The agent takes nothing new on this tunnel.";
     TunnelFull "tunnel-full" "The tunnel to an agent has as many streams as it may carry.";

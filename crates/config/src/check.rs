@@ -4,6 +4,7 @@ mod action;
 mod affinity;
 mod aside;
 mod binds;
+mod cluster;
 mod compress;
 mod datagram_checks;
 mod datagrams;
@@ -77,6 +78,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
     let sync = sync::read(writer(&tops, first, TOP.sync), &mut binds).map(Arc::new);
     vrrp::check(cx, &routers);
     dsr::check(cx, &pools, &listeners, &routers);
+    let cluster = cluster::read(writer(&tops, first, TOP.cluster), &listeners, &mut binds);
     totals::check(cx, &pools, &listeners);
     pools::check(cx, &tops, &pools, &uses);
     binds::check(cx, &binds);
@@ -89,6 +91,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
     let config = Config {
         admin,
         extensions: cx.source.extensions().cloned().unwrap_or_default(),
+        cluster,
         workers: top::workers(writer(&tops, first, TOP.workers)),
         privileges: privileges::read(writer(&tops, first, TOP.privileges)),
         sync,

@@ -1,6 +1,7 @@
 //! The checked configuration: complete and valid, with every default filled in, and without serde.
 
 mod aside;
+mod cluster;
 mod discover;
 mod dns;
 mod dsr;
@@ -21,6 +22,7 @@ mod vrrp;
 mod zones;
 
 pub use aside::*;
+pub use cluster::*;
 pub use discover::*;
 pub use dns::*;
 pub use dsr::*;

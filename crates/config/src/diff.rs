@@ -155,6 +155,12 @@ impl Changes {
 
     /// Secrets may have changed although they are stored where they were.
     fn secrets(&mut self, old: &Config, new: &Config) {
+        if let (Some(old), Some(new)) = (&old.cluster, &new.cluster)
+            && old.keys != new.keys
+            && old.keys_from == new.keys_from
+        {
+            self.push("cluster.key or cluster.other_key changed");
+        }
         if old.admin.as_ref().map(|a| &a.token) != new.admin.as_ref().map(|a| &a.token)
             && old.admin.as_ref().map(|a| &a.token_from) == new.admin.as_ref().map(|a| &a.token_from)
         {

@@ -1,6 +1,7 @@
 //! A checked configuration as keys and values, for `print` to write and `diff` to compare.
 
 mod aside;
+mod cluster;
 mod compress;
 mod discover;
 mod dsr;

@@ -5,6 +5,7 @@
 //! table, or a number read as a duration does not compile. A test of `load` ensures that every key is read.
 
 mod aside;
+mod cluster;
 mod compress;
 mod define;
 mod discover;
@@ -27,6 +28,7 @@ mod word;
 mod zones;
 
 pub(crate) use aside::*;
+pub(crate) use cluster::*;
 pub(crate) use compress::*;
 pub(crate) use define::Key;
 pub(crate) use discover::*;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::address::is_local;
-use crate::checked::{Admin, CertificateFile, Config, Listener};
+use crate::checked::{Admin, CertificateFile, Cluster, Config, Listener};
 
 /// What a process running with `old` uses after adopting `new`: everything except the keys that need a
 /// restart.
@@ -15,6 +15,7 @@ pub fn in_force(old: &Config, new: &Config) -> Config {
         workers: old.workers,
         privileges: old.privileges.clone(),
         admin: old.admin.as_ref().map(|old| admin(old, new.admin.as_ref())),
+        cluster: old.cluster.as_deref().map(|old| cluster(old, new.cluster.as_deref().unwrap_or(old))),
         ..new.clone()
     }
 }
@@ -33,6 +34,16 @@ fn with_certificates(old: &Config, listener: &Arc<Listener>) -> Arc<Listener> {
         return Arc::clone(listener);
     }
     Arc::new(Listener { tls: Some(kept), ..Listener::clone(listener) })
+}
+
+/// A node keeps its name and its address.
+fn cluster(old: &Cluster, new: &Cluster) -> Arc<Cluster> {
+    Arc::new(Cluster {
+        node: old.node.clone(),
+        bind: old.bind.clone(),
+        advertise: old.advertise,
+        ..new.clone()
+    })
 }
 
 /// The API keeps its address.

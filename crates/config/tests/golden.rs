@@ -41,6 +41,7 @@ impl Source for Golden {
             "ADMIN_TOKEN" => Some("correct-horse".into()),
             "COLLECTOR_HEADERS" => Some("api-key=1234, x-team = a b".into()),
             "EVENKEEL_SYNC_SECRET" => Some("0123456789abcdef".repeat(2)),
+            "EVENKEEL_CLUSTER_KEY" => Some("0123456789abcdef".repeat(2)),
             "EMPTY_TOKEN" => Some("  ".into()),
             _ => None,
         }

@@ -2,6 +2,7 @@
 //! pages and the shell completions.
 
 mod changing;
+mod cluster;
 mod examples;
 mod explain;
 mod import;
@@ -19,15 +20,16 @@ use std::time::Duration;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgGroup, Args, ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use evenkeel_balance::Algorithm;
-use evenkeel_base::{ListenerName, PoolName, RouteName, RouterName, TargetAddr};
+use evenkeel_base::{ListenerName, NodeName, PoolName, RouteName, RouterName, TargetAddr};
 use evenkeel_config::target_address;
 
 use crate::access::{ApiUrl, Token};
 use crate::screen::Failure;
 pub(crate) use changing::{Plan, Reload, Replay, Rollback};
+pub(crate) use cluster::{Agent, AgentLine, Node};
 pub(crate) use explain::Explain;
 pub(crate) use import::Import;
-pub(crate) use values::{AdminBind, Limit, Probe, States, TlsFiles};
+pub(crate) use values::{AdminBind, Limit, Probe, TlsFiles, target_states};
 
 /// The names of algorithms, for help and completions.
 fn algorithms() -> impl Iterator<Item = &'static str> {
@@ -69,6 +71,11 @@ impl Global {
         if verb.calls_api() || (self.api.is_none() && self.token.is_none()) {
             return Ok(());
         }
+        if self.token.is_some() && matches!(verb, Verb::Agent(_)) {
+            return Err(Failure::usage(
+                "--token is for the admin API; an agent takes its token from EVENKEEL_AGENT_TOKEN",
+            ));
+        }
         let option = if self.api.is_some() { "--api" } else { "--token" };
         Err(Failure::usage(format!(
             "{option} is for verbs that call a running evenkeel; when serving, [admin] in the configuration (or --admin) \
@@ -94,6 +101,9 @@ pub(crate) enum Verb {
     /// Balance UDP without a configuration file
     #[command(after_help = examples::UDP)]
     Udp(OneLine),
+    /// Serve from behind a NAT, through connections to a balancer; or move such an agent
+    #[command(subcommand, after_help = cluster::AGENT)]
+    Agent(Agent),
     /// Run a server to try a balancer with: it says who it is, and delays or fails on request
     #[command(after_help = examples::ORIGIN)]
     Origin(Origin),
@@ -142,6 +152,9 @@ pub(crate) enum Verb {
     /// Close client connections
     #[command(subcommand, after_help = examples::CONNECTION)]
     Connection(Connection),
+    /// Take a node of a cluster out of service, or back in
+    #[command(subcommand, after_help = cluster::NODE)]
+    Node(Node),
     /// Control virtual routers (VRRP)
     #[command(subcommand, after_help = examples::VRRP)]
     Vrrp(Vrrp),
@@ -166,6 +179,8 @@ const API_VERBS: &[&str] = &[
     "target",
     "route",
     "connection",
+    "agent",
+    "node",
     "vrrp",
 ];
 
@@ -185,6 +200,8 @@ impl Verb {
                 | Self::Target(_)
                 | Self::Route(_)
                 | Self::Connection(_)
+                | Self::Agent(Agent::Move { .. })
+                | Self::Node(_)
                 | Self::Vrrp(_)
         )
     }
@@ -208,6 +225,12 @@ pub(crate) struct Origin {
 
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
+    /// Instead: three nodes, whose agents move while no request fails
+    #[arg(value_name = "cluster", value_parser = ["cluster"], hide_possible_values = true)]
+    pub(crate) cluster: Option<String>,
+    /// Run one of the demo's balancers, with this configuration
+    #[arg(long, value_name = "TOML", hide = true)]
+    pub(crate) balancer: Option<String>,
     /// Run one of the demo's servers, with this name and address
     #[arg(long, num_args = 2, value_names = ["NAME", "ADDRESS"], hide = true)]
     server: Vec<String>,
@@ -292,7 +315,7 @@ impl Check {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Status {
-    /// What to list: pools, targets, slow, listeners, certificates, clients, connections or vrrp [default: an overview]
+    /// What to list: pools, targets, slow, listeners, certificates, clients, connections, nodes, agents, endpoints, links or vrrp [default: an overview]
     #[arg(hide_possible_values = true)]
     pub(crate) view: Option<View>,
     /// Print JSON for programs, with exact numbers
@@ -301,9 +324,12 @@ pub(crate) struct Status {
     /// Refresh every second, until Ctrl-C
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Only targets in this state; healthy means up, unhealthy means that it does not work
-    #[arg(long = "status", value_name = "WORD", value_parser = values::states(), hide_possible_values = true)]
-    pub(crate) states: Option<States>,
+    /// Only targets or nodes in these states, separated by commas
+    #[arg(long = "status", value_name = "WORD", value_parser = values::states(), value_delimiter = ',', hide_possible_values = true)]
+    pub(crate) states: Vec<String>,
+    /// Only this node, or its agents, endpoints or links
+    #[arg(long, value_name = "NAME", value_parser = NodeName::new)]
+    pub(crate) node: Option<NodeName>,
     /// Only this pool
     #[arg(long, value_name = "NAME", value_parser = PoolName::new)]
     pub(crate) pool: Option<PoolName>,
@@ -328,6 +354,14 @@ pub(crate) enum View {
     Clients,
     /// Open client connections
     Connections,
+    /// Nodes of the cluster
+    Nodes,
+    /// Agents, on all nodes
+    Agents,
+    /// The names under which agents serve
+    Endpoints,
+    /// Connections to other nodes that carry requests
+    Links,
     /// Virtual routers, and whether this machine has their addresses
     Vrrp,
 }

@@ -1,6 +1,7 @@
 //! `evenkeel demo`: a balancer and three small servers on loopback, so that new users have something to try,
 //! and to break, within a minute.
 
+mod cluster;
 mod server;
 
 use std::io::{BufRead, BufReader};
@@ -34,6 +35,12 @@ const AWAY: Duration = Duration::from_secs(10);
 pub(crate) fn run(demo: &Demo) -> Result<Exit, Failure> {
     if let Some((name, at)) = demo.server() {
         return server::run(name, at);
+    }
+    if let Some(config) = &demo.balancer {
+        return cluster::serve(config);
+    }
+    if demo.cluster.is_some() {
+        return cluster::run();
     }
     let failed = |name, error| Failure::failed(format!("the demo cannot start its server {name}: {error}"));
     let progress = Progress::waiting("starting three servers, and making a certificate");

@@ -56,6 +56,8 @@ fn run(cli: Cli) -> Result<Exit, Failure> {
         Verb::Http(line) => verbs::one_line::run(Protocol::Http, &line),
         Verb::Tcp(line) => verbs::one_line::run(Protocol::Tcp, &line),
         Verb::Udp(line) => verbs::one_line::run(Protocol::Udp, &line),
+        Verb::Agent(asked) => verbs::agent::run(&global, &asked),
+        Verb::Node(asked) => verbs::node::run(&global, &asked),
         Verb::Origin(origin) => verbs::origin::run(origin),
         Verb::Check(check) => verbs::check::run(&check),
         Verb::Import(import) => verbs::import::run(&import),

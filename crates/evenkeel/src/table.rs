@@ -3,6 +3,7 @@
 //! Long texts are shortened only on a terminal, since what a program reads or somebody mails must be
 //! complete.
 
+pub(crate) mod cluster;
 mod routes;
 
 use std::io;

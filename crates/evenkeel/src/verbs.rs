@@ -1,5 +1,6 @@
 //! One file per verb. The verbs that serve use `serve`.
 
+pub(crate) mod agent;
 pub(crate) mod check;
 pub(crate) mod completions;
 pub(crate) mod connection;
@@ -7,6 +8,7 @@ pub(crate) mod doctor;
 pub(crate) mod explain;
 pub(crate) mod import;
 pub(crate) mod man;
+pub(crate) mod node;
 pub(crate) mod one_line;
 pub(crate) mod origin;
 pub(crate) mod plan;

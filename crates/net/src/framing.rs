@@ -3,10 +3,11 @@
 use evenkeel_base::{Reason, SplitMix64};
 use evenkeel_wire::websocket::{Carrying, Mask, Opcode, Reader, apply_mask, frame_header};
 
-/// Binary messages of a WebSocket, around the bytes of a tunnel.
+/// Binary messages of a WebSocket around the bytes of a tunnel, or nothing.
 #[derive(Debug)]
 pub struct Framing {
-    reader: Reader,
+    /// `None`: the bytes pass as they are.
+    reader: Option<Reader>,
     /// For the masks of a client. What we send is not chosen by others, so they need not be secret.
     masks: Option<SplitMix64>,
     /// Frames that answer the peer's.
@@ -14,14 +15,19 @@ pub struct Framing {
 }
 
 impl Framing {
+    /// For a connection that no proxy has to understand.
+    pub fn none() -> Self {
+        Self { reader: None, masks: None, answers: Vec::new() }
+    }
+
     /// For the side that accepted the connection.
     pub fn server() -> Self {
-        Self { reader: Reader::of_client(), masks: None, answers: Vec::new() }
+        Self { reader: Some(Reader::of_client()), masks: None, answers: Vec::new() }
     }
 
     /// For the side that made the connection, with some random bits.
     pub fn client(random: u64) -> Self {
-        Self { reader: Reader::of_server(), masks: Some(SplitMix64::new(random)), answers: Vec::new() }
+        Self { reader: Some(Reader::of_server()), masks: Some(SplitMix64::new(random)), answers: Vec::new() }
     }
 
     /// Passes on what the received bytes carry, piece by piece.
@@ -34,7 +40,8 @@ impl Framing {
         mut each: impl FnMut(&[u8]) -> Result<(), Reason>,
     ) -> Result<(), Reason> {
         while !received.is_empty() {
-            let read = match self.reader.advance(received) {
+            let Some(reader) = &mut self.reader else { return each(received) };
+            let read = match reader.advance(received) {
                 Ok(read) => read,
                 Err(reason) => {
                     self.answer(Opcode::Close, &Reader::close_code(Some(reason)));
@@ -63,6 +70,9 @@ impl Framing {
 
     /// Appends what `write` writes, as one message, after frames of our own.
     pub(crate) fn encode(&mut self, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.reader.is_none() {
+            return write(out);
+        }
         out.append(&mut self.answers);
         // The header depends on the length: leave room for the longest one.
         let begin = out.len();

@@ -38,6 +38,7 @@ mod sys;
 mod tickets;
 mod tls;
 mod tls_client;
+mod tls_node;
 mod tls_server;
 mod transport;
 mod tunnel;
@@ -67,6 +68,7 @@ pub use sys::{
 pub use tickets::{Tickets, random_bytes};
 pub use tls::Agreed;
 pub use tls_client::{TlsSocket, reach, secure};
+pub use tls_node::{GOSSIP_PREFACE, LINK_PREFACE, adopt_socket, secure_link};
 pub use tls_server::{Refused, TlsOffer, TlsServer, accept_tls};
 pub use transport::Carried;
 pub use tunnel::Tunnel;

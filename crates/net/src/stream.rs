@@ -91,7 +91,7 @@ impl Stream {
 
     /// Like [`Stream::poll_read`], but reads at most `most` bytes.
     #[inline]
-    pub(crate) fn poll_read_at_most(
+    pub fn poll_read_at_most(
         &self,
         cx: &mut Context<'_>,
         buffer: &mut Buffer,

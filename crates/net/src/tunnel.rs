@@ -78,6 +78,16 @@ impl Tunnel {
         self.0.mux.borrow().streams()
     }
 
+    /// Breaks all streams: there will be no connection to drive.
+    pub fn fail(&self) {
+        drop(Broken(Rc::downgrade(&self.0)));
+    }
+
+    /// How long the latest answered ping took.
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.0.mux.borrow().round_trip()
+    }
+
     /// Tells the peer that there will be no new streams.
     pub fn go_away(&self, code: GoAway) {
         self.0.mux.borrow_mut().go_away(code);

@@ -57,7 +57,7 @@ impl std::str::FromStr for TokenKey {
 }
 
 /// HMAC-SHA-256 (RFC 2104). The key has at most 64 bytes.
-fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
+pub(crate) fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
     let mut out = [0; 32];
     // rustls offers it as a part of this cipher suite.
     if let Some(suite) = TLS13_AES_128_GCM_SHA256.tls13() {

@@ -291,6 +291,7 @@ impl Shared {
         while self.open.get() > 0 {
             self.closed.notified().await;
         }
+        self.tunnel.finished().await;
     }
 
     /// Periodic housekeeping.

@@ -39,6 +39,7 @@ mod accept;
 mod balancer;
 mod certificates;
 mod check;
+mod cluster;
 mod control;
 mod descriptors;
 mod doctor;

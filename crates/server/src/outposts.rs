@@ -1,30 +1,39 @@
 //! Listeners whose clients come through another balancer, to which this process connects as an agent.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use evenkeel_base::{AgentId, ClientAddr, ListenerName};
 use evenkeel_config::Agent;
-use evenkeel_net::{Drain, DrainSignal, rt};
-use evenkeel_tunnel::{Backoff, register};
+use evenkeel_net::{Buffers, Drain, DrainSignal, Stream, rt};
+use evenkeel_tunnel::{Arrivals, Host, Uplink};
 
 use crate::accept::Shared;
 use crate::known::Known;
 use crate::tell::Teller;
+
+/// What all workers of a process share as an agent.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Identity {
+    /// Makes the number of each listener, which nobody can guess.
+    numbers: RandomState,
+    arrivals: Arrivals,
+}
 
 /// The connections to other balancers that this worker keeps.
 pub(crate) struct Outposts {
     shared: Rc<Shared>,
     teller: Teller,
     /// Who this process is to them.
-    id: AgentId,
+    id: Identity,
     workers: usize,
     kept: HashMap<ListenerName, (Arc<Agent>, Drain)>,
 }
 
 impl Outposts {
-    pub(crate) fn new(shared: Rc<Shared>, teller: Teller, id: AgentId, workers: usize) -> Self {
+    pub(crate) fn new(shared: Rc<Shared>, teller: Teller, id: Identity, workers: usize) -> Self {
         Self { shared, teller, id, workers, kept: HashMap::new() }
     }
 
@@ -45,10 +54,15 @@ impl Outposts {
                             known: Rc::clone(&known),
                             agent: Arc::clone(&agent),
                             teller: self.teller.clone(),
-                            id: self.id,
                             leaves: drain.signal(),
                         };
-                        self.shared.track(post.keep());
+                        let id = AgentId(self.id.numbers.hash_one(&name));
+                        self.shared.track(Uplink::keep(
+                            post,
+                            Arc::clone(&agent),
+                            id,
+                            self.id.arrivals.clone(),
+                        ));
                     }
                     old.iter().for_each(|(_, drain)| drain.start());
                     (agent, drain)
@@ -60,62 +74,43 @@ impl Outposts {
     }
 }
 
-/// One connection to another balancer, made again whenever it ends.
+/// The listener behind one connection to another balancer.
 struct Post {
     shared: Rc<Shared>,
     known: Rc<Known>,
     agent: Arc<Agent>,
     teller: Teller,
-    id: AgentId,
     leaves: DrainSignal,
 }
 
-impl Post {
-    async fn keep(self) {
-        let (mut backoff, mut fault) = (Backoff::default(), None);
-        let drained = self.known.connections.signal();
-        let left = || either_started(self.leaves.clone(), drained.clone());
+impl Host for Post {
+    fn serve(&self, stream: Stream) {
+        self.shared.let_in(&self.known, stream, ClientAddr::Unix);
+    }
+
+    fn track(&self, task: impl Future<Output = ()> + 'static) {
+        self.shared.track(task);
+    }
+
+    async fn leaving(&self) {
+        rt::either(self.leaves.started(), self.known.connections.signal().started()).await;
+    }
+
+    fn report(&self, fault: Option<&str>) {
         let (name, url) = (&self.known.name, &self.agent.to.url);
-        loop {
-            let random = [self.shared.worker.random(), self.shared.worker.random()];
-            let registering = register(&self.agent, self.id, random, self.shared.buffers());
-            let rt::Either::Left(registered) = rt::either(registering, left()).await else { return };
-            match registered {
-                Ok(registered) => {
-                    if fault.take().is_some() {
-                        self.teller.info(&format!("listener {name}: connected to {url} again"));
-                    }
-                    backoff.succeed();
-                    let tunnel = registered.tunnel().clone();
-                    let (shared, known) = (Rc::clone(&self.shared), Rc::clone(&self.known));
-                    let serve = move |stream| shared.let_in(&known, stream, ClientAddr::Unix);
-                    let serving = registered.serve(self.shared.buffers().clone(), serve, left());
-                    let (running, mut ended) = rt::mpsc::channel::<()>(1);
-                    self.shared.track(async move {
-                        serving.await;
-                        drop(running);
-                    });
-                    // If the other side will let us go, there should be a new connection before the old one ends.
-                    rt::either(ended.recv(), tunnel.retired()).await;
-                }
-                Err(cause) if fault.as_ref() != Some(&cause) => {
-                    let line = format!(
-                        "listener {name}: cannot connect to {url} as an agent: {cause}; trying again"
-                    );
-                    self.teller.error(&line);
-                    fault = Some(cause);
-                }
-                Err(_) => {}
-            }
-            let pause = rt::sleep(backoff.pause(self.shared.worker.random()));
-            if let rt::Either::Right(()) = rt::either(pause, left()).await {
-                return;
-            }
+        match fault {
+            Some(cause) => self.teller.error(&format!(
+                "listener {name}: cannot connect to {url} as an agent: {cause}; trying again"
+            )),
+            None => self.teller.info(&format!("listener {name}: connected to {url} again")),
         }
     }
-}
 
-/// Waits for the first of two drains.
-async fn either_started(one: DrainSignal, other: DrainSignal) {
-    rt::either(one.started(), other.started()).await;
+    fn random(&self) -> u64 {
+        self.shared.worker.random()
+    }
+
+    fn buffers(&self) -> &Buffers {
+        self.shared.buffers()
+    }
 }

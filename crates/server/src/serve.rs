@@ -8,7 +8,8 @@ use std::sync::mpsc::SyncSender;
 use std::thread;
 use std::time::Duration;
 
-use evenkeel_base::{AgentId, BindAddr, WorkerId};
+use evenkeel_base::{BindAddr, WorkerId};
+use evenkeel_cluster::Cluster;
 use evenkeel_config::{Config, WorkerCount};
 use evenkeel_discover::{Discovery, Feeds, Places};
 use evenkeel_net::rt::mpsc;
@@ -24,6 +25,7 @@ use crate::legacy::Inherited;
 use crate::listeners::Listeners;
 use crate::logs::Logs;
 use crate::options::Options;
+use crate::outposts::Identity;
 use crate::pid_file::PidFile;
 use crate::predecessor::Predecessor;
 use crate::pulse::Pulse;
@@ -39,7 +41,7 @@ use crate::stop::{self, Ending};
 use crate::telemetry::Telemetry;
 use crate::tell::{StandardError, Teller};
 use crate::worker::{self, Agents, WorkerCommand, Workers};
-use crate::{certificates, control, descriptors, doctor, losses, memory, rights, watch, watchdog};
+use crate::{certificates, cluster, control, descriptors, doctor, losses, memory, rights, watch, watchdog};
 
 /// How long start-up waits for the feeds of pools, and then for names to resolve. Names without an answer by then are marked unresolved, and
 /// served once they have one.
@@ -100,10 +102,11 @@ struct Serving {
     admin: Option<AdminSocket>,
     routers: JoinHandle<()>,
     telemetry: Telemetry,
+    cluster: Option<Cluster>,
 }
 
 async fn start(config: Config, options: Options, teller: Teller) -> Result<Serving, StartError> {
-    let (asked, wishes) = if options.signals { signals::heed() } else { Default::default() };
+    let (mut asked, wishes) = if options.signals { signals::heed() } else { Default::default() };
     let manager = ServiceManager::new(options.service_manager);
     rights::check(&config).map_err(StartError::Rights)?;
     let received = options.takes_over.then(Inherited::receive).transpose();
@@ -114,7 +117,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
         admin.as_ref().map(|admin| admin.address.clone()).zip(admin_copy.map_err(StartError::Control)?);
     let (seed, places) = (seed(), places(options.file.as_deref()));
     let release = Arc::new(Release::new(options.release_memory));
-    let (balancer, workers, threads) =
+    let (balancer, workers, threads, board) =
         assemble(config, &options, inherited, admin_copy, teller, seed, &release).await?;
     let registry = Arc::clone(&balancer.registry);
 
@@ -125,6 +128,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     let mut discovery = Discovery::new(Arc::clone(&registry));
     tokio::spawn(balancer.teller.clone().tell_all(discovery.troubles()));
     discovery.resolve_once(FIRST_RESOLUTION).await;
+    let cluster = cluster::join(&balancer, board, handover.is_some(), &mut asked).await?;
     let predecessor = match handover {
         Some(from) => Some(Predecessor::ask(from, Arc::clone(&registry), workers.clone()).await),
         None => None,
@@ -133,6 +137,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     let took_over = predecessor.as_ref().map(|one| one.routers.clone()).unwrap_or_default();
     balancer.listen(predecessor.is_some()).await?;
     tokio::spawn(balancer.teller.clone().tell_events(Arc::clone(&registry)));
+    cluster.iter().for_each(Cluster::serve);
     tokio::spawn(memory::watch(Arc::clone(&balancer)));
     tokio::spawn(descriptors::tell_shortage(balancer.teller.clone()));
     tokio::spawn(losses::watch(Arc::clone(&balancer)));
@@ -164,7 +169,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
         tokio::spawn(control::serve(Arc::clone(&balancer), api, socket));
     }
     tokio::spawn(wishes.grant(Arc::clone(&balancer), manager));
-    let serving = Serving { balancer, workers: threads, asked, manager, admin, routers, telemetry };
+    let serving = Serving { balancer, workers: threads, asked, manager, admin, routers, telemetry, cluster };
     if options.announce {
         serving.announce();
     }
@@ -181,7 +186,7 @@ async fn assemble(
     teller: Teller,
     seed: u64,
     release: &Arc<Release>,
-) -> Result<(Arc<Balancer>, Workers, Vec<thread::JoinHandle<()>>), StartError> {
+) -> Result<(Arc<Balancer>, Workers, Vec<thread::JoinHandle<()>>, Switchboard), StartError> {
     // Each worker has its own sockets, and none may be left without one.
     let count = inherited.workers.unwrap_or_else(|| worker_count(&config));
     warn_of_unused(&inherited, &config, &teller);
@@ -194,12 +199,12 @@ async fn assemble(
     let tickets = inherited.ticket_keys.take().map(Tickets::from).unwrap_or_default();
     let pulses: Vec<Arc<Pulse>> = (0..count).map(|_| Arc::default()).collect();
     let threads = start_workers(&pulses, &tickets, &registry, seed, logs.access().as_ref(), &teller, release);
-    let (senders, threads): (Vec<_>, _) = threads.map_err(StartError::Worker)?.into_iter().unzip();
+    let ((senders, threads), board) = threads.map_err(StartError::Worker)?;
     let workers = Workers(senders.iter().map(mpsc::Sender::downgrade).zip(pulses).collect());
     let sharing = Sharing::new(inherited.sync.take());
     let owned = Owned { file: options.file.clone(), pid_file, admin, sharing, tickets };
     let balancer = Balancer::new(registry, count, Listeners::new(senders, inherited), owned, teller, logs);
-    Ok((Arc::new(balancer), workers, threads))
+    Ok((Arc::new(balancer), workers, threads, board))
 }
 
 /// Clients of a socket that nobody accepts from would wait forever.
@@ -237,9 +242,13 @@ impl Serving {
         self.routers.abort();
         let _ = (&mut self.routers).await;
         let grace = self.balancer.registry.snapshot().config.grace;
+        self.cluster.iter().for_each(|cluster| cluster.drain(self.balancer.successor().is_some()));
         let ending = stop::drain(&self.balancer, self.workers, grace, self.asked).await;
         if let Some(successor) = self.balancer.successor.get() {
             successor.finish().await;
+        }
+        if let Some(cluster) = self.cluster {
+            cluster.leave().await;
         }
         self.telemetry.finish().await;
         self.balancer.logs.finish();
@@ -255,6 +264,7 @@ impl Serving {
         for (name, addresses) in self.balancer.addresses() {
             let Some(listener) = snapshot.config.listener(name.as_str()) else { continue };
             let to = match (listener.pool(), listener.routes().len()) {
+                _ if listener.tunnel().is_some() => "agents".to_owned(),
                 (Some(pool), 0) => format!("pool {pool}"),
                 (Some(pool), 1) => format!("1 route, else pool {pool}"),
                 (Some(pool), routes) => format!("{routes} routes, else pool {pool}"),
@@ -264,6 +274,8 @@ impl Serving {
             let to = listener.dns().map_or(to, |dns| format!("names in {}", dns.zones.join(", ")));
             listening.push(format!("{name} on {} → {to}", addresses.join(", ")));
         }
+        let agents = snapshot.config.listeners.iter().filter_map(|listener| listener.agent.as_ref());
+        listening.extend(agents.map(|agent| format!("endpoint {} at {}", agent.endpoint, agent.to.url)));
         let workers = self.balancer.workers;
         let plural = if workers == 1 { "" } else { "s" };
         let api = self.admin.as_ref().map_or_else(|| "off".to_owned(), |admin| url_of(&admin.address));
@@ -293,7 +305,7 @@ fn worker_count(config: &Config) -> usize {
     }
 }
 
-type WorkerThread = (mpsc::Sender<WorkerCommand>, thread::JoinHandle<()>);
+type WorkerThreads = (Vec<mpsc::Sender<WorkerCommand>>, Vec<thread::JoinHandle<()>>);
 
 fn start_workers(
     pulses: &[Arc<Pulse>],
@@ -303,8 +315,9 @@ fn start_workers(
     log: Option<&LogWriter>,
     teller: &Teller,
     release: &Arc<Release>,
-) -> std::io::Result<Vec<WorkerThread>> {
+) -> std::io::Result<(WorkerThreads, Switchboard)> {
     let count = pulses.len();
+    let identity = Identity::default();
     let (board, transfers) = Switchboard::new(count);
     let (roll, changes) = Roll::new();
     tokio::spawn(keep_roll(Arc::clone(registry), changes));
@@ -312,10 +325,10 @@ fn start_workers(
     let start = |((id, transfers), pulse)| {
         let (teller, release) = (teller.clone(), Arc::clone(release));
         let (board, roll) = (board.clone(), roll.clone());
-        let agents = Agents { board, transfers, roll, identity: AgentId(seed), workers: count };
+        let agents = Agents { board, transfers, roll, identity: identity.clone(), workers: count };
         worker::start(id, registry, seed, log.cloned(), teller, release, (tickets.clone(), agents, pulse))
     };
-    ids.zip(transfers).zip(pulses.iter().cloned()).map(start).collect()
+    Ok((ids.zip(transfers).zip(pulses.iter().cloned()).map(start).collect::<Result<_, _>>()?, board))
 }
 
 /// The address of the admin API. If it is a unix socket, its file is removed on drop.

@@ -16,6 +16,8 @@ pub enum StartError {
     Dsr(evenkeel_dsr::Error),
     /// The admin API cannot listen.
     Admin(BindError),
+    /// The cluster cannot be joined; says why, and what to do.
+    Cluster(String),
     /// The pid file cannot be written.
     PidFile {
         /// Its path.
@@ -45,6 +47,7 @@ impl fmt::Display for StartError {
             Self::Admin(error) => {
                 write!(f, "admin API: {error}; change `bind` in [admin] (or --admin), or set it to \"off\"")
             }
+            Self::Cluster(why) => write!(f, "cluster: {why}"),
             Self::PidFile { path, source } => {
                 write!(f, "cannot write the pid file {}: {}", path.display(), advised(source))
             }

@@ -173,6 +173,24 @@ impl Teller {
         }
     }
 
+    fn tell_of_certificate(&self, file: &dyn Display, fault: Option<&str>, reason: Reason) {
+        let (level, message) = match fault {
+            Some(fault) if reason == Reason::CertificateExpires => (LogLevel::Warn, fault.to_owned()),
+            Some(fault) => {
+                (LogLevel::Error, format!("{fault}; its last valid content stays in use, if it had any"))
+            }
+            None => (LogLevel::Info, format!("{file} reloaded")),
+        };
+        self.say(level, &message, &[("file", file), ("reason", &reason)]);
+    }
+
+    fn tell_of_cluster(&self, kind: &'static str, name: &dyn Display, what: &str, reason: Reason) {
+        use Reason::{Draining, Moved, NodeJoined, NodeLeft, Recovered, Removed};
+        let is_normal = matches!(reason, Draining | Moved | NodeJoined | NodeLeft | Recovered | Removed);
+        let level = if is_normal { LogLevel::Info } else { LogLevel::Warn };
+        self.say(level, &format!("{kind} {name}: {what} ({reason})"), &[(kind, name), ("reason", &reason)]);
+    }
+
     fn tell_event(&self, event: &Event) {
         let reason: &dyn Display = &event.reason;
         match &event.kind {
@@ -193,18 +211,8 @@ impl Teller {
                     &[("pool", pool), ("target", target), ("from", &from), ("to", &to), ("reason", reason)];
                 self.say(level, &message, fields);
             }
-            EventKind::Certificate { file, fault: Some(fault) }
-                if event.reason == Reason::CertificateExpires =>
-            {
-                self.say(LogLevel::Warn, fault, &[("file", file), ("reason", reason)]);
-            }
-            EventKind::Certificate { file, fault: Some(fault) } => {
-                let message = format!("{fault}; its last valid content stays in use, if it had any");
-                self.say(LogLevel::Error, &message, &[("file", file), ("reason", reason)]);
-            }
-            EventKind::Certificate { file, fault: None } => {
-                let message = format!("{file} reloaded");
-                self.say(LogLevel::Info, &message, &[("file", file), ("reason", reason)]);
+            EventKind::Certificate { file, fault } => {
+                self.tell_of_certificate(file, fault.as_deref(), event.reason)
             }
             EventKind::Discovery { pool, fault } => {
                 let what = fault.as_deref().unwrap_or("works again");
@@ -226,6 +234,8 @@ impl Teller {
                 let message = format!("collector {url}: {what} ({reason})");
                 self.say(level, &message, &[("collector", url), ("reason", reason)]);
             }
+            EventKind::Node { node, what } => self.tell_of_cluster("node", node, what, event.reason),
+            EventKind::Move { agent, what, .. } => self.tell_of_cluster("agent", agent, what, event.reason),
             EventKind::Router { name, from, to, fault } => {
                 let (from, to) = (from.as_str(), to.as_str());
                 let level = if fault.is_some() { LogLevel::Error } else { LogLevel::Warn };

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_base::{AgentId, BindAddr, ListenerName, WorkerId};
+use evenkeel_base::{BindAddr, ListenerName, WorkerId};
 use evenkeel_net::datagram::DatagramListener;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{BoundSocket, Buffers, Drain, Listener, Queue, Tickets, Transport};
@@ -19,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::accept::Shared;
 use crate::known::{Accepting, Known, Receiving};
-use crate::outposts::Outposts;
+use crate::outposts::{Identity, Outposts};
 use crate::pulse::Pulse;
 use crate::release::Release;
 use crate::spot::Spot;
@@ -117,7 +117,7 @@ pub(crate) struct Agents {
     pub(crate) transfers: Transfers,
     pub(crate) roll: Roll,
     /// Who this process is when it is an agent itself.
-    pub(crate) identity: AgentId,
+    pub(crate) identity: Identity,
     pub(crate) workers: usize,
 }
 
@@ -142,8 +142,14 @@ pub(crate) fn start(
         let result = rt::run_worker(async {
             let worker = Rc::new(Worker::new(id, &registry, seed, LogBatch::new(log)));
             let buffers = Buffers::default();
-            let tunnel = evenkeel_tunnel::Plane::new(id, buffers.clone(), agents.board, agents.roll);
-            let transferring = rt::spawn_local(tunnel.transfer(agents.transfers));
+            let tunnel = evenkeel_tunnel::Plane::new(
+                id,
+                buffers.clone(),
+                agents.board,
+                agents.roll,
+                Arc::clone(&registry),
+            );
+            let transferring = rt::spawn_local(tunnel.clone().transfer(agents.transfers));
             let shared = Rc::new(Shared::new(worker, release, tickets, tunnel, buffers));
             let working =
                 work(shared, commands, &teller, Arc::clone(&pulse), (agents.identity, agents.workers));
@@ -162,7 +168,7 @@ async fn work(
     mut commands: mpsc::Receiver<WorkerCommand>,
     teller: &Teller,
     pulse: Arc<Pulse>,
-    (identity, workers): (AgentId, usize),
+    (identity, workers): (Identity, usize),
 ) {
     let ticker = rt::spawn_local(tick(Rc::clone(&shared)));
     let outposts = Outposts::new(Rc::clone(&shared), teller.clone(), identity, workers);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-use evenkeel_base::{PoolName, Reason, RouterName, TargetAddr};
+use evenkeel_base::{AgentId, PoolName, Reason, RouterName, TargetAddr};
 use tokio::sync::broadcast;
 
 use crate::routers::RouterRole;
@@ -55,6 +55,22 @@ pub enum EventKind {
         pool: PoolName,
         /// Why its targets are not up to date.
         fault: Option<String>,
+    },
+    /// Something has happened to a node of the cluster.
+    Node {
+        /// Its name or, if that is not known, its address.
+        node: String,
+        /// What, such as `active → unreachable`.
+        what: String,
+    },
+    /// A tunnel of an agent was moved to another node, or could not be moved.
+    Move {
+        /// Whose it is.
+        agent: AgentId,
+        /// The landing node.
+        node: String,
+        /// Why it was to move, and what became of it and its streams.
+        what: String,
     },
     /// The keys for tokens were renewed, or cannot be read.
     Keys {

@@ -21,6 +21,7 @@ use crate::connections::Connections;
 use crate::cookies::own_key;
 use crate::events::{EventKind, Events};
 use crate::ledger::{Command, Effects, Ledger, Origin, RegistryError, Renewed, fault_of};
+use crate::nodes::Nodes;
 use crate::pool::{Seen, Signal};
 use crate::recorder::Recorder;
 use crate::routers::Routers;
@@ -28,6 +29,7 @@ use crate::snapshot::{Published, Snapshot};
 use crate::spans::Spans;
 use crate::target::{Fault, Stale};
 use crate::tokens::KeySet;
+use crate::tunnels::Tunnels;
 use crate::vitals::Vitals;
 
 /// Capacity for outcomes from the planes. If it is full, later failures report the same again.
@@ -44,6 +46,8 @@ pub struct Registry {
     recorder: Arc<Recorder>,
     changes: watch::Sender<u64>,
     signals: Mutex<Option<mpsc::Receiver<Signal>>>,
+    nodes: Nodes,
+    tunnels: Tunnels,
     deferred: Notify,
     ledger: Mutex<Ledger>,
     changing: tokio::sync::Mutex<()>,
@@ -71,6 +75,8 @@ impl Registry {
             recorder: Arc::new(Recorder::new()),
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),
+            nodes: Nodes::default(),
+            tunnels: Tunnels::default(),
             deferred: Notify::new(),
             ledger: Mutex::new(ledger),
             changing: tokio::sync::Mutex::default(),
@@ -102,6 +108,16 @@ impl Registry {
     /// The stream of events.
     pub fn events(&self) -> &Arc<Events> {
         &self.events
+    }
+
+    /// The nodes of the cluster.
+    pub fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
+    /// The connections of agents, and to other nodes.
+    pub fn tunnels(&self) -> &Tunnels {
+        &self.tunnels
     }
 
     /// The open client connections.

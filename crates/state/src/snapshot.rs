@@ -74,6 +74,8 @@ pub struct ListenerView {
     pub unrouted: Option<Arc<Parts>>,
     /// What is counted per route; `None` unless this is an HTTP listener with routes.
     pub figures: Option<Arc<RouteFigures>>,
+    /// The tokens that the whole listener requires.
+    pub tokens: Option<Arc<crate::tokens::Tokens>>,
 }
 
 impl ListenerView {
@@ -220,7 +222,7 @@ impl Published {
 
     /// Memory in use, in percent of what this process may use; 0 if there is no limit.
     #[inline]
-    pub(crate) fn memory_percent(&self) -> u8 {
+    pub fn memory_percent(&self) -> u8 {
         self.signs.memory_percent.load(Relaxed)
     }
 

@@ -225,12 +225,12 @@ fn is_same(one: &KeySource, other: &KeySource) -> bool {
 }
 
 fn sources(config: &Config) -> impl Iterator<Item = &KeySource> {
-    config.listeners.iter().filter_map(|listener| listener.http()).flat_map(|http| {
-        let routes = http.routes.iter().filter_map(|route| match &route.policies.guard.jwt {
+    config.listeners.iter().flat_map(|listener| {
+        let routes = listener.routes().iter().filter_map(|route| match &route.policies.guard.jwt {
             JwtRule::Own(own) => Some(&own.keys),
             JwtRule::Inherited | JwtRule::Off => None,
         });
-        http.jwt.iter().map(|jwt| &jwt.keys).chain(routes)
+        listener.jwt().into_iter().map(|jwt| &jwt.keys).chain(routes)
     })
 }
 

@@ -8,20 +8,20 @@ const LONGEST: Duration = Duration::from_secs(15);
 /// Pauses between attempts that fail: each is a random part of a time that doubles, so that a thousand agents that have lost
 /// the same node do not come back at the same moment.
 #[derive(Debug, Default)]
-pub struct Backoff {
+pub(crate) struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
     /// The next pause; `random`: fresh bits.
-    pub fn pause(&mut self, random: u64) -> Duration {
+    pub(crate) fn pause(&mut self, random: u64) -> Duration {
         let most = (FIRST * 2_u32.saturating_pow(self.failures.min(16))).min(LONGEST);
         self.failures += 1;
         most.mul_f64((random >> 11) as f64 / (1_u64 << 53) as f64)
     }
 
     /// An attempt has succeeded.
-    pub fn succeed(&mut self) {
+    pub(crate) fn succeed(&mut self) {
         self.failures = 0;
     }
 }

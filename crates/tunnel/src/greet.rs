@@ -1,9 +1,11 @@
 //! How an agent introduces itself: a WebSocket handshake whose path names its endpoint, as Piko's agents send it.
 
-use evenkeel_base::{AgentId, PoolName, Reason};
-use evenkeel_config::{Config, TunnelService};
-use evenkeel_net::{Buffer, Stream, rt};
+use std::time::{Duration, UNIX_EPOCH};
+
+use evenkeel_base::{AgentId, NodeName, PoolName, Reason};
+use evenkeel_net::{Buffer, Stream};
 use evenkeel_pki::sha256;
+use evenkeel_state::{Admitted, Node, NodeState};
 use evenkeel_wire::{
     Limits, Method, Parsed, Progress, RequestHead, Scratch, end_head, parse_request, websocket,
     write_content_length, write_field, write_status_line,
@@ -13,6 +15,13 @@ use evenkeel_wire::{
 pub(crate) const PATH: &str = "/piko/v1/upstream/";
 /// The header in which an agent tells its number.
 pub(crate) const AGENT: &str = "evenkeel-agent";
+/// The header in which an agent says that it can work with a cluster, by the word [`CLUSTER`].
+pub(crate) const FEATURES: &str = "evenkeel-features";
+pub(crate) const CLUSTER: &[u8] = b"cluster";
+/// The header in which such an agent names the node that it wants, and a node answers with its name.
+pub(crate) const NODE: &str = "evenkeel-node";
+/// The claim of a token that limits its agent to some endpoints.
+const ENDPOINTS: &str = "piko.endpoints";
 /// Agents send a few lines and a token.
 pub(crate) const LIMITS: Limits = Limits { head_bytes: 16 * 1024, headers: 64, target_bytes: 1024 };
 
@@ -20,8 +29,12 @@ pub(crate) const LIMITS: Limits = Limits { head_bytes: 16 * 1024, headers: 64, t
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Greeting {
     pub(crate) endpoint: PoolName,
-    /// Its own number, by which it is known again if it reconnects; agents of Piko have none.
+    /// The number by which it is known again if it reconnects; agents of Piko have none.
     pub(crate) agent: Option<AgentId>,
+    /// The name of this node, for an agent that can be moved.
+    node: Option<NodeName>,
+    /// For how long its token is valid.
+    pub(crate) valid_for: Duration,
     /// Confirms the handshake.
     accept: [u8; 28],
 }
@@ -60,6 +73,7 @@ impl Greeting {
         write_field(out, "upgrade", b"websocket");
         write_field(out, "connection", b"Upgrade");
         write_field(out, "sec-websocket-accept", &self.accept);
+        self.node.iter().for_each(|node| write_field(out, NODE, node.as_str().as_bytes()));
         end_head(out);
     }
 }
@@ -68,8 +82,8 @@ impl Greeting {
 pub(crate) async fn greeting(
     agent: &Stream,
     received: &mut Buffer,
-    config: &Config,
-    service: &TunnelService,
+    open: &Admitted,
+    node: Option<&Node>,
 ) -> Result<Greeting, Refusal> {
     let mut progress = Progress::default();
     let mut scratch = Box::new(Scratch::new());
@@ -78,7 +92,7 @@ pub(crate) async fn greeting(
         if let Parsed::Complete(request) =
             parsed.map_err(|reason| Refusal::new(reason, 400, reason.meaning()))?
         {
-            let greeting = judge(&request, config, service)?;
+            let greeting = judge(&request, open, node)?;
             let head_len = request.head_len;
             received.consume(head_len);
             return Ok(greeting);
@@ -92,19 +106,20 @@ pub(crate) async fn greeting(
 }
 
 /// Whether this agent may serve, and what.
-fn judge(request: &RequestHead<'_>, config: &Config, service: &TunnelService) -> Result<Greeting, Refusal> {
+fn judge(request: &RequestHead<'_>, open: &Admitted, node: Option<&Node>) -> Result<Greeting, Refusal> {
     let path = request.target.split('?').next().unwrap_or_default();
     let Some(endpoint) = path.strip_prefix(PATH).filter(|_| request.method == Method::Get) else {
         let told = format!("this port is for agents, which connect to {PATH}ENDPOINT");
         return Err(Refusal::new(Reason::NoRoute, 404, told));
     };
-    if let Some(token) = &service.token {
-        // Hashes differ at once if the tokens do, so the time of the comparison tells nothing about the token.
-        let sent = sent_token(request)?;
-        if sha256(sent) != sha256(token.0.as_bytes()) {
-            return Err(Refusal::new(Reason::AgentRefused, 401, "invalid token"));
-        }
+    if request
+        .fields
+        .find(NODE)
+        .is_some_and(|wanted| node.is_none_or(|node| node.name.as_str().as_bytes() != wanted))
+    {
+        return Err(Refusal::new(Reason::Misdirected, 421, "this is another node"));
     }
+    let valid_for = authorize(request, open, endpoint)?;
     let key = request.fields.find("sec-websocket-key").filter(|_| request.upgrade.is_some());
     let Some(key) = key else {
         return Err(Refusal::new(Reason::BadInput, 400, "this is no WebSocket handshake"));
@@ -115,13 +130,63 @@ fn judge(request: &RequestHead<'_>, config: &Config, service: &TunnelService) ->
     let takes = |discover: &evenkeel_config::Discover| {
         discover.takes_agents_of(endpoint.as_str()) || discover.is_for_any_endpoint()
     };
-    if !config.pools.iter().any(|pool| pool.discover.as_ref().is_some_and(|discover| takes(discover))) {
+    if !open
+        .worker
+        .config()
+        .pools
+        .iter()
+        .any(|pool| pool.discover.as_ref().is_some_and(|discover| takes(discover)))
+    {
         // Not 404: agents of Piko would give up, although a reload may add the pool.
         let told = format!("no pool has discover = {{ agents = '{endpoint}' }}");
         return Err(Refusal::new(Reason::EndpointUnknown, 503, told));
     }
-    let agent = request.fields.find(AGENT).and_then(|id| std::str::from_utf8(id).ok()?.parse().ok());
-    Ok(Greeting { endpoint, agent, accept: websocket::accept(key) })
+    let claimed = request.fields.find(AGENT);
+    let mut features = request.fields.find(FEATURES).unwrap_or_default().split(|byte| *byte == b',');
+    let is_movable = node.is_some() && claimed.is_some() && features.any(|word| word.trim_ascii() == CLUSTER);
+    // Those that can be moved are shown the way to another node.
+    if !is_movable && node.is_some_and(|node| node.state == NodeState::Draining) {
+        return Err(Refusal::new(Reason::Draining, 503, "this node is draining"));
+    }
+    let agent = claimed.map(|claimed| number(claimed, &endpoint, is_movable));
+    let node = node.filter(|_| is_movable).map(|node| node.name.clone());
+    Ok(Greeting { endpoint, agent, node, valid_for, accept: websocket::accept(key) })
+}
+
+/// An agent's number is a hash of what it claims, so that nobody who sees the number, or who serves another endpoint, can get
+/// its requests.
+fn number(claimed: &[u8], endpoint: &PoolName, is_movable: bool) -> AgentId {
+    let hash = sha256(&[endpoint.as_str().as_bytes(), b" ", claimed].concat());
+    AgentId::new(u64::from_str_radix(&hash[..16], 16).unwrap_or_default(), is_movable)
+}
+
+/// For how long the agent's token lets it serve this endpoint.
+fn authorize(request: &RequestHead<'_>, open: &Admitted, endpoint: &str) -> Result<Duration, Refusal> {
+    // Hashes differ at once if the tokens do, so the time of the comparison tells nothing about the token.
+    if let Some(token) = open.view.config.tunnel().and_then(|service| service.token.as_ref())
+        && sha256(sent_token(request)?) != sha256(token.0.as_bytes())
+    {
+        return Err(Refusal::new(Reason::AgentRefused, 401, "invalid token"));
+    }
+    let Some(tokens) = &open.view.tokens else { return Ok(Duration::MAX) };
+    let bearer =
+        open.worker.verify(tokens, &String::from_utf8_lossy(sent_token(request)?)).map_err(|reason| {
+            match reason {
+                // After 401, agents of Piko would give up.
+                Reason::KeysMissing => Refusal::new(reason, 503, "the keys for tokens are not known yet"),
+                Reason::TokenExpired => Refusal::new(reason, 401, "expired token"),
+                _ => Refusal::new(reason, 401, "invalid token"),
+            }
+        })?;
+    let permitted = bearer.claims.values(ENDPOINTS);
+    if !bearer.is_entitled
+        || !(bearer.claims.is_empty(ENDPOINTS) || permitted.iter().any(|name| name == endpoint))
+    {
+        return Err(Refusal::new(Reason::ClaimsMissing, 401, "endpoint not permitted"));
+    }
+    let end =
+        bearer.claims.expires().map_or(Duration::MAX, |end| end.saturating_add(tokens.config.rules.leeway));
+    Ok(end.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default()))
 }
 
 /// The token in Piko's own header, or else in the standard one.
@@ -137,21 +202,3 @@ fn sent_token<'r>(request: &RequestHead<'r>) -> Result<&'r [u8], Refusal> {
         Err(refuse("unsupported auth type"))
     }
 }
-
-/// Sends an answer, as far as the agent takes it at once.
-pub(crate) async fn answer(agent: &Stream, text: &[u8]) -> bool {
-    let mut sent = 0;
-    let sending = std::future::poll_fn(|cx| {
-        while sent < text.len() {
-            match std::task::ready!(agent.poll_write(cx, &[std::io::IoSlice::new(&text[sent..])])) {
-                Ok(taken) => sent += taken,
-                Err(_) => return std::task::Poll::Ready(false),
-            }
-        }
-        agent.poll_flush(cx).map(|flushed| flushed.is_ok())
-    });
-    rt::timeout(ANSWER_TIMEOUT, sending).await == Some(true)
-}
-
-/// An answer fits the send buffer of any socket.
-const ANSWER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -3,13 +3,19 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use evenkeel_base::{AgentId, Reason, WorkerId};
-use evenkeel_net::{Broken, Buffers, Denial, Direction, Patience, Stream, Tunnel, relay, rt};
+use evenkeel_net::{Broken, Buffers, Conduit, Denial, Direction, Patience, Stream, Tunnel, relay, rt};
+use evenkeel_state::{Directory, Registry};
 
 use crate::roll::Roll;
-use crate::switchboard::{Entry, Switchboard, Transfers};
+use crate::switchboard::{Entry, Switchboard};
+
+/// How often a worker that stops looks whether its streams have ended.
+const LOOK: Duration = Duration::from_millis(20);
 
 /// The agents of one worker. Cloning it refers to the same.
 #[derive(Debug, Clone)]
@@ -24,37 +30,77 @@ struct Inner {
     /// The connections of each agent to this worker.
     agents: RefCell<HashMap<AgentId, Vec<(u64, Tunnel)>>>,
     last: Cell<u64>,
+    registry: Arc<Registry>,
+    /// Held by every task that still has bytes to deliver.
+    working: Rc<()>,
 }
 
 impl Here {
     /// Without agents.
-    pub(crate) fn new(worker: WorkerId, buffers: Buffers, board: Switchboard, roll: Roll) -> Self {
-        let (agents, last) = Default::default();
-        Self(Rc::new(Inner { worker, buffers, board, roll, agents, last }))
+    pub(crate) fn new(
+        worker: WorkerId,
+        buffers: Buffers,
+        board: Switchboard,
+        roll: Roll,
+        registry: Arc<Registry>,
+    ) -> Self {
+        let (agents, last, working) = Default::default();
+        Self(Rc::new(Inner { worker, buffers, board, roll, agents, last, registry, working }))
     }
 
-    /// Connects agents with those who want to reach them from other workers, until dropped.
-    pub(crate) async fn transfer(self, mut transfers: Transfers) {
-        while let Some((agent, conduit)) = transfers.0.recv().await {
-            let denial = conduit.denial();
-            let wanted = Stream::carried(Box::new(conduit));
-            match self.open(agent) {
-                Ok(stream) => drop(rt::spawn_local(join(self.0.buffers.clone(), wanted, denial, stream))),
-                Err(_) => denial.deny(),
-            }
+    /// Connects an agent with somebody who wants to reach it from another worker.
+    pub(crate) fn transfer(&self, agent: AgentId, conduit: Conduit) {
+        let denial = conduit.denial();
+        let wanted = Stream::carried(Box::new(conduit));
+        match self.open(agent) {
+            Ok(stream) => drop(rt::spawn_local(join(self.0.buffers.clone(), wanted, denial, stream))),
+            Err(_) => denial.deny(),
         }
+    }
+
+    /// Runs a task that [`Here::finished`] waits for.
+    pub(crate) fn track(&self, task: impl Future<Output = ()> + 'static) {
+        rt::spawn_holding(task, Rc::clone(&self.0.working));
+    }
+
+    /// Waits until no stream is relayed, or has anything left to deliver.
+    pub(crate) async fn finished(&self) {
+        while Rc::strong_count(&self.0.working) > 1 {
+            rt::sleep(LOOK).await;
+        }
+    }
+
+    pub(crate) fn worker(&self) -> WorkerId {
+        self.0.worker
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.0.registry
+    }
+
+    /// `None` without a cluster.
+    pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
+        self.0.registry.nodes().directory()
+    }
+
+    /// A number that this worker has not used before.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.0.last.replace(self.0.last.get() + 1)
     }
 
     pub(crate) fn buffers(&self) -> &Buffers {
         &self.0.buffers
     }
 
-    pub(crate) fn board(&self) -> &Switchboard {
-        &self.0.board
-    }
-
     pub(crate) fn roll(&self) -> &Roll {
         &self.0.roll
+    }
+
+    /// A stream to an agent that is connected to any worker.
+    pub(crate) fn open_in_process(&self, agent: AgentId) -> Result<Stream, Reason> {
+        // A connection to another worker may still have room.
+        self.open(agent)
+            .or_else(|_| self.0.board.open(agent).map(|conduit| Stream::carried(Box::new(conduit))))
     }
 
     /// A stream to an agent that is connected to this worker.
@@ -75,8 +121,7 @@ impl Here {
 
     /// Lets requests reach an agent through this connection until the result is dropped.
     pub(crate) fn connect(&self, agent: AgentId, tunnel: &Tunnel) -> Connected {
-        let number = self.0.last.get() + 1;
-        self.0.last.set(number);
+        let number = self.next_number();
         self.0.agents.borrow_mut().entry(agent).or_default().push((number, tunnel.clone()));
         Connected { _entry: self.0.board.enter(agent, self.0.worker), here: self.clone(), agent, number }
     }

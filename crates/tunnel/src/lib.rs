@@ -1,29 +1,37 @@
 //! The tunnel plane: agents connect, and targets are reached through their connections.
 //!
 //! Owns: what happens to an agent's connection from its admission to its last byte (the handshake, whether the agent may serve
-//! its endpoint, and how it is let go), where each agent is connected, and the streams to agents on other workers.
+//! its endpoint, and how it is let go), where each agent is connected, and the streams to agents on other workers and nodes, which
+//! go on if their way ends. Also the agent's side of all that ([`Uplink`]).
 //!
 //! Does not know: how many streams share a connection (`evenkeel-mux`), which agent gets a request, HTTP beyond
-//! the handshake, or what streams carry.
+//! the handshake, what streams carry, how nodes find each other, or when a tunnel should move.
 //!
 //! ```text
 //!  an agent ──WebSocket, yamux──▶ [`Plane`] ──which endpoint──▶ [`keep_roll`] ──▶ registry ──▶ pools
-//!  a request's target is an agent ──▶ [`Reach`] ──▶ a stream on this worker, or by way of the [`Switchboard`]
+//!  a request's target is an agent ──▶ [`Reach`] ──▶ a stream on this worker, by way of the [`Switchboard`], or through a link
 //! ```
 
+mod arrivals;
 mod backoff;
+mod command;
 mod greet;
 mod here;
+mod hosted;
+mod link;
 mod plane;
 mod reach;
 mod register;
+mod resumable;
 mod roll;
 mod serve;
 mod switchboard;
+mod talk;
+mod uplink;
 
-pub use backoff::Backoff;
+pub use arrivals::Arrivals;
 pub use plane::Plane;
 pub use reach::Reach;
-pub use register::{Registered, register};
 pub use roll::{Roll, keep_roll};
 pub use switchboard::{Switchboard, Transfers};
+pub use uplink::{Host, Uplink};

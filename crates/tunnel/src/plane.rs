@@ -1,16 +1,17 @@
 //! The plane's interface to a worker.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use evenkeel_base::{Reason, WorkerId};
-use evenkeel_net::{Buffers, DrainSignal, Stream};
-use evenkeel_state::{Admitted, Visit};
+use evenkeel_net::{Buffers, DrainSignal, Stream, rt};
+use evenkeel_state::{Admitted, Registry, Visit};
 
 use crate::here::Here;
 use crate::reach::Reach;
 use crate::roll::Roll;
-use crate::serve;
-use crate::switchboard::{Switchboard, Transfers};
+use crate::switchboard::{Switchboard, Transfer, Transfers};
+use crate::{link, serve};
 
 /// The tunnel plane of one worker. Cloning it refers to the same.
 #[derive(Debug, Clone)]
@@ -18,8 +19,14 @@ pub struct Plane(Here);
 
 impl Plane {
     /// A plane without agents.
-    pub fn new(worker: WorkerId, buffers: Buffers, board: Switchboard, roll: Roll) -> Self {
-        Self(Here::new(worker, buffers, board, roll))
+    pub fn new(
+        worker: WorkerId,
+        buffers: Buffers,
+        board: Switchboard,
+        roll: Roll,
+        registry: Arc<Registry>,
+    ) -> Self {
+        Self(Here::new(worker, buffers, board, roll, registry))
     }
 
     /// Serves one agent from its first byte to its last.
@@ -43,8 +50,20 @@ impl Plane {
         Reach::new(self.0.clone())
     }
 
-    /// Connects agents with those who want to reach them from other workers, until dropped.
-    pub fn transfer(&self, transfers: Transfers) -> impl Future<Output = ()> + use<> {
-        self.0.clone().transfer(transfers)
+    /// Connects agents with those who want to reach them from other workers and nodes, until dropped.
+    pub async fn transfer(self, mut transfers: Transfers) {
+        while let Some(transfer) = transfers.0.recv().await {
+            match transfer {
+                Transfer::Stream(agent, conduit) => self.0.transfer(agent, conduit),
+                Transfer::Link(socket, permit) => {
+                    drop(rt::spawn_local(link::accept(self.0.clone(), socket, permit)));
+                }
+            }
+        }
+    }
+
+    /// Waits until nothing is relayed for other nodes, and everything has been delivered to agents.
+    pub async fn finished(&self) {
+        self.0.finished().await;
     }
 }

@@ -1,6 +1,7 @@
 //! Connects to targets, whether they are agents or not.
 
 use std::io::IoSlice;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -8,44 +9,139 @@ use evenkeel_base::{AgentId, Destination, Reason, Way};
 use evenkeel_net::{Dial, DialError, Dialling, Direct, Stream, introduction, rt};
 
 use crate::here::Here;
+use crate::link::Links;
+use crate::resumable::{OFFERED, Opening, Parted, Resumable};
 
 /// Within this time, pools learn that an agent has lost its connection.
 const NEWS: Duration = Duration::from_millis(20);
+/// How long a new stream waits for an agent that has lost its node to appear at another one.
+const RECONNECTION: Duration = Duration::from_secs(2);
+/// How long a stream that has begun waits for that.
+const RESUMPTION: Duration = Duration::from_secs(5);
+/// If a node takes longer to answer, and the agent has another one, that is tried.
+const SLOW_NODE: Duration = Duration::from_millis(500);
+/// How long a stream may take to deliver its rest after its user has let go.
+const LINGER: Duration = Duration::from_secs(60);
+/// The longest pause between two searches.
+const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
-/// Reaches agents through their own connections, and everybody else directly.
+/// Reaches agents through their own connections or through other nodes, and everybody else directly.
 #[derive(Debug, Clone)]
-pub struct Reach(Here);
-
-impl Reach {
-    /// For agents that are connected to this worker, or to another one.
-    pub(crate) fn new(here: Here) -> Self {
-        Self(here)
-    }
+pub struct Reach {
+    here: Here,
+    links: Links,
 }
 
 impl Dial for Reach {
     fn dial<'d>(&'d self, to: &'d Destination) -> Dialling<'d> {
         match to.way() {
-            Way::Agent(agent) => {
-                let opened = open(&self.0, *agent).and_then(|stream| introduced(stream, to));
-                Box::pin(async {
-                    if matches!(opened, Err(Reason::AgentGone)) {
-                        // The next try should find a pool that knows.
-                        rt::sleep(NEWS).await;
-                    }
-                    opened.map_err(DialError::from)
-                })
-            }
+            Way::Agent(agent) => Box::pin(async {
+                self.open(*agent, to.timeout())
+                    .await
+                    .and_then(|stream| introduced(stream, to))
+                    .map_err(DialError::from)
+            }),
             Way::Addresses(_) | Way::Unix(_) => Direct.dial(to),
         }
     }
 }
 
-fn open(here: &Here, agent: AgentId) -> Result<Stream, Reason> {
-    match here.open(agent) {
-        // A connection to another worker may still have room.
-        Err(_) => here.board().open(agent).map(|conduit| Stream::carried(Box::new(conduit))),
-        opened => opened,
+impl Reach {
+    pub(crate) fn new(here: Here) -> Self {
+        Self { here, links: Links::default() }
+    }
+
+    async fn open(&self, agent: AgentId, timeout: Duration) -> Result<Stream, Reason> {
+        let carrier = match self.here.open(agent) {
+            Ok(near) => near,
+            Err(_) => {
+                // Other agents get a new number when they connect again.
+                let (patience, timeout) = if agent.is_movable() {
+                    (RECONNECTION, timeout.max(RESUMPTION))
+                } else {
+                    (Duration::ZERO, timeout)
+                };
+                Box::pin(rt::timeout(timeout, self.search(agent, patience)))
+                    .await
+                    .ok_or(Reason::ConnectTimeout)??
+            }
+        };
+        if !agent.is_movable() {
+            return Ok(carrier);
+        }
+        let end = Resumable::default();
+        self.here.track(self.clone().keep(agent, end.clone(), carrier));
+        Ok(end.stream())
+    }
+
+    /// A stream to the agent by the best way that works.
+    async fn search(&self, agent: AgentId, patience: Duration) -> Result<Stream, Reason> {
+        let begun = rt::Instant::now();
+        loop {
+            let reason = match self.here.open_in_process(agent) {
+                Ok(stream) => return Ok(stream),
+                Err(reason) => reason,
+            };
+            let directory = self.here.directory();
+            let mut nodes = directory.iter().flat_map(|directory| directory.nodes_of(agent)).peekable();
+            while let Some(node) = nodes.next() {
+                let limit = if nodes.peek().is_some() { SLOW_NODE } else { RESUMPTION };
+                if let Some(Some(stream)) = rt::timeout(limit, self.links.open(&self.here, node, agent)).await
+                {
+                    return Ok(stream);
+                }
+            }
+            let is_over = begun.elapsed() >= patience;
+            // Also after the last search: the next try should find a pool that knows.
+            rt::sleep(begun.elapsed().clamp(NEWS, LONGEST_PAUSE)).await;
+            if is_over {
+                return Err(reason);
+            }
+        }
+    }
+
+    /// Looks after a stream until it is over, which an agent cannot put off for long once the client is gone.
+    async fn keep(self, agent: AgentId, end: Resumable, carrier: Stream) {
+        let given_up = async {
+            end.released().await;
+            rt::sleep(LINGER).await;
+        };
+        rt::either(Box::pin(self.carry(agent, &end, carrier)), given_up).await;
+    }
+
+    /// Finds a stream one carrier after the other, until it is over.
+    async fn carry(&self, agent: AgentId, end: &Resumable, mut carrier: Stream) {
+        let (here, begun) = (&self.here, rt::Instant::now());
+        let node = here.directory().map_or(0, |directory| directory.own.id.0);
+        let key = u128::from(node) << 64 | u128::from(here.worker().0) << 48 | u128::from(here.next_number());
+        let mut opening = Opening { key, attempt: 0, may_be_new: true };
+        let mut lost = begun;
+        loop {
+            let (attached, before) = (rt::Instant::now(), carrier.received());
+            if end.carry(&carrier, opening.attempt, Some(opening), here.buffers()).await != Parted::Lost {
+                return;
+            }
+            let was_answered = carrier.received() > before;
+            drop(carrier);
+            if was_answered || attached.elapsed() > RECONNECTION {
+                lost = rt::Instant::now();
+            }
+            if attached.elapsed() < NEWS {
+                // The way may be full, or about to end.
+                rt::sleep(NEWS).await;
+            }
+            let patience = RESUMPTION.saturating_sub(lost.elapsed());
+            let found = Box::pin(self.search(agent, patience)).await.ok().filter(|_| !patience.is_zero());
+            let Some(next) = found else {
+                here.registry().tunnels().lost.fetch_add(1, Relaxed);
+                end.abandon(opening.attempt);
+                return;
+            };
+            here.registry().tunnels().resumed.fetch_add(1, Relaxed);
+            carrier = next;
+            opening.attempt = opening.attempt.saturating_add(1);
+            opening.may_be_new &= !was_answered && begun.elapsed() < OFFERED;
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
-use evenkeel_base::{AgentId, Destination, Reason, TargetAddr, Way};
+use evenkeel_base::{AgentId, Destination, NodeName, Reason, TargetAddr, Way};
 use evenkeel_config::Agent;
 use evenkeel_mux::{GoAway, Limits, Role};
 use evenkeel_net::{Buffer, Buffers, Direct, Framing, Stream, Tunnel, reach, rt};
@@ -12,7 +12,9 @@ use evenkeel_wire::{
     write_request_line,
 };
 
-use crate::greet::{AGENT, LIMITS, PATH, answer};
+use crate::command::cluster_limits;
+use crate::greet::{AGENT, CLUSTER, FEATURES, LIMITS, NODE, PATH};
+use crate::talk::send;
 
 /// For connecting, with TLS if wanted.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,24 +27,36 @@ const STREAMS: u32 = 10_000;
 
 /// A connection that was accepted by the other balancer, and is not used yet.
 #[derive(Debug)]
-pub struct Registered {
-    tunnel: Tunnel,
+pub(crate) struct Registered {
+    pub(crate) tunnel: Tunnel,
+    /// It leads to a node of a cluster, whose streams are commands, or can be resumed.
+    pub(crate) is_clustered: bool,
     connection: Stream,
     received: Buffer,
     random: [u64; 2],
+}
+
+/// How to get to a certain node of a cluster. It must have a certificate for the configured name all the same.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Via<'v> {
+    /// Instead of the configured one.
+    pub(crate) address: Option<&'v TargetAddr>,
+    /// Any other node refuses.
+    pub(crate) node: Option<&'v NodeName>,
 }
 
 /// Connects to another balancer as an agent.
 ///
 /// # Errors
 /// What went wrong, for an operator to read.
-pub async fn register(
+pub(crate) async fn register(
     agent: &Agent,
+    via: Via<'_>,
     id: AgentId,
     random: [u64; 2],
     buffers: &Buffers,
 ) -> Result<Registered, String> {
-    let way = match &agent.to.address {
+    let way = match via.address.unwrap_or(&agent.to.address) {
         TargetAddr::Ip(address) => Way::Addresses([*address].into()),
         TargetAddr::Unix(path) => Way::Unix(path.as_path().into()),
         TargetAddr::Name { host, port } => {
@@ -68,23 +82,27 @@ pub async fn register(
     write_field(&mut request, "sec-websocket-version", b"13");
     write_field(&mut request, "sec-websocket-key", key.as_bytes());
     write_field(&mut request, AGENT, id.to_string().as_bytes());
+    write_field(&mut request, FEATURES, CLUSTER);
+    via.node.iter().for_each(|node| write_field(&mut request, NODE, node.as_str().as_bytes()));
     if let Some(token) = &agent.to.token {
         write_field(&mut request, "authorization", format!("Bearer {}", token.0).as_bytes());
     }
     end_head(&mut request);
     let broken = || "the connection broke during the handshake".to_owned();
-    if !answer(&connection, &request).await {
+    if !send(&connection, &request).await {
         return Err(broken());
     }
     let mut received = buffers.buffer();
     let accepted = rt::timeout(ANSWER_TIMEOUT, accepted(&connection, &mut received, key.as_bytes()));
-    accepted.await.unwrap_or_else(|| Err("there was no answer to the handshake in time".to_owned()))?;
-    let limits = Limits { accepted: STREAMS, ..Limits::default() };
-    Ok(Registered { tunnel: Tunnel::new(Role::Client, limits), connection, received, random })
+    let is_clustered =
+        accepted.await.unwrap_or_else(|| Err("there was no answer to the handshake in time".to_owned()))?;
+    let limits =
+        Limits { accepted: STREAMS, ..if is_clustered { cluster_limits() } else { Limits::default() } };
+    Ok(Registered { tunnel: Tunnel::new(Role::Client, limits), is_clustered, connection, received, random })
 }
 
-/// Reads the answer to the handshake. What follows it stays in `received`.
-async fn accepted(connection: &Stream, received: &mut Buffer, key: &[u8]) -> Result<(), String> {
+/// Reads the answer to the handshake, and returns whether a node of a cluster gave it. What follows it stays in `received`.
+async fn accepted(connection: &Stream, received: &mut Buffer, key: &[u8]) -> Result<bool, String> {
     let (mut progress, mut scratch) = (Progress::default(), Box::new(Scratch::new()));
     let asked = Asked { method: Method::Get, upgrade: true };
     loop {
@@ -93,10 +111,10 @@ async fn accepted(connection: &Stream, received: &mut Buffer, key: &[u8]) -> Res
             Parsed::Partial => {}
             Parsed::Complete(head) if head.status == 101 => {
                 let is_right = head.fields.find("sec-websocket-accept") == Some(&websocket::accept(key));
-                let head_len = head.head_len;
+                let (head_len, is_clustered) = (head.head_len, head.fields.find(NODE).is_some());
                 received.consume(head_len);
                 return if is_right {
-                    Ok(())
+                    Ok(is_clustered)
                 } else {
                     Err("the answer belongs to another handshake".to_owned())
                 };
@@ -118,21 +136,16 @@ async fn accepted(connection: &Stream, received: &mut Buffer, key: &[u8]) -> Res
 }
 
 impl Registered {
-    /// The streams of the connection.
-    pub fn tunnel(&self) -> &Tunnel {
-        &self.tunnel
-    }
-
     /// Serves until the connection ends, and returns the reason. `serve` gets each stream that the other side opens; once
     /// `leaving` is ready, there are no new ones, and those that are open finish.
-    pub async fn serve(
+    pub(crate) async fn serve(
         self,
-        buffers: Buffers,
+        buffers: &Buffers,
         serve: impl FnMut(Stream),
         leaving: impl Future<Output = ()>,
     ) -> Reason {
         let framing = Framing::client(self.random[0] ^ self.random[1]);
-        let driving = self.tunnel.drive(&self.connection, framing, self.received, &buffers, serve);
+        let driving = self.tunnel.drive(&self.connection, framing, self.received, buffers, serve);
         let letting_go = async {
             leaving.await;
             self.tunnel.go_away(GoAway::Normal);

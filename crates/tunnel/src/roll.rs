@@ -1,34 +1,33 @@
-//! Which agents serve which endpoint, as the control side knows it.
+//! Which agents serve which endpoint, as the control side knows it: those of this process, and those of other nodes.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
 
 use evenkeel_base::{AgentId, PoolName, TargetAddr, Weight};
 use evenkeel_config::Target;
 use evenkeel_net::rt::{self, mpsc};
-use evenkeel_state::Registry;
+use evenkeel_state::{LinkLive, Registry, TunnelLive};
 
 /// How many changes may wait. Agents beyond that are asked to come back.
 const CHANGES: usize = 4096;
 
-/// An agent comes or goes.
 #[derive(Debug)]
-struct Change {
-    endpoint: PoolName,
-    agent: AgentId,
-    comes: bool,
-    /// Dropped once the change is published.
-    #[expect(dead_code, reason = "only dropped")]
-    done: Option<mpsc::Sender<()>>,
+enum Change {
+    Comes(Arc<TunnelLive>),
+    Goes(Arc<TunnelLive>),
+    Link(Weak<LinkLive>),
 }
+
+/// A change, and what is dropped once it is published.
+type Told = (Change, Option<mpsc::Sender<()>>);
 
 /// Tells the control side of agents; for the workers.
 #[derive(Debug, Clone)]
-pub struct Roll(mpsc::Sender<Change>);
+pub struct Roll(mpsc::Sender<Told>);
 
 /// For the control side.
 #[derive(Debug)]
-pub struct Changes(mpsc::Receiver<Change>);
+pub struct Changes(mpsc::Receiver<Told>);
 
 impl Roll {
     /// The workers' end, and the one for [`keep_roll`].
@@ -37,15 +36,27 @@ impl Roll {
         (Self(sender), Changes(receiver))
     }
 
-    /// Enters an agent until the result is dropped. Returns once requests can reach it; `None`: the control side is too busy.
-    pub(crate) async fn enter(&self, endpoint: &PoolName, agent: AgentId) -> Option<Enrolled> {
+    /// Enters a tunnel until the result is dropped. Returns once requests can use it; `None`: the control side is too busy.
+    pub(crate) async fn enter(&self, tunnel: &Arc<TunnelLive>) -> Option<Enrolled> {
         let (done, mut published) = mpsc::channel(1);
-        let change = Change { endpoint: endpoint.clone(), agent, comes: true, done: Some(done) };
-        self.0.try_send(change).ok()?;
-        let enrolled = Enrolled { roll: self.clone(), endpoint: endpoint.clone(), agent, has_left: false };
+        self.0.try_send((Change::Comes(Arc::clone(tunnel)), Some(done))).ok()?;
+        let enrolled = Enrolled { roll: self.clone(), tunnel: Arc::clone(tunnel), has_left: false };
         // Nothing is ever sent.
         published.recv().await;
         Some(enrolled)
+    }
+
+    /// Lists a link for as long as it exists.
+    pub(crate) fn add_link(&self, link: &Arc<LinkLive>) {
+        self.tell(Change::Link(Arc::downgrade(link)));
+    }
+
+    fn tell(&self, change: Change) {
+        if let Err(mpsc::error::TrySendError::Full(told)) = self.0.try_send((change, None)) {
+            // It must not be forgotten, or requests would go to an agent that is not there.
+            let roll = self.0.clone();
+            rt::spawn_local(async move { roll.send(told).await });
+        }
     }
 }
 
@@ -53,64 +64,86 @@ impl Roll {
 #[derive(Debug)]
 pub(crate) struct Enrolled {
     roll: Roll,
-    endpoint: PoolName,
-    agent: AgentId,
+    tunnel: Arc<TunnelLive>,
     has_left: bool,
 }
 
 impl Enrolled {
-    /// Removes the agent, and returns once it gets no new requests.
+    /// Removes the tunnel, and returns once pools know that.
     pub(crate) async fn leave(mut self) {
         let (done, mut published) = mpsc::channel(1);
-        self.has_left = true;
         // If the control side is gone, so are its clients.
-        let _ = self.roll.0.send(self.leaving(Some(done))).await;
+        let _ = self.roll.0.send((Change::Goes(Arc::clone(&self.tunnel)), Some(done))).await;
+        self.has_left = true;
         published.recv().await;
-    }
-
-    fn leaving(&self, done: Option<mpsc::Sender<()>>) -> Change {
-        Change { endpoint: self.endpoint.clone(), agent: self.agent, comes: false, done }
     }
 }
 
 impl Drop for Enrolled {
     fn drop(&mut self) {
-        if self.has_left {
-            return;
-        }
-        if let Err(mpsc::error::TrySendError::Full(change)) = self.roll.0.try_send(self.leaving(None)) {
-            // It must not be forgotten, or requests would go to an agent that is not there.
-            let roll = self.roll.0.clone();
-            rt::spawn_local(async move { roll.send(change).await });
+        if !self.has_left {
+            self.roll.tell(Change::Goes(Arc::clone(&self.tunnel)));
         }
     }
 }
+
+/// The agents of each endpoint, with their priorities.
+type Endpoints = HashMap<PoolName, BTreeMap<AgentId, u16>>;
 
 /// Tells the registry who serves each endpoint, until dropped.
 pub async fn keep_roll(registry: Arc<Registry>, mut changes: Changes) {
-    let mut endpoints: HashMap<PoolName, BTreeMap<AgentId, u32>> = HashMap::new();
-    let mut batch = Vec::new();
-    while changes.0.recv_many(&mut batch, CHANGES).await > 0 {
-        let touched: HashSet<PoolName> = batch.iter().map(|change| change.endpoint.clone()).collect();
-        for Change { endpoint, agent, comes, .. } in &batch {
-            let agents = endpoints.entry(endpoint.clone()).or_default();
-            let connections = agents.entry(*agent).or_default();
-            *connections = if *comes { *connections + 1 } else { connections.saturating_sub(1) };
-            if *connections == 0 {
-                agents.remove(agent);
+    let (mut tunnels, mut told, mut batch) = (HashMap::new(), Endpoints::new(), Vec::new());
+    loop {
+        let news =
+            rt::either(changes.0.recv_many(&mut batch, CHANGES), registry.nodes().agents_changed()).await;
+        if matches!(news, rt::Either::Left(0)) {
+            return;
+        }
+        let begun = rt::Instant::now();
+        for (change, _) in &batch {
+            match change {
+                Change::Comes(tunnel) => drop(tunnels.insert(Arc::as_ptr(tunnel).addr(), Arc::clone(tunnel))),
+                Change::Goes(tunnel) => drop(tunnels.remove(&Arc::as_ptr(tunnel).addr())),
+                Change::Link(link) => registry.tunnels().add_link(link.clone()),
             }
         }
-        let now = touched.into_iter().map(|endpoint| {
-            let agents = endpoints.get(&endpoint).into_iter().flat_map(BTreeMap::keys);
-            (endpoint.clone(), agents.copied().map(target).collect())
-        });
-        registry.registered(now.collect());
-        endpoints.retain(|_, agents| !agents.is_empty());
+        if !batch.is_empty() {
+            registry.tunnels().publish(tunnels.values().cloned().collect());
+        }
+        let now = endpoints(&registry);
+        let gone = told.keys().filter(|name| !now.contains_key(*name)).map(|name| (name.clone(), Vec::new()));
+        let changed = now.iter().filter(|(name, agents)| told.get(*name) != Some(agents));
+        let news: Vec<_> = changed
+            .map(|(name, agents)| (name.clone(), agents.iter().map(target).collect()))
+            .chain(gone)
+            .collect();
+        if !news.is_empty() {
+            registry.registered(news);
+        }
+        told = now;
         // This tells those who wait.
         batch.clear();
+        // With many agents this takes a while, and gossip, probes and the API need the same thread.
+        rt::sleep(begun.elapsed() * 2).await;
     }
 }
 
-fn target(agent: AgentId) -> Target {
-    Target { address: TargetAddr::Agent(agent), weight: Weight::ONE, priority: 0, max_connections: None }
+fn endpoints(registry: &Registry) -> Endpoints {
+    let mut endpoints = Endpoints::new();
+    for (id, agent) in registry.nodes().directory().iter().flat_map(|directory| directory.agents.iter()) {
+        endpoints.entry(agent.endpoint.clone()).or_default().insert(*id, agent.priority);
+    }
+    for tunnel in registry.tunnels().list().iter() {
+        endpoints.entry(tunnel.endpoint.clone()).or_default().insert(tunnel.agent, 0);
+    }
+    endpoints
+}
+
+fn target((agent, priority): (&AgentId, &u16)) -> Target {
+    Target {
+        address: TargetAddr::Agent(*agent),
+        weight: Weight::ONE,
+        priority: *priority,
+        max_connections: None,
+    }
 }

@@ -7,15 +7,18 @@
 //!
 //! We never close such a connection in the ordinary way: agents of Piko 0.9 would exit instead of connecting again.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_base::{AgentId, PoolName, Reason};
-use evenkeel_mux::{GoAway, Limits, Role};
-use evenkeel_net::{DrainSignal, Framing, Stream, Tunnel, rt};
+use evenkeel_mux::GoAway;
+use evenkeel_net::{DrainSignal, Framing, Stream, rt};
 use evenkeel_state::{Admitted, Visit};
 
-use crate::greet::{Greeting, Refusal, answer, greeting};
+use crate::greet::{Greeting, Refusal, greeting};
 use crate::here::Here;
+use crate::hosted::Hosted;
+use crate::talk::send;
 
 /// From the connection to the end of the handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,6 +26,8 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 const PARTING: Duration = Duration::from_secs(1);
 /// How long an agent serves both processes in an upgrade: longer than clients have for their last requests to the old one.
 const OVERLAP: Duration = Duration::from_secs(6);
+/// How long streams may go on after the token of their agent has expired.
+const AFTER_EXPIRY: Duration = Duration::from_secs(30);
 /// How often transferred bytes are counted.
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -54,9 +59,8 @@ impl Served {
     async fn serve(&mut self, here: &Here, drain: DrainSignal) -> Reason {
         let mut received = here.buffers().buffer();
         let greeted = {
-            let config = self.open.worker.config();
-            let service = self.open.view.config.tunnel().cloned().unwrap_or_default();
-            let reading = greeting(&self.agent, &mut received, &config, &service);
+            let node = here.directory().map(|directory| directory.own.clone());
+            let reading = greeting(&self.agent, &mut received, &self.open, node.as_ref());
             rt::timeout(GREETING_TIMEOUT, reading).await
         };
         let late = || Err(Refusal::new(Reason::HeaderTimeout, 408, "the handshake took too long"));
@@ -69,7 +73,7 @@ impl Served {
             Ok(greeting) => greeting,
             Err(refusal) => return self.refuse(here, &refusal).await,
         };
-        let agent = greeting.agent.unwrap_or_else(|| AgentId(self.open.worker.random()));
+        let agent = greeting.agent.unwrap_or_else(|| AgentId::new(self.open.worker.random(), false));
         self.endpoint = Some((greeting.endpoint.clone(), agent));
         self.host(here, &greeting, agent, received, drain).await
     }
@@ -78,7 +82,7 @@ impl Served {
         if !matches!(refusal.reason, Reason::ClientClosed | Reason::ClientReset) {
             let mut text = here.buffers().text();
             refusal.write(&mut text);
-            if answer(&self.agent, &text).await {
+            if send(&self.agent, &text).await {
                 // A reset could overtake the answer.
                 self.agent.reset_on_drop(false);
             }
@@ -94,50 +98,62 @@ impl Served {
         received: evenkeel_net::Buffer,
         drain: DrainSignal,
     ) -> Reason {
-        let tunnel = Tunnel::new(Role::Server, Limits::default());
+        let (hosted, orders) = Hosted::new(here, agent, greeting.endpoint.clone(), self.open.live.client);
         if greeting.agent.is_some() {
-            tunnel.open_late();
+            hosted.tunnel.open_late();
         }
-        let connected = here.connect(agent, &tunnel);
-        // Whoever is answered can be reached: nobody should be told of an agent that would not get requests yet.
-        let Some(enrolled) = here.roll().enter(&greeting.endpoint, agent).await else {
+        // Whoever is answered can be reached: nobody should be told of an agent that would not get requests yet. Those of a
+        // cluster are tested first, and their old node waits for that.
+        let entered = if agent.is_movable() { None } else { hosted.enter().await };
+        if entered.is_none() && !agent.is_movable() {
             return self
                 .refuse(here, &Refusal::new(Reason::Overloaded, 503, "too many agents at once"))
                 .await;
-        };
+        }
         let mut text = here.buffers().text();
         greeting.write_answer(&mut text);
-        if !answer(&self.agent, &text).await {
+        if !send(&self.agent, &text).await {
             return Reason::ClientReset;
         }
-        let framing = Framing::server();
-        let driving = tunnel.drive(&self.agent, framing, received, here.buffers(), drop);
-        let leaving = async {
-            // Either side may begin.
-            rt::either(drain.started(), tunnel.retired()).await;
-            if drain.has_successor() && greeting.agent.is_some() {
-                // Agents of ours make their next connection at once, and go on serving this one.
-                tunnel.go_away(GoAway::Normal);
-                rt::timeout(OVERLAP, tunnel.retired()).await;
-            }
-            enrolled.leave().await;
-            // Whoever has chosen this agent just before still finds it.
-            rt::sleep(LOOK).await;
-            drop(connected);
-            tunnel.leave().await;
-            // Agents of Piko connect again at once, to another node if there is one.
-            tunnel.go_away(GoAway::InternalError);
+        drop(text);
+        let driving = hosted.tunnel.drive(&self.agent, Framing::server(), received, here.buffers(), drop);
+        let mut dismissed = None;
+        let serving = async {
+            let ending = async {
+                if rt::timeout(greeting.valid_for, drain.started()).await.is_none() {
+                    return Reason::TokenExpired;
+                }
+                if drain.has_successor() && greeting.agent.is_some() {
+                    // Agents of ours make their next connection at once, and go on serving this one.
+                    hosted.tunnel.go_away(GoAway::Normal);
+                    rt::sleep(OVERLAP).await;
+                }
+                Reason::Draining
+            };
+            let served = rt::timeout(
+                greeting.valid_for.saturating_add(AFTER_EXPIRY),
+                hosted.serve(entered, orders, ending),
+            );
+            dismissed = Some(served.await.unwrap_or(Reason::TokenExpired));
             rt::sleep(PARTING).await;
         };
-        let counting = async {
-            loop {
-                rt::sleep(LOOK).await;
-                self.open.passed(self.agent.received(), self.agent.sent());
-            }
-        };
-        match rt::either(driving, rt::either(leaving, counting)).await {
+        let ended = match rt::either(driving, rt::either(serving, self.count(here, &hosted))).await {
             rt::Either::Left(reason) => reason,
             rt::Either::Right(_) => Reason::Draining,
+        };
+        dismissed.unwrap_or(ended)
+    }
+
+    /// Keeps the figures of a tunnel up to date, until dropped.
+    async fn count(&self, here: &Here, hosted: &Hosted) {
+        let mut counted = 0;
+        loop {
+            rt::sleep(LOOK).await;
+            let (received, sent) = (self.agent.received(), self.agent.sent());
+            self.open.passed(received, sent);
+            hosted.live.streams.store(hosted.tunnel.streams() as u32, Relaxed);
+            here.registry().tunnels().bytes.fetch_add(received + sent - counted, Relaxed);
+            counted = received + sent;
         }
     }
 }

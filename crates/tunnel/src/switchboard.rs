@@ -1,6 +1,8 @@
 //! On which workers each agent is connected, for those who are on another one.
 
 use std::collections::HashMap;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_base::{AgentId, Reason, WorkerId};
@@ -10,8 +12,13 @@ use evenkeel_net::rt::mpsc;
 /// How many streams may be on their way to a worker. They wait only until its next turn.
 const TRANSFERS: usize = 4096;
 
-/// Somebody on another worker wants a stream to this agent, and has the other end of the conduit.
-pub(crate) type Transfer = (AgentId, Conduit);
+/// What a worker is given.
+pub(crate) enum Transfer {
+    /// Somebody on another worker wants a stream to this agent, and has the other end of the conduit.
+    Stream(AgentId, Conduit),
+    /// Another node opens a link; the second part is to be held until its handshake is over.
+    Link(TcpStream, Box<dyn Send>),
+}
 
 /// What a worker receives from the others.
 #[derive(Debug)]
@@ -24,6 +31,8 @@ pub struct Switchboard {
     lines: Arc<[mpsc::Sender<Transfer>]>,
     /// The workers that each agent is connected to, once per connection.
     agents: Arc<Mutex<HashMap<AgentId, Vec<WorkerId>>>>,
+    /// How many links were accepted.
+    links: Arc<AtomicUsize>,
 }
 
 impl Switchboard {
@@ -31,7 +40,15 @@ impl Switchboard {
     pub fn new(workers: usize) -> (Self, Vec<Transfers>) {
         let (lines, transfers): (Vec<_>, Vec<_>) = (0..workers).map(|_| mpsc::channel(TRANSFERS)).unzip();
         let transfers = transfers.into_iter().map(Transfers).collect();
-        (Self { lines: lines.into(), agents: Arc::default() }, transfers)
+        (Self { lines: lines.into(), agents: Arc::default(), links: Arc::default() }, transfers)
+    }
+
+    /// Gives a link from another node to the next worker that can take it. `permit` is held until its handshake is over.
+    pub fn accept_link(&self, socket: TcpStream, permit: Box<dyn Send>) {
+        let (before, after) = self.lines.split_at(self.links.fetch_add(1, Relaxed) % self.lines.len().max(1));
+        if let Some(place) = after.iter().chain(before).find_map(|line| line.try_reserve().ok()) {
+            place.send(Transfer::Link(socket, permit));
+        }
     }
 
     /// The agent has another connection, to this worker, until the result is dropped.
@@ -51,7 +68,7 @@ impl Switchboard {
         let worker = next.ok_or(Reason::AgentGone)?;
         let (ours, theirs) = Conduit::pair();
         let line = self.lines.get(usize::from(worker.0)).ok_or(Reason::AgentGone)?;
-        line.try_send((agent, theirs)).map_err(|_| Reason::Overloaded)?;
+        line.try_send(Transfer::Stream(agent, theirs)).map_err(|_| Reason::Overloaded)?;
         Ok(ours)
     }
 
@@ -95,7 +112,9 @@ mod tests {
         let entries = [0, 1].map(|worker| board.enter(agent, WorkerId(worker)));
         let conduits: Vec<_> = (0..4).map(|_| board.open(agent).unwrap()).collect();
         for received in &mut transfers {
-            assert!((0..2).all(|_| received.0.try_recv().is_ok_and(|(id, _)| id == agent)));
+            assert!((0..2).all(|_| {
+                received.0.try_recv().is_ok_and(|got| matches!(got, Transfer::Stream(id, _) if id == agent))
+            }));
             assert!(received.0.try_recv().is_err());
         }
         let [first, second] = entries;

@@ -24,6 +24,9 @@ pub(crate) async fn ready(State(app): Shared) -> Answer<Json<Health>> {
     if facts.draining {
         return Err(Refusal::new(Reason::Draining, "the process is stopping"));
     }
+    if app.registry.nodes().is_drained.load(std::sync::atomic::Ordering::Relaxed) {
+        return Err(Refusal::new(Reason::Draining, "the node is drained"));
+    }
     if !facts.ready {
         return Err(Refusal::new(Reason::Starting, "not all listeners are ready yet"));
     }

@@ -1,5 +1,6 @@
 //! `/metrics`: the Prometheus text exposition format, version 0.0.4.
 
+mod cluster;
 mod listeners;
 mod pools;
 mod routers;
@@ -82,6 +83,7 @@ pub(crate) fn page(app: &Arc<App>) -> String {
     listeners::certificates(&mut text, &snapshot);
     routes::write(&mut text, &snapshot);
     pools::write(&mut text, &snapshot);
+    cluster::write(&mut text, &app.registry);
     routers::write(&mut text, app.registry.routers());
     targets::write(&mut text, &snapshot);
     app.transitions.catch_up(app.registry.events());

@@ -146,7 +146,7 @@ fn paths_and_queries() {
         ("GET", "/api/v1/", "", 404, "path"),
         ("GET", "/api/v1/status/", "", 404, "path"),
         ("GET", "/api/v2/status", "", 404, "path"),
-        ("GET", "/api/v1/nodes", "", 404, "path"),
+        ("GET", "/api/v1/servers", "", 404, "path"),
         ("GET", "//health", "", 404, "path"),
         ("GET", "/%68ealth", "", 404, "path"),
         ("POST", "/api/v1/status", "", 405, "method"),

@@ -61,6 +61,12 @@ impl Claims {
             value => value.and_then(text).into_iter().collect(),
         }
     }
+
+    /// Whether a claim is missing, null or an empty list. One that merely has no usable value is not.
+    pub fn is_empty(&self, path: &str) -> bool {
+        find(&self.all, path)
+            .is_none_or(|value| value.is_null() || value.as_array().is_some_and(Vec::is_empty))
+    }
 }
 
 /// A time in seconds since the Unix epoch (RFC 7519 §2, `NumericDate`).

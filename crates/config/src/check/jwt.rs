@@ -24,6 +24,22 @@ pub(super) fn of_listener(listener: &Reader<'_, keys::Listener>) -> Option<Arc<J
     read(&listener.table(LISTENER.jwt)?, None).map(Arc::new)
 }
 
+/// The tokens that agents must have. `has_token`: the listener also has a fixed one.
+pub(super) fn of_agents(listener: &Reader<'_, keys::Listener>, has_token: bool) -> Option<Arc<Jwt>> {
+    let jwt = of_listener(listener)?;
+    if has_token {
+        listener.conflict(LISTENER.jwt, "an agent sends only one token", "remove `jwt` or `tunnel.token`");
+    }
+    if jwt.is_optional || !jwt.headers.is_empty() || jwt.from != TokenPlace::Header {
+        listener.conflict(
+            LISTENER.jwt,
+            "`optional`, `headers` and `from` do not apply to agents",
+            "remove them",
+        );
+    }
+    Some(jwt)
+}
+
 /// What a route requires. `listener`: what applies without its own table.
 pub(super) fn of_route(route: &Reader<'_, keys::Route>, listener: Option<&Arc<Jwt>>) -> JwtRule {
     let Some(item) = route.item(ROUTE.jwt) else { return JwtRule::Inherited };

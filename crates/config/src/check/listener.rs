@@ -167,7 +167,7 @@ fn tunnel(reader: &ListenerReader<'_>) -> TunnelService {
     refuse_others(reader, Protocol::Tunnel, &others);
     let settings = reader.table_or_presets(LISTENER.tunnel);
     let (token, token_from) = token(&settings, TUNNEL.token, "EVENKEEL_AGENT_TOKEN").unzip();
-    TunnelService { token, token_from }
+    TunnelService { jwt: jwt::of_agents(reader, token.is_some()), token, token_from }
 }
 
 /// Where this process connects to as an agent.
@@ -207,7 +207,7 @@ fn guard_tunnel(reader: &ListenerReader<'_>, listener: &Listener) {
         && listener.tls.as_ref().is_none_or(|tls| tls.clients.is_none())
         && !listener.bind.iter().all(address::is_local);
     // Without a problem of its own, the token was not written.
-    let is_written = reader.table_or_presets(LISTENER.tunnel).has(TUNNEL.token);
+    let is_written = reader.table_or_presets(LISTENER.tunnel).has(TUNNEL.token) || reader.has(LISTENER.jwt);
     if is_open && !is_written {
         let message = "everybody who can reach this address could serve your clients as an agent";
         let advice = "add tunnel = { token = { env = \"EVENKEEL_AGENT_TOKEN\" } }, or `allow` with the agents' addresses";
@@ -246,7 +246,8 @@ const HTTP_ONLY: &[Key<keys::Listener, ()>] = &[
 fn refuse_others(reader: &ListenerReader<'_>, protocol: Protocol, keys: &[Key<keys::Listener, ()>]) {
     let http_only = if protocol == Protocol::Http { &[] } else { HTTP_ONLY };
     let others = keys.iter().filter(|key| http_only.iter().all(|known| known.name() != key.name()));
-    for key in http_only.iter().chain(others).filter(|key| reader.has(**key)) {
+    let is_for_agents = |name| protocol == Protocol::Tunnel && name == LISTENER.jwt.name();
+    for key in http_only.iter().chain(others).filter(|key| reader.has(**key) && !is_for_agents(key.name())) {
         let (message, advice) = if key.name() == LISTENER.tunnel.name() {
             let advice = "write protocol = \"tunnel\", or remove it";
             ("`tunnel` is only for protocol = \"tunnel\"".to_owned(), advice)

@@ -91,6 +91,7 @@ impl Default for Config {
             access_log: None,
             log: Log::default(),
             tracing: None,
+            cluster: None,
             metrics: None,
             listeners: Vec::new(),
             pools: Vec::new(),

@@ -68,6 +68,8 @@ pub enum Service {
 /// Agents connect, and serve the requests of others through that connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TunnelService {
+    /// If set, agents must send such a token.
+    pub jwt: Option<Arc<super::Jwt>>,
     /// If set, agents must send it.
     pub token: Option<Secret>,
     /// Where the token came from. `Some` whenever a token is set.
@@ -282,6 +284,11 @@ impl Listener {
             Service::Udp(udp) => Some(udp),
             _ => None,
         }
+    }
+
+    /// The tokens that the whole listener requires, of clients or agents.
+    pub fn jwt(&self) -> Option<&Arc<super::Jwt>> {
+        self.http().and_then(|http| http.jwt.as_ref()).or_else(|| self.tunnel()?.jwt.as_ref())
     }
 
     /// The settings that only listeners for agents have.

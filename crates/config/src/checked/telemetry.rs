@@ -44,6 +44,11 @@ pub struct Sample(u32);
 const ALL: u32 = 1_000_000;
 
 impl Sample {
+    /// From 0 to 1.
+    pub fn fraction(self) -> f64 {
+        f64::from(self.0) / f64::from(ALL)
+    }
+
     /// Whether a trace is one of them. `random`: random bits of its own, the same wherever this is asked.
     pub fn has(self, random: u64) -> bool {
         (u128::from(random) * u128::from(ALL)) >> 64 < u128::from(self.0)

@@ -50,6 +50,8 @@ pub struct Config {
     pub pools: Vec<Arc<Pool>>,
     /// In the order of the configuration. Names are unique.
     pub routers: Vec<Arc<VirtualRouter>>,
+    /// `None`: this process is on its own.
+    pub cluster: Option<Arc<super::Cluster>>,
 }
 
 impl Config {

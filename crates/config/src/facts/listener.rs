@@ -44,7 +44,7 @@ pub(crate) fn listener(listener: &Listener) -> Vec<Block> {
     if let Some(http) = listener.http() {
         policies::write_of_listener(&mut block, &http.policies);
     }
-    if let Some(jwt) = listener.http().and_then(|http| http.jwt.as_ref()) {
+    if let Some(jwt) = listener.jwt() {
         block.push(LISTENER.jwt, guard::jwt(jwt), false);
     }
     let mut blocks = vec![block];

@@ -38,6 +38,7 @@ pub(crate) fn top(config: &Config) -> Vec<Block> {
     blocks.push(log(config.log));
     blocks.extend(config.tracing.as_deref().map(tracing));
     blocks.extend(config.metrics.as_deref().map(metrics));
+    blocks.extend(config.cluster.as_deref().into_iter().flat_map(super::cluster::cluster));
     blocks
 }
 

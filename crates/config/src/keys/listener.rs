@@ -238,7 +238,7 @@ table! {
     TUNNEL: Tunnel = "listener.NAME.tunnel", alone token;
 
     /// If set, agents must send it as `Authorization: Bearer …`. Required unless `bind` is a loopback address or a unix
-    /// socket, or `allow` or `tls.client_ca` says who may connect: whoever does gets requests of your clients.
+    /// socket, or `jwt`, `allow` or `tls.client_ca` says who may connect: whoever does gets requests of your clients.
     token: One<Secret> = one();
 }
 
@@ -255,7 +255,7 @@ table! {
     token: One<Secret> = one();
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that the system trusts.
     ca: List = one_or_list(&Kind::Form { what: "a file with certificates" }, MAX_ENTRIES);
-    /// How many connections to keep open. If the URL leads to several nodes, they usually end at different ones, so that one
+    /// How many connections to keep open. A cluster moves them to different nodes, so that one
     /// of them can fail.
     connections: u16 = count(1, MAX_AGENT_CONNECTIONS).or(2);
 }

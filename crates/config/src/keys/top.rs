@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::define::table;
 use super::hold::*;
 use super::word::words;
-use super::{Kind, Listener, Metrics, Pool, Privileges, Secret, TableSync, Tracing, Vrrp};
+use super::{Cluster, Kind, Listener, Metrics, Pool, Privileges, Secret, TableSync, Tracing, Vrrp};
 use crate::checked::{LineFormat, LogField, LogFormat, LogLevel, LogTime, OnNxdomain};
 use crate::limits::{MAX_ADDRESSES, MAX_ENTRIES, MAX_LOG_HEADERS, MAX_PATH_BYTES, MAX_WORKERS, MIN_WAIT};
 
@@ -38,6 +38,7 @@ table! {
     listener: Named<Listener> = named().required();
     pool: Named<Pool> = named();
     vrrp: Named<Vrrp> = named();
+    cluster: One<Cluster> = one();
 }
 
 table! {

@@ -275,6 +275,8 @@ fn around(path: &str, line: &str) -> String {
             let source = if is_source { "" } else { "jwks = \"https://a.test/\"\n" };
             format!("{whole}{pool}[listener.web.jwt]\n{source}{line}")
         }
+        "cluster" => format!("{whole}{pool}[cluster]\n{}{line}", field("key", "key.file = \"key\"\n")),
+        "cluster.rebalance" => format!("{whole}{pool}[cluster]\nkey.file = \"key\"\n[{path}]\n{line}"),
         "tracing" | "metrics" => {
             format!("{whole}{pool}[{path}]\n{}{line}", field("otlp", "otlp = \"http://a:1\"\n"))
         }

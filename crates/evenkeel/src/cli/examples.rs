@@ -36,8 +36,9 @@ Signals:
 }
 
 pub(super) const DEMO: &str = "\
-Example:
-  evenkeel demo";
+Examples:
+  evenkeel demo
+  evenkeel demo cluster";
 
 pub(super) const HTTP: &str = "\
 Examples:
@@ -119,11 +120,13 @@ Examples:
   evenkeel status
   evenkeel status targets --pool app --status unhealthy
   evenkeel status slow --pool app
+  evenkeel status nodes --status problem
   evenkeel status certificates
   evenkeel status connections --watch
   evenkeel status targets --json | jq '.[].address'
 
-Values of --status: up, draining, disabled, unresolved, down, ejected, open, half-open; healthy, unhealthy.";
+Values of --status: up, draining, disabled, unresolved, down, ejected, open, half-open; healthy, unhealthy.
+For nodes: joining, active, draining, overloaded, unreachable, left; healthy, problem.";
 
 pub(super) const TOP: &str = "\
 Examples:

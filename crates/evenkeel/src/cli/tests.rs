@@ -172,20 +172,20 @@ fn check_takes_a_file_or_prints_the_schema() {
 #[test]
 fn status_knows_its_words() {
     let Verb::Status(status) = verb("status") else { panic!() };
-    assert!(status.view.is_none() && status.states.is_none());
+    assert!(status.view.is_none() && status.states.is_empty());
     for word in TargetState::WORDS {
         let Verb::Status(status) = verb(&format!("status targets --status {word} --pool app --json --watch"))
         else {
             panic!()
         };
-        assert_eq!(status.states, Some(States(vec![word.parse().unwrap()])));
+        assert_eq!(target_states(&status.states[0]), [word.parse::<TargetState>().unwrap()]);
         assert!(status.json && status.watch);
     }
     let error = refused("status targets --status helthy");
     for word in ["up", "draining", "ejected", "healthy"] {
         assert!(error.contains(word), "{error}");
     }
-    assert!(refused("status agents").contains("connections"));
+    assert!(refused("status servers").contains("connections"));
     assert!(refused("status --pool a/b").contains("'/'"));
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, RangedI64ValueParser, TypedValueParser};
+use clap::builder::{PossibleValuesParser, RangedI64ValueParser};
 use evenkeel_api::TargetState;
 use evenkeel_base::{AddrError, BindAddr, Weight};
 use evenkeel_config::{limits, read_duration};
@@ -113,20 +113,19 @@ pub(super) fn priority() -> RangedI64ValueParser<u16> {
     RangedI64ValueParser::new().range(0..=i64::try_from(limits::MAX_PRIORITY).unwrap_or(i64::MAX))
 }
 
-/// The states selected by a word of `--status`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct States(pub(crate) Vec<TargetState>);
+/// The words of `--status`, for targets and for nodes.
+pub(super) fn states() -> PossibleValuesParser {
+    let of_nodes = evenkeel_api::NodeState::FILTERS.iter().filter(|word| target_states(word).is_empty());
+    PossibleValuesParser::new(TargetState::WORDS.iter().chain(&[HEALTHY, UNHEALTHY]).chain(of_nodes).copied())
+}
 
-/// Accepts the states' names, and also `healthy` and `unhealthy`, which people expect.
-pub(super) fn states() -> impl TypedValueParser<Value = States> {
-    let words = TargetState::WORDS.iter().copied().chain([HEALTHY, UNHEALTHY]);
-    PossibleValuesParser::new(words).map(|word| {
-        States(match word.as_str() {
-            HEALTHY => vec![TargetState::Up],
-            UNHEALTHY => TargetState::UNHEALTHY.to_vec(),
-            word => word.parse().into_iter().collect(),
-        })
-    })
+/// The states of targets that a word selects: their names, and also `healthy` and `unhealthy`, which people expect.
+pub(crate) fn target_states(word: &str) -> Vec<TargetState> {
+    match word {
+        HEALTHY => vec![TargetState::Up],
+        UNHEALTHY => TargetState::UNHEALTHY.to_vec(),
+        word => word.parse().into_iter().collect(),
+    }
 }
 
 const HEALTHY: &str = "healthy";

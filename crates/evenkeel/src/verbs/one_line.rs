@@ -110,12 +110,12 @@ fn more(line: &OneLine, has_token: bool, made: Option<&str>) -> String {
 }
 
 /// A TOML string. JSON's syntax is the same, except that TOML requires DEL to be escaped.
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
 }
 
 /// Leaves out positions, since the user has not written this text.
-fn told(problems: &Problems) -> String {
+pub(super) fn told(problems: &Problems) -> String {
     let one = |problem: &evenkeel_config::Problem| match &problem.advice {
         Some(advice) => format!("{}; {advice}", problem.message),
         None => problem.message.clone(),

@@ -1,18 +1,20 @@
 //! `evenkeel status`: shows the state of the running process.
 
+mod cluster;
+
 use std::io::IsTerminal;
 use std::thread;
 use std::time::Duration;
 
 use evenkeel_api::{
-    Certificate, Client as Remembered, Connection, Listener, PREFIX, Pool, Status, Target, VirtualRouter,
-    slow_path, targets_path,
+    Certificate, Client as Remembered, Connection, Listener, NodeState, PREFIX, Pool, Status, Target,
+    VirtualRouter, slow_path, targets_path,
 };
 use evenkeel_base::{PoolName, Reason};
 use evenkeel_server::words::{age, bytes, count, plural};
 use serde::Serialize;
 
-use crate::cli::{self, Global, View};
+use crate::cli::{self, Global, View, target_states};
 use crate::client::{ApiError, Client};
 use crate::exit::Exit;
 use crate::screen::{self, Failure, harmless};
@@ -56,15 +58,28 @@ pub(crate) fn run(global: &Global, asked: &cli::Status) -> Result<Exit, Failure>
 
 /// What to show. Filters for targets imply the list of targets.
 fn subject(asked: &cli::Status) -> Result<Option<View>, Failure> {
-    let is_filtered = asked.states.is_some() || asked.pool.is_some();
+    let is_filtered = !asked.states.is_empty() || asked.pool.is_some();
+    let is_of_cluster = asked.view.is_some_and(|view| cluster::VIEWS.contains(&view));
     match asked.view {
-        None if is_filtered => Ok(Some(View::Targets)),
-        Some(view) if asked.states.is_some() && view != View::Targets => {
-            Err(Failure::usage("--status filters targets; write `evenkeel status targets --status WORD`"))
+        _ if asked.node.is_some() && !is_of_cluster => Err(Failure::usage(
+            "--node filters nodes, agents, endpoints and links; to ask another node, use --api",
+        )),
+        _ if asked.pool.is_some() && is_of_cluster => {
+            Err(Failure::usage("this list belongs to no pool; remove --pool"))
         }
         Some(View::Routes) if asked.pool.is_some() => {
             Err(Failure::usage("routes belong to a listener, not to a pool; remove --pool"))
         }
+        Some(View::Nodes) if is_filtered => NodeState::filter(&asked.states.join(","))
+            .map(|_| asked.view)
+            .map_err(|error| Failure::usage(format!("--status: {error}"))),
+        _ if asked.states.iter().any(|word| target_states(word).is_empty()) => {
+            Err(Failure::usage("only nodes have this state; write `evenkeel status nodes --status WORD`"))
+        }
+        None if is_filtered => Ok(Some(View::Targets)),
+        Some(view) if !asked.states.is_empty() && view != View::Targets => Err(Failure::usage(
+            "--status filters targets and nodes; write `evenkeel status targets --status WORD`",
+        )),
         Some(view @ (View::Connections | View::Certificates)) if asked.pool.is_some() => {
             let what = if view == View::Connections { "connections" } else { "certificates" };
             Err(Failure::usage(format!("{what} belong to a listener, not to a pool; remove --pool")))
@@ -108,9 +123,8 @@ fn page(client: &mut Client, subject: Option<View>, asked: &cli::Status, look: L
         View::Targets => {
             let pools = pools(client, asked)?;
             let mut targets = targets_of(client, &pools)?;
-            if let Some(states) = &asked.states {
-                targets.retain(|target| states.0.contains(&target.state));
-            }
+            let states: Vec<_> = asked.states.iter().flat_map(|word| target_states(word)).collect();
+            targets.retain(|target| states.is_empty() || states.contains(&target.state));
             Ok(shown(asked, &targets, look, |targets, look| {
                 table::targets(targets, look) + &table::faults(targets)
             }))
@@ -134,6 +148,9 @@ fn page(client: &mut Client, subject: Option<View>, asked: &cli::Status, look: L
         View::Certificates => {
             let certificates: Vec<Certificate> = client.read(&format!("{PREFIX}/certificates"))?;
             Ok(shown(asked, &certificates, look, table::certificates))
+        }
+        View::Nodes | View::Agents | View::Endpoints | View::Links => {
+            cluster::page(client, view, asked, look)
         }
         View::Clients => {
             pools(client, asked)?;
@@ -245,7 +262,7 @@ fn glance(client: &mut Client, asked: &cli::Status, look: Look) -> Result<String
         text.push_str("\nVirtual routers:\n");
         text.push_str(&table::routers(&routers, look));
     }
-    Ok(text)
+    Ok(text + &cluster::problems(client, look)?)
 }
 
 fn summary(status: &Status) -> String {

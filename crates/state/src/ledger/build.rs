@@ -137,6 +137,7 @@ fn build_listener(
         live: Arc::clone(live),
         table: compiled.table,
         zones: None,
+        tokens: compiled.default.as_ref().and_then(|parts| parts.tokens.clone()),
         tracing: None,
         unrouted: compiled.unrouted,
         figures: compiled.figures,

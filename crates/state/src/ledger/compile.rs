@@ -34,7 +34,7 @@ impl Compiled {
         let of_all = config.http().map_or(&nothing, |http| &http.policies);
         // Thousands of routes rarely have any state: look for their predecessors only if they do.
         let before = LazyCell::new(|| old.map(Self::with_state).unwrap_or_default());
-        let jwt = config.http().and_then(|http| http.jwt.as_ref());
+        let jwt = config.jwt();
         let tokens = key_sets.tokens(jwt, old.and_then(|old| old.default.as_ref()?.tokens.as_ref()));
         // Targets may believe these headers on all routes.
         let telling = jwt.map_or(&[][..], |jwt| &jwt.headers);

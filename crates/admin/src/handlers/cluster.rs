@@ -1,0 +1,139 @@
+//! Nodes, agents, endpoints and links.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use evenkeel_api::{Agent, Endpoint, ErrorBody, Link, Moved, Node, NodeState};
+use evenkeel_base::{NodeName, Reason};
+use evenkeel_state::{MoveRequest, Registry};
+use serde::Deserialize;
+use tokio::sync::oneshot;
+
+use crate::app::{Answer, Peer, Shared};
+use crate::cluster;
+use crate::control::Refusal;
+use crate::extract::{NoParams, Nothing, Params, Segments, bad_input};
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ByStatus {
+    status: Option<String>,
+}
+
+/// The nodes of the cluster as this one sees them, by name; none without a cluster.
+#[utoipa::path(get, path = "/api/v1/nodes", tag = "status",
+    params(("status" = Option<String>, Query,
+        description = "Only these states, separated by commas; `healthy` is `active`, and `problem` all others but `left`")),
+    responses((status = 200, body = Vec<Node>), (status = 400, description = "A word is unknown.", body = ErrorBody)))]
+pub(crate) async fn nodes(
+    State(app): Shared,
+    Params(ByStatus { status }): Params<ByStatus>,
+) -> Answer<Json<Vec<Node>>> {
+    let mut nodes = cluster::nodes(&app.registry);
+    if let Some(words) = status {
+        let states = NodeState::filter(&words).map_err(|error| bad_input(error.to_string()).at("status"))?;
+        nodes.retain(|node| states.contains(&node.state));
+    }
+    Ok(Json(nodes))
+}
+
+/// The agents of this process and of all other nodes, by endpoint.
+#[utoipa::path(get, path = "/api/v1/agents", tag = "status", responses((status = 200, body = Vec<Agent>)))]
+pub(crate) async fn agents(State(app): Shared, Params(NoParams {}): Params<NoParams>) -> Json<Vec<Agent>> {
+    Json(cluster::agents(&app.registry))
+}
+
+/// The endpoints that have agents, by name.
+#[utoipa::path(get, path = "/api/v1/endpoints", tag = "status", responses((status = 200, body = Vec<Endpoint>)))]
+pub(crate) async fn endpoints(
+    State(app): Shared,
+    Params(NoParams {}): Params<NoParams>,
+) -> Json<Vec<Endpoint>> {
+    Json(cluster::endpoints(&app.registry))
+}
+
+/// The links that this node has opened to others.
+#[utoipa::path(get, path = "/api/v1/links", tag = "status", responses((status = 200, body = Vec<Link>)))]
+pub(crate) async fn links(State(app): Shared, Params(NoParams {}): Params<NoParams>) -> Json<Vec<Link>> {
+    Json(cluster::links(&app.registry))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Landing {
+    to: Option<String>,
+}
+
+/// Moves a tunnel of an agent from this node to another one, and answers when that is done. Nothing is lost, even if it fails.
+#[utoipa::path(post, path = "/api/v1/agents/{id}/move", tag = "changes",
+    params(
+        ("id" = String, Path, description = "The agent's number"),
+        ("to" = Option<String>, Query, description = "The landing node; without it, one that has room"),
+    ),
+    responses(
+        (status = 200, body = Moved),
+        (status = 404, description = "There is no cluster or no such node, or the agent is not connected to this one.", body = ErrorBody),
+        (status = 409, description = "It could not land, or is moving already.", body = ErrorBody),
+    ))]
+pub(crate) async fn move_agent(
+    State(app): Shared,
+    Extension(peer): Extension<Peer>,
+    Segments(id): Segments<String>,
+    Params(Landing { to }): Params<Landing>,
+    Nothing: Nothing,
+) -> Answer<Json<Moved>> {
+    let moved = request_move(&app.registry, &id, to.as_deref()).await;
+    app.record(&peer, "move-agent", &id, moved).map(Json)
+}
+
+async fn request_move(registry: &Registry, id: &str, to: Option<&str>) -> Answer<Moved> {
+    let requests = registry.nodes().requests.get().ok_or_else(no_cluster)?;
+    let agent =
+        id.parse().map_err(|_| bad_input(format!("{id:?} is not the number of an agent")).at("id"))?;
+    let to = to.map(NodeName::new).transpose().map_err(|error| bad_input(error.to_string()).at("to"))?;
+    let (outcome, moved) = oneshot::channel();
+    // If this fails, so does the wait.
+    let _ = requests.send(MoveRequest { agent, to, outcome }).await;
+    let moved = moved.await.map_err(|_| Refusal::new(Reason::Draining, "the process is stopping"))?;
+    let (node, streams) = moved.map_err(|fault| Refusal::new(fault.reason, fault.what))?;
+    Ok(Moved { node: node.to_string(), finished: streams.finished, switched: streams.switched })
+}
+
+/// Moves all agents of this node to others, and makes `/ready` fail. Clients are still served. A restart ends it.
+#[utoipa::path(post, path = "/api/v1/node/drain", tag = "changes",
+    responses((status = 202, description = "It has begun."), (status = 404, description = "There is no cluster.", body = ErrorBody)))]
+pub(crate) async fn drain_node(
+    State(app): Shared,
+    Extension(peer): Extension<Peer>,
+    Params(NoParams {}): Params<NoParams>,
+    Nothing: Nothing,
+) -> Answer<StatusCode> {
+    app.record(&peer, "drain-node", "", set_drained(&app.registry, true))
+}
+
+/// Lets a drained node take agents again.
+#[utoipa::path(post, path = "/api/v1/node/enable", tag = "changes",
+    responses((status = 202, description = "It has been told."), (status = 404, description = "There is no cluster.", body = ErrorBody)))]
+pub(crate) async fn enable_node(
+    State(app): Shared,
+    Extension(peer): Extension<Peer>,
+    Params(NoParams {}): Params<NoParams>,
+    Nothing: Nothing,
+) -> Answer<StatusCode> {
+    app.record(&peer, "enable-node", "", set_drained(&app.registry, false))
+}
+
+fn set_drained(registry: &Registry, is_drained: bool) -> Answer<StatusCode> {
+    registry.nodes().directory().ok_or_else(no_cluster)?;
+    registry.nodes().is_drained.store(is_drained, Relaxed);
+    Ok(StatusCode::ACCEPTED)
+}
+
+fn no_cluster() -> Refusal {
+    Refusal::new(
+        Reason::NotFound,
+        "this process is not a node of a cluster: it was started without [cluster]",
+    )
+}

@@ -1,0 +1,91 @@
+//! Tunnels and the cluster. Agents are targets, and have the metrics of those.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use evenkeel_api::NodeState;
+use evenkeel_state::Registry;
+
+use super::text::{Kind, Labels, Text};
+
+pub(super) fn write(text: &mut Text, registry: &Registry) {
+    let is_node = registry.nodes().directory().is_some();
+    if is_node || registry.snapshot().config.listeners.iter().any(|listener| listener.tunnel().is_some()) {
+        tunnels(text, registry);
+    }
+    if is_node {
+        nodes(text, registry);
+        work(text, registry);
+    }
+}
+
+fn tunnels(text: &mut Text, registry: &Registry) {
+    let tunnels = registry.tunnels().list();
+    let leaving = tunnels.iter().filter(|tunnel| tunnel.is_leaving.load(Relaxed)).count();
+    text.family("evenkeel_tunnels", Kind::Gauge, "Connections of agents to this process.");
+    text.sample(&Labels::new().with("state", "serving"), tunnels.len() - leaving);
+    text.sample(&Labels::new().with("state", "leaving"), leaving);
+    text.family("evenkeel_tunnel_streams", Kind::Gauge, "Streams in the connections of agents.");
+    text.sample(
+        &Labels::new(),
+        tunnels.iter().map(|tunnel| u64::from(tunnel.streams.load(Relaxed))).sum::<u64>(),
+    );
+    text.family(
+        "evenkeel_tunnel_bytes_total",
+        Kind::Counter,
+        "What the connections of agents have carried, in both directions.",
+    );
+    text.sample(&Labels::new(), registry.tunnels().bytes.load(Relaxed));
+}
+
+fn nodes(text: &mut Text, registry: &Registry) {
+    let mut nodes = crate::cluster::nodes(registry);
+    // During an upgrade, two processes have the same name.
+    nodes.dedup_by(|a, b| a.name == b.name);
+    text.family(
+        "evenkeel_node_state",
+        Kind::Gauge,
+        "1 for the state that a node is in, as this one sees it.",
+    );
+    for node in &nodes {
+        for state in NodeState::WORDS {
+            text.sample(
+                &Labels::new().with("node", &node.name).with("state", state),
+                u8::from(node.state.as_str() == *state),
+            );
+        }
+    }
+    text.family("evenkeel_node_silence_seconds", Kind::Gauge, "The time since a node's last sign of life.");
+    for node in &nodes {
+        text.sample(&Labels::new().with("node", &node.name), node.silence_ms as f64 / 1000.0);
+    }
+}
+
+fn work(text: &mut Text, registry: &Registry) {
+    let tunnels = registry.tunnels();
+    text.family("evenkeel_link_streams", Kind::Gauge, "Streams to agents through other nodes.");
+    text.sample(
+        &Labels::new(),
+        tunnels.links().iter().map(|link| u64::from(link.streams.load(Relaxed))).sum::<u64>(),
+    );
+    text.family(
+        "evenkeel_moves_total",
+        Kind::Counter,
+        "Attempts to move a tunnel to another node, by how they ended.",
+    );
+    for (end, count) in registry.nodes().moves() {
+        text.sample(&Labels::new().with("end", end), count);
+    }
+    text.family(
+        "evenkeel_resumes_total",
+        Kind::Counter,
+        "Streams whose way to an agent ended, by whether they found another one.",
+    );
+    text.sample(&Labels::new().with("end", "resumed"), tunnels.resumed.load(Relaxed));
+    text.sample(&Labels::new().with("end", "tunnel-lost"), tunnels.lost.load(Relaxed));
+    text.family(
+        "evenkeel_cluster_refused_total",
+        Kind::Counter,
+        "Connections to the cluster's port that did not prove to have the key.",
+    );
+    text.sample(&Labels::new(), registry.nodes().strangers.load(Relaxed));
+}

@@ -1,0 +1,145 @@
+//! Nodes, agents, endpoints and links.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::words::{UnknownWord, words};
+
+words! {
+    /// The state of a node.
+    NodeState {
+        /// It has started, and looks for the others.
+        Joining "joining",
+        /// It serves.
+        Active "active",
+        /// It serves, but gives its agents away.
+        Draining "draining",
+        /// It serves, but is short of CPU, memory or network.
+        Overloaded "overloaded",
+        /// It is silent, or refuses connections.
+        Unreachable "unreachable",
+        /// It has stopped, and said so.
+        Left "left",
+    }
+}
+
+impl NodeState {
+    /// The words of a filter: two groups, and every state.
+    pub const FILTERS: &'static [&'static str] =
+        &["healthy", "problem", "joining", "active", "draining", "overloaded", "unreachable", "left"];
+
+    /// The states that some [`NodeState::FILTERS`], separated by commas, stand for.
+    ///
+    /// # Errors
+    /// The first word that is unknown.
+    pub fn filter(words: &str) -> Result<Vec<Self>, UnknownWord> {
+        let mut states = Vec::new();
+        for word in words.split(',') {
+            match word {
+                "healthy" => states.push(Self::Active),
+                "problem" => {
+                    states.extend([Self::Joining, Self::Draining, Self::Overloaded, Self::Unreachable]);
+                }
+                word => {
+                    states.push(word.parse().map_err(|error| UnknownWord { known: Self::FILTERS, ..error })?);
+                }
+            }
+        }
+        Ok(states)
+    }
+}
+
+/// A node of the cluster, as the one that was asked sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Node {
+    /// Its name.
+    pub name: String,
+    /// Whether it is the one that was asked.
+    pub own: bool,
+    /// Its state.
+    pub state: NodeState,
+    /// For how long it has been seen in that state.
+    pub state_age_s: u64,
+    /// The time since its last sign of life.
+    pub silence_ms: u64,
+    /// Where other nodes reach it.
+    pub address: String,
+    /// Where agents reach it; null if it takes none.
+    pub agents_address: Option<String>,
+    /// Where it is.
+    pub zone: Option<String>,
+    /// The version of its program.
+    pub version: String,
+    /// How many connections of agents it has.
+    pub tunnels: u32,
+    /// How many it should have; null if it takes no part in rebalancing at the moment.
+    pub share: Option<u32>,
+    /// How much of its weight counts; below 100 after it was overloaded.
+    pub headroom_percent: u8,
+    /// How much of the time its workers run, or wait for a CPU.
+    pub cpu_percent: u8,
+    /// Of its cgroup's limit; 0 without one.
+    pub memory_percent: u8,
+    /// Of `cluster.bandwidth`; 0 without that.
+    pub network_percent: u8,
+}
+
+/// An agent that is connected to this process, or to another node of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct Agent {
+    /// Its number; as a target, it is `agent:` and this.
+    pub id: String,
+    /// What it serves.
+    pub endpoint: String,
+    /// The nodes that it is connected to, sorted; empty without a cluster.
+    pub nodes: Vec<String>,
+    /// Its connections to this process.
+    pub tunnels: u32,
+    /// The streams in those.
+    pub streams: u32,
+    /// Where one of those comes from.
+    pub client: Option<String>,
+    /// The age of the oldest of those.
+    pub age_s: Option<u64>,
+}
+
+/// A name under which agents serve.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct Endpoint {
+    /// The name.
+    pub name: String,
+    /// Its agents, on all nodes.
+    pub agents: u32,
+    /// Those that are connected to this process.
+    pub local_agents: u32,
+    /// The nodes that have any, sorted; empty without a cluster.
+    pub nodes: Vec<String>,
+}
+
+/// A connection through which a worker reaches the agents of another node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Link {
+    /// The other node.
+    pub node: String,
+    /// The worker's number.
+    pub worker: u16,
+    /// Its age.
+    pub age_s: u64,
+    /// The streams in it.
+    pub streams: u32,
+    /// What it has carried, in both directions.
+    pub bytes: u64,
+    /// How long the latest ping took. Links are pinged when they are silent.
+    pub round_trip_us: Option<u64>,
+}
+
+/// A tunnel that was moved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Moved {
+    /// The node where it has landed.
+    pub node: String,
+    /// Streams that ended in the old tunnel.
+    pub finished: usize,
+    /// Streams that go on in another one.
+    pub switched: usize,
+}

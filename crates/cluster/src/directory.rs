@@ -1,0 +1,103 @@
+//! What the rest of the process is told about the cluster.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_base::{AgentId, NodeId, PoolName};
+use evenkeel_rebalance::Survey;
+use evenkeel_state::{Directory, Node, NodeState, RemoteAgent};
+
+use crate::membership::Member;
+
+/// How many other nodes an agent is told of.
+const FALLBACKS: usize = 8;
+
+/// Which agents are preferred as targets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Preference {
+    /// All are equal.
+    None,
+    /// Those of this node, then those in its zone; except for these endpoints, which are busy.
+    Near(BTreeSet<PoolName>),
+}
+
+/// Makes directories. Going through all agents takes a while, and is done only if something about them has changed.
+#[derive(Debug, Default)]
+pub(crate) struct Compiler(Option<(Arc<Directory>, Preference)>);
+
+impl Compiler {
+    pub(crate) fn compile(
+        &mut self,
+        own: Node,
+        others: BTreeMap<NodeId, Node>,
+        preference: Preference,
+    ) -> Arc<Directory> {
+        let is_same = |(a, b): (&Node, &Node)| {
+            (a.id, a.state, &a.zone, &a.agents) == (b.id, b.state, &b.zone, &b.agents)
+        };
+        let unchanged = self.0.take().filter(|(last, preferred)| {
+            (preferred, &last.own.zone, last.others.len()) == (&preference, &own.zone, others.len())
+                && last.others.values().zip(others.values()).all(is_same)
+        });
+        // Each node begins after its own number, so that they do not all choose the same ones.
+        let mut ranked: Vec<&Node> = others.values().filter(|node| node.state.is_running()).collect();
+        ranked.sort_by_key(|node| {
+            (node.state != NodeState::Active, node.zone != own.zone, node.id.0.wrapping_sub(own.id.0))
+        });
+        let agents = unchanged.map_or_else(
+            || Arc::new(agents(&own, &ranked, &preference)),
+            |(last, _)| Arc::clone(&last.agents),
+        );
+        let staying = ranked.iter().filter(|node| node.state != NodeState::Draining);
+        let fallbacks = staying.filter_map(|node| node.agents_address.clone()).take(FALLBACKS).collect();
+        let directory = Arc::new(Directory { own, others, agents, fallbacks });
+        self.0 = Some((Arc::clone(&directory), preference));
+        directory
+    }
+}
+
+fn agents(own: &Node, ranked: &[&Node], preference: &Preference) -> HashMap<AgentId, RemoteAgent> {
+    let mut all = HashMap::new();
+    for node in ranked {
+        for (id, (endpoint, _)) in node.agents.iter() {
+            let priority = match preference {
+                Preference::Near(busy) if !busy.contains(endpoint) => 1 + u16::from(node.zone != own.zone),
+                _ => 0,
+            };
+            let agent = all.entry(*id).or_insert_with(|| RemoteAgent {
+                endpoint: endpoint.clone(),
+                nodes: Vec::new(),
+                priority,
+            });
+            agent.nodes.push(node.id);
+            agent.priority = agent.priority.min(priority);
+        }
+    }
+    all
+}
+
+/// The entry of a member that is in this state `since` some time, and was `heard` last at another.
+pub(crate) fn node(
+    member: &Member,
+    state: NodeState,
+    (since, heard): (Duration, Duration),
+    survey: &Survey,
+) -> Node {
+    let Member { identity, report, .. } = member;
+    Node {
+        id: identity.id,
+        name: identity.name.clone(),
+        address: identity.address,
+        agents_address: report.agents_address.clone(),
+        zone: report.zone.clone(),
+        version: report.version.clone(),
+        state,
+        since,
+        heard,
+        agents: if state.is_running() { Arc::clone(&member.agents) } else { Arc::default() },
+        share: survey.share(&report.load(state)).map(|share| share.round() as u32),
+        headroom_percent: (report.headroom / 10).min(100) as u8,
+        usage_percent: report.usage_percent,
+    }
+}

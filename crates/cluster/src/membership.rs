@@ -1,0 +1,96 @@
+//! What nodes tell each other, and what is needed of the engine that spreads it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use evenkeel_base::{NodeId, NodeName};
+use evenkeel_rebalance::{Intake, Load};
+use evenkeel_state::{NodeState, Presence};
+use serde::{Deserialize, Serialize};
+
+/// Spreads the state of each node to all others. It need not know who is alive: see [`Roster`](crate::roster::Roster).
+pub(crate) trait Membership: Send + 'static {
+    /// Sets the state of this node. Returns whether it has changed.
+    fn tell(&mut self, report: &Report, agents: &Arc<Presence>) -> impl Future<Output = bool> + Send;
+    /// Exchanges news with the node at this address now.
+    fn meet(&self, address: SocketAddr);
+    /// All other nodes that have been heard of, including dead ones.
+    fn heard(&mut self) -> impl Future<Output = Vec<Member>> + Send;
+}
+
+/// What stays the same while a node runs.
+#[derive(Debug, Clone)]
+pub(crate) struct Identity {
+    pub(crate) id: NodeId,
+    pub(crate) name: NodeName,
+    pub(crate) address: SocketAddr,
+}
+
+/// What is known of a node.
+#[derive(Debug, Clone)]
+pub(crate) struct Member {
+    pub(crate) identity: Identity,
+    /// Rises for as long as it runs.
+    pub(crate) heartbeat: u64,
+    pub(crate) report: Arc<Report>,
+    /// The same `Arc` for as long as nothing changes.
+    pub(crate) agents: Arc<Presence>,
+}
+
+/// What a node says about itself. Other versions may send more fields, or fewer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    pub(crate) phase: Phase,
+    pub(crate) version: String,
+    pub(crate) zone: Option<String>,
+    pub(crate) agents_address: Option<String>,
+    /// Of CPU, memory and network.
+    pub(crate) usage_percent: [u8; 3],
+    pub(crate) is_overloaded: bool,
+    /// It takes part in rebalancing.
+    pub(crate) has_share: bool,
+    // These are those of a `Load`.
+    pub(crate) tunnels: u32,
+    pub(crate) weight: u16,
+    pub(crate) headroom: u16,
+    pub(crate) is_underloaded: bool,
+}
+
+/// The stages of a node's life.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Phase {
+    #[default]
+    Joining,
+    Active,
+    Draining,
+    Left,
+}
+
+impl Report {
+    /// The node's state, if it can be reached.
+    pub(crate) fn state(&self) -> NodeState {
+        match self.phase {
+            Phase::Joining => NodeState::Joining,
+            Phase::Active if self.is_overloaded => NodeState::Overloaded,
+            Phase::Active => NodeState::Active,
+            Phase::Draining => NodeState::Draining,
+            Phase::Left => NodeState::Left,
+        }
+    }
+
+    /// The load of a node that is seen in this state.
+    pub(crate) fn load(&self, state: NodeState) -> Load {
+        let intake = match state {
+            NodeState::Draining => Intake::Draining,
+            NodeState::Joining | NodeState::Unreachable | NodeState::Left => Intake::Closed,
+            _ if self.agents_address.is_none() => Intake::Closed,
+            _ if !self.has_share => Intake::Probation,
+            NodeState::Overloaded => Intake::Overloaded,
+            NodeState::Active => Intake::Open,
+        };
+        let Self { tunnels, weight, headroom, is_underloaded, .. } = *self;
+        Load { tunnels, weight, headroom, intake, is_underloaded }
+    }
+}

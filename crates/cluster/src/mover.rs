@@ -1,0 +1,293 @@
+//! Which tunnels leave this node, and which may come.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use evenkeel_base::{AgentId, NodeName, Reason, SplitMix64};
+use evenkeel_config::Rebalance;
+use evenkeel_rebalance::{Grants, Intake, Load, Planner, Policy, Survey};
+use evenkeel_state::{
+    Directory, EventKind, Fault, MoveRequest, Node, Order, Registry, Retired, TunnelLive, uptime,
+};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+
+use crate::gossip::Packet;
+use crate::moving::carry_out;
+use crate::transport::{Kind, Transport};
+
+/// Of the tunnels that must move, so many begin per second: this share of all, but at least this number.
+const REQUIRED_RATE: (f64, usize) = (0.05, 20);
+/// The most moves that begin per second; their messages must fit the transport's queues.
+const MOST_PER_SECOND: usize = 128;
+/// An agent that came to even out loads is not sent on for that within this time.
+const REST: Duration = Duration::from_secs(30 * 60);
+/// An agent is not sent to a node within this time after that has failed.
+const AVOIDED: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Message {
+    Reserve { agent: u64, is_required: bool },
+    Answer { agent: u64, is_granted: bool },
+    Failed { agent: u64 },
+}
+
+/// Why a tunnel moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Balance,
+    Redundancy,
+    Drain,
+    Operator,
+}
+
+impl Cause {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Balance => "to even out loads",
+            Self::Redundancy => "to be on another node, too",
+            Self::Drain => "because this node drains",
+            Self::Operator => "as an operator asked",
+        }
+    }
+}
+
+/// What decisions are based on. The survey has the other nodes in the order of the directory, and then this one.
+#[derive(Debug)]
+pub(crate) struct View {
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) survey: Survey,
+    pub(crate) own: Load,
+}
+
+type Outcome = oneshot::Sender<Result<(NodeName, Retired), Fault>>;
+
+pub(crate) struct Mover {
+    registry: Arc<Registry>,
+    transport: Arc<Transport>,
+    random: SplitMix64,
+    pub(crate) planner: Planner,
+    pub(crate) grants: Grants,
+    /// The agents that are being moved, and who waits for the landing node's answer.
+    moving: HashMap<AgentId, Option<oneshot::Sender<bool>>>,
+    /// Each returns its agent, and the node that has failed it.
+    tasks: JoinSet<(AgentId, Option<Node>)>,
+    /// Until when.
+    resting: HashMap<AgentId, Duration>,
+    avoided: HashMap<(AgentId, NodeName), Duration>,
+}
+
+impl Mover {
+    pub(crate) fn new(registry: Arc<Registry>, transport: Arc<Transport>, seed: u64) -> Self {
+        let (planner, grants, moving, tasks, resting, avoided) = Default::default();
+        Self {
+            registry,
+            transport,
+            random: SplitMix64::new(seed),
+            planner,
+            grants,
+            moving,
+            tasks,
+            resting,
+            avoided,
+        }
+    }
+
+    /// An agent has opened another tunnel to this node.
+    pub(crate) fn handle_arrival(&mut self, agent: AgentId) {
+        if self.grants.handle_arrival(agent) {
+            self.resting.insert(agent, uptime() + REST);
+        }
+    }
+
+    /// Another node asks for a place, or answers.
+    pub(crate) fn handle_message(&mut self, (from, message): Packet, view: &mut View) {
+        match serde_json::from_slice(&message) {
+            Ok(Message::Reserve { agent, is_required }) => {
+                let is_wanted = is_required || !view.directory.own.agents.contains_key(&AgentId(agent));
+                let is_granted = is_wanted
+                    && self.grants.grant(AgentId(agent), is_required, &view.survey, &view.own, uptime());
+                view.own.tunnels += u32::from(is_granted);
+                self.send(from, &Message::Answer { agent, is_granted });
+            }
+            Ok(Message::Answer { agent, is_granted }) => {
+                if let Some(waiting) = self.moving.get_mut(&AgentId(agent)).and_then(Option::take) {
+                    let _ = waiting.send(is_granted);
+                }
+            }
+            Ok(Message::Failed { agent }) => self.grants.handle_failure(AgentId(agent), uptime()),
+            // Later versions may have further messages.
+            Err(_) => {}
+        }
+    }
+
+    /// An operator wants an agent to leave.
+    pub(crate) fn handle_request(&mut self, request: MoveRequest, view: &View) {
+        self.collect();
+        match self.choose_for(&request, view) {
+            Ok((tunnel, landing)) => self.begin(&tunnel, landing, Cause::Operator, Some(request.outcome)),
+            Err((reason, what)) => drop(request.outcome.send(Err(Fault { reason, what }))),
+        }
+    }
+
+    fn choose_for<'v>(
+        &mut self,
+        request: &MoveRequest,
+        view: &'v View,
+    ) -> Result<(Arc<TunnelLive>, &'v Node), (Reason, String)> {
+        let (agent, tunnels) = (request.agent, self.registry.tunnels().list());
+        let Some(tunnel) = tunnels.iter().find(|tunnel| tunnel.agent == agent) else {
+            let nodes: Vec<_> = view.directory.nodes_of(agent).map(|node| node.name.as_str()).collect();
+            let advice =
+                if nodes.is_empty() { String::new() } else { format!("; ask {}", nodes.join(" or ")) };
+            return Err((Reason::NotFound, format!("agent {agent} is not connected to this node{advice}")));
+        };
+        if !agent.is_movable() {
+            return Err((
+                Reason::BadInput,
+                format!("agent {agent} cannot be told where to connect; only agents of Evenkeel can"),
+            ));
+        }
+        if !self.is_free(tunnel) {
+            return Err((Reason::AlreadyExists, format!("agent {agent} is moving already")));
+        }
+        let nodes: Vec<&Node> = view.directory.others.values().collect();
+        let landing = match &request.to {
+            Some(name) => {
+                let found = nodes.iter().position(|node| node.name == *name && node.state.is_running());
+                found.ok_or_else(|| (Reason::NotFound, format!("no other node is running as {name}")))?
+            }
+            None => {
+                let found = self.landing(agent, Cause::Operator, &nodes, &view.survey);
+                found.ok_or_else(|| (Reason::LandingRefused, "no other node takes agents now".to_owned()))?
+            }
+        };
+        Ok((Arc::clone(tunnel), nodes[landing]))
+    }
+
+    /// Begins the moves of this second.
+    pub(crate) fn poll(&mut self, view: &mut View, rebalance: Option<&Rebalance>) {
+        let now = uptime();
+        self.collect();
+        self.grants.poll(now);
+        self.resting.retain(|_, until| now < *until);
+        self.avoided.retain(|_, until| now < *until);
+        let tunnels = self.registry.tunnels().list();
+        let excess =
+            rebalance.map_or(0, |settings| self.planner.plan(&view.survey, &view.own, &policy(settings)));
+        let required = ((tunnels.len() as f64 * REQUIRED_RATE.0) as usize).max(REQUIRED_RATE.1);
+        let mut budgets = [excess as usize, required].map(|count| count.min(MOST_PER_SECOND));
+        let nodes: Vec<&Node> = view.directory.others.values().collect();
+        let (before, after) = tunnels.split_at(self.random.below(tunnels.len() as u64) as usize);
+        let mut seen = HashSet::new();
+        for tunnel in after.iter().chain(before) {
+            let cause = match () {
+                () if !self.is_free(tunnel) => continue,
+                () if view.own.intake == Intake::Draining => Cause::Drain,
+                () if !tunnel.agent.is_movable() => continue,
+                () if !seen.insert(tunnel.agent) => Cause::Redundancy,
+                () if self.resting.contains_key(&tunnel.agent) => continue,
+                () => Cause::Balance,
+            };
+            let budget = &mut budgets[usize::from(cause != Cause::Balance)];
+            if *budget > 0
+                && let Some(landing) = self.landing(tunnel.agent, cause, &nodes, &view.survey)
+            {
+                *budget -= 1;
+                view.survey.assign(landing);
+                if tunnel.agent.is_movable() {
+                    self.begin(tunnel, nodes[landing], cause, None);
+                } else {
+                    // It connects again by itself, and this node refuses it.
+                    let _ = tunnel.orders.try_send(Order::Retire(mpsc::channel(1).0));
+                }
+            }
+        }
+    }
+
+    fn is_free(&self, tunnel: &TunnelLive) -> bool {
+        !tunnel.is_leaving.load(Relaxed) && !self.moving.contains_key(&tunnel.agent)
+    }
+
+    fn landing(&mut self, agent: AgentId, cause: Cause, nodes: &[&Node], survey: &Survey) -> Option<usize> {
+        let works = |at: usize| {
+            nodes.get(at).is_some_and(|node| !self.avoided.contains_key(&(agent, node.name.clone())))
+        };
+        let is_new = |at: usize| works(at) && !nodes[at].agents.contains_key(&agent);
+        match cause {
+            Cause::Balance => self.planner.landing(survey, is_new, &mut self.random),
+            Cause::Redundancy => survey.any_landing(is_new, &mut self.random),
+            Cause::Drain | Cause::Operator => survey
+                .any_landing(is_new, &mut self.random)
+                .or_else(|| survey.any_landing(works, &mut self.random)),
+        }
+    }
+
+    fn begin(&mut self, tunnel: &Arc<TunnelLive>, landing: &Node, cause: Cause, outcome: Option<Outcome>) {
+        let (agent, (answer, grant)) = (tunnel.agent, oneshot::channel());
+        tunnel.is_leaving.store(true, Relaxed);
+        self.moving.insert(agent, Some(answer));
+        self.send(
+            landing.address,
+            &Message::Reserve { agent: agent.0, is_required: cause != Cause::Balance },
+        );
+        let (registry, tunnel, landing) = (Arc::clone(&self.registry), Arc::clone(tunnel), landing.clone());
+        self.tasks.spawn(async move {
+            let moved = carry_out(&registry, &tunnel, &landing, grant).await;
+            tunnel.is_leaving.store(moved.is_ok(), Relaxed);
+            let end = report(&registry, agent, &landing.name, cause, &moved);
+            if let Some(outcome) = outcome {
+                let _ = outcome.send(moved.map(|retired| (landing.name.clone(), retired)));
+            }
+            (agent, (!matches!(end, Reason::Moved | Reason::LandingRefused)).then_some(landing))
+        });
+    }
+
+    /// Takes note of the moves that have ended.
+    fn collect(&mut self) {
+        while let Some(Ok((agent, failed))) = self.tasks.try_join_next() {
+            self.moving.remove(&agent);
+            if let Some(node) = failed {
+                self.send(node.address, &Message::Failed { agent: agent.0 });
+                self.avoided.insert((agent, node.name), uptime() + AVOIDED);
+            }
+        }
+    }
+
+    fn send(&self, to: std::net::SocketAddr, message: &Message) {
+        self.transport.send(to, Kind::Move, &serde_json::to_vec(message).unwrap_or_default());
+    }
+}
+
+fn policy(settings: &Rebalance) -> Policy {
+    let Rebalance { start, stop, shed_rate, burst, min_tunnels, .. } = *settings;
+    Policy { start: start.fraction(), stop: stop.fraction(), rate: shed_rate.fraction(), burst, min_tunnels }
+}
+
+/// Counts a move, tells of it, and returns how it has ended.
+fn report(
+    registry: &Registry,
+    agent: AgentId,
+    node: &NodeName,
+    cause: Cause,
+    moved: &Result<Retired, Fault>,
+) -> Reason {
+    let why = cause.as_str();
+    let (end, what) = match moved {
+        Ok(Retired { finished, switched }) => (
+            Reason::Moved,
+            format!("moved to {node} {why}; streams: {finished} finished, {switched} switched"),
+        ),
+        Err(fault) => (fault.reason, format!("could not move to {node} {why}: {}", fault.what)),
+    };
+    registry.nodes().count_move(end);
+    // Refusals are how landing nodes steer, and nothing has happened to the agent.
+    if end != Reason::LandingRefused {
+        registry.events().emit(EventKind::Move { agent, node: node.to_string(), what }, end);
+    }
+    end
+}

@@ -1,0 +1,68 @@
+//! One move, at the node that gives the tunnel away: make before break.
+//!
+//! ```text
+//! ask the landing node ──grant──▶ the agent connects to it ──▶ it tests the tunnel, and lists it ──gossip──▶ retire the old one
+//!    └ landing-refused               └ landing-unreachable        └ landing-unhealthy
+//! ```
+//!
+//! Until the last step, the old tunnel serves as before, so a failure costs nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_base::Reason;
+use evenkeel_state::{Fault, Node, Order, Registry, Retired, TunnelLive};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+const GRANT_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+const LOOK: Duration = Duration::from_millis(50);
+
+/// Moves a tunnel to a node that has been asked, and whose answer comes by `grant`.
+pub(crate) async fn carry_out(
+    registry: &Registry,
+    tunnel: &Arc<TunnelLive>,
+    landing: &Node,
+    grant: oneshot::Receiver<bool>,
+) -> Result<Retired, Fault> {
+    let fault = |reason, what: &str| Fault { reason, what: what.to_owned() };
+    match timeout(GRANT_TIMEOUT, grant).await {
+        Ok(Ok(true)) => {}
+        Ok(Ok(false)) => {
+            return Err(fault(Reason::LandingRefused, "the landing node does not take the agent now"));
+        }
+        _ => return Err(fault(Reason::LandingRefused, "the landing node does not answer")),
+    }
+    let tunnels_there =
+        || Some(registry.nodes().directory()?.others.get(&landing.id)?.agents.get(&tunnel.agent)?.1);
+    let before = tunnels_there();
+    let address = landing.agents_address.clone().unwrap_or_default();
+    let connected = order(tunnel, |report| Order::Connect(landing.name.clone(), address, report)).await;
+    let connected = connected
+        .ok_or_else(|| fault(Reason::LandingUnreachable, "the agent has left this node meanwhile"))?;
+    connected
+        .map_err(|what| fault(Reason::LandingUnreachable, &format!("the agent cannot connect: {what}")))?;
+    let confirmed = async {
+        while tunnels_there() <= before {
+            sleep(LOOK).await;
+        }
+    };
+    let unconfirmed = |_| fault(Reason::LandingUnhealthy, "the agent has connected, but is not listed there");
+    timeout(CONFIRMATION_TIMEOUT, confirmed).await.map_err(unconfirmed)?;
+    // If the old tunnel has just ended by itself, the agent has moved all the same.
+    let retired = order(tunnel, Order::Retire).await.unwrap_or_default();
+    let is_running = registry.nodes().directory().is_some_and(|now| now.is_running(landing.id));
+    if is_running {
+        Ok(retired)
+    } else {
+        Err(fault(Reason::LandingUnhealthy, "the landing node has failed just afterwards"))
+    }
+}
+
+/// The worker's answer; `None` if the tunnel has ended.
+async fn order<T>(tunnel: &TunnelLive, order: impl FnOnce(mpsc::Sender<T>) -> Order) -> Option<T> {
+    let (report, mut answer) = mpsc::channel(1);
+    tunnel.orders.send(order(report)).await.ok()?;
+    answer.recv().await
+}

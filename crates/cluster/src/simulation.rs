@@ -1,0 +1,195 @@
+//! The real engine and the roster in virtual time, over a network that loses 5 % of all messages. `EVENKEEL_CLUSTER_NODES` sets
+//! the number of nodes. The engine draws its own random numbers, so no two runs are the same.
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use evenkeel_base::{AgentId, NodeId, SplitMix64};
+use evenkeel_state::NodeState;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use crate::gossip::{Gossip, Packet};
+use crate::membership::{Identity, Membership, Phase, Report};
+use crate::node::LOOK;
+use crate::roster::Roster;
+
+/// Nodes are known by their ports.
+struct Network {
+    inboxes: BTreeMap<u16, mpsc::Sender<Packet>>,
+    random: SplitMix64,
+    /// One side of a partition.
+    apart: HashSet<u16>,
+    /// A node that neither speaks nor listens, and what waits in its sockets.
+    stopped: Option<(u16, Vec<Packet>)>,
+}
+
+impl Network {
+    fn pass(&mut self, from: u16, to: u16, message: Vec<u8>) {
+        let is_lost = self.random.below(20) == 0 || self.apart.contains(&from) != self.apart.contains(&to);
+        match (&mut self.stopped, self.inboxes.get(&to)) {
+            (Some((stopped, _)), _) if *stopped == from => {}
+            (Some((stopped, waiting)), _) if *stopped == to => waiting.push((address(from), message)),
+            (_, Some(inbox)) if !is_lost => drop(inbox.try_send((address(from), message))),
+            _ => {}
+        }
+    }
+}
+
+fn address(port: u16) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, 1], port))
+}
+
+fn active() -> Report {
+    Report { phase: Phase::Active, ..Report::default() }
+}
+
+struct World {
+    network: Arc<Mutex<Network>>,
+    nodes: BTreeMap<u16, (Gossip, Roster)>,
+    begun: Instant,
+}
+
+impl World {
+    async fn new() -> Self {
+        let network = Network {
+            inboxes: BTreeMap::new(),
+            random: SplitMix64::new(1),
+            apart: HashSet::new(),
+            stopped: None,
+        };
+        let mut world =
+            Self { network: Arc::new(Mutex::new(network)), nodes: BTreeMap::new(), begun: Instant::now() };
+        for port in 1..=std::env::var("EVENKEEL_CLUSTER_NODES").map_or(6, |count| count.parse().unwrap()) {
+            world.start(port).await;
+        }
+        world.run(10.0).await;
+        world.assert_whole();
+        world
+    }
+
+    async fn start(&mut self, port: u16) {
+        let (network, (inbox, received)) = (Arc::clone(&self.network), mpsc::channel(4096));
+        network.lock().unwrap().inboxes.insert(port, inbox);
+        let id = NodeId(network.lock().unwrap().random.next_u64());
+        let identity = Identity { id, name: format!("n{port}").parse().unwrap(), address: address(port) };
+        let send = move |(to, message): Packet| network.lock().unwrap().pass(port, to.port(), message);
+        let mut gossip = Gossip::start(&identity, send, received).await.unwrap();
+        gossip.tell(&active(), &Arc::default()).await;
+        self.nodes.insert(port, (gossip, Roster::default()));
+    }
+
+    /// Node 1 is the seed of all.
+    async fn run(&mut self, seconds: f64) {
+        for _ in 0..Duration::from_secs_f64(seconds).div_duration_f64(LOOK).round() as u32 {
+            sleep(LOOK).await;
+            let stopped = self.network.lock().unwrap().stopped.as_ref().map(|(port, _)| *port);
+            for (port, (gossip, roster)) in self.nodes.iter_mut().filter(|(port, _)| Some(**port) != stopped)
+            {
+                roster.handle(gossip.heard().await, |_| false, self.begun.elapsed());
+                if *port != 1 && states(roster, 1) != [NodeState::Active] {
+                    gossip.meet(address(1));
+                }
+            }
+        }
+    }
+
+    #[track_caller]
+    fn assert_seen(&self, port: u16, expected: &[NodeState]) {
+        for (by, (_, roster)) in self.nodes.iter().filter(|(by, _)| **by != port) {
+            assert_eq!(
+                states(roster, port),
+                expected,
+                "{port} as {by} sees it after {:?}",
+                self.begun.elapsed()
+            );
+        }
+    }
+
+    #[track_caller]
+    fn assert_whole(&self) {
+        self.nodes.keys().for_each(|port| self.assert_seen(*port, &[NodeState::Active]));
+    }
+}
+
+fn states(roster: &Roster, port: u16) -> Vec<NodeState> {
+    roster
+        .nodes()
+        .filter(|(entry, _)| entry.member.identity.address.port() == port)
+        .map(|(_, state)| state)
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_reaches_all_within_a_second() {
+    let mut world = World::new().await;
+    for count in [2_000, 1] {
+        let agents =
+            Arc::new((0..count).map(|id| (AgentId(id), (format!("e{id}").parse().unwrap(), 1))).collect());
+        world.nodes.get_mut(&1).unwrap().0.tell(&active(), &agents).await;
+        world.run(1.0).await;
+        assert!(
+            world
+                .nodes
+                .values()
+                .skip(1)
+                .all(|(_, roster)| roster.nodes().any(|(entry, _)| entry.member.agents == agents))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_is_unreachable_and_then_forgotten() {
+    let mut world = World::new().await;
+    world.nodes.remove(&2);
+    // Its last heartbeat may take up to a second to get around.
+    for (seconds, seen) in
+        [(3.6, &[NodeState::Unreachable][..]), (54.0, &[NodeState::Unreachable]), (4.0, &[])]
+    {
+        world.run(seconds).await;
+        world.assert_seen(2, seen);
+        world.assert_whole();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_that_was_stopped_for_70_seconds_brings_no_ghost() {
+    let mut world = World::new().await;
+    world.network.lock().unwrap().stopped = Some((3, Vec::new()));
+    world.run(2.0).await;
+    world.nodes.remove(&2);
+    world.run(68.0).await;
+    // A newcomer has no memory that could protect it.
+    world.start(1000).await;
+    let (port, waiting) = world.network.lock().unwrap().stopped.take().unwrap();
+    waiting
+        .into_iter()
+        .for_each(|(from, message)| world.network.lock().unwrap().pass(from.port(), port, message));
+    for _ in 0..100 {
+        world.run(0.1).await;
+        world.assert_seen(2, &[]);
+    }
+    world.assert_whole();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_of_90_seconds_heals() {
+    let mut world = World::new().await;
+    world.network.lock().unwrap().apart = [2, 3].into();
+    world.run(90.0).await;
+    assert_eq!(world.nodes[&2].1.nodes().count(), 1);
+    world.network.lock().unwrap().apart.clear();
+    world.run(5.0).await;
+    world.assert_whole();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_takes_the_place_of_its_former_self() {
+    let mut world = World::new().await;
+    world.start(2).await;
+    world.run(5.0).await;
+    world.assert_whole();
+    assert_eq!(states(&world.nodes[&2].1, 2), []);
+}

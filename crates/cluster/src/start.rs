@@ -1,0 +1,221 @@
+//! How a node joins and leaves.
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use evenkeel_base::{BindAddr, NodeId, NodeName, Reason};
+use evenkeel_config::Cluster as Settings;
+use evenkeel_net::{BoundSocket, Queue};
+use evenkeel_state::{Registry, uptime};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::gossip::{Gossip, Packet};
+use crate::membership::{Identity, Phase};
+use crate::mover::View;
+use crate::node::{Inputs, LOOK, Local};
+use crate::seeds::Seeds;
+use crate::transport::{AcceptLink, Kind, QUEUE, Transport};
+
+/// How long a node looks for others before it serves alone,
+const JOIN: Duration = Duration::from_secs(3);
+/// or, with `require_join`, gives up.
+const REQUIRED_JOIN: Duration = Duration::from_secs(60);
+/// How long it stays to say that it has left, at most.
+const FAREWELL: Duration = Duration::from_secs(2);
+const BACKLOG: u32 = 1024;
+
+/// What a node needs of the process around it.
+pub struct Surroundings {
+    /// Gives a link to a worker, with something to hold until its handshake is over.
+    pub accept_link: AcceptLink,
+    /// Where agents can connect at the moment.
+    pub agents_listener: Box<dyn Fn() -> Option<BindAddr> + Send + Sync>,
+    /// This process replaces another one, which still listens on the cluster's port.
+    pub takes_over: bool,
+}
+
+impl fmt::Debug for Surroundings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Surroundings")
+    }
+}
+
+/// This process takes part in a cluster until this is dropped.
+#[derive(Debug)]
+pub struct Cluster {
+    registry: Arc<Registry>,
+    phase: watch::Sender<Phase>,
+    port: AbortHandle,
+    _tasks: JoinSet<()>,
+}
+
+impl Cluster {
+    /// Opens the cluster's port, and returns once the other nodes and their agents are known, or none was found.
+    ///
+    /// # Errors
+    /// What has failed and what to do, in one line.
+    pub async fn join(
+        registry: Arc<Registry>,
+        settings: &Settings,
+        around: Surroundings,
+    ) -> Result<Self, String> {
+        let (socket, bound) = bind(&settings.bind, around.takes_over)?;
+        let mut seeds = Seeds::default();
+        let addresses = seeds.resolve(&registry).await;
+        let address = settings
+            .advertise
+            .or_else(|| Some(SocketAddr::new(own_ip(bound.ip(), &addresses)?, bound.port())));
+        let address =
+            address.ok_or("the address of this machine is not known; set `advertise` in [cluster]")?;
+        let name = settings
+            .node
+            .clone()
+            .or_else(host_name)
+            .ok_or("the host name cannot name a node; set `node` in [cluster]")?;
+        let identity = Identity { id: NodeId(RandomState::new().hash_one(&name)), name, address };
+
+        let [(to_gossip, for_gossip), (to_mover, messages)] = [(); 2].map(|()| mpsc::channel(QUEUE));
+        let transport = Transport::new(Arc::clone(&registry), [to_gossip, to_mover]);
+        let sender = Arc::clone(&transport);
+        let send = move |(to, message): Packet| sender.send(to, Kind::Gossip, &message);
+        let gossip = Gossip::start(&identity, send, for_gossip).await.map_err(|error| error.to_string())?;
+
+        let (phase, addresses, mut tasks) =
+            (watch::Sender::new(Phase::Joining), watch::Sender::new(addresses), JoinSet::new());
+        let (asking, requests) = mpsc::channel(QUEUE);
+        registry.nodes().requests.get_or_init(|| asking);
+        let agents_address = Box::new(move || reached_at(&(around.agents_listener)()?, address.ip()));
+        let inputs = Inputs {
+            phase: phase.subscribe(),
+            seeds: addresses.subscribe(),
+            messages,
+            requests,
+            agents_address,
+        };
+        tasks.spawn(seeds.follow(Arc::clone(&registry), addresses));
+        let mut local = Local::new(Arc::clone(&registry), Arc::clone(&transport), gossip, identity, inputs);
+        if around.takes_over {
+            // As long as this process does not listen, its own address leads to the one before.
+            find_others(&mut local, settings, Some(address)).await?;
+        }
+        let listener = listen(socket).map_err(|error| format!("cannot listen on {bound}: {error}"))?;
+        let port = tasks.spawn(transport.listen(listener, around.accept_link));
+        let view = find_others(&mut local, settings, None).await?;
+        tasks.spawn(local.run(view));
+        Ok(Self { registry, phase, port, _tasks: tasks })
+    }
+
+    /// The listeners are open.
+    pub fn serve(&self) {
+        self.phase.send_replace(Phase::Active);
+    }
+
+    /// The process stops. If it `is_replaced`, the other one gets the cluster's port for itself.
+    pub fn drain(&self, is_replaced: bool) {
+        self.phase.send_replace(Phase::Draining);
+        if is_replaced {
+            self.port.abort();
+        }
+    }
+
+    /// Tells the others that this node is gone on purpose.
+    pub async fn leave(self) {
+        self.phase.send_replace(Phase::Left);
+        let last_heard = || {
+            let directory = self.registry.nodes().directory()?;
+            directory.others.values().filter(|node| node.state.is_running()).map(|node| node.heard).max()
+        };
+        // Gossip goes both ways: whoever has been heard a few times since has got the news.
+        let told = async {
+            for _ in 0..3 {
+                let since = uptime();
+                while last_heard().is_some_and(|heard| heard <= since) {
+                    sleep(LOOK / 4).await;
+                }
+            }
+        };
+        let _ = timeout(FAREWELL, told).await;
+    }
+}
+
+/// `predecessor`: the address of the process that this one replaces, which knows the others even if `join` does not.
+async fn find_others(
+    local: &mut Local<Gossip>,
+    settings: &Settings,
+    predecessor: Option<SocketAddr>,
+) -> Result<View, String> {
+    let begun = Instant::now();
+    loop {
+        let view = local.look(settings).await;
+        if let Some(other) = local.namesake() {
+            let name = &view.directory.own.name;
+            return Err(format!(
+                "the node at {other} is called {name}, too ({}); set `node` in [cluster]",
+                Reason::NodeNameTaken
+            ));
+        }
+        let is_hopeful = local.meet_seeds(predecessor);
+        let is_alone = view.directory.others.is_empty();
+        if is_alone && settings.require_join {
+            if begun.elapsed() > REQUIRED_JOIN {
+                return Err(
+                    "no other node has answered within a minute; check `join` and `key` in [cluster]"
+                        .to_owned(),
+                );
+            }
+        } else if begun.elapsed() > JOIN || !(local.roster.has_candidates() || is_alone && is_hopeful) {
+            return Ok(view);
+        }
+        sleep(LOOK).await;
+    }
+}
+
+fn bind(address: &BindAddr, is_shared: bool) -> Result<(BoundSocket, SocketAddr), String> {
+    let bound = evenkeel_net::bind(evenkeel_net::Transport::Stream, address, 1, is_shared, false);
+    let (mut sockets, bound) = bound.map_err(|error| format!("{error}; change `bind` in [cluster]"))?;
+    sockets
+        .pop()
+        .zip(reached_at(&bound, IpAddr::from([0; 4])))
+        .ok_or_else(|| format!("{address} is no TCP address"))
+}
+
+fn listen(socket: BoundSocket) -> io::Result<TcpListener> {
+    socket.listen(Queue { backlog: BACKLOG, defer: false })?;
+    let BoundSocket::Tcp(socket) = socket else { return Err(io::ErrorKind::InvalidInput.into()) };
+    TcpListener::from_std(socket)
+}
+
+/// The address that was bound, or else the one that the kernel would use towards a seed or the internet. Nothing is sent.
+fn own_ip(bound: IpAddr, seeds: &[SocketAddr]) -> Option<IpAddr> {
+    let source = |to: SocketAddr| {
+        let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+        socket.connect(to).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
+    };
+    let far = ["192.0.2.1:9", "[2001:db8::1]:9"].into_iter().filter_map(|address| address.parse().ok());
+    // A machine's own name, which may be among the seeds, often stands for a loopback address.
+    let (near, seeds): (Vec<SocketAddr>, Vec<_>) = seeds.iter().partition(|seed| seed.ip().is_loopback());
+    if bound.is_unspecified() {
+        seeds.into_iter().chain(far).chain(near).find_map(source)
+    } else {
+        Some(bound)
+    }
+}
+
+fn reached_at(listener: &BindAddr, own: IpAddr) -> Option<SocketAddr> {
+    match listener {
+        BindAddr::Ip(address) if address.ip().is_unspecified() => Some(SocketAddr::new(own, address.port())),
+        BindAddr::Ip(address) => Some(*address),
+        BindAddr::Any(port) => Some(SocketAddr::new(own, *port)),
+        BindAddr::Unix(_) => None,
+    }
+}
+
+fn host_name() -> Option<NodeName> {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().parse().ok()
+}

@@ -1,0 +1,235 @@
+//! The cluster's port, and messages between nodes: TCP with TLS, on which both sides prove that they have the key.
+//!
+//! Messages are like datagrams: they may be lost, and sending never waits. Each has its length (4 bytes) and its kind (1 byte) in
+//! front. An answer takes the connection of its question.
+
+use std::collections::HashMap;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use evenkeel_base::Reason;
+use evenkeel_net::{GOSSIP_PREFACE, LINK_PREFACE};
+use evenkeel_pki::ClusterKeys;
+use evenkeel_state::{EventKind, Registry};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream, rustls};
+
+use crate::admission::{Admission, Permit};
+use crate::gossip::Packet;
+
+/// For connecting and the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection on which nothing arrives for so long is closed. After a partition, a new one is faster than TCP's next attempt.
+const IDLE: Duration = Duration::from_secs(10);
+/// How long it counts that an address has refused a connection.
+const REFUSAL: Duration = Duration::from_secs(1);
+/// How often it is reported that a node has another key.
+const COMPLAINT: Duration = Duration::from_secs(60);
+/// The pause after a connection could not be accepted.
+const PAUSE: Duration = Duration::from_millis(50);
+/// How many messages may wait for a connection, or for their reader.
+pub(crate) const QUEUE: usize = 256;
+/// Gossip aims at the size of a datagram, but always lists all nodes.
+const MOST_BYTES: usize = 256 * 1024;
+
+/// Who reads a message.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Kind {
+    Gossip = 0,
+    Move = 1,
+}
+
+/// Gives a link to a worker, with something to hold until its handshake is over.
+pub(crate) type AcceptLink = Arc<dyn Fn(std::net::TcpStream, Box<dyn Send>) + Send + Sync>;
+
+#[derive(Debug)]
+pub(crate) struct Transport {
+    registry: Arc<Registry>,
+    /// By [`Kind`].
+    readers: [mpsc::Sender<Packet>; 2],
+    peers: Mutex<Peers>,
+}
+
+#[derive(Debug, Default)]
+struct Peers {
+    queues: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>>,
+    refused: HashMap<SocketAddr, Instant>,
+    complained: HashMap<SocketAddr, Instant>,
+}
+
+impl Transport {
+    pub(crate) fn new(registry: Arc<Registry>, readers: [mpsc::Sender<Packet>; 2]) -> Arc<Self> {
+        Arc::new(Self { registry, readers, peers: Mutex::default() })
+    }
+
+    /// Sends a message, and connects for it if necessary.
+    pub(crate) fn send(self: &Arc<Self>, to: SocketAddr, kind: Kind, message: &[u8]) {
+        let known = self.peers().queues.get(&to).filter(|queue| !queue.is_closed()).cloned();
+        let queue = known.unwrap_or_else(|| {
+            let (queue, outgoing) = self.enter(to);
+            tokio::spawn(Arc::clone(self).call(to, outgoing));
+            queue
+        });
+        let _ = queue.try_send([&(message.len() as u32).to_be_bytes()[..], &[kind as u8], message].concat());
+    }
+
+    /// Whether nobody listened at this address a moment ago.
+    pub(crate) fn refuses(&self, address: SocketAddr) -> bool {
+        self.peers().refused.get(&address).is_some_and(|at| at.elapsed() < REFUSAL)
+    }
+
+    /// Accepts other nodes. Their connections for gossip end when this is dropped.
+    pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, accept_link: AcceptLink) {
+        let (mut admission, mut tasks) = (Admission::default(), JoinSet::new());
+        loop {
+            let Ok((socket, from)) = listener.accept().await else {
+                sleep(PAUSE).await;
+                continue;
+            };
+            while tasks.try_join_next().is_some() {}
+            let (ip, directory) = (from.ip().to_canonical(), self.registry.nodes().directory());
+            let is_node =
+                directory.is_some_and(|all| all.others.values().any(|node| node.address.ip() == ip));
+            let permit = admission.admit(ip, is_node);
+            let (transport, accept_link) = (Arc::clone(&self), Arc::clone(&accept_link));
+            tasks.spawn(async move {
+                let accepting = async {
+                    transport.accept(socket, permit.ok_or(ErrorKind::ResourceBusy)?, &accept_link).await
+                };
+                match timeout(HANDSHAKE_TIMEOUT, accepting).await {
+                    Ok(Ok(Some(stream))) => {
+                        drop(transport.converse(stream, from, transport.enter(from).1).await);
+                    }
+                    Ok(Ok(None)) => {}
+                    _ => drop(transport.registry.nodes().strangers.fetch_add(1, Relaxed)),
+                }
+            });
+        }
+    }
+
+    /// `None`: it is a link, which a worker has now.
+    async fn accept(
+        &self,
+        mut socket: TcpStream,
+        permit: Permit,
+        accept_link: &AcceptLink,
+    ) -> io::Result<Option<TlsStream<TcpStream>>> {
+        socket.set_nodelay(true)?;
+        let mut preface = [0; 8];
+        socket.read_exact(&mut preface).await?;
+        match preface {
+            GOSSIP_PREFACE => Ok(Some(TlsAcceptor::from(self.keys()?.server).accept(socket).await?.into())),
+            LINK_PREFACE => {
+                accept_link(socket.into_std()?, Box::new(permit));
+                Ok(None)
+            }
+            _ => Err(ErrorKind::InvalidData.into()),
+        }
+    }
+
+    async fn call(self: Arc<Self>, to: SocketAddr, outgoing: mpsc::Receiver<Vec<u8>>) {
+        let calling =
+            async { self.converse(timeout(HANDSHAKE_TIMEOUT, self.connect(to)).await??, to, outgoing).await };
+        let Err(error) = calling.await else { return };
+        if error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()).is_some() {
+            if !note(&mut self.peers().complained, to, COMPLAINT) {
+                let what = "it has another key, or is no node of a cluster".to_owned();
+                self.registry
+                    .events()
+                    .emit(EventKind::Node { node: to.to_string(), what }, Reason::NodeUnreachable);
+            }
+        } else if error.kind() == ErrorKind::ConnectionRefused {
+            note(&mut self.peers().refused, to, REFUSAL);
+        }
+    }
+
+    async fn connect(&self, to: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
+        let mut socket = TcpStream::connect(to).await?;
+        self.peers().refused.remove(&to);
+        socket.set_nodelay(true)?;
+        socket.write_all(&GOSSIP_PREFACE).await?;
+        Ok(TlsConnector::from(self.keys()?.client).connect(to.ip().into(), socket).await?.into())
+    }
+
+    /// Until the connection ends, or the key with which it was made is no longer accepted.
+    async fn converse(
+        &self,
+        stream: TlsStream<TcpStream>,
+        peer: SocketAddr,
+        mut outgoing: mpsc::Receiver<Vec<u8>>,
+    ) -> io::Result<()> {
+        let key = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::first)
+            .map(|key| key.to_vec())
+            .unwrap_or_default();
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let writing = async {
+            while let Some(message) = outgoing.recv().await {
+                writer.write_all(&message).await?;
+                writer.flush().await?;
+            }
+            Ok(())
+        };
+        let reading = async {
+            loop {
+                let (kind, message) = timeout(IDLE, read_message(&mut reader)).await??;
+                if !self.keys()?.accepts(&key) {
+                    return Ok(());
+                }
+                // Later versions may have further kinds.
+                if let Some(reader) = self.readers.get(usize::from(kind)) {
+                    let _ = reader.try_send((peer, message));
+                }
+            }
+        };
+        tokio::select! {
+            ended = reading => ended,
+            ended = writing => ended,
+        }
+    }
+
+    /// Both ends of a new queue for messages to this address.
+    fn enter(&self, address: SocketAddr) -> (mpsc::Sender<Vec<u8>>, mpsc::Receiver<Vec<u8>>) {
+        let (queue, outgoing) = mpsc::channel(QUEUE);
+        let mut peers = self.peers();
+        peers.queues.retain(|_, queue| !queue.is_closed());
+        peers.queues.insert(address, queue.clone());
+        (queue, outgoing)
+    }
+
+    fn keys(&self) -> io::Result<ClusterKeys> {
+        Ok(self.registry.snapshot().config.cluster.as_ref().ok_or(ErrorKind::NotFound)?.keys.clone())
+    }
+
+    fn peers(&self) -> MutexGuard<'_, Peers> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn read_message(reader: &mut (impl AsyncReadExt + Unpin)) -> io::Result<(u8, Vec<u8>)> {
+    let (length, kind) = (reader.read_u32().await? as usize, reader.read_u8().await?);
+    if length > MOST_BYTES {
+        return Err(ErrorKind::InvalidData.into());
+    }
+    let mut message = vec![0; length];
+    reader.read_exact(&mut message).await?;
+    Ok((kind, message))
+}
+
+/// Notes an address for some time. Returns whether it was noted already.
+fn note(noted: &mut HashMap<SocketAddr, Instant>, address: SocketAddr, time: Duration) -> bool {
+    noted.retain(|_, at| at.elapsed() < time);
+    let was_noted = noted.contains_key(&address);
+    noted.entry(address).or_insert_with(Instant::now);
+    was_noted
+}

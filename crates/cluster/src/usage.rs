@@ -1,0 +1,43 @@
+//! How much of its CPU, memory and network this node uses.
+
+use std::fs;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+use evenkeel_state::Registry;
+
+/// Measures usage from one sample to the next.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    /// When, how busy the workers had been, and how much tunnels had carried.
+    last: Option<(Instant, u64, u64)>,
+}
+
+impl Usage {
+    /// Of CPU, memory and network, each from 0 to 1.
+    pub(crate) fn sample(&mut self, registry: &Registry, bandwidth_mbit: Option<u32>) -> [f64; 3] {
+        let (busy_ns, bytes) = (busy_ns().unwrap_or_default(), registry.tunnels().bytes.load(Relaxed));
+        let Some((then, busy_before, bytes_before)) = self.last.replace((Instant::now(), busy_ns, bytes))
+        else {
+            return [0.0; 3];
+        };
+        let seconds = then.elapsed().as_secs_f64();
+        let cpu = busy_ns.saturating_sub(busy_before) as f64 / 1e9 / seconds;
+        let memory = f64::from(registry.published().memory_percent()) / 100.0;
+        let megabits = (bytes - bytes_before) as f64 * 8.0 / 1e6;
+        [cpu, memory, bandwidth_mbit.map_or(0.0, |limit| megabits / seconds / f64::from(limit))]
+            .map(|usage| usage.min(1.0))
+    }
+}
+
+/// How long the average worker has run or waited for a CPU (Linux `sched-stats.rst`). The waiting makes it count if other
+/// processes take the CPU away.
+fn busy_ns() -> Option<u64> {
+    let of_worker = |thread: fs::DirEntry| {
+        fs::read_to_string(thread.path().join("comm")).ok().filter(|name| name.starts_with("worker-"))?;
+        let figures = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        figures.split(' ').take(2).map(|figure| figure.parse::<u64>().ok()).sum::<Option<u64>>()
+    };
+    let workers: Vec<u64> = fs::read_dir("/proc/self/task").ok()?.flatten().filter_map(of_worker).collect();
+    workers.iter().sum::<u64>().checked_div(workers.len() as u64)
+}

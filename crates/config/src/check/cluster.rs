@@ -1,0 +1,141 @@
+//! `[cluster]`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use evenkeel_base::{BindAddr, TargetAddr};
+use evenkeel_pki::ClusterKeys;
+
+use super::binds::Bind;
+use super::secret::secret;
+use super::{Placed, TopReader};
+use crate::address;
+use crate::checked::{Cluster, Listener, Rebalance, Sample, SecretFrom};
+use crate::complaint::Complaint;
+use crate::keys::{self, CLUSTER, Key, One, Preset, REBALANCE, SECRET, TOP, Table};
+use crate::read::Reader;
+
+const PORT: u16 = 7946;
+/// Anybody who can reach a node can test guesses of the key at leisure.
+const SHORTEST_KEY: usize = 32;
+
+pub(super) fn read(
+    top: &TopReader<'_>,
+    listeners: &[Placed<'_, Listener>],
+    binds: &mut Vec<Bind>,
+) -> Option<Arc<Cluster>> {
+    let reader = top.table(TOP.cluster)?;
+    let for_agents = listeners.iter().filter(|one| one.value.as_ref().and_then(Listener::tunnel).is_some());
+    for further in for_agents.skip(1) {
+        let advice = "other nodes send agents to one address; use one listener, whose `bind` can be a list";
+        reader.cx.problem(
+            &further.place,
+            "a node can have only one listener for agents",
+            Some(advice.into()),
+        );
+    }
+    reader.required(CLUSTER.key);
+    let (own, (other, other_from)) = (key(&reader, CLUSTER.key), key(&reader, CLUSTER.other_key).unzip());
+    let written = reader.item(CLUSTER.bind);
+    let (bind, port) =
+        written.as_ref().and_then(|item| item.read(bind)).unwrap_or((BindAddr::Any(PORT), PORT));
+    let place = Some(written.map_or_else(|| top.key_place(TOP.cluster), |item| item.place));
+    binds.push(Bind { address: bind.clone(), is_udp: false, owner: "the cluster".to_owned(), place });
+    let (seeds, require_join) = (reader.entries(CLUSTER.join), reader.flag(CLUSTER.require_join));
+    if require_join && seeds.is_empty() {
+        reader.conflict(CLUSTER.require_join, "there is nobody to join", "list other nodes in `join`");
+    }
+    Some(Arc::new(Cluster {
+        join: seeds.iter().filter_map(|item| item.read(|text| seed(text, port))).collect(),
+        require_join,
+        node: reader.item(CLUSTER.node).and_then(|item| item.parse()),
+        bind,
+        advertise: reader.item(CLUSTER.advertise).and_then(|item| item.read(advertised)),
+        advertise_agents: reader.item(CLUSTER.advertise_agents).and_then(|item| item.read(host_and_port)),
+        zone: reader.plain(CLUSTER.zone).map(str::to_owned),
+        prefer_near: reader.flag(CLUSTER.prefer_near),
+        weight: reader.number(CLUSTER.weight),
+        bandwidth_mbit: reader.maybe(CLUSTER.bandwidth),
+        rebalance: reader.switched(CLUSTER.rebalance).as_ref().and_then(rebalance),
+        // Return early only here, once every key has been checked.
+        overload: share(&reader, CLUSTER.overload)?,
+        keys: ClusterKeys::new(&own.as_ref()?.0, other.as_deref())?,
+        keys_from: (own?.1, other_from),
+    }))
+}
+
+fn rebalance(reader: &Reader<'_, keys::Rebalance>) -> Option<Rebalance> {
+    let [start, stop, shed_rate] =
+        [REBALANCE.start, REBALANCE.stop, REBALANCE.shed_rate].map(|key| share(reader, key));
+    let rebalance = Rebalance {
+        burst: reader.number(REBALANCE.burst),
+        min_tunnels: reader.number(REBALANCE.min_tunnels),
+        warm_up: reader.duration(REBALANCE.warm_up),
+        start: start?,
+        stop: stop?,
+        shed_rate: shed_rate?,
+    };
+    if rebalance.stop.fraction() >= rebalance.start.fraction() {
+        let key = if reader.has(REBALANCE.stop) { REBALANCE.stop } else { REBALANCE.start };
+        reader.conflict(key, "tunnels would move back and forth", "make `stop` less than `start`");
+    }
+    Some(rebalance)
+}
+
+/// A share above zero, or the key's default.
+fn share<T: Table, V>(reader: &Reader<'_, T>, key: Key<T, V>) -> Option<Sample> {
+    let Some(item) = reader.item(key) else {
+        return if let Preset::Text(preset) = key.definition.preset { preset.parse().ok() } else { None };
+    };
+    let share: Sample = item.parse()?;
+    if share.fraction() == 0.0 {
+        item.problem(format!("`{}` must be more than \"0%\"", key.name()), None);
+        return None;
+    }
+    Some(share)
+}
+
+fn key(
+    reader: &Reader<'_, keys::Cluster>,
+    key: Key<keys::Cluster, One<keys::Secret>>,
+) -> Option<(String, SecretFrom)> {
+    let item = reader.item(key)?;
+    let (text, from) =
+        secret(&item, reader.title_of(key.name()), (SECRET.env, SECRET.file), "EVENKEEL_CLUSTER_KEY")?;
+    if text.trim().len() < SHORTEST_KEY {
+        let advice = "make one with: head -c 32 /dev/urandom | base64";
+        item.problem(format!("the key has fewer than {SHORTEST_KEY} characters"), Some(advice.into()));
+    }
+    Some((text.trim().to_owned(), from))
+}
+
+fn bind(text: &str) -> Result<(BindAddr, u16), Complaint> {
+    match address::bind(text)? {
+        BindAddr::Ip(address) => Ok((BindAddr::Ip(address), address.port())),
+        BindAddr::Any(port) => Ok((BindAddr::Any(port), port)),
+        BindAddr::Unix(_) => {
+            Err(Complaint::new("nodes connect by TCP", "write an address such as \":7946\""))
+        }
+    }
+}
+
+fn seed(text: &str, port: u16) -> Result<TargetAddr, Complaint> {
+    match text.parse::<IpAddr>() {
+        Ok(ip) => host_and_port(&SocketAddr::new(ip, port).to_string()),
+        Err(_) if text.contains(':') => host_and_port(text),
+        Err(_) => host_and_port(&format!("{text}:{port}")),
+    }
+}
+
+fn host_and_port(text: &str) -> Result<TargetAddr, Complaint> {
+    match address::target(text)? {
+        address @ (TargetAddr::Ip(_) | TargetAddr::Name { .. }) => Ok(address),
+        _ => Err(Complaint::new("nodes are reached by TCP", "write HOST:PORT")),
+    }
+}
+
+fn advertised(text: &str) -> Result<SocketAddr, Complaint> {
+    let usable = text.parse().ok().filter(|at: &SocketAddr| at.port() != 0 && !at.ip().is_unspecified());
+    let advice = "write an IP address and a port, such as \"10.0.0.1:7946\"";
+    usable.ok_or_else(|| Complaint::new(format!("other nodes cannot connect to {text:?}"), advice))
+}

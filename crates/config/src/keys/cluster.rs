@@ -1,0 +1,64 @@
+//! `[cluster]`.
+
+use std::time::Duration;
+
+use super::define::table;
+use super::hold::*;
+use super::{Kind, Secret};
+use crate::limits::MAX_ENTRIES;
+
+table! {
+    /// Makes this process a node of a cluster: every node serves the endpoints of all agents, wherever they are connected.
+    /// Adding or removing this table takes effect only after a restart.
+    CLUSTER: Cluster = "cluster";
+
+    /// The secret that all nodes share: at least 32 random characters. Whoever has it can reach every agent, and get requests.
+    key: One<Secret> = one().required();
+    /// A further secret that other nodes may use, while `key` is being replaced.
+    other_key: One<Secret> = one();
+    /// Some nodes of the cluster; the others are found through them. A name may have several addresses, and is resolved again
+    /// and again. Without a port, that of `bind`.
+    join: List = one_or_list(&Kind::Form { what: "an address such as \"10.0.0.1\" or \"nodes.example.com:7946\"" }, MAX_ENTRIES);
+    /// Do not become ready without another node, and exit if none is found within a minute after the start.
+    require_join: bool = flag(false);
+    /// The name of this node, unique in the cluster. Without this key, the host name.
+    node: Text = text("a name such as \"lb1\"", 64).needs_restart();
+    /// Where other nodes connect, by TCP.
+    bind: Form = form("an address such as \":7946\"").or_text(":7946").needs_restart();
+    /// The IP address and port at which other nodes reach this one. Without this key, those of `bind`; if that has no IP address,
+    /// the one that this machine uses towards `join` or its default route.
+    advertise: Form = form("an address such as \"10.0.0.1:7946\"").needs_restart();
+    /// The address at which agents reach this very node. Without this key, that of the listener with `protocol = "tunnel"`.
+    advertise_agents: Form = form("an address such as \"lb1.example.com:8001\"");
+    /// Where this node is, such as a data centre.
+    zone: Text = text("a name such as \"eu-1\"", 64);
+    /// Prefer agents that are connected to this node, and then those in its zone, unless they are busy. Without it, all agents of
+    /// an endpoint are equal, and algorithms that hash choose the same one on every node.
+    prefer_near: bool = flag(true);
+    /// This node's share of the agents, relative to other nodes.
+    weight: u16 = count(1, 1000).or(1);
+    /// Above this usage of CPU, memory or `bandwidth`, the node is overloaded, and its share shrinks. With "100%", it never is.
+    overload: Form = form("a share such as \"80%\"").or_text("80%");
+    /// How many megabits per second the tunnels of this node can carry, in both directions together. Without this key, the network
+    /// does not count towards `overload`.
+    bandwidth: Option<u32> = count(1, 10_000_000);
+    rebalance: Switch<Rebalance> = switch(true);
+}
+
+table! {
+    /// Moves tunnels of agents from nodes that have more than their share to nodes that have less.
+    REBALANCE: Rebalance = "cluster.rebalance";
+
+    /// Begin when a node is so far above or below its share.
+    start: Form = form("a share such as \"20%\"").or_text("20%");
+    /// End when it is so close to its share. Less than `start`.
+    stop: Form = form("a share such as \"5%\"").or_text("5%");
+    /// How many tunnels a node gives away per second, as a share of what an average node has; at least one.
+    shed_rate: Form = form("a share such as \"0.5%\"").or_text("0.5%");
+    /// A node that is far above its share gives up to so many times as fast.
+    burst: u8 = count(1, 100).or(8);
+    /// A node with no more tunnels than this gives none away.
+    min_tunnels: u32 = count(0, 1_000_000).or(50);
+    /// A node gets its share only after it has run for this time, so that one that keeps crashing attracts nobody.
+    warm_up: Duration = time(Duration::ZERO, seconds(3600), seconds(30));
+}

@@ -1,0 +1,99 @@
+//! Nodes, agents, endpoints and links.
+
+use evenkeel_api::{Agent, Endpoint, Link, Node, NodeState};
+use evenkeel_server::words::{age, bytes, latency};
+
+use super::{BAD, Look, PLAIN, RESTING, number, or_dash, render, some_of, text};
+
+pub(crate) fn nodes(nodes: &[Node], look: Look) -> String {
+    let columns = [
+        text("NODE"),
+        text("STATE"),
+        number("FOR"),
+        number("TUNNELS"),
+        number("SHARE"),
+        number("HEADROOM").spare(3),
+        number("CPU").spare(7),
+        number("MEM").spare(6),
+        number("NET").spare(5),
+        text("ADDRESS").spare(4),
+        text("ZONE").spare(2),
+        text("VERSION").spare(1),
+    ];
+    let row = |node: &Node| {
+        let is_gone = matches!(node.state, NodeState::Unreachable | NodeState::Left);
+        let percent = |value: u8| or_dash((!is_gone).then(|| format!("{value}%")).as_deref());
+        let cells = [
+            node.name.clone(),
+            node.state.to_string(),
+            age(node.state_age_s),
+            node.tunnels.to_string(),
+            or_dash(node.share.map(|share| share.to_string()).as_deref()),
+            percent(node.headroom_percent),
+            percent(node.cpu_percent),
+            percent(node.memory_percent),
+            percent(node.network_percent),
+            node.address.clone(),
+            or_dash(node.zone.as_deref()),
+            node.version.clone(),
+        ];
+        match node.state {
+            NodeState::Active => (PLAIN, cells),
+            NodeState::Overloaded | NodeState::Unreachable => (BAD, cells),
+            NodeState::Joining | NodeState::Draining | NodeState::Left => (RESTING, cells),
+        }
+    };
+    render(look, columns, nodes.iter().map(row))
+}
+
+pub(crate) fn agents(agents: &[Agent], look: Look) -> String {
+    let columns = [
+        text("AGENT"),
+        text("ENDPOINT"),
+        text("NODES"),
+        number("HERE"),
+        number("STREAMS").spare(3),
+        number("AGE").spare(2),
+        text("FROM").spare(1),
+    ];
+    let row = |agent: &Agent| {
+        [
+            agent.id.clone(),
+            agent.endpoint.clone(),
+            some_of(&agent.nodes),
+            agent.tunnels.to_string(),
+            agent.streams.to_string(),
+            or_dash(agent.age_s.map(age).as_deref()),
+            or_dash(agent.client.as_deref()),
+        ]
+    };
+    render(look, columns, agents.iter().map(|agent| (PLAIN, row(agent))))
+}
+
+pub(crate) fn endpoints(endpoints: &[Endpoint], look: Look) -> String {
+    let columns = [text("ENDPOINT"), number("AGENTS"), number("HERE"), text("NODES")];
+    let row = |one: &Endpoint| {
+        (PLAIN, [one.name.clone(), one.agents.to_string(), one.local_agents.to_string(), some_of(&one.nodes)])
+    };
+    render(look, columns, endpoints.iter().map(row))
+}
+
+pub(crate) fn links(links: &[Link], look: Look) -> String {
+    let columns =
+        [text("NODE"), number("WORKER"), number("AGE"), number("STREAMS"), number("BYTES"), number("RTT")];
+    let row = |link: &Link| {
+        let round_trip = or_dash(link.round_trip_us.map(|time| latency(time, 1)).as_deref());
+        (
+            PLAIN,
+            [
+                link.node.clone(),
+                link.worker.to_string(),
+                age(link.age_s),
+                link.streams.to_string(),
+                bytes(link.bytes),
+                round_trip,
+            ],
+        )
+    };
+    render(look, columns, links.iter().map(row))
+}

@@ -1,0 +1,43 @@
+//! `evenkeel node`: take a node of a cluster out of service, and back in.
+
+use std::time::{Duration, Instant};
+
+use evenkeel_api::{Node, PREFIX};
+
+use crate::cli::{self, Global};
+use crate::client::{Change, Client};
+use crate::exit::Exit;
+use crate::screen::{self, Failure};
+
+const LOOK: Duration = Duration::from_millis(200);
+/// If no tunnel leaves for so long, the remaining ones have nowhere to go.
+const STANDSTILL: Duration = Duration::from_secs(60);
+
+pub(crate) fn run(global: &Global, asked: &cli::Node) -> Result<Exit, Failure> {
+    let mut client = Client::new(global)?;
+    let (change, told) = match asked {
+        cli::Node::Enable => ("enable", "the node takes agents again\n"),
+        cli::Node::Drain { wait: true } => ("drain", "the node is drained: it has no agents\n"),
+        cli::Node::Drain { wait: false } => ("drain", "the node is draining; see `evenkeel status nodes`\n"),
+    };
+    client.change(Change::post(&format!("{PREFIX}/node/{change}")))?;
+    if matches!(asked, cli::Node::Drain { wait: true }) {
+        wait(&mut client)?;
+    }
+    screen::print(told)
+}
+
+fn wait(client: &mut Client) -> Result<(), Failure> {
+    let (mut fewest, mut since) = (u32::MAX, Instant::now());
+    while since.elapsed() < STANDSTILL {
+        let nodes: Vec<Node> = client.read(&format!("{PREFIX}/nodes"))?;
+        match nodes.iter().find(|node| node.own).map_or(0, |own| own.tunnels) {
+            0 => return Ok(()),
+            left if left < fewest => (fewest, since) = (left, Instant::now()),
+            _ => std::thread::sleep(LOOK),
+        }
+    }
+    Err(Failure::failed(format!(
+        "the node goes on draining, but {fewest} of its tunnels find no other node; see its log, and `evenkeel status nodes`"
+    )))
+}

@@ -1,0 +1,49 @@
+//! Connections between the nodes of a cluster.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use evenkeel_mux::Role;
+use evenkeel_pki::ClusterKeys;
+use rustls::{ClientConnection, Connection, ServerConnection};
+
+use crate::buffer::Buffers;
+use crate::socket::Socket;
+use crate::stream::Stream;
+use crate::tls::Session;
+
+/// Precedes TLS on a connection for gossip. It tells the other node which of its threads gets the socket.
+pub const GOSSIP_PREFACE: [u8; 8] = *b"EVKL1 G\n";
+/// Precedes TLS on a link.
+pub const LINK_PREFACE: [u8; 8] = *b"EVKL1 L\n";
+
+/// Takes over a non-blocking socket that another thread has accepted.
+///
+/// # Errors
+/// If this worker's runtime cannot watch it.
+pub fn adopt_socket(socket: std::net::TcpStream) -> io::Result<Stream> {
+    Ok(Socket::new(socket.into())?.into())
+}
+
+/// Performs the TLS handshake with another node. There is no timeout; the caller must set one.
+///
+/// # Errors
+/// If the connection breaks, or the peer has another key.
+pub async fn secure_link(
+    stream: Stream,
+    role: Role,
+    keys: &ClusterKeys,
+    buffers: &Buffers,
+) -> io::Result<Stream> {
+    // Nodes are known by their key, not by a name.
+    let name = IpAddr::from(Ipv4Addr::UNSPECIFIED).into();
+    let tls = match role {
+        Role::Client => ClientConnection::new(Arc::clone(&keys.client), name).map(Connection::from),
+        Role::Server => ServerConnection::new(Arc::clone(&keys.server)).map(Connection::from),
+    };
+    let under = stream.into_transport().map_err(|_| io::ErrorKind::InvalidInput)?;
+    let session = Session::new(under, tls.map_err(io::Error::other)?, buffers.buffer());
+    std::future::poll_fn(|cx| session.poll_handshake(cx)).await?;
+    Ok(Stream::secured(session))
+}

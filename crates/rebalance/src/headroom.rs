@@ -1,0 +1,69 @@
+//! How a shortage of CPU, memory or network lowers a node's share. One number stands for all of them, so that they cannot pull
+//! against each other, or against the count of tunnels.
+
+/// The time constant of the average (EWMA), and the time between two steps, in samples.
+const PERIOD: u32 = 10;
+/// A peak that is shorter than so many samples moves nothing.
+const PATIENCE: u32 = 30;
+const LEAST: f64 = 0.2;
+
+/// How much of a node's weight counts.
+#[derive(Debug)]
+pub struct Headroom {
+    factor: f64,
+    pressure: f64,
+    overloaded_samples: u32,
+    samples: u32,
+}
+
+impl Default for Headroom {
+    fn default() -> Self {
+        Self { factor: 1.0, pressure: 0.0, overloaded_samples: 0, samples: 0 }
+    }
+}
+
+impl Headroom {
+    /// Takes the usage of the scarcest resource, once per second. Both it and `limit` are from 0 to 1.
+    pub fn handle_sample(&mut self, usage: f64, limit: f64) {
+        self.pressure += (usage.min(1.0) - self.pressure) / f64::from(PERIOD);
+        let threshold = if self.is_overloaded() { limit * 0.94 } else { limit };
+        let is_over = limit < 1.0 && self.pressure > threshold;
+        self.overloaded_samples = if is_over { self.overloaded_samples.saturating_add(1) } else { 0 };
+        self.samples = (self.samples + 1) % PERIOD;
+        if self.samples == 0 && self.overloaded_samples >= PATIENCE {
+            self.factor = (self.factor * 0.93).max(LEAST);
+        } else if self.samples == 0 && self.pressure < limit * 0.75 {
+            self.factor = (self.factor * 1.02).min(1.0);
+        }
+    }
+
+    /// From 200 to 1000.
+    pub fn thousandths(&self) -> u16 {
+        (self.factor * 1000.0).round() as u16
+    }
+
+    /// Whether the average usage is above the limit.
+    pub fn is_overloaded(&self) -> bool {
+        self.overloaded_samples > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_shortage_lowers_the_share_and_it_comes_back() {
+        let mut headroom = Headroom::default();
+        let mut after = |seconds, usage| {
+            (0..seconds).for_each(|_| headroom.handle_sample(usage, 0.8));
+            (headroom.is_overloaded(), headroom.thousandths())
+        };
+        assert_eq!(after(10, 1.0), (false, 1000));
+        assert_eq!(after(30, 1.0), (true, 1000));
+        assert_eq!(after(10, 1.0), (true, 930));
+        assert_eq!(after(600, 1.0), (true, 200));
+        assert_eq!(after(600, 0.7), (false, 200));
+        assert_eq!(after(900, 0.1), (false, 1000));
+    }
+}

@@ -1,0 +1,180 @@
+//! The cluster as this node sees it: published like a snapshot, so that workers read it without a lock.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use evenkeel_base::{AgentId, NodeId, NodeName, PoolName, Reason};
+use tokio::sync::{Notify, mpsc, oneshot};
+
+use crate::target::Fault;
+
+/// The state of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeState {
+    /// It has started, and looks for the others.
+    Joining,
+    /// It serves.
+    Active,
+    /// It serves, but gives its agents away.
+    Draining,
+    /// It serves, but is short of CPU, memory or network.
+    Overloaded,
+    /// It is silent, or refuses connections.
+    Unreachable,
+    /// It has stopped, and said so.
+    Left,
+}
+
+impl NodeState {
+    /// The word in logs and the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Joining => "joining",
+            Self::Active => "active",
+            Self::Draining => "draining",
+            Self::Overloaded => "overloaded",
+            Self::Unreachable => "unreachable",
+            Self::Left => "left",
+        }
+    }
+
+    /// Whether its agents can be reached through it.
+    pub fn is_running(self) -> bool {
+        !matches!(self, Self::Unreachable | Self::Left)
+    }
+}
+
+/// The agents of one node: the endpoint of each, and how many tunnels it has there.
+pub type Presence = BTreeMap<AgentId, (PoolName, u32)>;
+
+/// One node.
+#[derive(Debug, Clone)]
+pub struct Node {
+    /// Another one after each start.
+    pub id: NodeId,
+    /// Its name.
+    pub name: NodeName,
+    /// Where other nodes reach it.
+    pub address: SocketAddr,
+    /// Where agents reach it, if it takes any.
+    pub agents_address: Option<String>,
+    /// Where it is.
+    pub zone: Option<String>,
+    /// The version of its program.
+    pub version: String,
+    /// Its state.
+    pub state: NodeState,
+    /// Since when, as an [`uptime`](crate::uptime).
+    pub since: Duration,
+    /// When there was a sign of life last, likewise.
+    pub heard: Duration,
+    /// Its agents; none if it is not running.
+    pub agents: Arc<Presence>,
+    /// How many tunnels it should have; `None` if it takes no part in rebalancing.
+    pub share: Option<u32>,
+    /// How much of its weight counts.
+    pub headroom_percent: u8,
+    /// Of CPU, memory and network.
+    pub usage_percent: [u8; 3],
+}
+
+/// An agent that is connected to other nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteAgent {
+    /// What it serves.
+    pub endpoint: PoolName,
+    /// Its nodes, the best one first.
+    pub nodes: Vec<NodeId>,
+    /// Its priority as a target, unless it is connected to this node, too.
+    pub priority: u16,
+}
+
+/// The cluster at one moment.
+#[derive(Debug)]
+pub struct Directory {
+    /// This node.
+    pub own: Node,
+    /// All others.
+    pub others: BTreeMap<NodeId, Node>,
+    /// The agents of the others.
+    pub agents: Arc<HashMap<AgentId, RemoteAgent>>,
+    /// Where agents can turn if they lose this node.
+    pub fallbacks: BTreeSet<String>,
+}
+
+impl Directory {
+    /// Whether another node is known to be running.
+    pub fn is_running(&self, node: NodeId) -> bool {
+        self.others.get(&node).is_some_and(|node| node.state.is_running())
+    }
+
+    /// The other nodes that an agent is connected to, the best one first.
+    pub fn nodes_of(&self, agent: AgentId) -> impl Iterator<Item = &Node> {
+        self.agents
+            .get(&agent)
+            .into_iter()
+            .flat_map(|agent| &agent.nodes)
+            .filter_map(|id| self.others.get(id))
+    }
+}
+
+/// An operator wants an agent to leave this node.
+#[derive(Debug)]
+pub struct MoveRequest {
+    /// Who should move.
+    pub agent: AgentId,
+    /// `None`: wherever there is room.
+    pub to: Option<NodeName>,
+    /// Gets where it has landed and what became of its streams.
+    pub outcome: oneshot::Sender<Result<(NodeName, crate::Retired), Fault>>,
+}
+
+/// What the cluster, the workers and the admin API share.
+#[derive(Debug, Default)]
+pub struct Nodes {
+    directory: ArcSwapOption<Directory>,
+    agents_changed: Notify,
+    moves: Mutex<BTreeMap<&'static str, u64>>,
+    /// An operator wants this node to give its agents away.
+    pub is_drained: AtomicBool,
+    /// Set once this process is a node.
+    pub requests: OnceLock<mpsc::Sender<MoveRequest>>,
+    /// Connections to the cluster's port that did not prove to have the key.
+    pub strangers: AtomicU64,
+}
+
+impl Nodes {
+    /// `None` if this process is not a node of a cluster.
+    pub fn directory(&self) -> Option<Arc<Directory>> {
+        self.directory.load_full()
+    }
+
+    /// Replaces the directory.
+    pub fn publish(&self, directory: Arc<Directory>) {
+        let agents = Arc::clone(&directory.agents);
+        if self.directory.swap(Some(directory)).is_none_or(|old| !Arc::ptr_eq(&old.agents, &agents)) {
+            self.agents_changed.notify_one();
+        }
+    }
+
+    /// Waits until the agents of other nodes have changed. For one task only.
+    pub async fn agents_changed(&self) {
+        self.agents_changed.notified().await;
+    }
+
+    /// Counts a move that began at this node.
+    pub fn count_move(&self, end: Reason) {
+        *self.moves.lock().unwrap_or_else(PoisonError::into_inner).entry(end.as_str()).or_default() += 1;
+    }
+
+    /// How many moves have ended for each reason.
+    pub fn moves(&self) -> BTreeMap<&'static str, u64> {
+        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        moves.entry(Reason::Moved.as_str()).or_default();
+        moves
+    }
+}

@@ -1,0 +1,100 @@
+//! The tunnels and links of this process, as the control side sees them. Workers write the counters; the lists are not theirs.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use evenkeel_base::{AgentId, ClientAddr, NodeName, PoolName, WorkerId};
+use tokio::sync::mpsc;
+
+/// One connection of an agent to this process.
+#[derive(Debug)]
+pub struct TunnelLive {
+    /// Whose it is.
+    pub agent: AgentId,
+    /// What the agent serves.
+    pub endpoint: PoolName,
+    /// Where it comes from.
+    pub client: ClientAddr,
+    /// When it was made.
+    pub since: Instant,
+    /// How many streams it had lately.
+    pub streams: AtomicU32,
+    /// It is being moved or closed.
+    pub is_leaving: AtomicBool,
+    /// To the worker that has it.
+    pub orders: mpsc::Sender<Order>,
+}
+
+/// What the control side wants of a tunnel. Each is answered once, unless the tunnel ends first.
+#[derive(Debug)]
+pub enum Order {
+    /// The agent should open another tunnel, to this node at this address. The answer says why it could not.
+    Connect(NodeName, String, mpsc::Sender<Result<(), String>>),
+    /// Close it without losing anything.
+    Retire(mpsc::Sender<Retired>),
+}
+
+/// What became of the streams of a tunnel that was closed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Retired {
+    /// They ended by themselves.
+    pub finished: usize,
+    /// They go on in another tunnel.
+    pub switched: usize,
+}
+
+/// A worker's connection to another node.
+#[derive(Debug)]
+pub struct LinkLive {
+    /// Where it leads.
+    pub node: NodeName,
+    /// Whose it is.
+    pub worker: WorkerId,
+    /// When it was made.
+    pub since: Instant,
+    /// How many streams it had lately.
+    pub streams: AtomicU32,
+    /// How long the latest ping took; 0 before the first.
+    pub round_trip_us: AtomicU64,
+    /// In both directions.
+    pub bytes: AtomicU64,
+}
+
+/// All tunnels and links of this process.
+#[derive(Debug, Default)]
+pub struct Tunnels {
+    list: ArcSwap<Vec<Arc<TunnelLive>>>,
+    links: Mutex<Vec<Weak<LinkLive>>>,
+    /// What all tunnels have ever carried, in both directions.
+    pub bytes: AtomicU64,
+    /// Streams that went on after their way to an agent had ended.
+    pub resumed: AtomicU64,
+    /// Streams that found no other way.
+    pub lost: AtomicU64,
+}
+
+impl Tunnels {
+    /// The tunnels that requests can use. It is the same `Arc` for as long as nothing changes.
+    pub fn list(&self) -> Arc<Vec<Arc<TunnelLive>>> {
+        self.list.load_full()
+    }
+
+    /// Replaces the list.
+    pub fn publish(&self, list: Vec<Arc<TunnelLive>>) {
+        self.list.store(Arc::new(list));
+    }
+
+    /// Lists a link for as long as it exists.
+    pub fn add_link(&self, link: Weak<LinkLive>) {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|link| link.strong_count() > 0);
+        links.push(link);
+    }
+
+    /// The links that this process has opened.
+    pub fn links(&self) -> Vec<Arc<LinkLive>> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
+    }
+}

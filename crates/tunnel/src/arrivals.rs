@@ -1,0 +1,76 @@
+//! The resumable streams of an agent, by their keys.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use evenkeel_base::AgentId;
+use evenkeel_net::{Buffers, Stream, rt};
+
+use crate::resumable::{Opening, Parted, REMEMBERED, Resumable};
+
+/// The most streams of a process, including those that wait for another carrier; more are refused.
+const MOST: usize = 100_000;
+
+/// The streams that nodes have opened to this process; shared by all workers, since each may get the next carrier.
+#[derive(Debug, Clone, Default)]
+pub struct Arrivals(Arc<Mutex<HashMap<(AgentId, u128), Resumable>>>);
+
+impl Arrivals {
+    /// Uses a carrier until it ends. `serve` gets its stream if that is new. Once `leaving` is ready, no other carrier is awaited.
+    pub(crate) async fn carry(
+        &self,
+        (agent, opening): (AgentId, Opening),
+        carrier: Stream,
+        buffers: &Buffers,
+        serve: impl FnOnce(Stream),
+        leaving: impl Future<Output = ()>,
+    ) {
+        let (key, attempt) = ((agent, opening.key), opening.attempt);
+        let Some((end, is_new)) = self.find(key, opening.may_be_new) else {
+            let refusal = Resumable::default();
+            refusal.abandon(attempt);
+            refusal.carry(&carrier, attempt, None, buffers).await;
+            return;
+        };
+        if is_new {
+            serve(end.stream());
+        }
+        let is_settled = match end.carry(&carrier, attempt, None, buffers).await {
+            Parted::Replaced => return,
+            Parted::Lost => false,
+            // It may be offered again if the node has not seen its end, or if an earlier carrier is stuck in a relay.
+            Parted::Done => attempt == 0 && ends_orderly(&carrier, buffers).await,
+        };
+        drop(carrier);
+        if !is_settled {
+            let mut remembered = Box::pin(rt::sleep(REMEMBERED));
+            if let rt::Either::Right(()) = rt::either(&mut remembered, leaving).await {
+                end.abandon(attempt);
+                remembered.await;
+            }
+        }
+        if end.abandon(attempt) {
+            self.lock().remove(&key);
+        }
+    }
+
+    /// The stream with this key, and whether it is new.
+    fn find(&self, key: (AgentId, u128), may_be_new: bool) -> Option<(Resumable, bool)> {
+        let mut all = self.lock();
+        match all.get(&key) {
+            Some(known) => Some((known.clone(), false)),
+            None => (may_be_new && all.len() < MOST).then(|| (all.entry(key).or_default().clone(), true)),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<(AgentId, u128), Resumable>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A node closes a carrier in the ordinary way only if it is done with the stream.
+async fn ends_orderly(carrier: &Stream, buffers: &Buffers) -> bool {
+    let mut rest = buffers.buffer();
+    matches!(poll_fn(|cx| carrier.poll_read(cx, &mut rest)).await, Ok(0))
+}

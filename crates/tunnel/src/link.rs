@@ -1,0 +1,166 @@
+//! Links: connections between nodes, whose streams lead to the agents of the node that has accepted them.
+//!
+//! A stream begins with the number of an agent, and is answered with one byte if that agent is there. So a refusal, or a node that
+//! has just died, costs no request. What follows is relayed unparsed, and never to a third node.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use evenkeel_base::{AgentId, Destination, NodeId, Way};
+use evenkeel_mux::{Limits, Role};
+use evenkeel_net::{
+    Dial, Direct, Direction, Framing, LINK_PREFACE, Patience, Stream, Tunnel, adopt_socket, relay, rt,
+    secure_link,
+};
+use evenkeel_state::{LinkLive, Node};
+
+use crate::here::Here;
+use crate::talk::{receive, send};
+
+/// For connecting and the handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A link without streams for so long is closed.
+const IDLE: Duration = Duration::from_secs(60);
+/// How often a link is looked at.
+const LOOK: Duration = Duration::from_millis(250);
+const STREAMS: u32 = 65_536;
+/// The agent is there.
+const FOUND: [u8; 1] = *b"+";
+
+/// The links that one worker has opened. Cloning it refers to the same.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Links(Rc<RefCell<HashMap<NodeId, Tunnel>>>);
+
+impl Links {
+    /// A stream to an agent of another node; `None` if it cannot be reached that way. Nothing has reached it then.
+    pub(crate) async fn open(&self, here: &Here, node: &Node, agent: AgentId) -> Option<Stream> {
+        let stream =
+            self.0.borrow_mut().entry(node.id).or_insert_with(|| self.start(here, node)).open().ok()?;
+        send(&stream, &agent.0.to_be_bytes()).await;
+        let lost = async {
+            // Gossip knows of a silent node before the link does.
+            while here.directory().is_some_and(|now| now.is_running(node.id)) {
+                rt::sleep(LOOK).await;
+            }
+        };
+        let answer = rt::either(receive(&stream, &mut here.buffers().buffer()), lost).await;
+        matches!(answer, rt::Either::Left(Some(FOUND))).then_some(stream)
+    }
+
+    /// Streams can be opened at once; they wait in the link until it is connected.
+    fn start(&self, here: &Here, node: &Node) -> Tunnel {
+        let link = Tunnel::new(Role::Client, limits(0));
+        let (links, here, node, driven) = (self.clone(), here.clone(), node.clone(), link.clone());
+        rt::spawn_local(async move {
+            if let Some(Some(connection)) = rt::timeout(CONNECT_TIMEOUT, connect(&here, &node)).await {
+                rt::either(
+                    drive(&here, &driven, &connection, drop),
+                    watch(&here, &node, &driven, &connection),
+                )
+                .await;
+            }
+            driven.fail();
+            links.0.borrow_mut().remove(&node.id);
+        });
+        link
+    }
+}
+
+/// Serves a link that another node has opened. `permit` is held until that has proved to be one.
+pub(crate) async fn accept(here: Here, socket: std::net::TcpStream, permit: impl Sized) {
+    let Ok(connection) = adopt_socket(socket) else { return };
+    let Some(Some(connection)) = rt::timeout(CONNECT_TIMEOUT, secure(&here, connection, Role::Server)).await
+    else {
+        here.registry().nodes().strangers.fetch_add(1, Relaxed);
+        return;
+    };
+    drop(permit);
+    let link = Tunnel::new(Role::Server, limits(STREAMS));
+    drive(&here, &link, &connection, |stream| here.track(forward(here.clone(), stream))).await;
+}
+
+fn limits(accepted: u32) -> Limits {
+    let (ping_after, ping_timeout) = (Duration::from_secs(1), Duration::from_secs(5));
+    Limits {
+        streams: STREAMS,
+        unacknowledged: STREAMS,
+        accepted,
+        ping_after,
+        ping_timeout,
+        ..Limits::default()
+    }
+}
+
+async fn connect(here: &Here, node: &Node) -> Option<Stream> {
+    let to = Destination::new(Way::Addresses([node.address].into()), None, CONNECT_TIMEOUT);
+    let connection = Direct.dial(&to).await.ok()?;
+    send(&connection, &LINK_PREFACE).await;
+    secure(here, connection, Role::Client).await
+}
+
+async fn secure(here: &Here, connection: Stream, role: Role) -> Option<Stream> {
+    let cluster = here.registry().snapshot().config.cluster.clone()?;
+    secure_link(connection, role, &cluster.keys, here.buffers()).await.ok()
+}
+
+/// Until the link ends, or the key with which it was made is no longer accepted.
+async fn drive(here: &Here, link: &Tunnel, connection: &Stream, accept: impl FnMut(Stream)) {
+    let key = connection.agreed().and_then(|agreed| agreed.certificate).unwrap_or_default();
+    let revoked = async {
+        while here
+            .registry()
+            .snapshot()
+            .config
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.keys.accepts(&key))
+        {
+            rt::sleep(LOOK).await;
+        }
+    };
+    rt::either(
+        link.drive(connection, Framing::none(), here.buffers().buffer(), here.buffers(), accept),
+        revoked,
+    )
+    .await;
+}
+
+/// Keeps the figures of a link up to date, until it has been idle for long.
+async fn watch(here: &Here, node: &Node, link: &Tunnel, connection: &Stream) {
+    let (streams, round_trip_us, bytes) = Default::default();
+    let since = Instant::now();
+    let live = Arc::new(LinkLive {
+        node: node.name.clone(),
+        worker: here.worker(),
+        since,
+        streams,
+        round_trip_us,
+        bytes,
+    });
+    here.roll().add_link(&live);
+    let mut used = since;
+    while used.elapsed() < IDLE {
+        rt::sleep(LOOK).await;
+        if link.streams() > 0 {
+            used = Instant::now();
+        }
+        live.streams.store(link.streams() as u32, Relaxed);
+        live.round_trip_us.store(link.round_trip().unwrap_or_default().as_micros() as u64, Relaxed);
+        live.bytes.store(connection.received() + connection.sent(), Relaxed);
+    }
+}
+
+/// Joins a stream of a link with one to the agent that it names.
+async fn forward(here: Here, wanted: Stream) {
+    let buffers = here.buffers();
+    let Some(number) = receive(&wanted, &mut buffers.buffer()).await else { return };
+    let Ok(agent) = here.open_in_process(AgentId(u64::from_be_bytes(number))) else { return };
+    if send(&wanted, &FOUND).await {
+        let direction = || Direction::new(buffers, buffers.buffer(), None, true);
+        relay(&wanted, &agent, direction(), direction(), Patience::default(), || {}).await;
+    }
+}

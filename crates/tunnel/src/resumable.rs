@@ -1,0 +1,268 @@
+//! A stream between the node that has the client and an agent, which outlives the tunnels and links that carry it.
+//!
+//! Its user and its carrier share it behind a lock that nobody else knows: at an agent, the next carrier may arrive on another worker.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, IoSlice};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use evenkeel_mux::{Read, Resume};
+use evenkeel_net::{Buffers, Carried, Stream};
+
+/// The first byte of a carrier.
+pub(crate) const STREAM: u8 = b'S';
+/// How long a node may offer a stream as new to an agent that has not answered.
+pub(crate) const OFFERED: Duration = Duration::from_secs(20);
+/// How long an agent remembers a stream without a carrier. Longer than [`OFFERED`], so that it never serves one twice.
+pub(crate) const REMEMBERED: Duration = Duration::from_secs(40);
+
+/// What follows [`STREAM`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Opening {
+    /// Unique in the cluster.
+    pub(crate) key: u128,
+    /// How many carriers the stream has had before.
+    pub(crate) attempt: u32,
+    /// If the agent does not know the stream, it is new.
+    pub(crate) may_be_new: bool,
+}
+
+impl Opening {
+    pub(crate) fn write(self, out: &mut Vec<u8>) {
+        out.push(STREAM);
+        out.extend_from_slice(&self.key.to_be_bytes());
+        out.extend_from_slice(&self.attempt.to_be_bytes());
+        out.push(u8::from(self.may_be_new));
+    }
+
+    pub(crate) fn read([key @ .., a, b, c, d, flags]: [u8; 21]) -> Self {
+        Self {
+            key: u128::from_be_bytes(key),
+            attempt: u32::from_be_bytes([a, b, c, d]),
+            may_be_new: flags & 1 == 1,
+        }
+    }
+}
+
+/// Why a carrier is no longer used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parted {
+    /// The stream is over.
+    Done,
+    /// The carrier has ended before.
+    Lost,
+    /// A later one has taken over.
+    Replaced,
+}
+
+/// One end. Cloning it refers to the same.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Resumable(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    resume: Resume,
+    attempt: Option<u32>,
+    /// Its user has let go.
+    is_released: bool,
+    waiting: [Option<Waker>; 5],
+}
+
+const READER: usize = 0;
+const WRITER: usize = 1;
+const WATCHER: usize = 2;
+const CARRIER: usize = 3;
+const KEEPER: usize = 4;
+
+impl State {
+    fn wait<T>(&mut self, who: usize, cx: &Context<'_>) -> Poll<T> {
+        self.waiting[who] = Some(cx.waker().clone());
+        Poll::Pending
+    }
+
+    fn wake(&mut self, who: impl IntoIterator<Item = usize>) {
+        who.into_iter().filter_map(|who| self.waiting[who].take()).for_each(Waker::wake);
+    }
+}
+
+impl Resumable {
+    /// The stream for its user; there must be only one.
+    pub(crate) fn stream(&self) -> Stream {
+        Stream::carried(Box::new(User { end: self.clone(), resets: Cell::new(false) }))
+    }
+
+    /// Waits until its user has let go.
+    pub(crate) async fn released(&self) {
+        poll_fn(|cx| {
+            let mut state = self.lock();
+            if state.is_released { Poll::Ready(()) } else { state.wait(KEEPER, cx) }
+        })
+        .await;
+    }
+
+    /// Breaks the stream, unless it has had another carrier since this attempt. Returns whether it did.
+    pub(crate) fn abandon(&self, attempt: u32) -> bool {
+        let mut state = self.lock();
+        let is_last = state.attempt <= Some(attempt);
+        if is_last {
+            state.resume.abandon();
+            state.wake(READER..=WATCHER);
+        }
+        is_last
+    }
+
+    /// Moves frames between the stream and a carrier, which first gets `opening`.
+    pub(crate) async fn carry(
+        &self,
+        carrier: &Stream,
+        attempt: u32,
+        opening: Option<Opening>,
+        buffers: &Buffers,
+    ) -> Parted {
+        carrier.reset_on_drop(true);
+        if !self.attach(attempt) {
+            return Parted::Replaced;
+        }
+        let (mut outgoing, mut incoming) = (Vec::new(), buffers.buffer());
+        opening.iter().for_each(|opening| opening.write(&mut outgoing));
+        poll_fn(|cx| {
+            let mut state = self.lock();
+            if state.attempt != Some(attempt) {
+                return Poll::Ready(Parted::Replaced);
+            }
+            // The peer sends no more than our reader has room for, so reading never has to pause.
+            let mut has_ended = false;
+            while !has_ended && let Poll::Ready(read) = carrier.poll_read(cx, &mut incoming) {
+                has_ended = !matches!(read, Ok(1..));
+                if state.resume.feed(incoming.filled()).is_err() {
+                    state.resume.abandon();
+                }
+                incoming.consume(usize::MAX);
+                state.wake(READER..=WATCHER);
+            }
+            incoming.rest();
+            match poll_send(cx, &mut state.resume, &mut outgoing, carrier) {
+                Poll::Ready(_) if state.resume.is_done() => {
+                    carrier.reset_on_drop(false);
+                    Poll::Ready(Parted::Done)
+                }
+                Poll::Ready(Err(_)) => Poll::Ready(Parted::Lost),
+                _ if has_ended => Poll::Ready(Parted::Lost),
+                _ => state.wait(CARRIER, cx),
+            }
+        })
+        .await
+    }
+
+    /// Carriers may overtake each other; only a later one counts.
+    fn attach(&self, attempt: u32) -> bool {
+        let mut state = self.lock();
+        let is_later = state.attempt < Some(attempt);
+        if is_later {
+            state.attempt = Some(attempt);
+            state.resume.attach();
+            state.wake([CARRIER]);
+        }
+        is_later
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Ready when there is nothing more to send.
+fn poll_send(
+    cx: &mut Context<'_>,
+    resume: &mut Resume,
+    outgoing: &mut Vec<u8>,
+    carrier: &Stream,
+) -> Poll<io::Result<()>> {
+    while !outgoing.is_empty() || resume.has_output() {
+        if outgoing.is_empty() {
+            resume.flush(outgoing);
+        }
+        let sent = std::task::ready!(carrier.poll_write(cx, &[IoSlice::new(outgoing)]))?;
+        outgoing.drain(..sent);
+    }
+    // Most streams are idle most of the time.
+    *outgoing = Vec::new();
+    Poll::Ready(Ok(()))
+}
+
+#[derive(Debug)]
+struct User {
+    end: Resumable,
+    resets: Cell<bool>,
+}
+
+impl User {
+    fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.end.lock();
+        let result = act(&mut state);
+        if state.resume.has_output() {
+            state.wake([CARRIER]);
+        }
+        result
+    }
+}
+
+impl Carried for User {
+    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.with(|state| match state.resume.read(space) {
+            Ok(Read::Bytes(count)) => Poll::Ready(Ok(count)),
+            Ok(Read::End) => Poll::Ready(Ok(0)),
+            Ok(Read::Empty) => state.wait(READER, cx),
+            Err(_) => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
+        })
+    }
+
+    fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        // Once a slice does not fit, nothing of the following ones does.
+        self.with(|state| {
+            match slices.iter().map(|slice| state.resume.write(slice)).sum::<Result<usize, _>>() {
+                Ok(0) if slices.iter().any(|slice| !slice.is_empty()) => state.wait(WRITER, cx),
+                written => Poll::Ready(written.map_err(|_| ErrorKind::BrokenPipe.into())),
+            }
+        })
+    }
+
+    fn poll_flush(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn finish(&self) -> io::Result<()> {
+        self.with(|state| state.resume.finish());
+        Ok(())
+    }
+
+    fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.with(|state| if state.resume.is_broken() { Poll::Ready(()) } else { state.wait(WATCHER, cx) })
+    }
+
+    /// Always: each request gets a stream of its own.
+    fn is_stale(&self) -> bool {
+        true
+    }
+
+    fn reset_on_drop(&self, resets: bool) {
+        self.resets.set(resets);
+    }
+
+    fn arrived(&self) -> Option<u64> {
+        self.end.lock().resume.is_unread().then_some(0)
+    }
+}
+
+impl Drop for User {
+    fn drop(&mut self) {
+        self.with(|state| {
+            state.resume.close(self.resets.get());
+            state.is_released = true;
+            state.wake([KEEPER]);
+        });
+    }
+}

@@ -1,0 +1,45 @@
+//! Short messages at the beginning of a stream.
+
+use std::future::poll_fn;
+use std::io::IoSlice;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use evenkeel_net::{Buffer, Stream, rt};
+
+/// A message fits the send buffer of any socket.
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends a message, and returns whether that has worked.
+pub(crate) async fn send(stream: &Stream, text: &[u8]) -> bool {
+    let mut sent = 0;
+    let sending = poll_fn(|cx| {
+        while sent < text.len() {
+            match ready!(stream.poll_write(cx, &[IoSlice::new(&text[sent..])])) {
+                Ok(taken) => sent += taken,
+                Err(_) => return Poll::Ready(false),
+            }
+        }
+        stream.poll_flush(cx).map(|flushed| flushed.is_ok())
+    });
+    rt::timeout(SEND_TIMEOUT, sending).await == Some(true)
+}
+
+/// The next bytes, and not one more; `None` if the stream ends before. `space` must be empty.
+pub(crate) async fn receive<const N: usize>(stream: &Stream, space: &mut Buffer) -> Option<[u8; N]> {
+    while space.len() < N {
+        let missing = N - space.len();
+        poll_fn(|cx| stream.poll_read_at_most(cx, space, missing)).await.ok().filter(|read| *read > 0)?;
+    }
+    let bytes = space.filled().try_into().ok();
+    space.consume(N);
+    bytes
+}
+
+/// The only line of a stream, without its end; `None` if it is incomplete, or longer than the buffer.
+pub(crate) async fn receive_line(stream: &Stream, space: &mut Buffer) -> Option<String> {
+    while !space.filled().ends_with(b"\n") {
+        poll_fn(|cx| stream.poll_read(cx, space)).await.ok().filter(|read| *read > 0)?;
+    }
+    Some(String::from_utf8_lossy(space.filled()).replace(evenkeel_base::forges, ""))
+}

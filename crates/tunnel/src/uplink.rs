@@ -1,0 +1,216 @@
+//! The agent's side of one tunnel, which it makes again whenever it ends, and elsewhere when its node says so.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_base::{AgentId, NodeName, Reason, TargetAddr};
+use evenkeel_config::Agent;
+use evenkeel_mux::GoAway;
+use evenkeel_net::rt::{self, Either, mpsc};
+use evenkeel_net::{Buffers, Stream, Tunnel};
+
+use crate::arrivals::Arrivals;
+use crate::backoff::Backoff;
+use crate::command::{COMMAND, Command, reply};
+use crate::register::{Registered, Via, register};
+use crate::resumable::{Opening, STREAM};
+use crate::talk::{receive, receive_line};
+
+/// How long one node may take to accept an agent that knows of others.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a common address is tried in order to get to a certain node behind it.
+const TRIES: usize = 8;
+/// After a move, the old node retires its tunnel within this time, or the move has failed.
+const CONFIRMATION: Duration = Duration::from_secs(10);
+/// A tunnel that ends sooner counts as a failed attempt.
+const SHORTEST_LIFE: Duration = Duration::from_secs(1);
+
+/// What an [`Uplink`] needs of the worker that it runs on.
+pub trait Host: 'static {
+    /// Serves a client.
+    fn serve(&self, stream: Stream);
+    /// Runs a task that the worker waits for when it stops.
+    fn track(&self, task: impl Future<Output = ()> + 'static);
+    /// Ready once the agent should leave.
+    fn leaving(&self) -> impl Future<Output = ()>;
+    /// Reports why there is no tunnel, or that there is one again.
+    fn report(&self, fault: Option<&str>);
+    /// Fresh random bits.
+    fn random(&self) -> u64;
+    /// The worker's buffers.
+    fn buffers(&self) -> &Buffers;
+}
+
+/// One of the tunnels that an agent keeps.
+#[derive(Debug)]
+pub struct Uplink<H> {
+    host: H,
+    agent: Arc<Agent>,
+    id: AgentId,
+    arrivals: Arrivals,
+    /// Other nodes of the cluster.
+    fallbacks: RefCell<Vec<TargetAddr>>,
+}
+
+/// Where to move, and the stream for the answer.
+type Move = (NodeName, TargetAddr, Stream);
+
+/// A tunnel that is being served.
+struct Running {
+    tunnel: Tunnel,
+    ended: mpsc::Receiver<Reason>,
+    moves: mpsc::Receiver<Move>,
+}
+
+impl<H: Host> Uplink<H> {
+    /// Keeps a tunnel until the agent leaves. All tunnels of an agent have the same `id`.
+    pub async fn keep(host: H, agent: Arc<Agent>, id: AgentId, arrivals: Arrivals) {
+        let uplink = Rc::new(Self { host, agent, id, arrivals, fallbacks: RefCell::default() });
+        rt::either(uplink.host.leaving(), uplink.reconnect()).await;
+    }
+
+    async fn reconnect(self: &Rc<Self>) {
+        let (mut backoff, mut fault, mut was_silent) = (Backoff::default(), None, false);
+        loop {
+            match self.connect(std::mem::take(&mut was_silent)).await {
+                Ok(registered) => {
+                    if fault.take().is_some() {
+                        self.host.report(None);
+                    }
+                    let begun = rt::Instant::now();
+                    was_silent = self.follow(self.run(registered)).await == Some(Reason::TunnelLost);
+                    if begun.elapsed() > SHORTEST_LIFE {
+                        backoff.succeed();
+                    }
+                }
+                Err(cause) if fault.as_ref() != Some(&cause) => self.host.report(Some(fault.insert(cause))),
+                Err(_) => {}
+            }
+            rt::sleep(backoff.pause(self.host.random())).await;
+        }
+    }
+
+    /// Connects to the configured address, or else to one of two other nodes. With `others_first`, the other way round.
+    async fn connect(&self, others_first: bool) -> Result<Registered, String> {
+        let fallbacks = self.fallbacks.borrow().clone();
+        let Some(first) = (self.host.random() as usize).checked_rem(fallbacks.len()) else {
+            return self.register(Via::default()).await;
+        };
+        let mut addresses: Vec<_> =
+            fallbacks.iter().cycle().skip(first).take(fallbacks.len().min(2)).map(Some).collect();
+        addresses.insert(usize::from(others_first), None);
+        let mut fault = String::new();
+        for address in addresses {
+            match soon(self.register(Via { address, node: None })).await {
+                Ok(registered) => return Ok(registered),
+                Err(cause) if address.is_none() => fault = cause,
+                Err(_) => {}
+            }
+        }
+        Err(fault)
+    }
+
+    /// Connects to a certain node: at its own address, or else through the configured one, which may be common to all.
+    async fn land(&self, node: &NodeName, address: &TargetAddr) -> Result<Registered, String> {
+        let fault = match soon(self.register(Via { address: Some(address), node: Some(node) })).await {
+            Ok(registered) => return Ok(registered),
+            Err(cause) => format!("{address}: {cause}"),
+        };
+        let by_chance = async {
+            for _ in 0..TRIES {
+                if let Ok(registered) = self.register(Via { address: None, node: Some(node) }).await {
+                    return Some(registered);
+                }
+            }
+            None
+        };
+        rt::timeout(NODE_TIMEOUT, by_chance).await.flatten().ok_or(fault)
+    }
+
+    async fn register(&self, via: Via<'_>) -> Result<Registered, String> {
+        // Boxed, since an agent that is connected has no use for its memory.
+        Box::pin(register(
+            &self.agent,
+            via,
+            self.id,
+            [self.host.random(), self.host.random()],
+            self.host.buffers(),
+        ))
+        .await
+    }
+
+    /// Goes from node to node as it is told, until it needs a new tunnel. Returns why the last one has ended, if it has.
+    async fn follow(self: &Rc<Self>, mut current: Running) -> Option<Reason> {
+        loop {
+            let (node, address, asking) =
+                match rt::either(over(&current.tunnel, &mut current.ended), current.moves.recv()).await {
+                    Either::Right(asked) => asked?,
+                    Either::Left(reason) => return reason,
+                };
+            let landed = self.land(&node, &address).await.map(|registered| self.run(registered));
+            reply(asking, landed.as_ref().err().map(String::as_str)).await;
+            let Ok(mut next) = landed else { continue };
+            let first =
+                rt::either(over(&current.tunnel, &mut current.ended), over(&next.tunnel, &mut next.ended));
+            match rt::timeout(CONFIRMATION, first).await {
+                Some(Either::Left(_)) => current = next,
+                Some(Either::Right(_)) => {}
+                None => next.tunnel.go_away(GoAway::InternalError),
+            }
+        }
+    }
+
+    fn run(self: &Rc<Self>, registered: Registered) -> Running {
+        let ((end, ended), (asked, moves)) = (mpsc::channel(1), mpsc::channel(1));
+        let (uplink, tunnel, is_clustered) =
+            (Rc::clone(self), registered.tunnel.clone(), registered.is_clustered);
+        self.host.track(async move {
+            let accept = |stream| match is_clustered {
+                true => drop(rt::spawn_local(Rc::clone(&uplink).accept(stream, asked.clone()))),
+                false => uplink.host.serve(stream),
+            };
+            // Nobody asks about a tunnel that has been replaced.
+            let _ =
+                end.try_send(registered.serve(uplink.host.buffers(), accept, uplink.host.leaving()).await);
+        });
+        Running { tunnel, ended, moves }
+    }
+
+    /// A stream from a node of a cluster says first what it is.
+    async fn accept(self: Rc<Self>, stream: Stream, moves: mpsc::Sender<Move>) -> Option<()> {
+        let buffers = self.host.buffers();
+        let [kind] = receive(&stream, &mut buffers.buffer()).await?;
+        if kind == STREAM {
+            let opening = Opening::read(receive(&stream, &mut buffers.buffer()).await?);
+            let serve = |client| self.host.serve(client);
+            self.arrivals.carry((self.id, opening), stream, buffers, serve, self.host.leaving()).await;
+        } else if kind == COMMAND {
+            let line = receive_line(&stream, &mut buffers.buffer()).await?;
+            match Command::parse(&line) {
+                Some(Command::Move(node, address)) => moves.try_send((node, address, stream)).ok()?,
+                Some(Command::Nodes(addresses)) => {
+                    self.fallbacks.replace(addresses);
+                    reply(stream, None).await;
+                }
+                None => reply(stream, Some("the agent does not know this command")).await,
+            }
+        }
+        Some(())
+    }
+}
+
+/// Waits until a tunnel has ended, or its node is about to let it go: there should be a new one before the old one ends.
+async fn over(tunnel: &Tunnel, ended: &mut mpsc::Receiver<Reason>) -> Option<Reason> {
+    match rt::either(tunnel.retired(), ended.recv()).await {
+        Either::Left(()) => None,
+        Either::Right(reason) => reason,
+    }
+}
+
+async fn soon(registering: impl Future<Output = Result<Registered, String>>) -> Result<Registered, String> {
+    rt::timeout(NODE_TIMEOUT, registering)
+        .await
+        .unwrap_or_else(|| Err("there was no answer in time".to_owned()))
+}

@@ -1,0 +1,111 @@
+//! Who belongs to a cluster, and what is shown of those who fail.
+
+use evenkeel_api::NodeState;
+use evenkeel_testkit::{Client, signal, wait_until};
+
+use super::kit::{LONG, Site, assert_told, nodes, tell, wait_agents, wait_healthy, wait_state};
+use super::traffic::without_loss;
+
+#[test]
+fn nodes_are_seen_to_die_to_return_and_to_leave() {
+    let site = Site::new();
+    let [first, second, third] = site.nodes();
+    third.signal(signal::SIGKILL);
+    for node in [&first, &second] {
+        wait_state(node, "n2", NodeState::Unreachable);
+    }
+    let listed = |words| {
+        let (_, table) = tell(&first, &format!("status nodes --status {words}"));
+        table.lines().skip(1).filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        ["unreachable", "problem", "healthy", "left", "active,unreachable"].map(listed),
+        ["n2", "n2", "n0 n1", "", "n0 n1 n2"]
+    );
+    assert_told(&first, "status", 0, "Nodes that are not active");
+    assert_told(&first, "status nodes --status down", 2, "healthy, problem, joining");
+    assert_eq!(first.admin.ask("GET", "/api/v1/nodes?status=down", "").status, 400);
+    assert_eq!(first.admin.metric("evenkeel_node_state", &["node=\"n2\"", "state=\"unreachable\""]), 1.0);
+    first.admin.wait_event("its death", |event| {
+        event.reason == "node-unreachable" && event.node.as_deref() == Some("n2")
+    });
+
+    let _third = site.node(2, "");
+    wait_state(&first, "n2", NodeState::Active);
+    second.signal(signal::SIGTERM);
+    assert!(second.wait_exit(LONG).success());
+    wait_state(&first, "n1", NodeState::Left);
+}
+
+#[test]
+fn a_seed_may_be_a_name_and_start_late() {
+    let site = Site::new();
+    let config = site.config(1, "require_join = true").replace("join = '127.0.0.1", "join = 'localhost");
+    let early = site.node(2, "");
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| site.launch(config).start());
+        let _seed = site.node(0, "");
+        let joined = waiting.join().unwrap();
+        assert!(nodes(&joined).len() > 1, "it was ready before it had joined");
+        wait_healthy(&early, 3);
+    });
+}
+
+#[test]
+fn a_namesake_and_strangers_stay_outside() {
+    let site = Site::new();
+    let [first] = site.nodes();
+    let namesake = site.launch(site.config(1, "require_join = true").replace("'n1'", "'n0'")).try_start();
+    let told = namesake.map(drop).unwrap_err().to_string();
+    assert!(told.contains("is called n0, too (node-name-taken)"), "{told}");
+
+    for greeting in ["GET / HTTP/1.1\r\n\r\n", "EVKL1 G\nno TLS at all", "EVKL1 L\nno TLS at all"] {
+        let mut client = Client::connect(site.cluster[0].addr());
+        client.send(greeting);
+        client.rest();
+    }
+    wait_until("them to be counted", LONG, || {
+        first.admin.metric("evenkeel_cluster_refused_total", &[]) >= 3.0
+    });
+    // It accepts the cluster's key, but does not use it.
+    let stranger =
+        site.launch(site.config(2, "").replace("key.env", "key.env = 'NEW'\nother_key.env")).start();
+    assert!(stranger.wait_stderr("it has another key", LONG).is_some(), "{}", stranger.stderr());
+    assert!(nodes(&stranger).len() == 1 && nodes(&first).iter().all(|node| node.name != "n2"));
+}
+
+#[test]
+fn the_key_is_replaced_under_load_and_the_old_one_is_then_worthless() {
+    let site = Site::new();
+    let [first, second, _forgotten] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    without_loss(&site, &[&first], || {
+        for keys in [
+            "key.env = 'KEY'\nother_key.env = 'NEW'",
+            "key.env = 'NEW'\nother_key.env = 'KEY'",
+            "key.env = 'NEW'",
+        ] {
+            first.reload(site.ingress_config(0, "").replace("key.env = 'KEY'", keys));
+            second.reload(site.config(1, "").replace("key.env = 'KEY'", keys));
+        }
+        wait_state(&first, "n2", NodeState::Unreachable);
+    });
+}
+
+#[test]
+fn every_key_is_reloaded_or_said_to_need_a_restart() {
+    let site = Site::new();
+    let node = site.node(0, "");
+    let live = "zone = 'b'\nweight = 2\nprefer_near = false\nbandwidth = 9\nrequire_join = true\nadvertise_agents = 'lb.test:1'\n\
+                rebalance = { start = '30%', stop = '1%', shed_rate = '1%', burst = 1, min_tunnels = 1, warm_up = '0s' }";
+    let plan = node.reload(site.config(0, live));
+    assert!(plan.changes.len() == 12 && !plan.changes.concat().contains("restart"), "{plan:?}");
+    wait_until("them to take effect", LONG, || {
+        let own = nodes(&node).remove(0);
+        (own.zone.as_deref(), own.agents_address.as_deref(), own.share)
+            == (Some("b"), Some("lb.test:1"), Some(0))
+    });
+    let plan = node.reload(site.config(1, &format!("{live}\nadvertise = '192.0.2.1:1'")));
+    assert_eq!(plan.changes.concat().matches("needs a restart").count(), 3, "{plan:?}");
+}

@@ -1,0 +1,123 @@
+//! Agents change their nodes on purpose, and nobody notices.
+
+use evenkeel_api::{Moved, NodeState};
+use evenkeel_testkit::{Config, Link, LinkPlan, Successor, signal, wait_until};
+
+use super::kit::{LONG, Site, agents, assert_told, tell, wait_agents, wait_healthy, wait_state};
+use super::traffic::without_loss;
+use crate::support::start;
+
+#[test]
+fn a_move_and_a_drain_take_open_streams_along() {
+    let site = Site::new();
+    let [first, second, third] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    let all = [&first, &second, &third];
+    all.iter().for_each(|node| wait_agents(node, 2, &["n1"]));
+    let [echo, shop] = [0, 1].map(|at| agents(&first).remove(at).id);
+    assert_told(&first, &format!("agent move {shop}"), 1, "is not connected to this node; ask n1");
+    without_loss(&site, &all, || {
+        let moved = second.admin.change("POST", &format!("/api/v1/agents/{echo}/move"), "");
+        let moved: Moved = serde_json::from_slice(&moved.body).unwrap();
+        assert_eq!((moved.node.as_str(), moved.switched), ("n2", 3));
+        assert_told(&second, &format!("agent move {shop} --to n2"), 0, "moved to n2");
+        wait_agents(&first, 2, &["n2"]);
+
+        assert_told(&third, "node drain --wait", 0, "it has no agents");
+        wait_agents(&first, 2, &["n1"]);
+        third.admin.wait_event("a move", |event| {
+            event.reason == "moved" && event.lines[0].contains("because this node drains")
+        });
+    });
+    assert_eq!(third.admin.ask("GET", "/ready", "").status, 503);
+    assert_told(&second, &format!("agent move {shop} --to n2"), 1, "does not take the agent");
+    assert_told(&third, "node enable", 0, "takes agents again");
+    wait_state(&first, "n2", NodeState::Active);
+}
+
+#[test]
+fn a_landing_node_that_fails_at_any_point_costs_nothing() {
+    let site = Site::new();
+    let [first, second] = site.nodes();
+    let way = Link::start(site.tunnels[2].addr(), LinkPlan::default());
+    let third = site.node(2, &format!("advertise_agents = '{way}'"));
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_healthy(&second, 3);
+    wait_agents(&first, 2, &["n1"]);
+    let path = format!("/api/v1/agents/{}/move?to=n2", agents(&first)[1].id);
+    without_loss(&site, &[&first], || {
+        // Within its answer to the handshake, and within the test that follows.
+        for (bytes, reason) in [(20, "landing-unreachable"), (160, "landing-unhealthy")] {
+            way.set(|plan| plan.down.cut_after_bytes = Some(bytes));
+            let refused = second.admin.ask("POST", &path, "");
+            assert!(refused.status == 409 && refused.text().contains(reason), "{}", refused.text());
+            wait_agents(&first, 2, &["n1"]);
+        }
+        // When the agent has just landed.
+        way.set(|plan| plan.down.cut_after_bytes = None);
+        std::thread::scope(|scope| {
+            scope.spawn(|| tell(&second, &format!("agent move {} --to n2", agents(&first)[1].id)));
+            wait_until("it to land", LONG, || agents(&second)[1].nodes.contains(&"n2".to_owned()));
+            third.signal(signal::SIGKILL);
+        });
+        wait_agents(&first, 2, &["n1"]);
+    });
+}
+
+#[test]
+fn behind_a_common_address_agents_find_the_node_that_they_are_sent_to() {
+    let site = Site::new();
+    let [first, _second] =
+        [0, 1].map(|number| site.node(number, &format!("advertise_agents = '{}'", site.tunnels[5])));
+    let front = start(Config::tcp().workers(1).target(&site.tunnels[0]));
+    let _agents = site.agents(front.web(), 1, 1);
+    wait_healthy(&first, 2);
+    wait_agents(&first, 2, &["n0"]);
+    front.admin.add("app", &site.tunnels[1]);
+    assert_told(&first, &format!("agent move {}", agents(&first)[0].id), 0, "moved to n1");
+}
+
+#[test]
+fn a_rolling_restart_loses_nothing() {
+    let site = Site::new();
+    let [first, second, third] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    let mut restarted = Vec::new();
+    without_loss(&site, &[&first], || {
+        for (number, node, other) in [(1, &second, "n2"), (2, &third, "n1")] {
+            node.signal(signal::SIGTERM);
+            assert!(node.wait_exit(LONG).success(), "{}", node.stderr());
+            wait_agents(&first, 2, &[other]);
+            restarted.push(site.node(number, ""));
+        }
+    });
+}
+
+#[test]
+fn an_upgrade_of_the_only_node_with_agents_loses_nothing() {
+    let site = Site::new();
+    let [first, second] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    let mut successor = None;
+    without_loss(&site, &[&first], || {
+        second.signal(signal::SIGUSR2);
+        successor = Some(Successor::wait(&second.admin, second.pid()));
+        assert!(second.wait_exit(LONG).success(), "{}", second.stderr());
+        wait_state(&first, "n1", NodeState::Active);
+    });
+}
+
+#[test]
+fn an_agent_that_stops_loses_no_request_of_another_node() {
+    let site = Site::new();
+    let [first, _second] = site.nodes();
+    let [leaving, _staying] = [(); 2].map(|()| site.agents(&site.tunnels[1], 1, 2));
+    wait_agents(&first, 4, &["n1"]);
+    crate::kit::under_load(&first, || {
+        leaving.signal(signal::SIGTERM);
+        assert!(leaving.wait_exit(LONG).success(), "{}", leaving.stderr());
+        wait_agents(&first, 2, &["n1"]);
+    });
+}

@@ -1,0 +1,73 @@
+//! Three nodes are added to three. With `EVENKEEL_CLUSTER_AGENTS=3000`, that is done with so many agents and the default policy.
+
+use std::time::Instant;
+
+use evenkeel_api::NodeState;
+use evenkeel_testkit::{Evenkeel, wait_until};
+
+use super::kit::{LONG, Site, agents, nodes, wait_agents, wait_state};
+use super::traffic::without_loss;
+
+const QUICK: &str = "rebalance = { min_tunnels = 0, warm_up = '0s', shed_rate = '5%' }";
+
+/// The last node takes no agents unless it `is_sound`.
+fn grow(is_sound: bool) {
+    let (count, policy) = std::env::var("EVENKEEL_CLUSTER_AGENTS")
+        .map_or((90, QUICK), |count| (count.parse().unwrap(), "rebalance.warm_up = '0s'"));
+    let site = Site::new();
+    let old = [0, 1, 2].map(|number| site.node(number, "rebalance = false"));
+    let _agents = [0, 1, 2].map(|number| site.agents(&site.tunnels[number], count / 6, 1));
+    for node in &old {
+        wait_until("all agents", LONG, || node.admin.status().targets_total == count);
+    }
+    let mut new = Vec::new();
+    without_loss(&site, &old.each_ref(), || {
+        let last = if is_sound { site.config(5, policy) } else { site.ingress_config(5, policy) };
+        new.extend([site.node(3, policy), site.node(4, policy), site.launch(last).start()]);
+        for (number, node) in old.iter().enumerate() {
+            node.reload(site.config(number, policy));
+        }
+        let (begun, takers) = (Instant::now(), if is_sound { 6 } else { 5 });
+        let mean = (count / takers) as u32;
+        let even = || nodes(&old[0]).iter().filter(|node| node.tunnels.abs_diff(mean) <= mean / 5).count();
+        wait_until("all to be within 20 %", 2 * LONG, || even() == takers);
+        println!("{count} agents were spread after {:?}", begun.elapsed());
+        wait_until("the moves to end", LONG, || agents(&old[0]).iter().all(|agent| agent.nodes.len() == 1));
+    });
+    let moved = |node: &Evenkeel| node.admin.metric("evenkeel_moves_total", &["end=\"moved\""]);
+    assert!(old.iter().chain(&new).map(moved).sum::<f64>() <= count as f64 * 0.6);
+    assert_eq!(nodes(&old[0])[5].tunnels > 0, is_sound);
+}
+
+#[test]
+fn new_nodes_get_their_share_and_nothing_is_lost() {
+    grow(true);
+}
+
+#[test]
+fn a_new_node_without_its_listener_gets_nothing() {
+    grow(false);
+}
+
+#[test]
+fn a_node_that_is_short_of_a_resource_is_overloaded_and_takes_no_share() {
+    let site = Site::new();
+    let first = site.node(0, "");
+    let second =
+        site.launch(site.config(1, &format!("bandwidth = 1\n{QUICK}")).replace("'100%'", "'10%'")).start();
+    let _busy = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&second, 2, &["n1"]);
+    let mut more = None;
+    without_loss(&site, &[&second], || {
+        wait_state(&first, "n1", NodeState::Overloaded);
+        more = Some((site.agents(&site.tunnels[0], 8, 1), site.node(2, QUICK)));
+        first.reload(site.config(0, QUICK));
+        wait_until("the other one to get its share", LONG, || {
+            nodes(&first).get(2).is_some_and(|node| node.tunnels >= 5)
+        });
+        assert!(nodes(&first)[1].tunnels <= 2);
+        if std::env::var_os("EVENKEEL_CLUSTER_AGENTS").is_some() {
+            wait_until("its share to shrink", LONG, || nodes(&first)[1].headroom_percent < 90);
+        }
+    });
+}

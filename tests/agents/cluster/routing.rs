@@ -1,0 +1,74 @@
+//! Every node serves every endpoint.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+
+use evenkeel_testkit::{Client, Evenkeel, WebSocket, need, wait_until};
+
+use super::kit::{LONG, Site, agents, wait_agents};
+use crate::kit::Shopper;
+use crate::piko::spawn_piko;
+
+#[test]
+fn megabytes_pass_another_node_and_a_client_that_does_not_read_holds_up_nobody() {
+    let site = Site::new();
+    let [first, _second] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    let sent: Vec<u8> = (0..8_000_000).map(|at| (at % 251) as u8).collect();
+    let (stream, mut read) = (TcpStream::connect(first.listener_addr("raw")).unwrap(), Vec::new());
+    stream.set_read_timeout(Some(LONG)).unwrap();
+    stream.set_write_timeout(Some(LONG)).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| (&stream).write_all(&sent).and_then(|()| stream.shutdown(Shutdown::Write)).unwrap());
+        for size in [0, 1, 3_000_000] {
+            assert_eq!(Shopper::new(&first).ask("POST", "/", &sent[..size]).0, 200);
+            assert_eq!(site.shop.journal().last().unwrap().body_bytes, size as u64);
+        }
+        (&stream).read_to_end(&mut read).unwrap();
+    });
+    assert!(read[5..] == sent);
+    assert_eq!(site.shop.journal().last().unwrap().header("x-forwarded-for"), Some("127.0.0.1"));
+    wait_until("nothing to be left", LONG, || {
+        first.admin.metric("evenkeel_link_streams", &[]) == 0.0 && site.echo.open() == 0
+    });
+}
+
+#[test]
+fn near_agents_are_preferred_until_they_are_busy() {
+    let site = Site::new();
+    let all =
+        [(0, "a"), (1, "a"), (2, "b")].map(|(number, zone)| site.node(number, &format!("zone = '{zone}'")));
+    let processes = [0, 1, 2].map(|number| site.agents(&site.tunnels[number], 1, 1));
+    let priorities = |asked: &Evenkeel| {
+        let targets = asked.admin.targets("app");
+        let of = |id: &str| Some(targets.iter().find(|target| target.address.ends_with(id))?.priority);
+        let mut found: Vec<_> =
+            agents(asked).into_iter().filter_map(|agent| Some((agent.nodes, of(&agent.id)?))).collect();
+        found.sort();
+        found.into_iter().map(|(_, priority)| priority).collect::<Vec<_>>()
+    };
+    wait_until("node, zone, and the rest", LONG, || priorities(&all[0]) == [0, 1, 2]);
+    let _busy: Vec<_> = (0..9).map(|_| WebSocket::connect(all[0].web(), "/ws", LONG).unwrap()).collect();
+    wait_until("requests to spill", LONG, || priorities(&all[0]) == [0, 0, 0]);
+    wait_until("the farthest agent to get one", LONG, || {
+        assert_eq!(Client::connect(all[0].web()).get("/").status, 200);
+        processes[2].admin.metric("evenkeel_listener_requests_total", &[]) > 0.0
+    });
+    all[2].reload(site.config(2, "prefer_near = false"));
+    wait_until("all to be equal", LONG, || priorities(&all[2]) == [0, 0, 0]);
+}
+
+#[test]
+fn agents_of_piko_are_reached_through_other_nodes_and_sent_away_by_a_drain() {
+    need!("python3");
+    let site = Site::new();
+    let [first, second, _third] = site.nodes();
+    let agent = spawn_piko(site.tunnels[1].addr().port(), "one");
+    wait_agents(&first, 1, &["n1"]);
+    let mut shopper = Shopper::new(&first);
+    assert_eq!(shopper.ask("POST", "/x", &[b'a'; 700]), (200, b"one POST /x 700\n".to_vec()));
+    assert_eq!(shopper.ask("GET", "/?size=2000000", b"").1.len(), 2_000_000);
+    second.admin.change("POST", "/api/v1/node/drain", "");
+    wait_until("it to be sent away", LONG, || agent.stdout().contains("told to go away"));
+}
