@@ -112,6 +112,7 @@ impl Peer {
             _ if work.flows > 0 => self.is_ours(),
             _ if work.dsr.is_some() => self.is_ours(),
             _ if work.viewers.is_some() => self.is_ours(),
+            _ if work.tunnel => self.is_ours(),
             "pen" => work.tcp || work.udp,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),
             "haproxy" => !work.udp,

@@ -74,6 +74,10 @@ pub(crate) struct Work {
     pub(crate) one_way: bool,
     /// How many flows to begin, if their memory is measured.
     pub(crate) flows: u32,
+    /// The proxy reaches the origin through a tunnel to itself, and so does the work of both node and agent.
+    pub(crate) tunnel: bool,
+    /// It is a node of a cluster, whose streams can be resumed.
+    pub(crate) cluster: bool,
     /// Clients speak TLS.
     pub(crate) tls: bool,
     /// The certificate has an RSA-2048 key instead of a P-256 one.
@@ -160,6 +164,8 @@ impl Default for Work {
             udp: false,
             one_way: false,
             flows: 0,
+            tunnel: false,
+            cluster: false,
             tls: false,
             rsa: false,
             resumes: false,

@@ -80,6 +80,10 @@ pub(crate) fn start(ground: &Ground, peer: &Peer, work: &Work, targets: &[String
     peer.configure(ground, work, targets, port.addr(), 0)?;
     let process = peer.launch(ground)?;
     process.accepts(port.addr())?;
+    if work.tunnel {
+        let is_served = || ask(port.addr(), "GET", "/", "").is_ok_and(|answer| answer.status != 503);
+        evenkeel_testkit::wait_until("the agent to connect", PATIENCE, is_served);
+    }
     if work.origin != Behind::Iperf {
         check_answer(ground, work, port.addr())?;
     }
