@@ -108,6 +108,9 @@ fn an_operator_finds_what_is_wrong_and_acts_on_a_small_and_on_a_large_screen() {
         top.press(&["Tab"], &["REQUESTS >127.0.0.1:"]);
         top.press(&["c", "y"], &["Connections", "none", "done: connection close"]);
         client.assert_closed();
+        for view in ["Agents ─", "Nodes ─", "Certs ─"] {
+            top.press(&["Tab"], &[view, "─ none ─"]);
+        }
         top.press(&["q"], &["exit 0", " icanon ", " echo "]);
     }
 }

@@ -1,6 +1,6 @@
 // Everything that can be done from the page, each with what it changes and how to do the same elsewhere.
 import { type Call, segment } from "./api";
-import type { Connection, Target } from "./types";
+import type { Agent, ClusterNode, Connection, Target } from "./types";
 
 export interface Deed {
   title: string;
@@ -134,6 +134,28 @@ export function closeAll(pool: string, address: string): Deed {
     verb: "Close all",
     isHarsh: true,
   };
+}
+
+/** `to` is empty for any node that has room. */
+export function move({ id, endpoint, streams }: Agent, to: string): Deed {
+  return {
+    title: `Move agent ${id} of ${endpoint}`,
+    effect: [
+      `One of its tunnels leaves this node for ${to || "one that has room"}.`,
+      `Its streams (${streams}) finish, or go on there. If it cannot land, it stays.`,
+    ],
+    call: { method: "POST", path: `agents/${segment(id)}/move${to && `?to=${segment(to)}`}` },
+    line: ["agent", "move", id, ...(to ? ["--to", to] : [])],
+    verb: "Move",
+  };
+}
+
+export function drainOrEnable({ name, state, tunnels }: ClusterNode): Deed {
+  const [verb, effect] = state === "draining"
+    ? ["Enable", "It takes agents again."]
+    : ["Drain", `Its tunnels (${tunnels}) move to other nodes, and /ready fails. Clients are still served.`];
+  const line = ["node", verb.toLowerCase()];
+  return { title: `${verb} node ${name}`, effect: [effect], call: { method: "POST", path: line.join("/") }, line, verb };
 }
 
 export function reload(file: string, needsConfirmation: boolean): Deed {

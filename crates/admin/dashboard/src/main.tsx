@@ -8,6 +8,7 @@ import { Events } from "./parts/events";
 import { restoreTheme, Theme } from "./parts/theme";
 import "./style/index.css";
 import type { Overview } from "./types";
+import { AgentsPage } from "./views/agents";
 import { ConfigurationPage, Unconfirmed } from "./views/configuration";
 import { ConnectionsPage } from "./views/connections";
 import { ExplainPage } from "./views/explain";
@@ -19,7 +20,7 @@ import { SlowPage } from "./views/slow";
 import { Reasons } from "./words";
 
 const VIEWS = [
-  ["", "Overview"], ["listeners", "Listeners"], ["pools", "Pools"], ["connections", "Connections"],
+  ["", "Overview"], ["listeners", "Listeners"], ["pools", "Pools"], ["agents", "Agents"], ["connections", "Connections"],
   ["slow", "Slow requests"], ["events", "Events"], ["explain", "Explain"], ["configuration", "Configuration"],
 ] as const;
 
@@ -59,6 +60,7 @@ function Page() {
         {view === "pools" && !name && <PoolsPage overview={overview} />}
         {view === "pools" && name && <PoolPage key={name} name={name} overview={overview} events={events} />}
         {view === "connections" && <ConnectionsPage />}
+        {view === "agents" && <AgentsPage />}
         {view === "slow" && <SlowPage />}
         {view === "explain" && <ExplainPage overview={overview} />}
         {view === "configuration" && <ConfigurationPage overview={overview} events={events} />}

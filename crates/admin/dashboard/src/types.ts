@@ -116,6 +116,7 @@ export interface Change {
   from?: State;
   to?: State;
   file?: string;
+  node?: string;
   router?: string;
   role?: string;
   adopted?: boolean;
@@ -196,4 +197,28 @@ export interface Explanation {
   } | null;
   limits: { key: string; value: string }[];
   assumed: string[];
+}
+
+export interface ClusterNode {
+  name: string;
+  own: boolean;
+  state: string;
+  state_age_s: number;
+  address: string;
+  agents_address: string | null;
+  zone: string | null;
+  version: string;
+  tunnels: number;
+  share: number | null;
+  cpu_percent: number;
+}
+
+export interface Agent {
+  id: string;
+  endpoint: string;
+  nodes: string[];
+  tunnels: number;
+  streams: number;
+  client: string | null;
+  age_s: number | null;
 }

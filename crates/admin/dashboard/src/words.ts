@@ -101,6 +101,10 @@ export function sentence(event: Change): string {
       return `Feed of pool ${event.pool}`;
     case "router":
       return `Virtual router ${event.router} is ${event.role}`;
+    case "node":
+      return `Node ${event.node}`;
+    case "move":
+      return `Move of ${event.target} to ${event.node}`;
     case "keys":
       return `Keys for tokens from ${event.file}`;
     case "collector":
@@ -116,6 +120,7 @@ export function sentence(event: Change): string {
 export function eventTone(event: Change): Tone {
   if (event.kind === "target") return event.to ? tone(event.to) : "idle";
   if (event.kind === "config") return event.adopted ? "good" : "bad";
+  if (event.kind === "node" || event.kind === "move") return "idle";
   return event.lines?.length ? "bad" : "good";
 }
 

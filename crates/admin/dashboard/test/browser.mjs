@@ -111,7 +111,7 @@ function hands(page) {
       const before = audited(entry);
       await press(verb, dialog);
       if (hasResult) await press("Close", dialog);
-      await dialog.waitFor({ state: "detached" });
+      await dialog.waitFor({ state: "detached" }).catch(async () => assert.fail(await dialog.innerText()));
       for (const begun = Date.now(); audited(entry) === before; await page.waitForTimeout(20)) {
         assert.ok(Date.now() - begun < 30_000, `the audit log has no ${entry}`);
       }
@@ -223,6 +223,41 @@ async function changeConfiguration({ page, admin, see, open, press, dialog, agre
   assert.deepEqual([await algorithm(), (await api(admin, "GET", "status")).rollback_in_s], ["p2c", null]);
 }
 
+async function moveAgent(context) {
+  const run = async (name, text) => {
+    writeFileSync(join(folder, name), `workers.count = 1\nadmin = { bind = "127.0.0.1:0", audit_log = "${folder}/audit.log" }\n${text}`);
+    const { child, line } = await start(["run", join(folder, name)], "admin API:", { KEY: TOKEN + TOKEN });
+    return { child, admin: line.match(/http:\/\/([\d.:]+)/)[1] };
+  };
+  const node = (name, known) => run(name, `
+cluster = { node = "${name}", bind = "127.0.0.1:0", key = { env = "KEY" }, overload = "100%", rebalance = false${known} }
+listener.agents = { bind = "127.0.0.1:0", protocol = "tunnel" }
+pool.endpoints.discover.agents = "*"`);
+  const page = await context.newPage();
+  const { press, dialog, agree } = hands(page);
+  const one = await node("one", "");
+  await page.goto(`http://${one.admin}/#/agents`);
+  await page.getByRole("row", { name: /^one.*active/ }).waitFor();
+  const [{ address }] = await api(one.admin, "GET", "nodes");
+  const [{ bound: [entrance] }] = await api(one.admin, "GET", "listeners");
+  const two = await node("two", `, join = "${address}"`);
+  const agent = await run("agent", `
+listener.shop = { protocol = "http", pool = "app", agent = { connect = "http://${entrance}", connections = 1 } }
+pool.app.targets = ["127.0.0.1:1"]`);
+  await page.getByRole("button", { name: /^Move / }).click();
+  await dialog.getByLabel("Landing node").selectOption("two");
+  await agree([/agent move \w+ --to two/], "Move", "move-agent");
+  await page.getByRole("region", { name: "All agents" }).getByRole("cell", { name: "two", exact: true }).waitFor();
+  await checkAccess(page, "agents");
+  await picture(page, "agents");
+  await press("Drain this node");
+  await agree(["evenkeel node drain"], "Drain", "drain-node");
+  await press("Enable this node");
+  await agree(["evenkeel node enable"], "Enable", "enable-node");
+  await page.close();
+  [one, two, agent].forEach(({ child }) => child.kill("SIGKILL"));
+}
+
 /** Another site is refused as such, before anybody asks for its token. */
 async function comeFromElsewhere(context, admin) {
   const form = `<form method="post" action="http://${admin}/api/v1/reload"><button>Win</button></form>`;
@@ -291,6 +326,7 @@ async function story(browser) {
   await lookAtRequests(scene);
   await changeConfiguration(scene);
   await comeFromElsewhere(context, admin);
+  await moveAgent(context);
 
   // It survives a restart of the balancer.
   running.child.removeAllListeners("exit");

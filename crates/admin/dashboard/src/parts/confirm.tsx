@@ -30,7 +30,7 @@ export function Confirm({ deed, children, onClose }: Props) {
     setError(undefined);
     try {
       const answer = await send({ ...deed.call, etag: preview?.etag });
-      const result = answer.status === 204 ? undefined : await answer.json();
+      const result = JSON.parse(await answer.text() || "null");
       if (result?.changes) setPlan(result);
       else onClose(true);
     } catch (refused) {
@@ -110,7 +110,7 @@ export function Problem({ error }: { error: Refused }) {
   return (
     <div class="problem" role="alert">
       <p>{error.message}</p>
-      {error.problems.map((text) => <pre key={text}>{text}</pre>)}
+      {error.problems?.map((text) => <pre key={text}>{text}</pre>)}
     </div>
   );
 }

@@ -12,6 +12,7 @@ pub(super) enum Subject {
     #[default]
     Nothing,
     Pool(String),
+    Agent(String),
     Target(Box<Target>),
     Connection {
         id: String,
@@ -49,6 +50,7 @@ impl Subject {
     pub(super) fn keys(&self) -> &'static str {
         match self {
             Self::Nothing => "",
+            Self::Agent(_) => "m move  ",
             Self::Pool(_) => "enter targets  a add  ",
             Self::Target(_) => "d drain  e enable  w weight  ",
             Self::Connection { .. } => "c close  ",
@@ -70,6 +72,16 @@ impl Subject {
             (Self::Pool(pool), 'a') => add(pool, typed),
             (Self::Target(target), 'a') => add(&target.pool, typed),
             (Self::Target(target), key) => of_target(target, key, typed),
+            (Self::Agent(id), 'm') => {
+                let effect =
+                    "One of its tunnels leaves this node for one that has room. If it cannot land, it stays.";
+                Some(Action::new(
+                    format!("agent move {id}"),
+                    effect.into(),
+                    Method::POST,
+                    format!("{PREFIX}/agents/{id}/move"),
+                ))
+            }
             (Self::Connection { id, client }, 'c') => {
                 let effect =
                     format!("The connection of {client} is cut at once, with whatever is in progress on it.");

@@ -22,6 +22,7 @@ d  e  D      drain, enable, disable the target
 w            change its weight
 a  x         add a target; remove it
 c            close the connection, or all of the target
+m            move the agent to another node
 r            reload the configuration file";
 
 #[derive(Debug)]

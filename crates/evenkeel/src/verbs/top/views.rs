@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use evenkeel_api::{
-    Certificate, Connection, Event, History, Overview, PREFIX, RecordedRequest, Slow, Target, TargetOrder,
-    TargetState, Traffic, segment, slow_path, targets_path,
+    Agent, Certificate, Connection, Event, History, Node, NodeState, Overview, PREFIX, RecordedRequest, Slow,
+    Target, TargetOrder, TargetState, Traffic, segment, slow_path, targets_path,
 };
 use evenkeel_base::Reason;
 use evenkeel_server::words::{age, bytes};
@@ -30,6 +30,8 @@ pub(super) const VIEWS: &[(&str, Read)] = &[
     ("Reasons", |_, overview| Ok(reasons(overview))),
     ("Events", |client, _| events(client)),
     ("Connections", connections),
+    ("Agents", |client, _| agents(client)),
+    ("Nodes", |client, _| nodes(client)),
     ("Certs", |client, _| certificates(client)),
 ];
 
@@ -191,7 +193,7 @@ fn reasons(overview: &Overview) -> List {
 fn events(client: &mut Client) -> Result<List, ApiError> {
     let events: Vec<Event> = client.read(&format!("{PREFIX}/events?follow=0"))?;
     let rows = events.into_iter().rev().map(|event| {
-        let about = [event.pool, event.target, event.file, event.router].into_iter().flatten();
+        let about = [event.pool, event.target, event.file, event.router, event.node].into_iter().flatten();
         let about: Vec<_> = [event.kind.to_string()].into_iter().chain(about).collect();
         let now = event.to.map(|state| state.to_string()).or(event.role);
         let cells =
@@ -218,6 +220,29 @@ fn connections(client: &mut Client, overview: &Overview) -> Result<List, ApiErro
         overview.status.connections,
         List::new(&["CLIENT", "LISTENER", "TARGET", "AGE", "REQUESTS"], rows),
     ))
+}
+
+fn agents(client: &mut Client) -> Result<List, ApiError> {
+    let all: Vec<Agent> = client.read(&format!("{PREFIX}/agents"))?;
+    let rows = all.into_iter().map(|one| {
+        let (tunnels, streams) = (number(one.tunnels.into()), number(one.streams.into()));
+        let cells = [text(&one.endpoint), text(&one.id), text(&one.nodes.join(" ")), tunnels, streams];
+        let details = one.client.iter().map(|client| format!("connected from {client}")).collect();
+        Row::new(format!("{} {}", one.endpoint, one.id), cells, details).about(Subject::Agent(one.id))
+    });
+    Ok(List::new(&["ENDPOINT", "AGENT", "NODES", "TUNNELS", "STREAMS"], rows))
+}
+
+fn nodes(client: &mut Client) -> Result<List, ApiError> {
+    let all: Vec<Node> = client.read(&format!("{PREFIX}/nodes"))?;
+    let rows = all.iter().map(|one| {
+        let (tunnels, cpu) = (number(one.tunnels.into()), number(one.cpu_percent.into()));
+        let cells = [text(&one.name), text(one.state.as_str()), text(&one.address), tunnels, cpu];
+        let details = vec![format!("{} for {}, version {}", one.state, age(one.state_age_s), one.version)];
+        Row::new(&one.name, cells, details)
+            .tone(one.state == NodeState::Unreachable, one.state != NodeState::Active)
+    });
+    Ok(List::new(&["NODE", "STATE", "ADDRESS", "TUNNELS", "CPU %"], rows))
 }
 
 fn certificates(client: &mut Client) -> Result<List, ApiError> {
