@@ -1,0 +1,1 @@
+../../../../tests/agents/piko_agent.py
