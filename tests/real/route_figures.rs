@@ -47,3 +47,29 @@ fn status_api_and_metrics_tell_what_the_clients_of_each_route_have_seen() {
     assert_eq!(proxy.admin.metric("evenkeel_route_answers_total", &[shop, "class=\"4xx\""]), 1.0);
     assert_eq!(proxy.admin.metric("evenkeel_route_latency_seconds_bucket", &[shop, "le=\"+Inf\""]), 4.0);
 }
+
+#[test]
+fn metrics_show_neither_idle_routes_nor_secrets_in_conditions() {
+    need!("curl");
+    let origin = Origin::start("a");
+    let proxy = listening(
+        Config::http()
+            .target(&origin)
+            .route("header = { x-key = 's3cret' }", "pool = 'app'")
+            .route("cookie = { key = 's3cret' }", "pool = 'app'")
+            .route("query = { key = 's3cret' }", "pool = 'app'")
+            .route("query = { staff = 's3cret' }", "name = 'staff'\npool = 'app'")
+            .route("path = '/unvisited'", "pool = 'app'"),
+    );
+    both(&proxy, "/", &["-H", "x-key: s3cret"]);
+    both(&proxy, "/", &["-H", "cookie: key=s3cret"]);
+    both(&proxy, "/?key=s3cret", &[]);
+    both(&proxy, "/?staff=s3cret", &[]);
+    let counted = |route| proxy.admin.metric("evenkeel_route_requests_total", &[route]);
+    wait_until("all to be counted", PATIENCE, || {
+        ["route=\"other\"", "route=\"staff\""].map(counted) == [6.0, 2.0]
+    });
+    let answer = proxy.admin.ask("GET", "/metrics", "");
+    let page = answer.text();
+    assert!(!page.contains("s3cret") && !page.contains("unvisited"), "{page}");
+}
