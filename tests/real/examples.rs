@@ -1,5 +1,7 @@
 //! The examples for HTTP do what they say, over HTTP/1.1 and HTTP/2. Only what lies outside of the balancer is replaced.
 
+mod services;
+
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -199,4 +201,38 @@ fn slow_servers() {
         (0..100).for_each(|_| drop(client.get("/")));
         example.proxy.admin.metric("evenkeel_pool_hedge_after_seconds", &[]) > 0.0
     });
+}
+
+#[test]
+fn basic_auth() {
+    need!("curl");
+    let users = format!("'{}'", crate::guards::USERS);
+    let example = Example::start("basic-auth", &[("tls.certificates", "#"), ("\"users\"", &users)]);
+    assert_eq!(example.statuses("/staff/a"), [401; 2]);
+    for (user, status) in [("anna:guess", 401), ("anna:secret", 200)] {
+        assert_eq!(both(&example.proxy, "/staff/a", &["-u", user]).map(|answer| answer.status), [status; 2]);
+    }
+    let seen = example.origins[FIRST].journal().take();
+    let told: Vec<_> =
+        seen.iter().map(|seen| (seen.header("x-user"), seen.header("authorization"))).collect();
+    assert_eq!(told, [(Some("anna"), None); 2]);
+    assert_eq!(example.statuses("/"), [200; 2]);
+}
+
+#[test]
+fn access_log() {
+    need!("curl");
+    for (format, end) in [("common", ""), ("combined", r#" "http://a.test/" "tea""#)] {
+        let example = Example::start("access-log", &[("combined", format)]);
+        both(&example.proxy, "/a?b", &["-e", "http://a.test/", "-A", "tea"]);
+        let log = || fs::read_to_string(example.proxy.dir().join("access.log")).unwrap_or_default();
+        wait_until("two lines", PATIENCE, || log().matches('\n').count() == 2);
+        let log = log();
+        for version in ["1.1", "2.0"] {
+            let request = format!(" +0000] \"GET /a?b HTTP/{version}\" 200 ");
+            let (before, after) = log.lines().find_map(|line| line.split_once(&request)).expect(&log);
+            assert!(before.starts_with("127.0.0.1 - - ["), "{log}");
+            assert!(after.strip_suffix(end).is_some_and(|size| size.parse::<u32>().is_ok()), "{log}");
+        }
+    }
 }

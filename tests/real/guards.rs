@@ -171,7 +171,7 @@ fn a_full_route_refuses_until_a_request_has_ended() {
 }
 
 /// Users whose password is `secret`.
-const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/tests/golden/tls/users");
+pub(crate) const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/tests/golden/tls/users");
 
 #[test]
 fn only_users_with_their_password_get_in_and_targets_learn_who_they_are() {
@@ -205,4 +205,28 @@ fn only_users_with_their_password_get_in_and_targets_learn_who_they_are() {
         assert_eq!(answer.header("www-authenticate"), Some("Basic realm=\"Staff\", charset=\"UTF-8\""));
     }
     assert!(origin.journal().take().is_empty(), "no target sees a request that is refused");
+}
+
+#[test]
+fn no_spelling_of_a_path_gets_past_an_access_rule() {
+    need!("curl");
+    let origin = Origin::start("a");
+    let rule = "pool = 'app'\ndeny = '127.0.0.1'";
+    let proxy = listening(Config::http().target(&origin).route("path = '/admin/**'", rule));
+    let denied = "/admin /admin/ /admin/x /admin?x /admin?/../x //admin ///admin// /admin//x /./admin /././admin \
+        /admin/. /admin/./x /admin/x/.. /x/../admin /x/y/../../admin /admin/../admin /x/.././admin /.//admin \
+        /%61dmin /a%64min /ad%6din /ad%6Din /admi%6e/x /%61%64%6d%69%6e /%2e/admin /%2E/admin /x/%2e%2e/admin \
+        /x/.%2e/admin /x/%2E./admin /x/%2e%2E/%61dmin";
+    let ambiguous = "/../admin /%2e%2e/admin /x/../../admin /admin%2fx /admin%2Fx /%2fadmin /admin%5cx /%5Cadmin \
+        /admin\\x /x\\..\\admin /admin; /admin;a=b/x /;/admin /admin%3bx /x/..;/admin /.;/admin /x/..%2fadmin \
+        /x%2f..%2fadmin /x/..%5cadmin /%2561dmin /%252561dmin /admin%252fx /admin%00 /admin% /%u0061dmin";
+    // Over HTTP/2, a fragment is dropped before the path is matched.
+    assert_eq!(both(&proxy, "/", &["--request-target", "/admin#x"]).map(|answer| answer.status), [400, 403]);
+    for (spellings, status) in [(denied, 403), (ambiguous, 400), ("/administer /x/admin", 200)] {
+        assert!(origin.journal().is_empty());
+        for spelling in spellings.split(' ') {
+            let answers = both(&proxy, "/", &["--request-target", spelling]);
+            assert_eq!(answers.map(|answer| answer.status), [status; 2], "{spelling}");
+        }
+    }
 }

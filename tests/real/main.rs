@@ -28,6 +28,7 @@ mod proxy_protocol;
 mod python;
 mod recipes;
 mod redis;
+mod resilience;
 mod route_figures;
 mod socat;
 mod tls;

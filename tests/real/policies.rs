@@ -31,17 +31,24 @@ impl Answer {
 /// The answers over HTTP/1.1 and over HTTP/2.
 #[track_caller]
 pub(crate) fn both(proxy: &Evenkeel, path: &str, args: &[&str]) -> [Answer; 2] {
-    ["--http1.1", "--http2-prior-knowledge"].map(|version| {
-        let url = format!("http://{}{path}", proxy.web());
-        let said = ask("curl", &[&["-sS", "-i", "--path-as-is", version], args, &[&url]].concat());
-        let (head, body) = said.split_once("\r\n\r\n").unwrap_or((&said, ""));
-        let mut headers = BTreeMap::<String, Vec<String>>::new();
-        for (name, value) in head.lines().skip(1).filter_map(|line| line.split_once(": ")) {
-            headers.entry(name.to_lowercase()).or_default().push(value.to_owned());
-        }
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Answer { status: status.unwrap_or_else(|| panic!("{said}")), headers, body: body.to_owned() }
-    })
+    ["--http1.1", HTTP2].map(|version| over(version, proxy, path, args))
+}
+
+/// curl's option for HTTP/2 without TLS.
+pub(crate) const HTTP2: &str = "--http2-prior-knowledge";
+
+/// The answer over the version that this option of curl selects.
+#[track_caller]
+pub(crate) fn over(version: &str, proxy: &Evenkeel, path: &str, args: &[&str]) -> Answer {
+    let url = format!("http://{}{path}", proxy.web());
+    let said = ask("curl", &[&["-sS", "-i", "--path-as-is", version], args, &[&url]].concat());
+    let (head, body) = said.split_once("\r\n\r\n").unwrap_or((&said, ""));
+    let mut headers = BTreeMap::<String, Vec<String>>::new();
+    for (name, value) in head.lines().skip(1).filter_map(|line| line.split_once(": ")) {
+        headers.entry(name.to_lowercase()).or_default().push(value.to_owned());
+    }
+    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+    Answer { status: status.unwrap_or_else(|| panic!("{said}")), headers, body: body.to_owned() }
 }
 
 /// Listens with HTTP/2, too.
