@@ -64,7 +64,7 @@ pub(crate) struct View {
     pub(crate) own: Load,
 }
 
-type Outcome = oneshot::Sender<Result<(NodeName, Retired), Fault>>;
+type Requester = oneshot::Sender<Result<(NodeName, Retired), Fault>>;
 
 pub(crate) struct Mover {
     registry: Arc<Registry>,
@@ -227,7 +227,7 @@ impl Mover {
         }
     }
 
-    fn begin(&mut self, tunnel: &Arc<TunnelLive>, landing: &Node, cause: Cause, outcome: Option<Outcome>) {
+    fn begin(&mut self, tunnel: &Arc<TunnelLive>, landing: &Node, cause: Cause, outcome: Option<Requester>) {
         let (agent, (answer, grant)) = (tunnel.agent, oneshot::channel());
         tunnel.is_leaving.store(true, Relaxed);
         self.moving.insert(agent, Some(answer));

@@ -26,7 +26,7 @@ const FORGOTTEN: Duration = Duration::from_secs(60);
 const RISES: u8 = 4;
 
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct KnownNode {
     pub(crate) member: Member,
     /// `None`: not known to be alive, or forgotten.
     state: Option<NodeState>,
@@ -41,7 +41,7 @@ pub(crate) type Transition = (NodeName, Option<NodeState>, Option<NodeState>);
 /// All other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    entries: BTreeMap<NodeId, Entry>,
+    entries: BTreeMap<NodeId, KnownNode>,
     looked: Duration,
 }
 
@@ -65,7 +65,7 @@ impl Roster {
             }
         }
         for member in members {
-            let new = || Entry { member: member.clone(), state: None, since: now, heard: now, rises: 0 };
+            let new = || KnownNode { member: member.clone(), state: None, since: now, heard: now, rises: 0 };
             let entry = self.entries.entry(member.identity.id).or_insert_with(new);
             if member.heartbeat > entry.member.heartbeat {
                 // The news may be as old as the pause was long.
@@ -78,7 +78,7 @@ impl Roster {
     }
 
     fn judge(&mut self, now: Duration) -> Vec<Transition> {
-        let is_alive = |entry: &Entry| entry.rises == RISES && entry.member.report.phase != Phase::Left;
+        let is_alive = |entry: &KnownNode| entry.rises == RISES && entry.member.report.phase != Phase::Left;
         let alive = self.entries.values().filter(|entry| is_alive(entry));
         let names: HashSet<NodeName> = alive.map(|entry| entry.member.identity.name.clone()).collect();
         let mut transitions = Vec::new();
@@ -104,7 +104,7 @@ impl Roster {
     }
 
     /// The nodes that are alive, or were so lately.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&Entry, NodeState)> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&KnownNode, NodeState)> {
         self.entries.values().filter_map(|entry| Some((entry, entry.state?)))
     }
 

@@ -44,7 +44,7 @@ use toml::de::DeTable;
 
 use crate::checked::Config;
 use crate::keys::{self, Key, Named, TOP, Table};
-use crate::problem::{Finding, Place};
+use crate::problem::{Finding, Position};
 use crate::read::{Cx, NamedTable, Reader};
 
 pub(crate) use listener::{idle_timeout, udp_settings};
@@ -54,7 +54,7 @@ pub(crate) use pool_tls::{Schemes, table as pool_tls_table};
 /// A named table: its value, if it is valid, and the position of its name.
 pub(crate) struct Placed<'a, V> {
     pub(crate) name: &'a str,
-    pub(crate) place: Place,
+    pub(crate) place: Position,
     pub(crate) value: Option<V>,
 }
 
@@ -65,7 +65,7 @@ type TopReader<'a> = Reader<'a, keys::Top>;
 pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> Option<Config> {
     let tops: Vec<TopReader<'a>> = files
         .iter()
-        .map(|(file, table)| Reader::open(cx, table, Place { file: *file, span: 0..0 }, String::new()))
+        .map(|(file, table)| Reader::open(cx, table, Position { file: *file, span: 0..0 }, String::new()))
         .collect();
     let first = tops.first()?;
     top::written_once(cx, &tops);
@@ -114,7 +114,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
 
 /// Hints at an address that this machine does not have. That may be intended: the address may be added later,
 /// or the file may be for another machine.
-fn hint_unless_ours(cx: &Cx<'_>, place: &Place, address: IpAddr, until_then: &str) {
+fn hint_unless_ours(cx: &Cx<'_>, place: &Position, address: IpAddr, until_then: &str) {
     if !cx.source.has_address(address) {
         let advice = format!("`ip addr` lists its addresses; {until_then}");
         cx.hint(place, format!("this machine has no address {address}"), advice);
@@ -141,7 +141,7 @@ fn named<'a, T: Table, V>(
     key: Key<keys::Top, Named<T>>,
     mut read: impl FnMut(&NamedTable<'a, T>) -> Option<V>,
 ) -> Vec<Placed<'a, V>> {
-    let mut seen: HashMap<&str, Place> = HashMap::new();
+    let mut seen: HashMap<&str, Position> = HashMap::new();
     let mut all = Vec::new();
     for table in tops.iter().flat_map(|top| top.named(key)) {
         if let Some(other) = seen.insert(table.name, table.place.clone()) {

@@ -9,7 +9,7 @@ use crate::checked::Target;
 use crate::facts::Value;
 use crate::keys::{LISTING, Listing, POOL};
 use crate::print::value_text;
-use crate::problem::{Place, locate};
+use crate::problem::{Position, locate};
 use crate::read::{Cx, Reader};
 use crate::source::NoSource;
 
@@ -91,7 +91,7 @@ fn read(text: &str) -> Result<Vec<Target>, (usize, String)> {
     })?;
     let table = table.into_inner();
     let cx = Cx::new(&NoSource);
-    let reader: Reader<'_, Listing> = Reader::open(&cx, &table, Place::default(), String::new());
+    let reader: Reader<'_, Listing> = Reader::open(&cx, &table, Position::default(), String::new());
     let mut schemes = Schemes::default();
     let list = reader.required(LISTING.targets);
     let found = list.map(|list| targets(&list, POOL.targets.name(), &mut schemes)).unwrap_or_default();

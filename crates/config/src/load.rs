@@ -10,7 +10,7 @@ use crate::check;
 use crate::checked::Config;
 use crate::keys::{self, TOP};
 use crate::limits::{MAX_INCLUDED_BYTES, MAX_INCLUDED_FILES};
-use crate::problem::{Hints, Place, Problems, locate};
+use crate::problem::{Hints, Position, Problems, locate};
 use crate::read::{Cx, Item, Reader};
 use crate::source::Source;
 
@@ -66,7 +66,7 @@ fn load_into(cx: &Cx<'_>, text: &str, origin: &str, included: &mut Vec<(String, 
 
 /// The name and text of each included file, without duplicates.
 fn include<'a>(cx: &'a Cx<'a>, main: &'a DeTable<'a>, origin: &str) -> Vec<(String, String)> {
-    let reader: Reader<'_, keys::Top> = Reader::unchecked(cx, main, Place::default(), String::new());
+    let reader: Reader<'_, keys::Top> = Reader::unchecked(cx, main, Position::default(), String::new());
     let mut included = Included { seen: HashSet::from([origin.to_owned()]), ..Included::default() };
     for item in reader.entries(TOP.include) {
         let Some(pattern) = item.text() else { continue };

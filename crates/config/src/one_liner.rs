@@ -17,7 +17,7 @@ use crate::complaint::Complaint;
 use crate::hidden::forging;
 use crate::keys::LISTENER;
 use crate::limits::MAX_TARGETS;
-use crate::problem::Place;
+use crate::problem::Position;
 use crate::read::{Cx, Reader};
 use crate::source::Source;
 use crate::suggest::nearest;
@@ -103,7 +103,7 @@ pub fn one_liner(
     let mut pool = Pool::new(pool_name);
     pool.targets = members(targets)?;
     if is_https(targets)? {
-        pool.tls = pool_tls_table(&Reader::absent(&cx), &Place::default(), pool.protocol).map(Arc::new);
+        pool.tls = pool_tls_table(&Reader::absent(&cx), &Position::default(), pool.protocol).map(Arc::new);
         // The only possible problem is that there are no authorities.
         let trusted = cx.authorities().map(drop);
         trusted.map_err(|cause| {

@@ -10,7 +10,7 @@ use std::ops::Range;
 use annotate_snippets::renderer::DecorStyle;
 use annotate_snippets::{AnnotationKind, Element, Group, Level, Origin, Renderer, Snippet};
 
-pub(crate) use locate::{Finding, Place, locate};
+pub(crate) use locate::{Finding, Position, locate};
 
 /// Everything wrong with a configuration, of which nothing was adopted.
 #[derive(Debug, Clone, PartialEq, Eq)]

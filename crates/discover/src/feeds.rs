@@ -1,7 +1,7 @@
 //! Follows the feeds that list the targets of pools, and the keys that tokens are signed with.
 //!
 //! ```text
-//!  name servers, a file, HTTP, Docker, Consul ──▶ Source ──▶ answer ──▶ guard ──▶ registry
+//!  name servers, a file, HTTP, Docker, Consul ──▶ Provider ──▶ answer ──▶ guard ──▶ registry
 //!                                                                                    └──▶ Store (for the next start)
 //! ```
 
@@ -16,8 +16,8 @@ mod http;
 mod keys;
 mod listing;
 mod post;
+mod provider;
 mod site;
-mod source;
 mod store;
 mod web;
 

@@ -15,20 +15,20 @@ pub const LAST_RETRY: Duration = Duration::from_secs(30);
 /// Schedules the look-ups of names.
 #[derive(Debug)]
 pub(crate) struct Roster {
-    names: HashMap<Arc<str>, Entry>,
+    names: HashMap<Arc<str>, WatchedName>,
     due: BTreeSet<(Instant, Arc<str>)>,
     random: SplitMix64,
 }
 
 #[derive(Debug)]
-struct Entry {
-    turn: Turn,
+struct WatchedName {
+    turn: LookupState,
     /// Consecutive ones.
     failures: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum LookupState {
     Due(Instant),
     Asked,
 }
@@ -47,7 +47,7 @@ impl Roster {
         }
         for name in names {
             if !self.names.contains_key(name) {
-                self.names.insert(Arc::clone(name), Entry { turn: Turn::Asked, failures: 0 });
+                self.names.insert(Arc::clone(name), WatchedName { turn: LookupState::Asked, failures: 0 });
                 self.schedule(name, now);
             }
         }
@@ -72,7 +72,7 @@ impl Roster {
             return None;
         }
         let (_, name) = self.due.pop_first()?;
-        self.names.get_mut(&name)?.turn = Turn::Asked;
+        self.names.get_mut(&name)?.turn = LookupState::Asked;
         Some(name)
     }
 
@@ -93,7 +93,7 @@ impl Roster {
 
     /// Makes the name due at this time, if it would be later.
     pub(crate) fn no_later(&mut self, name: &Arc<str>, than: Instant) {
-        if let Some(Entry { turn: Turn::Due(at), .. }) = self.names.get(name)
+        if let Some(WatchedName { turn: LookupState::Due(at), .. }) = self.names.get(name)
             && *at > than
         {
             self.schedule(name, than);
@@ -103,12 +103,12 @@ impl Roster {
     fn schedule(&mut self, name: &Arc<str>, at: Instant) {
         self.unschedule(name);
         let Some(entry) = self.names.get_mut(name) else { return };
-        entry.turn = Turn::Due(at);
+        entry.turn = LookupState::Due(at);
         self.due.insert((at, Arc::clone(name)));
     }
 
     fn unschedule(&mut self, name: &Arc<str>) {
-        if let Some(Entry { turn: Turn::Due(at), .. }) = self.names.get(name) {
+        if let Some(WatchedName { turn: LookupState::Due(at), .. }) = self.names.get(name) {
             self.due.remove(&(*at, Arc::clone(name)));
         }
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use evenkeel_base::Reason;
 
 use crate::h2::Two;
-use crate::slot::{self, Guest, Slot};
+use crate::slot::{self, Guest, RequestSlot};
 
 /// Serves a client from its first request to its last.
 ///
@@ -26,7 +26,7 @@ pub(crate) enum Serving {
     /// `None` once it is over.
     Idle(Option<Box<Guest>>),
     /// The slot holds the connection.
-    Busy(Box<dyn Slot>),
+    Busy(Box<dyn RequestSlot>),
 }
 
 // With what the runtime and the worker add, a task takes two cache lines; one more word would make it four.
@@ -97,7 +97,7 @@ impl Serving {
 
     fn begin(&mut self) {
         if let Some(mut guest) = self.take() {
-            let mut slot: Box<dyn Slot> = if guest.connection.switches() {
+            let mut slot: Box<dyn RequestSlot> = if guest.connection.switches() {
                 Box::new(Two::new(Self::of_stream))
             } else {
                 guest.slots.take().unwrap_or_else(slot::new)

@@ -20,7 +20,7 @@ use crate::connection::Connection;
 const KEPT: usize = 1024;
 
 /// A worker's slots.
-pub(crate) type Slots = Shelf<Box<dyn Slot>>;
+pub(crate) type Slots = Shelf<Box<dyn RequestSlot>>;
 
 /// An empty pool of slots.
 pub(crate) fn slots() -> Slots {
@@ -37,12 +37,12 @@ pub(crate) struct Guest {
 const _: () = assert!(size_of::<Guest>() <= 256);
 
 /// An empty slot.
-pub(crate) fn new() -> Box<dyn Slot> {
-    Box::new(Place::new(work))
+pub(crate) fn new() -> Box<dyn RequestSlot> {
+    Box::new(FutureSlot::new(work))
 }
 
 /// Room for one request at a time.
-pub(crate) trait Slot {
+pub(crate) trait RequestSlot {
     /// Takes in a connection to serve its next request.
     fn begin(&mut self, guest: Box<Guest>);
     /// Serves it. Ready when another request may follow (`Ok`), or with the reason for the connection's end.
@@ -75,20 +75,20 @@ async fn work(mut stay: Stay) -> Result<(), Reason> {
 }
 
 /// A slot for the future that `make` returns, whose type only the compiler can name.
-struct Place<F, M> {
+struct FutureSlot<F, M> {
     make: M,
     door: Door,
     /// Boxed, so that the next future can reuse the memory.
     future: Pin<Box<Option<F>>>,
 }
 
-impl<F, M> Place<F, M> {
+impl<F, M> FutureSlot<F, M> {
     fn new(make: M) -> Self {
         Self { make, door: Door::default(), future: Box::pin(None) }
     }
 }
 
-impl<F, M> Slot for Place<F, M>
+impl<F, M> RequestSlot for FutureSlot<F, M>
 where
     F: Future<Output = Result<(), Reason>>,
     M: Fn(Stay) -> F,

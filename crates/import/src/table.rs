@@ -16,13 +16,13 @@ const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
 pub(crate) struct Table {
     /// What the table as a whole comes from.
     lines: Vec<Line>,
-    entries: Vec<Entry>,
+    entries: Vec<KeyValue>,
     /// The names in `headers.SIDE.remove`.
     removed: Vec<(&'static str, String, Line)>,
 }
 
 #[derive(Debug, Clone)]
-struct Entry {
+struct KeyValue {
     key: String,
     value: String,
     line: Line,
@@ -59,7 +59,7 @@ impl Table {
 
     pub(crate) fn set(&mut self, key: &str, value: impl Display, line: &Line) {
         self.entries.retain(|entry| entry.key != key);
-        self.entries.push(Entry { key: key.to_owned(), value: value.to_string(), line: line.clone() });
+        self.entries.push(KeyValue { key: key.to_owned(), value: value.to_string(), line: line.clone() });
     }
 
     pub(crate) fn value(&self, key: &str) -> Option<&str> {
@@ -168,7 +168,7 @@ impl Table {
         }
         out.push_str(head);
         let mut last = self.lines.last();
-        for Entry { key, value, line } in &self.entries {
+        for KeyValue { key, value, line } in &self.entries {
             let is_repeated = last.replace(line).is_some_and(|last| Rc::ptr_eq(last, line));
             let pair = format!("{key} = {value}");
             out.push_str(&if is_repeated { pair + "\n" } else { commented(&pair, &line.cite()) });

@@ -45,7 +45,7 @@ struct Level {
 struct Bucket([AtomicU64; 8]);
 
 /// An entry as it was read.
-struct Place<'t> {
+struct SeenEntry<'t> {
     entry: &'t AtomicU64,
     word: u64,
     /// By how many ticks its moment is ahead; 0 if the budget is whole, or if there is nobody.
@@ -128,8 +128,8 @@ impl Table {
 
     /// The client's own entry, or else the one that it gets: a free one, or that of the client that has used
     /// least.
-    fn find(&self, pace: &Pace, client: ClientKey, tick: u64) -> Place<'_> {
-        let read = |entry| Place::read(entry, client, pace, tick);
+    fn find(&self, pace: &Pace, client: ClientKey, tick: u64) -> SeenEntry<'_> {
+        let read = |entry| SeenEntry::read(entry, client, pace, tick);
         let mut best = read(&self.levels[0].bucket(client).0[0]);
         for level in &self.levels {
             if best.ahead == 0 && level.buckets.get().is_none() {
@@ -148,7 +148,7 @@ impl Table {
     }
 }
 
-impl<'t> Place<'t> {
+impl<'t> SeenEntry<'t> {
     fn read(entry: &'t AtomicU64, client: ClientKey, pace: &Pace, tick: u64) -> Self {
         let word = entry.load(Relaxed);
         let (ahead, is_own) = (ahead(word, tick, pace.farthest), word & !MOMENT == name_of(client));

@@ -30,7 +30,7 @@ pub(crate) struct Form {
 }
 
 /// Where the text of an answer comes from.
-pub(crate) trait Source {
+pub(crate) trait AnswerText {
     /// Appends the next part, and returns its length; 0 is the end.
     async fn read(&mut self, into: &mut Vec<u8>) -> Result<usize, Reason>;
 }
@@ -47,14 +47,14 @@ impl<W: Wire> Http1<W> {
     }
 }
 
-impl<W: Wire> Source for Http1<W> {
+impl<W: Wire> AnswerText for Http1<W> {
     async fn read(&mut self, into: &mut Vec<u8>) -> Result<usize, Reason> {
         self.0.read_buf(into).await.map_err(|_| Reason::TargetClosedEarly)
     }
 }
 
 /// Reads and judges the answer. Redirects are not followed; their status is the answer.
-pub(crate) async fn judge(source: impl Source, check: &HttpCheck, form: Form) -> Result<(), Reason> {
+pub(crate) async fn judge(source: impl AnswerText, check: &HttpCheck, form: Form) -> Result<(), Reason> {
     let mut answer = Answer { source, bytes: Vec::new() };
     let (status, framing) = answer.head(Method::from_bytes(check.method.as_bytes()), form).await?;
     if !check.status.iter().any(|(from, to)| (*from..=*to).contains(&status)) {
@@ -143,7 +143,7 @@ struct Answer<S> {
     bytes: Vec<u8>,
 }
 
-impl<S: Source> Answer<S> {
+impl<S: AnswerText> Answer<S> {
     /// Reads more. Returns whether anything arrived.
     async fn more(&mut self) -> Result<bool, Reason> {
         Ok(self.source.read(&mut self.bytes).await? > 0)

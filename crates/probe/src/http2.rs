@@ -12,7 +12,7 @@ use h2::RecvStream;
 use h2::client::{Builder, Connection, ResponseFuture};
 use http::Request;
 
-use crate::http::{Source, Wire, escaped, headers};
+use crate::http::{AnswerText, Wire, escaped, headers};
 
 /// The codec's value for the target's limit on streams until the target's settings arrive.
 const NO_SETTINGS: usize = usize::MAX - 1;
@@ -63,7 +63,7 @@ impl<W: Wire> Http2<W> {
     }
 }
 
-impl<W: Wire> Source for Http2<W> {
+impl<W: Wire> AnswerText for Http2<W> {
     async fn read(&mut self, into: &mut Vec<u8>) -> Result<usize, Reason> {
         let before = into.len();
         poll_fn(|cx| {

@@ -20,7 +20,7 @@ pub const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Roster {
     pools: HashMap<PoolName, Seen>,
-    targets: HashMap<TargetId, Entry>,
+    targets: HashMap<TargetId, ProbedTarget>,
     due: BTreeSet<(Instant, TargetId)>,
     random: SplitMix64,
 }
@@ -33,20 +33,20 @@ struct Seen {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct ProbedTarget {
     plan: Arc<Plan>,
-    turn: Turn,
+    turn: ProbeState,
     /// The target is down, and its pool has none available.
     urgent: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum ProbeState {
     Due(Instant),
     Asked(Instant),
 }
 
-impl Entry {
+impl ProbedTarget {
     fn interval(&self) -> Duration {
         let interval = self.plan.health.interval;
         if self.urgent { interval.min(RECOVERY_INTERVAL) } else { interval }
@@ -89,14 +89,14 @@ impl Roster {
         }
         self.due.pop_first();
         let entry = self.targets.get_mut(&id)?;
-        entry.turn = Turn::Asked(now);
+        entry.turn = ProbeState::Asked(now);
         Some(Arc::clone(&entry.plan))
     }
 
     /// A probe has ended. The next one is due an interval after this one began.
     pub(crate) fn finish(&mut self, id: TargetId, now: Instant) {
         let Some(entry) = self.targets.get(&id) else { return };
-        let Turn::Asked(began) = entry.turn else { return };
+        let ProbeState::Asked(began) = entry.turn else { return };
         let delay = probe_delay(entry.interval(), self.random.next_u64());
         self.schedule(id, now.max(began + delay));
     }
@@ -127,7 +127,8 @@ impl Roster {
         let id = plan.target;
         let interval = plan.health.interval;
         let Some(entry) = self.targets.get_mut(&id) else {
-            self.targets.insert(id, Entry { plan: Arc::new(plan), turn: Turn::Asked(now), urgent });
+            self.targets
+                .insert(id, ProbedTarget { plan: Arc::new(plan), turn: ProbeState::Asked(now), urgent });
             self.hurry(id, interval, now);
             return false;
         };
@@ -144,7 +145,7 @@ impl Roster {
         }
         // A probe of the old addresses may finish. If it were cancelled, a name whose addresses change faster
         // than its target times out would never be found down.
-        if let (Turn::Due(at), true) = (entry.turn, more_urgent || !same_place) {
+        if let (ProbeState::Due(at), true) = (entry.turn, more_urgent || !same_place) {
             let soon = now + first_probe_delay(interval, self.random.next_u64());
             self.schedule(id, at.min(soon));
         }
@@ -159,15 +160,15 @@ impl Roster {
 
     fn schedule(&mut self, id: TargetId, at: Instant) {
         let Some(entry) = self.targets.get_mut(&id) else { return };
-        if let Turn::Due(old) = entry.turn {
+        if let ProbeState::Due(old) = entry.turn {
             self.due.remove(&(old, id));
         }
-        entry.turn = Turn::Due(at);
+        entry.turn = ProbeState::Due(at);
         self.due.insert((at, id));
     }
 
     fn remove(&mut self, id: TargetId) {
-        if let Some(Entry { turn: Turn::Due(at), .. }) = self.targets.remove(&id) {
+        if let Some(ProbedTarget { turn: ProbeState::Due(at), .. }) = self.targets.remove(&id) {
             self.due.remove(&(at, id));
         }
     }

@@ -13,14 +13,14 @@ pub(crate) const MAX_ENTRIES: usize = 1024;
 
 /// A client. Targets are known by the hashes of their addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct SharedClient {
     pub(crate) client: IpAddr,
     pub(crate) target: u64,
     pub(crate) first: u64,
     pub(crate) age: Duration,
 }
 
-pub(crate) fn encode(table: &str, entries: impl Iterator<Item = Entry>) -> Vec<u8> {
+pub(crate) fn encode(table: &str, entries: impl Iterator<Item = SharedClient>) -> Vec<u8> {
     let mut out = [&(table.len() as u16).to_be_bytes(), table.as_bytes()].concat();
     for entry in entries {
         out.extend(match entry.client {
@@ -35,12 +35,12 @@ pub(crate) fn encode(table: &str, entries: impl Iterator<Item = Entry>) -> Vec<u
 }
 
 /// The name of the table, and the entries; `None` if this is no batch.
-pub(crate) fn decode(mut bytes: &[u8]) -> Option<(&str, Vec<Entry>)> {
+pub(crate) fn decode(mut bytes: &[u8]) -> Option<(&str, Vec<SharedClient>)> {
     let len = u16::from_be_bytes(take(&mut bytes)?);
     let (table, mut rest) = bytes.split_at_checked(len.into())?;
     let mut entries = Vec::new();
     while !rest.is_empty() {
-        entries.push(Entry {
+        entries.push(SharedClient {
             client: Ipv6Addr::from(take::<16>(&mut rest)?).to_canonical(),
             target: u64::from_be_bytes(take(&mut rest)?),
             first: u64::from_be_bytes(take(&mut rest)?),
@@ -62,7 +62,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_batch_is_read_as_it_was_written_and_only_whole(table: String, client: IpAddr, target: u64, first: u64, ms: u32) {
-            let entry = Entry { client: client.to_canonical(), target, first, age: Duration::from_millis(ms.into()) };
+            let entry = SharedClient { client: client.to_canonical(), target, first, age: Duration::from_millis(ms.into()) };
             let bytes = encode(&table, [entry; 2].into_iter());
             prop_assert_eq!(decode(&bytes), Some((&*table, vec![entry; 2])));
             prop_assert_eq!(decode(&bytes[..bytes.len() - 1]), None);

@@ -10,7 +10,7 @@ use evenkeel_base::TargetId;
 use evenkeel_flow::Sighting;
 use evenkeel_state::{ClientTables, ListenerLive, Pool, Snapshot};
 
-use crate::batch::{self, Entry, MAX_ENTRIES};
+use crate::batch::{self, MAX_ENTRIES, SharedClient};
 
 /// The tables of pools with affinity, and those of UDP listeners.
 #[derive(Debug, Default)]
@@ -98,13 +98,13 @@ impl Table {
         }
     }
 
-    fn entry(&self, sighting: Sighting) -> Option<Entry> {
+    fn entry(&self, sighting: Sighting) -> Option<SharedClient> {
         let target = *self.hashes.get(&sighting.target)?;
         let first = self.hashes.get(&sighting.first).copied().unwrap_or(target);
-        Some(Entry { client: sighting.client.into(), target, first, age: sighting.age })
+        Some(SharedClient { client: sighting.client.into(), target, first, age: sighting.age })
     }
 
-    fn sighting(&self, entry: &Entry) -> Option<Sighting> {
+    fn sighting(&self, entry: &SharedClient) -> Option<Sighting> {
         let target = *self.targets.get(&entry.target)?;
         let first = self.targets.get(&entry.first).copied().unwrap_or(target);
         Some(Sighting { client: entry.client.into(), target, first, age: entry.age })

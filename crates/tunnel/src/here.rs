@@ -12,7 +12,7 @@ use evenkeel_net::{Broken, Buffers, Conduit, Denial, Direction, Patience, Stream
 use evenkeel_state::{Directory, Registry};
 
 use crate::roll::Roll;
-use crate::switchboard::{Entry, Switchboard};
+use crate::switchboard::{AgentRecord, Switchboard};
 
 /// How often a worker that stops looks whether its streams have ended.
 const LOOK: Duration = Duration::from_millis(20);
@@ -133,7 +133,7 @@ pub(crate) struct Connected {
     here: Here,
     agent: AgentId,
     number: u64,
-    _entry: Entry,
+    _entry: AgentRecord,
 }
 
 impl Drop for Connected {

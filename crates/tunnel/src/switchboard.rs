@@ -52,9 +52,9 @@ impl Switchboard {
     }
 
     /// The agent has another connection, to this worker, until the result is dropped.
-    pub(crate) fn enter(&self, agent: AgentId, worker: WorkerId) -> Entry {
+    pub(crate) fn enter(&self, agent: AgentId, worker: WorkerId) -> AgentRecord {
         self.with(|agents| agents.entry(agent).or_default().push(worker));
-        Entry { board: self.clone(), agent, worker }
+        AgentRecord { board: self.clone(), agent, worker }
     }
 
     /// A stream to an agent that is connected to another worker.
@@ -79,13 +79,13 @@ impl Switchboard {
 
 /// One connection of an agent.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct AgentRecord {
     board: Switchboard,
     agent: AgentId,
     worker: WorkerId,
 }
 
-impl Drop for Entry {
+impl Drop for AgentRecord {
     fn drop(&mut self) {
         self.board.with(|agents| {
             if let Some(workers) = agents.get_mut(&self.agent) {

@@ -7,7 +7,7 @@ use std::path::Path;
 use evenkeel_base::BindAddr;
 
 use super::hint_unless_ours;
-use crate::problem::{Finding, Place};
+use crate::problem::{Finding, Position};
 use crate::read::Cx;
 
 /// An address, and who listens on it.
@@ -18,7 +18,7 @@ pub(super) struct Bind {
     /// For example `listener "web"`.
     pub(super) owner: String,
     /// `None` if the address is a default.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<Position>,
 }
 
 /// Reports each address that overlaps an earlier one. Otherwise the kernel would refuse it, as if another

@@ -14,7 +14,7 @@ use super::pool_tls::authorities;
 use super::secret::token;
 use crate::checked::{Check, HealthCheck, HealthTls, HttpCheck, Login, Question};
 use crate::keys::{self, Asking, EXPECT, HEALTH, Key, POOL, Preset, Word, quoted};
-use crate::problem::Place;
+use crate::problem::Position;
 use crate::read::{Item, Reader};
 use crate::units::statuses;
 
@@ -195,7 +195,7 @@ fn refuse_others(reader: &HealthReader<'_>, asking: Asking) {
 }
 
 /// `place`: where the check is configured.
-fn tls_check(reader: &HealthReader<'_>, speaks_tls: bool, place: &Place) -> Option<Check> {
+fn tls_check(reader: &HealthReader<'_>, speaks_tls: bool, place: &Position) -> Option<Check> {
     if !reader.flag(HEALTH.tls) {
         let advice = "remove `tls = false`, or write check = \"tcp\"";
         reader.conflict(HEALTH.tls, "`check = \"tls\"` needs TLS", advice);

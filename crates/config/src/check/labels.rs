@@ -11,7 +11,7 @@ use crate::checked::Route;
 use crate::facts::{self, Value};
 use crate::keys::{self, ROUTE};
 use crate::print::value_text;
-use crate::problem::{Finding, Place};
+use crate::problem::{Finding, Position};
 use crate::read::Reader;
 
 /// Longer descriptions are cut: metrics, tables and every line of a log have to carry them.
@@ -22,7 +22,7 @@ const RESERVED: [&str; 2] = [Route::NONE, Route::OTHER];
 
 /// The names of a listener's routes so far.
 #[derive(Default)]
-pub(super) struct Names(HashMap<RouteName, Place>);
+pub(super) struct Names(HashMap<RouteName, Position>);
 
 impl Names {
     /// The name of a route, if it has one that no other has.

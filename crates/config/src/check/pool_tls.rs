@@ -10,7 +10,7 @@ use crate::address;
 use crate::certificates::KEPT;
 use crate::checked::{CertificateFiles, Check, Config, PoolProtocol, PoolTls, TlsVersion};
 use crate::keys::{self, Key, List, POOL, POOL_TLS, Table};
-use crate::problem::{Finding, Place};
+use crate::problem::{Finding, Position};
 use crate::read::{Cx, Item, Reader};
 
 type TlsReader<'a> = Reader<'a, keys::PoolTls>;
@@ -73,7 +73,7 @@ pub(super) fn read(
 }
 
 /// Reads the table and the files that it names. `place`: where TLS was asked for.
-pub(crate) fn table(reader: &TlsReader<'_>, place: &Place, protocol: PoolProtocol) -> Option<PoolTls> {
+pub(crate) fn table(reader: &TlsReader<'_>, place: &Position, protocol: PoolProtocol) -> Option<PoolTls> {
     let verify = reader.flag(POOL_TLS.verify);
     let ca = reader.entries(POOL_TLS.ca);
     if !verify && !ca.is_empty() {
@@ -121,7 +121,7 @@ fn offered(reader: &TlsReader<'_>, alpn: &[String], protocol: PoolProtocol) -> V
 pub(super) fn authorities<T: Table>(
     reader: &Reader<'_, T>,
     ca: Key<T, List>,
-    place: &Place,
+    place: &Position,
 ) -> Option<Arc<Authorities>> {
     if !reader.has(ca) {
         return trusted(reader.cx, place);
@@ -179,7 +179,7 @@ fn report(item: &Item<'_>, fault: String, advice: Option<String>, is_kept: bool)
 }
 
 /// The authorities that the system trusts.
-fn trusted(cx: &Cx<'_>, place: &Place) -> Option<Arc<Authorities>> {
+fn trusted(cx: &Cx<'_>, place: &Position) -> Option<Arc<Authorities>> {
     let known = cx.authorities();
     let advice =
         "install the package ca-certificates, or set `ca` to a file with the authorities of the targets";

@@ -7,14 +7,14 @@ use evenkeel_base::PoolName;
 use super::{Placed, TopReader};
 use crate::checked::Pool;
 use crate::keys::{Key, Table, Text};
-use crate::problem::Place;
+use crate::problem::Position;
 use crate::read::{Cx, Reader};
 use crate::suggest::nearest;
 
 /// Where a pool's name is used.
 pub(super) struct PoolUse {
     pub(super) name: String,
-    pub(super) place: Place,
+    pub(super) place: Position,
 }
 
 /// The pool that a listener or a route names. Whether it exists is checked at the end.

@@ -3,7 +3,7 @@
 use super::Placed;
 use crate::checked::{Config, Listener, Pool};
 use crate::limits::{MAX_LISTENERS, MAX_POOLS, MAX_ROUTES};
-use crate::problem::Place;
+use crate::problem::Position;
 use crate::read::Cx;
 
 pub(super) fn check(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], listeners: &[Placed<'_, Listener>]) {
@@ -19,11 +19,11 @@ pub(super) fn something_to_do(cx: &Cx<'_>, config: &Config) {
     // Another problem may be the reason why there is none.
     if config.listeners.is_empty() && !cx.has_problems() {
         let advice = "add a [listener.NAME] with bind, protocol and pool";
-        cx.problem(&Place::default(), "there is nothing to listen on", Some(advice.into()));
+        cx.problem(&Position::default(), "there is nothing to listen on", Some(advice.into()));
     }
 }
 
-fn too_many(cx: &Cx<'_>, what: &str, count: usize, most: usize, place: Option<&Place>) {
+fn too_many(cx: &Cx<'_>, what: &str, count: usize, most: usize, place: Option<&Position>) {
     if count > most {
         let place = place.cloned().unwrap_or_default();
         cx.problem(&place, format!("there are {count} {what}"), Some(format!("at most {most} are allowed")));

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use toml::de::DeTable;
 
 use crate::limits::MAX_FILE_BYTES;
-use crate::problem::Place;
+use crate::problem::Position;
 use crate::read::Cx;
 
 /// Parses one file. If it is not TOML, only that is reported, since its meaning is unclear.
 pub(super) fn parse<'t>(cx: &Cx<'_>, file: usize, text: &'t str) -> Option<DeTable<'t>> {
-    let start = Place { file, span: 0..0 };
+    let start = Position { file, span: 0..0 };
     if text.len() > MAX_FILE_BYTES {
         let advice = format!("a configuration can have at most {} MiB", MAX_FILE_BYTES >> 20);
         cx.problem(&start, "the file is too large", Some(advice));
@@ -69,6 +69,6 @@ fn syntax_problems(cx: &Cx<'_>, file: usize, text: &str, errors: &[toml::de::Err
             (true, false) => ("this key is set twice".to_owned(), Some("keep one of them".to_owned())),
             _ => (format!("this is not TOML: {}", error.message()), None),
         };
-        cx.problem(&Place { file, span }, message, advice);
+        cx.problem(&Position { file, span }, message, advice);
     }
 }

@@ -2,7 +2,7 @@
 
 use toml::de::{DeTable, DeValue};
 
-use super::{Finding, Place, Problems, locate};
+use super::{Finding, Position, Problems, locate};
 
 impl Problems {
     /// Problems with the values of these keys, such as `access_log.path`, each with its message. `files` are the
@@ -14,7 +14,7 @@ impl Problems {
 }
 
 /// Where the value is. It may also stand alone instead of its table: `access_log = "a.log"`.
-fn place(files: &[(&str, &str)], key: &str) -> Place {
+fn place(files: &[(&str, &str)], key: &str) -> Position {
     let in_file = |(file, (_, text)): (usize, &(&str, &str))| {
         let main = DeTable::parse(text).ok()?;
         let mut parts = key.split('.');
@@ -23,7 +23,7 @@ fn place(files: &[(&str, &str)], key: &str) -> Place {
             let DeValue::Table(table) = value.get_ref() else { break };
             value = table.get(part)?;
         }
-        Some(Place { file, span: value.span() })
+        Some(Position { file, span: value.span() })
     };
     files.iter().enumerate().find_map(in_file).unwrap_or_default()
 }

@@ -9,24 +9,24 @@ use crate::hidden::shown;
 /// A problem or hint whose line and column are not known yet.
 #[derive(Debug, Clone)]
 pub(crate) struct Finding {
-    pub(crate) place: Place,
+    pub(crate) place: Position,
     pub(crate) message: String,
     pub(crate) advice: Option<String>,
     /// Its line contains a secret and must not be shown.
     pub(crate) is_secret: bool,
     /// See [`Problem::other`].
-    pub(crate) other: Option<Place>,
+    pub(crate) other: Option<Position>,
 }
 
 /// A position in one of the files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     pub(crate) file: usize,
     pub(crate) span: Range<usize>,
 }
 
 impl Finding {
-    pub(crate) fn new(place: &Place, message: impl Into<String>) -> Self {
+    pub(crate) fn new(place: &Position, message: impl Into<String>) -> Self {
         Self { place: place.clone(), message: message.into(), advice: None, is_secret: false, other: None }
     }
 
@@ -35,13 +35,13 @@ impl Finding {
         self
     }
 
-    pub(crate) fn beside(mut self, other: &Place) -> Self {
+    pub(crate) fn beside(mut self, other: &Position) -> Self {
         self.other = Some(other.clone());
         self
     }
 }
 
-/// Finds each finding's line and column. `files` are names and texts, indexed by [`Place::file`].
+/// Finds each finding's line and column. `files` are names and texts, indexed by [`Position::file`].
 pub(crate) fn locate(mut findings: Vec<Finding>, files: &[(&str, &str)]) -> Vec<Problem> {
     findings.sort_by_key(|f| (f.place.file, f.place.span.start, f.place.span.end));
     let mut starts: Option<(usize, Vec<usize>)> = None;
@@ -83,7 +83,7 @@ pub(crate) fn locate(mut findings: Vec<Finding>, files: &[(&str, &str)]) -> Vec<
 }
 
 /// `FILE:LINE` of a place.
-fn line_of(place: &Place, files: &[(&str, &str)]) -> String {
+fn line_of(place: &Position, files: &[(&str, &str)]) -> String {
     let (name, text) = files.get(place.file).copied().unwrap_or_default();
     let before = &text[..text.floor_char_boundary(place.span.start)];
     format!("{}:{}", shown(name), before.matches('\n').count() + 1)
@@ -112,7 +112,7 @@ mod tests {
     use crate::Problems;
 
     fn finding(span: Range<usize>) -> Finding {
-        Finding::new(&Place { file: 0, span }, "is wrong")
+        Finding::new(&Position { file: 0, span }, "is wrong")
     }
 
     fn one(text: &str, span: Range<usize>) -> Problem {

@@ -7,7 +7,7 @@ use evenkeel_pki::Authorities;
 
 use crate::hidden::shown;
 use crate::limits::{MAX_HINTS, MAX_PROBLEMS};
-use crate::problem::{Finding, Place};
+use crate::problem::{Finding, Position};
 use crate::source::Source;
 
 pub(crate) struct Cx<'s> {
@@ -43,7 +43,7 @@ impl<'s> Cx<'s> {
         self.authorities.get_or_init(read).clone()
     }
 
-    pub(crate) fn problem(&self, place: &Place, message: impl Into<String>, advice: Option<String>) {
+    pub(crate) fn problem(&self, place: &Position, message: impl Into<String>, advice: Option<String>) {
         self.add(Finding { advice, ..Finding::new(place, message) });
     }
 
@@ -52,7 +52,7 @@ impl<'s> Cx<'s> {
     }
 
     /// Reports something harmless that is probably unintended.
-    pub(crate) fn hint(&self, place: &Place, message: impl Into<String>, advice: impl Into<String>) {
+    pub(crate) fn hint(&self, place: &Position, message: impl Into<String>, advice: impl Into<String>) {
         self.hints.add(Finding::new(place, message).advise(advice));
     }
 

@@ -11,7 +11,7 @@ use toml::de::DeValue;
 use super::Cx;
 use crate::complaint::{Complaint, refuse_hidden};
 use crate::keys::{Kind, LISTENER, RETRY, Table, Tls, Word, quoted};
-use crate::problem::{Finding, Place};
+use crate::problem::{Finding, Position};
 use crate::suggest::nearest;
 use crate::units;
 
@@ -19,7 +19,7 @@ use crate::units;
 #[derive(Clone)]
 pub(crate) struct Item<'a> {
     pub(crate) cx: &'a Cx<'a>,
-    pub(crate) place: Place,
+    pub(crate) place: Position,
     /// The name of its key, or of the list that it is in.
     pub(super) name: &'a str,
     pub(super) kind: &'static Kind,
@@ -242,7 +242,7 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn child(&self, value: &'a Spanned<DeValue<'a>>) -> Self {
-        let place = Place { file: self.place.file, span: value.span() };
+        let place = Position { file: self.place.file, span: value.span() };
         let kind = if let Kind::List { of, .. } = self.kind { *of } else { self.kind };
         Self { place, kind, is_entry: true, value: value.get_ref(), ..*self }
     }

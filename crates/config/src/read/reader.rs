@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::{Cx, Item};
 use crate::keys::{Definition, Key, Kind, Table};
-use crate::problem::Place;
+use crate::problem::Position;
 
 /// The values of one table, with the section's defaults for missing keys.
 pub(crate) struct Reader<'a, T> {
@@ -15,7 +15,7 @@ pub(crate) struct Reader<'a, T> {
     /// `None`: the table is missing, so every key has its default.
     pub(super) table: Option<&'a DeTable<'a>>,
     /// Where to report a missing key.
-    pub(crate) place: Place,
+    pub(crate) place: Position,
     /// As in `[pool.app.health]`, without the brackets.
     pub(super) title: String,
     section: PhantomData<T>,
@@ -25,13 +25,13 @@ pub(crate) struct Reader<'a, T> {
 pub(crate) struct NamedTable<'a, T> {
     pub(crate) name: &'a str,
     /// The position of its name.
-    pub(crate) place: Place,
+    pub(crate) place: Position,
     pub(crate) reader: Reader<'a, T>,
 }
 
 impl<'a, T: Table> Reader<'a, T> {
     /// Opens a table, and reports keys that its section does not have.
-    pub(crate) fn open(cx: &'a Cx<'a>, table: &'a DeTable<'a>, place: Place, title: String) -> Self {
+    pub(crate) fn open(cx: &'a Cx<'a>, table: &'a DeTable<'a>, place: Position, title: String) -> Self {
         let reader = Self::unchecked(cx, table, place, title);
         let mut keys: Vec<_> = table.keys().collect();
         keys.sort_by_key(|key| key.span().start);
@@ -48,14 +48,14 @@ impl<'a, T: Table> Reader<'a, T> {
     }
 
     /// Opens a table whose unknown keys are reported elsewhere.
-    pub(crate) fn unchecked(cx: &'a Cx<'a>, table: &'a DeTable<'a>, place: Place, title: String) -> Self {
+    pub(crate) fn unchecked(cx: &'a Cx<'a>, table: &'a DeTable<'a>, place: Position, title: String) -> Self {
         Self { cx, table: Some(table), place, title, section: PhantomData }
     }
 
     /// A table that is missing.
     pub(crate) fn absent(cx: &'a Cx<'a>) -> Self {
         let title = T::SECTION.path.to_owned();
-        Self { cx, table: None, place: Place::default(), title, section: PhantomData }
+        Self { cx, table: None, place: Position::default(), title, section: PhantomData }
     }
 
     /// ` in [pool.app]`, or ` at the top of the file`.
@@ -63,8 +63,8 @@ impl<'a, T: Table> Reader<'a, T> {
         if self.title.is_empty() { " at the top of the file".into() } else { format!(" in [{}]", self.title) }
     }
 
-    pub(super) fn at(&self, span: Range<usize>) -> Place {
-        Place { file: self.place.file, span }
+    pub(super) fn at(&self, span: Range<usize>) -> Position {
+        Position { file: self.place.file, span }
     }
 
     /// The name of an inner table, for messages.
@@ -86,7 +86,7 @@ impl<'a, T: Table> Reader<'a, T> {
     }
 
     /// The position of a key, or of the table if the key is missing.
-    pub(crate) fn key_place<V>(&self, key: Key<T, V>) -> Place {
+    pub(crate) fn key_place<V>(&self, key: Key<T, V>) -> Position {
         let found = self.table.and_then(|table| table.get_key_value(key.name()));
         found.map_or_else(|| self.place.clone(), |(name, _)| self.at(name.span()))
     }

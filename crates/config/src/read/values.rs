@@ -10,7 +10,7 @@ use super::reader::title_within;
 use super::{Item, NamedTable, Reader};
 use crate::keys::{Key, List, Many, Map, Named, One, Preset, Switch, Table, Text, Whole, Word};
 use crate::limits::MAX_ENTRIES;
-use crate::problem::Place;
+use crate::problem::Position;
 
 impl<'a, T: Table> Reader<'a, T> {
     pub(crate) fn flag(&self, key: Key<T, bool>) -> bool {
@@ -163,10 +163,10 @@ impl<'a, T: Table> Reader<'a, T> {
         all
     }
 
-    fn name_place<U>(&self, key: Key<T, Named<U>>, name: &str) -> Place {
+    fn name_place<U>(&self, key: Key<T, Named<U>>, name: &str) -> Position {
         let table = self.table.and_then(|table| table.get(key.name()));
         let found =
             table.and_then(|value| value.get_ref().as_table()).and_then(|all| all.get_key_value(name));
-        found.map_or_else(Place::default, |(name, _)| self.at(name.span()))
+        found.map_or_else(Position::default, |(name, _)| self.at(name.span()))
     }
 }

@@ -9,8 +9,8 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::sleep;
 
 use super::guard::{Guard, Weighed};
+use super::provider::Provider;
 use super::site::Names;
-use super::source::Source;
 use super::store::Store;
 use super::{Places, guard};
 use crate::lookups::Lookups;
@@ -37,7 +37,7 @@ impl Follower {
     /// Follows the feed until aborted. Drops `first` after the first answer or failure.
     pub(super) async fn run(mut self, mut first: Option<mpsc::Sender<()>>) {
         let names = Names::new(Arc::clone(&self.registry), Arc::clone(&self.lookups));
-        let source = Source::new(&self.discover, &self.pool, &self.places.folder, names);
+        let source = Provider::new(&self.discover, &self.pool, &self.places.folder, names);
         let Some(mut source) = source else { return };
         let mut store = Store::new(&self.pool, &self.discover.feed);
         let mut listed = self.known();

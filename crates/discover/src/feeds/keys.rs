@@ -20,7 +20,7 @@ use crate::system::{Watched, said};
 /// How often to look whether a file has changed.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Where the keys of one set are.
-enum Source {
+enum KeyLocation {
     File(Watched),
     Url(Box<Site>),
 }
@@ -37,9 +37,9 @@ pub(super) async fn follow(
     let mut source = match &set.source.place {
         KeyPlace::Secret(_) => return,
         KeyPlace::PublicKey(name) | KeyPlace::Set(name) => {
-            Source::File(Watched::new(folder.as_ref().join(name)))
+            KeyLocation::File(Watched::new(folder.as_ref().join(name)))
         }
-        KeyPlace::Url(endpoint) => Source::Url(Box::new(Site::of(endpoint, names))),
+        KeyPlace::Url(endpoint) => KeyLocation::Url(Box::new(Site::of(endpoint, names))),
     };
     let (mut failures, mut futile) = (0, 0);
     loop {
@@ -59,8 +59,8 @@ pub(super) async fn follow(
         }
         drop(first.take());
         match (&source, failures) {
-            (Source::File(_), _) => sleep(LOOK_EVERY).await,
-            (Source::Url(_), 0) => {
+            (KeyLocation::File(_), _) => sleep(LOOK_EVERY).await,
+            (KeyLocation::Url(_), 0) => {
                 // Anybody can invent the name of a key: the less that has brought, the longer is the pause.
                 let pause = retry_pause(futile, random.next_u64());
                 let wanted = async {
@@ -72,12 +72,12 @@ pub(super) async fn follow(
                     () = wanted => {}
                 }
             }
-            (Source::Url(_), _) => sleep(retry_pause(failures - 1, random.next_u64())).await,
+            (KeyLocation::Url(_), _) => sleep(retry_pause(failures - 1, random.next_u64())).await,
         }
     }
 }
 
-impl Source {
+impl KeyLocation {
     /// The keys that are there now; `None`: they have not changed.
     async fn next(&mut self, set: &KeySet) -> Result<Option<Keys>, String> {
         let text = match self {

@@ -25,7 +25,7 @@ use super::window::Window;
 use super::{heads, offer};
 use crate::connection::{self, Connection};
 use crate::shared::Shared;
-use crate::slot::{Guest, Slot, Slots};
+use crate::slot::{Guest, RequestSlot, Slots};
 
 /// How many requests are polled in a row before other connections get their turn.
 const POLLED_AT_ONCE: u32 = 32;
@@ -82,7 +82,7 @@ impl<F> Two<F> {
     }
 }
 
-impl<F: Future<Output = ()> + Unpin> Slot for Two<F> {
+impl<F: Future<Output = ()> + Unpin> RequestSlot for Two<F> {
     fn begin(&mut self, guest: Box<Guest>) {
         let Guest { connection, slots } = *guest;
         self.work = Some(Work::new(connection.into_parts(), slots, self.child));

@@ -15,7 +15,7 @@ use super::http::Http;
 use super::site::{Answer, Names, Site};
 
 /// A feed, and what it was last asked.
-pub(super) enum Source {
+pub(super) enum Provider {
     Addresses(Addresses),
     Services(Services),
     File(File),
@@ -25,7 +25,7 @@ pub(super) enum Source {
     Program(Program),
 }
 
-impl Source {
+impl Provider {
     /// The feed of a pool; `None` for agents, who come by themselves. Relative names of files start in `folder`.
     pub(super) fn new(discover: &Discover, pool: &PoolName, folder: &Path, names: Names) -> Option<Self> {
         let interval = discover.interval;
