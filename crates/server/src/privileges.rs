@@ -70,6 +70,7 @@ pub(crate) fn pass_on(config: &Config, command: &mut Command) -> io::Result<()> 
 /// The capabilities that a configuration needs.
 fn needed(config: &Config) -> Vec<Capability> {
     let own = config.admin.iter().map(|admin| &admin.bind).chain(config.sync.iter().map(|sync| &sync.bind));
+    let own = own.chain(config.cluster.iter().map(|cluster| &cluster.bind));
     let mut ports =
         config.listeners.iter().flat_map(|listener| &listener.bind).chain(own).map(|bind| match bind {
             BindAddr::Ip(address) => address.port(),

@@ -212,7 +212,7 @@ impl Teller {
                 self.say(level, &message, fields);
             }
             EventKind::Certificate { file, fault } => {
-                self.tell_of_certificate(file, fault.as_deref(), event.reason)
+                self.tell_of_certificate(file, fault.as_deref(), event.reason);
             }
             EventKind::Discovery { pool, fault } => {
                 let what = fault.as_deref().unwrap_or("works again");

@@ -11,6 +11,7 @@
 
 mod batch;
 mod link;
+mod node;
 mod receive;
 mod send;
 mod tables;
@@ -23,16 +24,8 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use node::Node;
 pub use tables::Tables;
-
-/// What all connections of this machine share.
-struct Node {
-    registry: Arc<Registry>,
-    config: Arc<TableSync>,
-    /// By this, it recognises itself among the peers.
-    identity: [u8; 8],
-    troubles: mpsc::Sender<String>,
-}
 
 /// Tells the peers and listens to them, until dropped. `troubles` gets a line when a peer is lost or back.
 pub async fn run(

@@ -11,8 +11,8 @@ use evenkeel_state::uptime;
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::Node;
 use crate::link::{ALL, Link, NEWS, Side};
+use crate::node::Node;
 use crate::tables::Tables;
 
 /// The most connections of peers, each of which has two processes during an upgrade; and as many of those who have yet to

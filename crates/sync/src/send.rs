@@ -9,8 +9,8 @@ use evenkeel_state::uptime;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use crate::Node;
 use crate::link::{ALL, Link, Side, in_time};
+use crate::node::Node;
 use crate::tables::Tables;
 
 /// The pause between two rounds, and between two attempts to connect. It is shorter than a machine that has just started

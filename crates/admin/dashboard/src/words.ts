@@ -29,7 +29,7 @@ export function tone(state: State | undefined): Tone {
 /** Ends that nobody needs to look into. */
 const ORDINARY = new Set([
   "finished", "client-closed", "client-reset", "target-closed", "idle-timeout", "draining", "closed-by-admin",
-  "flow-replaced", "route-response",
+  "flow-replaced", "route-response", "handed-over",
 ]);
 
 export interface Refusals {
