@@ -65,6 +65,7 @@ pub(crate) fn withstand(
     if time().is_some() {
         let room = memory / 10 + 5 * MIB;
         wait_until(name, Duration::from_secs(30), || proxy.rss_bytes() < memory + room);
+        println!("{name}: {} KiB before, {} KiB afterwards", memory >> 10, proxy.rss_bytes() >> 10);
         assert!(waited < 2 * before.max(Duration::from_millis(5)), "{name}: others waited for {waited:?}");
     }
 }

@@ -40,7 +40,7 @@ fn status(reason: Reason) -> StatusCode {
         R::Finished | R::ClientClosed | R::ClientReset | R::TargetClosed | R::TargetReset | R::IdleTimeout |
         R::ClosedByAdmin | R::FlowReplaced | R::BadSource | R::BadQuery | R::ZoneUnknown | R::NameUnknown | R::DatagramTooLarge | R::UnexpectedAnswer | R::BadRequestLine | R::TlsNotExpected | R::PlainHttpOnTls | R::TlsFailed |
         R::TlsTimeout | R::BadMethod | R::BadTarget | R::BadVersion | R::BadHeaderName | R::BadHeaderValue |
-        R::SpaceBeforeColon | R::FoldedHeader | R::BareLineFeed | R::BareCarriageReturn | R::Http1Required | R::StreamRefused |
+        R::SpaceBeforeColon | R::FoldedHeader | R::BareLineFeed | R::BareCarriageReturn | R::DowngradeRequired | R::StreamRefused |
         R::ConflictingFraming | R::BadContentLength | R::BadTransferEncoding | R::UnsupportedCoding |
         R::BadChunk | R::BadTrailer | R::MissingHost | R::BadHost | R::BadExpect | R::HeadTooLarge |
         R::TooManyHeaders | R::TargetTooLong | R::HeaderTimeout | R::MethodRefused | R::AddressDenied |

@@ -43,7 +43,7 @@ reasons! {
 
     // Errors of clients (HTTP 4xx).
     BadRequestLine "bad-request-line" "The request line is not METHOD SP TARGET SP HTTP/1.x.";
-    Http1Required "http1-required" "NTLM authenticates a connection, so it needs HTTP/1.1 from the client and to the target.";
+    DowngradeRequired "downgrade-required" "NTLM authenticates a connection, so it needs HTTP/1.1 from the client and to the target.";
     StreamRefused "stream-refused" "An HTTP/2 stream never became a request: its head was malformed or far too large, or it came beyond a limit or after a GOAWAY.";
     TlsNotExpected "tls-not-expected" "The client uses TLS on a port for plain HTTP.";
     PlainHttpOnTls "plain-http-on-tls" "The client uses plain HTTP on a port for TLS.";

@@ -44,7 +44,7 @@ statuses! {
          AuthFailed FilterFailed
          NotResolved LocalPortsExhausted Overloaded Starting Draining TargetBusy TunnelRetired TunnelFull;
     504: RequestTimeout DeadlineExceeded ConnectTimeout WriteTimeout;
-    505: BadVersion Http1Required;
+    505: BadVersion DowngradeRequired;
     508: Loop;
     // Clients never see the rest: ends of connections, a target's standing, and errors of the control side.
         500: Internal Finished ClientClosed ClientReset TargetClosed IdleTimeout ClosedByAdmin HandedOver RouteResponse ProbeSucceeded Served ProbeRefused ProbeTimeout ProbeStatus ProbeBody ProbeNotServing ProbeUnknownService ProbeUnimplemented ProbeNotReady ProbeWrongRole ProbeLogin ProbeCommand Delisted KeysRenewed KeysFailed DiscoveryFailed DiscoveryHeld DiscoveryRecovered CollectorFailed CollectorRecovered ProbeFailed ConnectErrors BrokenAnswers ErrorShare EjectionOver Recovered PeerSilent PeerPreferred Unfit GivenUp PolicyChanged Added Removed Enabled Disabled Drained WeightChanged Resolved NameGone NameUnanswered BadConfig BindFailed UpgradeFailed SaveFailed NotConfirmed NeedsRestart TlsFailed SlowAnswers Trial TrialsServed TrialsFailed FlowReplaced BadSource BadQuery ZoneUnknown NameUnknown DatagramTooLarge UnexpectedAnswer

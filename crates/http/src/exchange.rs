@@ -142,7 +142,7 @@ impl Exchange<'_> {
         if self.ask.binding == Some(Binding::Handshake)
             && (self.client.number > 0 || pool.config.protocol == PoolProtocol::Http2)
         {
-            return self.refuse(Reason::Http1Required).await;
+            return self.refuse(Reason::DowngradeRequired).await;
         }
         let mut search = Search::new(worker.hold(pool), self.admitted.live.client);
         if let Some(bond) = self.ask.bond {

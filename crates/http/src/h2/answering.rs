@@ -4,7 +4,7 @@ use std::io;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use evenkeel_base::Reason::Http1Required;
+use evenkeel_base::Reason::DowngradeRequired;
 use evenkeel_wire::{Framing, Method};
 use h2::server::SendResponse;
 use h2::{Reason, SendStream, StreamId};
@@ -85,7 +85,7 @@ impl Answering {
             && response
                 .headers()
                 .get("x-evenkeel-reason")
-                .is_some_and(|reason| reason == Http1Required.as_str())
+                .is_some_and(|reason| reason == DowngradeRequired.as_str())
         {
             // With this code instead of the answer, clients repeat the request over HTTP/1.1 (RFC 9113 §7).
             self.respond.send_reset(Reason::HTTP_1_1_REQUIRED);
