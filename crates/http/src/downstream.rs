@@ -198,7 +198,7 @@ pub(crate) async fn linger(stream: &Stream, buffer: &mut Buffer, deadline: &mut 
                 _ => return Poll::Ready(()),
             }
         }
-        cx.waker().wake_by_ref();
+        rt::wake_next_turn(cx.waker());
         Poll::Pending
     };
     deadline.guard(drop_all).await.is_some()

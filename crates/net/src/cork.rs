@@ -14,10 +14,13 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::buffer::Buffer;
+use crate::rt;
 use crate::stream::Stream;
 
 /// How much is read between two calls of [`Cork::poll_send`], so that other connections get their turn.
 const READ_AT_ONCE: usize = 128 * 1024;
+/// What each frame counts towards that, besides its bytes: the work for a small one is about that of copying so much.
+const FRAME_COST: usize = 2048;
 
 /// Inspects incoming bytes before the codec sees them, and may withhold them.
 pub trait Inspect {
@@ -27,6 +30,11 @@ pub trait Inspect {
 
     /// After [`Self::sees`] has returned `false`: how many of its bytes the codec still gets.
     fn fine(&self) -> usize {
+        0
+    }
+
+    /// How many frames it has seen. May wrap around.
+    fn frames(&self) -> u32 {
         0
     }
 
@@ -50,6 +58,8 @@ struct Corked<W> {
     is_unflushed: Cell<bool>,
     /// How much may still be read before the next `poll_send`.
     left: Cell<usize>,
+    /// How much of that each byte in `incoming` takes.
+    cost: Cell<usize>,
 }
 
 impl<W> Clone for Cork<W> {
@@ -68,7 +78,7 @@ impl<W: Inspect> Cork<W> {
     /// `incoming` holds what was received already; `outgoing` is empty.
     pub fn new(stream: Stream, incoming: Buffer, outgoing: Buffer, watch: W) -> Self {
         let mut incoming = incoming;
-        let may_pass = inspect(&watch, &mut incoming);
+        let (may_pass, cost) = inspect(&watch, &mut incoming);
         Self(Rc::new(Corked {
             stream,
             watch,
@@ -78,6 +88,7 @@ impl<W: Inspect> Cork<W> {
             is_shut: Cell::new(!may_pass),
             is_unflushed: Cell::new(false),
             left: Cell::new(READ_AT_ONCE),
+            cost: Cell::new(cost),
         }))
     }
 
@@ -97,7 +108,7 @@ impl<W: Inspect> Cork<W> {
         let corked = &*self.0;
         if corked.left.replace(READ_AT_ONCE) == 0 {
             // The codec stopped because of the limit; nothing else wakes it.
-            cx.waker().wake_by_ref();
+            rt::wake_next_turn(cx.waker());
         }
         ready!(corked.poll_empty(cx))?;
         if corked.is_full.take() {
@@ -126,13 +137,15 @@ impl<W> Corked<W> {
     }
 }
 
-/// Lets `watch` inspect new bytes, and removes those that the codec must not get. Returns whether it gets all of them.
-fn inspect(watch: &impl Inspect, incoming: &mut Buffer) -> bool {
-    let may_pass = watch.sees(incoming.filled());
-    if !may_pass {
+/// Lets `watch` inspect new bytes, and removes those that the codec must not get. Returns whether it gets all of them,
+/// and the cost of each.
+fn inspect(watch: &impl Inspect, incoming: &mut Buffer) -> (bool, usize) {
+    let before = watch.frames();
+    if !watch.sees(incoming.filled()) {
         incoming.truncate(watch.fine());
+        return (false, 1);
     }
-    may_pass
+    (true, 1 + watch.frames().wrapping_sub(before) as usize * FRAME_COST / incoming.len().max(1))
 }
 
 impl<W: Inspect> AsyncRead for Cork<W> {
@@ -144,13 +157,18 @@ impl<W: Inspect> AsyncRead for Cork<W> {
             if read == 0 {
                 return Poll::Ready(Ok(()));
             }
-            corked.left.set(corked.left.get().saturating_sub(read));
-            corked.is_shut.set(!inspect(&corked.watch, &mut incoming));
+            let (may_pass, cost) = inspect(&corked.watch, &mut incoming);
+            corked.is_shut.set(!may_pass);
+            corked.cost.set(cost);
         }
-        if incoming.is_empty() {
+        // After a fault there is no next turn.
+        let (left, cost) =
+            (if corked.is_shut.get() { READ_AT_ONCE } else { corked.left.get() }, corked.cost.get());
+        if incoming.is_empty() || left == 0 {
             return Poll::Pending;
         }
-        let most = incoming.len().min(into.remaining());
+        let most = incoming.len().min(into.remaining()).min(left.div_ceil(cost));
+        corked.left.set(left.saturating_sub(most * cost));
         into.put_slice(&incoming.filled()[..most]);
         incoming.consume(most);
         Poll::Ready(Ok(()))
@@ -316,6 +334,33 @@ mod tests {
         assert!(!woken.0.load(SeqCst));
         assert!(cork.poll_send(cx).is_ready() && woken.0.load(SeqCst), "it gets another turn");
         assert!(read_all(&mut cork, cx) >= READ_AT_ONCE);
+    }
+
+    #[test]
+    fn many_small_frames_take_many_turns() {
+        struct Tiny(Cell<u32>);
+        impl Inspect for Tiny {
+            fn sees(&self, bytes: &[u8]) -> bool {
+                self.0.set(self.0.get() + bytes.len() as u32 / 10);
+                true
+            }
+            fn frames(&self) -> u32 {
+                self.0.get()
+            }
+        }
+        let (buffers, cx) = (Buffers::default(), &mut Context::from_waker(std::task::Waker::noop()));
+        let mut incoming = buffers.buffer();
+        incoming.space()[..10_000].fill(0);
+        incoming.advance(10_000);
+        let stream = Stream::carried(Box::new(Rc::new(Narrow::default())));
+        let mut cork = Cork::new(stream, incoming, buffers.buffer(), Tiny(Cell::new(0)));
+        let mut space = vec![0; 10_000];
+        let mut into = ReadBuf::new(&mut space);
+        for turn in 1..=3 {
+            while into.remaining() > 0 && Pin::new(&mut cork).poll_read(cx, &mut into).is_ready() {}
+            assert_eq!(into.filled().len() / 10, turn * 64);
+            assert!(cork.poll_send(cx).is_ready());
+        }
     }
 
     #[test]

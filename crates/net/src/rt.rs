@@ -3,7 +3,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 pub use tokio::time::Instant;
@@ -70,6 +70,11 @@ pub fn sleep(duration: Duration) -> impl Future<Output = ()> {
 /// Lets all other tasks run that can run now, including those for which data has arrived.
 pub async fn turn() {
     tokio::task::yield_now().await;
+}
+
+/// Like [`turn`], for code that polls. A task that simply wakes itself runs dozens of times before sockets are looked at.
+pub fn wake_next_turn(waker: &Waker) {
+    let _ = std::pin::pin!(turn()).poll(&mut Context::from_waker(waker));
 }
 
 /// The future's output, or `None` after this time.

@@ -94,6 +94,7 @@ pub struct FrameMeter {
     /// The client has acknowledged our SETTINGS.
     is_settled: bool,
     continuations: u8,
+    frames: u32,
     /// The remaining allowance of each kind.
     left: [u32; RULES.len()],
     /// When the allowances were last replenished.
@@ -112,6 +113,7 @@ impl Default for FrameMeter {
             skip: PREFACE.len(),
             is_settled: false,
             continuations: 0,
+            frames: 0,
             left: RULES.map(|rule| rule.at_once),
             filled: Duration::ZERO,
         }
@@ -122,6 +124,11 @@ impl Default for FrameMeter {
 type Judged = Result<(), (Reason, ErrorCode)>;
 
 impl FrameMeter {
+    /// How many frames have begun. Wraps around.
+    pub fn frames(&self) -> u32 {
+        self.frames
+    }
+
     /// Examines the next bytes received, including the preface.
     ///
     /// # Errors
@@ -155,6 +162,7 @@ impl FrameMeter {
             return (taken, Ok(()));
         }
         self.came = 0;
+        self.frames = self.frames.wrapping_add(1);
         let head = FrameHead::of(self.header);
         self.skip = head.length;
         self.wanted = FrameOrder::wants(&head);

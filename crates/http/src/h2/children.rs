@@ -83,11 +83,11 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
         }
     }
 
-    /// The task stops. If a bell was rung in the meantime, the task is woken at once.
+    /// The task stops. If a bell was rung in the meantime, it goes on once others have had their turn.
     pub(super) fn rest(&self) {
         self.bells.is_awake.store(false, SeqCst);
         if self.bells.rung.iter().any(|rung| rung.load(SeqCst) != 0) {
-            self.bells.task.wake_by_ref();
+            evenkeel_net::rt::wake_next_turn(&self.bells.task);
         }
     }
 

@@ -97,6 +97,10 @@ impl Inspect for FloodGuard {
         seen.map_err(|fault| self.blame(fault)).is_ok()
     }
 
+    fn frames(&self) -> u32 {
+        self.meter.borrow().frames()
+    }
+
     fn fine(&self) -> usize {
         self.fault.get().map_or(0, |fault| fault.at)
     }
