@@ -3,13 +3,15 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_config::{ClientBy, RateLimit};
 use evenkeel_limit::{ClientKey, Keys, Pace, Quota, Table};
 
+use crate::atomic::AtomicU32;
 use crate::cells::Padded;
+use crate::pool::take_below;
 
 /// A rate limit with the budgets of its clients.
 #[derive(Debug, Clone)]
@@ -96,9 +98,7 @@ pub struct Place(Arc<Places>);
 impl Places {
     /// Takes one of `most` places, if there is one.
     pub fn take(self: &Arc<Self>, most: u32) -> Option<Place> {
-        let place = Place(Arc::clone(self));
-        // If there is none, `place` gives back at once what it should not have.
-        (self.taken.fetch_add(1, Relaxed) < most).then_some(place)
+        take_below(&self.taken, most).then(|| Place(Arc::clone(self)))
     }
 
     /// How many requests are in progress.

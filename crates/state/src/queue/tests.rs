@@ -34,7 +34,7 @@ const UNLUCKY_MOMENTS: usize = 3;
 
 fn config(pool: &str) -> Config {
     let text = format!(
-        "[listener.web]\nbind = \"127.0.0.1:0\"\nprotocol = \"tcp\"\npool = \"app\"\n[pool.app]\nalgorithm = \"first\"\n{pool}\n"
+        "[listener.web]\nbind = \"127.0.0.1:0\"\nprotocol = \"http\"\npool = \"app\"\n[pool.app]\nalgorithm = \"first\"\n{pool}\n"
     );
     load(&text, "test", &NoSource).unwrap_or_else(|problems| panic!("{}", problems.render(false)))
 }
@@ -234,5 +234,35 @@ fn a_full_queue_refuses_and_keeps_those_who_are_in_it() {
             }
         });
         assert!(served.load(SeqCst) >= 1);
+    });
+}
+
+#[test]
+fn a_refused_request_never_occupies_a_place_of_its_route() {
+    in_any_order("targets = [\"127.0.0.1:1\"]", |_| {
+        let places = Arc::new(crate::guard::Places::default());
+        let first = places.take(1).unwrap();
+        let taken = scope(|scope| {
+            let other = scope.spawn(|| places.take(1));
+            drop(first);
+            [places.take(1), other.join().unwrap()]
+        });
+        assert_eq!((taken.iter().flatten().count(), places.taken()), (1, 1));
+    });
+}
+
+#[test]
+fn an_adaptive_limit_that_rises_wakes_who_waits() {
+    in_any_order("targets = [\"127.0.0.1:1\"]\nlimits = { adaptive = true, pending = 2 }", |registry| {
+        let live = Arc::clone(&pool_of(registry).live);
+        live.adapt(1);
+        let _held = take(registry, 0, &Tried::default()).unwrap();
+        assert!(matches!(pool_of(registry).lease(&caller(0), &Tried::default()), Ok(Grant::Wait(_))));
+        scope(|scope| {
+            for worker in 1..=2 {
+                scope.spawn(move || drop(take(registry, worker, &Tried::default()).unwrap()));
+            }
+            live.adapt(2);
+        });
     });
 }
