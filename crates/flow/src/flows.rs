@@ -28,7 +28,7 @@ use evenkeel_base::Reason;
 
 use crate::index::Index;
 use crate::order::Order;
-use crate::outlets::{Outlet, Outlets, Peer, REST_NS, SHARED};
+use crate::outlets::{OutletId, Outlets, Peer, REST_NS, SHARED};
 use records::{Record, Records};
 
 pub use key::FlowKey;
@@ -342,17 +342,17 @@ impl<T> Flows<T> {
         to: Peer,
         now_ns: u64,
         mut whose: Option<u32>,
-    ) -> (Outlet, Option<Ended<T>>, Option<u32>) {
+    ) -> (OutletId, Option<Ended<T>>, Option<u32>) {
         let lane = self.outlets.lane(to);
         if self.terms.answers == Some(0) {
             return (self.outlets.share(lane), None, whose);
         }
         let most = self.terms.sockets.max(1);
         if let Some(socket) = self.outlets.free(lane, now_ns, most) {
-            return (Outlet { lane, socket }, None, whose);
+            return (OutletId { lane, socket }, None, whose);
         }
         if let Some(socket) = self.outlets.next_best(lane, most) {
-            return (Outlet { lane, socket }, None, whose);
+            return (OutletId { lane, socket }, None, whose);
         }
         let spare = |flow: &u32| (self.records.at(*flow).is_proven, self.records.at(*flow).seen_ns);
         let replaced = self.outlets.sample(lane).min_by_key(spare).map(|flow| {
@@ -365,7 +365,7 @@ impl<T> Flows<T> {
         // Its socket is free now.
         let socket = self.outlets.next_best(lane, most).or_else(|| self.outlets.free(lane, now_ns, u32::MAX));
         let outlet = match socket {
-            Some(socket) => Outlet { lane, socket },
+            Some(socket) => OutletId { lane, socket },
             None => self.outlets.share(lane),
         };
         (outlet, replaced, whose)

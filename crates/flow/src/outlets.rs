@@ -59,7 +59,7 @@ struct Lane {
 
 /// A flow's socket and target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Outlet {
+pub(crate) struct OutletId {
     pub(crate) lane: u32,
     pub(crate) socket: u32,
 }
@@ -224,7 +224,7 @@ impl Outlets {
     }
 
     /// This flow uses the outlet now. For the shared socket, it is the one that is told of a refusal.
-    pub(crate) fn set(&mut self, outlet: Outlet, flow: u32) {
+    pub(crate) fn set(&mut self, outlet: OutletId, flow: u32) {
         let lane = &mut self.lanes[outlet.lane as usize];
         lane.flows[outlet.socket as usize] = flow;
         if outlet.socket == SHARED {
@@ -235,13 +235,13 @@ impl Outlets {
     }
 
     /// One more flow uses the shared socket.
-    pub(crate) fn share(&mut self, lane: u32) -> Outlet {
+    pub(crate) fn share(&mut self, lane: u32) -> OutletId {
         self.lanes[lane as usize].sharing += 1;
-        Outlet { lane, socket: SHARED }
+        OutletId { lane, socket: SHARED }
     }
 
     /// The flow with number `from` has this one now.
-    pub(crate) fn renumber(&mut self, outlet: Outlet, from: u32, to: u32) {
+    pub(crate) fn renumber(&mut self, outlet: OutletId, from: u32, to: u32) {
         let flow = &mut self.lanes[outlet.lane as usize].flows[outlet.socket as usize];
         if *flow == from {
             *flow = to;
@@ -249,7 +249,7 @@ impl Outlets {
     }
 
     /// The flow no longer uses it. `is_quiet`: no answer is to be expected any more.
-    pub(crate) fn release(&mut self, outlet: Outlet, flow: u32, now_ns: u64, is_quiet: bool) {
+    pub(crate) fn release(&mut self, outlet: OutletId, flow: u32, now_ns: u64, is_quiet: bool) {
         let lane = &mut self.lanes[outlet.lane as usize];
         if outlet.socket != SHARED {
             lane.taken -= 1;

@@ -13,10 +13,10 @@ const MOST_BYTES: u32 = 64 << 20;
 
 /// The part of the limit that is still available, and who could return or needs more.
 #[derive(Debug, Clone)]
-pub(crate) struct Promises(Rc<Ledger>);
+pub(crate) struct Promises(Rc<Book>);
 
 #[derive(Debug)]
-struct Ledger {
+struct Book {
     left: Cell<u32>,
     /// How many connections there have been, to number them.
     count: Cell<u64>,
@@ -41,7 +41,7 @@ struct Short {
 
 impl Default for Promises {
     fn default() -> Self {
-        Self(Rc::new(Ledger {
+        Self(Rc::new(Book {
             left: Cell::new(MOST_BYTES),
             count: Cell::new(0),
             unused: RefCell::default(),

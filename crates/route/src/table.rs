@@ -101,7 +101,7 @@ impl RouteTable {
     pub fn find(&self, request: &impl Request) -> Option<usize> {
         let mut buffer = [0_u8; MAX_HOST_BYTES];
         let host = folded(request.host(), &mut buffer);
-        self.levels.iter().find_map(|level| Search { routes: &self.routes, level, request }.by_host(host))
+        self.levels.iter().find_map(|level| Descent { routes: &self.routes, level, request }.by_host(host))
     }
 
     /// Whether there are no routes.
@@ -161,13 +161,13 @@ impl<R: Request> Request for Reread<'_, R> {
     }
 }
 
-struct Search<'s, R> {
+struct Descent<'s, R> {
     routes: &'s [When],
     level: &'s Level,
     request: &'s R,
 }
 
-impl<R: Request> Search<'_, R> {
+impl<R: Request> Descent<'_, R> {
     fn by_host(&self, host: &[u8]) -> Option<usize> {
         let level = self.level;
         level
