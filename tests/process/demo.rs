@@ -41,6 +41,11 @@ fn the_demo_serves_and_says_what_to_try() {
     assert!(demo.stderr().contains("web on"), "{}", demo.stderr());
     let requests = api.metric("evenkeel_listener_requests_total", &[]);
     assert!(requests >= 6.0, "{requests}");
+    let secure = address(&demo.wait_stdout("curl -k https://", PATIENCE).unwrap().replace("https", "http"));
+    assert!(
+        Client::connect(secure).get("/").text().contains("TLS"),
+        "plain HTTP is told what the port is for"
+    );
     // The commands that it suggests work as printed.
     let hint = said.lines().find(|line| line.contains("evenkeel status targets")).unwrap();
     let words: Vec<&str> = hint.split_whitespace().skip(1).filter(|word| *word != "--watch").collect();

@@ -118,7 +118,8 @@ fn auto_speaks_http_1_to_targets_that_prefer_it() {
 #[test]
 fn nothing_is_lost_while_nginx_reloads_and_says_goodbye_over_and_over() {
     need!("nginx");
-    for is_secure in [false, true] {
+    // The last case is for rare races (grpc-go#1387, envoy#39876).
+    for (is_secure, requests, unit) in [(false, 2_000, 1_000), (true, 2_000, 1_000), (false, 100_000, 1)] {
         let (certificates, origin, port) = (Certificates::new(), Origin::start("app"), reserve_port());
         let own = certificates.own();
         // Each connection ends with a GOAWAY after 50 requests.
@@ -128,13 +129,14 @@ fn nothing_is_lost_while_nginx_reloads_and_says_goodbye_over_and_over() {
         let plan = LoadPlan {
             connections: 16,
             methods: vec!["GET", "POST", "PUT"],
-            body_bytes: 3_000,
-            answer_bytes: 20_000,
+            body_bytes: 3 * unit,
+            answer_bytes: 20 * unit as u64,
             ..LoadPlan::default()
         };
         let load = Load::start(proxy.web(), plan);
+        let wait_a_quarter = || (0..requests / 2_000).for_each(|_| load.wait_answers(500));
         for _ in 0..3 {
-            load.wait_answers(500);
+            wait_a_quarter();
             let workers = nginx.family();
             nginx.signal(signal::SIGHUP);
             wait_until("the old workers to be gone", PATIENCE, || {
@@ -142,7 +144,7 @@ fn nothing_is_lost_while_nginx_reloads_and_says_goodbye_over_and_over() {
                 now.len() >= 3 && now.iter().filter(|pid| workers.contains(pid)).count() == 1
             });
         }
-        load.wait_answers(500);
+        wait_a_quarter();
         judge(&load.stop(), &[origin.journal()]).assert_all_answered("nginx reloads");
     }
 }

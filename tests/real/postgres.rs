@@ -195,6 +195,7 @@ fn postgres_is_asked_whether_it_is_the_primary() {
     wait("an answer", "up", "");
     proxy.reload(pool("user = 'stranger', role = 'primary'"));
     wait("the stranger to be refused", "down", "probe-login");
+    follow_the_example(addr);
     // From now on, with SCRAM.
     let rules = dir.path().join("data/pg_hba.conf");
     std::fs::write(&rules, "host all test 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n")
@@ -209,4 +210,19 @@ fn postgres_is_asked_whether_it_is_the_primary() {
     wait("the primary to be recognised again", "up", "");
     server.kill();
     wait("its end to be noticed", "down", "probe-refused");
+}
+
+/// With this primary as the only server, there is somebody for writes, and nobody for reads.
+fn follow_the_example(primary: std::net::SocketAddr) {
+    let example = include_str!("../../examples/database-roles.toml")
+        .replace("1:5432", "1:0")
+        .replace("1:5433", "2:0")
+        .replace(r#"db1.internal:5432", "db2.internal:5432", "db3.internal:5432"#, &primary.to_string());
+    let proxy = launch(example).start();
+    wait_until("both roles to be known", PATIENCE, || {
+        ["primary", "replicas"].map(|pool| proxy.admin.target(pool, &primary).state.to_string())
+            == ["up", "down"]
+    });
+    let writes = proxy.listener_addr("writes").port().to_string();
+    assert_eq!(ask("psql", &psql(&writes, &["-c", "select pg_is_in_recovery()"])).trim(), "f");
 }

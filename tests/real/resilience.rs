@@ -102,3 +102,17 @@ fn a_draining_target_keeps_its_clients_until_it_is_disabled() {
         assert_eq!(share(&proxy, other, 2, &known), 2, "{by}");
     }
 }
+
+#[test]
+fn a_server_that_is_far_slower_than_the_others_is_ejected() {
+    need!("curl");
+    let origins = ["a", "b", "c"].map(Origin::start);
+    let passive = "passive = { slow_factor = 3, min_requests = 3, window = '1m', eject_for = '1m' }";
+    let proxy = listening(Config::http().targets(&origins).pool(passive));
+    origins[1].set(|behaviour| behaviour.delay_head = std::time::Duration::from_millis(500));
+    wait_until("the ejection", PATIENCE, || {
+        assert_eq!(get(&proxy).status, 200);
+        proxy.admin.target("app", &origins[1]).state == TargetState::Ejected
+    });
+    assert_eq!(share(&proxy, &origins[1], 4, &[]), 0);
+}

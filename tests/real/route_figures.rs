@@ -6,7 +6,7 @@ use evenkeel_api::RouteFigures;
 use evenkeel_testkit::{Config, Origin, PATIENCE, need, wait_until};
 
 use crate::policies::{both, listening};
-use crate::support::BIN;
+use crate::support::{BIN, start};
 use crate::world::ask;
 
 #[test]
@@ -72,4 +72,20 @@ fn metrics_show_neither_idle_routes_nor_secrets_in_conditions() {
     let answer = proxy.admin.ask("GET", "/metrics", "");
     let page = answer.text();
     assert!(!page.contains("s3cret") && !page.contains("unvisited"), "{page}");
+}
+
+#[test]
+fn a_route_of_the_api_serves_and_is_logged_with_chosen_headers() {
+    need!("curl");
+    let origin = Origin::start("a");
+    let config = Config::http().target(&origin).listener("http.h2c = true").access_log().to_string();
+    let proxy =
+        start(config.replace("[access_log]", "[access_log]\nheaders = ['x-tenant', 'authorization']"));
+    proxy.admin.set_route("web", "new", r#"{"when": {"path": "/new"}, "respond": {"status": 418}}"#);
+    let answers = both(&proxy, "/new", &["-H", "x-tenant: blue", "-H", "authorization: secret"]);
+    assert_eq!(answers.map(|answer| answer.status), [418; 2]);
+    wait_until("both to be logged", PATIENCE, || proxy.access_log().len() == 2);
+    for line in proxy.access_log() {
+        assert!(line["header_x_tenant"] == "blue" && line["header_authorization"] == "redacted", "{line}");
+    }
 }

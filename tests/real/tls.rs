@@ -269,3 +269,26 @@ fn curl_and_gnutls_show_a_certificate_and_are_let_in() {
     let said = run_with("gnutls-cli", &args, request);
     assert!(out(&said).contains("HTTP/1.1 200"), "{}{}", out(&said), err(&said));
 }
+
+#[test]
+fn one_command_serves_https() {
+    need!("curl");
+    let (origin, files) = (Origin::start("a"), TempDir::new());
+    issue(files.path(), "ours", &["a.test"], &rcgen::PKCS_ECDSA_P256_SHA256);
+    for tls in ["self-signed", &format!("{0}/ours.pem,{0}/ours.key", files.path().display())] {
+        let args =
+            ["http", "127.0.0.1:0", &origin.to_string(), "--tls", tls, "--admin", "unix:{dir}/admin.sock"];
+        let proxy = crate::support::launch("").args(&args).start();
+        let said = curl(
+            proxy.listener_addr("main"),
+            "a.test",
+            &["-v", "-o", "/dev/null", "-w", "%{http_code} %{http_version}"],
+        );
+        assert_eq!(
+            (&*out(&said), err(&said).contains("CN=ours")),
+            ("200 2", tls != "self-signed"),
+            "{}",
+            err(&said)
+        );
+    }
+}

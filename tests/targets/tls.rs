@@ -308,3 +308,21 @@ fn a_target_that_wants_to_know_us_does() {
     assert!(changes.len() == 1 && changes[0].contains("tls.certificate renewed"), "{changes:?}");
     assert_eq!(get(proxy.web()).status, 200);
 }
+
+#[test]
+fn an_authority_vouches_only_for_the_names_it_is_constrained_to() {
+    let (dir, origin) = (TempDir::new(), Origin::start("a"));
+    let narrow = Authority::with("Narrow", |params| {
+        let permitted_subtrees = vec![rcgen::GeneralSubtree::DnsName("inside.test".to_owned())];
+        params.name_constraints =
+            Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    });
+    let ca = dir.write("ca.pem", &narrow.pem());
+    for (name, verdict) in [("a.inside.test", (200, "-")), ("outside.test", (502, "tls-verify-failed"))] {
+        let front = TlsFront::before(origin.addr(), &narrow.issue(&[name]));
+        let proxy = start(
+            Config::http().target(&front).pool(format!("tls = {{ ca = {ca:?}, server_name = '{name}' }}")),
+        );
+        assert_eq!(get(proxy.web()).verdict(), verdict);
+    }
+}

@@ -153,3 +153,24 @@ fn the_protocol_that_a_client_offers_decides_on_its_pool() {
         assert_eq!(String::from_utf8_lossy(&line), expected);
     }
 }
+
+#[test]
+fn a_revoked_client_reaches_no_target() {
+    let (known, dir, server) = (Authority::new("Known"), TempDir::new(), Server::echo("a"));
+    let (ca, crl, own) = (
+        dir.write("ca.pem", &known.pem()),
+        dir.write("ca.crl", &known.revoke(&[66])),
+        dir.path().join("own.pem"),
+    );
+    known.issue(&["a.test"]).write(&own);
+    let tls = format!("tls = {{ certificates = {own:?}, client_ca = {ca:?}, client_crl = {crl:?} }}");
+    let proxy = start(Config::tcp().target(&server).listener(tls));
+    for (serial, is_served) in [(65_u64, true), (66, false)] {
+        let own = known.issue_with(&["anna.test"], |params| params.serial_number = Some(serial.into()));
+        let mut tls = TlsClient::believing(&known)
+            .with_certificate(&own)
+            .connect(connect(proxy.web()), "a.test")
+            .unwrap();
+        assert_eq!(std::io::Read::read_exact(&mut tls, &mut [0]).is_ok(), is_served, "{serial}");
+    }
+}

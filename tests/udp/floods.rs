@@ -1,8 +1,10 @@
 //! Many clients, real or not.
+//!
+//! Those that do not wait for their answers use quiet ports. Any other may belong to another test by the time the answer comes.
 
 use evenkeel_testkit::Config;
 
-use crate::kit::{Asker, Echo};
+use crate::kit::{Asker, Echo, quiet_address};
 use crate::support::start;
 
 #[test]
@@ -15,7 +17,7 @@ fn a_flood_of_ports_replaces_only_flows_of_its_own_kind() {
     // Whoever speaks again after an answer is known to exist.
     assert!(friends.iter().zip(&names).all(|(friend, name)| friend.who() == *name));
     for _ in 0..2_000 {
-        Asker::new(proxy.web()).send(b"junk");
+        Asker::from(&quiet_address().replace("127.0.", "127.15."), proxy.web()).send(b"junk");
     }
     assert!(friends.iter().zip(&names).all(|(friend, name)| friend.who() == *name));
     let listener = proxy.admin.listener("web");
@@ -58,9 +60,10 @@ fn a_flood_of_addresses_takes_bounded_memory_and_spares_an_established_flow() {
     let (web, friend) = (proxy.web(), Asker::new(proxy.web()));
     assert_eq!([friend.who(), friend.who()], ["a", "a"]);
     let flow = proxy.admin.connections().remove(0).id;
+    let port = quiet_address().parse::<std::net::SocketAddr>().unwrap().port();
     let flood = |sources: std::ops::Range<u32>| {
         for n in sources {
-            Asker::from(&format!("{}:0", std::net::Ipv4Addr::from(0x7f10_0000 + n)), web).send(b"junk");
+            Asker::from(&format!("{}:{port}", std::net::Ipv4Addr::from(0x7f10_0000 + n)), web).send(b"junk");
             // Often enough that no buffer of the kernel overflows.
             assert!(n % 100 != 99 || friend.who() == "a");
         }

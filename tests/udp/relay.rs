@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use evenkeel_testkit::{Client, Config, PATIENCE, wait_until};
 
 use crate::kit::{Asker, Echo, quiet_address};
-use crate::support::start;
+use crate::support::{launch, start};
 
 #[test]
 fn datagrams_of_every_size_arrive_whole() {
@@ -69,4 +69,15 @@ fn a_target_that_leads_back_gets_nothing() {
     let dropped = || proxy.admin.listener("web").requests_ended.get("loop").copied();
     wait_until("the datagram to come back", PATIENCE, || dropped() == Some(1));
     assert_eq!(proxy.admin.listener("web").requests, 2);
+}
+
+#[test]
+fn one_command_balances() {
+    let servers = ["a", "b"].map(Echo::start);
+    let [a, b] = servers.each_ref().map(ToString::to_string);
+    let proxy = launch("")
+        .args(&["udp", "127.0.0.1:0", &a, &b, "--workers", "1", "--admin", "unix:{dir}/admin.sock"])
+        .start();
+    let clients = [(); 2].map(|()| Asker::new(proxy.listener_addr("main")));
+    assert_ne!(clients[0].who(), clients[1].who());
 }

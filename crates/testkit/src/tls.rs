@@ -51,7 +51,13 @@ impl fmt::Debug for Authority {
 impl Authority {
     /// A new authority with this name, which nobody trusts yet.
     pub fn new(name: &str) -> Self {
+        Self::with(name, |_| {})
+    }
+
+    /// The same with changed parameters.
+    pub fn with(name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
         let mut params = params(name, &[]);
+        change(&mut params);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())

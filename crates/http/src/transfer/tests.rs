@@ -326,3 +326,15 @@ fn a_transfer_waits_for_a_receiver_that_takes_nothing_and_says_when_it_has_gone(
     assert!(matches!(polled, Poll::Ready(Err(Stopped::Write))));
     assert_eq!(transfer.broken(), Some(io::ErrorKind::ConnectionReset));
 }
+
+#[test]
+fn both_lanes_agree_around_round_sizes() {
+    for size in [1, 99, 100, 101, 10_000] {
+        let payload: Vec<u8> = (0..size).map(|at| at as u8).collect();
+        for sample in Sample::all_of(&payload, || 100) {
+            let line = sample.line();
+            sample.assert_lanes_agree(&line, &[], &size);
+            sample.assert_lanes_agree(&line, &(100..line.len()).step_by(100).collect::<Vec<_>>(), &size);
+        }
+    }
+}

@@ -205,3 +205,21 @@ fn a_used_connection_that_ends_behind_a_request_is_replaced_for_what_can_be_done
         });
     }
 }
+
+#[test]
+fn pauses_before_retries_are_spread_over_the_whole_backoff() {
+    story(
+        &format!("{ONE}\nmax_idle = 0\nretry = {{ on = '503', backoff = '1s', budget_percent = 100 }}"),
+        async |world| {
+            let mut pauses = Vec::new();
+            for _ in 0..30 {
+                let (mut client, begun) = (connect(world), tokio::time::Instant::now());
+                client.send(GET).await;
+                assert_eq!(answered(world, &mut client, &[BUSY]).await.0, 200);
+                pauses.push(begun.elapsed().as_millis());
+            }
+            pauses.sort_unstable();
+            assert!(pauses[0] < 400 && (600..=1_001).contains(&pauses[29]), "{pauses:?}");
+        },
+    );
+}
