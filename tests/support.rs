@@ -15,5 +15,6 @@ pub(crate) fn start(config: impl Display) -> Evenkeel {
 
 /// Prepares its start with this configuration, if `start` is not enough.
 pub(crate) fn launch(config: impl Display) -> Launch {
-    Launch::new(BIN, config)
+    // For figures that only an optimised build can show.
+    Launch::new(std::env::var("EVENKEEL_BINARY").as_deref().unwrap_or(BIN), config)
 }

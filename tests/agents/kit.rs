@@ -1,13 +1,14 @@
 //! A balancer for agents, and our own agents.
 
 use std::fmt::Display;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
 use evenkeel_api::TargetState;
-use evenkeel_testkit::{Client, Config, Evenkeel, PATIENCE, wait_until};
+use evenkeel_testkit::{Client, Config, Evenkeel, PATIENCE, Running, wait_until};
 
-use crate::support::start;
+use crate::support::{BIN, start};
 
 /// A balancer whose HTTP clients name an endpoint, and whose agents connect to the listener `agents`.
 pub(crate) fn balancer() -> Config {
@@ -38,6 +39,18 @@ pub(crate) fn start_agent(balancer: &Evenkeel, protocol: &str, pool: &str, serve
     let agent = start(agent(port(balancer), protocol, server));
     wait_until("the agent is a target", PATIENCE, || serving(balancer, pool) > before);
     agent
+}
+
+/// Starts a verb that goes on running.
+pub(crate) fn spawn(line: &str) -> Running {
+    let mut command = Command::new(BIN);
+    command.args(line.split(' ')).stdin(Stdio::null()).env_remove("EVENKEEL_ADMIN_TOKEN");
+    Running::spawn(command).unwrap()
+}
+
+/// A balancer with nothing but a listener for agents, and for clients that want a connection to them.
+pub(crate) fn forwarder() -> Evenkeel {
+    start(format!("[pool.app]\ndiscover.agents = '*'\n{}", listener("tunnel.forward = true")))
 }
 
 /// How many agents a pool has. It may not exist yet.

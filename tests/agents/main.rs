@@ -4,10 +4,18 @@
 #[allow(dead_code, reason = "shared by all test binaries, each of which uses a part")]
 #[path = "../support.rs"]
 mod support;
+#[allow(dead_code, reason = "a part of it is enough here")]
+#[path = "../udp/kit.rs"]
+mod udp;
 
 mod cluster;
+mod datagrams;
+mod forward;
 mod kit;
+mod liars;
 mod ours;
 mod piko;
 mod refusals;
+mod sdk;
 mod tokens;
+mod ways;

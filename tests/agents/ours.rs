@@ -1,6 +1,13 @@
 //! Our own agents: an ordinary Evenkeel whose clients come through another one.
 
-use evenkeel_testkit::{Client, Config, Origin, PATIENCE, signal, wait_until};
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use evenkeel_api::TargetState;
+use evenkeel_testkit::{
+    Client, Config, Link, LinkPlan, Origin, PATIENCE, Server, reserve_port, signal, wait_until,
+};
 
 use crate::kit::{Shopper, agent, balancer, listener, port, serving, start_agent, under_load};
 use crate::support::start;
@@ -70,4 +77,70 @@ fn a_reload_adds_and_removes_agents() {
     agent.admin.reload();
     wait_until("it serves the other endpoint", PATIENCE, || serving(&balancer, "app:blog") == 1);
     wait_until("it serves that one alone", PATIENCE, || serving(&balancer, "app:shop") == 0);
+}
+
+#[test]
+fn a_route_names_the_endpoint_and_agents_share_it_by_their_weights() {
+    let config = balancer()
+        .workers(1)
+        .pool("algorithm = 'round-robin'")
+        .route("path = '/cart'", "pool = 'app'\nendpoint = 'shop'");
+    let (servers, balancer) = (["a", "b"].map(Origin::start), start(config));
+    let _agents = [(&servers[0], 1), (&servers[1], 3)].map(|(server, weight)| {
+        start(
+            agent(port(&balancer), "http", server)
+                .replace("connect =", &format!("weight = {weight}, connect =")),
+        )
+    });
+    let mut client = Client::connect(balancer.web());
+    wait_until("both to be proved", PATIENCE, || {
+        Client::connect(balancer.web()).get("/cart").status == 200
+            && balancer.admin.targets("app:shop").iter().filter(|one| one.state == TargetState::Up).count()
+                == 2
+    });
+    assert_eq!((0..40).filter(|_| client.get("/cart").origin() == "b").count(), 30);
+    assert_eq!(client.get("/").status, 503);
+}
+
+#[test]
+fn an_agent_withdraws_while_its_server_is_down() {
+    let (at, balancer) = (reserve_port(), start(balancer()));
+    let probed = agent(port(&balancer), "tcp", &at)
+        + "health = { check = 'tcp', interval = '200ms', timeout = '200ms' }";
+    let agent = start(probed);
+    let has = |tunnels: u32| agent.admin.listener("shop").agent.unwrap().tunnels == tunnels;
+    assert!(agent.wait_stderr("no target is up; the agent withdraws", PATIENCE).is_some());
+    for _ in 0..2 {
+        wait_until("it to be away", PATIENCE, || has(0) && serving(&balancer, "app:shop") == 0);
+        let _server = Server::echo_on(&at.addr().into(), "a");
+        wait_until("it to be back", PATIENCE, || has(2) && serving(&balancer, "app:shop") == 1);
+    }
+}
+
+#[test]
+fn a_server_is_told_the_address_of_its_client() {
+    let server = Server::echo("a");
+    let balancer =
+        start(Config::tcp().pool("discover.agents = 'shop'\nsend_proxy_protocol = 'v2'").more(listener("")));
+    let _agent = start_agent(&balancer, "tcp", "app", &server);
+    let (mut client, mut echoed) = (TcpStream::connect(balancer.web()).unwrap(), [0; 28]);
+    client.set_read_timeout(Some(PATIENCE)).and_then(|()| client.read_exact(&mut echoed)).unwrap();
+    assert_eq!(echoed[26..], client.local_addr().unwrap().port().to_be_bytes());
+}
+
+#[test]
+fn an_agent_that_takes_a_byte_per_second_holds_up_its_clients_alone() {
+    let (server, balancer) = (Origin::start("a"), start(balancer()));
+    let _sound = start_agent(&balancer, "http", "app:shop", &server);
+    let way = Link::start(balancer.listener_addr("agents"), LinkPlan::default());
+    let _slow = start(agent(way.addr().port(), "http", &server).replace("listener.shop", "listener.slow"));
+    wait_until("the slow agent", PATIENCE, || serving(&balancer, "app:slow") == 1);
+    way.set(|plan| plan.down.bandwidth = Some(1));
+    let (memory, mut upload) = (balancer.rss_bytes(), TcpStream::connect(balancer.web()).unwrap());
+    upload.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
+    upload.write_all(b"PUT / HTTP/1.1\r\nHost: slow\r\nContent-Length: 100000000\r\n\r\n").unwrap();
+    under_load(&balancer, || {
+        assert_eq!(upload.write_all(&vec![0; 100_000_000]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    });
+    assert!(balancer.peak_rss_bytes() < memory + (20 << 20));
 }

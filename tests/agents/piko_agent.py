@@ -10,14 +10,15 @@ import os
 import socket
 import struct
 import sys
+import time
 
 WINDOW = 256 * 1024
 DATA, UPDATE, PING, GO_AWAY = range(4)
 SYN, ACK, FIN, RST = 1, 2, 4, 8
 
 
-def register(port, endpoint, token):
-    """The connection after the handshake, and what followed it; exits if the server refuses."""
+def register(port, endpoint, token, pause=0.1):
+    """The connection after the handshake, and what followed it; exits if the server refuses for good."""
     to = socket.create_connection(("127.0.0.1", port))
     key = base64.b64encode(os.urandom(16)).decode()
     head = [
@@ -43,7 +44,10 @@ def register(port, endpoint, token):
         while piece := to.recv(4096):
             rest += piece
         print("refused", status, rest.decode().strip(), flush=True)
-        sys.exit(1)
+        if status != "503":
+            sys.exit(1)
+        time.sleep(pause)
+        return register(port, endpoint, token, min(2 * pause, 15))
     print("registered", flush=True)
     return to, rest
 

@@ -1,6 +1,6 @@
 //! Who may not serve, and what they are told.
 
-use evenkeel_testkit::{Client, Config};
+use evenkeel_testkit::{Client, Config, PATIENCE, wait_until};
 
 use crate::kit::listener;
 use crate::support::launch;
@@ -31,6 +31,9 @@ fn agents_are_told_why_they_may_not_serve() {
         ),
         (greet("/piko/v1/upstream/blog", good), 503, "no pool has discover = { agents = 'blog' }"),
         (greet("/piko/v1/upstream/a%20b", good), 400, "the name of the endpoint is invalid"),
+        (greet("/_piko/v1/tcp/shop", good), 404, "lacks tunnel.forward"),
+        (greet(shop, &format!("{good}Evenkeel-Weight: 1001\r\n")), 400, "a weight is"),
+        (greet(shop, &format!("{good}X-Piko-Tenant-Id: a\r\n")), 401, "unknown tenant"),
         (greet("/", good), 404, "this port is for agents"),
         (format!("GET {shop} HTTP/1.1\r\nHost: a\r\n{good}\r\n"), 400, "this is no WebSocket handshake"),
         ("GET / HTTP/3\r\n\r\n".to_owned(), 400, ""),
@@ -45,4 +48,20 @@ fn agents_are_told_why_they_may_not_serve() {
     let mut client = Client::connect(balancer.listener_addr("agents"));
     assert!(client.send(greet(shop, good)));
     assert_eq!(client.answer("GET").status, 101);
+}
+
+#[test]
+fn an_address_has_only_so_many_tunnels() {
+    let balancer =
+        launch(Config::http().pool("discover.agents = 'shop'").more(listener("tunnel.max_per_address = 2")))
+            .start();
+    let connect = || {
+        let mut client = Client::connect(balancer.listener_addr("agents"));
+        client.send(greet("/piko/v1/upstream/shop", ""));
+        (client.answer("GET").status, client)
+    };
+    let [first, second, third] = [(); 3].map(|()| connect());
+    assert_eq!([first.0, second.0, third.0], [101, 101, 429]);
+    drop(first);
+    wait_until("its place", PATIENCE, || connect().0 == 101);
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use evenkeel_testkit::{Client, Config, PATIENCE, need, wait_until};
+use evenkeel_testkit::{Client, Config, Evenkeel, PATIENCE, Response, need, wait_until};
 
 use crate::kit::{listener, serving};
 use crate::refusals::greet;
@@ -16,6 +16,16 @@ claims = {'exp': int(time.time()) + int(sys.argv[2]), 'piko': {'endpoints': [jso
 signed = b'.'.join(text(json.dumps(part).encode()) for part in [{'alg': 'HS256'}, claims])
 print((signed + b'.' + text(hmac.digest(sys.argv[1].encode(), signed, 'sha256'))).decode(), end='')";
 
+/// Connects with a token that is made of a secret, the seconds that it lasts, and its endpoints.
+fn present(balancer: &Evenkeel, path: &str, tenant: &str, words: &[&str]) -> (Response, Client) {
+    let token =
+        String::from_utf8(Command::new("python3").args(["-c", SIGN]).args(words).output().unwrap().stdout)
+            .unwrap();
+    let mut client = Client::connect(balancer.listener_addr("agents"));
+    client.send(greet(path, &format!("Authorization: Bearer {token}\r\nX-Piko-Tenant-Id: {tenant}\r\n")));
+    (client.answer("GET"), client)
+}
+
 #[test]
 fn a_token_says_which_endpoints_an_agent_may_serve_and_for_how_long() {
     need!("python3");
@@ -23,15 +33,7 @@ fn a_token_says_which_endpoints_an_agent_may_serve_and_for_how_long() {
         .pool("discover = { agents = 'shop' }")
         .more(listener("jwt = { secret.env = 'JWT', leeway = '0s' }"));
     let balancer = launch(config).env("JWT", SECRET).start();
-    let connect = |words: &[&str]| {
-        let token = Command::new("python3").args(["-c", SIGN]).args(words).output().unwrap().stdout;
-        let mut client = Client::connect(balancer.listener_addr("agents"));
-        client.send(greet(
-            "/piko/v1/upstream/shop",
-            &format!("Authorization: Bearer {}\r\n", String::from_utf8(token).unwrap()),
-        ));
-        (client.answer("GET"), client)
-    };
+    let connect = |words: &[&str]| present(&balancer, "/piko/v1/upstream/shop", "", words);
     for (words, status, told) in [
         (&["another secret", "600"][..], 401, "invalid token"),
         (&[SECRET, "-1"], 401, "expired token"),
@@ -47,4 +49,34 @@ fn a_token_says_which_endpoints_an_agent_may_serve_and_for_how_long() {
     assert_eq!(answer.status, 101);
     let expired = || balancer.admin.listener("agents").connections_ended.get("token-expired").copied();
     wait_until("its tunnel to end", 4 * PATIENCE, || expired() == Some(2) && serving(&balancer, "app") == 0);
+}
+
+#[test]
+fn a_tenant_signs_for_its_own_endpoints_alone() {
+    need!("python3");
+    let other = &*SECRET.replace('a', "b");
+    let tenants = "tunnel = { forward = true, require_endpoints = true, tenant = [\
+        { id = 'a', endpoints = 'a-*', jwt.secret.env = 'A' }, { id = 'b', endpoints = 'b', jwt.secret.env = 'B' }] }";
+    let balancer = launch(Config::http().pool("discover.agents = '*'").more(listener(tenants)))
+        .env("A", SECRET)
+        .env("B", other)
+        .start();
+    for (endpoint, tenant, words, told) in [
+        ("a-1", "a", &[SECRET, "600", "a-1"][..], ""),
+        ("b", "b", &[other, "600", "b"], ""),
+        ("a-1", "a", &[SECRET, "600"], "endpoint not permitted"),
+        ("b", "a", &[SECRET, "600", "b"], "endpoint not permitted"),
+        ("bb", "b", &[other, "600", "bb"], "endpoint not permitted"),
+        ("b", "b", &[SECRET, "600", "b"], "invalid token"),
+        ("b", "c", &[other, "600", "b"], "unknown tenant"),
+        ("b", "", &[other, "600", "b"], "unknown tenant"),
+    ] {
+        let paths = [format!("/piko/v1/upstream/{endpoint}"), format!("/_piko/v1/tcp/{endpoint}")];
+        for (answer, _) in paths.map(|path| present(&balancer, &path, tenant, words)) {
+            assert!(
+                answer.status == if told.is_empty() { 101 } else { 401 } && answer.text().contains(told),
+                "{endpoint} of {tenant}: {answer:?}"
+            );
+        }
+    }
 }

@@ -5,7 +5,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use evenkeel_testkit::{Evenkeel, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
+use evenkeel_testkit::{Evenkeel, Load, LoadPlan, Origin, PATIENCE, command, judge, wait_until};
 
 const MIB: u64 = 1 << 20;
 /// The additional memory that any attack may take: four clients with at most 100 requests each, which hold up to 64 KiB of an
@@ -16,6 +16,26 @@ const ATTACKERS: usize = 4;
 fn time() -> Option<Duration> {
     let seconds = std::env::var("EVENKEEL_ATTACK_SECONDS").ok()?;
     Some(Duration::from_secs(seconds.parse().expect("EVENKEEL_ATTACK_SECONDS is a number of seconds")))
+}
+
+/// Runs what would be on another machine. If times are measured, it and its threads get only the CPU that nobody else wants, so
+/// that other clients wait for the balancer alone.
+pub(crate) fn elsewhere<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let idly = || {
+        if time().is_some() {
+            let thread = std::fs::read_link("/proc/thread-self").unwrap();
+            assert!(
+                command("chrt")
+                    .args(["--idle", "--pid", "0"])
+                    .args(thread.file_name())
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        }
+        work()
+    };
+    thread::scope(|scope| scope.spawn(idly).join().unwrap())
 }
 
 /// What others ask meanwhile.
@@ -32,7 +52,7 @@ pub(crate) fn withstand(
     attack: impl Fn(Instant) + Sync,
 ) {
     let web = proxy.web();
-    let before = Load::run(web, LoadPlan { requests: Some(100), ..others() });
+    let before = Load::run(web, LoadPlan { requests: Some(time().map_or(100, |_| 400)), ..others() });
     let before = judge(&before, &[origin.journal()]).latency(99.0);
     let memory = proxy.rss_bytes();
 
@@ -44,7 +64,7 @@ pub(crate) fn withstand(
             attack(until);
         }
     };
-    thread::scope(|scope| (0..ATTACKERS).for_each(|_| drop(scope.spawn(attacker))));
+    elsewhere(|| thread::scope(|scope| (0..ATTACKERS).for_each(|_| drop(scope.spawn(attacker)))));
     load.wait_answers(10);
     let judged = judge(&load.stop(), &[origin.journal()]);
     judged.assert_all_answered(name);
@@ -66,6 +86,11 @@ pub(crate) fn withstand(
         let room = memory / 10 + 5 * MIB;
         wait_until(name, Duration::from_secs(30), || proxy.rss_bytes() < memory + room);
         println!("{name}: {} KiB before, {} KiB afterwards", memory >> 10, proxy.rss_bytes() >> 10);
+        wait_until("the CPU to be idle", PATIENCE, || {
+            let used = proxy.cpu_seconds();
+            thread::sleep(Duration::from_secs(1));
+            proxy.cpu_seconds() - used < 0.03
+        });
         assert!(waited < 2 * before.max(Duration::from_millis(5)), "{name}: others waited for {waited:?}");
     }
 }

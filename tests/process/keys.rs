@@ -245,9 +245,9 @@ impl Around {
                 from(by_address, by_header, |world| world.ask(FITTING).status == 200)
             }
             key if key.starts_with("dns.") => self.zones(key),
+            key if key.starts_with("tunnel.") || key == "route.endpoint" => self.tunnel(key),
             key if key.contains("jwt") => self.jwt(key)?,
             key if key.starts_with("agent.") => self.agent(key),
-            key if key.starts_with("tunnel.") => self.tunnel(key),
             key if headers::is_about(key) => self.headers(key)?,
             key if key.contains("compress") => {
                 let setting = match key.rsplit('.').next().unwrap_or_default() {

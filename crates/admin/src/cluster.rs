@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_api::{Agent, Endpoint, Link, Node, NodeState};
-use evenkeel_state::{Registry, uptime};
+use evenkeel_state::{Registration, Registry, uptime};
 
 /// Sorted by name; empty without a cluster.
 pub(crate) fn nodes(registry: &Registry) -> Vec<Node> {
@@ -19,7 +19,7 @@ pub(crate) fn nodes(registry: &Registry) -> Vec<Node> {
         agents_address: node.agents_address.clone(),
         zone: node.zone.clone(),
         version: node.version.clone(),
-        tunnels: node.agents.values().fold(0, |sum, (_, tunnels)| tunnels.saturating_add(sum)),
+        tunnels: node.agents.values().fold(0, |sum, agent| agent.tunnels.saturating_add(sum)),
         share: node.share,
         headroom_percent: node.headroom_percent,
         cpu_percent: node.usage_percent[0],
@@ -44,7 +44,7 @@ pub(crate) fn agents(registry: &Registry) -> Vec<Agent> {
         agent.age_s = agent.age_s.max(Some(tunnel.since.elapsed().as_secs()));
     }
     for node in directory.iter().flat_map(|directory| directory.others.values()) {
-        for (id, (endpoint, _)) in node.agents.iter() {
+        for (id, Registration { endpoint, .. }) in node.agents.iter() {
             add(&mut all.entry((endpoint, *id)).or_default().nodes, node.name.to_string());
         }
     }

@@ -14,14 +14,19 @@ use tokio::sync::watch;
 
 use crate::access::{check_content, check_origin};
 use crate::app::{Answer, App, Peer};
+use crate::other_node;
 
 /// Passes on allowed requests, and adds headers to every answer that forbid caching and guessing its type.
 pub(crate) async fn guard(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
     if request.extensions().get::<Peer>().is_none() {
         request.extensions_mut().insert(strangest_peer());
     }
-    let mut response = match admit(&app, &request) {
-        Ok(()) => {
+    let mut response = match admit(&app, &request).and_then(|()| other_node::wanted(&app, &request)) {
+        Ok(Some(node)) => {
+            let (head, _) = request.into_parts();
+            other_node::ask(&app, &node, head.method, head.uri).await.into_response()
+        }
+        Ok(None) => {
             let _turn = app.turns.wait(request.method(), request.uri().path()).await;
             next.run(request).await
         }

@@ -23,6 +23,7 @@ mod handlers;
 mod history;
 mod metrics;
 mod openapi;
+mod other_node;
 mod patience;
 mod permits;
 mod process;

@@ -13,7 +13,10 @@ use utoipa::{Modify, OpenApi as _};
                        unknown fields or parameters are refused. Every refusal is an `ErrorBody`; its `reason` is \
                        also in the header `x-evenkeel-reason`. If a token is configured, every request needs \
                        `Authorization: Bearer TOKEN`, except for `/health`, `/ready` and, with `open_metrics`, \
-                       `/metrics`. Requests from web pages of other origins are refused.",
+                       `/metrics`. Requests from web pages of other origins are refused.\n\nIn a cluster, the header \
+                       `evenkeel-node: NAME` lets that node answer instead, for lists of the current state, and for \
+                       changes of agents and of the node. The status is 404 if there is no such node, and 502 if it \
+                       does not answer.",
         license(name = "Apache-2.0", identifier = "Apache-2.0"),
     ),
     modifiers(&Token),

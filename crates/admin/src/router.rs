@@ -25,7 +25,7 @@ use crate::handlers::{
 use crate::history::History;
 use crate::rates::Rates;
 use crate::transitions::Transitions;
-use crate::{dashboard, metrics, openapi};
+use crate::{dashboard, metrics, openapi, other_node};
 
 /// The API of a registry, whether or not it is served.
 #[derive(Clone)]
@@ -56,6 +56,12 @@ impl Api {
             .method_not_allowed_fallback(wrong_method)
             .layer(from_fn_with_state(Arc::clone(&self.0), guard))
             .with_state(Arc::clone(&self.0))
+    }
+
+    /// Answers the requests that other nodes of a cluster pass on, until dropped.
+    pub async fn answer_nodes(self) {
+        let (paths, _) = described().split_for_parts();
+        other_node::answer_all(Arc::clone(&self.0), paths.fallback(unknown_path).with_state(self.0)).await;
     }
 
     /// The text of `/metrics`. With ten thousand targets, this takes a while.
@@ -103,6 +109,8 @@ fn described() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(cluster::endpoints))
         .routes(routes!(cluster::links))
         .routes(routes!(cluster::move_agent))
+        .routes(routes!(cluster::drain_agent))
+        .routes(routes!(cluster::enable_agent))
         .routes(routes!(cluster::drain_node))
         .routes(routes!(cluster::enable_node))
         .routes(routes!(events::events))

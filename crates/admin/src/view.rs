@@ -162,6 +162,12 @@ pub(crate) fn listener(
         connections_ended: named(&counts.connection_ends),
         requests_ended: named(&counts.request_ends),
         recent: history.recent(&Subject::Listener(view.config.name.clone())),
+        agent: view.config.agent.as_ref().map(|agent| api::Uplinks {
+            connect: agent.to.url.clone(),
+            endpoint: agent.endpoint.to_string(),
+            tunnels: view.live.uplinks.load(std::sync::atomic::Ordering::Relaxed),
+            wanted: agent.connections,
+        }),
         tls: view
             .config
             .tls
@@ -175,7 +181,8 @@ pub(crate) fn listener(
 fn keys(view: &ListenerView) -> Vec<api::TokenKeys> {
     let mut all: Vec<api::TokenKeys> = Vec::new();
     let parts = view.routes.iter().chain(&view.default).filter_map(|plan| plan.parts.as_ref());
-    for set in parts.filter_map(|parts| parts.tokens.as_ref()).map(|tokens| tokens.keys()) {
+    let of_routes = parts.filter_map(|parts| parts.tokens.as_ref());
+    for set in of_routes.chain(&view.tokens).chain(&*view.tenants).map(|tokens| tokens.keys()) {
         if let Some(source) = set.source.place.followed()
             && !all.iter().any(|known| known.source == source)
         {

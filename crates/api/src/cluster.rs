@@ -143,3 +143,19 @@ pub struct Moved {
     /// Streams that go on in another one.
     pub switched: usize,
 }
+
+/// How a listener is connected as an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Uplinks {
+    /// The URL of the other balancer.
+    pub connect: String,
+    /// What it serves there.
+    pub endpoint: String,
+    /// How many tunnels it has now.
+    pub tunnels: u32,
+    /// How many it should have.
+    pub wanted: u16,
+}
+
+/// The request header that names the node of a cluster that should answer.
+pub const NODE_HEADER: &str = "evenkeel-node";

@@ -22,7 +22,7 @@ mod traffic;
 mod words;
 
 pub use change::{Duty, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
-pub use cluster::{Agent, Endpoint, Link, Moved, Node, NodeState};
+pub use cluster::{Agent, Endpoint, Link, Moved, NODE_HEADER, Node, NodeState, Uplinks};
 pub use error::{ErrorBody, ErrorDetail};
 pub use event::{Event, EventKind};
 pub use explain::{

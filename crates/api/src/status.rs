@@ -117,6 +117,10 @@ pub struct Listener {
     /// The files and URLs with the keys that tokens are signed with (`jwt`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<TokenKeys>,
+    /// Its connections to another balancer; omitted if it is no agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub agent: Option<crate::cluster::Uplinks>,
 }
 
 /// The keys that tokens are signed with.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_base::{AgentId, NodeId, PoolName};
 use evenkeel_rebalance::Survey;
-use evenkeel_state::{Directory, Node, NodeState, RemoteAgent};
+use evenkeel_state::{Directory, Node, NodeState, Registration, RemoteAgent};
 
 use crate::membership::Member;
 
@@ -60,13 +60,14 @@ impl Compiler {
 fn agents(own: &Node, ranked: &[&Node], preference: &Preference) -> HashMap<AgentId, RemoteAgent> {
     let mut all = HashMap::new();
     for node in ranked {
-        for (id, (endpoint, _)) in node.agents.iter() {
+        for (id, Registration { endpoint, weight, .. }) in node.agents.iter() {
             let priority = match preference {
                 Preference::Near(busy) if !busy.contains(endpoint) => 1 + u16::from(node.zone != own.zone),
                 _ => 0,
             };
             let agent = all.entry(*id).or_insert_with(|| RemoteAgent {
                 endpoint: endpoint.clone(),
+                weight: *weight,
                 nodes: Vec::new(),
                 priority,
             });

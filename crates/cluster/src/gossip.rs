@@ -12,8 +12,8 @@ use chitchat::{
     ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable, FailureDetectorConfig,
     NodeState, Serializable, spawn_chitchat,
 };
-use evenkeel_base::NodeId;
-use evenkeel_state::Presence;
+use evenkeel_base::{NodeId, Weight};
+use evenkeel_state::{Presence, Registration};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::membership::{Identity, Member, Membership, Report};
@@ -26,7 +26,7 @@ const KEPT: Duration = Duration::from_secs(120);
 const MOST_AGENTS: usize = 100_000;
 
 const REPORT: &str = "report";
-/// Followed by an agent's number; the value is its endpoint and how many tunnels it has.
+/// Followed by an agent's number; the value is its endpoint, how many tunnels it has, and its weight.
 const AGENT: &str = "a:";
 
 /// A message and the other node's address.
@@ -83,10 +83,10 @@ impl Membership for Gossip {
         for agent in before.keys().filter(|agent| !agents.contains_key(agent)) {
             own.delete(&format!("{AGENT}{agent}"));
         }
-        for (agent, (endpoint, tunnels)) in
+        for (agent, Registration { endpoint, tunnels, weight }) in
             agents.iter().filter(|(agent, now)| before.get(agent) != Some(now))
         {
-            own.set(format!("{AGENT}{agent}"), format!("{endpoint} {tunnels}"));
+            own.set(format!("{AGENT}{agent}"), format!("{endpoint} {tunnels} {}", weight.as_u16()));
         }
         // Cannot fail with such plain types.
         own.set(REPORT, serde_json::to_string(report).unwrap_or_default());
@@ -118,10 +118,9 @@ impl Membership for Gossip {
 fn parse(state: &NodeState, before: Option<&Arc<Presence>>) -> Option<Member> {
     let agent = |(key, value): (&str, &str)| {
         let mut words = value.split(' ');
-        Some((
-            key.strip_prefix(AGENT)?.parse().ok()?,
-            (words.next()?.parse().ok()?, words.next()?.parse().ok()?),
-        ))
+        let (endpoint, tunnels) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let weight = words.next().and_then(|word| Weight::new(word.parse().ok()?)).unwrap_or(Weight::ONE);
+        Some((key.strip_prefix(AGENT)?.parse().ok()?, Registration { endpoint, weight, tunnels }))
     };
     let agents: Arc<Presence> = Arc::new(state.key_values().filter_map(agent).take(MOST_AGENTS).collect());
     let id = state.chitchat_id();

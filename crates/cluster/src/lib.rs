@@ -15,6 +15,7 @@
 #![allow(clippy::disallowed_types)]
 
 mod admission;
+mod calls;
 mod directory;
 mod gossip;
 mod membership;

@@ -5,18 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use evenkeel_base::{AgentId, NodeName, Reason, SplitMix64};
+use evenkeel_base::{AgentId, NodeName, PoolName, Reason, SplitMix64};
 use evenkeel_config::Rebalance;
 use evenkeel_rebalance::{Grants, Intake, Load, Planner, Policy, Survey};
-use evenkeel_state::{
-    Directory, EventKind, Fault, MoveRequest, Node, Order, Registry, Retired, TunnelLive, uptime,
-};
+use evenkeel_state::{Directory, EventKind, Fault, MoveRequest, Node, Registry, Retired, TunnelLive, uptime};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::gossip::Packet;
-use crate::moving::carry_out;
+use crate::moving::{carry_out, send_away};
 use crate::transport::{Kind, Transport};
 
 /// Of the tunnels that must move, so many begin per second: this share of all, but at least this number.
@@ -74,8 +72,10 @@ pub(crate) struct Mover {
     pub(crate) grants: Grants,
     /// The agents that are being moved, and who waits for the landing node's answer.
     moving: HashMap<AgentId, Option<oneshot::Sender<bool>>>,
-    /// Each returns its agent, and the node that has failed it.
-    tasks: JoinSet<(AgentId, Option<Node>)>,
+    /// Each returns its tunnel, where that should land, and how the move has ended.
+    tasks: JoinSet<(Arc<TunnelLive>, Node, Reason)>,
+    /// When an agent of Piko has last failed to leave, by its endpoint.
+    stuck: HashMap<PoolName, Duration>,
     /// Until when.
     resting: HashMap<AgentId, Duration>,
     avoided: HashMap<(AgentId, NodeName), Duration>,
@@ -83,7 +83,7 @@ pub(crate) struct Mover {
 
 impl Mover {
     pub(crate) fn new(registry: Arc<Registry>, transport: Arc<Transport>, seed: u64) -> Self {
-        let (planner, grants, moving, tasks, resting, avoided) = Default::default();
+        let (planner, grants, moving, tasks, stuck, resting, avoided) = Default::default();
         Self {
             registry,
             transport,
@@ -92,6 +92,7 @@ impl Mover {
             grants,
             moving,
             tasks,
+            stuck,
             resting,
             avoided,
         }
@@ -112,6 +113,7 @@ impl Mover {
                 let is_granted = is_wanted
                     && self.grants.grant(AgentId(agent), is_required, &view.survey, &view.own, uptime());
                 view.own.tunnels += u32::from(is_granted);
+                self.registry.nodes().grants[usize::from(is_granted)].fetch_add(1, Relaxed);
                 self.send(from, &Message::Answer { agent, is_granted });
             }
             Ok(Message::Answer { agent, is_granted }) => {
@@ -142,11 +144,14 @@ impl Mover {
         let (agent, tunnels) = (request.agent, self.registry.tunnels().list());
         let Some(tunnel) = tunnels.iter().find(|tunnel| tunnel.agent == agent) else {
             let nodes: Vec<_> = view.directory.nodes_of(agent).map(|node| node.name.as_str()).collect();
-            let advice =
-                if nodes.is_empty() { String::new() } else { format!("; ask {}", nodes.join(" or ")) };
+            let advice = if nodes.is_empty() {
+                String::new()
+            } else {
+                format!("; ask {} (--node)", nodes.join(" or "))
+            };
             return Err((Reason::NotFound, format!("agent {agent} is not connected to this node{advice}")));
         };
-        if !agent.is_movable() {
+        if !agent.is_movable() && request.to.is_some() {
             return Err((
                 Reason::BadInput,
                 format!("agent {agent} cannot be told where to connect; only agents of Evenkeel can"),
@@ -176,6 +181,9 @@ impl Mover {
         self.grants.poll(now);
         self.resting.retain(|_, until| now < *until);
         self.avoided.retain(|_, until| now < *until);
+        // Each attempt may hold requests for a moment.
+        let pause = if view.own.intake == Intake::Draining { AVOIDED } else { REST };
+        self.stuck.retain(|_, since| now < *since + pause);
         let tunnels = self.registry.tunnels().list();
         let excess =
             rebalance.map_or(0, |settings| self.planner.plan(&view.survey, &view.own, &policy(settings)));
@@ -184,12 +192,16 @@ impl Mover {
         let nodes: Vec<&Node> = view.directory.others.values().collect();
         let (before, after) = tunnels.split_at(self.random.below(tunnels.len() as u64) as usize);
         let mut seen = HashSet::new();
+        // Agents of Piko are known again only by their endpoint, so one of each leaves at a time.
+        let leaving = tunnels.iter().filter(|tunnel| !tunnel.agent.is_movable() && !self.is_free(tunnel));
+        let mut busy: HashSet<PoolName> =
+            leaving.map(|tunnel| &tunnel.endpoint).chain(self.stuck.keys()).cloned().collect();
         for tunnel in after.iter().chain(before) {
             let cause = match () {
                 () if !self.is_free(tunnel) => continue,
+                () if !tunnel.agent.is_movable() && busy.contains(&tunnel.endpoint) => continue,
                 () if view.own.intake == Intake::Draining => Cause::Drain,
-                () if !tunnel.agent.is_movable() => continue,
-                () if !seen.insert(tunnel.agent) => Cause::Redundancy,
+                () if tunnel.agent.is_movable() && !seen.insert(tunnel.agent) => Cause::Redundancy,
                 () if self.resting.contains_key(&tunnel.agent) => continue,
                 () => Cause::Balance,
             };
@@ -198,13 +210,11 @@ impl Mover {
                 && let Some(landing) = self.landing(tunnel.agent, cause, &nodes, &view.survey)
             {
                 *budget -= 1;
-                view.survey.assign(landing);
-                if tunnel.agent.is_movable() {
-                    self.begin(tunnel, nodes[landing], cause, None);
-                } else {
-                    // It connects again by itself, and this node refuses it.
-                    let _ = tunnel.orders.try_send(Order::Retire(mpsc::channel(1).0));
+                if !tunnel.agent.is_movable() {
+                    busy.insert(tunnel.endpoint.clone());
                 }
+                view.survey.assign(landing);
+                self.begin(tunnel, nodes[landing], cause, None);
             }
         }
     }
@@ -231,29 +241,42 @@ impl Mover {
         let (agent, (answer, grant)) = (tunnel.agent, oneshot::channel());
         tunnel.is_leaving.store(true, Relaxed);
         self.moving.insert(agent, Some(answer));
-        self.send(
-            landing.address,
-            &Message::Reserve { agent: agent.0, is_required: cause != Cause::Balance },
-        );
+        if agent.is_movable() {
+            self.send(
+                landing.address,
+                &Message::Reserve { agent: agent.0, is_required: cause != Cause::Balance },
+            );
+        }
         let (registry, tunnel, landing) = (Arc::clone(&self.registry), Arc::clone(tunnel), landing.clone());
         self.tasks.spawn(async move {
-            let moved = carry_out(&registry, &tunnel, &landing, grant).await;
+            let moved = match agent.is_movable() {
+                true => carry_out(&registry, &tunnel, &landing, grant)
+                    .await
+                    .map(|retired| (landing.name.clone(), retired)),
+                false => send_away(&registry, &tunnel).await,
+            };
             tunnel.is_leaving.store(moved.is_ok(), Relaxed);
             let end = report(&registry, agent, &landing.name, cause, &moved);
             if let Some(outcome) = outcome {
-                let _ = outcome.send(moved.map(|retired| (landing.name.clone(), retired)));
+                let _ = outcome.send(moved);
             }
-            (agent, (!matches!(end, Reason::Moved | Reason::LandingRefused)).then_some(landing))
+            (tunnel, landing, end)
         });
     }
 
     /// Takes note of the moves that have ended.
     fn collect(&mut self) {
-        while let Some(Ok((agent, failed))) = self.tasks.try_join_next() {
+        while let Some(Ok((tunnel, landing, end))) = self.tasks.try_join_next() {
+            let agent = tunnel.agent;
             self.moving.remove(&agent);
-            if let Some(node) = failed {
-                self.send(node.address, &Message::Failed { agent: agent.0 });
-                self.avoided.insert((agent, node.name), uptime() + AVOIDED);
+            match end {
+                Reason::Moved => {}
+                _ if !agent.is_movable() => drop(self.stuck.insert(tunnel.endpoint.clone(), uptime())),
+                Reason::LandingRefused => {}
+                _ => {
+                    self.send(landing.address, &Message::Failed { agent: agent.0 });
+                    self.avoided.insert((agent, landing.name), uptime() + AVOIDED);
+                }
             }
         }
     }
@@ -272,13 +295,13 @@ fn policy(settings: &Rebalance) -> Policy {
 fn report(
     registry: &Registry,
     agent: AgentId,
-    node: &NodeName,
+    planned: &NodeName,
     cause: Cause,
-    moved: &Result<Retired, Fault>,
+    moved: &Result<(NodeName, Retired), Fault>,
 ) -> Reason {
-    let why = cause.as_str();
+    let (why, node) = (cause.as_str(), moved.as_ref().map_or(planned, |(node, _)| node));
     let (end, what) = match moved {
-        Ok(Retired { finished, switched }) => (
+        Ok((_, Retired { finished, switched })) => (
             Reason::Moved,
             format!("moved to {node} {why}; streams: {finished} finished, {switched} switched"),
         ),
@@ -286,7 +309,7 @@ fn report(
     };
     registry.nodes().count_move(end);
     // Refusals are how landing nodes steer, and nothing has happened to the agent.
-    if end != Reason::LandingRefused {
+    if end != Reason::LandingRefused || !agent.is_movable() {
         registry.events().emit(EventKind::Move { agent, node: node.to_string(), what }, end);
     }
     end

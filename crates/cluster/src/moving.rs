@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_base::Reason;
+use evenkeel_base::{NodeName, Reason};
 use evenkeel_state::{Fault, Node, Order, Registry, Retired, TunnelLive};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -26,7 +26,6 @@ pub(crate) async fn carry_out(
     landing: &Node,
     grant: oneshot::Receiver<bool>,
 ) -> Result<Retired, Fault> {
-    let fault = |reason, what: &str| Fault { reason, what: what.to_owned() };
     match timeout(GRANT_TIMEOUT, grant).await {
         Ok(Ok(true)) => {}
         Ok(Ok(false)) => {
@@ -35,7 +34,7 @@ pub(crate) async fn carry_out(
         _ => return Err(fault(Reason::LandingRefused, "the landing node does not answer")),
     }
     let tunnels_there =
-        || Some(registry.nodes().directory()?.others.get(&landing.id)?.agents.get(&tunnel.agent)?.1);
+        || Some(registry.nodes().directory()?.others.get(&landing.id)?.agents.get(&tunnel.agent)?.tunnels);
     let before = tunnels_there();
     let address = landing.agents_address.clone().unwrap_or_default();
     let connected = order(tunnel, |report| Order::Connect(landing.name.clone(), address, report)).await;
@@ -58,6 +57,44 @@ pub(crate) async fn carry_out(
     } else {
         Err(fault(Reason::LandingUnhealthy, "the landing node has failed just afterwards"))
     }
+}
+
+/// Makes an agent connect again that cannot be told where, as those of Piko, and returns at which node one of its endpoint has
+/// appeared: it gets a new number there.
+pub(crate) async fn send_away(
+    registry: &Registry,
+    tunnel: &TunnelLive,
+) -> Result<(NodeName, Retired), Fault> {
+    let busy = || {
+        fault(
+            Reason::LandingRefused,
+            "its streams do not end, and only agents of Evenkeel can take them along",
+        )
+    };
+    let retired = order(tunnel, Order::Retire).await.ok_or_else(busy)?;
+    let before = registry.nodes().directory();
+    let landing = || {
+        let (before, now) = (before.as_ref()?, registry.nodes().directory()?);
+        let mut new = now
+            .agents
+            .iter()
+            .filter(|(id, agent)| agent.endpoint == tunnel.endpoint && !before.agents.contains_key(id));
+        new.find_map(|(id, _)| now.nodes_of(*id).next()).map(|node| node.name.clone())
+    };
+    let landed = async {
+        loop {
+            sleep(4 * LOOK).await;
+            if let Some(node) = landing() {
+                return (node, retired);
+            }
+        }
+    };
+    let what = "it was told to connect again, but has not appeared elsewhere; that takes a balancer in front of the nodes";
+    timeout(CONFIRMATION_TIMEOUT, landed).await.map_err(|_| fault(Reason::LandingUnreachable, what))
+}
+
+fn fault(reason: Reason, what: &str) -> Fault {
+    Fault { reason, what: what.to_owned() }
 }
 
 /// The worker's answer; `None` if the tunnel has ended.

@@ -9,7 +9,8 @@ use evenkeel_base::{Reason, SplitMix64};
 use evenkeel_config::Cluster;
 use evenkeel_rebalance::{Headroom, Spill, Survey};
 use evenkeel_state::{
-    EventKind, MEMORY_FULL_PERCENT, MoveRequest, NodeState, Presence, Registry, TunnelLive, uptime,
+    EventKind, MEMORY_FULL_PERCENT, MoveRequest, NodeState, Presence, Registration, Registry, TunnelLive,
+    uptime,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
@@ -212,11 +213,13 @@ impl<M: Membership> Local<M> {
         }
         let mut agents = Presence::new();
         for tunnel in tunnels.iter() {
-            agents.entry(tunnel.agent).or_insert_with(|| (tunnel.endpoint.clone(), 0)).1 += 1;
+            let new =
+                || Registration { endpoint: tunnel.endpoint.clone(), weight: tunnel.weight, tunnels: 0 };
+            agents.entry(tunnel.agent).or_insert_with(new).tunnels += 1;
         }
-        let arrived = agents
-            .iter()
-            .filter(|(agent, now)| self.own.agents.get(agent).is_none_or(|before| before.1 < now.1));
+        let arrived = agents.iter().filter(|(agent, now)| {
+            self.own.agents.get(agent).is_none_or(|before| before.tunnels < now.tunnels)
+        });
         arrived.for_each(|(agent, _)| self.mover.handle_arrival(*agent));
         (self.tunnels, self.own.agents) = (tunnels, Arc::new(agents));
     }

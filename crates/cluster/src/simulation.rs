@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel_base::{AgentId, NodeId, SplitMix64};
-use evenkeel_state::NodeState;
+use evenkeel_base::{AgentId, NodeId, SplitMix64, Weight};
+use evenkeel_state::{NodeState, Registration};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -126,8 +126,12 @@ fn states(roster: &Roster, port: u16) -> Vec<NodeState> {
 async fn a_change_reaches_all_within_a_second() {
     let mut world = World::new().await;
     for count in [2_000, 1] {
-        let agents =
-            Arc::new((0..count).map(|id| (AgentId(id), (format!("e{id}").parse().unwrap(), 1))).collect());
+        let of = |id| Registration {
+            endpoint: format!("e{id}").parse().unwrap(),
+            weight: Weight::ONE,
+            tunnels: 1,
+        };
+        let agents = Arc::new((0..count).map(|id| (AgentId(id), of(id))).collect());
         world.nodes.get_mut(&1).unwrap().0.tell(&active(), &agents).await;
         world.run(1.0).await;
         assert!(
@@ -144,9 +148,8 @@ async fn a_change_reaches_all_within_a_second() {
 async fn a_dead_node_is_unreachable_and_then_forgotten() {
     let mut world = World::new().await;
     world.nodes.remove(&2);
-    // Its last heartbeat may take up to a second to get around.
     for (seconds, seen) in
-        [(3.6, &[NodeState::Unreachable][..]), (54.0, &[NodeState::Unreachable]), (4.0, &[])]
+        [(2.9, &[NodeState::Unreachable][..]), (54.7, &[NodeState::Unreachable]), (4.0, &[])]
     {
         world.run(seconds).await;
         world.assert_seen(2, seen);

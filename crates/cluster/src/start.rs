@@ -90,6 +90,9 @@ impl Cluster {
             (watch::Sender::new(Phase::Joining), watch::Sender::new(addresses), JoinSet::new());
         let (asking, requests) = mpsc::channel(QUEUE);
         registry.nodes().requests.get_or_init(|| asking);
+        let (calling, calls) = mpsc::channel(QUEUE);
+        registry.nodes().outgoing_calls.get_or_init(|| calling);
+        tasks.spawn(Arc::clone(&transport).pass_calls(calls));
         let agents_address = Box::new(move || reached_at(&(around.agents_listener)()?, address.ip()));
         let inputs = Inputs {
             phase: phase.subscribe(),

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_base::Reason;
-use evenkeel_net::{GOSSIP_PREFACE, LINK_PREFACE};
+use evenkeel_net::{CALL_PREFACE, GOSSIP_PREFACE, LINK_PREFACE};
 use evenkeel_pki::ClusterKeys;
-use evenkeel_state::{EventKind, Registry};
+use evenkeel_state::{ApiCall, EventKind, Registry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream, rustls};
 
 use crate::admission::{Admission, Permit};
+use crate::calls;
 use crate::gossip::Packet;
 
 /// For connecting and the handshake.
@@ -32,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(10);
 const REFUSAL: Duration = Duration::from_secs(1);
 /// How often it is reported that a node has another key.
 const COMPLAINT: Duration = Duration::from_secs(60);
-/// The pause after a connection could not be accepted.
+/// The pause after a connection could not be accepted, or has broken.
 const PAUSE: Duration = Duration::from_millis(50);
 /// How many messages may wait for a connection, or for their reader.
 pub(crate) const QUEUE: usize = 256;
@@ -55,6 +56,17 @@ pub(crate) struct Transport {
     /// By [`Kind`].
     readers: [mpsc::Sender<Packet>; 2],
     peers: Mutex<Peers>,
+}
+
+/// A connection to another node, and the keys with which it was made.
+type Secured = (TlsStream<TcpStream>, ClusterKeys);
+
+/// What a connection to the port is for.
+enum Accepted {
+    Gossip(Secured),
+    Call(Secured),
+    /// A worker has it now.
+    Link,
 }
 
 #[derive(Debug, Default)]
@@ -104,43 +116,75 @@ impl Transport {
                     transport.accept(socket, permit.ok_or(ErrorKind::ResourceBusy)?, &accept_link).await
                 };
                 match timeout(HANDSHAKE_TIMEOUT, accepting).await {
-                    Ok(Ok(Some(stream))) => {
+                    Ok(Ok(Accepted::Gossip(stream))) => {
                         drop(transport.converse(stream, from, transport.enter(from).1).await);
                     }
-                    Ok(Ok(None)) => {}
+                    Ok(Ok(Accepted::Call((stream, _)))) => {
+                        calls::answer(&transport.registry, stream, from).await;
+                    }
+                    Ok(Ok(Accepted::Link)) => {}
                     _ => drop(transport.registry.nodes().strangers.fetch_add(1, Relaxed)),
                 }
             });
         }
     }
 
-    /// `None`: it is a link, which a worker has now.
+    /// Passes calls of the admin API to other nodes, until dropped.
+    pub(crate) async fn pass_calls(self: Arc<Self>, mut waiting: mpsc::Receiver<ApiCall>) {
+        while let Some(call) = waiting.recv().await {
+            let transport = Arc::clone(&self);
+            tokio::spawn(async move {
+                if let Ok((stream, _)) = transport.connect(call.peer, CALL_PREFACE).await {
+                    calls::ask(stream, call).await;
+                }
+            });
+        }
+    }
+
     async fn accept(
         &self,
         mut socket: TcpStream,
         permit: Permit,
         accept_link: &AcceptLink,
-    ) -> io::Result<Option<TlsStream<TcpStream>>> {
+    ) -> io::Result<Accepted> {
         socket.set_nodelay(true)?;
         let mut preface = [0; 8];
         socket.read_exact(&mut preface).await?;
         match preface {
-            GOSSIP_PREFACE => Ok(Some(TlsAcceptor::from(self.keys()?.server).accept(socket).await?.into())),
+            GOSSIP_PREFACE | CALL_PREFACE => {
+                let keys = self.keys()?;
+                let secured =
+                    (TlsAcceptor::from(Arc::clone(&keys.server)).accept(socket).await?.into(), keys);
+                Ok(if preface == CALL_PREFACE { Accepted::Call(secured) } else { Accepted::Gossip(secured) })
+            }
             LINK_PREFACE => {
                 accept_link(socket.into_std()?, Box::new(permit));
-                Ok(None)
+                Ok(Accepted::Link)
             }
             _ => Err(ErrorKind::InvalidData.into()),
         }
     }
 
     async fn call(self: Arc<Self>, to: SocketAddr, outgoing: mpsc::Receiver<Vec<u8>>) {
-        let calling =
-            async { self.converse(timeout(HANDSHAKE_TIMEOUT, self.connect(to)).await??, to, outgoing).await };
+        let calling = async {
+            match self.converse(self.connect(to, GOSSIP_PREFACE).await?, to, outgoing).await {
+                // If its process has died, the kernel says so long before its silence would.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+                    ) =>
+                {
+                    sleep(PAUSE).await;
+                    self.connect(to, GOSSIP_PREFACE).await.map(drop)
+                }
+                ended => ended,
+            }
+        };
         let Err(error) = calling.await else { return };
-        if error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()).is_some() {
+        if let Some(error) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
             if !note(&mut self.peers().complained, to, COMPLAINT) {
-                let what = "it has another key, or is no node of a cluster".to_owned();
+                let what = format!("it has another key or authority, or is no node of a cluster ({error})");
                 self.registry
                     .events()
                     .emit(EventKind::Node { node: to.to_string(), what }, Reason::NodeUnreachable);
@@ -150,18 +194,24 @@ impl Transport {
         }
     }
 
-    async fn connect(&self, to: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
-        let mut socket = TcpStream::connect(to).await?;
-        self.peers().refused.remove(&to);
-        socket.set_nodelay(true)?;
-        socket.write_all(&GOSSIP_PREFACE).await?;
-        Ok(TlsConnector::from(self.keys()?.client).connect(to.ip().into(), socket).await?.into())
+    async fn connect(&self, to: SocketAddr, preface: [u8; 8]) -> io::Result<Secured> {
+        let connecting = async {
+            let (mut socket, keys) = (TcpStream::connect(to).await?, self.keys()?);
+            self.peers().refused.remove(&to);
+            socket.set_nodelay(true)?;
+            socket.write_all(&preface).await?;
+            Ok((
+                TlsConnector::from(Arc::clone(&keys.client)).connect(to.ip().into(), socket).await?.into(),
+                keys,
+            ))
+        };
+        timeout(HANDSHAKE_TIMEOUT, connecting).await?
     }
 
     /// Until the connection ends, or the key with which it was made is no longer accepted.
     async fn converse(
         &self,
-        stream: TlsStream<TcpStream>,
+        (stream, keys): Secured,
         peer: SocketAddr,
         mut outgoing: mpsc::Receiver<Vec<u8>>,
     ) -> io::Result<()> {
@@ -183,7 +233,7 @@ impl Transport {
         let reading = async {
             loop {
                 let (kind, message) = timeout(IDLE, read_message(&mut reader)).await??;
-                if !self.keys()?.accepts(&key) {
+                if !self.keys()?.still_accepts(&key, &keys) {
                     return Ok(());
                 }
                 // Later versions may have further kinds.

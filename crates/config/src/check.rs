@@ -33,6 +33,7 @@ mod telemetry;
 mod tls;
 mod top;
 mod totals;
+mod tunnel;
 mod vrrp;
 mod zones;
 
@@ -80,6 +81,7 @@ pub(crate) fn config<'a>(cx: &'a Cx<'a>, files: &'a [(usize, DeTable<'a>)]) -> O
     dsr::check(cx, &pools, &listeners, &routers);
     let cluster = cluster::read(writer(&tops, first, TOP.cluster), &listeners, &mut binds);
     totals::check(cx, &pools, &listeners);
+    tunnel::check(cx, &pools, &listeners, &mut uses);
     pools::check(cx, &tops, &pools, &uses);
     binds::check(cx, &binds);
     loops::check(cx, &pools, &listeners);

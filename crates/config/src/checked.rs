@@ -18,6 +18,7 @@ mod sync;
 mod telemetry;
 mod tls;
 mod top;
+mod tunnel;
 mod vrrp;
 mod zones;
 
@@ -39,5 +40,6 @@ pub use sync::*;
 pub use telemetry::*;
 pub use tls::*;
 pub use top::*;
+pub use tunnel::*;
 pub use vrrp::*;
 pub use zones::*;

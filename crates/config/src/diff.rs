@@ -157,9 +157,12 @@ impl Changes {
     fn secrets(&mut self, old: &Config, new: &Config) {
         if let (Some(old), Some(new)) = (&old.cluster, &new.cluster)
             && old.keys != new.keys
-            && old.keys_from == new.keys_from
         {
-            self.push("cluster.key or cluster.other_key changed");
+            match new.keys_from {
+                crate::KeysFrom::Certificates { .. } => self.push("cluster.tls has other certificates"),
+                _ if old.keys_from == new.keys_from => self.push("cluster.key or cluster.other_key changed"),
+                crate::KeysFrom::Secrets(..) => {}
+            }
         }
         if old.admin.as_ref().map(|a| &a.token) != new.admin.as_ref().map(|a| &a.token)
             && old.admin.as_ref().map(|a| &a.token_from) == new.admin.as_ref().map(|a| &a.token_from)
@@ -197,6 +200,18 @@ impl Changes {
         let wanted = facts::listener(new);
         self.blocks(&facts::listener(old), &wanted, &wanted, 2);
         self.certificates(old, new);
+        if let (Some(old), Some(new)) = (&old.agent, &new.agent)
+            && (&old.to.url, &old.to.token_from) == (&new.to.url, &new.to.token_from)
+            && old.to != new.to
+        {
+            self.push("agent has another token or other certificates");
+        }
+        if let (Some(old), Some(new)) = (old.tunnel(), new.tunnel())
+            && old.token != new.token
+            && old.token_from == new.token_from
+        {
+            self.push("tunnel.token changed");
+        }
         self.routes(old.routes(), new.routes());
     }
 
@@ -441,6 +456,7 @@ fn deeds_text(route: &Route) -> String {
 fn action_text(action: &Action) -> String {
     match action {
         Action::Pool(pool) => format!("pool {pool}"),
+        Action::Endpoint { pool, endpoint } => format!("pool {pool}:{endpoint}"),
         Action::Split { shares, .. } => {
             let share = |(pool, share): &(PoolName, u32)| format!("{pool} {share}");
             format!("split {}", shares.iter().map(share).collect::<Vec<_>>().join(", "))

@@ -2,7 +2,7 @@
 
 use evenkeel_pki::Certificate;
 
-use crate::checked::Config;
+use crate::checked::{Config, KeysFrom};
 
 /// How many days before a certificate expires a warning is given, and 0 for when it has expired. Renewal usually happens a
 /// month before, so at the first warning it has probably failed.
@@ -23,7 +23,7 @@ pub struct Expiry {
     pub what: String,
 }
 
-/// All certificates that expire soon, each file once: those shown to clients, and those that pools show to targets.
+/// All certificates that expire soon, each file once: those shown to clients, to targets, and to other balancers.
 pub fn expiries(config: &Config, now: i64) -> Vec<Expiry> {
     let mut all: Vec<Expiry> = Vec::new();
     for (file, certificate) in in_use(config) {
@@ -39,7 +39,22 @@ fn in_use(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
     let files =
         config.listeners.iter().filter_map(|listener| listener.tls.as_ref()).flat_map(|tls| &tls.files);
     let pools = config.pools.iter().filter_map(|pool| pool.tls.as_ref()?.own_certificate());
-    files.filter_map(|file| Some((file.name.as_str(), file.certificate.as_ref()?))).chain(pools)
+    let agents = config.listeners.iter().filter_map(|listener| {
+        let agent = listener.agent.as_ref()?;
+        Some((
+            agent.certificate.as_ref()?.cert.as_str(),
+            agent.to.tls.as_ref()?.client.terms().certificate.as_ref()?,
+        ))
+    });
+    let node = config.cluster.iter().filter_map(|cluster| match &cluster.keys_from {
+        KeysFrom::Certificates { files, certificate, .. } => Some((files.cert.as_str(), certificate)),
+        KeysFrom::Secrets(..) => None,
+    });
+    files
+        .filter_map(|file| Some((file.name.as_str(), file.certificate.as_ref()?)))
+        .chain(pools)
+        .chain(agents)
+        .chain(node)
 }
 
 /// The warning for one certificate, if there is a reason for one.

@@ -11,6 +11,7 @@ mod listener;
 mod policies;
 mod pool;
 mod top;
+mod tunnel;
 mod vrrp;
 mod zones;
 

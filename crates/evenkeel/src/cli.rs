@@ -26,7 +26,7 @@ use evenkeel_config::target_address;
 use crate::access::{ApiUrl, Token};
 use crate::screen::Failure;
 pub(crate) use changing::{Plan, Reload, Replay, Rollback};
-pub(crate) use cluster::{Agent, AgentLine, Node};
+pub(crate) use cluster::{Agent, AgentLine, Connect, Forward, Node};
 pub(crate) use explain::Explain;
 pub(crate) use import::Import;
 pub(crate) use values::{AdminBind, Limit, Probe, TlsFiles, target_states};
@@ -71,7 +71,7 @@ impl Global {
         if verb.calls_api() || (self.api.is_none() && self.token.is_none()) {
             return Ok(());
         }
-        if self.token.is_some() && matches!(verb, Verb::Agent(_)) {
+        if self.token.is_some() && matches!(verb, Verb::Agent(_) | Verb::Forward(_)) {
             return Err(Failure::usage(
                 "--token is for the admin API; an agent takes its token from EVENKEEL_AGENT_TOKEN",
             ));
@@ -101,9 +101,12 @@ pub(crate) enum Verb {
     /// Balance UDP without a configuration file
     #[command(after_help = examples::UDP)]
     Udp(OneLine),
-    /// Serve from behind a NAT, through connections to a balancer; or move such an agent
+    /// Serve from behind a NAT, through connections to a balancer; or move or drain such an agent
     #[command(subcommand, after_help = cluster::AGENT)]
     Agent(Agent),
+    /// Open a local port that leads to an endpoint, through a balancer
+    #[command(after_help = cluster::FORWARD)]
+    Forward(Forward),
     /// Run a server to try a balancer with: it says who it is, and delays or fails on request
     #[command(after_help = examples::ORIGIN)]
     Origin(Origin),
@@ -200,7 +203,7 @@ impl Verb {
                 | Self::Target(_)
                 | Self::Route(_)
                 | Self::Connection(_)
-                | Self::Agent(Agent::Move { .. })
+                | Self::Agent(Agent::Move { .. } | Agent::Drain(_) | Agent::Enable(_))
                 | Self::Node(_)
                 | Self::Vrrp(_)
         )
@@ -327,7 +330,7 @@ pub(crate) struct Status {
     /// Only targets or nodes in these states, separated by commas
     #[arg(long = "status", value_name = "WORD", value_parser = values::states(), value_delimiter = ',', hide_possible_values = true)]
     pub(crate) states: Vec<String>,
-    /// Only this node, or its agents, endpoints or links
+    /// Ask this node of the cluster, through the one at --api
     #[arg(long, value_name = "NAME", value_parser = NodeName::new)]
     pub(crate) node: Option<NodeName>,
     /// Only this pool

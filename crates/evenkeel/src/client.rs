@@ -10,7 +10,7 @@ mod tests;
 use std::io;
 use std::time::Duration;
 
-use evenkeel_api::{ErrorBody, PREFIX};
+use evenkeel_api::{ErrorBody, NODE_HEADER, PREFIX};
 use evenkeel_server::words::cause;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
@@ -48,6 +48,8 @@ pub(crate) struct Client {
     url: ApiUrl,
     token: Option<Token>,
     limits: Limits,
+    /// Another node of the cluster, which should answer instead.
+    node: Option<String>,
     connection: Option<SendRequest<Full<Bytes>>>,
     /// `Some` until dropped.
     runtime: Option<Runtime>,
@@ -77,7 +79,12 @@ impl Client {
     /// A client for this address.
     pub(crate) fn to(url: ApiUrl, token: Option<Token>, limits: Limits) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { url, token, limits, connection: None, runtime: Some(runtime) })
+        Ok(Self { url, token, limits, node: None, connection: None, runtime: Some(runtime) })
+    }
+
+    /// From now on, lets this node of the cluster answer; `None`: the process itself.
+    pub(crate) fn ask_node(&mut self, node: Option<&impl ToString>) {
+        self.node = node.map(ToString::to_string);
     }
 
     /// Reads the resource at this path.
@@ -176,6 +183,9 @@ impl Client {
                 path.split('?').next().and_then(|path| path.strip_prefix(PREFIX)) == Some("/config");
             let kind = if is_config { "application/toml" } else { "application/json" };
             request = request.header(CONTENT_TYPE, HeaderValue::from_static(kind));
+        }
+        if let Some(node) = &self.node {
+            request = request.header(NODE_HEADER, node);
         }
         if let Some(bearer) = self.token.as_ref().and_then(Token::bearer) {
             request = request.header(AUTHORIZATION, bearer);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_api::{Listener, ListenerTls, TokenKeys};
+use evenkeel_api::{Listener, ListenerTls, TokenKeys, Uplinks};
 use evenkeel_server::words::count;
 
 use crate::screen::harmless;
@@ -18,6 +18,7 @@ pub(crate) fn lines(listeners: &[Listener]) -> String {
             text.push('\n');
         }
     }
+    text += &agents(listeners);
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
@@ -52,6 +53,20 @@ pub(crate) fn broken_keys(listeners: &[Listener]) -> String {
     let all = listeners.iter().flat_map(|listener| listener.keys.iter().map(move |keys| (listener, keys)));
     let broken = all.filter(|(_, keys)| keys.fault.is_some());
     broken.map(|(listener, of)| harmless(&format!("{}: {}", listener.name, keys(of))) + "\n").collect()
+}
+
+/// How those listeners are connected that are agents.
+pub(crate) fn agents(listeners: &[Listener]) -> String {
+    let line = |listener: &Listener| {
+        let Uplinks { connect, endpoint, tunnels, wanted } = listener.agent.as_ref()?;
+        Some(
+            harmless(&format!(
+                "{}: agent for {endpoint} at {connect}, {tunnels} of {wanted} tunnels",
+                listener.name
+            )) + "\n",
+        )
+    };
+    listeners.iter().filter_map(line).collect()
 }
 
 fn http2(listener: &Listener) -> Option<String> {
@@ -89,6 +104,7 @@ mod tests {
             failures: counts(&[("tls-failed", 2)]),
         };
         let plain = Listener {
+            agent: None,
             name: "plain".into(),
             protocol: "http".into(),
             bound: vec![],

@@ -618,6 +618,7 @@ app   round-robin          2        3      1.5 k        0   12.3 k  http   -
 ";
         assert_eq!(pools(&[pool], WIDE), expected);
         let listener = Listener {
+            agent: None,
             name: "web".into(),
             protocol: "http".into(),
             bound: vec!["0.0.0.0:80".into(), "[::]:80".into()],

@@ -6,6 +6,7 @@ pub(crate) mod completions;
 pub(crate) mod connection;
 pub(crate) mod doctor;
 pub(crate) mod explain;
+pub(crate) mod forward;
 pub(crate) mod import;
 pub(crate) mod man;
 pub(crate) mod node;

@@ -254,6 +254,12 @@ pub async fn relay(
     outcome.map_or_else(|reason| reason, |()| first_ended.unwrap_or(Reason::Finished))
 }
 
+/// A [`relay`] without limits, between two streams of which nothing was read ahead.
+pub async fn join(one: &Stream, other: &Stream, buffers: &Buffers) {
+    let direction = || Direction::new(buffers, buffers.buffer(), None, true);
+    relay(one, other, direction(), direction(), Patience::default(), || {}).await;
+}
+
 /// How many parts the idle time is divided into.
 const PARTS: u8 = 8;
 

@@ -118,6 +118,15 @@ impl Stream {
         count(&self.sent, polled)
     }
 
+    /// Writes and flushes all these bytes, and removes those that were taken.
+    pub(crate) fn poll_send(&self, cx: &mut Context<'_>, bytes: &mut Vec<u8>) -> Poll<io::Result<()>> {
+        while !bytes.is_empty() {
+            let sent = ready!(self.poll_write(cx, &[io::IoSlice::new(bytes)]))?;
+            bytes.drain(..sent);
+        }
+        self.poll_flush(cx)
+    }
+
     /// Ensures that everything written is on its way. Call it before waiting for the other side, or before
     /// reporting a message as sent.
     #[inline]

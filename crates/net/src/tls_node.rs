@@ -17,6 +17,8 @@ use crate::tls::Session;
 pub const GOSSIP_PREFACE: [u8; 8] = *b"EVKL1 G\n";
 /// Precedes TLS on a link.
 pub const LINK_PREFACE: [u8; 8] = *b"EVKL1 L\n";
+/// Precedes TLS on a call of the other node's admin API.
+pub const CALL_PREFACE: [u8; 8] = *b"EVKL1 A\n";
 
 /// Takes over a non-blocking socket that another thread has accepted.
 ///
@@ -36,7 +38,7 @@ pub async fn secure_link(
     keys: &ClusterKeys,
     buffers: &Buffers,
 ) -> io::Result<Stream> {
-    // Nodes are known by their key, not by a name.
+    // `keys` knows by itself whom it accepts.
     let name = IpAddr::from(Ipv4Addr::UNSPECIFIED).into();
     let tls = match role {
         Role::Client => ClientConnection::new(Arc::clone(&keys.client), name).map(Connection::from),

@@ -20,6 +20,8 @@ use crate::transport::Carried;
 
 /// How much to hand to the kernel at once.
 const WRITE_BYTES: usize = 64 * 1024;
+/// How much of that a tunnel without streams keeps.
+const IDLE_BYTES: usize = 1024;
 /// How often a connection that is left is looked at.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -160,6 +162,10 @@ impl Tunnel {
                 if !has_written && !has_read {
                     break;
                 }
+            }
+            if outgoing.is_empty() && self.streams() == 0 {
+                // After a large transfer, each of thousands of idle tunnels would keep what it has needed.
+                outgoing.shrink_to(IDLE_BYTES);
             }
             loop {
                 let now = self.0.begun.elapsed();

@@ -1,25 +1,33 @@
-//! TLS between the nodes of a cluster, which share a secret.
+//! TLS between the nodes of a cluster, which share a secret or an authority.
 //!
-//! Each node derives the same Ed25519 key pair from the secret, and both sides of a TLS 1.3 handshake prove that they have it (raw
+//! From a secret, each node derives the same Ed25519 key pair, and both sides of a TLS 1.3 handshake prove that they have it (raw
 //! public keys, RFC 7250). So there is no authority to run, nothing that expires, and no protocol of our own.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
-use rustls::crypto::verify_tls13_signature_with_raw_key;
+use rustls::client::{
+    AlwaysResolvesClientRawPublicKeys, ResolvesClientCert, Resumption,
+    verify_server_cert_signed_by_trust_anchor, verify_server_name,
+};
+use rustls::crypto::{verify_tls13_signature, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::sign::CertifiedKey;
+use rustls::server::{AlwaysResolvesServerRawPublicKeys, ResolvesServerCert};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
 };
+use x509_parser::parse_x509_certificate;
 
+use crate::authorities::Authorities;
+use crate::certificate::{Certificate, names};
 use crate::provider::PROVIDER;
 use crate::token::hmac;
+use crate::verify::server_fault;
 
 /// What precedes the seed of an Ed25519 key in PKCS #8 (RFC 8410 §7).
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -27,6 +35,7 @@ const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x
 /// How a node proves that it belongs to the cluster, and whom it accepts.
 #[derive(Debug, Clone)]
 pub struct ClusterKeys {
+    own: Arc<[CertificateDer<'static>]>,
     accepted: Arc<Accepted>,
     /// For connections that it opens.
     pub client: Arc<ClientConfig>,
@@ -42,34 +51,76 @@ impl ClusterKeys {
         if let Some(other) = other {
             accepted.extend(key_pair(other)?.cert);
         }
-        let accepted = Arc::new(Accepted(accepted));
+        let client = Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&own)));
+        let server = Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&own)));
+        Self::build(&own, Accepted::Keys(accepted), client, server)
+    }
+
+    /// Shows the certificate `own`, and accepts nodes whose certificate is from these authorities and for this name. The name
+    /// keeps out others who have the same authority.
+    ///
+    /// # Errors
+    /// Why such nodes would not accept `own`, whatever the date.
+    pub fn with_certificate(
+        own: &Certificate,
+        authorities: Arc<Authorities>,
+        name: &str,
+    ) -> Result<Self, String> {
+        let name = ServerName::try_from(name.to_owned()).map_err(|_| format!("{name:?} is no host name"))?;
+        let accepted = Accepted::Certificates(authorities, name);
+        let (leaf, chain) = own.key.cert.split_first().ok_or("there is no certificate")?;
+        let middle = Duration::from_secs(own.begins().midpoint(own.ends()).unsigned_abs());
+        accepted
+            .check(leaf, chain, UnixTime::since_unix_epoch(middle))
+            .map_err(|error| server_fault(&error).1)?;
+        let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)));
+        Self::build(&own.key, accepted, resolver.clone(), resolver)
+            .ok_or_else(|| "TLS 1.3 is not available".to_owned())
+    }
+
+    fn build(
+        own: &CertifiedKey,
+        accepted: Accepted,
+        as_client: Arc<dyn ResolvesClientCert>,
+        as_server: Arc<dyn ResolvesServerCert>,
+    ) -> Option<Self> {
+        let accepted = Arc::new(accepted);
         let client = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
             .with_protocol_versions(&[&TLS13])
             .ok()?;
         let mut client = client
             .dangerous()
             .with_custom_certificate_verifier(accepted.clone())
-            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&own))));
+            .with_client_cert_resolver(as_client);
         client.resumption = Resumption::disabled();
         let server = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
             .with_protocol_versions(&[&TLS13])
             .ok()?;
-        let mut server = server
-            .with_client_cert_verifier(accepted.clone())
-            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
+        let mut server = server.with_client_cert_verifier(accepted.clone()).with_cert_resolver(as_server);
         server.send_tls13_tickets = 0;
-        Some(Self { accepted, client: Arc::new(client), server: Arc::new(server) })
+        Some(Self {
+            own: own.cert.clone().into(),
+            accepted,
+            client: Arc::new(client),
+            server: Arc::new(server),
+        })
     }
 
-    /// Whether a peer that has shown this public key, perhaps long ago, belongs to the cluster.
-    pub fn accepts(&self, key: &[u8]) -> bool {
-        self.accepted.check(key).is_ok()
+    /// Whether a peer still belongs to the cluster that has `shown` this key or certificate when the settings were as `then`.
+    pub fn still_accepts(&self, shown: &[u8], then: &Self) -> bool {
+        match (&*self.accepted, &*then.accepted) {
+            (Accepted::Keys(keys), _) => keys.iter().any(|key| key.as_ref() == shown),
+            (Accepted::Certificates(now, name), Accepted::Certificates(then, named)) => {
+                name == named && then.certificates().iter().all(|authority| now.names(authority))
+            }
+            (Accepted::Certificates(..), Accepted::Keys(_)) => false,
+        }
     }
 }
 
 impl PartialEq for ClusterKeys {
     fn eq(&self, other: &Self) -> bool {
-        self.accepted.0 == other.accepted.0
+        (&self.own, &self.accepted) == (&other.own, &other.accepted)
     }
 }
 
@@ -82,14 +133,40 @@ fn key_pair(secret: &str) -> Option<CertifiedKey> {
     Some(CertifiedKey::new(vec![public.into()], key))
 }
 
-/// The public keys of the cluster.
-#[derive(Debug)]
-struct Accepted(Vec<CertificateDer<'static>>);
+/// Who belongs to the cluster.
+#[derive(Debug, PartialEq)]
+enum Accepted {
+    Keys(Vec<CertificateDer<'static>>),
+    Certificates(Arc<Authorities>, ServerName<'static>),
+}
 
 impl Accepted {
-    fn check(&self, key: &[u8]) -> Result<(), Error> {
-        let is_known = self.0.iter().any(|known| known.as_ref() == key);
-        if is_known { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
+    /// Every node is a server to the others, so it is judged as one whichever side has connected.
+    fn check(
+        &self,
+        shown: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Keys(keys) if keys.iter().any(|key| key == shown) => Ok(()),
+            Self::Keys(_) => Err(CertificateError::UnknownIssuer.into()),
+            Self::Certificates(authorities, name) => {
+                let (_, parsed) = parse_x509_certificate(shown).map_err(|_| CertificateError::BadEncoding)?;
+                let (shown, algorithms) = (shown.try_into()?, PROVIDER.signature_verification_algorithms.all);
+                verify_server_cert_signed_by_trust_anchor(
+                    &shown,
+                    authorities.roots(),
+                    chain,
+                    now,
+                    algorithms,
+                )?;
+                verify_server_name(&shown, name)?;
+                // A wildcard that was issued for some web server makes nobody a node.
+                let is_named = names(&parsed).iter().any(|own| own.eq_ignore_ascii_case(&name.to_str()));
+                is_named.then_some(()).ok_or(CertificateError::NotValidForName.into())
+            }
+        }
     }
 }
 
@@ -112,15 +189,20 @@ macro_rules! signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let algorithms = &PROVIDER.signature_verification_algorithms;
-            verify_tls13_signature_with_raw_key(message, &key.as_ref().into(), signed, algorithms)
+            match self {
+                Self::Keys(_) => {
+                    verify_tls13_signature_with_raw_key(message, &key.as_ref().into(), signed, algorithms)
+                }
+                Self::Certificates(..) => verify_tls13_signature(message, key, signed, algorithms),
+            }
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            vec![SignatureScheme::ED25519]
+            PROVIDER.signature_verification_algorithms.supported_schemes()
         }
 
         fn requires_raw_public_keys(&self) -> bool {
-            true
+            matches!(self, Self::Keys(_))
         }
     };
 }
@@ -131,12 +213,12 @@ impl ServerCertVerifier for Accepted {
     fn verify_server_cert(
         &self,
         key: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
+        chain: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(key).map(|()| ServerCertVerified::assertion())
+        self.check(key, chain, now).map(|()| ServerCertVerified::assertion())
     }
 }
 
@@ -150,9 +232,9 @@ impl ClientCertVerifier for Accepted {
     fn verify_client_cert(
         &self,
         key: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(key).map(|()| ClientCertVerified::assertion())
+        self.check(key, chain, now).map(|()| ClientCertVerified::assertion())
     }
 }

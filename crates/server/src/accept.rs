@@ -14,6 +14,7 @@ use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{Buffers, Drain, DrainSignal, Handshakes, Refused, Stream, Tickets, accept_tls};
 use evenkeel_pki::{Identity, client_cert, sha256};
 use evenkeel_state::{Admitted, Entered, HandshakeCell, Introduction, Secured, Visit, Worker};
+use evenkeel_tunnel::Forwarded;
 use evenkeel_wire::{Hello, Ja4, ja4, peek_hello};
 
 use crate::doors::Doors;
@@ -37,7 +38,7 @@ pub(crate) struct Shared {
     buffers: Buffers,
     tcp: evenkeel_tcp::Plane,
     http: evenkeel_http::Plane,
-    udp: evenkeel_udp::Plane,
+    pub(crate) udp: evenkeel_udp::Plane,
     tunnel: evenkeel_tunnel::Plane,
     tickets: Tickets,
     handshakes: Handshakes,
@@ -61,7 +62,12 @@ impl Shared {
     ) -> Self {
         let (doors, reach) = (Doors::new(&worker), tunnel.reach());
         Self {
-            udp: evenkeel_udp::Plane::new(&worker, evenkeel_dns::answer_datagram),
+            udp: evenkeel_udp::Plane::new(
+                &worker,
+                evenkeel_dns::answer_datagram,
+                reach.clone(),
+                buffers.clone(),
+            ),
             worker,
             tcp: evenkeel_tcp::Plane::new(buffers.clone(), reach.clone(), doors.clone()),
             http: evenkeel_http::Plane::new(buffers.clone(), reach),
@@ -169,7 +175,7 @@ impl Shared {
             Protocol::Tcp => self.track(self.tcp.serve(admitted, stream)),
             Protocol::Dns => self.track(evenkeel_dns::serve(admitted, stream, self.buffers.buffer(), drain)),
             Protocol::Http => self.track(self.http.serve(admitted, stream, drain)),
-            Protocol::Tunnel => self.track(self.tunnel.serve(admitted, stream, drain)),
+            Protocol::Tunnel => self.track(Rc::clone(self).serve_tunnel(admitted, stream, drain)),
             // A reload has just given the listener this protocol; its former clients are let go.
             Protocol::Udp | Protocol::Dsr => {
                 stream.reset_on_drop(true);
@@ -178,6 +184,12 @@ impl Shared {
             }
         };
         cell.on_close(move || abort.abort());
+    }
+
+    async fn serve_tunnel(self: Rc<Self>, admitted: Admitted, stream: Stream, drain: DrainSignal) {
+        if let Some(Forwarded { admitted, client, pool }) = self.tunnel.serve(admitted, stream, drain).await {
+            self.tcp.serve_by(pool, admitted, client).await;
+        }
     }
 
     /// Performs the TLS handshake, then serves the client like any other, in a new and smaller task.

@@ -41,7 +41,7 @@ pub(crate) async fn join(
 
 fn agents_listener(balancer: &Balancer) -> Option<BindAddr> {
     let snapshot = balancer.registry.snapshot();
-    let listener = snapshot.config.listeners.iter().find(|listener| listener.tunnel().is_some())?;
+    let listener = snapshot.config.listeners.iter().find(|listener| listener.takes_agents())?;
     let (_, addresses) = balancer.bound().into_iter().find(|(name, _)| *name == listener.name)?;
     addresses.into_iter().find(|address| !matches!(address, BindAddr::Unix(_)))
 }

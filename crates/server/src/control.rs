@@ -42,6 +42,9 @@ pub(crate) fn api(balancer: &Arc<Balancer>) -> Api {
 
 /// Serves the admin API until the balancer ends.
 pub(crate) async fn serve(balancer: Arc<Balancer>, api: Api, socket: BoundSocket) {
+    if balancer.registry.nodes().directory().is_some() {
+        tokio::spawn(api.clone().answer_nodes());
+    }
     let listening = match socket {
         BoundSocket::Tcp(listener) => Listening::Tcp(listener),
         BoundSocket::Unix(listener) => Listening::Unix(listener),

@@ -101,6 +101,7 @@ pub use evenkeel_config::{Change, Config, Problems};
 pub use explain::explain;
 pub use log_file::LogError;
 pub use options::Options;
+pub use outposts::remote;
 pub use running::{Running, Server, run};
 pub use source::{Files, LoadError, load_file, load_file_with, load_stdin, load_text, read_whole};
 pub use start_error::StartError;

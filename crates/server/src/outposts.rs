@@ -4,15 +4,41 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use evenkeel_agent::{Arrivals, Host, Proxy, Remote, Uplink};
 use evenkeel_base::{AgentId, ClientAddr, ListenerName};
-use evenkeel_config::Agent;
+use evenkeel_config::{Agent, Endpoint};
 use evenkeel_net::{Buffers, Drain, DrainSignal, Stream, rt};
-use evenkeel_tunnel::{Arrivals, Host, Uplink};
+use evenkeel_state::{ListenerLive, Standing};
+use evenkeel_udp::{Closing, Door};
 
 use crate::accept::Shared;
 use crate::known::Known;
 use crate::tell::Teller;
+
+/// How often an agent looks whether it has a target.
+const LOOK: Duration = Duration::from_millis(250);
+/// After an agent has said that it leaves, nodes may begin new flows for so long.
+const LATE_FLOWS: Duration = Duration::from_secs(1);
+
+/// Where the settings of an agent lead to.
+pub fn remote(agent: &Agent) -> Remote {
+    let secret = |of: &Endpoint| of.token.as_ref().map(|token| token.0.clone());
+    Remote {
+        address: agent.to.address.clone(),
+        tls: agent.to.peer(),
+        proxy: agent
+            .proxy
+            .as_ref()
+            .map(|proxy| Proxy { address: proxy.address.clone(), credentials: secret(proxy) }),
+        endpoint: agent.endpoint.clone(),
+        token: secret(&agent.to),
+        tenant: agent.tenant.clone(),
+        weight: agent.weight,
+    }
+}
 
 /// What all workers of a process share as an agent.
 #[derive(Debug, Clone, Default)]
@@ -46,24 +72,7 @@ impl Outposts {
                 Some((same, drain)) if same == agent => (same, drain),
                 old => {
                     let drain = Drain::default();
-                    let own = usize::from(self.shared.worker.id.0);
-                    for _ in (0..usize::from(agent.connections)).filter(|number| number % self.workers == own)
-                    {
-                        let post = Post {
-                            shared: Rc::clone(&self.shared),
-                            known: Rc::clone(&known),
-                            agent: Arc::clone(&agent),
-                            teller: self.teller.clone(),
-                            leaves: drain.signal(),
-                        };
-                        let id = AgentId(self.id.numbers.hash_one(&name));
-                        self.shared.track(Uplink::keep(
-                            post,
-                            Arc::clone(&agent),
-                            id,
-                            self.id.arrivals.clone(),
-                        ));
-                    }
+                    self.start(known, &agent, drain.signal());
                     old.iter().for_each(|(_, drain)| drain.start());
                     (agent, drain)
                 }
@@ -72,45 +81,149 @@ impl Outposts {
         }
         before.values().for_each(|(_, drain)| drain.start());
     }
+
+    /// Keeps this worker's share of the listener's tunnels.
+    fn start(&self, known: Rc<Known>, agent: &Arc<Agent>, leaves: DrainSignal) {
+        let tunnels = (self.shared.worker.id.0..agent.connections).step_by(self.workers).count();
+        let Some(view) = self.shared.worker.view(&known.name).filter(|_| tunnels > 0) else { return };
+        let outpost = Outpost {
+            id: AgentId(self.id.numbers.hash_one(&known.name)),
+            shared: Rc::clone(&self.shared),
+            known,
+            live: Arc::clone(&view.live),
+            agent: Arc::clone(agent),
+            teller: self.teller.clone(),
+            leaves,
+        };
+        self.shared.track(Rc::new(outpost).keep(tunnels, self.id.arrivals.clone()));
+    }
 }
 
-/// The listener behind one connection to another balancer.
-struct Post {
+/// A listener as an agent, on one worker.
+struct Outpost {
+    id: AgentId,
     shared: Rc<Shared>,
     known: Rc<Known>,
+    live: Arc<ListenerLive>,
     agent: Arc<Agent>,
     teller: Teller,
     leaves: DrainSignal,
 }
 
-impl Host for Post {
-    fn serve(&self, stream: Stream) {
-        self.shared.let_in(&self.known, stream, ClientAddr::Unix);
-    }
-
-    fn track(&self, task: impl Future<Output = ()> + 'static) {
-        self.shared.track(task);
-    }
-
-    async fn leaving(&self) {
-        rt::either(self.leaves.started(), self.known.connections.signal().started()).await;
-    }
-
-    fn report(&self, fault: Option<&str>) {
-        let (name, url) = (&self.known.name, &self.agent.to.url);
-        match fault {
-            Some(cause) => self.teller.error(&format!(
-                "listener {name}: cannot connect to {url} as an agent: {cause}; trying again"
-            )),
-            None => self.teller.info(&format!("listener {name}: connected to {url} again")),
+impl Outpost {
+    /// Keeps so many tunnels while there is a target, so that the balancer asks other agents while there is none.
+    async fn keep(self: Rc<Self>, tunnels: usize, arrivals: Arrivals) {
+        let remote = Rc::new(remote(&self.agent));
+        let tell = |what| {
+            if self.shared.worker.id.0 == 0 {
+                self.teller.info(&format!("listener {}: {what} {}", self.known.name, self.agent.to.url));
+            }
+        };
+        loop {
+            let withdraws = Drain::default();
+            let is_fit = self.is_fit();
+            for _ in (0..tunnels).filter(|_| is_fit) {
+                let post = Post { outpost: Rc::clone(&self), withdraws: withdraws.signal() };
+                self.shared.track(Uplink::keep(post, Rc::clone(&remote), self.id, arrivals.clone()));
+            }
+            let stays = !is_fit || self.wait_until_fit(false).await;
+            withdraws.start();
+            if stays {
+                tell("no target is up; the agent withdraws from");
+            }
+            if !stays || !self.wait_until_fit(true).await {
+                return;
+            }
+            tell("a target is up; the agent connects to");
         }
     }
 
-    fn random(&self) -> u64 {
-        self.shared.worker.random()
+    /// `false` if the agent leaves first.
+    async fn wait_until_fit(&self, is_fit: bool) -> bool {
+        let stopping = self.known.connections.signal();
+        let looking = async {
+            while self.is_fit() != is_fit {
+                rt::sleep(LOOK).await;
+            }
+        };
+        matches!(
+            rt::either(rt::either(self.leaves.started(), stopping.started()), looking).await,
+            rt::Either::Right(())
+        )
+    }
+
+    /// Only probes count: without requests, nothing else would show that a target is back.
+    fn is_fit(&self) -> bool {
+        let view = self.shared.worker.view(&self.known.name).filter(|view| view.routes.is_empty());
+        let pool = view.as_ref().and_then(|view| view.default_pool());
+        pool.is_none_or(|pool| {
+            let mut standings = pool.targets.iter().map(|target| target.standing());
+            pool.config.health.is_none()
+                || pool.config.emergency.is_some()
+                || pool.available() > 0
+                || standings
+                    .any(|it| matches!(it, Standing::Ejected(_) | Standing::Open(_) | Standing::HalfOpen(_)))
+        })
+    }
+}
+
+/// The listener behind one tunnel.
+struct Post {
+    outpost: Rc<Outpost>,
+    withdraws: DrainSignal,
+}
+
+impl Host for Post {
+    fn serve(&self, stream: Stream) {
+        let Outpost { shared, known, .. } = &*self.outpost;
+        if shared.worker.view(&known.name).is_none_or(|view| view.config.udp().is_none()) {
+            return shared.let_in(known, stream, ClientAddr::Unix);
+        }
+        let (door, withdraws) =
+            (Rc::new(Door::of_stream(stream, known.name.clone(), shared.buffers())), self.withdraws.clone());
+        let Ok(serving) = shared.udp.serve(Rc::clone(&door)) else {
+            return shared.worker.accept_failed(&known.name);
+        };
+        let closing = async move {
+            withdraws.started().await;
+            rt::sleep(LATE_FLOWS).await;
+            door.close(Closing::Soon);
+            std::future::pending::<()>().await;
+        };
+        shared.track(async move {
+            rt::either(serving, closing).await;
+        });
+    }
+
+    fn track(&self, task: impl Future<Output = ()> + 'static) {
+        self.outpost.shared.track(task);
+    }
+
+    async fn leaving(&self) {
+        self.withdraws.started().await;
+    }
+
+    fn report(&self, fault: Option<&str>) {
+        let (name, url, teller) =
+            (&self.outpost.known.name, &self.outpost.agent.to.url, &self.outpost.teller);
+        match fault {
+            Some(cause) => teller.error(&format!(
+                "listener {name}: cannot connect to {url} as an agent: {cause}; trying again"
+            )),
+            None => teller.info(&format!("listener {name}: connected to {url} again")),
+        }
+    }
+
+    fn count(&self, is_made: bool) {
+        let uplinks = &self.outpost.live.uplinks;
+        if is_made {
+            uplinks.fetch_add(1, Relaxed)
+        } else {
+            uplinks.fetch_sub(1, Relaxed)
+        };
     }
 
     fn buffers(&self) -> &Buffers {
-        self.shared.buffers()
+        self.outpost.shared.buffers()
     }
 }

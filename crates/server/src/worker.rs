@@ -13,7 +13,7 @@ use evenkeel_net::datagram::DatagramListener;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{BoundSocket, Buffers, Drain, Listener, Queue, Tickets, Transport};
 use evenkeel_state::{LogBatch, LogWriter, Registry, Worker};
-use evenkeel_tunnel::{Roll, Switchboard, Transfers};
+use evenkeel_tunnel::{Handoffs, Roll, Switchboard};
 use evenkeel_udp::{Closing, Door, MovedSocket};
 use tokio::sync::{oneshot, watch};
 
@@ -114,7 +114,7 @@ pub(crate) struct Opened {
 #[derive(Debug)]
 pub(crate) struct Agents {
     pub(crate) board: Switchboard,
-    pub(crate) transfers: Transfers,
+    pub(crate) transfers: Handoffs,
     pub(crate) roll: Roll,
     /// Who this process is when it is an agent itself.
     pub(crate) identity: Identity,

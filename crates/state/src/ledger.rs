@@ -161,6 +161,7 @@ struct Compiled {
     /// See [`ListenerView::unrouted`](crate::ListenerView::unrouted).
     unrouted: Option<Arc<Parts>>,
     figures: Option<Arc<RouteFigures>>,
+    tenants: Arc<[Arc<crate::tokens::Tokens>]>,
 }
 
 /// All routing state.

@@ -72,7 +72,9 @@ pub use introduction::{Introduction, own_id};
 pub use lease::Lease;
 pub use ledger::{RegistryError, Renewed};
 pub use log_line::LineWriter;
-pub use nodes::{Directory, MoveRequest, Node, NodeState, Nodes, Presence, RemoteAgent};
+pub use nodes::{
+    ApiCall, Directory, MoveRequest, Node, NodeState, Nodes, Presence, Registration, RemoteAgent,
+};
 pub use passwords::{Check, Passwords};
 pub use plan::{Needs, Parts, RouteAction, RoutePlan, Split};
 pub use pool::{Pool, PoolLive, Seen, Signal};

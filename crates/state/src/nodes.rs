@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use evenkeel_base::{AgentId, NodeId, NodeName, PoolName, Reason};
+use evenkeel_base::{AgentId, NodeId, NodeName, PoolName, Reason, Weight};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::target::Fault;
@@ -48,8 +48,19 @@ impl NodeState {
     }
 }
 
-/// The agents of one node: the endpoint of each, and how many tunnels it has there.
-pub type Presence = BTreeMap<AgentId, (PoolName, u32)>;
+/// The agents of one node.
+pub type Presence = BTreeMap<AgentId, Registration>;
+
+/// An agent at one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Registration {
+    /// What it serves.
+    pub endpoint: PoolName,
+    /// Its weight as a target.
+    pub weight: Weight,
+    /// How many tunnels it has there.
+    pub tunnels: u32,
+}
 
 /// One node.
 #[derive(Debug, Clone)]
@@ -87,6 +98,8 @@ pub struct Node {
 pub struct RemoteAgent {
     /// What it serves.
     pub endpoint: PoolName,
+    /// Its weight as a target.
+    pub weight: Weight,
     /// Its nodes, the best one first.
     pub nodes: Vec<NodeId>,
     /// Its priority as a target, unless it is connected to this node, too.
@@ -133,6 +146,17 @@ pub struct MoveRequest {
     pub outcome: oneshot::Sender<Result<(NodeName, crate::Retired), Fault>>,
 }
 
+/// A request of the admin API between two nodes.
+#[derive(Debug)]
+pub struct ApiCall {
+    /// The other node.
+    pub peer: SocketAddr,
+    /// Method and path, such as `GET /api/v1/status`.
+    pub line: String,
+    /// Gets status and body, unless there is no answer.
+    pub answer: oneshot::Sender<(u16, Vec<u8>)>,
+}
+
 /// What the cluster, the workers and the admin API share.
 #[derive(Debug, Default)]
 pub struct Nodes {
@@ -143,6 +167,12 @@ pub struct Nodes {
     pub is_drained: AtomicBool,
     /// Set once this process is a node.
     pub requests: OnceLock<mpsc::Sender<MoveRequest>>,
+    /// For calls to other nodes; set once this process is a node.
+    pub outgoing_calls: OnceLock<mpsc::Sender<ApiCall>>,
+    /// For calls from other nodes; set once the admin API is served.
+    pub incoming_calls: OnceLock<mpsc::Sender<ApiCall>>,
+    /// How many places for agents this node has refused, and granted.
+    pub grants: [AtomicU64; 2],
     /// Connections to the cluster's port that did not prove to have the key.
     pub strangers: AtomicU64,
 }

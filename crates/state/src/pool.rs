@@ -67,7 +67,7 @@ pub struct Pool {
     /// Increases each time the pool is built.
     pub(crate) version: u64,
     /// Its last agent has just gone, and should be back soon: who finds no target waits.
-    pub(crate) awaits_agents: bool,
+    pub awaits_agents: bool,
     /// See [`Target::tier`].
     pub(crate) tiers: [Table; TIERS],
     /// What `tiers` were built with.
@@ -140,6 +140,10 @@ pub(crate) fn take_below(count: &AtomicU32, max: u32) -> bool {
 fn take_one(left: &AtomicU32) -> bool {
     left.fetch_update(AcqRel, Acquire, |left| left.checked_sub(1)).is_ok()
 }
+
+/// How long requests for an endpoint wait after its last agent has gone. An agent that lost its connection is back
+/// within this time.
+pub(crate) const ABSENCE: Duration = Duration::from_secs(5);
 
 /// Tiers, in the order in which they are tried: available targets; new targets that have yet to pass a probe;
 /// the emergency target; ejected targets (only suspected to be bad); with `fail_open`, those that probes

@@ -14,9 +14,10 @@ use evenkeel_health::retry_delay;
 use crate::choose::{Bond, Caller, Tried};
 use crate::clock::uptime;
 use crate::lease::Lease;
+use crate::pool::ABSENCE;
 use crate::queue::{Grant, Outlook, Queued};
 use crate::retry::{Failure, RetryDecision, Sent, decide};
-use crate::target::TargetLive;
+use crate::target::{Target, TargetLive};
 use crate::worker::{HeldPool, Worker};
 
 /// The state of a search: who was tried, with what result, and how long it waited.
@@ -131,18 +132,32 @@ impl Search {
         loop {
             let caller = self.caller(worker, now);
             let turn = self.pool.lease(&caller, &self.tried);
-            match turn.map_err(|reason| self.last.unwrap_or(reason))? {
-                Grant::Now(lease) => return Ok(Some(self.granted(lease))),
+            match turn {
+                Err(_) if self.has_other_agents(worker) => {}
+                Err(reason) => return Err(self.last.unwrap_or(reason)),
+                Ok(Grant::Now(lease)) => return Ok(Some(self.granted(lease))),
                 // Boxed: large and rarely needed, so it must not enlarge the state of every request.
-                Grant::Wait(place) => match Box::pin(self.wait(worker, place, &sleep, &mut gone)).await? {
-                    Waited::Lease(lease) => return Ok(Some(self.granted(lease))),
-                    Waited::ClientGone => return Ok(None),
-                    Waited::PoolChanged => {}
-                },
+                Ok(Grant::Wait(place)) => {
+                    match Box::pin(self.wait(worker, place, &sleep, &mut gone)).await? {
+                        Waited::Lease(lease) => return Ok(Some(self.granted(lease))),
+                        Waited::ClientGone => return Ok(None),
+                        Waited::PoolChanged => {}
+                    }
+                }
             }
             self.pool = worker.pool(self.pool.name()).ok_or(Reason::NoTarget)?;
             (self.tried, self.last, self.failed) = (Tried::default(), None, 0);
         }
+    }
+
+    /// Whether an agent was gone, and the pool knows that by now: it may have come back as another target.
+    #[cold]
+    fn has_other_agents(&self, worker: &Worker) -> bool {
+        let is_new = |target: &Arc<Target>| self.pool.target(target.id).is_none();
+        self.last == Some(Reason::AgentGone)
+            && worker.pool(self.pool.name()).is_some_and(|now| {
+                now.awaits_agents && !self.pool.awaits_agents || now.targets.iter().any(is_new)
+            })
     }
 
     /// The next lease, if there is one at once: datagrams do not wait in a queue.
@@ -193,7 +208,8 @@ impl Search {
     ) -> Result<Waited, Reason> {
         let begun = Instant::now();
         let caller = self.caller(worker, begun);
-        let patience = self.pool.config.limits.queue_timeout.saturating_sub(self.queued);
+        let least = if self.pool.awaits_agents { ABSENCE } else { Duration::ZERO };
+        let patience = self.pool.config.limits.queue_timeout.max(least).saturating_sub(self.queued);
         let (mut next, mut sleep) = (pin!(place.next(&caller, &self.tried)), pin!(sleep(patience)));
         let waited = poll_fn(|cx| {
             if let Poll::Ready(next) = next.as_mut().poll(cx) {

@@ -76,6 +76,8 @@ pub struct ListenerView {
     pub figures: Option<Arc<RouteFigures>>,
     /// The tokens that the whole listener requires.
     pub tokens: Option<Arc<crate::tokens::Tokens>>,
+    /// Those of each tenant, in the order of the configuration.
+    pub tenants: Arc<[Arc<crate::tokens::Tokens>]>,
 }
 
 impl ListenerView {
@@ -106,6 +108,8 @@ pub struct ListenerLive {
     cells: Box<[Padded<ListenerCell>]>,
     log_dropped: AtomicU64,
     neighbours: OnceLock<ClientTables>,
+    /// How many tunnels it has as an agent.
+    pub uplinks: AtomicU32,
     /// What earlier processes have counted.
     pub(crate) inherited: OnceLock<Box<ListenerCell>>,
 }
@@ -122,6 +126,7 @@ impl ListenerLive {
             cells: (0..workers).map(|_| Padded::default()).collect(),
             log_dropped: AtomicU64::new(0),
             neighbours: OnceLock::new(),
+            uplinks: AtomicU32::new(0),
             inherited: OnceLock::new(),
         }
     }

@@ -230,7 +230,8 @@ fn sources(config: &Config) -> impl Iterator<Item = &KeySource> {
             JwtRule::Own(own) => Some(&own.keys),
             JwtRule::Inherited | JwtRule::Off => None,
         });
-        listener.jwt().into_iter().map(|jwt| &jwt.keys).chain(routes)
+        let tenants = listener.tenants().iter().map(|tenant| &tenant.jwt);
+        listener.jwt().into_iter().chain(tenants).map(|jwt| &jwt.keys).chain(routes)
     })
 }
 

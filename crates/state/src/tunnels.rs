@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use evenkeel_base::{AgentId, ClientAddr, NodeName, PoolName, WorkerId};
+use evenkeel_base::{AgentId, ClientAddr, NodeName, PoolName, Weight, WorkerId};
 use tokio::sync::mpsc;
 
 /// One connection of an agent to this process.
@@ -15,6 +15,8 @@ pub struct TunnelLive {
     pub agent: AgentId,
     /// What the agent serves.
     pub endpoint: PoolName,
+    /// Its weight as a target.
+    pub weight: Weight,
     /// Where it comes from.
     pub client: ClientAddr,
     /// When it was made.
@@ -32,7 +34,7 @@ pub struct TunnelLive {
 pub enum Order {
     /// The agent should open another tunnel, to this node at this address. The answer says why it could not.
     Connect(NodeName, String, mpsc::Sender<Result<(), String>>),
-    /// Close it without losing anything.
+    /// Close it without losing anything. If its streams can neither finish nor go on elsewhere, it stays, and there is no answer.
     Retire(mpsc::Sender<Retired>),
 }
 
@@ -71,6 +73,8 @@ pub struct Tunnels {
     pub bytes: AtomicU64,
     /// Streams that went on after their way to an agent had ended.
     pub resumed: AtomicU64,
+    /// How long these have searched for the next way, all together.
+    pub gap_us: AtomicU64,
     /// Streams that found no other way.
     pub lost: AtomicU64,
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use evenkeel_base::{ClientAddr, Reason};
 use evenkeel_net::{Buffer, Direction, Patience, Stream, reach, relay, rt};
-use evenkeel_state::{Admitted, FailedTry, Failure, Fault, Lease, Meter, RetryDecision, Search, Sent, Visit};
+use evenkeel_state::{
+    Admitted, FailedTry, Failure, Fault, Lease, Meter, Pool, RetryDecision, Search, Sent, Visit,
+};
 
 use crate::log::{self, Course};
 use crate::peek;
@@ -15,12 +17,14 @@ use crate::shared::Shared;
 /// Nothing is sent before a connection is established, so a failed try can always be repeated.
 const UNSENT: Sent = Sent { is_whole: true, is_idempotent: false, is_unread: true };
 
-/// Serves one client from its first byte to its last.
-pub(crate) async fn serve(shared: Rc<Shared>, open: Admitted, client: Stream) {
+/// Serves one client from its first byte to its last. `wanted`: its pool, if that is not up to the listener.
+pub(crate) async fn serve(shared: Rc<Shared>, open: Admitted, client: Stream, wanted: Option<Arc<Pool>>) {
     let mut served = Served { open, client, course: Course::default(), started: rt::Instant::now() };
     let Served { open, client, course, .. } = &mut served;
     let mut ahead = shared.buffers.buffer();
-    let pool = if open.view.routes.is_empty() {
+    let pool = if let Some(pool) = &wanted {
+        Ok(pool)
+    } else if open.view.routes.is_empty() {
         open.view.default_pool().ok_or(Reason::NoRoute)
     } else {
         // Boxed: rarely needed, and larger than the state of every connection.

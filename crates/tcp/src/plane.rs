@@ -2,10 +2,11 @@
 
 use std::future::Future;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use evenkeel_base::Reason;
 use evenkeel_net::{Buffers, Dial, Stream};
-use evenkeel_state::{Admitted, Visit};
+use evenkeel_state::{Admitted, Pool, Visit};
 
 use crate::connection;
 use crate::shared::{OwnListeners, Shared};
@@ -22,7 +23,17 @@ impl Plane {
 
     /// Serves one client from its first byte to its last.
     pub fn serve(&self, admitted: Admitted, client: Stream) -> impl Future<Output = ()> + use<> {
-        connection::serve(Rc::clone(&self.0), admitted, client)
+        connection::serve(Rc::clone(&self.0), admitted, client, None)
+    }
+
+    /// The same for a client that has asked for this pool.
+    pub fn serve_by(
+        &self,
+        pool: Arc<Pool>,
+        admitted: Admitted,
+        client: Stream,
+    ) -> impl Future<Output = ()> + use<> {
+        connection::serve(Rc::clone(&self.0), admitted, client, Some(pool))
     }
 
     /// Refuses a client that was not admitted.

@@ -11,6 +11,7 @@ use evenkeel_base::{AgentId, Reason, WorkerId};
 use evenkeel_net::{Broken, Buffers, Conduit, Denial, Direction, Patience, Stream, Tunnel, relay, rt};
 use evenkeel_state::{Directory, Registry};
 
+use crate::admission::Admission;
 use crate::roll::Roll;
 use crate::switchboard::{AgentRecord, Switchboard};
 
@@ -90,6 +91,10 @@ impl Here {
 
     pub(crate) fn buffers(&self) -> &Buffers {
         &self.0.buffers
+    }
+
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.0.board.admission
     }
 
     pub(crate) fn roll(&self) -> &Roll {

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use evenkeel_base::{AgentId, ClientAddr, PoolName, Reason};
+use evenkeel_base::{AgentId, ClientAddr, Reason};
 use evenkeel_mux::{GoAway, Limits, Role};
 use evenkeel_net::Tunnel;
 use evenkeel_net::rt::{self, mpsc};
+use evenkeel_net::talk::{receive_line, send};
 use evenkeel_state::{NodeState, Order, Retired, TunnelLive};
+use evenkeel_wire::tunnel::Command;
 
-use crate::command::{Command, cluster_limits};
+use crate::greet::Greeting;
 use crate::here::{Connected, Here};
 use crate::roll::Enrolled;
 
@@ -25,6 +27,14 @@ const NEWS: Duration = Duration::from_millis(500);
 const REPLACEMENT: Duration = Duration::from_secs(3);
 /// How long streams may take to finish before they are switched to another tunnel.
 const STAY: Duration = Duration::from_secs(1);
+/// How long requests may be held so that streams which cannot be switched finish,
+const HOLD: Duration = Duration::from_secs(2);
+/// and how long those may take if other agents serve meanwhile.
+const GRACE: Duration = Duration::from_secs(60);
+/// How long an agent may take to carry out a command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
+/// How much of its complaint is passed on.
+const MOST_CHARACTERS: usize = 200;
 /// How often a retiring tunnel is looked at.
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -42,14 +52,15 @@ impl Hosted {
     pub(crate) fn new(
         here: &Here,
         agent: AgentId,
-        endpoint: PoolName,
+        greeting: &Greeting,
         client: ClientAddr,
     ) -> (Self, mpsc::Receiver<Order>) {
-        let limits = if agent.is_movable() { cluster_limits() } else { Limits::default() };
+        let limits = if agent.is_movable() { Limits::of_cluster() } else { Limits::default() };
         let ((orders, received), (streams, is_leaving)) = (mpsc::channel(1), Default::default());
         let live = Arc::new(TunnelLive {
             agent,
-            endpoint,
+            endpoint: greeting.endpoint.clone(),
+            weight: greeting.weight,
             client,
             since: Instant::now(),
             streams,
@@ -69,7 +80,7 @@ impl Hosted {
     pub(crate) async fn serve(
         &self,
         entered: Option<Entered>,
-        orders: mpsc::Receiver<Order>,
+        mut orders: mpsc::Receiver<Order>,
         ending: impl Future<Output = Reason>,
     ) -> Reason {
         let mut told = None;
@@ -78,15 +89,27 @@ impl Hosted {
             None => self.enter().await,
             entered => entered,
         };
-        let Some(entered) = entered else { return Reason::Overloaded };
-        let ended = rt::either(self.obey(orders, told), rt::either(ending, self.tunnel.retired())).await;
-        self.live.is_leaving.store(true, Relaxed);
-        let (reason, report, agent_stays) = match ended {
-            rt::Either::Left(report) => (Reason::Moved, Some(report), true),
-            rt::Either::Right(rt::Either::Left(reason)) => (reason, None, true),
-            rt::Either::Right(rt::Either::Right(())) => (Reason::Draining, None, false),
+        let Some(mut entered) = entered else { return Reason::Overloaded };
+        let (mut ending, is_movable) = (std::pin::pin!(ending), self.live.agent.is_movable());
+        let (reason, report, retired) = loop {
+            let obeying = self.obey(&mut orders, &mut told);
+            let ended = rt::either(obeying, rt::either(ending.as_mut(), self.tunnel.retired())).await;
+            self.live.is_leaving.store(true, Relaxed);
+            let (reason, report, switches) = match ended {
+                rt::Either::Left(report) if !is_movable => {
+                    if let Some(retired) = self.dismiss(entered).await {
+                        break (Reason::Moved, Some(report), retired);
+                    }
+                    let Some(again) = self.enter().await else { return Reason::Overloaded };
+                    entered = again;
+                    continue;
+                }
+                rt::Either::Left(report) => (Reason::Moved, Some(report), true),
+                rt::Either::Right(rt::Either::Left(reason)) => (reason, None, is_movable),
+                rt::Either::Right(rt::Either::Right(())) => (Reason::Draining, None, false),
+            };
+            break (reason, report, self.retire(entered, switches).await);
         };
-        let retired = self.retire(entered, agent_stays && self.live.agent.is_movable()).await;
         if let Some(report) = report {
             // Whoever asked may have stopped waiting.
             let _ = report.try_send(retired);
@@ -99,8 +122,8 @@ impl Hosted {
     /// Follows orders until one of them is to retire.
     async fn obey(
         &self,
-        mut orders: mpsc::Receiver<Order>,
-        mut told: Option<BTreeSet<String>>,
+        orders: &mut mpsc::Receiver<Order>,
+        told: &mut Option<BTreeSet<String>>,
     ) -> mpsc::Sender<Retired> {
         loop {
             let order = if told.is_some() {
@@ -112,13 +135,11 @@ impl Hosted {
                 Some(Order::Retire(report)) => return report,
                 Some(Order::Connect(node, address, report)) => {
                     let _ = report.try_send(match address.parse() {
-                        Ok(address) => {
-                            Command::Move(node, address).send(&self.tunnel, self.here.buffers()).await
-                        }
+                        Ok(address) => self.command(&Command::Move(node, address)).await,
                         Err(_) => Err(format!("{address:?} is no address")),
                     });
                 }
-                None => drop(self.tell_nodes(&mut told).await),
+                None => drop(self.tell_nodes(told).await),
             }
         }
     }
@@ -128,7 +149,50 @@ impl Hosted {
         let news = self.here.directory().filter(|directory| told.as_ref() != Some(&directory.fallbacks));
         let Some(fallbacks) = news.map(|directory| directory.fallbacks.clone()) else { return true };
         let command = Command::Nodes(fallbacks.iter().filter_map(|address| address.parse().ok()).collect());
-        command.send(&self.tunnel, self.here.buffers()).await.map(|()| *told = Some(fallbacks)).is_ok()
+        self.command(&command).await.map(|()| *told = Some(fallbacks)).is_ok()
+    }
+
+    /// Returns once the agent has carried it out, or says why it has not.
+    async fn command(&self, command: &Command) -> Result<(), String> {
+        let stream = self.tunnel.open().map_err(|reason| reason.meaning().to_owned())?;
+        send(&stream, format!("{}{command}\n", char::from(Command::MARK)).as_bytes()).await;
+        let answer =
+            rt::timeout(COMMAND_TIMEOUT, receive_line(&stream, &mut self.here.buffers().buffer())).await;
+        match answer.flatten().as_deref() {
+            Some("ok") => Ok(()),
+            Some(line) => Err(line.trim_start_matches("failed ").chars().take(MOST_CHARACTERS).collect()),
+            None => Err("the agent did not answer".to_owned()),
+        }
+    }
+
+    /// Empties the tunnel of an agent that can only connect anew, as those of Piko. If it is the last of its endpoint, pools hold
+    /// requests meanwhile. `None`: its streams take too long, so it should stay.
+    async fn dismiss(&self, (_connected, enrolled): Entered) -> Option<Retired> {
+        let (begun, mut served) = (Instant::now(), Instant::now());
+        enrolled.leave().await;
+        let finished = self.tunnel.streams();
+        rt::sleep(NEWS).await;
+        while self.tunnel.streams() > 0 {
+            if self.has_siblings() {
+                served = Instant::now();
+            }
+            if served.elapsed() > HOLD || begun.elapsed() > GRACE {
+                return None;
+            }
+            rt::sleep(NEWS).await;
+        }
+        self.here.admission().send_away(&self.live.endpoint);
+        Some(Retired { finished, switched: 0 })
+    }
+
+    /// Whether the endpoint has an agent anywhere.
+    fn has_siblings(&self) -> bool {
+        let endpoint = &self.live.endpoint;
+        self.here.registry().tunnels().list().iter().any(|other| other.endpoint == *endpoint)
+            || self
+                .here
+                .directory()
+                .is_some_and(|all| all.agents.values().any(|other| other.endpoint == *endpoint))
     }
 
     /// `switches`: streams can go on in another tunnel of the agent.

@@ -2,7 +2,7 @@
 //!
 //! Owns: what happens to an agent's connection from its admission to its last byte (the handshake, whether the agent may serve
 //! its endpoint, and how it is let go), where each agent is connected, and the streams to agents on other workers and nodes, which
-//! go on if their way ends. Also the agent's side of all that ([`Uplink`]).
+//! go on if their way ends. Also the handshake of clients that want a connection to an endpoint ([`Forwarded`]).
 //!
 //! Does not know: how many streams share a connection (`evenkeel-mux`), which agent gets a request, HTTP beyond
 //! the handshake, what streams carry, how nodes find each other, or when a tunnel should move.
@@ -12,26 +12,21 @@
 //!  a request's target is an agent ──▶ [`Reach`] ──▶ a stream on this worker, by way of the [`Switchboard`], or through a link
 //! ```
 
-mod arrivals;
-mod backoff;
-mod command;
+mod admission;
+mod authorize;
 mod greet;
 mod here;
 mod hosted;
 mod link;
 mod plane;
 mod reach;
-mod register;
-mod resumable;
+mod refusal;
 mod roll;
 mod serve;
 mod switchboard;
-mod talk;
-mod uplink;
 
-pub use arrivals::Arrivals;
 pub use plane::Plane;
 pub use reach::Reach;
 pub use roll::{Roll, keep_roll};
-pub use switchboard::{Switchboard, Transfers};
-pub use uplink::{Host, Uplink};
+pub use serve::Forwarded;
+pub use switchboard::{Handoffs, Switchboard};

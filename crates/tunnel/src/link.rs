@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 
 use evenkeel_base::{AgentId, Destination, NodeId, Way};
 use evenkeel_mux::{Limits, Role};
+use evenkeel_net::talk::{receive, send};
 use evenkeel_net::{
-    Dial, Direct, Direction, Framing, LINK_PREFACE, Patience, Stream, Tunnel, adopt_socket, relay, rt,
-    secure_link,
+    Dial, Direct, Framing, LINK_PREFACE, Stream, Tunnel, adopt_socket, join, rt, secure_link,
 };
+use evenkeel_pki::ClusterKeys;
 use evenkeel_state::{LinkLive, Node};
 
 use crate::here::Here;
-use crate::talk::{receive, send};
 
 /// For connecting and the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,7 +59,7 @@ impl Links {
             if let Some(Some(connection)) = rt::timeout(CONNECT_TIMEOUT, connect(&here, &node)).await {
                 rt::either(
                     drive(&here, &driven, &connection, drop),
-                    watch(&here, &node, &driven, &connection),
+                    watch(&here, &node, &driven, &connection.stream),
                 )
                 .await;
             }
@@ -95,35 +95,38 @@ fn limits(accepted: u32) -> Limits {
     }
 }
 
-async fn connect(here: &Here, node: &Node) -> Option<Stream> {
+async fn connect(here: &Here, node: &Node) -> Option<Secured> {
     let to = Destination::new(Way::Addresses([node.address].into()), None, CONNECT_TIMEOUT);
     let connection = Direct.dial(&to).await.ok()?;
     send(&connection, &LINK_PREFACE).await;
     secure(here, connection, Role::Client).await
 }
 
-async fn secure(here: &Here, connection: Stream, role: Role) -> Option<Stream> {
-    let cluster = here.registry().snapshot().config.cluster.clone()?;
-    secure_link(connection, role, &cluster.keys, here.buffers()).await.ok()
+/// A connection to another node, and the keys with which it was made.
+struct Secured {
+    stream: Stream,
+    keys: ClusterKeys,
 }
 
-/// Until the link ends, or the key with which it was made is no longer accepted.
-async fn drive(here: &Here, link: &Tunnel, connection: &Stream, accept: impl FnMut(Stream)) {
-    let key = connection.agreed().and_then(|agreed| agreed.certificate).unwrap_or_default();
+async fn secure(here: &Here, connection: Stream, role: Role) -> Option<Secured> {
+    let keys = keys(here)?;
+    Some(Secured { stream: secure_link(connection, role, &keys, here.buffers()).await.ok()?, keys })
+}
+
+fn keys(here: &Here) -> Option<ClusterKeys> {
+    Some(here.registry().snapshot().config.cluster.as_ref()?.keys.clone())
+}
+
+/// Until the link ends, or the other node would no longer be accepted.
+async fn drive(here: &Here, link: &Tunnel, connection: &Secured, accept: impl FnMut(Stream)) {
+    let shown = connection.stream.agreed().and_then(|agreed| agreed.certificate).unwrap_or_default();
     let revoked = async {
-        while here
-            .registry()
-            .snapshot()
-            .config
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.keys.accepts(&key))
-        {
+        while keys(here).is_some_and(|now| now.still_accepts(&shown, &connection.keys)) {
             rt::sleep(LOOK).await;
         }
     };
     rt::either(
-        link.drive(connection, Framing::none(), here.buffers().buffer(), here.buffers(), accept),
+        link.drive(&connection.stream, Framing::none(), here.buffers().buffer(), here.buffers(), accept),
         revoked,
     )
     .await;
@@ -160,7 +163,6 @@ async fn forward(here: Here, wanted: Stream) {
     let Some(number) = receive(&wanted, &mut buffers.buffer()).await else { return };
     let Ok(agent) = here.open_in_process(AgentId(u64::from_be_bytes(number))) else { return };
     if send(&wanted, &FOUND).await {
-        let direction = || Direction::new(buffers, buffers.buffer(), None, true);
-        relay(&wanted, &agent, direction(), direction(), Patience::default(), || {}).await;
+        join(&wanted, &agent, buffers).await;
     }
 }

@@ -10,7 +10,7 @@ use evenkeel_state::{Admitted, Registry, Visit};
 use crate::here::Here;
 use crate::reach::Reach;
 use crate::roll::Roll;
-use crate::switchboard::{Switchboard, Transfer, Transfers};
+use crate::switchboard::{Handoff, Handoffs, Switchboard};
 use crate::{link, serve};
 
 /// The tunnel plane of one worker. Cloning it refers to the same.
@@ -29,13 +29,13 @@ impl Plane {
         Self(Here::new(worker, buffers, board, roll, registry))
     }
 
-    /// Serves one agent from its first byte to its last.
+    /// Serves one agent from its first byte to its last, unless it turns out to be a client.
     pub fn serve(
         &self,
         admitted: Admitted,
         agent: Stream,
         drain: DrainSignal,
-    ) -> impl Future<Output = ()> + use<> {
+    ) -> impl Future<Output = Option<serve::Forwarded>> + use<> {
         serve::serve(self.0.clone(), admitted, agent, drain)
     }
 
@@ -51,11 +51,11 @@ impl Plane {
     }
 
     /// Connects agents with those who want to reach them from other workers and nodes, until dropped.
-    pub async fn transfer(self, mut transfers: Transfers) {
+    pub async fn transfer(self, mut transfers: Handoffs) {
         while let Some(transfer) = transfers.0.recv().await {
             match transfer {
-                Transfer::Stream(agent, conduit) => self.0.transfer(agent, conduit),
-                Transfer::Link(socket, permit) => {
+                Handoff::Stream(agent, conduit) => self.0.transfer(agent, conduit),
+                Handoff::Link(socket, permit) => {
                     drop(rt::spawn_local(link::accept(self.0.clone(), socket, permit)));
                 }
             }

@@ -1,16 +1,19 @@
 //! Connects to targets, whether they are agents or not.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::io::IoSlice;
+use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use evenkeel_base::{AgentId, Destination, Reason, Way};
+use evenkeel_base::{AgentId, Destination, NodeId, Reason, Way};
+use evenkeel_net::resumable::{OFFERED, Opening, Parted, Resumable};
 use evenkeel_net::{Dial, DialError, Dialling, Direct, Stream, introduction, rt};
 
 use crate::here::Here;
 use crate::link::Links;
-use crate::resumable::{OFFERED, Opening, Parted, Resumable};
 
 /// Within this time, pools learn that an agent has lost its connection.
 const NEWS: Duration = Duration::from_millis(20);
@@ -20,6 +23,8 @@ const RECONNECTION: Duration = Duration::from_secs(2);
 const RESUMPTION: Duration = Duration::from_secs(5);
 /// If a node takes longer to answer, and the agent has another one, that is tried.
 const SLOW_NODE: Duration = Duration::from_millis(500);
+/// For so long afterwards, it is tried last: gossip gets around a link that is cut, and says that the node is well.
+const AVOIDED: Duration = Duration::from_secs(10);
 /// How long a stream may take to deliver its rest after its user has let go.
 const LINGER: Duration = Duration::from_secs(60);
 /// The longest pause between two searches.
@@ -30,6 +35,8 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 pub struct Reach {
     here: Here,
     links: Links,
+    /// When each node has last been too slow.
+    slow: Rc<RefCell<HashMap<NodeId, rt::Instant>>>,
 }
 
 impl Dial for Reach {
@@ -48,20 +55,15 @@ impl Dial for Reach {
 
 impl Reach {
     pub(crate) fn new(here: Here) -> Self {
-        Self { here, links: Links::default() }
+        Self { here, links: Links::default(), slow: Rc::default() }
     }
 
     async fn open(&self, agent: AgentId, timeout: Duration) -> Result<Stream, Reason> {
         let carrier = match self.here.open(agent) {
             Ok(near) => near,
             Err(_) => {
-                // Other agents get a new number when they connect again.
-                let (patience, timeout) = if agent.is_movable() {
-                    (RECONNECTION, timeout.max(RESUMPTION))
-                } else {
-                    (Duration::ZERO, timeout)
-                };
-                Box::pin(rt::timeout(timeout, self.search(agent, patience)))
+                let timeout = if agent.is_movable() { timeout.max(RESUMPTION) } else { timeout };
+                Box::pin(rt::timeout(timeout, self.search(agent, RECONNECTION)))
                     .await
                     .ok_or(Reason::ConnectTimeout)??
             }
@@ -82,22 +84,39 @@ impl Reach {
                 Ok(stream) => return Ok(stream),
                 Err(reason) => reason,
             };
-            let directory = self.here.directory();
-            let mut nodes = directory.iter().flat_map(|directory| directory.nodes_of(agent)).peekable();
-            while let Some(node) = nodes.next() {
-                let limit = if nodes.peek().is_some() { SLOW_NODE } else { RESUMPTION };
-                if let Some(Some(stream)) = rt::timeout(limit, self.links.open(&self.here, node, agent)).await
-                {
-                    return Ok(stream);
-                }
+            if let Some(stream) = self.open_at_other_node(agent).await {
+                return Ok(stream);
             }
-            let is_over = begun.elapsed() >= patience;
+            // Others get a new number when they connect again: it is enough to hear that they are gone.
+            let is_awaited = agent.is_movable()
+                || self.here.directory().is_some_and(|all| all.agents.contains_key(&agent));
+            let is_over = !is_awaited || begun.elapsed() >= patience;
             // Also after the last search: the next try should find a pool that knows.
             rt::sleep(begun.elapsed().clamp(NEWS, LONGEST_PAUSE)).await;
             if is_over {
                 return Err(reason);
             }
         }
+    }
+
+    async fn open_at_other_node(&self, agent: AgentId) -> Option<Stream> {
+        let directory = self.here.directory()?;
+        self.slow.borrow_mut().retain(|_, since| since.elapsed() < AVOIDED);
+        let mut nodes: Vec<_> = directory.nodes_of(agent).collect();
+        nodes.sort_by_key(|node| self.slow.borrow().get(&node.id).copied());
+        for (left, node) in (0..nodes.len()).rev().zip(nodes) {
+            match rt::timeout(
+                if left > 0 { SLOW_NODE } else { RESUMPTION },
+                self.links.open(&self.here, node, agent),
+            )
+            .await
+            {
+                Some(Some(stream)) => return Some(stream),
+                Some(None) => {}
+                None => drop(self.slow.borrow_mut().insert(node.id, rt::Instant::now())),
+            }
+        }
+        None
     }
 
     /// Looks after a stream until it is over, which an agent cannot put off for long once the client is gone.
@@ -130,7 +149,7 @@ impl Reach {
                 // The way may be full, or about to end.
                 rt::sleep(NEWS).await;
             }
-            let patience = RESUMPTION.saturating_sub(lost.elapsed());
+            let (patience, searched) = (RESUMPTION.saturating_sub(lost.elapsed()), rt::Instant::now());
             let found = Box::pin(self.search(agent, patience)).await.ok().filter(|_| !patience.is_zero());
             let Some(next) = found else {
                 here.registry().tunnels().lost.fetch_add(1, Relaxed);
@@ -138,6 +157,7 @@ impl Reach {
                 return;
             };
             here.registry().tunnels().resumed.fetch_add(1, Relaxed);
+            here.registry().tunnels().gap_us.fetch_add(searched.elapsed().as_micros() as u64, Relaxed);
             carrier = next;
             opening.attempt = opening.attempt.saturating_add(1);
             opening.may_be_new &= !was_answered && begun.elapsed() < OFFERED;

@@ -87,8 +87,8 @@ impl Drop for Enrolled {
     }
 }
 
-/// The agents of each endpoint, with their priorities.
-type Endpoints = HashMap<PoolName, BTreeMap<AgentId, u16>>;
+/// The agents of each endpoint, with their priorities and weights.
+type Endpoints = HashMap<PoolName, BTreeMap<AgentId, (u16, Weight)>>;
 
 /// Tells the registry who serves each endpoint, until dropped.
 pub async fn keep_roll(registry: Arc<Registry>, mut changes: Changes) {
@@ -131,19 +131,14 @@ pub async fn keep_roll(registry: Arc<Registry>, mut changes: Changes) {
 fn endpoints(registry: &Registry) -> Endpoints {
     let mut endpoints = Endpoints::new();
     for (id, agent) in registry.nodes().directory().iter().flat_map(|directory| directory.agents.iter()) {
-        endpoints.entry(agent.endpoint.clone()).or_default().insert(*id, agent.priority);
+        endpoints.entry(agent.endpoint.clone()).or_default().insert(*id, (agent.priority, agent.weight));
     }
     for tunnel in registry.tunnels().list().iter() {
-        endpoints.entry(tunnel.endpoint.clone()).or_default().insert(tunnel.agent, 0);
+        endpoints.entry(tunnel.endpoint.clone()).or_default().insert(tunnel.agent, (0, tunnel.weight));
     }
     endpoints
 }
 
-fn target((agent, priority): (&AgentId, &u16)) -> Target {
-    Target {
-        address: TargetAddr::Agent(*agent),
-        weight: Weight::ONE,
-        priority: *priority,
-        max_connections: None,
-    }
+fn target((agent, (priority, weight)): (&AgentId, &(u16, Weight))) -> Target {
+    Target { address: TargetAddr::Agent(*agent), weight: *weight, priority: *priority, max_connections: None }
 }

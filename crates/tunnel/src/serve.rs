@@ -7,18 +7,21 @@
 //!
 //! We never close such a connection in the ordinary way: agents of Piko 0.9 would exit instead of connecting again.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_base::{AgentId, PoolName, Reason};
 use evenkeel_mux::GoAway;
-use evenkeel_net::{DrainSignal, Framing, Stream, rt};
-use evenkeel_state::{Admitted, Visit};
+use evenkeel_net::talk::send;
+use evenkeel_net::{DrainSignal, Stream, rt, unframed};
+use evenkeel_state::{Admitted, Pool, Visit};
 
-use crate::greet::{Greeting, Refusal, greeting};
+use crate::admission::Counted;
+use crate::greet::{Greeting, greeting};
 use crate::here::Here;
 use crate::hosted::Hosted;
-use crate::talk::send;
+use crate::refusal::Refusal;
 
 /// From the connection to the end of the handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,12 +34,43 @@ const AFTER_EXPIRY: Duration = Duration::from_secs(30);
 /// How often transferred bytes are counted.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Serves one agent from its first byte to its last.
-pub(crate) async fn serve(here: Here, open: Admitted, agent: Stream, drain: DrainSignal) {
+/// A client that wants a connection to an endpoint, after its handshake. From here on it is like any TCP client.
+#[derive(Debug)]
+pub struct Forwarded {
+    /// Its place at the listener.
+    pub admitted: Admitted,
+    /// Its own bytes.
+    pub client: Stream,
+    /// The agents of the endpoint.
+    pub pool: Arc<Pool>,
+}
+
+/// Serves one agent from its first byte to its last, unless it turns out to be a client.
+pub(crate) async fn serve(
+    here: Here,
+    open: Admitted,
+    agent: Stream,
+    drain: DrainSignal,
+) -> Option<Forwarded> {
     agent.reset_on_drop(true);
-    let mut served = Served { open, agent, endpoint: None, started: rt::Instant::now() };
-    let reason = served.serve(&here, drain).await;
+    let (started, mut received) = (rt::Instant::now(), here.buffers().buffer());
+    let greeted = match rt::timeout(GREETING_TIMEOUT, greeting(&agent, &mut received, &open, &here)).await {
+        None => Err(Refusal::new(Reason::HeaderTimeout, 408, "the handshake took too long")),
+        Some(Ok(ref greeting @ Greeting { forward: Some(ref pool), .. })) => {
+            // If this fails, so does what follows.
+            send(&agent, &greeting.answer()).await;
+            let client = unframed(agent, greeting.framing(), received);
+            return Some(Forwarded { admitted: open, client, pool: Arc::clone(pool) });
+        }
+        Some(greeted) => greeted,
+    };
+    let mut served = Served { open, agent, endpoint: None, started };
+    let reason = match greeted.and_then(|greeting| Ok((served.admit(&here, &greeting, &drain)?, greeting))) {
+        Ok(((agent, _place), greeting)) => served.host(&here, &greeting, agent, received, drain).await,
+        Err(refusal) => served.refuse(&here, &refusal).await,
+    };
     served.open.ends(reason);
+    None
 }
 
 /// An admitted agent. It gets its log line however its connection ends.
@@ -56,26 +90,22 @@ impl Drop for Served {
 }
 
 impl Served {
-    async fn serve(&mut self, here: &Here, drain: DrainSignal) -> Reason {
-        let mut received = here.buffers().buffer();
-        let greeted = {
-            let node = here.directory().map(|directory| directory.own.clone());
-            let reading = greeting(&self.agent, &mut received, &self.open, node.as_ref());
-            rt::timeout(GREETING_TIMEOUT, reading).await
-        };
-        let late = || Err(Refusal::new(Reason::HeaderTimeout, 408, "the handshake took too long"));
-        let greeting = match greeted.unwrap_or_else(late) {
-            Ok(_) if drain.is_draining() => {
-                return self
-                    .refuse(here, &Refusal::new(Reason::Draining, 503, "this node is draining"))
-                    .await;
-            }
-            Ok(greeting) => greeting,
-            Err(refusal) => return self.refuse(here, &refusal).await,
-        };
+    fn admit(
+        &mut self,
+        here: &Here,
+        greeting: &Greeting,
+        drain: &DrainSignal,
+    ) -> Result<(AgentId, Counted), Refusal> {
+        if drain.is_draining() {
+            return Err(Refusal::new(Reason::Draining, 503, "this node is draining"));
+        }
         let agent = greeting.agent.unwrap_or_else(|| AgentId::new(self.open.worker.random(), false));
         self.endpoint = Some((greeting.endpoint.clone(), agent));
-        self.host(here, &greeting, agent, received, drain).await
+        if !agent.is_movable() && here.admission().turns_away(&greeting.endpoint) {
+            return Err(Refusal::new(Reason::Moved, 503, "try another node"));
+        }
+        let most = self.open.view.config.tunnel().and_then(|service| service.max_per_address);
+        Ok((agent, here.admission().admit(agent, self.open.live.client.ip(), most)?))
     }
 
     async fn refuse(&self, here: &Here, refusal: &Refusal) -> Reason {
@@ -98,7 +128,7 @@ impl Served {
         received: evenkeel_net::Buffer,
         drain: DrainSignal,
     ) -> Reason {
-        let (hosted, orders) = Hosted::new(here, agent, greeting.endpoint.clone(), self.open.live.client);
+        let (hosted, orders) = Hosted::new(here, agent, greeting, self.open.live.client);
         if greeting.agent.is_some() {
             hosted.tunnel.open_late();
         }
@@ -110,13 +140,10 @@ impl Served {
                 .refuse(here, &Refusal::new(Reason::Overloaded, 503, "too many agents at once"))
                 .await;
         }
-        let mut text = here.buffers().text();
-        greeting.write_answer(&mut text);
-        if !send(&self.agent, &text).await {
+        if !send(&self.agent, &greeting.answer()).await {
             return Reason::ClientReset;
         }
-        drop(text);
-        let driving = hosted.tunnel.drive(&self.agent, Framing::server(), received, here.buffers(), drop);
+        let driving = hosted.tunnel.drive(&self.agent, greeting.framing(), received, here.buffers(), drop);
         let mut dismissed = None;
         let serving = async {
             let ending = async {

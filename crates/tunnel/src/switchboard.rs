@@ -9,11 +9,13 @@ use evenkeel_base::{AgentId, Reason, WorkerId};
 use evenkeel_net::Conduit;
 use evenkeel_net::rt::mpsc;
 
+use crate::admission::Admission;
+
 /// How many streams may be on their way to a worker. They wait only until its next turn.
 const TRANSFERS: usize = 4096;
 
 /// What a worker is given.
-pub(crate) enum Transfer {
+pub(crate) enum Handoff {
     /// Somebody on another worker wants a stream to this agent, and has the other end of the conduit.
     Stream(AgentId, Conduit),
     /// Another node opens a link; the second part is to be held until its handshake is over.
@@ -22,32 +24,41 @@ pub(crate) enum Transfer {
 
 /// What a worker receives from the others.
 #[derive(Debug)]
-pub struct Transfers(pub(crate) mpsc::Receiver<Transfer>);
+pub struct Handoffs(pub(crate) mpsc::Receiver<Handoff>);
 
 /// Where each agent is connected; shared by all workers. They look only at agents of others, and never wait for each other
 /// for longer than that takes.
 #[derive(Debug, Clone)]
 pub struct Switchboard {
-    lines: Arc<[mpsc::Sender<Transfer>]>,
+    lines: Arc<[mpsc::Sender<Handoff>]>,
     /// The workers that each agent is connected to, once per connection.
     agents: Arc<Mutex<HashMap<AgentId, Vec<WorkerId>>>>,
     /// How many links were accepted.
     links: Arc<AtomicUsize>,
+    pub(crate) admission: Admission,
 }
 
 impl Switchboard {
     /// For so many workers, and what each of them receives.
-    pub fn new(workers: usize) -> (Self, Vec<Transfers>) {
+    pub fn new(workers: usize) -> (Self, Vec<Handoffs>) {
         let (lines, transfers): (Vec<_>, Vec<_>) = (0..workers).map(|_| mpsc::channel(TRANSFERS)).unzip();
-        let transfers = transfers.into_iter().map(Transfers).collect();
-        (Self { lines: lines.into(), agents: Arc::default(), links: Arc::default() }, transfers)
+        let transfers = transfers.into_iter().map(Handoffs).collect();
+        (
+            Self {
+                lines: lines.into(),
+                agents: Arc::default(),
+                links: Arc::default(),
+                admission: Admission::default(),
+            },
+            transfers,
+        )
     }
 
     /// Gives a link from another node to the next worker that can take it. `permit` is held until its handshake is over.
     pub fn accept_link(&self, socket: TcpStream, permit: Box<dyn Send>) {
         let (before, after) = self.lines.split_at(self.links.fetch_add(1, Relaxed) % self.lines.len().max(1));
         if let Some(place) = after.iter().chain(before).find_map(|line| line.try_reserve().ok()) {
-            place.send(Transfer::Link(socket, permit));
+            place.send(Handoff::Link(socket, permit));
         }
     }
 
@@ -68,7 +79,7 @@ impl Switchboard {
         let worker = next.ok_or(Reason::AgentGone)?;
         let (ours, theirs) = Conduit::pair();
         let line = self.lines.get(usize::from(worker.0)).ok_or(Reason::AgentGone)?;
-        line.try_send(Transfer::Stream(agent, theirs)).map_err(|_| Reason::Overloaded)?;
+        line.try_send(Handoff::Stream(agent, theirs)).map_err(|_| Reason::Overloaded)?;
         Ok(ours)
     }
 
@@ -113,7 +124,7 @@ mod tests {
         let conduits: Vec<_> = (0..4).map(|_| board.open(agent).unwrap()).collect();
         for received in &mut transfers {
             assert!((0..2).all(|_| {
-                received.0.try_recv().is_ok_and(|got| matches!(got, Transfer::Stream(id, _) if id == agent))
+                received.0.try_recv().is_ok_and(|got| matches!(got, Handoff::Stream(id, _) if id == agent))
             }));
             assert!(received.0.try_recv().is_err());
         }

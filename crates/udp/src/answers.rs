@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use evenkeel_base::Reason;
 use evenkeel_config::OnDown;
-use evenkeel_flow::Peer;
+use evenkeel_flow::{FlowId, Peer};
 use evenkeel_net::datagram::{Batch, Parcel, SLOTS};
 use evenkeel_net::detour::Attempt;
 use evenkeel_state::uptime;
+use evenkeel_wire::tunnel::Ends;
 
 use crate::serving::Serving;
 use crate::upstream::{SocketNumber, socket_of};
@@ -39,7 +40,14 @@ impl Serving {
                 self.send_answers(batch, &mut filled);
             }
             let count = self.upstream.socket(from).map_or(0, |socket| socket.receive(batch, filled, TURN));
-            (filled..filled + count).for_each(|slot| self.deliver(batch, from, slot, now));
+            for slot in filled..filled + count {
+                self.deliver(
+                    batch,
+                    (Peer { group: from.0, address: batch.arrived(slot).from }, from.1),
+                    slot,
+                    now,
+                );
+            }
             filled += count;
             if count < TURN {
                 self.ready.swap_remove(index);
@@ -49,10 +57,37 @@ impl Serving {
         Poll::Ready(())
     }
 
+    /// Sends what is queued for agents, and takes back one batch of each.
+    pub(crate) fn poll_agents(&mut self, cx: &mut Context<'_>, batch: &mut Batch) -> Poll<()> {
+        if self.agents.streams.is_empty() {
+            return Poll::Pending;
+        }
+        // Taken out, since delivering needs everything else.
+        let (mut streams, mut polled, now) =
+            (std::mem::take(&mut self.agents.streams), Poll::Pending, uptime());
+        for (peer, agent) in &mut streams {
+            agent.stream.flush(cx);
+            let Poll::Ready(received) = agent.poll_receive(cx, batch) else { continue };
+            let received =
+                received.inspect_err(|reason| self.drop_datagrams(*reason, agent.stream.take_unsent()));
+            for slot in 0..received.unwrap_or_default() {
+                let arrived = batch.arrived(slot);
+                match agent.sockets.get(&Ends { client: arrived.from, local: arrived.to }) {
+                    Some(number) => self.deliver(batch, (*peer, *number), slot, now),
+                    None => self.drop_datagrams(Reason::UnexpectedAnswer, 1),
+                }
+            }
+            self.send_answers(batch, &mut 0);
+            polled = Poll::Ready(());
+        }
+        self.agents.streams = streams;
+        polled
+    }
+
     /// Finds out whose an answer is.
-    fn deliver(&mut self, batch: &Batch, (group, number): SocketNumber, slot: usize, now: Duration) {
+    fn deliver(&mut self, batch: &Batch, (peer, number): (Peer, u32), slot: usize, now: Duration) {
         let arrived = batch.arrived(slot);
-        let (datagrams, peer) = (arrived.datagrams(), Peer { group, address: arrived.from });
+        let datagrams = arrived.datagrams();
         let Some(answer) = self.flows.handle_answer((peer, number), datagrams, arrived.len, now) else {
             return self.drop_datagrams(Reason::UnexpectedAnswer, datagrams);
         };
@@ -120,9 +155,21 @@ impl Serving {
         now: Duration,
     ) {
         let Some(flow) = self.flows.handle_refusal(at) else { return self.drop_datagrams(reason, 1) };
+        self.leave_target(batch, flow, slot, reason, now);
+    }
+
+    /// The same, if the flow is known.
+    pub(crate) fn leave_target(
+        &mut self,
+        batch: &mut Batch,
+        flow: FlowId,
+        slot: Option<usize>,
+        reason: Reason,
+        now: Duration,
+    ) {
         let client = self.client(flow);
         if self.flows.payload(flow).lease.destination().addresses().len() > 1 {
-            Attempt::new(at.0.address).ended(Some(reason));
+            Attempt::new(self.flows.outlet(flow).1.address).ended(Some(reason));
         }
         // A name has not failed while it has another address.
         let other_address = self.better_address(flow);

@@ -4,9 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::os::fd::OwnedFd;
 
 use evenkeel_base::ListenerName;
-use evenkeel_net::Drain;
-use evenkeel_net::datagram::DatagramListener;
+use evenkeel_net::datagram::{DatagramListener, DatagramStream};
 use evenkeel_net::rt::mpsc;
+use evenkeel_net::{Buffers, Drain, Stream};
+
+use crate::entrance::Entrance;
 
 /// A socket towards targets with its flows, on their way to another process.
 #[derive(Debug)]
@@ -22,7 +24,7 @@ pub struct MovedSocket {
 /// A socket that receives for a listener.
 #[derive(Debug)]
 pub struct Door {
-    pub(crate) socket: DatagramListener,
+    pub(crate) socket: Entrance,
     /// Whom it receives for; a reload may change it.
     listener: RefCell<ListenerName>,
     is_given: Cell<bool>,
@@ -50,6 +52,16 @@ pub enum Closing {
 impl Door {
     /// A socket of this listener.
     pub fn new(socket: DatagramListener, listener: ListenerName) -> Self {
+        Self::at(Entrance::Socket(socket), listener)
+    }
+
+    /// Instead of a socket, a stream from a balancer whose agent the listener is. It closes when that ends.
+    pub fn of_stream(stream: Stream, listener: ListenerName, buffers: &Buffers) -> Self {
+        let stream = DatagramStream::new(Box::pin(async { Ok(stream) }), buffers);
+        Self::at(Entrance::Stream(Box::new(stream.into())), listener)
+    }
+
+    fn at(socket: Entrance, listener: ListenerName) -> Self {
         let (ending, closing, arriving, leaving) = Default::default();
         Self {
             socket,

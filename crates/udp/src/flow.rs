@@ -9,6 +9,7 @@ use evenkeel_flow::Ended;
 use evenkeel_health::State;
 use evenkeel_state::{ConnectionId, Lease, Permit, Secured, Standing, View, Visit, Worker};
 
+use crate::agents::leads_to;
 use crate::proxied::Proxied;
 
 /// What belongs to a flow for as long as it lasts.
@@ -44,13 +45,13 @@ impl Tie {
         let Some(target) = lease.renewed(worker) else { return Self::Ending };
         let is_needed = || worker.pool(lease.pool().name()).is_some_and(|pool| pool.fails_open_to(&target));
         match target.standing() {
-            Standing::Down(_) if is_needed() && target.resolved().contains(&address) => Self::Good,
+            Standing::Down(_) if is_needed() && leads_to(&target.destination, address) => Self::Good,
             Standing::Down(_) | Standing::Ejected(_) | Standing::Open(_) => Self::Broken,
             Standing::Draining if matches!(target.health, State::Down { .. }) => Self::Broken,
             Standing::Draining => Self::Draining,
             Standing::Leaving | Standing::Disabled | Standing::Unresolved => Self::Ending,
             // The name has moved on.
-            _ if !target.resolved().contains(&address) => Self::Ending,
+            _ if !leads_to(&target.destination, address) => Self::Ending,
             Standing::Available | Standing::Unknown | Standing::Failing(_) | Standing::HalfOpen(_) => {
                 Self::Good
             }

@@ -6,9 +6,11 @@
 //! Does not know: connections, HTTP, probes, discovery or the admin API. Which flow a datagram belongs to is
 //! decided by `evenkeel-flow`, without sockets.
 
+mod agents;
 mod answers;
 mod commands;
 mod door;
+mod entrance;
 mod flow;
 mod headers;
 mod moves;

@@ -46,7 +46,10 @@ impl Serving {
         if !arriving.is_empty() && self.can_move() {
             self.resume(arriving);
         }
-        if let Some(reply) = self.door.leaving.take().filter(|_| self.can_move()) {
+        // Streams to agents cannot be handed over.
+        if let Some(reply) =
+            self.door.leaving.take().filter(|_| self.can_move() && self.agents.streams.is_empty())
+        {
             let _ = reply.try_send(self.leave());
         }
     }

@@ -7,8 +7,10 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use evenkeel_net::datagram::Batch;
+use evenkeel_net::{Buffers, Dial};
 use evenkeel_state::Worker;
 
+use crate::agents::Agents;
 use crate::door::Door;
 use crate::serving::{Responder, Serving};
 
@@ -20,14 +22,34 @@ pub struct Plane(Rc<Shared>);
 pub(crate) struct Shared {
     pub(crate) worker: Rc<Worker>,
     responder: Responder,
+    dial: Rc<dyn Dial>,
+    buffers: Buffers,
     /// Used by whichever socket has datagrams, and made for the first of them.
     batch: RefCell<Option<Batch>>,
 }
 
+impl Shared {
+    fn serving(&self, door: &Rc<Door>) -> std::io::Result<Serving> {
+        let agents = Agents::new(Rc::clone(&self.dial), self.buffers.clone());
+        Serving::new(&self.worker, Rc::clone(door), self.responder, agents)
+    }
+}
+
 impl Plane {
-    /// A plane for this worker.
-    pub fn new(worker: &Rc<Worker>, responder: Responder) -> Self {
-        Self(Rc::new(Shared { worker: Rc::clone(worker), responder, batch: RefCell::default() }))
+    /// A plane for this worker, which reaches agents with `dial`.
+    pub fn new(
+        worker: &Rc<Worker>,
+        responder: Responder,
+        dial: impl Dial + 'static,
+        buffers: Buffers,
+    ) -> Self {
+        Self(Rc::new(Shared {
+            worker: Rc::clone(worker),
+            responder,
+            dial: Rc::new(dial),
+            buffers,
+            batch: RefCell::default(),
+        }))
     }
 
     /// Serves a socket until it is closed and its flows have ended.
@@ -36,7 +58,7 @@ impl Plane {
     /// If the kernel has no resources for it.
     pub fn serve(&self, door: Rc<Door>) -> std::io::Result<impl Future<Output = ()> + use<>> {
         let shared = Rc::clone(&self.0);
-        let mut serving = Serving::new(&shared.worker, Rc::clone(&door), shared.responder)?;
+        let mut serving = shared.serving(&door)?;
         Ok(poll_fn(move |cx| {
             let mut batch = shared.batch.borrow_mut();
             let batch = batch.get_or_insert_default();
@@ -45,7 +67,7 @@ impl Plane {
                 // A bug, which has been reported. It costs the flows of this socket, but not the socket.
                 Err(_) => {
                     serving.count_panic();
-                    if let Ok(fresh) = Serving::new(&shared.worker, Rc::clone(&door), shared.responder) {
+                    if let Ok(fresh) = shared.serving(&door) {
                         serving = fresh;
                     }
                     cx.waker().wake_by_ref();

@@ -11,7 +11,9 @@ use evenkeel_flow::{FlowId, FlowKey, FlowTerms, Peer};
 use evenkeel_net::datagram::{Arrived, Batch, Parcel, is_ours};
 use evenkeel_net::detour;
 use evenkeel_state::{Lease, Search, flow_alias};
+use evenkeel_wire::tunnel::Ends;
 
+use crate::agents::leads_to;
 use crate::door::Closing;
 use crate::flow::{Held, Tie};
 use crate::serving::Serving;
@@ -36,6 +38,10 @@ impl Serving {
             }
             return Poll::Pending;
         };
+        if count == 0 {
+            self.door.close(Closing::Replaced);
+            return Poll::Pending;
+        }
         if let Some(dropped) = batch.dropped() {
             // The kernel's count wraps around, too.
             self.drop_datagrams(Reason::Overloaded, dropped.wrapping_sub(self.dropped));
@@ -261,7 +267,7 @@ impl Serving {
         // Answers that are on their way would be lost.
         let waits = self.flows.waits(flow, now);
         let is_busy = !waits.is_zero() && waits < SILENCE;
-        if is_busy || lease.destination().addresses().contains(&self.flows.outlet(flow).1.address) {
+        if is_busy || leads_to(lease.destination(), self.flows.outlet(flow).1.address) {
             self.avoid_failed_address(flow, now)
         } else {
             self.redirect(flow, lease, now)
@@ -318,8 +324,12 @@ impl Serving {
     pub(crate) fn post(&mut self, batch: &mut Batch, flow: FlowId, slot: usize, now: Duration) {
         let (number, peer) = self.flows.outlet(flow);
         let through: SocketNumber = (peer.group, number);
+        let through_agent = self.upstream.is_for_agents(peer.group).then(|| self.reach_agent(flow, now));
         if self.settings.proxy_header.is_some() && !self.add_header(batch, flow, slot) {
             return self.drop_datagrams(Reason::DatagramTooLarge, 1);
+        }
+        if let Some(ends) = through_agent {
+            return self.post_to_agent(batch, (flow, ends), slot, now);
         }
         let client = self.upstream.is_transparent(peer.group).then(|| self.client(flow).ip());
         let from = client.filter(|client| client.is_ipv4() == peer.address.is_ipv4());
@@ -332,6 +342,35 @@ impl Serving {
             to: peer.address,
             from: from.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         });
+    }
+
+    /// Sees to a stream for a flow, and returns what names the flow in it.
+    fn reach_agent(&mut self, flow: FlowId, now: Duration) -> Ends {
+        let ((_, peer), held) = (self.flows.outlet(flow), self.flows.payload(flow));
+        // An agent that has left is served for as long as its stream lasts, but not waited for.
+        if held.tie != Tie::Ending {
+            self.agents.ensure(peer, held.lease.destination(), now);
+        }
+        let ends = Ends { client: self.client(flow), local: self.flows.key(flow).local() };
+        // Behind a new stream, the service sees a new flow.
+        if self.settings.proxy_header.is_some() && !self.agents.knows(peer, ends) {
+            self.flows.payload_mut(flow).is_introduced = false;
+        }
+        ends
+    }
+
+    fn post_to_agent(&mut self, batch: &mut Batch, (flow, ends): (FlowId, Ends), slot: usize, now: Duration) {
+        let (number, peer) = self.flows.outlet(flow);
+        match self.agents.send((peer, number), ends, batch, slot) {
+            Ok(()) => {}
+            Err(reason @ (Reason::Overloaded | Reason::DatagramTooLarge)) => {
+                self.drop_datagrams(reason, batch.arrived(slot).datagrams());
+            }
+            Err(reason) => {
+                let is_own = self.remove_header(batch, flow, slot);
+                self.leave_target(batch, flow, is_own.then_some(slot), reason, now);
+            }
+        }
     }
 
     /// Sends what was posted.

@@ -12,6 +12,7 @@ use evenkeel_net::datagram::{Batch, Parcel, Readiness};
 use evenkeel_net::{DrainWatch, rt};
 use evenkeel_state::{FlowRequest, ListenerCell, View, Visit, Worker, uptime};
 
+use crate::agents::Agents;
 use crate::door::{Closing, Door};
 use crate::flow::{Held, close};
 use crate::proxied::ProxiedClients;
@@ -44,6 +45,7 @@ pub(crate) struct Serving {
     pub(crate) settings: Settings,
     pub(crate) flows: Flows<Held>,
     pub(crate) upstream: Upstream,
+    pub(crate) agents: Agents,
     pub(crate) proxied: ProxiedClients,
     /// Where our PROXY headers are written.
     pub(crate) header: Vec<u8>,
@@ -79,7 +81,12 @@ pub(crate) struct Settings {
 }
 
 impl Serving {
-    pub(crate) fn new(worker: &Rc<Worker>, door: Rc<Door>, responder: Responder) -> io::Result<Self> {
+    pub(crate) fn new(
+        worker: &Rc<Worker>,
+        door: Rc<Door>,
+        responder: Responder,
+        agents: Agents,
+    ) -> io::Result<Self> {
         let terms = FlowTerms { idle: None, answers: None, sockets: 1 };
         let view = worker.view(&door.listener());
         let mut serving = Self {
@@ -98,6 +105,7 @@ impl Serving {
             },
             flows: Flows::new(terms, worker.random()),
             upstream: Upstream::new()?,
+            agents,
             proxied: ProxiedClients::default(),
             header: Vec::new(),
             commands: worker.connections.flows.register(),
@@ -126,13 +134,15 @@ impl Serving {
         loop {
             let questions = self.poll_questions(cx, batch);
             let answers = self.poll_answers(cx, batch);
-            if questions.is_pending() && answers.is_pending() {
+            let agents = self.poll_agents(cx, batch);
+            self.door.socket.flush(cx);
+            if questions.is_pending() && answers.is_pending() && agents.is_pending() {
                 break;
             }
             rounds -= 1;
             if rounds == 0 {
                 // Others want to work, too.
-                cx.waker().wake_by_ref();
+                rt::wake_next_turn(cx.waker());
                 break;
             }
         }
@@ -213,7 +223,7 @@ impl Serving {
 
     /// Ends quiet flows, and closes sockets that nobody needs any more.
     fn pass_time(&mut self, cx: &mut Context<'_>) {
-        let is_idle = self.flows.is_empty() && self.upstream.open() == 0;
+        let is_idle = self.flows.is_empty() && self.upstream.open() == 0 && self.agents.streams.is_empty();
         if is_idle && !self.ending.is_draining() && !self.is_starved {
             return;
         }
@@ -230,6 +240,11 @@ impl Serving {
             self.flows.settle(now);
             let flows = &self.flows;
             self.upstream.settle(|group| flows.sockets(group));
+            self.agents.settle(now, |peer, socket| match flows.terms().answers {
+                // Such flows have no outlets of their own.
+                Some(0) => flows.sockets(peer.group) > 0,
+                _ => flows.handle_refusal((peer, socket)).is_some(),
+            });
         }
         self.count_sockets();
         let longest = if self.is_starved { STARVED_PAUSE } else { TICK };

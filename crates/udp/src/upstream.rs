@@ -6,10 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::task::{Context, Poll};
 
-use evenkeel_base::{Destination, reached};
+use evenkeel_base::{Destination, Way, reached};
 use evenkeel_flow::Peer;
 use evenkeel_net::datagram::{Readiness, TargetSocket, TargetSockets};
 use evenkeel_net::{detour, is_local};
+
+use crate::agents::address_of;
 
 /// Sockets with the same local address.
 #[derive(Debug)]
@@ -18,6 +20,8 @@ struct Group {
     source: IpAddr,
     /// They send from the addresses of clients.
     is_transparent: bool,
+    /// There are none, since the targets are agents.
+    is_for_agents: bool,
     sockets: Vec<Option<TargetSocket>>,
 }
 
@@ -40,14 +44,20 @@ impl Upstream {
 
     /// The target that a lease leads to, at an address that has not failed lately; `None` if it has no address.
     pub(crate) fn peer(&mut self, to: &Destination) -> Option<Peer> {
-        let address = *detour::sorted(to.addresses()).first()?;
+        let (address, is_for_agents) = match to.way() {
+            Way::Agent(agent) => (address_of(*agent), true),
+            _ => (*detour::sorted(to.addresses()).first()?, false),
+        };
         let any: IpAddr =
             if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let source = to.source().filter(|source| source.is_ipv4() == address.is_ipv4()).unwrap_or(any);
         let is_transparent = to.is_transparent();
-        let is_alike = |group: &Group| (group.source, group.is_transparent) == (source, is_transparent);
+        let is_alike = |group: &Group| {
+            (group.source, group.is_transparent, group.is_for_agents)
+                == (source, is_transparent, is_for_agents)
+        };
         let group = self.groups.iter().position(is_alike).unwrap_or_else(|| {
-            self.groups.push(Group { source, is_transparent, sockets: Vec::new() });
+            self.groups.push(Group { source, is_transparent, is_for_agents, sockets: Vec::new() });
             self.groups.len() - 1
         });
         Some(Peer { group: group as u16, address })
@@ -56,6 +66,10 @@ impl Upstream {
     /// Whether the sockets of a group send from the addresses of clients.
     pub(crate) fn is_transparent(&self, group: u16) -> bool {
         self.groups[usize::from(group)].is_transparent
+    }
+
+    pub(crate) fn is_for_agents(&self, group: u16) -> bool {
+        self.groups[usize::from(group)].is_for_agents
     }
 
     /// Whether a transparent target is the listener itself, which could not tell our datagrams from those of clients.
@@ -70,7 +84,7 @@ impl Upstream {
 
     /// Makes sure that a socket is open.
     pub(crate) fn ensure(&mut self, socket: SocketNumber) -> io::Result<()> {
-        self.ensure_with(socket, None)
+        if self.is_for_agents(socket.0) { Ok(()) } else { self.ensure_with(socket, None) }
     }
 
     /// The same, by the socket of another process if there is one.

@@ -3,7 +3,7 @@
 //! Owns: strict parsing of request and response heads (RFC 9112), the one decision about body framing, the
 //! chunked coding, the list of fields that must not be forwarded, and writing heads; the header fields of gRPC;
 //! also the host name in a TLS hello, for TLS that passes through, the headers of the PROXY protocol, and the frames
-//! of WebSocket, for tunnels. Sans-I/O: bytes in, borrowed views or a named [`Reason`](evenkeel_base::Reason) out; no
+//! of WebSocket and the messages of tunnels. Sans-I/O: bytes in, borrowed views or a named [`Reason`](evenkeel_base::Reason) out; no
 //! allocation per message.
 //!
 //! Does not know: sockets, who owns a buffer, clocks, pools, routes, or which status belongs to which reason.
@@ -33,6 +33,7 @@ mod special;
 mod tables;
 mod trace_context;
 mod transcript;
+pub mod tunnel;
 pub mod websocket;
 
 pub use chunked::{ChunkDecoder, ChunkLimits, Scanned, Step};

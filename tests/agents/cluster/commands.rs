@@ -1,17 +1,11 @@
 //! What a newcomer types.
 
-use std::process::{Command, Stdio};
+use evenkeel_api::{NodeState, TargetState};
+use evenkeel_testkit::{Client, wait_until};
 
-use evenkeel_testkit::{Client, Running, wait_until};
-
-use super::kit::{LONG, Site, assert_told, tell, wait_agents};
-use crate::support::{BIN, start};
-
-fn spawn(line: &str) -> Running {
-    let mut command = Command::new(BIN);
-    command.args(line.split(' ')).stdin(Stdio::null()).env_remove("EVENKEEL_ADMIN_TOKEN");
-    Running::spawn(command).unwrap()
-}
+use super::kit::{LONG, Site, agents, assert_told, tell, wait_agents, wait_state};
+use crate::kit::spawn;
+use crate::support::start;
 
 #[test]
 fn an_agent_takes_one_line_and_is_shown_by_every_node() {
@@ -33,9 +27,9 @@ fn an_agent_takes_one_line_and_is_shown_by_every_node() {
             .collect::<Vec<_>>()
     };
     assert_eq!(rows("status endpoints"), ["echo 1 0 n1", "shop 1 0 n1"]);
-    assert_eq!((rows("status agents --node n1").len(), rows("status agents --node n0").len()), (2, 0));
+    assert_eq!(rows("status endpoints --node n1"), ["echo 1 1 n1", "shop 1 1 n1"]);
     wait_until("a link", LONG, || rows("status links").iter().any(|row| row.starts_with("n1 ")));
-    assert_told(&first, "status agents --node n9", 2, "there is no node n9");
+    assert_told(&first, "status agents --node n9", 1, "there is no node \"n9\"");
     assert_told(&first, "agent http shop 3000 --connect lb:8001", 2, "is not a URL");
 }
 
@@ -53,4 +47,40 @@ fn the_demo_moves_agents_and_no_request_fails() {
     let line =
         demo.wait_stdout("moved from", LONG).unwrap_or_else(|| panic!("{}{}", demo.stdout(), demo.stderr()));
     assert!(line.contains(" requests, 0 failed") && !line.starts_with('0'), "{line}");
+}
+
+#[test]
+fn one_node_steers_all_but_cannot_read_their_configuration() {
+    let site = Site::new();
+    let [first, second, third] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    let all = [&first, &second, &third];
+    all.iter().for_each(|node| wait_agents(node, 2, &["n1"]));
+    let id = agents(&first).remove(1).id;
+    let draining = || all.map(|node| node.admin.targets("app")[0].state == TargetState::Draining);
+    assert_told(&first, "status --node n2", 0, &site.tunnels[2].to_string());
+    assert_told(&first, &format!("agent drain {id}"), 0, "draining");
+    assert_told(&first, &format!("agent move {id} --node n1"), 0, "moved to n2");
+    assert_eq!(draining(), [true; 3]);
+    assert_told(&third, &format!("agent enable {id}"), 0, "enabled");
+    assert_eq!(draining(), [false; 3]);
+    assert_told(&first, "agent drain 1", 1, "no pool has the agent");
+    assert_told(&first, "node drain --node n2 --wait", 0, "it has no agents");
+    wait_state(&first, "n2", NodeState::Draining);
+
+    for line in [
+        "GET /api/v1/config",
+        "POST /api/v1/reload",
+        "GET /api/v1/listeners/web/routes",
+        "DELETE /api/v1/connections",
+    ] {
+        let (method, path) = line.split_once(' ').unwrap();
+        assert_eq!(
+            first.admin.ask_with(method, path, &[("Evenkeel-Node", "n1")], b"").verdict(),
+            (403, "forbidden"),
+            "{line}"
+        );
+    }
+    drop(third);
+    assert_told(&first, "status --node n2", 1, "does not answer");
 }

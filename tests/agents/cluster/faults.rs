@@ -1,20 +1,14 @@
 //! Nodes, agents and the network between them fail.
 
+use std::time::{Duration, Instant};
+
 use evenkeel_api::NodeState;
-use evenkeel_testkit::{Cause, Client, Evenkeel, Link, LinkPlan, signal, wait_until};
+use evenkeel_testkit::{Cause, Client, Link, LinkPlan, signal, wait_until};
 
-use super::kit::{LONG, Site, nodes, wait_agents, wait_healthy, wait_state};
+use super::kit::{
+    LONG, Site, endure, is_full_size, nodes, resumed, wait_agents, wait_healthy, wait_spread, wait_state,
+};
 use super::traffic::without_loss;
-
-fn resumed(node: &Evenkeel) -> f64 {
-    node.admin.metric("evenkeel_resumes_total", &["end=\"resumed\""])
-}
-
-/// Waits until the agents of one process have one tunnel each to `n1` and `n2`, and no more.
-fn wait_spread(asked: &Evenkeel) {
-    wait_agents(asked, 2, &["n1", "n2"]);
-    wait_until("the moves to end", LONG, || nodes(asked).iter().map(|node| node.tunnels).eq([0, 2, 2]));
-}
 
 #[test]
 fn a_killed_relay_loses_nothing_even_if_it_was_the_only_node_of_an_agent() {
@@ -36,16 +30,12 @@ fn a_relay_that_is_stopped_and_wakes_up_loses_and_doubles_nothing() {
     let _agents = site.agents(&site.tunnels[1], 1, 2);
     wait_spread(&first);
     without_loss(&site, &[&first], || {
-        let links = || first.admin.read::<Vec<evenkeel_api::Link>>("/api/v1/links");
-        let streams = |name: &str| {
-            links().iter().filter(|link| link.node == name).map(|link| link.streams).sum::<u32>()
-        };
-        wait_until("the streams to be counted", LONG, || streams("n1") + streams("n2") >= 2);
-        let (name, relay) = if streams("n1") > streams("n2") { ("n1", &second) } else { ("n2", &third) };
+        let (name, relay) = [("n1", &second), ("n2", &third)][super::kit::relay(&first) - 1];
         let before = resumed(&first);
         relay.signal(signal::SIGSTOP);
         wait_state(&first, name, NodeState::Unreachable);
         wait_until("streams to go elsewhere", LONG, || resumed(&first) > before);
+        endure(70);
         relay.signal(signal::SIGCONT);
         wait_healthy(&first, 3);
     });
@@ -84,4 +74,66 @@ fn f52_the_streams_of_a_killed_agent_are_reset_and_its_siblings_serve_on() {
     }
     assert_eq!(client.rest().1, Cause::Reset);
     assert!(first.admin.metric("evenkeel_resumes_total", &["end=\"tunnel-lost\""]) >= 1.0);
+}
+
+#[test]
+fn an_agent_that_is_stopped_leaves_its_requests_to_a_sibling_and_returns() {
+    let site = Site::new();
+    let [first, _second] = site.nodes();
+    let [stopped, _sibling] = [(); 2].map(|()| site.agents(&site.tunnels[1], 1, 1));
+    wait_agents(&first, 4, &["n1"]);
+    stopped.signal(signal::SIGSTOP);
+    let mut client = Client::connect(first.web()).patient_for(LONG);
+    (0..10).for_each(|_| assert_eq!(client.get("/").status, 200));
+    wait_agents(&first, 2, &["n1"]);
+    without_loss(&site, &[&first], || {
+        endure(70);
+        stopped.signal(signal::SIGCONT);
+        wait_agents(&first, 4, &["n1"]);
+    });
+}
+
+#[test]
+fn a_killed_ingress_is_seen_at_once_and_takes_only_its_own_clients_along() {
+    let site = Site::new();
+    let [first, second, third] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    [&first, &third].iter().for_each(|node| wait_agents(node, 2, &["n1"]));
+    let mut own = Client::connect(third.listener_addr("raw"));
+    wait_until("the greeting", LONG, || own.stirs());
+    without_loss(&site, &[&first], || {
+        third.signal(signal::SIGKILL);
+        let killed = Instant::now();
+        [&first, &second].iter().for_each(|node| wait_state(node, "n2", NodeState::Unreachable));
+        let seen = killed.elapsed();
+        assert!(matches!(own.rest().1, Cause::Closed | Cause::Reset));
+        if is_full_size() {
+            let is_gone = || [&first, &second].iter().all(|node| nodes(node).len() == 2);
+            wait_until("it to be forgotten", LONG, is_gone);
+            println!("unreachable after {seen:?}, gone after {:?}", killed.elapsed());
+            assert!(seen <= Duration::from_millis(500) && killed.elapsed().as_secs().abs_diff(60) <= 3);
+            // Until gossip has dropped it, too.
+            for _ in 0..70 {
+                endure(1);
+                assert!(is_gone());
+            }
+            assert_eq!(site.echo.open(), 1, "the agent has given up the stream of the dead node");
+        }
+    });
+}
+
+#[test]
+fn f52_a_crowd_of_agents_reconnects_together_and_nothing_is_lost() {
+    let (site, count) = (Site::new(), if is_full_size() { 1000 } else { 60 });
+    let first = site.launch(site.ingress_config(0, "")).start();
+    let [second, _third] = [1, 2].map(|number| site.node(number, "rebalance = false"));
+    wait_healthy(&second, 3);
+    let _agents = site.agents(&site.tunnels[1], count / 2, 1);
+    wait_agents(&first, count, &["n1"]);
+    without_loss(&site, &[&first], || {
+        second.signal(signal::SIGKILL);
+        let killed = Instant::now();
+        wait_agents(&first, count, &["n2"]);
+        println!("{count} agents were back after {:?}", killed.elapsed());
+    });
 }

@@ -131,3 +131,32 @@ pub(super) fn assert_told(node: &Evenkeel, line: &str, code: i32, text: &str) {
     let told = tell(node, line);
     assert!(told.0 == code && told.1.contains(text), "{line}: {told:?}");
 }
+
+pub(super) fn resumed(node: &Evenkeel) -> f64 {
+    node.admin.metric("evenkeel_resumes_total", &["end=\"resumed\""])
+}
+
+/// Waits until the agents of one process have one tunnel each to `n1` and `n2`, and no more.
+pub(super) fn wait_spread(asked: &Evenkeel) {
+    wait_agents(asked, 2, &["n1", "n2"]);
+    wait_until("the moves to end", LONG, || nodes(asked).iter().map(|node| node.tunnels).eq([0, 2, 2]));
+}
+
+/// Whether stories take as long, and are as large, as in real life, and their times are checked. That needs an idle machine.
+pub(super) fn is_full_size() -> bool {
+    std::env::var_os("EVENKEEL_CLUSTER_AGENTS").is_some()
+}
+
+/// Lets a fault last for so many seconds, if stories have their full size.
+pub(super) fn endure(seconds: u64) {
+    std::thread::sleep(Duration::from_secs(if is_full_size() { seconds } else { 0 }));
+}
+
+/// Through which of the nodes 1 and 2 most streams of an ingress go.
+pub(super) fn relay(ingress: &Evenkeel) -> usize {
+    let links = || ingress.admin.read::<Vec<evenkeel_api::Link>>("/api/v1/links");
+    let streams =
+        |name: &str| links().iter().filter(|link| link.node == name).map(|link| link.streams).sum::<u32>();
+    wait_until("the streams to be counted", LONG, || streams("n1") + streams("n2") >= 2);
+    if streams("n1") > streams("n2") { 1 } else { 2 }
+}

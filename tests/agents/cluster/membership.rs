@@ -1,7 +1,9 @@
 //! Who belongs to a cluster, and what is shown of those who fail.
 
+use std::io::{Read, Write};
+
 use evenkeel_api::NodeState;
-use evenkeel_testkit::{Client, signal, wait_until};
+use evenkeel_testkit::{Authority, Client, Stream, TempDir, TlsClient, signal, wait_until};
 
 use super::kit::{LONG, Site, assert_told, nodes, tell, wait_agents, wait_healthy, wait_state};
 use super::traffic::without_loss;
@@ -108,4 +110,47 @@ fn every_key_is_reloaded_or_said_to_need_a_restart() {
     });
     let plan = node.reload(site.config(1, &format!("{live}\nadvertise = '192.0.2.1:1'")));
     assert_eq!(plan.changes.concat().matches("needs a restart").count(), 3, "{plan:?}");
+}
+
+#[test]
+fn nodes_with_certificates_change_their_authority_under_load() {
+    let (site, files, [old, new]) = (Site::new(), TempDir::new(), ["old", "new"].map(Authority::new));
+    let config = |number: usize, name: &str, issuer: &Authority, trusted: &[&Authority]| {
+        let [own, ca] = ["pem", "ca"].map(|kind| files.path().join(format!("{number}.{kind}")));
+        issuer.issue(&[name]).write(&own);
+        std::fs::write(&ca, trusted.iter().map(|one| one.pem()).collect::<String>()).unwrap();
+        site.config(number, "").replace(
+            "key.env = 'KEY'",
+            &format!("tls = {{ ca = {ca:?}, certificate = {own:?}, server_name = '{name}' }}"),
+        )
+    };
+    let all = [0, 1, 2].map(|number| site.launch(config(number, "nodes.our.test", &old, &[&old])).start());
+    wait_healthy(&all[0], 3);
+    let refused = site
+        .launch(config(3, "nodes.our.test", &new, &[&old]))
+        .try_start()
+        .map(drop)
+        .unwrap_err()
+        .to_string();
+    assert!(refused.contains("other nodes would refuse this one"), "{refused}");
+
+    // Another server of the same authority, which believes the nodes.
+    let mut stream = Stream::connect(&site.cluster[0].addr().into(), LONG).unwrap();
+    stream.write_all(b"EVKL1 A\n").unwrap();
+    let mut tls = TlsClient::believing(&old)
+        .with_certificate(&old.issue(&["shop.our.test", "*.our.test"]))
+        .connect(stream, "nodes.our.test")
+        .unwrap();
+    assert!(tls.write_all(b"GET /api/v1/nodes\n").and_then(|()| tls.read_exact(&mut [0])).is_err());
+
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&all[0], 2, &["n1"]);
+    without_loss(&site, &[&all[0]], || {
+        for (issuer, trusted) in [(&old, &[&old, &new][..]), (&new, &[&old, &new]), (&new, &[&new])] {
+            for (number, node) in all[..2].iter().enumerate() {
+                assert_eq!(node.reload(config(number, "nodes.our.test", issuer, trusted)).changes.len(), 1);
+            }
+        }
+        wait_state(&all[0], "n2", NodeState::Unreachable);
+    });
 }

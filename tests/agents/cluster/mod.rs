@@ -1,10 +1,12 @@
 //! Nodes that form a cluster.
 
 mod commands;
+mod cuts;
 mod faults;
 mod kit;
 mod membership;
 mod moves;
+mod piko;
 mod rebalancing;
 mod routing;
 mod traffic;

@@ -5,7 +5,10 @@ use evenkeel_testkit::{Config, Link, LinkPlan, Successor, signal, wait_until};
 
 use super::kit::{LONG, Site, agents, assert_told, tell, wait_agents, wait_healthy, wait_state};
 use super::traffic::without_loss;
+use crate::datagrams;
+use crate::kit::spawn;
 use crate::support::start;
+use crate::udp::{Asker, Echo};
 
 #[test]
 fn a_move_and_a_drain_take_open_streams_along() {
@@ -47,7 +50,7 @@ fn a_landing_node_that_fails_at_any_point_costs_nothing() {
     let path = format!("/api/v1/agents/{}/move?to=n2", agents(&first)[1].id);
     without_loss(&site, &[&first], || {
         // Within its answer to the handshake, and within the test that follows.
-        for (bytes, reason) in [(20, "landing-unreachable"), (160, "landing-unhealthy")] {
+        for (bytes, reason) in [(20, "landing-unreachable"), (110, "landing-unhealthy")] {
             way.set(|plan| plan.down.cut_after_bytes = Some(bytes));
             let refused = second.admin.ask("POST", &path, "");
             assert!(refused.status == 409 && refused.text().contains(reason), "{}", refused.text());
@@ -120,4 +123,63 @@ fn an_agent_that_stops_loses_no_request_of_another_node() {
         assert!(leaving.wait_exit(LONG).success(), "{}", leaving.stderr());
         wait_agents(&first, 2, &["n1"]);
     });
+}
+
+#[test]
+fn a_node_that_is_killed_in_any_step_of_a_move_costs_nothing() {
+    // How far the landing node's bytes get, what shows that the step is reached, and who dies.
+    for (bytes, step, victim) in
+        [(0, "reserve", 2), (0, "dial", 2), (110, "check", 2), (110, "check", 1), (u64::MAX, "retired", 2)]
+    {
+        let site = Site::new();
+        let [first, second] = site.nodes();
+        let way = Link::start(site.tunnels[2].addr(), LinkPlan::default());
+        let third = site.node(2, &format!("advertise_agents = '{way}'"));
+        [&first, &second, &third].iter().for_each(|node| wait_healthy(node, 3));
+        let agent = site.agents(&site.tunnels[1], 1, 1);
+        wait_agents(&first, 2, &["n1"]);
+        way.set(|plan| plan.down.stall_after_bytes = Some(bytes));
+        let line = format!("agent move {} --to n2", agents(&first)[1].id);
+        without_loss(&site, &[&first], || {
+            if step == "reserve" {
+                third.signal(signal::SIGSTOP);
+            }
+            let moving = spawn(&format!("{line} --api {}", second.admin.addr()));
+            wait_until(step, LONG, || match step {
+                "reserve" => {
+                    second.admin.metric("evenkeel_tunnels", &["state=\"leaving\""]) > 0.0
+                        || moving.exited().is_some()
+                }
+                "dial" => way.accepted() > 0,
+                "check" => agent.admin.metric("evenkeel_agent_tunnels", &[]) == 3.0,
+                _ => moving.exited().is_some(),
+            });
+            [&first, &second, &third][victim].signal(signal::SIGKILL);
+            way.set(|plan| plan.down.stall_after_bytes = None);
+            wait_state(&first, &format!("n{victim}"), NodeState::Unreachable);
+            wait_agents(&first, 2, &[&format!("n{}", 3 - victim)]);
+        });
+    }
+}
+
+#[test]
+fn a_flow_of_datagrams_keeps_its_port_and_loses_nothing_in_a_move() {
+    let (site, server) = (Site::new(), Echo::start("a"));
+    let udp = "[listener.udp]\nbind = '127.0.0.1:0'\nprotocol = 'udp'\npool = 'app'";
+    let [first, second, _third] = [(0, udp), (1, ""), (2, "")]
+        .map(|(number, more)| site.launch(site.config(number, "") + more).start());
+    let agent = start(
+        crate::kit::agent(site.tunnels[1].addr().port(), "udp", &server)
+            .replace("connect =", "connections = 1, connect ="),
+    );
+    wait_healthy(&second, 3);
+    wait_agents(&first, 1, &["n1"]);
+    let client = Asker::new(first.listener_addr("udp"));
+    let echoes =
+        |number: u32| assert_eq!(datagrams::ask(&client, &number.to_be_bytes()), number.to_be_bytes());
+    echoes(0);
+    let moving = spawn(&format!("agent move {} --to n2 --api {}", agents(&first)[0].id, second.admin.addr()));
+    (2..).take_while(|_| moving.exited().is_none()).chain([1]).for_each(echoes);
+    assert!(moving.wait_stdout("1 switched", LONG).is_some(), "{}", moving.stderr());
+    assert_eq!(agent.admin.listener("shop").accepted, 1);
 }

@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use evenkeel_api::NodeState;
-use evenkeel_testkit::{Evenkeel, wait_until};
+use evenkeel_testkit::{Evenkeel, Running, command, need, wait_until};
 
-use super::kit::{LONG, Site, agents, nodes, wait_agents, wait_state};
+use super::kit::{LONG, Site, agents, is_full_size, nodes, wait_agents, wait_state};
 use super::traffic::without_loss;
 
 const QUICK: &str = "rebalance = { min_tunnels = 0, warm_up = '0s', shed_rate = '5%' }";
@@ -32,6 +32,7 @@ fn grow(is_sound: bool) {
         let even = || nodes(&old[0]).iter().filter(|node| node.tunnels.abs_diff(mean) <= mean / 5).count();
         wait_until("all to be within 20 %", 2 * LONG, || even() == takers);
         println!("{count} agents were spread after {:?}", begun.elapsed());
+        assert!(!is_full_size() || begun.elapsed().as_secs() < 110);
         wait_until("the moves to end", LONG, || agents(&old[0]).iter().all(|agent| agent.nodes.len() == 1));
     });
     let moved = |node: &Evenkeel| node.admin.metric("evenkeel_moves_total", &["end=\"moved\""]);
@@ -66,8 +67,49 @@ fn a_node_that_is_short_of_a_resource_is_overloaded_and_takes_no_share() {
             nodes(&first).get(2).is_some_and(|node| node.tunnels >= 5)
         });
         assert!(nodes(&first)[1].tunnels <= 2);
-        if std::env::var_os("EVENKEEL_CLUSTER_AGENTS").is_some() {
+        if is_full_size() {
             wait_until("its share to shrink", LONG, || nodes(&first)[1].headroom_percent < 90);
+        }
+    });
+}
+
+/// Makes the workers of a node share one CPU with a busy process that has a higher priority, until that is dropped.
+fn starve(node: &Evenkeel) -> Running {
+    let script = r"cpu=$(taskset -pc $$ | grep -o '[0-9]*$')
+        for worker in $(grep -l ^worker- /proc/$0/task/*/comm | cut -d/ -f5); do taskset -pc $cpu $worker; renice 19 $worker; done
+        exec taskset -c $cpu sh -c 'while :; do :; done'";
+    let mut shell = command("sh");
+    shell.args(["-c", script, &node.pid().to_string()]);
+    Running::spawn(shell).unwrap()
+}
+
+#[test]
+fn a_node_whose_cpu_is_taken_away_is_overloaded_and_relieved() {
+    need!("taskset");
+    let site = Site::new();
+    let [first, second] = [0, 1].map(|number| site.node(number, "rebalance = false"));
+    let watchful =
+        |policy| site.config(2, policy).replace("'100%'", "'50%'").replace("count = 2", "count = 1");
+    let starved = site.launch(watchful("rebalance = false")).start();
+    let _agents = [0, 1, 2].map(|number| site.agents(&site.tunnels[number], 15, 1));
+    wait_until("all agents", LONG, || starved.admin.status().targets_total == 90);
+    let mut new = Vec::new();
+    without_loss(&site, &[&starved, &starved, &starved], || {
+        let _burner = starve(&starved);
+        wait_state(&first, "n2", NodeState::Overloaded);
+        if is_full_size() {
+            new.extend((3..6).map(|number| site.node(number, QUICK)));
+            first.reload(site.config(0, QUICK));
+            second.reload(site.config(1, QUICK));
+            starved.reload(watchful(QUICK));
+            wait_until("it to have far fewer than any other", 3 * LONG, || {
+                let all = nodes(&first);
+                all.iter().filter(|node| 3 * node.tunnels > 4 * all[2].tunnels).count() == 5
+            });
+            println!(
+                "{:?}",
+                nodes(&first).iter().map(|node| (node.tunnels, node.cpu_percent)).collect::<Vec<_>>()
+            );
         }
     });
 }

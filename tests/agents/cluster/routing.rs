@@ -3,11 +3,10 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use evenkeel_testkit::{Client, Evenkeel, WebSocket, need, wait_until};
+use evenkeel_testkit::{Client, Evenkeel, WebSocket, wait_until};
 
 use super::kit::{LONG, Site, agents, wait_agents};
 use crate::kit::Shopper;
-use crate::piko::spawn_piko;
 
 #[test]
 fn megabytes_pass_another_node_and_a_client_that_does_not_read_holds_up_nobody() {
@@ -57,18 +56,4 @@ fn near_agents_are_preferred_until_they_are_busy() {
     });
     all[2].reload(site.config(2, "prefer_near = false"));
     wait_until("all to be equal", LONG, || priorities(&all[2]) == [0, 0, 0]);
-}
-
-#[test]
-fn agents_of_piko_are_reached_through_other_nodes_and_sent_away_by_a_drain() {
-    need!("python3");
-    let site = Site::new();
-    let [first, second, _third] = site.nodes();
-    let agent = spawn_piko(site.tunnels[1].addr().port(), "one");
-    wait_agents(&first, 1, &["n1"]);
-    let mut shopper = Shopper::new(&first);
-    assert_eq!(shopper.ask("POST", "/x", &[b'a'; 700]), (200, b"one POST /x 700\n".to_vec()));
-    assert_eq!(shopper.ask("GET", "/?size=2000000", b"").1.len(), 2_000_000);
-    second.admin.change("POST", "/api/v1/node/drain", "");
-    wait_until("it to be sent away", LONG, || agent.stdout().contains("told to go away"));
 }

@@ -67,6 +67,14 @@ impl Around {
             "agent.connect" => "connect = 'http://127.0.0.1:2'".to_owned(),
             "agent.ca" => secure,
             "agent.endpoint" => format!("{connect}\nendpoint = 'other'"),
+            "agent.certificate" | "agent.key" => {
+                format!("{secure}\ncertificate = '{0}'\nkey = '{0}'", super::CERTIFICATE)
+            }
+            "agent.tenant" => format!("{connect}\ntenant = 'acme'"),
+            "agent.weight" => format!("{connect}\nweight = 2"),
+            key if key.starts_with("agent.proxy") => {
+                format!("{connect}\nproxy = 'http://127.0.0.1:1'\nproxy_credentials.env = 'TOKEN'")
+            }
             "agent.connections" => format!("{connect}\nconnections = 1"),
             "agent.token.env" => format!("{connect}\ntoken = {{ env = 'TOKEN' }}"),
             _ => format!("{connect}\ntoken = {{ file = '{{dir}}/token' }}"),
@@ -91,9 +99,20 @@ impl Around {
     }
 
     pub(super) fn tunnel(&self, key: &str) -> Trial {
-        let token = if key.ends_with("env") { "env = 'TOKEN'" } else { "file = '{dir}/token'" };
+        let tenant = "tunnel.tenant = [{ id = 'a', endpoints = 'a', jwt.jwks = 'http://127.0.0.1:1/' }]";
+        let lines = match key {
+            "route.endpoint" => {
+                "[pool.any]\ndiscover.agents = '*'\n[[listener.web.route]]\nwhen.path = '/e'\npool = 'any'\nendpoint = 'a'"
+            }
+            "tunnel.token.env" => "tunnel.token.env = 'TOKEN'",
+            "tunnel.token.file" => "tunnel.token.file = '{dir}/token'",
+            "tunnel.agents" | "tunnel.forward" => "tunnel = { agents = false, forward = true }",
+            "tunnel.max_per_address" => "tunnel.max_per_address = 1",
+            "tunnel.require_endpoints" => &format!("{tenant}\ntunnel.require_endpoints = true"),
+            _ => tenant,
+        };
         let of = |lines: &str| format!("[listener.more]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'\n{lines}");
-        let after = of(&format!("tunnel.token = {{ {token} }}"));
+        let after = of(lines);
         let (before, after) = (self.base().more(of("")), self.base().more(after));
         Trial { before, after, effect: Effect::Told }
     }

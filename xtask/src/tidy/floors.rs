@@ -31,6 +31,9 @@ pub(super) const GRANTED: &[(&str, &str)] = &[
     ("cluster", "anyhow async-trait chitchat serde serde_json tokio tokio-rustls"),
     ("probe", "bytes fallible-iterator h2 hickory-resolver http postgres-protocol rustix tokio"),
     ("discover", "hickory-resolver http-body-util hyper hyper-util serde_json tokio"),
+    ("agent", "data-encoding"),
+    // `openssl-probe` only knows where systems keep their authorities.
+    ("sdk", "http openssl-probe tokio"),
     ("sync vrrp", "tokio"),
     ("admin", "axum http-body-util hyper hyper-util jiff serde serde_json subtle tokio utoipa utoipa-axum"),
     ("server", "inotify jiff libc sd-notify tokio"),

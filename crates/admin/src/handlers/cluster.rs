@@ -6,7 +6,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use evenkeel_api::{Agent, Endpoint, ErrorBody, Link, Moved, Node, NodeState};
-use evenkeel_base::{NodeName, Reason};
+use evenkeel_base::{AgentId, NodeName, Reason, TargetAddr};
+use evenkeel_config::edit::{Duty, TargetEdit};
 use evenkeel_state::{MoveRequest, Registry};
 use serde::Deserialize;
 use tokio::sync::oneshot;
@@ -15,6 +16,7 @@ use crate::app::{Answer, Peer, Shared};
 use crate::cluster;
 use crate::control::Refusal;
 use crate::extract::{NoParams, Nothing, Params, Segments, bad_input};
+use crate::other_node::no_cluster;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -90,8 +92,7 @@ pub(crate) async fn move_agent(
 
 async fn request_move(registry: &Registry, id: &str, to: Option<&str>) -> Answer<Moved> {
     let requests = registry.nodes().requests.get().ok_or_else(no_cluster)?;
-    let agent =
-        id.parse().map_err(|_| bad_input(format!("{id:?} is not the number of an agent")).at("id"))?;
+    let agent = number(id)?;
     let to = to.map(NodeName::new).transpose().map_err(|error| bad_input(error.to_string()).at("to"))?;
     let (outcome, moved) = oneshot::channel();
     // If this fails, so does the wait.
@@ -99,6 +100,54 @@ async fn request_move(registry: &Registry, id: &str, to: Option<&str>) -> Answer
     let moved = moved.await.map_err(|_| Refusal::new(Reason::Draining, "the process is stopping"))?;
     let (node, streams) = moved.map_err(|fault| Refusal::new(fault.reason, fault.what))?;
     Ok(Moved { node: node.to_string(), finished: streams.finished, switched: streams.switched })
+}
+
+/// Drains an agent as a target, in all pools of this node.
+#[utoipa::path(post, path = "/api/v1/agents/{id}/drain", tag = "changes",
+    params(("id" = String, Path, description = "The agent's number")),
+    responses((status = 204, description = "It is done."), (status = 404, description = "No pool has it.", body = ErrorBody)))]
+pub(crate) async fn drain_agent(
+    State(app): Shared,
+    Extension(peer): Extension<Peer>,
+    Segments(id): Segments<String>,
+    Params(NoParams {}): Params<NoParams>,
+    Nothing: Nothing,
+) -> Answer<StatusCode> {
+    app.record(&peer, "drain-agent", &id, set_duty(&app.registry, &id, Duty::Draining))
+}
+
+/// Lets a drained agent get requests of this node again.
+#[utoipa::path(post, path = "/api/v1/agents/{id}/enable", tag = "changes",
+    params(("id" = String, Path, description = "The agent's number")),
+    responses((status = 204, description = "It is done."), (status = 404, description = "No pool has it.", body = ErrorBody)))]
+pub(crate) async fn enable_agent(
+    State(app): Shared,
+    Extension(peer): Extension<Peer>,
+    Segments(id): Segments<String>,
+    Params(NoParams {}): Params<NoParams>,
+    Nothing: Nothing,
+) -> Answer<StatusCode> {
+    app.record(&peer, "enable-agent", &id, set_duty(&app.registry, &id, Duty::Enabled))
+}
+
+fn set_duty(registry: &Registry, id: &str, duty: Duty) -> Answer<StatusCode> {
+    let (address, edit) =
+        (TargetAddr::Agent(number(id)?), TargetEdit { duty: Some(duty), ..TargetEdit::default() });
+    let mut done = Err(Refusal::new(
+        Reason::NotFound,
+        format!("no pool has the agent {id}; see `evenkeel status agents`"),
+    ));
+    for (name, pool) in &registry.snapshot().pools {
+        if pool.targets.iter().any(|target| target.address == address) {
+            registry.edit_target(name.as_str(), &address, edit)?;
+            done = Ok(StatusCode::NO_CONTENT);
+        }
+    }
+    done
+}
+
+fn number(id: &str) -> Answer<AgentId> {
+    id.parse().map_err(|_| bad_input(format!("{id:?} is not the number of an agent")).at("id"))
 }
 
 /// Moves all agents of this node to others, and makes `/ready` fail. Clients are still served. A restart ends it.
@@ -129,11 +178,4 @@ fn set_drained(registry: &Registry, is_drained: bool) -> Answer<StatusCode> {
     registry.nodes().directory().ok_or_else(no_cluster)?;
     registry.nodes().is_drained.store(is_drained, Relaxed);
     Ok(StatusCode::ACCEPTED)
-}
-
-fn no_cluster() -> Refusal {
-    Refusal::new(
-        Reason::NotFound,
-        "this process is not a node of a cluster: it was started without [cluster]",
-    )
 }

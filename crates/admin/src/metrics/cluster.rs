@@ -7,7 +7,11 @@ use evenkeel_state::Registry;
 
 use super::text::{Kind, Labels, Text};
 
+/// So many endpoints have a label of their own.
+const ENDPOINTS: usize = 1000;
+
 pub(super) fn write(text: &mut Text, registry: &Registry) {
+    uplinks(text, registry);
     let is_node = registry.nodes().directory().is_some();
     if is_node || registry.snapshot().config.listeners.iter().any(|listener| listener.tunnel().is_some()) {
         tunnels(text, registry);
@@ -15,6 +19,20 @@ pub(super) fn write(text: &mut Text, registry: &Registry) {
     if is_node {
         nodes(text, registry);
         work(text, registry);
+    }
+}
+
+fn uplinks(text: &mut Text, registry: &Registry) {
+    let snapshot = registry.snapshot();
+    let agents = snapshot.config.listeners.iter().filter(|listener| listener.agent.is_some());
+    for (at, view) in agents.filter_map(|listener| snapshot.listeners.get(&listener.name)).enumerate() {
+        if at == 0 {
+            text.family("evenkeel_agent_tunnels", Kind::Gauge, "Connections of this process as an agent.");
+        }
+        text.sample(
+            &Labels::new().with("listener", view.config.name.as_str()),
+            view.live.uplinks.load(Relaxed),
+        );
     }
 }
 
@@ -35,6 +53,17 @@ fn tunnels(text: &mut Text, registry: &Registry) {
         "What the connections of agents have carried, in both directions.",
     );
     text.sample(&Labels::new(), registry.tunnels().bytes.load(Relaxed));
+    text.family(
+        "evenkeel_agents",
+        Kind::Gauge,
+        "Agents at all nodes; beyond 1000 endpoints, the rest is summed up as *.",
+    );
+    let endpoints = crate::cluster::endpoints(registry);
+    let (named, rest) = endpoints.split_at(endpoints.len().min(ENDPOINTS));
+    named.iter().for_each(|one| text.sample(&Labels::new().with("endpoint", &one.name), one.agents));
+    if !rest.is_empty() {
+        text.sample(&Labels::new().with("endpoint", "*"), rest.iter().map(|one| one.agents).sum::<u32>());
+    }
 }
 
 fn nodes(text: &mut Text, registry: &Registry) {
@@ -82,6 +111,16 @@ fn work(text: &mut Text, registry: &Registry) {
     );
     text.sample(&Labels::new().with("end", "resumed"), tunnels.resumed.load(Relaxed));
     text.sample(&Labels::new().with("end", "tunnel-lost"), tunnels.lost.load(Relaxed));
+    text.family(
+        "evenkeel_resume_gap_seconds_total",
+        Kind::Counter,
+        "How long resumed streams have searched for their next way.",
+    );
+    text.sample(&Labels::new(), tunnels.gap_us.load(Relaxed) as f64 / 1e6);
+    text.family("evenkeel_grants_total", Kind::Counter, "Places that other nodes have asked this one for.");
+    for (answer, count) in ["refused", "granted"].into_iter().zip(&registry.nodes().grants) {
+        text.sample(&Labels::new().with("answer", answer), count.load(Relaxed));
+    }
     text.family(
         "evenkeel_cluster_refused_total",
         Kind::Counter,

@@ -30,6 +30,14 @@ pub(super) fn read(
         let advice = "add `split`, or remove it";
         reader.conflict(ROUTE.split_by, "`split_by` has no effect without `split`", advice);
     }
+    if let Some(endpoint) = reader.item(ROUTE.endpoint) {
+        if !reader.has(ROUTE.pool) {
+            let advice = "add a `pool` that has discover = { agents = \"*\" }, whose settings apply";
+            reader.conflict(ROUTE.endpoint, "`endpoint` needs `pool`", advice);
+        }
+        let (pool, endpoint) = pool_name(reader, ROUTE.pool, uses).zip(endpoint.parse())?;
+        return Some(Action::Endpoint { pool, endpoint });
+    }
     if reader.has(ROUTE.pool) {
         return pool_name(reader, ROUTE.pool, uses).map(Action::Pool);
     }

@@ -7,13 +7,14 @@ use evenkeel_base::{BindAddr, TargetAddr};
 use evenkeel_pki::ClusterKeys;
 
 use super::binds::Bind;
+use super::pool_tls::{authorities, certificate};
 use super::secret::secret;
 use super::{Placed, TopReader};
 use crate::address;
-use crate::checked::{Cluster, Listener, Rebalance, Sample, SecretFrom};
+use crate::checked::{Cluster, KeysFrom, Listener, Rebalance, Sample, SecretFrom};
 use crate::complaint::Complaint;
-use crate::keys::{self, CLUSTER, Key, One, Preset, REBALANCE, SECRET, TOP, Table};
-use crate::read::Reader;
+use crate::keys::{self, CLUSTER, CLUSTER_TLS, Key, One, Preset, REBALANCE, SECRET, TOP, Table};
+use crate::read::{Item, Reader};
 
 const PORT: u16 = 7946;
 /// Anybody who can reach a node can test guesses of the key at leisure.
@@ -25,7 +26,7 @@ pub(super) fn read(
     binds: &mut Vec<Bind>,
 ) -> Option<Arc<Cluster>> {
     let reader = top.table(TOP.cluster)?;
-    let for_agents = listeners.iter().filter(|one| one.value.as_ref().and_then(Listener::tunnel).is_some());
+    let for_agents = listeners.iter().filter(|one| one.value.as_ref().is_some_and(Listener::takes_agents));
     for further in for_agents.skip(1) {
         let advice = "other nodes send agents to one address; use one listener, whose `bind` can be a list";
         reader.cx.problem(
@@ -34,8 +35,8 @@ pub(super) fn read(
             Some(advice.into()),
         );
     }
-    reader.required(CLUSTER.key);
-    let (own, (other, other_from)) = (key(&reader, CLUSTER.key), key(&reader, CLUSTER.other_key).unzip());
+    let (keys, keys_from) =
+        if reader.has(CLUSTER.tls) { certificates(&reader) } else { secrets(&reader) }.unzip();
     let written = reader.item(CLUSTER.bind);
     let (bind, port) =
         written.as_ref().and_then(|item| item.read(bind)).unwrap_or((BindAddr::Any(PORT), PORT));
@@ -59,9 +60,40 @@ pub(super) fn read(
         rebalance: reader.switched(CLUSTER.rebalance).as_ref().and_then(rebalance),
         // Return early only here, once every key has been checked.
         overload: share(&reader, CLUSTER.overload)?,
-        keys: ClusterKeys::new(&own.as_ref()?.0, other.as_deref())?,
-        keys_from: (own?.1, other_from),
+        keys: keys?,
+        keys_from: keys_from?,
     }))
+}
+
+fn secrets(reader: &Reader<'_, keys::Cluster>) -> Option<(ClusterKeys, KeysFrom)> {
+    reader.required(CLUSTER.key);
+    let (own, (other, other_from)) = (key(reader, CLUSTER.key), key(reader, CLUSTER.other_key).unzip());
+    let (own, from) = own?;
+    Some((ClusterKeys::new(&own, other.as_deref())?, KeysFrom::Secrets(from, other_from)))
+}
+
+fn certificates(cluster: &Reader<'_, keys::Cluster>) -> Option<(ClusterKeys, KeysFrom)> {
+    for key in [CLUSTER.key, CLUSTER.other_key].into_iter().filter(|key| cluster.has(*key)) {
+        cluster.conflict(
+            key,
+            "nodes know each other either by a key or by certificates",
+            "remove it, or `tls`",
+        );
+    }
+    let reader = cluster.table(CLUSTER.tls)?;
+    let trusted =
+        reader.required(CLUSTER_TLS.ca).and_then(|item| authorities(&reader, CLUSTER_TLS.ca, &item.place));
+    let name = reader.required(CLUSTER_TLS.server_name).and(reader.plain(CLUSTER_TLS.server_name));
+    let item = reader.required(CLUSTER_TLS.certificate)?;
+    let (files, own) = certificate(&reader, CLUSTER_TLS.certificate, CLUSTER_TLS.key)?;
+    let keys = ClusterKeys::with_certificate(own.as_ref()?, trusted?, name?).map_err(|fault| {
+        item.problem(
+            format!("other nodes would refuse this one: {fault}"),
+            Some("check `ca` and `server_name`".into()),
+        );
+    });
+    let ca = reader.entries(CLUSTER_TLS.ca).iter().filter_map(Item::text).map(str::to_owned).collect();
+    Some((keys.ok()?, KeysFrom::Certificates { ca, server_name: name?.to_owned(), files, certificate: own? }))
 }
 
 fn rebalance(reader: &Reader<'_, keys::Rebalance>) -> Option<Rebalance> {

@@ -6,7 +6,7 @@ use evenkeel_base::{ProxyVersion, TargetAddr};
 
 use super::Placed;
 use super::loops::pools_of;
-use crate::checked::{Check, Feed, Listener, Pool};
+use crate::checked::{Check, Listener, Pool};
 use crate::read::Cx;
 
 pub(super) fn check(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], listeners: &[Placed<'_, Listener>]) {
@@ -24,10 +24,12 @@ pub(super) fn check(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], listeners: &[Placed
                 format!("the pool {:?} is used by a UDP listener, which cannot reach {unix}", placed.name);
             cx.problem(&placed.place, message, Some("write an address with a port".into()));
         }
-        if pool.discover.as_ref().is_some_and(|discover| matches!(discover.feed, Feed::Agents(_))) {
-            let message =
-                format!("the pool {:?} is used by a UDP listener, but consists of agents", placed.name);
-            cx.problem(&placed.place, message, Some("agents serve TCP and HTTP".into()));
+        if pool.discover.as_ref().is_some_and(|discover| discover.is_for_any_endpoint()) {
+            let message = format!(
+                "the pool {:?} is used by a UDP listener, whose clients cannot name an endpoint",
+                placed.name
+            );
+            cx.problem(&placed.place, message, Some("write the name of one in `discover.agents`".into()));
         }
         if pool.tls.is_some() {
             let message = format!("the pool {:?} is used by a UDP listener, but has TLS", placed.name);

@@ -11,7 +11,7 @@ use toml::de::DeValue;
 use super::discover::{endpoint, url};
 use super::secret::secret;
 use crate::checked::{Jwt, JwtRule, KeyPlace, KeySource, TokenPlace};
-use crate::keys::{self, JWT, Key, LISTENER, List, ROUTE, SECRET, quoted};
+use crate::keys::{self, JWT, Key, LISTENER, List, One, ROUTE, SECRET, Table, quoted};
 use crate::read::{Item, Reader};
 
 type JwtReader<'a> = Reader<'a, keys::Jwt>;
@@ -24,18 +24,11 @@ pub(super) fn of_listener(listener: &Reader<'_, keys::Listener>) -> Option<Arc<J
     read(&listener.table(LISTENER.jwt)?, None).map(Arc::new)
 }
 
-/// The tokens that agents must have. `has_token`: the listener also has a fixed one.
-pub(super) fn of_agents(listener: &Reader<'_, keys::Listener>, has_token: bool) -> Option<Arc<Jwt>> {
-    let jwt = of_listener(listener)?;
-    if has_token {
-        listener.conflict(LISTENER.jwt, "an agent sends only one token", "remove `jwt` or `tunnel.token`");
-    }
+/// The tokens that the agents of a listener or a tenant must have.
+pub(super) fn of_agents<T: Table>(owner: &Reader<'_, T>, key: Key<T, One<keys::Jwt>>) -> Option<Arc<Jwt>> {
+    let jwt = Arc::new(read(&owner.table(key)?, None)?);
     if jwt.is_optional || !jwt.headers.is_empty() || jwt.from != TokenPlace::Header {
-        listener.conflict(
-            LISTENER.jwt,
-            "`optional`, `headers` and `from` do not apply to agents",
-            "remove them",
-        );
+        owner.conflict(key, "`optional`, `headers` and `from` do not apply to agents", "remove them");
     }
     Some(jwt)
 }

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_base::{BindAddr, ListenerName, PoolName};
+use evenkeel_base::{BindAddr, ListenerName};
 
 use super::binds::Bind;
-use super::discover::endpoint;
 use super::networks::networks;
 use super::pools::{PoolUse, pool_name};
-use super::secret::token;
+use super::tunnel::{agent, guard_tunnel};
 use super::{dsr, guard, jwt, policies, route, tls};
 use crate::address;
 use crate::checked::{
-    AccessList, Agent, FlowBy, HeaderOn, HttpService, HttpSettings, Listener, OnDown, PathForm, Protocol,
-    Proxies, Service, TcpService, TunnelService, UdpService,
+    AccessList, FlowBy, HeaderOn, HttpService, HttpSettings, Listener, OnDown, PathForm, Protocol, Proxies,
+    Service, TcpService, TunnelService, UdpService,
 };
-use crate::keys::{self, AGENT, HTTP, Key, LISTENER, ProxyMode, TIMEOUTS, TUNNEL, UDP};
+use crate::keys::{self, HTTP, Key, LISTENER, ProxyMode, TIMEOUTS, UDP};
 use crate::read::{NamedTable, Reader};
 
 type ListenerReader<'a> = Reader<'a, keys::Listener>;
@@ -165,54 +164,7 @@ fn tunnel(reader: &ListenerReader<'_>) -> TunnelService {
         LISTENER.udp.untyped(),
     ];
     refuse_others(reader, Protocol::Tunnel, &others);
-    let settings = reader.table_or_presets(LISTENER.tunnel);
-    let (token, token_from) = token(&settings, TUNNEL.token, "EVENKEEL_AGENT_TOKEN").unzip();
-    TunnelService { jwt: jwt::of_agents(reader, token.is_some()), token, token_from }
-}
-
-/// Where this process connects to as an agent.
-fn agent(named: &NamedListener<'_>, protocol: Option<Protocol>) -> Option<Agent> {
-    let listener = &named.reader;
-    if let Some(other @ (Protocol::Udp | Protocol::Tunnel)) = protocol {
-        let message = format!("`agent` does not work with protocol = \"{}\"", other.as_str());
-        listener.conflict(LISTENER.agent, message, "agents serve \"http\" and \"tcp\"");
-    }
-    let reader = listener.table(LISTENER.agent)?;
-    let item = reader.required(AGENT.connect)?;
-    let own_token = || token(&reader, AGENT.token, "EVENKEEL_AGENT_TOKEN");
-    let to = endpoint(&reader, &item, AGENT.ca, own_token)?;
-    if to.path != "/" {
-        let advice = "set `endpoint` to the name of the service";
-        item.problem("the URL of `connect` has no path", Some(advice.into()));
-    }
-    if reader.has(AGENT.ca) && to.tls.is_none() {
-        reader.conflict(
-            AGENT.ca,
-            "`ca` is not used without TLS",
-            "write https:// in `connect`, or remove `ca`",
-        );
-    }
-    let name = reader.plain(AGENT.endpoint).unwrap_or(named.name);
-    let name = PoolName::new(name).map_err(|error| {
-        let message = format!("{name:?} cannot be the name of an endpoint: {error}");
-        reader.conflict(AGENT.endpoint, message, "write one such as \"shop\"");
-    });
-    Some(Agent { to, endpoint: name.ok()?, connections: reader.number(AGENT.connections) })
-}
-
-/// Whoever is admitted as an agent gets the requests of others.
-fn guard_tunnel(reader: &ListenerReader<'_>, listener: &Listener) {
-    let is_open = listener.tunnel().is_some_and(|tunnel| tunnel.token.is_none())
-        && listener.access.allow.is_none()
-        && listener.tls.as_ref().is_none_or(|tls| tls.clients.is_none())
-        && !listener.bind.iter().all(address::is_local);
-    // Without a problem of its own, the token was not written.
-    let is_written = reader.table_or_presets(LISTENER.tunnel).has(TUNNEL.token) || reader.has(LISTENER.jwt);
-    if is_open && !is_written {
-        let message = "everybody who can reach this address could serve your clients as an agent";
-        let advice = "add tunnel = { token = { env = \"EVENKEEL_AGENT_TOKEN\" } }, or `allow` with the agents' addresses";
-        reader.conflict(LISTENER.bind, message, advice);
-    }
+    super::tunnel::service(reader)
 }
 
 /// The settings of `[listener.NAME.udp]`.

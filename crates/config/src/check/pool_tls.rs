@@ -80,7 +80,7 @@ pub(crate) fn table(reader: &TlsReader<'_>, place: &Position, protocol: PoolProt
         reader.conflict(POOL_TLS.ca, "`ca` has no effect with `verify = false`", "remove one of them");
     }
     let authorities = verify.then(|| authorities(reader, POOL_TLS.ca, place));
-    let (certificate, own) = certificate(reader).unzip();
+    let (certificate, own) = certificate(reader, POOL_TLS.certificate, POOL_TLS.key).unzip();
     let alpn: Vec<String> = reader.entries(POOL_TLS.alpn).iter().filter_map(alpn_name).collect();
     let min_version = reader.word(POOL_TLS.min_version).unwrap_or(TlsVersion::V12);
     let server_name = server_name(reader);
@@ -187,10 +187,15 @@ fn trusted(cx: &Cx<'_>, place: &Position) -> Option<Arc<Authorities>> {
     known.map_err(|cause| cx.problem(place, message(cause), Some(advice.into()))).ok()
 }
 
-fn certificate(reader: &TlsReader<'_>) -> Option<(CertificateFiles, Option<Certificate>)> {
-    let (cert, key) = (reader.item(POOL_TLS.certificate), reader.item(POOL_TLS.key));
+/// Our own certificate, from the files that these two keys name.
+pub(super) fn certificate<T: Table, V>(
+    reader: &Reader<'_, T>,
+    chain: Key<T, V>,
+    private: Key<T, V>,
+) -> Option<(CertificateFiles, Option<Certificate>)> {
+    let (cert, key) = (reader.item(chain), reader.item(private));
     if cert.is_none() && key.is_some() {
-        reader.conflict(POOL_TLS.key, "there is a key, but no certificate", "add its `certificate`");
+        reader.conflict(private, "there is a key, but no certificate", "add its `certificate`");
     }
     let cert = cert?;
     let path = |item: &Item<'_>| item.text().map(str::to_owned);

@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_base::{BindAddr, NodeName, TargetAddr};
-use evenkeel_pki::ClusterKeys;
+use evenkeel_pki::{Certificate, ClusterKeys};
 
-use super::{Sample, SecretFrom};
+use super::{CertificateFiles, Sample, SecretFrom};
 
 /// This process as a node of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
-    /// Derived from the secrets.
+    /// How nodes know each other.
     pub keys: ClusterKeys,
-    /// Where `key` and `other_key` came from.
-    pub keys_from: (SecretFrom, Option<SecretFrom>),
+    /// What that was made from.
+    pub keys_from: KeysFrom,
     /// Some other nodes, by address or name.
     pub join: Vec<TargetAddr>,
     /// Do not start alone.
@@ -39,6 +39,24 @@ pub struct Cluster {
     pub bandwidth_mbit: Option<u32>,
     /// `None`: it neither gives nor takes tunnels to even out loads.
     pub rebalance: Option<Rebalance>,
+}
+
+/// The source of a cluster's keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeysFrom {
+    /// `key` and `other_key`.
+    Secrets(SecretFrom, Option<SecretFrom>),
+    /// `[cluster.tls]`.
+    Certificates {
+        /// The files of the authorities.
+        ca: Vec<String>,
+        /// The name that all nodes have.
+        server_name: String,
+        /// This node's files.
+        files: CertificateFiles,
+        /// What they contain.
+        certificate: Certificate,
+    },
 }
 
 /// `[cluster.rebalance]`.

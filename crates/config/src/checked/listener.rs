@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel_base::{BindAddr, ListenerName, PoolName};
 use ipnet::IpNet;
 
-use super::{DnsService, DsrService, Endpoint, Jwt, Policies, RateLimit, Route, Secret, SecretFrom, Tls};
+use super::{Agent, DnsService, DsrService, Jwt, Policies, RateLimit, Route, Tls, TunnelService};
 
 /// `[listener.NAME]`: the settings that are common to all protocols.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,17 +37,6 @@ pub struct Listener {
     pub service: Service,
 }
 
-/// `[listener.NAME.agent]`: where this process connects to in order to serve as an agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Agent {
-    /// The other balancer.
-    pub to: Endpoint,
-    /// The name of the service there.
-    pub endpoint: PoolName,
-    /// How many connections to keep open, over all workers.
-    pub connections: u16,
-}
-
 /// What a listener does with the connections it accepts: one variant per plane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Service {
@@ -63,17 +52,6 @@ pub enum Service {
     Udp(UdpService),
     /// `protocol = "tunnel"`.
     Tunnel(TunnelService),
-}
-
-/// Agents connect, and serve the requests of others through that connection.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TunnelService {
-    /// If set, agents must send such a token.
-    pub jwt: Option<Arc<super::Jwt>>,
-    /// If set, agents must send it.
-    pub token: Option<Secret>,
-    /// Where the token came from. `Some` whenever a token is set.
-    pub token_from: Option<SecretFrom>,
 }
 
 /// Bytes are relayed unchanged.
@@ -289,6 +267,16 @@ impl Listener {
     /// The tokens that the whole listener requires, of clients or agents.
     pub fn jwt(&self) -> Option<&Arc<super::Jwt>> {
         self.http().and_then(|http| http.jwt.as_ref()).or_else(|| self.tunnel()?.jwt.as_ref())
+    }
+
+    /// Whether agents may connect here.
+    pub fn takes_agents(&self) -> bool {
+        self.tunnel().is_some_and(|tunnel| tunnel.takes_agents)
+    }
+
+    /// Those who sign tokens for their own agents.
+    pub fn tenants(&self) -> &[super::Tenant] {
+        self.tunnel().map_or(&[], |tunnel| &tunnel.tenants)
     }
 
     /// The settings that only listeners for agents have.

@@ -70,6 +70,13 @@ impl Policies {
 pub enum Action {
     /// Forward to a pool.
     Pool(PoolName),
+    /// Forward to the agents of one endpoint.
+    Endpoint {
+        /// A pool for any endpoint.
+        pool: PoolName,
+        /// Which one.
+        endpoint: PoolName,
+    },
     /// Forward to one of several pools.
     Split {
         /// Each with its share; not all of them 0.
@@ -104,7 +111,7 @@ impl Action {
     /// The pools that it may lead to.
     pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
         let (one, several) = match self {
-            Self::Pool(pool) => (Some(pool), &[][..]),
+            Self::Pool(pool) | Self::Endpoint { pool, .. } => (Some(pool), &[][..]),
             Self::Split { shares, .. } => (None, &shares[..]),
             Self::Respond { .. } | Self::Redirect { .. } => (None, &[][..]),
         };

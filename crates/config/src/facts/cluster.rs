@@ -1,14 +1,24 @@
 //! `[cluster]`.
 
 use super::{Block, Value, secret};
-use crate::checked::Cluster;
-use crate::keys::{CLUSTER, REBALANCE};
+use crate::checked::{Cluster, KeysFrom};
+use crate::keys::{CLUSTER, CLUSTER_TLS, REBALANCE};
 
 pub(super) fn cluster(cluster: &Cluster) -> Vec<Block> {
     let mut block = Block::new(&["cluster"]).telling();
-    block.push(CLUSTER.key, secret(&cluster.keys_from.0), false);
-    if let Some(from) = &cluster.keys_from.1 {
-        block.push(CLUSTER.other_key, secret(from), false);
+    match &cluster.keys_from {
+        KeysFrom::Secrets(own, other) => {
+            block.push(CLUSTER.key, secret(own), false);
+            other.iter().for_each(|from| block.push(CLUSTER.other_key, secret(from), false));
+        }
+        KeysFrom::Certificates { ca, server_name, files, .. } => {
+            let mut tls = Block::inline();
+            tls.texts(CLUSTER_TLS.ca, ca);
+            tls.text(CLUSTER_TLS.server_name, server_name);
+            tls.text(CLUSTER_TLS.certificate, &files.cert);
+            tls.maybe_text(CLUSTER_TLS.key, files.key.as_ref());
+            block.push(CLUSTER.tls, tls.table(), false);
+        }
     }
     block.texts(CLUSTER.join, &cluster.join);
     block.flag(CLUSTER.require_join, cluster.require_join);

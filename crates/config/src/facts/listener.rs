@@ -3,13 +3,14 @@
 use evenkeel_base::PoolName;
 use evenkeel_route::{Wanted, When};
 
-use super::{Block, Value, guard, policies, secret};
+use super::tunnel::{agent, tunnel};
+use super::{Block, Value, guard, policies};
 use crate::checked::{
-    Action, Agent, CertificateFiles, CertificatePlace, ClientPolicy, HttpService, HttpSettings, Listener,
-    Protocol, Route, Tls, UdpService,
+    Action, CertificateFiles, CertificatePlace, ClientPolicy, HttpService, HttpSettings, Listener, Protocol,
+    Route, Tls, UdpService,
 };
 use crate::keys::{
-    AGENT, CERTIFICATE, HTTP, LISTENER, ProxyMode, REDIRECT, RESPOND, ROUTE, TIMEOUTS, TLS, TUNNEL, UDP, WHEN,
+    CERTIFICATE, HTTP, LISTENER, ProxyMode, REDIRECT, RESPOND, ROUTE, TIMEOUTS, TLS, UDP, WHEN,
 };
 
 /// A listener: its own table, then its inner tables. Routes are separate, in [`route`].
@@ -57,24 +58,8 @@ pub(crate) fn listener(listener: &Listener) -> Vec<Block> {
     blocks.extend(listener.udp().map(|settings| udp(name, settings)));
     blocks.extend(listener.agent.as_ref().map(|settings| agent(name, settings)));
     blocks.extend(listener.dns().map(|settings| super::zones::dns(name, settings)));
-    if let Some(from) = listener.tunnel().and_then(|tunnel| tunnel.token_from.as_ref()) {
-        let mut block = Block::new(&["listener", name, "tunnel"]);
-        block.push(TUNNEL.token, secret(from), false);
-        blocks.push(block);
-    }
+    blocks.extend(listener.tunnel().map(|settings| tunnel(name, settings)));
     blocks
-}
-
-fn agent(listener: &str, settings: &Agent) -> Block {
-    let mut block = Block::new(&["listener", listener, "agent"]);
-    block.text(AGENT.connect, &settings.to.url);
-    block.push(AGENT.endpoint, Value::texts([&settings.endpoint]), settings.endpoint.as_str() == listener);
-    if let Some(from) = &settings.to.token_from {
-        block.push(AGENT.token, secret(from), false);
-    }
-    block.texts(AGENT.ca, settings.to.tls.iter().flat_map(|tls| &tls.ca));
-    block.number(AGENT.connections, settings.connections);
-    block
 }
 
 fn udp(listener: &str, settings: &UdpService) -> Block {
@@ -159,6 +144,10 @@ pub(crate) fn route(name: &str, route: &Route) -> Block {
     block.maybe(ROUTE.order, route.when.order);
     match &route.action {
         Action::Pool(pool) => block.text(ROUTE.pool, pool),
+        Action::Endpoint { pool, endpoint } => {
+            block.text(ROUTE.pool, pool);
+            block.text(ROUTE.endpoint, endpoint);
+        }
         Action::Split { shares, by } => {
             let share = |(pool, share): &(PoolName, u32)| (pool.to_string(), Value::Plain(share.to_string()));
             block.push(ROUTE.split, Value::Table(shares.iter().map(share).collect()), false);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::define::table;
 use super::hold::*;
 use super::{Kind, Secret};
-use crate::limits::MAX_ENTRIES;
+use crate::limits::{MAX_ENTRIES, MAX_PATH_BYTES};
 
 table! {
     /// Makes this process a node of a cluster: every node serves the endpoints of all agents, wherever they are connected.
@@ -13,7 +13,8 @@ table! {
     CLUSTER: Cluster = "cluster";
 
     /// The secret that all nodes share: at least 32 random characters. Whoever has it can reach every agent, and get requests.
-    key: One<Secret> = one().required();
+    /// Required unless there is `tls`.
+    key: One<Secret> = one();
     /// A further secret that other nodes may use, while `key` is being replaced.
     other_key: One<Secret> = one();
     /// Some nodes of the cluster; the others are found through them. A name may have several addresses, and is resolved again
@@ -42,6 +43,7 @@ table! {
     /// How many megabits per second the tunnels of this node can carry, in both directions together. Without this key, the network
     /// does not count towards `overload`.
     bandwidth: Option<u32> = count(1, 10_000_000);
+    tls: One<ClusterTls> = one();
     rebalance: Switch<Rebalance> = switch(true);
 }
 
@@ -61,4 +63,18 @@ table! {
     min_tunnels: u32 = count(0, 1_000_000).or(50);
     /// A node gets its share only after it has run for this time, so that one that keeps crashing attracts nobody.
     warm_up: Duration = time(Duration::ZERO, seconds(3600), seconds(30));
+}
+
+table! {
+    /// Nodes know each other by certificates (mutual TLS) instead of `cluster.key`. A reload reads the files again.
+    CLUSTER_TLS: ClusterTls = "cluster.tls";
+
+    /// Files with the authorities that issue the certificates of nodes.
+    ca: List = one_or_list(&Kind::Form { what: "a file with certificates" }, MAX_ENTRIES).required();
+    /// A name that the certificates of all nodes have, and no others from these authorities.
+    server_name: Text = text("a name such as \"nodes.example.com\"", 253).required();
+    /// The file with the certificate of this node, which must be good for a server.
+    certificate: Text = text("a file name", MAX_PATH_BYTES).required();
+    /// The file with its private key, if that is not in the same one.
+    key: Text = text("a file name", MAX_PATH_BYTES);
 }

@@ -6,12 +6,12 @@ use super::ProxyMode;
 use super::define::table;
 use super::hold::*;
 use super::word::words;
-use super::{Compress, Cors, Dns, Dsr, Headers, Jwt, Kind, RateLimit, Route, Secret, Table};
+use super::{Agent, Compress, Cors, Dns, Dsr, Headers, Jwt, Kind, RateLimit, Route, Table, Tunnel};
 use crate::checked::{Cipher, ClientPolicy, FlowBy, HeaderOn, OnDown, PathForm, Protocol, TlsVersion};
 use crate::limits::{
-    MAX_AGENT_CONNECTIONS, MAX_ALPN, MAX_ANSWERS, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES,
-    MAX_CONNECTIONS, MAX_ENTRIES, MAX_HANDSHAKES, MAX_HEAD_BYTES, MAX_HEADER_FIELDS, MAX_NETWORKS,
-    MAX_PATH_BYTES, MAX_TARGET_BYTES, MAX_TARGET_SOCKETS, MAX_URL_BYTES, MIN_HEAD_BYTES, MIN_TARGET_BYTES,
+    MAX_ALPN, MAX_ANSWERS, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES, MAX_CONNECTIONS,
+    MAX_ENTRIES, MAX_HANDSHAKES, MAX_HEAD_BYTES, MAX_HEADER_FIELDS, MAX_NETWORKS, MAX_PATH_BYTES,
+    MAX_TARGET_BYTES, MAX_TARGET_SOCKETS, MIN_HEAD_BYTES, MIN_TARGET_BYTES,
 };
 
 pub(super) const NETWORK: Kind = Kind::Form { what: "a network such as \"10.0.0.0/8\", or an address" };
@@ -231,31 +231,4 @@ table! {
     /// The most sockets per worker. One socket can serve a flow of every target at the same time, so this is also
     /// the most flows per target and worker. Beyond that, a new one replaces another (`flow-replaced`).
     max_sockets: u32 = count(1, MAX_TARGET_SOCKETS).or(10_000);
-}
-
-table! {
-    /// Who may serve as an agent. Only with `protocol = "tunnel"`.
-    TUNNEL: Tunnel = "listener.NAME.tunnel", alone token;
-
-    /// If set, agents must send it as `Authorization: Bearer …`. Required unless `bind` is a loopback address or a unix
-    /// socket, or `jwt`, `allow` or `tls.client_ca` says who may connect: whoever does gets requests of your clients.
-    token: One<Secret> = one();
-}
-
-table! {
-    /// Serves the clients of another balancer, through connections that this process opens: for example from behind a NAT.
-    /// They come as if they had connected to this listener. Only with `protocol = "http"` or `"tcp"`.
-    AGENT: Agent = "listener.NAME.agent", alone connect;
-
-    /// The URL of the other balancer's listener with `protocol = "tunnel"`, or of a Piko server's upstream port.
-    connect: Text = text("a URL such as \"https://lb.example.com:8001\"", MAX_URL_BYTES).required();
-    /// The name under which clients find this service there. Without this key, the name of the listener.
-    endpoint: Text = text("a name such as \"shop\"", 64);
-    /// Sent as `Authorization: Bearer …`.
-    token: One<Secret> = one();
-    /// `https://`: files with the certificates of trusted authorities. Without this key, those that the system trusts.
-    ca: List = one_or_list(&Kind::Form { what: "a file with certificates" }, MAX_ENTRIES);
-    /// How many connections to keep open. A cluster moves them to different nodes, so that one
-    /// of them can fail.
-    connections: u16 = count(1, MAX_AGENT_CONNECTIONS).or(2);
 }

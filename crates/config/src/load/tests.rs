@@ -259,6 +259,12 @@ fn around(path: &str, line: &str) -> String {
                 "[listener.web]\nbind = \":80\"\nprotocol = \"tunnel\"\nallow = []\n[listener.web.tunnel]\n{line}{pool}"
             )
         }
+        "listener.NAME.tunnel.tenant" => {
+            around("listener.NAME.tunnel", &format!("tenant = [{{ {inline} }}]\n"))
+        }
+        "cluster.tls" => {
+            format!("{whole}{pool}[{path}]\n{}{line}", field("certificate", "certificate = \"a\"\n"))
+        }
         "listener.NAME.dsr" => {
             let listener = "[listener.web]\nbind = \"10.0.0.9:*\"\nprotocol = \"dsr\"\npool = \"app\"\n";
             format!(

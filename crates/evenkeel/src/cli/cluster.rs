@@ -1,16 +1,27 @@
 //! The verbs for agents and nodes.
 
 use clap::{Args, Subcommand};
-use evenkeel_base::{AgentId, NodeName, PoolName};
+use evenkeel_base::{AgentId, BindAddr, NodeName, PoolName};
 
 pub(super) const AGENT: &str = "\
 Examples:
   evenkeel agent http shop 3000 --connect https://lb.example.com:8001
   evenkeel agent tcp db 10.0.0.5:5432 --connect https://lb.example.com:8001
+  evenkeel agent udp dns 53 --connect https://lb.example.com:8001
+  evenkeel agent run -c agent.toml
   evenkeel agent move 5f0c91d2a7b3e841 --to lb2
+  evenkeel agent drain 5f0c91d2a7b3e841
+  evenkeel agent enable 5f0c91d2a7b3e841
 
 An agent sends the token in EVENKEEL_AGENT_TOKEN, if that is set. For several endpoints, probes, metrics or a dashboard, write
---print-config to a file, add to it, and use `evenkeel run`.";
+--print-config to a file, add to it, and use `evenkeel agent run`.";
+
+pub(super) const FORWARD: &str = "\
+Examples:
+  evenkeel forward tcp 5432 db --connect https://lb.example.com:8001
+  evenkeel forward udp 127.0.0.1:5353 dns --connect https://lb.example.com:8001
+
+The balancer's listener needs tunnel.forward = true. It gets the token in EVENKEEL_AGENT_TOKEN, if that is set.";
 
 pub(super) const NODE: &str = "\
 Examples:
@@ -26,16 +37,45 @@ pub(crate) enum Agent {
     /// Connect to a balancer, and pass its TCP connections to a server
     #[command(after_help = AGENT)]
     Tcp(AgentLine),
+    /// Connect to a balancer, and pass its UDP datagrams to a server
+    #[command(after_help = AGENT)]
+    Udp(AgentLine),
+    /// Serve the endpoints of a configuration file
+    #[command(after_help = AGENT)]
+    Run(super::Run),
+    /// Give an agent no new clients, on all nodes that are running
+    #[command(after_help = AGENT)]
+    Drain(AgentNumber),
+    /// Give a drained agent clients again
+    #[command(after_help = AGENT)]
+    Enable(AgentNumber),
     /// Move an agent from the running node to another one, without losing anything
     #[command(after_help = AGENT)]
     Move {
-        /// The agent's number, as in `evenkeel status agents`
-        #[arg(value_parser = agent_number)]
-        id: AgentId,
+        #[command(flatten)]
+        agent: AgentNumber,
+        #[command(flatten)]
+        at: AtNode,
         /// The landing node [default: one that has room]
         #[arg(long, value_name = "NODE", value_parser = NodeName::new)]
         to: Option<NodeName>,
     },
+}
+
+/// Which agent.
+#[derive(Debug, Args)]
+pub(crate) struct AgentNumber {
+    /// The agent's number, as in `evenkeel status agents`
+    #[arg(value_parser = agent_number)]
+    pub(crate) id: AgentId,
+}
+
+/// Which node.
+#[derive(Debug, Args)]
+pub(crate) struct AtNode {
+    /// Do it at this node of the cluster, through the one at --api
+    #[arg(long, value_name = "NAME", value_parser = NodeName::new)]
+    pub(crate) node: Option<NodeName>,
 }
 
 /// An agent in one line.
@@ -47,15 +87,47 @@ pub(crate) struct AgentLine {
     /// The server: PORT on this machine, HOST:PORT or unix:/path
     #[arg(required = true, value_name = "ADDRESS")]
     pub(crate) targets: Vec<String>,
-    /// The balancer's listener for agents
+    #[command(flatten)]
+    pub(crate) balancer: Connect,
+    /// Print an equivalent configuration file, and exit
+    #[arg(long)]
+    pub(crate) print_config: bool,
+}
+
+/// A local port that leads to an endpoint.
+#[derive(Debug, Args)]
+pub(crate) struct Forward {
+    /// What the endpoint's agents serve
+    #[arg(value_parser = ["tcp", "udp"])]
+    pub(crate) protocol: String,
+    /// Where to listen: PORT on 127.0.0.1, or ADDRESS:PORT
+    #[arg(value_parser = local_address)]
+    pub(crate) local: BindAddr,
+    /// The name under which the agents serve
+    #[arg(value_parser = PoolName::new)]
+    pub(crate) endpoint: PoolName,
+    #[command(flatten)]
+    pub(crate) balancer: Connect,
+}
+
+/// The way to a balancer.
+#[derive(Debug, Args)]
+pub(crate) struct Connect {
+    /// The balancer's listener for tunnels
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8001")]
     pub(crate) connect: String,
     /// Trust the authorities in this file, instead of the system's
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub(crate) ca: Option<String>,
-    /// Print an equivalent configuration file, and exit
-    #[arg(long)]
-    pub(crate) print_config: bool,
+    /// Show the client certificate in this file, which also has its key
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    pub(crate) certificate: Option<String>,
+    /// Connect through this HTTP proxy, with USER:PASSWORD from EVENKEEL_PROXY_CREDENTIALS if that is set
+    #[arg(long, value_name = "URL")]
+    pub(crate) proxy: Option<String>,
+    /// The tenant that has signed the token
+    #[arg(long, value_name = "NAME")]
+    pub(crate) tenant: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -66,14 +138,25 @@ pub(crate) enum Node {
         /// Wait until it has no agents
         #[arg(long)]
         wait: bool,
+        #[command(flatten)]
+        at: AtNode,
     },
     /// Let a drained node take agents again
     #[command(after_help = NODE)]
-    Enable,
+    Enable(AtNode),
 }
 
 fn agent_number(text: &str) -> Result<AgentId, &'static str> {
     text.trim_start_matches("agent:")
         .parse()
         .map_err(|_| "write 16 hexadecimal digits, as `evenkeel status agents` shows them")
+}
+
+fn local_address(text: &str) -> Result<BindAddr, &'static str> {
+    let address = text
+        .parse::<u16>()
+        .map_or_else(|_| text.parse().ok(), |port| Some(BindAddr::Ip(([127, 0, 0, 1], port).into())));
+    address
+        .filter(|address| !matches!(address, BindAddr::Unix(_)))
+        .ok_or("write a port, or an address such as 127.0.0.1:5432")
 }

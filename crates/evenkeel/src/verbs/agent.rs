@@ -1,27 +1,36 @@
-//! `evenkeel agent`: be an agent without a configuration file, or move one.
+//! `evenkeel agent`: be an agent, or move or drain one.
 
 use std::path::Path;
 
-use evenkeel_api::{Moved, PREFIX};
-use evenkeel_config::{Protocol, to_toml};
+use evenkeel_api::{Moved, Node, NodeState, PREFIX};
+use evenkeel_base::{AgentId, PoolName, Reason};
+use evenkeel_config::{Config, Protocol, to_toml};
 use evenkeel_server::load_text;
 
 use super::one_line::{quoted, told};
-use crate::cli::{Agent, AgentLine, Global};
+use crate::cli::{Agent, AgentLine, Connect, Global};
 use crate::client::{Change, Client};
 use crate::exit::Exit;
 use crate::screen::{self, Failure, harmless};
 use crate::serve;
 
-const TOKEN_VARIABLE: &str = "EVENKEEL_AGENT_TOKEN";
+/// The keys with secrets, and the variables that they are taken from.
+const SECRETS: [(&str, &str); 2] =
+    [("token", "EVENKEEL_AGENT_TOKEN"), ("proxy_credentials", "EVENKEEL_PROXY_CREDENTIALS")];
 
-pub(crate) fn run(global: &Global, asked: &Agent) -> Result<Exit, Failure> {
+pub(crate) fn run(global: &Global, asked: Agent) -> Result<Exit, Failure> {
     match asked {
-        Agent::Http(line) => serve_line(Protocol::Http, line),
-        Agent::Tcp(line) => serve_line(Protocol::Tcp, line),
-        Agent::Move { id, to } => {
+        Agent::Http(line) => serve_line(Protocol::Http, &line),
+        Agent::Tcp(line) => serve_line(Protocol::Tcp, &line),
+        Agent::Udp(line) => serve_line(Protocol::Udp, &line),
+        Agent::Run(run) => serve::run_file(run.file()),
+        Agent::Drain(agent) => everywhere(global, agent.id, ("drain", "draining")),
+        Agent::Enable(agent) => everywhere(global, agent.id, ("enable", "enabled")),
+        Agent::Move { agent, at, to } => {
+            let id = agent.id;
             let query = to.as_ref().map(|node| format!("?to={node}")).unwrap_or_default();
             let mut client = Client::new(global)?;
+            client.ask_node(at.node.as_ref());
             let answer = client.change(Change::post(&format!("{PREFIX}/agents/{id}/move{query}")))?;
             let Moved { node, finished, switched } = client.decode(&answer)?;
             screen::print(&format!(
@@ -32,7 +41,40 @@ pub(crate) fn run(global: &Global, asked: &Agent) -> Result<Exit, Failure> {
     }
 }
 
+/// Makes a change at each node, since each has its own targets.
+fn everywhere(global: &Global, id: AgentId, (change, state): (&str, &str)) -> Result<Exit, Failure> {
+    let (mut client, path) = (Client::new(global)?, format!("{PREFIX}/agents/{id}/{change}"));
+    client.change(Change::post(&path))?;
+    let (nodes, mut missed) = (client.read::<Vec<Node>>(&format!("{PREFIX}/nodes"))?, String::new());
+    for node in nodes.iter().filter(|node| !node.own && node.state != NodeState::Left) {
+        client.ask_node(Some(&node.name));
+        match client.change(Change::post(&path)) {
+            // A node need not have a pool for every endpoint.
+            Err(error) if !error.is(Reason::NotFound) => {
+                missed += &format!("; not at {}: {error}", harmless(&node.name));
+            }
+            _ => {}
+        }
+    }
+    if missed.is_empty() {
+        screen::print(&format!("agent {id}: {state}\n"))
+    } else {
+        Err(Failure::failed(format!("agent {id}: {state}{missed}")))
+    }
+}
+
 fn serve_line(protocol: Protocol, line: &AgentLine) -> Result<Exit, Failure> {
+    let config = config(protocol, &line.endpoint, &line.targets, &line.balancer)?;
+    if line.print_config { screen::print(&to_toml(&config)) } else { serve::run_config(config) }
+}
+
+/// The configuration of an agent, so that options are checked like keys.
+pub(super) fn config(
+    protocol: Protocol,
+    endpoint: &PoolName,
+    targets: &[String],
+    to: &Connect,
+) -> Result<Config, Failure> {
     let complete = |target: &String| match target.parse::<u16>() {
         Ok(port) => format!("'127.0.0.1:{port}'"),
         Err(_) => quoted(target),
@@ -40,17 +82,20 @@ fn serve_line(protocol: Protocol, line: &AgentLine) -> Result<Exit, Failure> {
     // Without an admin API, since there are often several agents on a machine.
     let mut text = format!(
         "admin.bind = 'off'\nworkers.count = 1\npool.main.targets = [{}]\n\
-         [listener.'{}']\nprotocol = '{}'\npool = 'main'\nagent.connect = {}\n",
-        line.targets.iter().map(complete).collect::<Vec<_>>().join(", "),
-        line.endpoint,
+         [listener.'{endpoint}']\nprotocol = '{}'\npool = 'main'\nagent.connect = {}\n",
+        targets.iter().map(complete).collect::<Vec<_>>().join(", "),
         protocol.as_str(),
-        quoted(&line.connect),
+        quoted(&to.connect),
     );
-    if std::env::var_os(TOKEN_VARIABLE).is_some_and(|token| !token.is_empty()) {
-        text += &format!("agent.token.env = '{TOKEN_VARIABLE}'\n");
+    for (key, variable) in SECRETS.into_iter().filter(|(key, _)| *key == "token" || to.proxy.is_some()) {
+        if std::env::var_os(variable).is_some_and(|secret| !secret.is_empty()) {
+            text += &format!("agent.{key}.env = '{variable}'\n");
+        }
     }
-    text.extend(line.ca.iter().map(|file| format!("agent.ca = {}\n", quoted(file))));
-    let config = load_text(&text, Path::new("the command line"))
-        .map_err(|problems| Failure::usage(told(&problems)))?;
-    if line.print_config { screen::print(&to_toml(&config)) } else { serve::run_config(config) }
+    for (key, value) in
+        [("ca", &to.ca), ("certificate", &to.certificate), ("proxy", &to.proxy), ("tenant", &to.tenant)]
+    {
+        text.extend(value.iter().map(|value| format!("agent.{key} = {}\n", quoted(value))));
+    }
+    load_text(&text, Path::new("the command line")).map_err(|problems| Failure::usage(told(&problems)))
 }

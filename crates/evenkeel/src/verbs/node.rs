@@ -15,13 +15,17 @@ const STANDSTILL: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(global: &Global, asked: &cli::Node) -> Result<Exit, Failure> {
     let mut client = Client::new(global)?;
+    let (cli::Node::Enable(at) | cli::Node::Drain { at, .. }) = asked;
+    client.ask_node(at.node.as_ref());
     let (change, told) = match asked {
-        cli::Node::Enable => ("enable", "the node takes agents again\n"),
-        cli::Node::Drain { wait: true } => ("drain", "the node is drained: it has no agents\n"),
-        cli::Node::Drain { wait: false } => ("drain", "the node is draining; see `evenkeel status nodes`\n"),
+        cli::Node::Enable(_) => ("enable", "the node takes agents again\n"),
+        cli::Node::Drain { wait: true, .. } => ("drain", "the node is drained: it has no agents\n"),
+        cli::Node::Drain { wait: false, .. } => {
+            ("drain", "the node is draining; see `evenkeel status nodes`\n")
+        }
     };
     client.change(Change::post(&format!("{PREFIX}/node/{change}")))?;
-    if matches!(asked, cli::Node::Drain { wait: true }) {
+    if matches!(asked, cli::Node::Drain { wait: true, .. }) {
         wait(&mut client)?;
     }
     screen::print(told)

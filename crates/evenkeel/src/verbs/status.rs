@@ -32,6 +32,7 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 pub(crate) fn run(global: &Global, asked: &cli::Status) -> Result<Exit, Failure> {
     let subject = subject(asked)?;
     let mut client = Client::new(global)?;
+    client.ask_node(asked.node.as_ref());
     let first = page(&mut client, subject, asked, Look::of_stdout())?;
     if !asked.watch {
         return screen::print(&first);
@@ -61,9 +62,6 @@ fn subject(asked: &cli::Status) -> Result<Option<View>, Failure> {
     let is_filtered = !asked.states.is_empty() || asked.pool.is_some();
     let is_of_cluster = asked.view.is_some_and(|view| cluster::VIEWS.contains(&view));
     match asked.view {
-        _ if asked.node.is_some() && !is_of_cluster => Err(Failure::usage(
-            "--node filters nodes, agents, endpoints and links; to ask another node, use --api",
-        )),
         _ if asked.pool.is_some() && is_of_cluster => {
             Err(Failure::usage("this list belongs to no pool; remove --pool"))
         }
@@ -237,6 +235,7 @@ fn glance(client: &mut Client, asked: &cli::Status, look: Look) -> Result<String
     text.push('\n');
     text.push_str(&table::listeners(&listeners, look));
     text.push_str(&spoken::broken_keys(&listeners));
+    text.push_str(&spoken::agents(&listeners));
     text.push('\n');
     text.push_str(&table::pools(&pools, look));
     text.push_str(&table::feeds(&pools));

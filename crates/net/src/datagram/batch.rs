@@ -8,6 +8,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use evenkeel_base::Reason;
 use libc::{c_int, cmsghdr, iovec, mmsghdr, msghdr, sockaddr_in, sockaddr_in6, socklen_t};
+use rustix::net::{SendFlags, sendto};
 
 /// How many datagrams one call moves at most. Larger batches save little, and delay the first datagram.
 pub const SLOTS: usize = 64;
@@ -149,6 +150,12 @@ impl Batch {
         true
     }
 
+    /// Fills a slot as if this datagram had arrived.
+    pub(super) fn put(&mut self, slot: usize, from: SocketAddr, to: IpAddr, bytes: &[u8]) {
+        (self.arrived[slot], self.dropped) = (Arrived { from, to, ..Arrived::NOTHING }, None);
+        self.replace(slot, 0, bytes);
+    }
+
     /// Marks a slot as several datagrams of this length.
     #[cfg(test)]
     pub(super) fn join(&mut self, slot: usize, segment: u16) {
@@ -223,6 +230,15 @@ impl Batch {
         is_ipv6: bool,
         parcels: &[Parcel],
     ) -> io::Result<usize> {
+        // Towards targets, most sockets have one datagram at a time, for which the kernel need not copy and check headers.
+        if let [Parcel { slot, to, from }] = *parcels
+            && from.is_unspecified()
+            && to.is_ipv6() == is_ipv6
+            && self.arrived[slot].segment == 0
+        {
+            sendto(socket, self.bytes(slot), SendFlags::DONTWAIT | SendFlags::NOSIGNAL, &to)?;
+            return Ok(1);
+        }
         let parcels = &parcels[..parcels.len().min(SLOTS)];
         for (parcel, (envelope, header)) in
             parcels.iter().zip(self.outbound.0.iter_mut().zip(&mut self.outbound.1))

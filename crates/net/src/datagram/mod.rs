@@ -3,6 +3,7 @@
 mod batch;
 mod ports;
 mod sockets;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use crate::sys;
 pub use batch::{Arrived, Batch, Parcel, Refusal, SLOTS};
 pub use ports::is_ours;
 pub use sockets::{Readiness, TargetSocket, TargetSockets};
+pub use stream::DatagramStream;
 
 /// How much the kernel may hold for a listener until it is read. The usual 208 KiB are full after 250 small
 /// datagrams, that is a millisecond of a busy server. Without privileges, the kernel allows only

@@ -8,10 +8,8 @@ use evenkeel_base::PoolName;
 use evenkeel_config::{Discover, Feed, Pool, Target};
 
 use super::{Ledger, PoolState};
+use crate::pool::ABSENCE;
 
-/// How long requests for an endpoint wait after its last agent has gone. An agent that lost its connection is back
-/// within this time.
-const ABSENCE: Duration = Duration::from_secs(5);
 /// How long an endpoint's own pool is kept without agents. If one returns in time, its counters go on.
 const VACANCY: Duration = Duration::from_secs(600);
 

@@ -111,11 +111,13 @@ fn build_listener(
             RouteAction::Pool(Arc::clone(pool))
         })
     };
+    // The configuration check ensures that pools exist.
+    let unavailable = || RouteAction::Respond { status: 503, body: Arc::from("") };
     let action = |action: &Action| match action {
-        // The configuration check ensures that the pool exists. If it were missing, the route would answer
-        // 503.
-        Action::Pool(name) => {
-            to_pool(name).unwrap_or(RouteAction::Respond { status: 503, body: Arc::from("") })
+        Action::Pool(name) => to_pool(name).unwrap_or_else(unavailable),
+        Action::Endpoint { pool, endpoint } => {
+            let own = pool.of_endpoint(endpoint.as_str()).ok().and_then(|name| pools.get(&name));
+            own.or(pools.get(pool)).cloned().map_or_else(unavailable, RouteAction::Pool)
         }
         Action::Split { shares, by } => {
             let known =
@@ -138,6 +140,7 @@ fn build_listener(
         table: compiled.table,
         zones: None,
         tokens: compiled.default.as_ref().and_then(|parts| parts.tokens.clone()),
+        tenants: compiled.tenants,
         tracing: None,
         unrouted: compiled.unrouted,
         figures: compiled.figures,

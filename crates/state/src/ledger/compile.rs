@@ -75,6 +75,11 @@ impl Compiled {
             .then(|| RouteFigures::new(config.routes(), workers, old.and_then(|old| old.figures.as_deref())));
         Self {
             figures: figures.map(Arc::new),
+            tenants: config
+                .tenants()
+                .iter()
+                .filter_map(|tenant| key_sets.tokens(Some(&tenant.jwt), None))
+                .collect(),
             of: Arc::clone(config),
             zones: config
                 .dns()

@@ -100,6 +100,7 @@ fn stand_in(dir: &TempDir, script: &str) -> std::path::PathBuf {
 
 fn listener(name: &str, bound: &[&str]) -> Listener {
     Listener {
+        agent: None,
         name: name.to_owned(),
         protocol: "http".to_owned(),
         bound: bound.iter().map(ToString::to_string).collect(),

@@ -142,6 +142,7 @@ impl Replayed<'_> {
         }
         match &route.action {
             Action::Pool(pool) => format!("pool {pool}"),
+            Action::Endpoint { pool, endpoint } => format!("pool {pool}:{endpoint}"),
             Action::Respond { status, .. } | Action::Redirect { status, .. } => format!("answer {status}"),
             Action::Split { shares, .. } => {
                 let used = shares.iter().filter(|(_, share)| *share > 0);

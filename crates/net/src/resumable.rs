@@ -10,35 +10,39 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_mux::{Read, Resume};
-use evenkeel_net::{Buffers, Carried, Stream};
+
+use crate::buffer::Buffers;
+use crate::stream::Stream;
+use crate::transport::Carried;
 
 /// The first byte of a carrier.
-pub(crate) const STREAM: u8 = b'S';
+pub const STREAM: u8 = b'S';
 /// How long a node may offer a stream as new to an agent that has not answered.
-pub(crate) const OFFERED: Duration = Duration::from_secs(20);
+pub const OFFERED: Duration = Duration::from_secs(20);
 /// How long an agent remembers a stream without a carrier. Longer than [`OFFERED`], so that it never serves one twice.
-pub(crate) const REMEMBERED: Duration = Duration::from_secs(40);
+pub const REMEMBERED: Duration = Duration::from_secs(40);
 
 /// What follows [`STREAM`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Opening {
+pub struct Opening {
     /// Unique in the cluster.
-    pub(crate) key: u128,
+    pub key: u128,
     /// How many carriers the stream has had before.
-    pub(crate) attempt: u32,
+    pub attempt: u32,
     /// If the agent does not know the stream, it is new.
-    pub(crate) may_be_new: bool,
+    pub may_be_new: bool,
 }
 
 impl Opening {
-    pub(crate) fn write(self, out: &mut Vec<u8>) {
+    fn write(self, out: &mut Vec<u8>) {
         out.push(STREAM);
         out.extend_from_slice(&self.key.to_be_bytes());
         out.extend_from_slice(&self.attempt.to_be_bytes());
         out.push(u8::from(self.may_be_new));
     }
 
-    pub(crate) fn read([key @ .., a, b, c, d, flags]: [u8; 21]) -> Self {
+    /// Reads what has followed [`STREAM`].
+    pub fn read([key @ .., a, b, c, d, flags]: [u8; 21]) -> Self {
         Self {
             key: u128::from_be_bytes(key),
             attempt: u32::from_be_bytes([a, b, c, d]),
@@ -49,7 +53,7 @@ impl Opening {
 
 /// Why a carrier is no longer used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Parted {
+pub enum Parted {
     /// The stream is over.
     Done,
     /// The carrier has ended before.
@@ -60,7 +64,7 @@ pub(crate) enum Parted {
 
 /// One end. Cloning it refers to the same.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Resumable(Arc<Mutex<State>>);
+pub struct Resumable(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -90,12 +94,12 @@ impl State {
 
 impl Resumable {
     /// The stream for its user; there must be only one.
-    pub(crate) fn stream(&self) -> Stream {
+    pub fn stream(&self) -> Stream {
         Stream::carried(Box::new(User { end: self.clone(), resets: Cell::new(false) }))
     }
 
     /// Waits until its user has let go.
-    pub(crate) async fn released(&self) {
+    pub async fn released(&self) {
         poll_fn(|cx| {
             let mut state = self.lock();
             if state.is_released { Poll::Ready(()) } else { state.wait(KEEPER, cx) }
@@ -104,7 +108,7 @@ impl Resumable {
     }
 
     /// Breaks the stream, unless it has had another carrier since this attempt. Returns whether it did.
-    pub(crate) fn abandon(&self, attempt: u32) -> bool {
+    pub fn abandon(&self, attempt: u32) -> bool {
         let mut state = self.lock();
         let is_last = state.attempt <= Some(attempt);
         if is_last {
@@ -115,7 +119,7 @@ impl Resumable {
     }
 
     /// Moves frames between the stream and a carrier, which first gets `opening`.
-    pub(crate) async fn carry(
+    pub async fn carry(
         &self,
         carrier: &Stream,
         attempt: u32,

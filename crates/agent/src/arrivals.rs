@@ -5,9 +5,8 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use evenkeel_base::AgentId;
+use evenkeel_net::resumable::{Opening, Parted, REMEMBERED, Resumable};
 use evenkeel_net::{Buffers, Stream, rt};
-
-use crate::resumable::{Opening, Parted, REMEMBERED, Resumable};
 
 /// The most streams of a process, including those that wait for another carrier; more are refused.
 const MOST: usize = 100_000;

@@ -2,21 +2,20 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_base::{AgentId, NodeName, Reason, TargetAddr};
-use evenkeel_config::Agent;
 use evenkeel_mux::GoAway;
+use evenkeel_net::resumable::{Opening, STREAM};
 use evenkeel_net::rt::{self, Either, mpsc};
+use evenkeel_net::talk::{receive, receive_line, send};
 use evenkeel_net::{Buffers, Stream, Tunnel};
+use evenkeel_wire::tunnel::Command;
 
 use crate::arrivals::Arrivals;
-use crate::backoff::Backoff;
-use crate::command::{COMMAND, Command, reply};
+use crate::backoff::{Backoff, random};
 use crate::register::{Registered, Via, register};
-use crate::resumable::{Opening, STREAM};
-use crate::talk::{receive, receive_line};
+use crate::remote::Remote;
 
 /// How long one node may take to accept an agent that knows of others.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,8 +36,8 @@ pub trait Host: 'static {
     fn leaving(&self) -> impl Future<Output = ()>;
     /// Reports why there is no tunnel, or that there is one again.
     fn report(&self, fault: Option<&str>);
-    /// Fresh random bits.
-    fn random(&self) -> u64;
+    /// A tunnel was made (`true`), or has ended.
+    fn count(&self, is_made: bool);
     /// The worker's buffers.
     fn buffers(&self) -> &Buffers;
 }
@@ -47,7 +46,7 @@ pub trait Host: 'static {
 #[derive(Debug)]
 pub struct Uplink<H> {
     host: H,
-    agent: Arc<Agent>,
+    remote: Rc<Remote>,
     id: AgentId,
     arrivals: Arrivals,
     /// Other nodes of the cluster.
@@ -66,8 +65,8 @@ struct Running {
 
 impl<H: Host> Uplink<H> {
     /// Keeps a tunnel until the agent leaves. All tunnels of an agent have the same `id`.
-    pub async fn keep(host: H, agent: Arc<Agent>, id: AgentId, arrivals: Arrivals) {
-        let uplink = Rc::new(Self { host, agent, id, arrivals, fallbacks: RefCell::default() });
+    pub async fn keep(host: H, remote: Rc<Remote>, id: AgentId, arrivals: Arrivals) {
+        let uplink = Rc::new(Self { host, remote, id, arrivals, fallbacks: RefCell::default() });
         rt::either(uplink.host.leaving(), uplink.reconnect()).await;
     }
 
@@ -88,14 +87,14 @@ impl<H: Host> Uplink<H> {
                 Err(cause) if fault.as_ref() != Some(&cause) => self.host.report(Some(fault.insert(cause))),
                 Err(_) => {}
             }
-            rt::sleep(backoff.pause(self.host.random())).await;
+            rt::sleep(backoff.pause(random())).await;
         }
     }
 
     /// Connects to the configured address, or else to one of two other nodes. With `others_first`, the other way round.
     async fn connect(&self, others_first: bool) -> Result<Registered, String> {
         let fallbacks = self.fallbacks.borrow().clone();
-        let Some(first) = (self.host.random() as usize).checked_rem(fallbacks.len()) else {
+        let Some(first) = (random() as usize).checked_rem(fallbacks.len()) else {
             return self.register(Via::default()).await;
         };
         let mut addresses: Vec<_> =
@@ -131,14 +130,7 @@ impl<H: Host> Uplink<H> {
 
     async fn register(&self, via: Via<'_>) -> Result<Registered, String> {
         // Boxed, since an agent that is connected has no use for its memory.
-        Box::pin(register(
-            &self.agent,
-            via,
-            self.id,
-            [self.host.random(), self.host.random()],
-            self.host.buffers(),
-        ))
-        .await
+        Box::pin(register(&self.remote, via, self.id, self.host.buffers())).await
     }
 
     /// Goes from node to node as it is told, until it needs a new tunnel. Returns why the last one has ended, if it has.
@@ -165,15 +157,17 @@ impl<H: Host> Uplink<H> {
     fn run(self: &Rc<Self>, registered: Registered) -> Running {
         let ((end, ended), (asked, moves)) = (mpsc::channel(1), mpsc::channel(1));
         let (uplink, tunnel, is_clustered) =
-            (Rc::clone(self), registered.tunnel.clone(), registered.is_clustered);
+            (Rc::clone(self), registered.tunnel.clone(), registered.is_clustered());
         self.host.track(async move {
             let accept = |stream| match is_clustered {
                 true => drop(rt::spawn_local(Rc::clone(&uplink).accept(stream, asked.clone()))),
                 false => uplink.host.serve(stream),
             };
+            uplink.host.count(true);
             // Nobody asks about a tunnel that has been replaced.
             let _ =
                 end.try_send(registered.serve(uplink.host.buffers(), accept, uplink.host.leaving()).await);
+            uplink.host.count(false);
         });
         Running { tunnel, ended, moves }
     }
@@ -186,7 +180,7 @@ impl<H: Host> Uplink<H> {
             let opening = Opening::read(receive(&stream, &mut buffers.buffer()).await?);
             let serve = |client| self.host.serve(client);
             self.arrivals.carry((self.id, opening), stream, buffers, serve, self.host.leaving()).await;
-        } else if kind == COMMAND {
+        } else if kind == Command::MARK {
             let line = receive_line(&stream, &mut buffers.buffer()).await?;
             match Command::parse(&line) {
                 Some(Command::Move(node, address)) => moves.try_send((node, address, stream)).ok()?,
@@ -213,4 +207,10 @@ async fn soon(registering: impl Future<Output = Result<Registered, String>>) -> 
     rt::timeout(NODE_TIMEOUT, registering)
         .await
         .unwrap_or_else(|| Err("there was no answer in time".to_owned()))
+}
+
+/// Answers a command. `fault`: why it was not carried out.
+async fn reply(stream: Stream, fault: Option<&str>) {
+    let line = fault.map_or("ok\n".to_owned(), |fault| format!("failed {}\n", fault.replace('\n', " ")));
+    send(&stream, line.as_bytes()).await;
 }

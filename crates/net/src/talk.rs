@@ -5,13 +5,15 @@ use std::io::IoSlice;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use evenkeel_net::{Buffer, Stream, rt};
+use crate::buffer::Buffer;
+use crate::rt;
+use crate::stream::Stream;
 
 /// A message fits the send buffer of any socket.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a message, and returns whether that has worked.
-pub(crate) async fn send(stream: &Stream, text: &[u8]) -> bool {
+pub async fn send(stream: &Stream, text: &[u8]) -> bool {
     let mut sent = 0;
     let sending = poll_fn(|cx| {
         while sent < text.len() {
@@ -26,7 +28,7 @@ pub(crate) async fn send(stream: &Stream, text: &[u8]) -> bool {
 }
 
 /// The next bytes, and not one more; `None` if the stream ends before. `space` must be empty.
-pub(crate) async fn receive<const N: usize>(stream: &Stream, space: &mut Buffer) -> Option<[u8; N]> {
+pub async fn receive<const N: usize>(stream: &Stream, space: &mut Buffer) -> Option<[u8; N]> {
     while space.len() < N {
         let missing = N - space.len();
         poll_fn(|cx| stream.poll_read_at_most(cx, space, missing)).await.ok().filter(|read| *read > 0)?;
@@ -37,7 +39,7 @@ pub(crate) async fn receive<const N: usize>(stream: &Stream, space: &mut Buffer)
 }
 
 /// The only line of a stream, without its end; `None` if it is incomplete, or longer than the buffer.
-pub(crate) async fn receive_line(stream: &Stream, space: &mut Buffer) -> Option<String> {
+pub async fn receive_line(stream: &Stream, space: &mut Buffer) -> Option<String> {
     while !space.filled().ends_with(b"\n") {
         poll_fn(|cx| stream.poll_read(cx, space)).await.ok().filter(|read| *read > 0)?;
     }

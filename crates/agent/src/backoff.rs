@@ -1,5 +1,6 @@
 //! How long to wait before connecting again.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 const FIRST: Duration = Duration::from_millis(100);
@@ -24,6 +25,11 @@ impl Backoff {
     pub(crate) fn succeed(&mut self) {
         self.failures = 0;
     }
+}
+
+/// Fresh bits, not for cryptography.
+pub(crate) fn random() -> u64 {
+    RandomState::new().hash_one(())
 }
 
 #[cfg(test)]

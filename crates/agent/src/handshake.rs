@@ -1,0 +1,207 @@
+//! From an address to an upgraded connection. Errors are sentences for an operator.
+
+use std::future::poll_fn;
+use std::io;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use evenkeel_base::{Destination, Reason, TargetAddr, Way, forges};
+use evenkeel_net::talk::send;
+use evenkeel_net::{Buffer, Buffers, Dial, DialError, Dialling, Direct, Framing, Stream, reach, rt};
+use evenkeel_wire::tunnel::{LIMITS, NODE, TENANT, UNFRAMED};
+use evenkeel_wire::{
+    Asked, Method, Parsed, Progress, ResponseHead, Scratch, end_head, parse_response, websocket, write_field,
+    write_request_line,
+};
+
+use crate::backoff::random;
+use crate::remote::{Proxy, Remote};
+
+/// For connecting, with proxy and TLS if wanted.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the answer to the handshake. The other side may have many agents to look after.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How much of a refusal is passed on.
+const MOST_CHARACTERS: usize = 200;
+
+/// A connection on which HTTP has ended.
+#[derive(Debug)]
+pub(crate) struct Upgraded {
+    pub(crate) connection: Stream,
+    pub(crate) framing: Framing,
+    /// What has followed the answer.
+    pub(crate) received: Buffer,
+    /// A node of a cluster has answered.
+    pub(crate) is_clustered: bool,
+}
+
+/// A request for an upgrade.
+pub(crate) struct Handshake<'h> {
+    pub(crate) remote: &'h Remote,
+    /// That of `remote`, or of another node with a certificate for the same name.
+    pub(crate) address: &'h TargetAddr,
+    /// What precedes the endpoint.
+    pub(crate) path: &'h str,
+    /// Further lines of the head.
+    pub(crate) fields: &'h [u8],
+    pub(crate) buffers: &'h Buffers,
+}
+
+enum Failure {
+    /// Whoever has answered may not know the protocol.
+    NotUnderstood(String),
+    Final(String),
+}
+
+impl Handshake<'_> {
+    /// Without frames if possible, and otherwise as a WebSocket, which servers of Piko and all proxies know.
+    pub(crate) async fn perform(&self) -> Result<Upgraded, String> {
+        let upgraded = match self.upgrade(None).await {
+            Err(Failure::NotUnderstood(_)) => {
+                self.upgrade(Some(websocket::key([random(), random()]).as_bytes())).await
+            }
+            upgraded => upgraded,
+        };
+        upgraded.map_err(|(Failure::NotUnderstood(what) | Failure::Final(what))| what)
+    }
+
+    /// `key`: that of a WebSocket.
+    async fn upgrade(&self, key: Option<&[u8]>) -> Result<Upgraded, Failure> {
+        let (connection, mut received) =
+            (self.connect().await.map_err(Failure::Final)?, self.buffers.buffer());
+        connection.reset_on_drop(true);
+        let is_right = |head: &ResponseHead<'_>| match key {
+            Some(key) => head.fields.find("sec-websocket-accept") == Some(&websocket::accept(key)),
+            None => head.upgrade == Some(UNFRAMED),
+        };
+        let judge = |head: &ResponseHead<'_>, body: &[u8]| match head.status {
+            101 if is_right(head) => Ok(head.fields.find(NODE).is_some()),
+            101 => Err(Failure::NotUnderstood("the answer belongs to another handshake".to_owned())),
+            400 => Err(Failure::NotUnderstood(refusal(head, body))),
+            _ if head.fields.find("x-evenkeel-reason").is_some() => Err(Failure::Final(refusal(head, body))),
+            _ => Err(Failure::NotUnderstood(refusal(head, body))),
+        };
+        let answer =
+            rt::timeout(ANSWER_TIMEOUT, ask(&connection, &self.request(key), &mut received, judge)).await;
+        let answer = answer
+            .ok_or_else(|| Failure::Final("there was no answer to the handshake in time".to_owned()))?;
+        // In TLS 1.3, a client learns only now that its certificate was refused.
+        let is_clustered = answer
+            .map_err(|what| connection.fault().map_or(Failure::NotUnderstood(what), Failure::Final))??;
+        let framing = key.map_or_else(Framing::none, |_| Framing::client(random()));
+        Ok(Upgraded { connection, framing, received, is_clustered })
+    }
+
+    fn request(&self, key: Option<&[u8]>) -> Vec<u8> {
+        let (remote, mut out) = (self.remote, Vec::new());
+        write_request_line(&mut out, "GET", &format!("{}{}", self.path, remote.endpoint));
+        write_field(
+            &mut out,
+            "host",
+            remote.address.authority().as_deref().unwrap_or("localhost").as_bytes(),
+        );
+        write_field(&mut out, "connection", b"Upgrade");
+        write_field(&mut out, "upgrade", if key.is_some() { b"websocket" } else { UNFRAMED });
+        if let Some(key) = key {
+            write_field(&mut out, "sec-websocket-version", b"13");
+            write_field(&mut out, "sec-websocket-key", key);
+        }
+        if let Some(token) = &remote.token {
+            write_field(&mut out, "authorization", format!("Bearer {token}").as_bytes());
+        }
+        remote.tenant.iter().for_each(|tenant| write_field(&mut out, TENANT, tenant.as_bytes()));
+        out.extend_from_slice(self.fields);
+        end_head(&mut out);
+        out
+    }
+
+    async fn connect(&self) -> Result<Stream, String> {
+        let (proxy, buffers) = (self.remote.proxy.as_ref(), self.buffers);
+        let way = match proxy.map_or(self.address, |proxy| &proxy.address) {
+            TargetAddr::Ip(address) => Way::Addresses([*address].into()),
+            TargetAddr::Unix(path) => Way::Unix(path.as_path().into()),
+            TargetAddr::Name { host, port } => {
+                let found = rt::look_up(host, *port).await;
+                Way::Addresses(found.map_err(|error| format!("{host} cannot be resolved: {error}"))?.into())
+            }
+            TargetAddr::Agent(agent) => Way::Agent(*agent),
+        };
+        let proxied = proxy.map(|proxy| Proxied { proxy, behind: self.address, buffers });
+        let dial = proxied.as_ref().map_or(&Direct as &dyn Dial, |proxied| proxied);
+        let to = Destination::new(way, None, CONNECT_TIMEOUT);
+        reach(dial, &to, self.remote.tls.as_ref(), buffers).await.map_err(|error| told(&error))
+    }
+}
+
+/// Connects to a proxy, and asks it for a connection to the address behind it (RFC 9110 §9.3.6).
+#[derive(Debug)]
+struct Proxied<'p> {
+    proxy: &'p Proxy,
+    behind: &'p TargetAddr,
+    buffers: &'p Buffers,
+}
+
+impl Dial for Proxied<'_> {
+    fn dial<'d>(&'d self, to: &'d Destination) -> Dialling<'d> {
+        Box::pin(async move {
+            let passed = rt::timeout(to.timeout(), self.pass(to)).await;
+            passed.unwrap_or_else(|| Err("there was no answer in time".to_owned())).map_err(|what| {
+                DialError {
+                    reason: Reason::ConnectFailed,
+                    source: Some(io::Error::other(format!("the proxy {}: {what}", self.proxy.address))),
+                }
+            })
+        })
+    }
+}
+
+impl Proxied<'_> {
+    async fn pass(&self, to: &Destination) -> Result<Stream, String> {
+        let connection = Direct.dial(to).await.map_err(|error| told(&error))?;
+        let (behind, mut request) = (self.behind.to_string(), Vec::new());
+        write_request_line(&mut request, "CONNECT", &behind);
+        write_field(&mut request, "host", behind.as_bytes());
+        if let Some(credentials) = &self.proxy.credentials {
+            let basic = format!("Basic {}", BASE64.encode(credentials.as_bytes()));
+            write_field(&mut request, "proxy-authorization", basic.as_bytes());
+        }
+        end_head(&mut request);
+        // Its refusals are pages for browsers.
+        match ask(&connection, &request, &mut self.buffers.buffer(), |head, _| head.status).await? {
+            200..300 => Ok(connection),
+            407 => Err("it answered 407: its credentials are missing or wrong".to_owned()),
+            status => Err(format!("it answered {status} to CONNECT {behind}")),
+        }
+    }
+}
+
+/// Sends a request, and shows `judge` the head of the answer and what has followed, which stays in `received`.
+async fn ask<T>(
+    connection: &Stream,
+    request: &[u8],
+    received: &mut Buffer,
+    judge: impl FnOnce(&ResponseHead<'_>, &[u8]) -> T,
+) -> Result<T, String> {
+    // If this fails, so does reading.
+    send(connection, request).await;
+    let (mut progress, mut scratch) = (Progress::default(), Box::new(Scratch::new()));
+    let asked = Asked { method: Method::Get, upgrade: true };
+    while let Ok(1..) = poll_fn(|cx| connection.poll_read(cx, received)).await {
+        let parsed = parse_response(received.filled(), &LIMITS, asked, &mut progress, &mut scratch);
+        if let Parsed::Complete(head) = parsed.map_err(|reason| format!("the answer is invalid: {reason}"))? {
+            let (judged, length) = (judge(&head, &received.filled()[head.head_len..]), head.head_len);
+            received.consume(length);
+            return Ok(judged);
+        }
+    }
+    Err("it closed the connection instead of answering".to_owned())
+}
+
+fn refusal(head: &ResponseHead<'_>, body: &[u8]) -> String {
+    let body = String::from_utf8_lossy(body).replace(forges, " ");
+    format!("it answered {}: {body:.MOST_CHARACTERS$}", head.status).trim_end().to_owned()
+}
+
+fn told(error: &DialError) -> String {
+    error.what().unwrap_or_else(|| error.reason.meaning().trim_end_matches('.').to_owned())
+}

@@ -1,0 +1,70 @@
+//! `[listener.NAME.tunnel]` and `[listener.NAME.agent]`: the two ends of a tunnel.
+
+use super::define::table;
+use super::hold::*;
+use super::{Jwt, Kind, Secret};
+use crate::limits::{MAX_AGENT_CONNECTIONS, MAX_CONNECTIONS, MAX_ENTRIES, MAX_PATH_BYTES, MAX_URL_BYTES};
+
+table! {
+    /// Who may serve as an agent. Only with `protocol = "tunnel"`.
+    TUNNEL: Tunnel = "listener.NAME.tunnel", alone token;
+
+    /// If set, agents must send it as `Authorization: Bearer …`. Required unless `bind` is a loopback address or a unix
+    /// socket, or `jwt`, `allow` or `tls.client_ca` says who may connect: whoever does gets requests of your clients.
+    token: One<Secret> = one();
+    /// Accept agents.
+    agents: bool = flag(true);
+    /// Accept clients that want a connection to an endpoint, such as `evenkeel forward` and `piko forward`. They need the same
+    /// tokens as agents, and pass no route; to give them other tokens, use a further listener with `agents = false`.
+    forward: bool = flag(false);
+    /// With `jwt`, refuse tokens that do not list their endpoints (`piko.endpoints`), and so would be good for all.
+    require_endpoints: bool = flag(false);
+    /// The most tunnels of agents from one IP address; further ones get 429. Without this key there is no limit, since all agents
+    /// behind a NAT or another balancer have the same. Clients of `forward` count only towards the listener's limits.
+    max_per_address: Option<u32> = count(1, MAX_CONNECTIONS);
+    tenant: Many<Tenant> = many();
+}
+
+table! {
+    /// Somebody who signs tokens for their own agents. Agents without a tenant are refused, unless the listener has `jwt` or
+    /// `tunnel.token` for them.
+    TENANT: Tenant = "listener.NAME.tunnel.tenant";
+
+    /// What its agents send in `x-piko-tenant-id`.
+    id: Text = text("a name such as \"acme\"", 64).required();
+    /// The endpoints that belong to it, whatever its tokens say. A final `*` stands for any rest.
+    endpoints: List = one_or_list(&Kind::Form { what: "a name such as \"shop\" or \"acme-*\"" }, MAX_ENTRIES).required();
+    /// Its keys, and what its tokens must say, as for the listener.
+    jwt: One<Jwt> = one().required();
+}
+
+table! {
+    /// Serves the clients of another balancer, through connections that this process opens: for example from behind a NAT.
+    /// They come as if they had connected to this listener. Only with `protocol = "http"`, `"tcp"` or `"udp"`. If the
+    /// listener has no routes, and its pool has `health`, the agent withdraws while no target is up.
+    AGENT: Agent = "listener.NAME.agent", alone connect;
+
+    /// The URL of the other balancer's listener with `protocol = "tunnel"`, or of a Piko server's upstream port.
+    connect: Text = text("a URL such as \"https://lb.example.com:8001\"", MAX_URL_BYTES).required();
+    /// The name under which clients find this service there. Without this key, the name of the listener.
+    endpoint: Text = text("a name such as \"shop\"", 64);
+    /// Sent as `Authorization: Bearer …`.
+    token: One<Secret> = one();
+    /// `https://`: files with the certificates of trusted authorities. Without this key, those that the system trusts.
+    ca: List = one_or_list(&Kind::Form { what: "a file with certificates" }, MAX_ENTRIES);
+    /// `https://`: a file with a client certificate, for a balancer that asks for one.
+    certificate: Text = text("a file name", MAX_PATH_BYTES);
+    /// The file with its private key, if that is not in the same one.
+    key: Text = text("a file name", MAX_PATH_BYTES);
+    /// Whose keys have signed the token, if the balancer has tenants.
+    tenant: Text = text("a name such as \"acme\"", 64);
+    /// Connect through this HTTP proxy, with CONNECT.
+    proxy: Text = text("a URL such as \"http://proxy.example.com:3128\"", MAX_URL_BYTES);
+    /// `USER:PASSWORD` for that proxy.
+    proxy_credentials: One<Secret> = one();
+    /// Its weight as a target, relative to other agents of the endpoint.
+    weight: u16 = count(1, 1000).or(1);
+    /// How many connections to keep open. A cluster moves them to different nodes, so that one
+    /// of them can fail.
+    connections: u16 = count(1, MAX_AGENT_CONNECTIONS).or(2);
+}

@@ -1,0 +1,43 @@
+//! `evenkeel forward`: a local port that leads to an endpoint.
+
+use std::io;
+
+use evenkeel_agent::{Remote, forward_connections, forward_datagrams};
+use evenkeel_config::Protocol;
+use evenkeel_net::datagram::DatagramListener;
+use evenkeel_net::{BoundSocket, Listener, Queue, Transport, rt};
+
+use crate::cli::Forward;
+use crate::exit::Exit;
+use crate::screen::{self, Failure};
+
+const QUEUE: Queue = Queue { backlog: 1024, defer: false };
+
+/// Runs until a signal ends the process.
+pub(crate) fn run(asked: &Forward) -> Result<Exit, Failure> {
+    let Forward { protocol, local, endpoint, balancer } = asked;
+    let config = super::agent::config(Protocol::Tcp, endpoint, &[], balancer)?;
+    let agent = config.listeners.iter().find_map(|listener| listener.agent.as_deref());
+    let transport = if protocol == "udp" { Transport::Datagram } else { Transport::Stream };
+    let bound = evenkeel_net::bind(transport, local, 1, false, false);
+    let (mut sockets, at) = bound.map_err(|error| Failure::failed(error.to_string()))?;
+    // There is exactly one of each.
+    let Some((socket, agent)) = sockets.pop().zip(agent) else { return Ok(Exit::Ok) };
+    let failed = |error| Failure::failed(format!("cannot serve {at}: {error}"));
+    socket.listen(QUEUE).map_err(failed)?;
+    screen::complain(&format!(
+        "forwarding {at} ({protocol}) to the endpoint {endpoint} at {}\n",
+        agent.to.url
+    ));
+    rt::run_worker(serve(socket, evenkeel_server::remote(agent))).flatten().map_err(failed)?;
+    Ok(Exit::Ok)
+}
+
+async fn serve(socket: BoundSocket, remote: Remote) -> io::Result<()> {
+    let report = |what: &str| screen::error(&format!("cannot reach the endpoint: {what}"));
+    match socket {
+        BoundSocket::Udp(socket) => forward_datagrams(DatagramListener::serve(socket)?, remote, report).await,
+        socket => forward_connections(Listener::serve(socket)?, remote, report).await,
+    }
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! A balancer, and who we are to it.
+
+use std::error::Error;
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+
+use evenkeel_agent::{Remote, dial};
+use evenkeel_base::TargetAddr;
+use evenkeel_pki::{Authorities, Peer, Terms};
+use http::Uri;
+
+use crate::connection::Connection;
+use crate::listener::Listener;
+use crate::worker::{self, Outcome};
+
+/// The way to a balancer's listener with `protocol = "tunnel"`, or to a server of Piko.
+#[derive(Clone)]
+pub struct Client {
+    address: TargetAddr,
+    /// `None`: without TLS.
+    server_name: Option<String>,
+    /// `None`: those of the system.
+    authorities: Option<Arc<Authorities>>,
+    token: Option<String>,
+    tenant: Option<String>,
+}
+
+impl Client {
+    /// For a URL such as `https://lb.example.com:8001`. Nothing is connected yet.
+    ///
+    /// # Errors
+    /// `InvalidInput` if it is not `http://` or `https://` with a host and no more than a port.
+    pub fn new(url: &str) -> io::Result<Self> {
+        let refuse = || invalid("write a URL such as https://lb.example.com:8001");
+        let url: Uri = url.parse().map_err(|_| refuse())?;
+        let (is_secure, port) = match (url.scheme_str(), url.path(), url.query()) {
+            (Some("http"), "/", None) => (false, 80),
+            (Some("https"), "/", None) => (true, 443),
+            _ => return Err(refuse()),
+        };
+        let (authority, host) = url.authority().zip(url.host()).ok_or_else(refuse)?;
+        let address = if authority == host { format!("{host}:{port}") } else { authority.to_string() };
+        let server_name = is_secure.then(|| host.trim_matches(['[', ']']).to_owned());
+        Ok(Self {
+            address: address.parse().map_err(|_| refuse())?,
+            server_name,
+            authorities: None,
+            token: None,
+            tenant: None,
+        })
+    }
+
+    /// Sends this token as `Authorization: Bearer …`.
+    ///
+    /// # Errors
+    /// `InvalidInput` if no header can carry it.
+    pub fn token(self, token: &str) -> io::Result<Self> {
+        Ok(Self { token: Some(header(token)?), ..self })
+    }
+
+    /// Says that the token was signed by this tenant.
+    ///
+    /// # Errors
+    /// `InvalidInput` if no header can carry the name.
+    pub fn tenant(self, tenant: &str) -> io::Result<Self> {
+        Ok(Self { tenant: Some(header(tenant)?), ..self })
+    }
+
+    /// Trusts the authorities in this PEM text, instead of the system's.
+    ///
+    /// # Errors
+    /// `InvalidInput` if there is none, or one is damaged.
+    pub fn authorities(self, pem: &str) -> io::Result<Self> {
+        let mut authorities = Authorities::default();
+        authorities.add(pem).map_err(|fault| invalid(fault.to_string()))?;
+        Ok(Self { authorities: Some(Arc::new(authorities)), ..self })
+    }
+
+    /// Becomes an agent of this endpoint, and returns once the balancer has accepted it.
+    ///
+    /// # Errors
+    /// Why the first attempt has failed, for an operator to read.
+    pub async fn listen(&self, endpoint: &str) -> io::Result<Listener> {
+        Listener::start(self.remote(endpoint)?).await
+    }
+
+    /// Connects to an agent of this endpoint. The listener must have `tunnel.forward = true`.
+    ///
+    /// # Errors
+    /// Why that has failed, for an operator to read.
+    pub async fn dial(&self, endpoint: &str) -> io::Result<Connection> {
+        let remote = self.remote(endpoint)?;
+        let connect = async move |buffers, outcome: Outcome<Connection>| match dial(&remote, &buffers).await {
+            Ok(stream) => {
+                let (connection, joining) = Connection::of(stream, buffers);
+                if outcome.try_send(Ok(connection)).is_ok() {
+                    joining.await;
+                }
+            }
+            Err(what) => drop(outcome.try_send(Err(what))),
+        };
+        worker::start(connect).await
+    }
+
+    fn remote(&self, endpoint: &str) -> io::Result<Remote> {
+        Ok(Remote {
+            address: self.address.clone(),
+            tls: self.server_name.as_deref().map(|name| self.peer(name)).transpose()?,
+            proxy: None,
+            endpoint: endpoint
+                .parse()
+                .map_err(|error| invalid(format!("{endpoint:?} cannot name an endpoint: {error}")))?,
+            token: self.token.clone(),
+            tenant: self.tenant.clone(),
+            weight: 1,
+        })
+    }
+
+    fn peer(&self, name: &str) -> io::Result<Peer> {
+        static SYSTEM: OnceLock<Option<Arc<Authorities>>> = OnceLock::new();
+        let read = || {
+            Authorities::of_list(&std::fs::read_to_string(openssl_probe::probe().cert_file?).ok()?)
+                .map(Arc::new)
+        };
+        let trusted = self.authorities.clone().or_else(|| SYSTEM.get_or_init(read).clone());
+        let trusted = trusted
+            .ok_or_else(|| io::Error::other("the system trusts no authorities; install ca-certificates"))?;
+        let terms =
+            Terms { authorities: Some(trusted), certificate: None, takes_old: true, protocols: Vec::new() };
+        Ok(evenkeel_pki::Client::new(terms).map_err(|fault| invalid(fault.to_string()))?.to(name))
+    }
+}
+
+/// Without the token.
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+fn header(text: &str) -> io::Result<String> {
+    let text =
+        Some(text.trim()).filter(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()));
+    text.map(str::to_owned)
+        .ok_or_else(|| invalid("use one or more letters, digits and punctuation characters"))
+}
+
+fn invalid(what: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_and_tokens_are_checked() {
+        let read =
+            |url| Client::new(url).map(|client| format!("{} {:?}", client.address, client.server_name));
+        assert_eq!(read("http://lb").unwrap(), "lb:80 None");
+        assert_eq!(read("https://[::1]:8001/").unwrap(), "[::1]:8001 Some(\"::1\")");
+        for bad in ["", "lb:8001", "ws://lb", "http://lb/shop", "http://u:p@lb:1", "http://lb:99999"] {
+            assert!(read(bad).is_err(), "{bad}");
+        }
+        assert!(Client::new("http://lb").unwrap().token("a\r\nx: y").is_err());
+    }
+}

@@ -1,0 +1,46 @@
+//! A stream through a balancer, for any thread.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use evenkeel_net::{Buffers, Carried, Conduit, Stream, join};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Like a TCP connection: it can be half-closed, and if it breaks, reading fails instead of ending. But what was written waits in
+/// this process, not in the kernel, so read to the end before you exit.
+#[derive(Debug)]
+pub struct Connection(Conduit);
+
+impl Connection {
+    /// A connection for the program, and the task that joins it with a stream.
+    pub(crate) fn of(stream: Stream, buffers: Buffers) -> (Self, impl Future<Output = ()>) {
+        let (theirs, ours) = Conduit::pair();
+        stream.reset_on_drop(true);
+        (Self(theirs), async move { join(&stream, &Stream::carried(Box::new(ours)), &buffers).await })
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        space: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.0.poll_read(cx, space.initialize_unfilled()).map_ok(|read| space.advance(read))
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.0.poll_write(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.0.finish())
+    }
+}

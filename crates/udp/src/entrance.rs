@@ -1,0 +1,73 @@
+//! Where the datagrams of clients arrive.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::task::{Context, Poll};
+
+use evenkeel_base::Reason;
+use evenkeel_net::datagram::{Batch, DatagramListener, DatagramStream, Parcel};
+use evenkeel_wire::tunnel::Ends;
+
+/// Each method behaves like the one of the same name on [`DatagramListener`].
+#[derive(Debug)]
+pub(crate) enum Entrance {
+    Socket(DatagramListener),
+    /// From a balancer whose agent this process is.
+    Stream(Box<RefCell<DatagramStream>>),
+}
+
+impl Entrance {
+    /// `Ok(0)`: the stream has ended.
+    pub(crate) fn poll_receive(&self, cx: &mut Context<'_>, batch: &mut Batch) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Socket(socket) => socket.poll_receive(cx, batch),
+            Self::Stream(stream) => {
+                stream.borrow_mut().poll_receive(cx, batch).map(|count| Ok(count.unwrap_or(0)))
+            }
+        }
+    }
+
+    /// [`Entrance::flush`] must follow.
+    pub(crate) fn send(
+        &self,
+        batch: &mut Batch,
+        parcels: &[Parcel],
+        mut failed: impl FnMut(&Parcel, Reason),
+    ) {
+        match self {
+            Self::Socket(socket) => socket.send(batch, parcels, failed),
+            Self::Stream(stream) => {
+                for parcel in parcels {
+                    let sent = stream.borrow_mut().send(
+                        batch,
+                        parcel.slot,
+                        Ends { client: parcel.to, local: parcel.from },
+                    );
+                    sent.unwrap_or_else(|reason| failed(parcel, reason));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn flush(&self, cx: &mut Context<'_>) {
+        if let Self::Stream(stream) = self {
+            stream.borrow_mut().flush(cx);
+        }
+    }
+
+    pub(crate) fn local_addr(&self) -> SocketAddr {
+        match self {
+            Self::Socket(socket) => socket.local_addr(),
+            Self::Stream(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        }
+    }
+
+    pub(crate) fn share(&self) -> io::Result<OwnedFd> {
+        match self {
+            Self::Socket(socket) => socket.share(),
+            Self::Stream(_) => Err(ErrorKind::Unsupported.into()),
+        }
+    }
+}

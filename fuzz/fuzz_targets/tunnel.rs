@@ -1,0 +1,29 @@
+#![no_main]
+
+use evenkeel_mux::{Read, Resume};
+use evenkeel_wire::tunnel::{Command, Datagram};
+
+// What the streams of a tunnel may carry.
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let mut out = Vec::new();
+    if let Ok(Some(datagram)) = Datagram::read(bytes) {
+        datagram.write(&mut out).unwrap();
+        assert!(bytes.starts_with(&out));
+    }
+    if let Some(command) = Command::parse(&String::from_utf8_lossy(bytes)) {
+        assert_eq!(Command::parse(&command.to_string()), Some(command));
+    }
+    let (mut end, mut read) = (Resume::default(), 0);
+    for carrier in bytes.split(|byte| *byte == b'|') {
+        end.attach();
+        let _ = end.write(carrier);
+        if end.feed(carrier).is_err() {
+            end.abandon();
+        }
+        if let Ok(Read::Bytes(count)) = end.read(&mut [0; 7]) {
+            read += count;
+        }
+        end.flush(&mut out);
+    }
+    assert!(read <= bytes.len());
+});
