@@ -197,6 +197,10 @@ impl<'a> Client<'a> {
     fn run(mut self) -> Told {
         // Wake up on time, not up to 50 µs late (prctl(2)). Without it the figures are only coarser.
         let _ = set_current_timer_slack(NonZeroU64::new(1));
+        if self.plan.tls.is_some() && !self.plan.close {
+            // The handshake of a kept connection is not part of any request. If it fails, so will the next.
+            let _ = self.ask();
+        }
         let mut turn = 0;
         while let Some(due) = self.plan.due(self.number, turn, self.start.elapsed()) {
             if self.plan.routes > 0 {

@@ -7,6 +7,7 @@ use std::ops::Deref;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,8 @@ use crate::rows::Work;
 use crate::usage::idle;
 use crate::visitor::HOST;
 
+/// The address at which agents connect.
+pub(crate) const TUNNELS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(127, 0, 0, 2);
 /// How long the idle machine is observed before a row.
 const LISTEN: Duration = Duration::from_millis(300);
 /// The share of a core that other processes may use before it affects the figures.
@@ -92,9 +95,9 @@ impl Ground {
     /// Writes a certificate with its key for the proxy, if clients use TLS. Returns the path.
     pub(crate) fn certificate(&self, work: &Work) -> String {
         let path = self.dir.path().join("certificate.pem");
-        if work.tls {
+        if work.tls || work.tunnel_tls {
             let issue = if work.rsa { Authority::issue_rsa } else { Authority::issue };
-            issue(&self.authority, &[HOST]).write(&path);
+            issue(&self.authority, &[HOST, &TUNNELS.to_string()]).write(&path);
         }
         path.display().to_string()
     }
@@ -114,7 +117,8 @@ impl Ground {
         program: &Path,
         arguments: impl IntoIterator<Item = A>,
     ) -> Result<Process> {
-        let log = self.dir.path().join(format!("{name}.out"));
+        static STARTED: AtomicU32 = AtomicU32::new(0);
+        let log = self.dir.path().join(format!("{name}-{}.out", STARTED.fetch_add(1, Relaxed)));
         let mut command = Command::new("sh");
         command.args(["-c", WRAPPER]).arg(&log).arg(core_list(cores)).arg(program).args(arguments);
         let running = Running::spawn(command).with_context(|| format!("cannot start {name}"))?;

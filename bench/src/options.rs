@@ -12,7 +12,7 @@ const NEEDS: &str = "\
 Needs two cores, and taskset and setpriv (util-linux), nginx (origin) and wrk; for single rows
 libnginx-mod-stream (nginx as TCP relay), pen, nghttp2-client (h2), iperf3 (tcp-bulk) and strace (--syscalls). On Debian:
   apt-get install nginx-light libnginx-mod-stream haproxy pen wrk nghttp2-client iperf3 strace
-Row dsr needs root, clang and ethtool.
+Row dsr needs root, clang and ethtool. For the rows about tunnels: cargo install rathole
 Example:
   cargo xtask bench http1 --only nginx,haproxy --runs 5";
 
@@ -27,10 +27,10 @@ pub(crate) struct Options {
     /// List the rows
     #[arg(long)]
     pub(crate) list: bool,
-    /// These peers alone (evenkeel, haproxy, nginx, pen, and those of --peer)
+    /// These peers alone (evenkeel, haproxy, nginx, pen, rathole, and those of --peer)
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
-    /// Another program; NAME begins with evenkeel, haproxy, nginx or pen
+    /// Another program; NAME begins with evenkeel, haproxy, nginx, pen or rathole
     #[arg(long = "peer", value_name = "NAME=PATH", value_parser = named_path)]
     pub(crate) extra: Vec<(String, PathBuf)>,
     /// Measured runs of each peer

@@ -9,7 +9,7 @@ use evenkeel_testkit::signal::{SIGHUP, SIGUSR2};
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 
-use crate::ground::{Ground, Process, installed, output};
+use crate::ground::{Ground, Process, TUNNELS, installed, output};
 use crate::rows::{Behind, Work};
 use crate::template::{fill, workspace_root};
 
@@ -32,7 +32,7 @@ const NGINX_STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 const BULK: usize = 256 * 1024;
 /// The peers that are measured by default; the names of other programs begin with one of these. The templates
 /// of a kind are `peers/KIND.*`, and `KIND.args` is its command line.
-const KNOWN: [&str; 4] = ["evenkeel", "haproxy", "nginx", "pen"];
+const KNOWN: [&str; 5] = ["evenkeel", "haproxy", "nginx", "pen", "rathole"];
 
 /// `NAME=PATH` of another peer.
 pub(crate) fn named_path(word: &str) -> Result<(String, PathBuf), &'static str> {
@@ -83,6 +83,10 @@ impl Peer {
         let say = |option: &str| output(Command::new(&program).arg(option));
         let version = match kind {
             "evenkeel" => say("--version")?,
+            "rathole" => say("--version")?
+                .lines()
+                .find_map(|line| line.strip_prefix("Build Version:"))
+                .map_or("rathole".into(), |number| format!("rathole {}", number.trim())),
             // It has no option that prints its version.
             "pen" => output(Command::new("dpkg-query").args(["-W", "-f=pen ${Version}", "pen"]))
                 .unwrap_or("pen".into()),
@@ -112,7 +116,10 @@ impl Peer {
             _ if work.flows > 0 => self.is_ours(),
             _ if work.dsr.is_some() => self.is_ours(),
             _ if work.viewers.is_some() => self.is_ours(),
-            _ if work.tunnel => self.is_ours(),
+            "rathole" => {
+                work.tunnel == Some(true) && !work.tunnel_tls && work.workers == 1 && work.agents == 0
+            }
+            _ if work.tunnel.is_some() => self.is_ours(),
             "pen" => work.tcp || work.udp,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),
             "haproxy" => !work.udp,
@@ -132,6 +139,7 @@ impl Peer {
         let values = context! {
             dir => ground.dir(),
             listen => listen.to_string(),
+            tunnels => tunnels(listen).to_string(),
             generation,
             // With large bodies, larger buffers and splicing pay off.
             bulk => work.body.max(work.upload) >= BULK || work.origin == Behind::Iperf,
@@ -155,10 +163,20 @@ impl Peer {
 
     /// Starts it with the configuration that `configure` wrote.
     pub(crate) fn launch(&self, ground: &Ground) -> Result<Process> {
-        let text = std::fs::read_to_string(format!("{}/{}.args", ground.dir(), self.kind))?;
+        self.launch_part(ground, "")
+    }
+
+    /// The same for another of its programs, such as `-agent`.
+    pub(crate) fn launch_part(&self, ground: &Ground, part: &str) -> Result<Process> {
+        let text = std::fs::read_to_string(format!("{}/{}{part}.args", ground.dir(), self.kind))?;
         let words = text.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
         ground.start(&self.name, &ground.cores.proxy, &self.program, words)
     }
+}
+
+/// Where the agents of a proxy connect.
+pub(crate) fn tunnels(proxy: SocketAddr) -> SocketAddr {
+    SocketAddr::new(TUNNELS.into(), proxy.port())
 }
 
 /// This many addresses of the loopback network, all with the origin's port.

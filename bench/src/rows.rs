@@ -42,6 +42,9 @@ pub(crate) enum Run {
     Flows,
     Mixed,
     Viewers,
+    Tunnel,
+    Agents,
+    Paired,
 }
 
 /// A goal of the row, judged by the medians of Evenkeel.
@@ -54,8 +57,8 @@ pub(crate) enum Aim {
     OfNginx(f64),
     /// The first figure of the last variant is at most this many times that of the first.
     Growth(f64),
-    /// The first figure of every variant exceeds that of the first by at most this.
-    Added(f64),
+    /// This figure of one variant exceeds that of another by at most so much.
+    Excess { figure: usize, variants: [usize; 2], most: f64 },
     /// This figure is below this value, in every variant.
     Below(usize, f64),
 }
@@ -74,8 +77,12 @@ pub(crate) struct Work {
     pub(crate) one_way: bool,
     /// How many flows to begin, if their memory is measured.
     pub(crate) flows: u32,
-    /// The proxy reaches the origin through a tunnel to itself, and so does the work of both node and agent.
-    pub(crate) tunnel: bool,
+    /// Only in the rows about agents: whether the proxy reaches the origin through one.
+    pub(crate) tunnel: Option<bool>,
+    /// Its tunnel has TLS.
+    pub(crate) tunnel_tls: bool,
+    /// How many further agents connect, if their memory is measured.
+    pub(crate) agents: u32,
     /// It is a node of a cluster, whose streams can be resumed.
     pub(crate) cluster: bool,
     /// Clients speak TLS.
@@ -164,7 +171,9 @@ impl Default for Work {
             udp: false,
             one_way: false,
             flows: 0,
-            tunnel: false,
+            tunnel: None,
+            tunnel_tls: false,
+            agents: 0,
             cluster: false,
             tls: false,
             rsa: false,
@@ -237,7 +246,7 @@ mod tests {
         let names: std::collections::BTreeSet<&str> = rows.iter().map(|row| &*row.name).collect();
         assert_eq!(names.len(), rows.len());
         for row in rows {
-            let grows = row.aims.iter().any(|aim| matches!(aim, Aim::Growth(_) | Aim::Added(_)));
+            let grows = row.aims.iter().any(|aim| matches!(aim, Aim::Growth(_) | Aim::Excess { .. }));
             assert!(
                 !row.aims.is_empty() && !row.variants.is_empty() && (!grows || row.variants.len() > 1),
                 "{row:?}"

@@ -9,7 +9,7 @@ use evenkeel_testkit::{Addr, ReservedPort, Response, raw_exchange, read_response
 use crate::generator::Plan;
 use crate::ground::{Ground, Process};
 use crate::origin::Origin;
-use crate::peers::{Peer, targets};
+use crate::peers::{Peer, targets, tunnels};
 use crate::rows::{Behind, Work};
 use crate::usage::{Used, used};
 use crate::visitor::Visitor;
@@ -23,6 +23,8 @@ pub(crate) struct Stand<'a> {
     pub(crate) ground: &'a Ground,
     pub(crate) peer: &'a Peer,
     pub(crate) work: &'a Work,
+    /// The first variant of its row.
+    pub(crate) first: &'a Work,
     pub(crate) origin: &'a Origin,
     /// Length of a measured run, in seconds.
     pub(crate) seconds: u32,
@@ -34,6 +36,7 @@ pub(crate) struct Stand<'a> {
 #[derive(Debug)]
 pub(crate) struct Proxy {
     pub(crate) process: Process,
+    pub(crate) agent: Option<Process>,
     pub(crate) address: SocketAddr,
     /// Keeps the port reserved.
     _port: ReservedPort,
@@ -56,7 +59,7 @@ impl Stand<'_> {
         self.peer.configure(self.ground, self.work, &targets, port.addr(), 0)?;
         let process = self.peer.launch(self.ground)?;
         relays(&process, port.addr(), self.origin)?;
-        Ok(Proxy { process, address: port.addr(), _port: port })
+        Ok(Proxy { process, agent: None, address: port.addr(), _port: port })
     }
 
     /// A plan for scheduled requests of this work.
@@ -79,15 +82,17 @@ pub(crate) fn start(ground: &Ground, peer: &Peer, work: &Work, targets: &[String
     let port = reserve_port();
     peer.configure(ground, work, targets, port.addr(), 0)?;
     let process = peer.launch(ground)?;
+    let connect = || process.accepts(tunnels(port.addr())).and_then(|()| peer.launch_part(ground, "-agent"));
+    let agent = (work.tunnel == Some(true)).then(connect).transpose()?;
     process.accepts(port.addr())?;
-    if work.tunnel {
+    if agent.is_some() {
         let is_served = || ask(port.addr(), "GET", "/", "").is_ok_and(|answer| answer.status != 503);
         evenkeel_testkit::wait_until("the agent to connect", PATIENCE, is_served);
     }
     if work.origin != Behind::Iperf {
         check_answer(ground, work, port.addr())?;
     }
-    Ok(Proxy { process, address: port.addr(), _port: port })
+    Ok(Proxy { process, agent, address: port.addr(), _port: port })
 }
 
 /// One request on its own connection, where speed does not matter.

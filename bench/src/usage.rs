@@ -38,6 +38,8 @@ pub(crate) struct Group {
     ticks: u64,
     /// Current memory; shared pages count once per process.
     pub(crate) rss_mib: f64,
+    /// Of that, what is not a page of a file, such as code.
+    pub(crate) own_mib: f64,
     /// The sum of the peaks of its processes.
     pub(crate) peak_mib: f64,
 }
@@ -70,6 +72,15 @@ pub(crate) fn used<T>(proxy: u32, cores: &Cores, work: impl FnOnce() -> Result<T
     Ok((done, Used { cpu_us: cpu_seconds * 1e6, peak_mib: after.0.peak_mib, busy }))
 }
 
+/// How long the present threads of a process have run, far more exactly than [`used`] knows it.
+pub(crate) fn cpu_us(process: u32) -> Result<f64> {
+    let threads = procfs::process::Process::new(process.cast_signed())?.tasks()?.flatten();
+    Ok(threads
+        .filter_map(|thread| thread.schedstat().ok())
+        .map(|times| times.sum_exec_runtime as f64 / 1e3)
+        .sum())
+}
+
 /// How many seconds since boot these cores were idle, on average.
 pub(crate) fn idle(cores: &[usize]) -> Result<f64> {
     let times = KernelStats::current()?.cpu_time;
@@ -99,6 +110,7 @@ impl Group {
             let mib = |kib: Option<u64>| kib.unwrap_or_default() as f64 / 1024.0;
             found.ticks += stat.utime + stat.stime;
             found.rss_mib += mib(status.vmrss);
+            found.own_mib += mib(status.vmrss) - mib(status.rssfile);
             found.peak_mib += mib(status.vmhwm);
         }
         ensure!(found.rss_mib > 0.0, "the proxy is gone");
@@ -116,15 +128,18 @@ mod tests {
     }
 
     #[test]
-    fn what_we_use_ourselves_is_found() {
-        let ours = procfs::process::Process::myself().unwrap().stat().unwrap();
-        let group = || Group::of(ours.pgrp as u32).unwrap();
+    fn what_a_busy_process_uses_is_found() {
+        // In a group of its own: in ours, others may come and go.
+        let mut command = evenkeel_testkit::command("sh");
+        command.args(["-c", "while :; do :; done"]);
+        let busy = evenkeel_testkit::Running::spawn(command).unwrap();
+        let group = || Group::of(busy.pid()).unwrap();
         let before = group().ticks;
         let compute = || {
             while group().ticks < before + 2 {}
             Ok(())
         };
-        let (_, used) = used(ours.pgrp as u32, &Cores::for_tests(), compute).unwrap();
+        let (_, used) = used(busy.pid(), &Cores::for_tests(), compute).unwrap();
         assert!(used.cpu_us > 0.0 && used.busy.proxy_share > 0.0 && used.peak_mib > 0.0 && used.busy.shared);
         assert!(Group::of(u32::MAX).is_err());
     }

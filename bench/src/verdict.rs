@@ -38,15 +38,12 @@ fn judge(row: &Row, aim: Aim, entries: &[Measured]) -> String {
             let (first, last) = (&row.variants[0].label, &row.variants[last].label);
             (format!("{} with {last} at most {bound:.2} × that with {first}", head(0)), growth, bound)
         }
-        Aim::Added(bound) => {
-            let first = ours().find(|entry| entry.variant == 0).map(|entry| entry.figure(0));
-            let added =
-                ours().filter(|entry| entry.variant > 0).filter_map(|entry| Some(entry.figure(0) - first?));
-            (
-                format!("{} at most {bound} more than with {}", head(0), row.variants[0].label),
-                worst(added.collect()),
-                bound,
-            )
+        Aim::Excess { figure, variants, most } => {
+            let [one, other] =
+                variants.map(|at| ours().find(|entry| entry.variant == at).map(|entry| entry.figure(figure)));
+            let [with, than] = variants.map(|at| &row.variants[at].label);
+            let aim = format!("{} with {with} at most {most} more than with {than}", head(figure));
+            (aim, one.zip(other).map(|(one, other)| one - other), most)
         }
         Aim::Below(column, bound) => {
             let figures = ours().map(|entry| entry.figure(column)).collect();
@@ -87,9 +84,13 @@ mod tests {
         let grown =
             verdicts("targets", &[("evenkeel", 0, 10.0), ("evenkeel", 1, 30.0), ("evenkeel", 2, 11.0)]);
         assert_eq!(grown, ["met: cost with 10,000 targets at most 1.20 × that with 10 targets: 1.10"]);
-        let added =
-            verdicts("policies", &[("evenkeel", 0, 10.0), ("evenkeel", 1, 10.5), ("evenkeel", 2, 10.1)]);
-        assert_eq!(added, ["MISSED: cost at most 0.3 more than with no policy: 0.50"]);
+        let mut row = rows::all().unwrap().into_iter().find(|row| row.name == "tunnel").unwrap();
+        row.aims = vec![Aim::Excess { figure: 0, variants: [1, 0], most: 0.3 }];
+        let added = of(
+            &row,
+            &[entry("evenkeel", 0, &[10.0]), entry("evenkeel", 1, &[10.5]), entry("evenkeel", 2, &[11.0])],
+        );
+        assert_eq!(added, ["MISSED: cost with an agent at most 0.3 more than with no agent: 0.50"]);
         let late = verdicts("start", &[("evenkeel", 0, 20.0), ("evenkeel", 1, 120.0)]);
         assert_eq!(late, ["MISSED: cost below 100: 120.00"]);
     }

@@ -56,8 +56,8 @@ pub(crate) fn load(stand: &Stand<'_>, proxy: &Proxy, seconds: u32) -> Result<Loa
     if work.http2 {
         return h2load::load(stand, proxy, seconds);
     }
-    // wrk always resumes the TLS session of the last connection.
-    if work.tls && work.close && !work.resumes {
+    // With wrk, it is not up to us which kind of handshake follows the first.
+    if work.tls && work.close {
         let length = Duration::from_secs(seconds.into());
         let told = stand.plan(proxy.address, AT_ONCE, length).run(&stand.ground.cores.load)?;
         return Ok(Loaded::new(&told.latency, length, work.body, told.not_good()));

@@ -21,8 +21,10 @@ pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
     let clients = stand.work.connections;
     let (full, errors) = resident(stand, clients)?;
     let figures = vec![
-        ("KiB/connection", 2, (full.rss_mib - bare.rss_mib).max(0.0) * 1024.0 / f64::from(clients)),
+        // Without code, of which a process has more or fewer pages by chance.
+        ("KiB/connection", 2, (full.own_mib - bare.own_mib).max(0.0) * 1024.0 / f64::from(clients)),
         ("resident MiB", 1, full.rss_mib),
+        ("without code, MiB", 1, full.own_mib),
         ("with few, MiB", 1, bare.rss_mib),
         ("peak MiB", 1, full.peak_mib),
     ];

@@ -1,20 +1,23 @@
 //! How handshakes of new clients affect the others.
 
+use std::time::Duration;
+
 use anyhow::Result;
 
-use super::latency::half_load;
 use crate::generator::{Plan, run_beside};
 use crate::load::start_warm;
 use crate::stand::Stand;
 use crate::usage::Sample;
 
+/// Of those who are connected already.
+const REQUESTS_PER_SECOND: u64 = 2000;
 /// The new clients per second, and how many connect at the same time.
 const NEWCOMERS: u32 = 50;
 const NEWCOMERS_PER_SECOND: u64 = 500;
 
 pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
     let proxy = start_warm(stand)?;
-    let (_, regulars) = half_load(stand, &proxy)?;
+    let regulars = stand.plan(proxy.address, REQUESTS_PER_SECOND, Duration::from_secs(stand.seconds.into()));
     let newcomers =
         Plan { per_second: NEWCOMERS_PER_SECOND, connections: NEWCOMERS, close: true, ..regulars.clone() };
     let cores = &*stand.ground.cores.load;

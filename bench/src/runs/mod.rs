@@ -7,8 +7,10 @@ mod idle;
 mod latency;
 mod mixed;
 mod packets;
+mod paired;
 mod reload;
 mod start;
+mod tunnel;
 mod viewers;
 
 use anyhow::Result;
@@ -32,6 +34,9 @@ pub(crate) fn measure(run: Run, stand: &Stand<'_>) -> Result<Sample> {
         Run::Paced => datagrams::paced(stand),
         Run::Flows => datagrams::flows(stand),
         Run::Viewers => viewers::measure(stand),
+        Run::Tunnel => tunnel::measure(stand),
+        Run::Agents => tunnel::idle(stand),
+        Run::Paired => paired::measure(stand),
         Run::Mixed => mixed::measure(stand),
     }
 }
