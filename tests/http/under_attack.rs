@@ -83,7 +83,7 @@ pub(crate) fn withstand(
     }
     assert_eq!(proxy.admin.status().panics, 0, "{name}");
     if time().is_some() {
-        let room = memory / 10 + 5 * MIB;
+        let room = memory / 10;
         wait_until(name, Duration::from_secs(30), || proxy.rss_bytes() < memory + room);
         println!("{name}: {} KiB before, {} KiB afterwards", memory >> 10, proxy.rss_bytes() >> 10);
         wait_until("the CPU to be idle", PATIENCE, || {
@@ -91,6 +91,7 @@ pub(crate) fn withstand(
             thread::sleep(Duration::from_secs(1));
             proxy.cpu_seconds() - used < 0.03
         });
+        // On a machine that also runs the attackers, a balancer that nobody attacks shows some milliseconds, too.
         assert!(waited < 2 * before.max(Duration::from_millis(5)), "{name}: others waited for {waited:?}");
     }
 }

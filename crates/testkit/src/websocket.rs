@@ -44,6 +44,11 @@ impl WebSocket {
         Ok(Self { socket, response })
     }
 
+    /// Gives everything that follows this much time, from now.
+    pub fn renew_timeout(&mut self, timeout: Duration) {
+        self.socket.get_mut().set_deadline(Some(Instant::now() + timeout));
+    }
+
     /// Sends one text message.
     pub fn send(&mut self, text: &str) -> Result<(), Cause> {
         self.socket.send(Message::text(text)).map_err(|error| cause(&error))

@@ -64,6 +64,7 @@ fn requests(address: SocketAddr) -> Step {
 fn messages(address: SocketAddr) -> Step {
     let mut socket = WebSocket::connect(address, "/ws", LONG).unwrap();
     Box::new(move |number| {
+        socket.renew_timeout(LONG);
         socket.send(&format!("{number:?}")).unwrap();
         assert_eq!(socket.receive().unwrap(), format!("{number:?}"));
     })
