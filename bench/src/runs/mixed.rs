@@ -13,7 +13,7 @@ use crate::usage::Sample;
 const REQUESTS_PER_SECOND: u64 = 2000;
 /// The new clients per second, and how many connect at the same time.
 const NEWCOMERS: u32 = 50;
-const NEWCOMERS_PER_SECOND: u64 = 500;
+const NEWCOMERS_PER_SECOND: u64 = 200;
 
 pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
     let proxy = start_warm(stand)?;
