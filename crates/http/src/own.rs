@@ -34,7 +34,7 @@ impl Whose {
     fn of(admitted: &Admitted, lease: &Lease) -> Self {
         match (lease.destination().header(), admitted.live.client.ip()) {
             (None, Some(ip)) => Self::Address(ip),
-            _ => Self::Connection(admitted.live.id),
+            _ => Self::Connection(admitted.live.id()),
         }
     }
 }

@@ -258,7 +258,7 @@ impl Admitted {
     /// This client's [`Visit`], for when it is refused after all.
     pub fn visit(&self) -> Visit {
         let (worker, view) = (Rc::clone(&self.worker), self.view.clone());
-        let (client, connection) = (self.live.client, Some(self.live.id));
+        let (client, connection) = (self.live.client, Some(self.live.id()));
         let introduction = self.live.introduction.clone();
         Visit { worker, view, client, connection, secured: self.secured.clone(), introduction }
     }

@@ -7,10 +7,12 @@ mod flows;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
+use crossbeam_utils::atomic::AtomicCell;
 use evenkeel_base::{ClientAddr, IdMap, ListenerName, TargetId, WorkerId};
+use tokio::task::AbortHandle;
 
 use crate::cells::{Counter, Meter, Padded};
 use crate::introduction::Introduction;
@@ -41,32 +43,41 @@ impl FromStr for ConnectionId {
 
 /// What a connection's task keeps up to date.
 pub struct ConnectionCell {
-    /// Its identity.
-    pub id: ConnectionId,
+    /// The parts of its identity, apart so that they leave no gap.
+    worker: u16,
+    count: u64,
     /// The client's address.
     pub client: ClientAddr,
     /// What a proxy in front has said about the client.
     pub introduction: Option<Arc<Introduction>>,
     /// The listener that accepted it.
     pub listener: ListenerName,
-    /// When it was accepted.
-    pub since: Instant,
+    /// When it was accepted, in nanoseconds after [`Connections::begun`].
+    since_ns: u64,
     /// Requests read (HTTP). Only the connection's worker writes it.
     pub requests: Counter,
     /// Bytes from and to the client. Only the connection's worker writes it.
     pub(crate) meter: Meter,
     /// The target that serves it, or served it last; see [`IDLE`].
     target: AtomicU32,
-    close: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    task: AtomicCell<Option<AbortHandle>>,
 }
+
+// Every idle connection has one. With its reference counts that is 128 bytes; the allocator's next larger size is 160.
+const _: () = assert!(size_of::<ConnectionCell>() <= 112);
 
 impl fmt::Debug for ConnectionCell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConnectionCell").field("id", &self.id).field("client", &self.client).finish()
+        f.debug_struct("ConnectionCell").field("id", &self.id()).field("client", &self.client).finish()
     }
 }
 
 impl ConnectionCell {
+    /// Its identity.
+    pub fn id(&self) -> ConnectionId {
+        ConnectionId { worker: self.worker, count: self.count }
+    }
+
     /// Sets the target that serves it now; `None` between requests.
     #[inline]
     pub fn set_target(&self, target: Option<TargetId>) {
@@ -75,9 +86,9 @@ impl ConnectionCell {
         self.target.store(next, Relaxed);
     }
 
-    /// Sets how another thread can end the connection. Called once, by whoever serves it.
-    pub fn on_close(&self, close: impl Fn() + Send + Sync + 'static) {
-        let _ = self.close.set(Box::new(close));
+    /// Sets the task that is aborted to close the connection. After a TLS handshake, another one takes over.
+    pub fn set_task(&self, task: AbortHandle) {
+        self.task.store(Some(task));
     }
 }
 
@@ -114,6 +125,7 @@ type Table = Mutex<IdMap<u64, Arc<ConnectionCell>>>;
 pub struct Connections {
     workers: Box<[Padded<Table>]>,
     count: AtomicU64,
+    begun: Instant,
     /// The flows of datagrams, which the other methods do not know.
     pub flows: FlowTables,
 }
@@ -123,6 +135,7 @@ impl Connections {
         Self {
             workers: (0..workers).map(|_| Padded::default()).collect(),
             count: AtomicU64::new(0),
+            begun: Instant::now(),
             flows: FlowTables::default(),
         }
     }
@@ -137,15 +150,16 @@ impl Connections {
     ) -> LiveConnection {
         let count = self.count.fetch_add(1, Relaxed) + 1;
         let cell = Arc::new(ConnectionCell {
-            id: ConnectionId { worker: worker.0, count },
+            worker: worker.0,
+            count,
             client,
             introduction,
             listener: listener.clone(),
-            since: Instant::now(),
+            since_ns: self.begun.elapsed().as_nanos() as u64,
             requests: Counter::default(),
             meter: Meter::default(),
             target: AtomicU32::new(0),
-            close: OnceLock::new(),
+            task: AtomicCell::new(None),
         });
         lock(&self.workers[usize::from(worker.0)]).insert(count, Arc::clone(&cell));
         LiveConnection { all: Some(Arc::clone(self)), cell }
@@ -155,7 +169,7 @@ impl Connections {
     pub fn list(&self) -> Vec<ConnectionView> {
         let mut list = Vec::new();
         for table in &self.workers {
-            list.extend(lock(table).values().map(|cell| view(cell)));
+            list.extend(lock(table).values().map(|cell| view(cell, self.begun)));
         }
         list.sort_by_key(|view| view.id);
         list
@@ -164,14 +178,9 @@ impl Connections {
     /// Closes one; `false` if it is not (or no longer) open.
     pub fn close(&self, id: ConnectionId) -> bool {
         let Some(table) = self.workers.get(usize::from(id.worker)) else { return false };
-        let cell = lock(table).get(&id.count).cloned();
-        match cell.as_ref().and_then(|cell| cell.close.get()) {
-            Some(close) => {
-                close();
-                true
-            }
-            None => false,
-        }
+        let task = lock(table).get(&id.count).map(|cell| cell.task.take());
+        task.iter().flatten().for_each(AbortHandle::abort);
+        task.is_some()
     }
 
     /// How many are open.
@@ -215,19 +224,19 @@ impl std::ops::Deref for LiveConnection {
 impl Drop for LiveConnection {
     fn drop(&mut self) {
         let Some(all) = &self.all else { return };
-        let id = self.cell.id;
+        let id = self.cell.id();
         lock(&all.workers[usize::from(id.worker)]).remove(&id.count);
     }
 }
 
-fn view(cell: &ConnectionCell) -> ConnectionView {
+fn view(cell: &ConnectionCell, begun: Instant) -> ConnectionView {
     let target = cell.target.load(Relaxed);
     let last_target = Some(TargetId(target & !IDLE)).filter(|id| id.0 != 0);
     ConnectionView {
-        id: cell.id,
+        id: cell.id(),
         client: cell.client,
         listener: cell.listener.clone(),
-        since: cell.since,
+        since: begun + Duration::from_nanos(cell.since_ns),
         requests: cell.requests.read(),
         bytes_in: cell.meter.received(),
         bytes_out: cell.meter.sent(),
@@ -244,20 +253,19 @@ fn lock(table: &Table) -> std::sync::MutexGuard<'_, IdMap<u64, Arc<ConnectionCel
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::AtomicBool;
 
-    #[test]
-    fn a_connection_is_listed_until_its_guard_drops_and_can_be_closed() {
+    #[tokio::test]
+    async fn a_connection_is_listed_until_its_guard_drops_and_can_be_closed() {
         let all = Arc::new(Connections::new(2));
         let name = ListenerName::new("web").unwrap();
         let guard = all.enter(WorkerId(1), ClientAddr::Unix, None, &name);
-        let closed = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&closed);
-        guard.on_close(move || flag.store(true, Relaxed));
+        let [earlier, serving] = [(); 2].map(|()| tokio::spawn(async {}));
+        guard.set_task(earlier.abort_handle());
+        guard.set_task(serving.abort_handle());
         let id = all.list()[0].id;
         assert_eq!(id.to_string().parse(), Ok(id));
         assert!(all.close(id));
-        assert!(closed.load(Relaxed));
+        assert!(earlier.await.is_ok() && serving.await.unwrap_err().is_cancelled());
         drop(guard);
         assert!(!all.close(id));
         assert_eq!(all.len(), 0);

@@ -35,7 +35,7 @@ impl Admitted {
         };
         let authority = self.secured.as_ref().and_then(|secured| secured.server_name.clone());
         let told = introduction.and_then(|introduction| introduction.unique_id.clone());
-        let unique_id = told.unwrap_or_else(|| own_id(self.live.id).to_string().into_bytes());
+        let unique_id = told.unwrap_or_else(|| own_id(self.live.id()).to_string().into_bytes());
         Principal { ends, authority, unique_id }
     }
 }

@@ -59,3 +59,14 @@ fn f02_a_killed_target_costs_only_what_must_not_be_repeated() {
         complete(pair.request("GET", &[], EMPTY).await, pair.second.next().await).await;
     });
 }
+
+#[test]
+fn a_connection_that_an_operator_closes_ends_on_both_sides() {
+    for_all_pairs("timeouts.response = '1h'", async |pair| {
+        let (_client, mut target) = pair.begin("GET", &[], EMPTY).await;
+        let id = pair.proxy.admin.connections().remove(0).id;
+        pair.proxy.admin.change("DELETE", &format!("/api/v1/connections/{id}"), "");
+        assert_eq!(target.aborted().await, pair.back.cut(Reason::CANCEL));
+        assert!(pair.proxy.admin.connections().is_empty());
+    });
+}
