@@ -79,6 +79,7 @@ impl Algorithm {
     }
 
     /// What the caller must compute [`Ticket::hash`](crate::Ticket::hash) from.
+    #[inline]
     pub const fn key(self) -> HashKey {
         match self {
             Self::IpHash | Self::ConsistentHash | Self::Maglev | Self::Rendezvous => HashKey::ClientIp,

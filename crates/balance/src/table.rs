@@ -30,6 +30,7 @@ pub struct Table {
 
 impl Table {
     /// Whether no candidate can get work, so that [`pick`] always returns `None`.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -156,6 +156,7 @@ impl ClientRecords {
     }
 
     /// Makes this record the newest.
+    #[inline(always)]
     pub(crate) fn touch(&mut self, record: u32) {
         if self.newest != record {
             self.unlink(record);

@@ -62,15 +62,16 @@ impl ClientTable {
         let now_ns = self.advance(now);
         let cell = self.find(key)?;
         let record = self.index.record(cell);
-        if self.is_expired(record, now_ns) {
+        let found = self.records.at_mut(record);
+        if self.ttl_ns.is_some_and(|ttl_ns| found.age_ns(now_ns) > ttl_ns) {
             self.remove_cell(cell);
             return None;
         }
-        self.records.touch(record);
-        let found = self.records.at_mut(record);
         found.see(now_ns);
         found.count_use();
-        Some(found.entry())
+        let entry = found.entry();
+        self.records.touch(record);
+        Some(entry)
     }
 
     /// Like [`Self::look_up`], but does not count as a use, and changes nothing.

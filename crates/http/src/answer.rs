@@ -144,7 +144,7 @@ pub(crate) fn route_response(out: &mut Vec<u8>, status: u16, body: &str, manner:
 pub(crate) fn pass_on(out: &mut Vec<u8>, status: u16, head: &[u8], body: &[u8], manner: Manner<'_>) {
     const OURS: [&str; 4] = ["connection", "content-length", "date", "transfer-encoding"];
     out.extend_from_slice(head.strip_suffix(b"\r\n").unwrap_or(head));
-    edit_fields(out, &[], |name| OURS.iter().any(|ours| name.eq_ignore_ascii_case(ours.as_bytes())));
+    edit_fields(out, &[], |line| OURS.iter().any(|name| line.is_named(name)));
     if matches!(status, 204 | 304) {
         return end(out, manner);
     }

@@ -147,30 +147,30 @@ impl Reading<'_> {
         if policed.refused.is_none() {
             compose::compose(&mut outgoing, &seen, share, &policed, rewritten.as_ref());
         }
+        let (framing, taken) = take_whole_body(&request, buffer.filled(), &mut outgoing);
         let ask = Ask {
             method: request.method,
             version: request.version,
-            framing: request.framing,
+            framing,
             keep_alive: request.keep_alive,
             last: !request.keep_alive && request.framing == Framing::None,
             upgrade: request.upgrade.is_some(),
             accept: if self.is_stream { accept_of(&request) } else { None },
             expects: request.expect_continue,
             binding: if request.kinds.has(FieldKind::Authorization) { binding(&request) } else { None },
-            html: request.fields.find("accept").is_some_and(prefers_html),
+            html: request.fields.get(FieldKind::Accept).is_some_and(prefers_html),
             grpc: GrpcCall::of(&request),
             choice,
             share,
             bond: bond_of(choice.pool(self.view, share), &request),
             policed,
             location,
-            outgoing: None,
+            outgoing: Some(outgoing),
             trace,
             text: tracing::wanted(self.logs, trace).map(|fields| text_of(self.buffers.text(), &seen, fields)),
         };
-        let head_len = request.head_len;
-        buffer.consume(head_len);
-        Ok(Some(with_whole_body(ask, buffer, outgoing)))
+        buffer.consume(taken);
+        Ok(Some(ask))
     }
 }
 
@@ -207,17 +207,16 @@ fn accept_of(request: &RequestHead<'_>) -> Option<Accept> {
 }
 
 /// A body that has arrived completely goes out with the head in one write, and can be sent again if need be.
-fn with_whole_body(mut ask: Ask, buffer: &mut Buffer, mut outgoing: Lent<Vec<u8>>) -> Ask {
-    if let Framing::Length(length) = ask.framing
-        && length <= buffer.len() as u64
-    {
-        let length = length as usize;
-        outgoing.extend_from_slice(&buffer.filled()[..length]);
-        buffer.consume(length);
-        ask.framing = Framing::None;
+/// Returns the framing of what is left, and how many of the `received` bytes are used up.
+fn take_whole_body(request: &RequestHead<'_>, received: &[u8], outgoing: &mut Vec<u8>) -> (Framing, usize) {
+    match request.framing {
+        Framing::Length(length) if length <= (received.len() - request.head_len) as u64 => {
+            let end = request.head_len + length as usize;
+            outgoing.extend_from_slice(&received[request.head_len..end]);
+            (Framing::None, end)
+        }
+        framing => (framing, request.head_len),
     }
-    ask.outgoing = Some(outgoing);
-    ask
 }
 
 fn text_of(mut bytes: Lent<Vec<u8>>, seen: &Seen<'_>, wanted: LogFields) -> AskText {

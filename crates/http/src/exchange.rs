@@ -101,8 +101,8 @@ enum AfterTry {
 impl Exchange<'_> {
     /// Answers the request.
     pub(crate) async fn run(&mut self) -> Next {
-        let view = self.view.clone();
-        if let Some(parts) = self.ask.choice.parts(&view) {
+        let view = self.view;
+        if let Some(parts) = self.ask.choice.parts(view) {
             if let Some(reason) = self.ask.policed.refusal(parts, &self.shared.buffers).await {
                 return self.refuse(reason).await;
             }
@@ -118,7 +118,7 @@ impl Exchange<'_> {
                 return next;
             }
         }
-        match self.ask.deed(&view) {
+        match self.ask.deed(view) {
             Deed::Forward(pool) => self.forward(pool).await,
             Deed::Respond(status, body) => {
                 self.own(status, |out, manner| answer::route_response(out, status, body, manner)).await

@@ -23,7 +23,7 @@ use evenkeel_base::Reason;
 use evenkeel_config::ClientBy;
 use evenkeel_net::{Buffers, Lent};
 use evenkeel_policy::filter::Filtering;
-use evenkeel_policy::{Accepted, Preflight, Values, Variable, add_security_headers, edit_fields, is_read_as};
+use evenkeel_policy::{Accepted, Preflight, Values, Variable, add_security_headers, edit_fields};
 use evenkeel_state::{Bearer, Check, Needs, Parts, Place, RouteAction};
 use evenkeel_wire::{FieldKind, Forwarding, Kinds, Method, RequestHead, cookie, write_ip};
 
@@ -147,8 +147,12 @@ impl<'r> Seen<'r> {
         let is_usable =
             |id: &&[u8]| (1..=MAX_ID_BYTES).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic);
         let draw = || {
-            let bits = [self.reading.worker.random(), self.reading.worker.random()];
-            std::array::from_fn(|at| b"0123456789abcdef"[(bits[at / 16] >> (at % 16 * 4)) as usize & 15])
+            let [low, high] = [(); 2].map(|()| u128::from(self.reading.worker.random()));
+            let bits = high << 64 | low;
+            // In this form, the compiler makes all digits at once.
+            let mut id = [0; 32];
+            id.copy_from_slice([bits, bits >> 4].map(u128::to_le_bytes).as_flattened());
+            id.map(|byte| (byte & 15) + if byte & 15 < 10 { b'0' } else { b'a' - 10 })
         };
         match self.id.get() {
             Some(drawn) => drawn,
@@ -260,31 +264,31 @@ pub(crate) fn edit_request(parts: &Parts, seen: &Seen<'_>, policed: &Policed, he
         // Only the URL is rewritten.
         return;
     }
-    let mut lines = seen.reading.buffers.text();
-    rules.write(&mut lines, seen);
+    edit_fields(head, &[], |line| {
+        // Clients choose the spelling.
+        let is_it = |name: &str| line.is_read_as(name);
+        rules.drops(is_it) || parts.telling.iter().any(|name| is_it(name))
+    });
+    rules.write(head, seen);
     if let Some(passwords) = &parts.passwords
         && let Some(header) = &passwords.config.user_header
     {
-        basic::write_user(passwords, header, seen, &mut lines);
+        basic::write_user(passwords, header, seen, head);
     }
     if let Some(bearer) = &policed.bearer {
-        lines.extend_from_slice(&bearer.lines);
+        head.extend_from_slice(&bearer.lines);
     }
-    edit_fields(head, &lines, |name| {
-        rules.drops_from_request(name) || parts.telling.iter().any(|header| is_read_as(name, header))
-    });
 }
 
 /// Edits the head of an answer, which a body may follow.
 pub(crate) fn edit_answer(parts: &Parts, lines: &[u8], is_secure: bool, head: &mut Vec<u8>) {
     let policies = &parts.policies;
-    let is_ours = |name: &[u8]| {
-        let cors = b"access-control-";
-        policies.cors.on().is_some()
-            && name.get(..cors.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(cors))
-    };
-    if !lines.is_empty() || !policies.response.is_empty() || policies.cors.on().is_some() {
-        edit_fields(head, lines, |name| policies.response.drops(name) || is_ours(name));
+    let has_cors = policies.cors.on().is_some();
+    if !lines.is_empty() || !policies.response.is_empty() || has_cors {
+        edit_fields(head, lines, |line| {
+            policies.response.drops(|name| line.is_named(name))
+                || (has_cors && line.begins_with("access-control-"))
+        });
     }
     if policies.security_headers == Some(true) {
         add_security_headers(head, is_secure);

@@ -53,8 +53,8 @@ pub(crate) struct RequestTarget<'r> {
 
 impl<'r> RequestTarget<'r> {
     pub(crate) fn of(request: &RequestHead<'r>, form: PathForm) -> Result<Self, Reason> {
-        let (path, query) = match request.target.split_once('?') {
-            Some((path, query)) => (path, Some(query)),
+        let (path, query) = match request.target.bytes().position(|byte| byte == b'?') {
+            Some(at) => (&request.target[..at], Some(&request.target[at + 1..])),
             None => (request.target, None),
         };
         let received = path;

@@ -147,9 +147,8 @@ impl Reply {
             self.close = true;
             write_persistence(&mut lines, true, version);
         }
-        edit_fields(&mut self.head, &lines, |name| {
-            name.eq_ignore_ascii_case(b"transfer-encoding")
-                || (!chunked && name.eq_ignore_ascii_case(b"connection"))
+        edit_fields(&mut self.head, &lines, |line| {
+            line.is_named("transfer-encoding") || (!chunked && line.is_named("connection"))
         });
         self.lane = Lane::Plain { chunked };
     }

@@ -128,9 +128,8 @@ impl Fate {
         if let Self::Compressed(coding) = self {
             lines.extend_from_slice(format!("content-encoding: {coding}\r\n").as_bytes());
         }
-        edit_fields(head, &lines, |name| {
-            let changed: [&[u8]; 3] = [b"etag", b"content-length", b"accept-ranges"];
-            changed.iter().any(|changed| name.eq_ignore_ascii_case(changed))
+        edit_fields(head, &lines, |line| {
+            ["etag", "content-length", "accept-ranges"].iter().any(|name| line.is_named(name))
         });
     }
 }

@@ -68,7 +68,7 @@ impl fmt::Display for Origin {
 impl Origin {
     fn is(&self, origin: &str) -> bool {
         match &self.below {
-            None => origin.eq_ignore_ascii_case(&self.written),
+            None => origin == &*self.written || origin.eq_ignore_ascii_case(&self.written),
             Some((scheme, parent)) => {
                 let Some((begin, rest)) = origin.split_at_checked(scheme.len()) else { return false };
                 let Some((host, end)) = rest.split_at_checked(rest.len().saturating_sub(parent.len())) else {
@@ -115,6 +115,9 @@ impl Cors {
 
 /// A list, or what was asked for if everything is allowed. Without either there is no line.
 fn write_list(out: &mut Vec<u8>, name: &str, allowed: &[Box<str>], asked: &str) {
+    if allowed.is_empty() && asked.is_empty() {
+        return;
+    }
     write_line(out, name, |out| {
         out.extend_from_slice(allowed.first().map_or(asked, |first| first).as_bytes());
         for further in allowed.iter().skip(1) {

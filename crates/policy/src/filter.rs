@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use crate::headers::{fields, write_line};
-use crate::{FieldNameError, HeaderRules, edit_fields, is_read_as};
+use crate::{FieldNameError, HeaderRules, edit_fields};
 
 /// Looks at the head of each request, and changes it, answers it, or arranges to change the head of its answer.
 ///
@@ -60,7 +60,7 @@ impl Headers<'_> {
 
     /// Removes all fields with this name, also if they have `_` for `-`, which many programs read alike.
     pub fn remove(&mut self, name: &HeaderName) {
-        edit_fields(self.0, &[], |own| is_read_as(own, &name.0));
+        edit_fields(self.0, &[], |line| line.is_read_as(&name.0));
     }
 
     /// Replaces all fields with this name.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::{FieldNameError, Template, Values, field_name, is_read_as};
+use crate::{FieldLine, FieldNameError, Template, Values, field_name};
 
 /// What happens to the header fields of a head. Names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +25,12 @@ impl HeaderRules {
     #[must_use]
     pub fn within(&self, outer: &Self) -> Self {
         let joined = |outer: &[(Box<str>, Template)], own: &[(Box<str>, Template)]| {
-            outer.iter().filter(|(name, _)| !self.drops(name.as_bytes())).chain(own).cloned().collect()
+            outer
+                .iter()
+                .filter(|(name, _)| !self.drops(|dropped| dropped == &**name))
+                .chain(own)
+                .cloned()
+                .collect()
         };
         Self {
             set: joined(&outer.set, &self.set),
@@ -34,16 +39,10 @@ impl HeaderRules {
         }
     }
 
-    /// Whether received fields with this name are removed.
-    pub fn drops(&self, name: &[u8]) -> bool {
-        let is_it = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
-        self.remove.iter().any(|known| is_it(known)) || self.set.iter().any(|(known, _)| is_it(known))
-    }
-
-    /// Like [`Self::drops`], but also for names that a target [may read alike](is_read_as): clients choose the spelling.
-    pub fn drops_from_request(&self, name: &[u8]) -> bool {
-        self.remove.iter().any(|known| is_read_as(name, known))
-            || self.set.iter().any(|(known, _)| is_read_as(name, known))
+    /// Whether one of the names whose received fields are removed `is_it`.
+    #[inline]
+    pub fn drops(&self, is_it: impl Fn(&str) -> bool) -> bool {
+        self.remove.iter().any(|name| is_it(name)) || self.set.iter().any(|(name, _)| is_it(name))
     }
 
     /// Appends the lines that are set and added. A field whose value comes out empty is left out.
@@ -61,14 +60,19 @@ pub(crate) fn write_line(out: &mut Vec<u8>, name: &str, value: impl FnOnce(&mut 
     out.extend_from_slice(b": ");
     let begin = out.len();
     value(out);
-    // No value can end its line.
+    // Without a branch for each byte, since the answer is almost always yes.
+    let is_plain = out[begin..].iter().fold(true, |so_far, byte| so_far & byte.is_ascii_graphic());
+    if !is_plain {
+        tidy_value(out, begin);
+    }
+    if out.len() == begin { out.truncate(line) } else { out.extend_from_slice(b"\r\n") }
+}
+
+/// Makes sure that the value from `begin` on cannot end its line, and trims it.
+fn tidy_value(out: &mut Vec<u8>, begin: usize) {
     out[begin..].iter_mut().for_each(|byte| *byte = if byte.is_ascii_control() { b' ' } else { *byte });
     out.truncate(begin + out[begin..].trim_ascii_end().len());
-    if out.len() == begin {
-        return out.truncate(line);
-    }
     out.drain(begin..out.len() - out[begin..].trim_ascii_start().len());
-    out.extend_from_slice(b"\r\n");
 }
 
 /// The fields of a complete head.
@@ -81,20 +85,21 @@ pub(crate) fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 }
 
 /// Edits the field lines in `head`, which begin after its first line and end with a blank line or with `head`: removes
-/// those whose name `is_dropped`, and inserts `lines` behind the last one.
-pub fn edit_fields(head: &mut Vec<u8>, lines: &[u8], is_dropped: impl FnMut(&[u8]) -> bool) {
+/// each one that `is_dropped`, and inserts `lines` behind the last one.
+pub fn edit_fields(head: &mut Vec<u8>, lines: &[u8], is_dropped: impl FnMut(FieldLine<'_>) -> bool) {
     let gap = drop_fields(head, is_dropped);
     replace(head, gap, lines);
 }
 
 /// Moves the lines that stay together. Returns the gap between the last one and what follows the fields.
-fn drop_fields(head: &mut [u8], mut is_dropped: impl FnMut(&[u8]) -> bool) -> Range<usize> {
+fn drop_fields(head: &mut [u8], mut is_dropped: impl FnMut(FieldLine<'_>) -> bool) -> Range<usize> {
     let from = line_length(head);
     let (mut read, mut write) = (from, from);
-    while read < head.len() && !head[read..].starts_with(b"\r\n") {
-        let line = &head[read..read + line_length(&head[read..])];
-        let length = line.len();
-        if !is_dropped(&line[..find(line, b':').unwrap_or(0)]) {
+    while let rest = &head[read..]
+        && !matches!(rest, [] | [b'\r', b'\n', ..])
+    {
+        let length = line_length(rest);
+        if !is_dropped(FieldLine(&rest[..length])) {
             if write < read {
                 head.copy_within(read..read + length, write);
             }
@@ -105,28 +110,23 @@ fn drop_fields(head: &mut [u8], mut is_dropped: impl FnMut(&[u8]) -> bool) -> Ra
     write..read
 }
 
-fn line_length(text: &[u8]) -> usize {
-    find(text, b'\n').map_or(text.len(), |end| end + 1)
-}
-
-/// Searches eight bytes at a time: most of what a rule costs is finding the lines.
 #[inline]
-fn find(text: &[u8], wanted: u8) -> Option<usize> {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
-    let (words, rest) = text.as_chunks::<8>();
-    for (index, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word) ^ u64::from_le_bytes([wanted; 8]);
-        // The lowest bit that is set belongs to the first byte that is zero.
-        let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
-        if zeros != 0 {
-            return Some(index * 8 + zeros.trailing_zeros() as usize / 8);
-        }
-    }
-    rest.iter().position(|byte| *byte == wanted).map(|at| words.len() * 8 + at)
+fn line_length(text: &[u8]) -> usize {
+    memchr::memchr(b'\n', text).map_or(text.len(), |end| end + 1)
 }
 
 /// Like `Vec::splice`, which copies byte by byte.
 fn replace(text: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
+    // Usually nothing but the blank line has to move.
+    if let rest @ ([] | [b'\r', b'\n']) = &text[old.end..] {
+        let is_closed = !rest.is_empty();
+        text.truncate(old.start);
+        text.extend_from_slice(new);
+        if is_closed {
+            text.extend_from_slice(b"\r\n");
+        }
+        return;
+    }
     let (before, end) = (text.len(), old.start + new.len());
     let after = end + before - old.end;
     text.resize(before.max(after), 0);
@@ -137,6 +137,8 @@ fn replace(text: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
 
 /// Adds the headers with which browsers protect their users, unless they are there. `is_secure`: the client uses TLS.
 pub fn add_security_headers(head: &mut Vec<u8>, is_secure: bool) {
+    const NAMES: [&str; 4] =
+        ["x-content-type-options", "x-frame-options", "referrer-policy", "strict-transport-security"];
     const LINES: [&[u8]; 4] = [
         b"x-content-type-options: nosniff\r\n",
         b"x-frame-options: SAMEORIGIN\r\n",
@@ -145,10 +147,9 @@ pub fn add_security_headers(head: &mut Vec<u8>, is_secure: bool) {
         b"strict-transport-security: max-age=31536000\r\n",
     ];
     let mut missing = [true, true, true, is_secure];
-    let note = |name: &[u8]| {
-        for (line, is_missing) in LINES.iter().zip(&mut missing) {
-            *is_missing &=
-                !(line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name));
+    let note = |line: FieldLine<'_>| {
+        if let Some(at) = NAMES.iter().position(|name| line.is_named(name)) {
+            missing[at] = false;
         }
         false
     };
@@ -224,7 +225,7 @@ mod tests {
                 let mut out = format!("{head}{end}").into_bytes();
                 let mut lines = Vec::new();
                 rules.write(&mut lines, &Named);
-                edit_fields(&mut out, &lines, |name| rules.drops(name));
+                edit_fields(&mut out, &lines, |line| rules.drops(|name| line.is_named(name)));
                 let expected = format!("GET / HTTP/1.1\r\n{expected}{end}");
                 assert_eq!(String::from_utf8(out).unwrap(), expected, "{rules:?}");
             }

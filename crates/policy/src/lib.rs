@@ -19,6 +19,6 @@ pub use compression::{Accepted, Compression, Fate, MediaRange, MediaRangeError};
 pub use cors::{Cors, Origin, OriginError, Preflight};
 pub use edits::Edits;
 pub use headers::{HeaderRules, add_security_headers, edit_fields};
-pub use name::{FieldNameError, field_name, is_read_as};
+pub use name::{FieldLine, FieldNameError, field_name};
 pub use rewrite::{QueryRules, Rewrite};
 pub use template::{Part, Template, TemplateError, Values, Variable};

@@ -38,8 +38,50 @@ pub fn field_name(name: &str) -> Result<Box<str>, FieldNameError> {
     is_valid.then(|| name.to_ascii_lowercase().into()).ok_or(FieldNameError::Invalid)
 }
 
-/// Whether a target may take one header for the other: many programs read `_` as `-`.
-pub fn is_read_as(name: &[u8], header: &str) -> bool {
-    let read = |byte: &u8| if *byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
-    name.len() == header.len() && name.iter().map(read).eq(header.as_bytes().iter().map(read))
+/// A field line, to be asked for its name. Nobody has to search for its colon: it is where the name in question ends, or the
+/// answer is no.
+#[derive(Debug, Clone, Copy)]
+pub struct FieldLine<'h>(pub(crate) &'h [u8]);
+
+impl FieldLine<'_> {
+    /// Whether it has this name, in any case.
+    #[inline]
+    pub fn is_named(self, name: &str) -> bool {
+        self.0.get(name.len()) == Some(&b':') && self.begins_with(name)
+    }
+
+    /// Whether its name begins like this, in any case.
+    #[inline]
+    pub fn begins_with(self, prefix: &str) -> bool {
+        self.0.len() >= prefix.len()
+            && self.0.iter().zip(prefix.as_bytes()).all(|(own, other)| own.eq_ignore_ascii_case(other))
+    }
+
+    /// Whether a target may take it for a field of this name: many programs read `_` as `-`.
+    #[inline]
+    pub fn is_read_as(self, name: &str) -> bool {
+        let read = |byte: &u8| if *byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
+        self.0.get(name.len()) == Some(&b':')
+            && self.0.iter().zip(name.as_bytes()).all(|(own, other)| read(own) == read(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_its_whole_name_and_no_other() {
+        for (line, is_named, is_read_as) in [
+            ("X-a: 1", true, true),
+            ("x_A:", false, true),
+            ("x-ab: 1", false, false),
+            ("x: : 1", false, false),
+            ("y-a: x-a: 1", false, false),
+            ("x-a", false, false),
+        ] {
+            let field = FieldLine(line.as_bytes());
+            assert_eq!((field.is_named("x-a"), field.is_read_as("x-a")), (is_named, is_read_as), "{line}");
+        }
+    }
 }

@@ -357,7 +357,26 @@ pub(crate) fn classify(name: &[u8]) -> FieldKind {
         (9.., b'c' | b'x') => return classify_family(name),
         _ => return K::Other,
     };
-    if name.eq_ignore_ascii_case(special) { kind } else { classify_near(name, special, kind) }
+    if is_spelled(name, special) { kind } else { classify_near(name, special, kind) }
+}
+
+/// Whether a token is `special` in any case, a word at a time. Both have the same length, at most 24 bytes; `special` consists of
+/// small letters and hyphens.
+#[inline(always)]
+fn is_spelled(token: &[u8], special: &[u8]) -> bool {
+    let long = |at: usize| {
+        let word = |text: &[u8]| text[at..].first_chunk().map_or(0, |word| u64::from_ne_bytes(*word));
+        word(token) | 0x2020_2020_2020_2020 == word(special)
+    };
+    let short = |at: usize| {
+        let word = |text: &[u8]| text[at..].first_chunk().map_or(0, |word| u32::from_ne_bytes(*word));
+        word(token) | 0x2020_2020 == word(special)
+    };
+    match token.len() {
+        length @ 8.. => long(0) && long(length - 8) && (length <= 16 || long(8)),
+        length @ 4.. => short(0) && short(length - 4),
+        _ => token.eq_ignore_ascii_case(special),
+    }
 }
 
 /// Classifies a name that has the length and first letter of `special`.
@@ -374,7 +393,7 @@ fn classify_family(name: &[u8]) -> FieldKind {
     const FORWARDED: &[u8] = b"x-forwarded-";
     const CONTENT: &[u8] = b"content-";
     if let Some(prefix) = name.get(..FORWARDED.len()) {
-        if prefix.eq_ignore_ascii_case(FORWARDED) {
+        if is_spelled(prefix, FORWARDED) {
             // `X-Forwarded-For` was classified before, but `X-Forwarded_For` was not.
             let underscored = !name.iter().all(|&b| b.is_ascii_alphanumeric() || b == b'-');
             return if underscored { FieldKind::Alias } else { FieldKind::XForwardedOther };
@@ -384,7 +403,7 @@ fn classify_family(name: &[u8]) -> FieldKind {
         }
     }
     match name.get(..CONTENT.len()) {
-        Some(prefix) if prefix.eq_ignore_ascii_case(CONTENT) => FieldKind::EndToEnd,
+        Some(prefix) if is_spelled(prefix, CONTENT) => FieldKind::EndToEnd,
         _ => FieldKind::Other,
     }
 }
@@ -397,4 +416,28 @@ fn is_alias(name: &[u8], special: &[u8]) -> bool {
             b'-' => !n.is_ascii_alphanumeric(),
             _ => n.eq_ignore_ascii_case(s),
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comparing_by_words_notices_every_other_character_at_every_place() {
+        let longest = b"x-forwarded-client-certs";
+        for special in (1..=longest.len()).map(|length| &longest[..length]) {
+            for at in 0..special.len() {
+                for byte in (0..=u8::MAX).filter(|byte| all_in(&[*byte], TOKEN)) {
+                    let mut name = special.to_vec();
+                    name[at] = byte;
+                    assert_eq!(
+                        is_spelled(&name, special),
+                        name.eq_ignore_ascii_case(special),
+                        "{}",
+                        name.escape_ascii()
+                    );
+                }
+            }
+        }
+    }
 }

@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::fields::FieldKind;
-use crate::head_out::{push_digits, write_text};
-use crate::tables::{TOKEN, all_in};
+use crate::head_out::write_text;
+use crate::tables::{QUOTABLE, TOKEN, classes_of};
 use crate::{Fields, Kinds};
 
 /// What to tell the target about the client.
@@ -45,7 +45,9 @@ fn marks<'b>(fields: &Fields<'b>) -> impl Iterator<Item = &'b [u8]> {
         let is_mark = |part: &&[u8]| {
             part.starts_with(MARK.as_bytes()) && part[MARK.len()..].iter().all(u8::is_ascii_hexdigit)
         };
-        value.windows(MARK_LEN).filter(is_mark)
+        memchr::memchr_iter(MARK.as_bytes()[0], value)
+            .filter_map(move |at| value.get(at..at + MARK_LEN))
+            .filter(is_mark)
     })
 }
 
@@ -107,7 +109,8 @@ fn write_earlier(out: &mut Vec<u8>, fields: &Fields<'_>, kind: FieldKind, trust:
 }
 
 fn write_kept(out: &mut Vec<u8>, fields: &Fields<'_>, kind: FieldKind, own: &str, trust: bool) {
-    match fields.values(kind).next_back().filter(|value| trust && !value.is_empty()) {
+    let told = if trust { fields.values(kind).next_back() } else { None };
+    match told.filter(|value| !value.is_empty()) {
         Some(value) => out.extend_from_slice(value),
         None => write_text(out, own.as_bytes()),
     }
@@ -141,10 +144,21 @@ fn write_element(out: &mut Vec<u8>, fields: &Fields<'_>, forwarding: &Forwarding
 }
 
 fn write_token_or_quoted(out: &mut Vec<u8>, text: &str) {
-    if !text.is_empty() && all_in(text.as_bytes(), TOKEN) {
+    let classes = classes_of(text.as_bytes());
+    if !text.is_empty() && classes & TOKEN != 0 {
         return out.extend_from_slice(text.as_bytes());
     }
     out.push(b'"');
+    if classes & QUOTABLE != 0 {
+        out.extend_from_slice(text.as_bytes());
+    } else {
+        write_escaped(out, text);
+    }
+    out.push(b'"');
+}
+
+#[cold]
+fn write_escaped(out: &mut Vec<u8>, text: &str) {
     for piece in text.as_bytes().split_inclusive(|b| matches!(b, b'"' | b'\\')) {
         match piece {
             [start @ .., special @ (b'"' | b'\\')] => {
@@ -154,20 +168,22 @@ fn write_token_or_quoted(out: &mut Vec<u8>, text: &str) {
             _ => write_text(out, piece),
         }
     }
-    out.push(b'"');
 }
 
 /// The address as text; an IPv4-mapped IPv6 address is written as IPv4.
 pub fn write_ip(out: &mut Vec<u8>, ip: IpAddr) {
     match ip.to_canonical() {
-        // Every request needs this, and it is four times as fast as `Display`.
+        // Every request needs this, and it is many times as fast as `Display`.
         IpAddr::V4(v4) => {
-            for (index, octet) in v4.octets().into_iter().enumerate() {
-                if index > 0 {
-                    out.push(b'.');
-                }
-                push_digits::<10>(out, u64::from(octet));
+            for octet in v4.octets() {
+                let digits =
+                    u32::from_le_bytes([b'0' + octet / 100, b'0' + octet / 10 % 10, b'0' + octet % 10, b'.']);
+                let zeros = usize::from(octet < 100) + usize::from(octet < 10);
+                // A copy of a fixed size is a single instruction.
+                out.extend_from_slice(&(digits >> (8 * zeros)).to_le_bytes());
+                out.truncate(out.len() - zeros);
             }
+            out.pop();
         }
         IpAddr::V6(v6) => {
             // Writing to a vector does not fail.
@@ -318,6 +334,15 @@ mod tests {
         ] {
             let lines = told("", &Forwarding { host, ..of("10.0.0.1", false) });
             assert_eq!(lines[3], format!("Forwarded: for=10.0.0.1;{element};proto=http"));
+        }
+    }
+
+    #[test]
+    fn every_octet_is_written_as_std_does() {
+        for octet in 0..=u8::MAX {
+            let (ip, mut out) = (IpAddr::from([octet, !octet, 0, octet]), b"for=".to_vec());
+            write_ip(&mut out, ip);
+            assert_eq!(out, format!("for={ip}").as_bytes());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Writes heads, by appending to a buffer without any further allocation.
 
-use crate::tables::{TOKEN, all_in, first_control};
+use crate::tables::{QUOTABLE, TOKEN, all_in, first_control};
 use crate::{Fields, Kinds};
 
 /// The end of a chunked body without trailers.
@@ -108,7 +108,13 @@ pub fn end_head(out: &mut Vec<u8>) {
 }
 
 /// Writes text, replacing characters that are not allowed in a line.
-pub(crate) fn write_text(out: &mut Vec<u8>, mut text: &[u8]) {
+#[inline]
+pub(crate) fn write_text(out: &mut Vec<u8>, text: &[u8]) {
+    if all_in(text, QUOTABLE) { out.extend_from_slice(text) } else { write_unusual_text(out, text) }
+}
+
+#[cold]
+fn write_unusual_text(out: &mut Vec<u8>, mut text: &[u8]) {
     loop {
         let (clean, rest) = text.split_at(first_control(text, 0));
         out.extend_from_slice(clean);

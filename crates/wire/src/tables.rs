@@ -8,6 +8,8 @@ pub(crate) const PATH: u8 = 2;
 pub(crate) const QUERY: u8 = 4;
 /// Allowed in a host name or an IPv4 address.
 pub(crate) const HOST: u8 = 8;
+/// Stands for itself between quotes: visible ASCII and the space, without `"` and `\`.
+pub(crate) const QUOTABLE: u8 = 16;
 
 /// Whether this is a token, as the names of headers, cookies and methods are (RFC 9110 §5.6.2).
 pub fn is_token(text: &[u8]) -> bool {
@@ -17,7 +19,13 @@ pub fn is_token(text: &[u8]) -> bool {
 /// Whether every byte is in `class`. Without branches on purpose, since the answer is almost always yes.
 #[inline]
 pub(crate) fn all_in(bytes: &[u8], class: u8) -> bool {
-    bytes.iter().fold(class, |so_far, &b| so_far & CLASSES[b as usize]) != 0
+    classes_of(bytes) & class != 0
+}
+
+/// The classes that all of these bytes are in.
+#[inline]
+pub(crate) fn classes_of(bytes: &[u8]) -> u8 {
+    bytes.iter().fold(u8::MAX, |so_far, &b| so_far & CLASSES[b as usize])
 }
 
 /// The index of the first byte from `from` on that is not allowed in a line (a control character other than
@@ -114,6 +122,9 @@ const fn classes() -> [u8; 256] {
         // and a later parser that accepts lists would split `a,b` into two hosts.
         if alphanumeric || matches!(byte, b'-' | b'.' | b'_' | b'~') {
             class |= HOST;
+        }
+        if matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\') {
+            class |= QUOTABLE;
         }
         table[byte as usize] = class;
         byte += 1;

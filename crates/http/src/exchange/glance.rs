@@ -39,7 +39,7 @@ impl Exchange<'_> {
             self.client.answering = false;
             go_on.map_err(|reason| self.gone(reason))?;
             if let Some(head) = &mut self.ask.outgoing {
-                edit_fields(head, &[], |name| name.eq_ignore_ascii_case(b"expect"));
+                edit_fields(head, &[], |line| line.is_named("expect"));
             }
         }
         let rest = Rest::of(self.ask.framing, &limits_of(http), false);

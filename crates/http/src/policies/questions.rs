@@ -2,7 +2,7 @@
 
 use evenkeel_config::{Asides, AuthCache, ForwardAuth};
 use evenkeel_net::Lent;
-use evenkeel_policy::{Values as _, Variable, edit_fields, is_read_as};
+use evenkeel_policy::{Values as _, Variable, edit_fields};
 use evenkeel_wire::{FieldKind, end_head, forwarded, write_field, write_fields, write_request_line};
 
 use super::Seen;
@@ -59,9 +59,8 @@ fn describe(seen: &Seen<'_>, method: &str, path: &str) -> Lent<Vec<u8>> {
     }
     let skip = skip.with(FieldKind::ContentLength).with(FieldKind::Expect).with(FieldKind::Trailer);
     write_fields(out, &request.fields, skip);
-    edit_fields(out, &[], |name| {
-        let is_of_content = |of: &&str| name.eq_ignore_ascii_case(of.as_bytes());
-        OF_CONTENT.iter().any(is_of_content) || is_read_as(name, METHOD) || is_read_as(name, URI)
+    edit_fields(out, &[], |line| {
+        OF_CONTENT.iter().any(|name| line.is_named(name)) || line.is_read_as(METHOD) || line.is_read_as(URI)
     });
     forwarded(out, &request.fields, &forwarding);
     if let Some(identity) = seen.reading.secured.and_then(|secured| secured.identity.as_ref()) {
@@ -115,6 +114,6 @@ pub(crate) fn lines_of(answer: &[u8], names: &[impl AsRef<str>]) -> Vec<u8> {
 /// Gives a head these lines, and no others with such names, whoever has written them.
 pub(crate) fn introduce(names: &[Box<str>], lines: &[u8], head: &mut Vec<u8>) {
     if !names.is_empty() {
-        edit_fields(head, lines, |name| names.iter().any(|known| is_read_as(name, known)));
+        edit_fields(head, lines, |line| names.iter().any(|name| line.is_read_as(name)));
     }
 }

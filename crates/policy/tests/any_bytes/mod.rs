@@ -33,7 +33,7 @@ pub(crate) fn template(data: &[u8]) {
     let (first, kept, body) =
         (&b"PUT / HTTP/1.1\r\n"[..], &b"a-long-name: x\r\n"[..], &b"\r\nx: body\r\n"[..]);
     let mut head = [first, &line, kept, b"X: forged\r\n", body].concat();
-    edit_fields(&mut head, &line, |name| rules.drops(name));
+    edit_fields(&mut head, &line, |line| rules.drops(|name| line.is_named(name)));
     assert_eq!(head, [first, kept, &line, body].concat());
 
     let has_none_of =

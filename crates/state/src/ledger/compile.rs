@@ -128,7 +128,7 @@ fn with_id(mut policies: Policies, listener: &Listener) -> Policies {
     }
     for rules in [&mut policies.request, &mut policies.response] {
         // Whoever sets the header by a rule of his own has a reason.
-        if !rules.drops(REQUEST_ID.as_bytes()) {
+        if !rules.drops(|name| name == REQUEST_ID) {
             rules.set.push((REQUEST_ID.into(), Template::of(Variable::RequestId)));
         }
     }
