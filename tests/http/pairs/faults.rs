@@ -116,3 +116,20 @@ fn f50_an_upload_that_stalls_ends_alone_and_never_looks_whole() {
         pair.serves().await;
     });
 }
+
+#[test]
+fn f05_a_slow_target_is_overtaken_and_its_request_cancelled() {
+    for_all_pairs("timeouts.response = '1h'", async |pair| {
+        pair.proxy.reload(pair.config.clone().pool("retry = { hedge = true, budget_percent = 100 }"));
+        // These teach the usual time, and are never asked twice.
+        while pair.proxy.admin.metric("evenkeel_pool_hedge_after_seconds", &[]) == 0.0 {
+            for _ in 0..20 {
+                let (client, target) = pair.begin("PUT", &[], EMPTY).await;
+                complete(client, target).await;
+            }
+        }
+        let (client, mut slow) = pair.begin("GET", &[], EMPTY).await;
+        complete(client, pair.second.next().await).await;
+        assert_eq!(slow.aborted().await, pair.back.cut(Reason::CANCEL));
+    });
+}

@@ -40,7 +40,8 @@ pub(super) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
     let emergency = emergency(reader, &targets, &mut schemes);
     let source = source(reader, &targets);
     let send_proxy_protocol = reader.word(POOL.send_proxy_protocol);
-    refuse_shared(reader, protocol, send_proxy_protocol.is_some() || source == Some(SourceAddr::Client));
+    let shows_clients = send_proxy_protocol.is_some() || source == Some(SourceAddr::Client);
+    refuse_shared(reader, protocol, shows_clients);
     let custom = extension::instead_of_word(reader, POOL.algorithm);
     let algorithm = if custom.is_some() { Some(Algorithm::RoundRobin) } else { reader.word(POOL.algorithm) };
     let tls = pool_tls::read(reader, &schemes, protocol);
@@ -66,7 +67,7 @@ pub(super) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
         health: health(reader, tls.is_some()),
         tls: tls.map(Arc::new),
         passive: passive(reader),
-        retry: retries(reader, protocol),
+        retry: retries(reader, shows_clients),
         limits: limits(&reader.table_or_presets(POOL.limits)),
         breaker: breaker(reader),
         slow_start: reader.duration(POOL.slow_start),
@@ -256,12 +257,12 @@ fn failures(reader: &Reader<'_, keys::Passive>) -> Vec<GrpcStatus> {
     }
 }
 
-fn retries(pool: &PoolReader<'_>, protocol: PoolProtocol) -> Retry {
+fn retries(pool: &PoolReader<'_>, shows_clients: bool) -> Retry {
     let reader = pool.table_or_presets(POOL.retry);
     let retry = retry(&reader);
-    if retry.hedge && protocol != PoolProtocol::Http1 {
-        let advice = "remove it, or write protocol = \"http1\" in the pool";
-        reader.conflict(RETRY.hedge, "`hedge` is only for targets with HTTP/1", advice);
+    if retry.hedge && shows_clients {
+        let advice = "remove it, or rely on X-Forwarded-For instead of `send_proxy_protocol` and `source = \"client\"`";
+        reader.conflict(RETRY.hedge, "with `hedge`, the second target would not see the client", advice);
     }
     retry
 }

@@ -239,7 +239,7 @@ table! {
     /// The longest pause before the first retry because of a status. It doubles with each further one, up to ten times
     /// this. The pause itself is random, so that clients do not return all at once.
     backoff: Duration = wait(Duration::from_millis(25)).zero_is("no pause");
-    /// HTTP/1 targets: ask a second one if an answer takes longer than 95 % of all answers, and use whichever comes first.
+    /// HTTP: ask a second target if an answer takes longer than 95 % of all answers, and use whichever comes first.
     /// Only for `GET`, `HEAD` and `OPTIONS` without a body.
     hedge: bool = flag(false);
     /// Retries for `failure` and statuses, and second tries by `hedge`, may add at most this share to the pool's requests.
