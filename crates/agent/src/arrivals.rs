@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use evenkeel_base::AgentId;
@@ -23,7 +24,7 @@ impl Arrivals {
         carrier: Stream,
         buffers: &Buffers,
         serve: impl FnOnce(Stream),
-        leaving: impl Future<Output = ()>,
+        leaving: impl AsyncFnOnce(),
     ) {
         let (key, attempt) = ((agent, opening.key), opening.attempt);
         let Some((end, is_new)) = self.find(key, opening.may_be_new) else {
@@ -43,11 +44,8 @@ impl Arrivals {
         };
         drop(carrier);
         if !is_settled {
-            let mut remembered = Box::pin(rt::sleep(REMEMBERED));
-            if let rt::Either::Right(()) = rt::either(&mut remembered, leaving).await {
-                end.abandon(attempt);
-                remembered.await;
-            }
+            // Boxed: it is rare, and every request has this future.
+            Box::pin(await_carrier(&end, attempt, leaving())).await;
         }
         if end.abandon(attempt) {
             self.lock().remove(&key);
@@ -65,6 +63,15 @@ impl Arrivals {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(AgentId, u128), Resumable>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Remembers a stream whose carrier is lost. If the agent leaves meanwhile, its user is told at once.
+async fn await_carrier(end: &Resumable, attempt: u32, leaving: impl Future<Output = ()>) {
+    let mut remembered = pin!(rt::sleep(REMEMBERED));
+    if let rt::Either::Right(()) = rt::either(&mut remembered, leaving).await {
+        end.abandon(attempt);
+        remembered.await;
     }
 }
 

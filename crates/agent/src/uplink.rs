@@ -179,17 +179,24 @@ impl<H: Host> Uplink<H> {
         if kind == STREAM {
             let opening = Opening::read(receive(&stream, &mut buffers.buffer()).await?);
             let serve = |client| self.host.serve(client);
-            self.arrivals.carry((self.id, opening), stream, buffers, serve, self.host.leaving()).await;
+            self.arrivals.carry((self.id, opening), stream, buffers, serve, || self.host.leaving()).await;
         } else if kind == Command::MARK {
-            let line = receive_line(&stream, &mut buffers.buffer()).await?;
-            match Command::parse(&line) {
-                Some(Command::Move(node, address)) => moves.try_send((node, address, stream)).ok()?,
-                Some(Command::Nodes(addresses)) => {
-                    self.fallbacks.replace(addresses);
-                    reply(stream, None).await;
-                }
-                None => reply(stream, Some("the agent does not know this command")).await,
+            // Boxed: it is rare, and every request has this future.
+            Box::pin(self.obey(stream, moves)).await;
+        }
+        Some(())
+    }
+
+    /// Reads a command, and carries it out or passes it on.
+    async fn obey(&self, stream: Stream, moves: mpsc::Sender<Move>) -> Option<()> {
+        let line = receive_line(&stream, &mut self.host.buffers().buffer()).await?;
+        match Command::parse(&line) {
+            Some(Command::Move(node, address)) => moves.try_send((node, address, stream)).ok()?,
+            Some(Command::Nodes(addresses)) => {
+                self.fallbacks.replace(addresses);
+                reply(stream, None).await;
             }
+            None => reply(stream, Some("the agent does not know this command")).await,
         }
         Some(())
     }

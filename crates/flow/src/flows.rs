@@ -285,8 +285,8 @@ impl<T> Flows<T> {
         Some(answer)
     }
 
-    /// The flow whose datagram a target refused.
-    pub fn handle_refusal(&self, (by, socket): (Peer, u32)) -> Option<FlowId> {
+    /// The flow that uses this socket towards a target, such as the one whose datagram it has refused.
+    pub fn flow_at(&self, (by, socket): (Peer, u32)) -> Option<FlowId> {
         self.outlets.flow(&by, socket).map(FlowId)
     }
 

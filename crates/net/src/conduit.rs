@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use crate::rt;
 use crate::transport::Carried;
 
 /// How many bytes may be in transit in each direction.
@@ -50,10 +51,7 @@ impl Half {
     }
 
     fn wait<T>(&mut self, cx: &Context<'_>, who: usize) -> Poll<T> {
-        match &mut self.waiting[who] {
-            Some(waker) => waker.clone_from(cx.waker()),
-            waiting => *waiting = Some(cx.waker().clone()),
-        }
+        rt::keep_waker(&mut self.waiting[who], cx);
         Poll::Pending
     }
 }

@@ -10,26 +10,20 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::Notify;
 
 use crate::rt;
+use crate::turns::Turns;
 
 /// The TLS handshakes in progress on one worker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Handshakes {
     under_way: Cell<u32>,
     last: Cell<u64>,
     /// Those waiting for their client, oldest first.
     waiting: RefCell<BTreeMap<u64, Rc<Notify>>>,
-    /// Permission to do cryptography; first come, first served.
-    turn: Semaphore,
-}
-
-impl Default for Handshakes {
-    fn default() -> Self {
-        let (under_way, last, waiting) = Default::default();
-        Self { under_way, last, waiting, turn: Semaphore::new(1) }
-    }
+    /// For their cryptography.
+    pub(crate) turns: Turns,
 }
 
 impl Handshakes {
@@ -43,14 +37,6 @@ impl Handshakes {
         self.under_way.set(self.under_way.get() + 1);
         self.last.set(self.last.get() + 1);
         Some(Permit { all: self, number: self.last.get(), ended: Rc::default() })
-    }
-
-    /// Waits until no other handshake does cryptography and all other tasks have had a turn.
-    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        let turn = self.turn.acquire().await.ok();
-        // Resumes after the runtime has polled the sockets.
-        tokio::task::yield_now().await;
-        turn
     }
 }
 

@@ -44,6 +44,7 @@ mod tls_node;
 mod tls_server;
 mod transport;
 mod tunnel;
+mod turns;
 mod unframed;
 
 pub use activation::Activated;
@@ -75,4 +76,5 @@ pub use tls_node::{CALL_PREFACE, GOSSIP_PREFACE, LINK_PREFACE, adopt_socket, sec
 pub use tls_server::{Refused, TlsOffer, TlsServer, accept_tls};
 pub use transport::Carried;
 pub use tunnel::Tunnel;
+pub use turns::Turns;
 pub use unframed::unframed;

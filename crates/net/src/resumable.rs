@@ -12,6 +12,8 @@ use std::time::Duration;
 use evenkeel_mux::{Read, Resume};
 
 use crate::buffer::Buffers;
+use crate::rt;
+use crate::shelf::Lent;
 use crate::stream::Stream;
 use crate::transport::Carried;
 
@@ -83,7 +85,7 @@ const KEEPER: usize = 4;
 
 impl State {
     fn wait<T>(&mut self, who: usize, cx: &Context<'_>) -> Poll<T> {
-        self.waiting[who] = Some(cx.waker().clone());
+        rt::keep_waker(&mut self.waiting[who], cx);
         Poll::Pending
     }
 
@@ -130,8 +132,13 @@ impl Resumable {
         if !self.attach(attempt) {
             return Parted::Replaced;
         }
-        let (mut outgoing, mut incoming) = (Vec::new(), buffers.buffer());
-        opening.iter().for_each(|opening| opening.write(&mut outgoing));
+        let mut incoming = buffers.buffer();
+        let mut outgoing = opening.map(|opening| {
+            let mut first = buffers.text();
+            opening.write(&mut first);
+            self.lock().resume.flush(&mut first);
+            first
+        });
         poll_fn(|cx| {
             let mut state = self.lock();
             if state.attempt != Some(attempt) {
@@ -148,7 +155,7 @@ impl Resumable {
                 state.wake(READER..=WATCHER);
             }
             incoming.rest();
-            match poll_send(cx, &mut state.resume, &mut outgoing, carrier) {
+            match poll_send(cx, &mut state.resume, &mut outgoing, carrier, buffers) {
                 Poll::Ready(_) if state.resume.is_done() => {
                     carrier.reset_on_drop(false);
                     Poll::Ready(Parted::Done)
@@ -182,18 +189,20 @@ impl Resumable {
 fn poll_send(
     cx: &mut Context<'_>,
     resume: &mut Resume,
-    outgoing: &mut Vec<u8>,
+    outgoing: &mut Option<Lent<Vec<u8>>>,
     carrier: &Stream,
+    buffers: &Buffers,
 ) -> Poll<io::Result<()>> {
-    while !outgoing.is_empty() || resume.has_output() {
-        if outgoing.is_empty() {
-            resume.flush(outgoing);
+    while outgoing.as_ref().is_some_and(|rest| !rest.is_empty()) || resume.has_output() {
+        let frames = outgoing.get_or_insert_with(|| buffers.text());
+        if frames.is_empty() {
+            resume.flush(frames);
         }
-        let sent = std::task::ready!(carrier.poll_write(cx, &[IoSlice::new(outgoing)]))?;
-        outgoing.drain(..sent);
+        let sent = std::task::ready!(carrier.poll_write(cx, &[IoSlice::new(frames)]))?;
+        frames.drain(..sent);
     }
     // Most streams are idle most of the time.
-    *outgoing = Vec::new();
+    *outgoing = None;
     Poll::Ready(Ok(()))
 }
 

@@ -77,6 +77,15 @@ pub fn wake_next_turn(waker: &Waker) {
     let _ = std::pin::pin!(turn()).poll(&mut Context::from_waker(waker));
 }
 
+/// Notes whom to wake. Mostly it is the same task as before, which then costs no atomic operation.
+#[inline]
+pub(crate) fn keep_waker(kept: &mut Option<Waker>, cx: &Context<'_>) {
+    match kept {
+        Some(waker) => waker.clone_from(cx.waker()),
+        None => *kept = Some(cx.waker().clone()),
+    }
+}
+
 /// The future's output, or `None` after this time.
 pub async fn timeout<F: Future>(duration: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(duration, future).await.ok()

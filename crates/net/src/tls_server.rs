@@ -177,11 +177,13 @@ async fn agree(
         if let Err(error) = permit.wait(|cx| session.poll_hear(cx)).await? {
             return Some(Err(error));
         }
-        let turn = handshakes.turn().await;
-        let begun = Instant::now();
-        let taken = session.take_up();
-        worked(begun.elapsed());
-        drop(turn);
+        let compute = || {
+            let begun = Instant::now();
+            let taken = session.take_up();
+            worked(begun.elapsed());
+            taken
+        };
+        let taken = handshakes.turns.take(compute).await;
         if taken.is_err() {
             return Some(taken);
         }

@@ -14,7 +14,7 @@ use evenkeel_mux::{Event, GoAway, Limits, Mux, Read, Role, StreamId};
 
 use crate::buffer::{Buffer, Buffers};
 use crate::framing::Framing;
-use crate::rt::{Deadline, Instant, Notify, sleep};
+use crate::rt::{self, Deadline, Instant, Notify, sleep};
 use crate::stream::Stream;
 use crate::transport::Carried;
 
@@ -125,7 +125,7 @@ impl Tunnel {
         let mut due = Deadline::after(Duration::ZERO);
         let (mut outgoing, mut sent) = (buffers.text(), 0);
         poll_fn(|cx| {
-            self.0.hold_driver(cx);
+            rt::keep_waker(&mut self.0.driver.borrow_mut(), cx);
             loop {
                 let has_written =
                     match self.0.poll_write(cx, connection, &mut framing, &mut outgoing, &mut sent) {
@@ -190,14 +190,6 @@ impl Inner {
         Stream::carried(Box::new(Branch { tunnel: Rc::clone(self), id, resets: Cell::new(false) }))
     }
 
-    fn hold_driver(&self, cx: &Context<'_>) {
-        let mut driver = self.driver.borrow_mut();
-        match &mut *driver {
-            Some(waker) => waker.clone_from(cx.waker()),
-            driver => *driver = Some(cx.waker().clone()),
-        }
-    }
-
     fn wake_driver(&self) {
         if let Some(driver) = &*self.driver.borrow() {
             driver.wake_by_ref();
@@ -253,7 +245,7 @@ impl Inner {
     }
 
     fn wait<T>(&self, id: StreamId, who: usize, cx: &Context<'_>) -> Poll<T> {
-        self.waiting.borrow_mut().entry(id.0).or_default()[who] = Some(cx.waker().clone());
+        rt::keep_waker(&mut self.waiting.borrow_mut().entry(id.0).or_default()[who], cx);
         Poll::Pending
     }
 }

@@ -69,7 +69,9 @@ pub(crate) async fn greeting(
         if let Parsed::Complete(request) =
             parsed.map_err(|reason| Refusal::new(reason, 400, reason.meaning()))?
         {
-            let greeting = judge(&request, open, here)?;
+            let decide = || judge(&request, open, here);
+            let is_signed = open.view.tokens.is_some() || !open.view.tenants.is_empty();
+            let greeting = if is_signed { here.signatures().take(decide).await } else { decide() }?;
             let head_len = request.head_len;
             received.consume(head_len);
             return Ok(greeting);

@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use evenkeel_base::{AgentId, Reason, WorkerId};
-use evenkeel_net::{Broken, Buffers, Conduit, Denial, Direction, Patience, Stream, Tunnel, relay, rt};
+use evenkeel_net::{Broken, Buffers, Conduit, Denial, Direction, Patience, Stream, Tunnel, Turns, relay, rt};
 use evenkeel_state::{Directory, Registry};
 
 use crate::admission::Admission;
@@ -34,6 +34,7 @@ struct Inner {
     registry: Arc<Registry>,
     /// Held by every task that still has bytes to deliver.
     working: Rc<()>,
+    signatures: Turns,
 }
 
 impl Here {
@@ -45,8 +46,8 @@ impl Here {
         roll: Roll,
         registry: Arc<Registry>,
     ) -> Self {
-        let (agents, last, working) = Default::default();
-        Self(Rc::new(Inner { worker, buffers, board, roll, agents, last, registry, working }))
+        let (agents, last, working, signatures) = Default::default();
+        Self(Rc::new(Inner { worker, buffers, board, roll, agents, last, registry, working, signatures }))
     }
 
     /// Connects an agent with somebody who wants to reach it from another worker.
@@ -95,6 +96,11 @@ impl Here {
 
     pub(crate) fn admission(&self) -> &Admission {
         &self.0.board.admission
+    }
+
+    /// For checking the tokens of agents, of which thousands may come at once.
+    pub(crate) fn signatures(&self) -> &Turns {
+        &self.0.signatures
     }
 
     pub(crate) fn roll(&self) -> &Roll {

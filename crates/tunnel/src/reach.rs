@@ -128,7 +128,7 @@ impl Reach {
         rt::either(Box::pin(self.carry(agent, &end, carrier)), given_up).await;
     }
 
-    /// Finds a stream one carrier after the other, until it is over.
+    /// Finds a stream one carrier after the other, until it is over. What is rare is boxed: every request has this future.
     async fn carry(&self, agent: AgentId, end: &Resumable, mut carrier: Stream) {
         let (here, begun) = (&self.here, rt::Instant::now());
         let node = here.directory().map_or(0, |directory| directory.own.id.0);
@@ -147,7 +147,7 @@ impl Reach {
             }
             if attached.elapsed() < NEWS {
                 // The way may be full, or about to end.
-                rt::sleep(NEWS).await;
+                Box::pin(rt::sleep(NEWS)).await;
             }
             let (patience, searched) = (RESUMPTION.saturating_sub(lost.elapsed()), rt::Instant::now());
             let found = Box::pin(self.search(agent, patience)).await.ok().filter(|_| !patience.is_zero());

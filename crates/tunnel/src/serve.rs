@@ -54,7 +54,9 @@ pub(crate) async fn serve(
 ) -> Option<Forwarded> {
     agent.reset_on_drop(true);
     let (started, mut received) = (rt::Instant::now(), here.buffers().buffer());
-    let greeted = match rt::timeout(GREETING_TIMEOUT, greeting(&agent, &mut received, &open, &here)).await {
+    // Boxed, since an agent that is connected has no use for its memory.
+    let handshake = Box::pin(greeting(&agent, &mut received, &open, &here));
+    let greeted = match rt::timeout(GREETING_TIMEOUT, handshake).await {
         None => Err(Refusal::new(Reason::HeaderTimeout, 408, "the handshake took too long")),
         Some(Ok(ref greeting @ Greeting { forward: Some(ref pool), .. })) => {
             // If this fails, so does what follows.

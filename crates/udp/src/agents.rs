@@ -47,6 +47,8 @@ pub(crate) struct ToAgent {
     has_failed: bool,
     /// It has failed, and no flow knows yet, however long ago that was.
     is_news: bool,
+    /// Since [`Agents::settle`] was last called.
+    has_sent: bool,
     /// Who has last used each number of a socket, in both directions.
     owners: HashMap<u32, Ends>,
     pub(crate) sockets: HashMap<Ends, u32>,
@@ -67,8 +69,18 @@ impl Agents {
             (Rc::clone(&self.dial), Destination::new(target.way().clone(), None, target.timeout()));
         let stream = DatagramStream::new(Box::pin(async move { dial.dial(&to).await }), &self.buffers);
         let (owners, sockets) = Default::default();
-        self.streams
-            .insert(peer, ToAgent { stream, since: now, has_failed: false, is_news: false, owners, sockets });
+        self.streams.insert(
+            peer,
+            ToAgent {
+                stream,
+                since: now,
+                has_failed: false,
+                is_news: false,
+                has_sent: false,
+                owners,
+                sockets,
+            },
+        );
     }
 
     /// Whether the present stream has carried something of this flow.
@@ -76,10 +88,12 @@ impl Agents {
         self.streams.get(&peer).is_some_and(|agent| agent.sockets.contains_key(&ends))
     }
 
-    /// Closes the streams that are over, or of whose outlets none `is_used`.
+    /// Closes the streams that are over, or of whose outlets none `is_used` or was since the last call: most flows of DNS
+    /// begin and end in between.
     pub(crate) fn settle(&mut self, now: Duration, is_used: impl Fn(Peer, u32) -> bool) {
         self.streams.retain(|peer, agent| {
-            !agent.is_over(now) && agent.owners.keys().any(|socket| is_used(*peer, *socket))
+            let has_sent = std::mem::take(&mut agent.has_sent);
+            !agent.is_over(now) && (has_sent || agent.owners.keys().any(|socket| is_used(*peer, *socket)))
         });
     }
 
@@ -98,7 +112,7 @@ impl Agents {
             agent.sockets.remove(&before);
         }
         agent.sockets.insert(ends, socket);
-        agent.is_news = false;
+        (agent.is_news, agent.has_sent) = (false, true);
         agent.stream.send(batch, slot, ends)
     }
 }

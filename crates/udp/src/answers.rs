@@ -135,7 +135,7 @@ impl Serving {
             }
             let at = (Peer { group: from.0, address: refusal.by }, from.1);
             // Messages return only the beginning of a long datagram.
-            let is_whole = self.flows.handle_refusal(at).is_some_and(|flow| {
+            let is_whole = self.flows.flow_at(at).is_some_and(|flow| {
                 self.remove_header(batch, flow, 0) && self.flows.last_len(flow) == batch.arrived(0).len
             });
             let slot = (is_whole && refusal.len < MOST_RETURNED).then_some(0);
@@ -154,7 +154,7 @@ impl Serving {
         reason: Reason,
         now: Duration,
     ) {
-        let Some(flow) = self.flows.handle_refusal(at) else { return self.drop_datagrams(reason, 1) };
+        let Some(flow) = self.flows.flow_at(at) else { return self.drop_datagrams(reason, 1) };
         self.leave_target(batch, flow, slot, reason, now);
     }
 

@@ -389,7 +389,7 @@ impl Serving {
         let (group, number) = self.through;
         for (parcel, reason) in std::mem::take(&mut self.failed) {
             let by = Peer { group, address: parcel.to };
-            let flow = self.flows.handle_refusal((by, number));
+            let flow = self.flows.flow_at((by, number));
             let is_own = flow.is_some_and(|flow| self.remove_header(batch, flow, parcel.slot));
             match reason {
                 Reason::Overloaded | Reason::DatagramTooLarge => self.drop_datagrams(reason, 1),

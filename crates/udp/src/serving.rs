@@ -243,7 +243,7 @@ impl Serving {
             self.agents.settle(now, |peer, socket| match flows.terms().answers {
                 // Such flows have no outlets of their own.
                 Some(0) => flows.sockets(peer.group) > 0,
-                _ => flows.handle_refusal((peer, socket)).is_some(),
+                _ => flows.flow_at((peer, socket)).is_some(),
             });
         }
         self.count_sockets();

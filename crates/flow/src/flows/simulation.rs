@@ -132,7 +132,7 @@ impl World {
             assert_eq!(flows.find(&record.key), Some(flow));
             let (socket, peer) = flows.outlet(flow);
             assert!(outlets.insert((socket, peer)), "two flows have the same outlet");
-            assert_eq!(flows.handle_refusal((peer, socket)), Some(flow));
+            assert_eq!(flows.flow_at((peer, socket)), Some(flow));
             assert!((socket as usize) < flows.sockets(peer.group));
         }
     }

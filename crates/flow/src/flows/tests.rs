@@ -121,10 +121,10 @@ fn flows_without_answers_share_a_socket() {
     (1..=50).for_each(|port| assert!(ask(&mut flows, port, 1, ms(0)).is_none()));
     assert_eq!(flows.sockets(0), 1);
     assert!(flows.handle_answer((peer(1), 0), 1, 9, ms(1)).is_none());
-    let refused = flows.handle_refusal((peer(1), 0)).unwrap();
+    let refused = flows.flow_at((peer(1), 0)).unwrap();
     assert_eq!(refused, flows.find(&key(50)).unwrap(), "the last one that sent something");
     flows.end(refused, Reason::Finished, ms(1));
-    assert_eq!(flows.handle_refusal((peer(1), 0)), None);
+    assert_eq!(flows.flow_at((peer(1), 0)), None);
 }
 
 #[test]
