@@ -18,8 +18,8 @@ use evenkeel_state::NodeState;
 
 use crate::membership::{Member, Phase};
 
-/// A node is unreachable after so much silence (its last heartbeat may take almost another second to get around),
-const SILENCE: Duration = Duration::from_secs(2);
+/// A node is unreachable after so much silence (among 300 nodes, its last heartbeat takes up to another second to get around),
+const SILENCE: Duration = Duration::from_millis(1750);
 /// and forgotten after so much.
 const FORGOTTEN: Duration = Duration::from_secs(60);
 /// At how many looks its heartbeat must have risen. Old messages can do that once or twice.

@@ -148,10 +148,16 @@ async fn a_change_reaches_all_within_a_second() {
 async fn a_dead_node_is_unreachable_and_then_forgotten() {
     let mut world = World::new().await;
     world.nodes.remove(&2);
-    for (seconds, seen) in
-        [(2.9, &[NodeState::Unreachable][..]), (54.7, &[NodeState::Unreachable]), (4.0, &[])]
+    let died = Instant::now();
+    while world.nodes.values().any(|(_, roster)| states(roster, 2) != [NodeState::Unreachable]) {
+        world.run(0.1).await;
+        assert!(died.elapsed() < Duration::from_secs(3));
+    }
+    println!("all have noticed after {:?}", died.elapsed());
+    for (second, seen) in
+        [(3.0, &[NodeState::Unreachable][..]), (57.6, &[NodeState::Unreachable]), (61.6, &[])]
     {
-        world.run(seconds).await;
+        world.run(second - died.elapsed().as_secs_f64()).await;
         world.assert_seen(2, seen);
         world.assert_whole();
     }

@@ -3,25 +3,53 @@
 use std::time::Instant;
 
 use evenkeel_api::NodeState;
-use evenkeel_testkit::{Evenkeel, Running, command, need, wait_until};
+use evenkeel_testkit::{Evenkeel, ReservedPort, Running, command, need, wait_until};
 
 use super::kit::{LONG, Site, agents, is_full_size, nodes, wait_agents, wait_state};
-use super::traffic::without_loss;
+use super::traffic::{crowd_without_loss, without_loss};
+use crate::support::start;
+use crate::udp::Echo;
 
 const QUICK: &str = "rebalance = { min_tunnels = 0, warm_up = '0s', shed_rate = '5%' }";
 
-/// The last node takes no agents unless it `is_sound`.
-fn grow(is_sound: bool) {
+const FLOWS: &str = "[pool.flows]\ndiscover.agents = 'flows'\n[listener.flows]\nbind = '127.0.0.1:0'\nprotocol = 'udp'\npool = 'flows'";
+
+/// One process with `count` agents for UDP.
+fn udp_agents(connect: &ReservedPort, server: &Echo, count: usize, connections: usize) -> Evenkeel {
+    let agent = |number| {
+        format!(
+            "[listener.flows{number}]\nprotocol = 'udp'\npool = 'app'\n\
+             agent = {{ connect = 'http://{connect}', endpoint = 'flows', connections = {connections} }}\n"
+        )
+    };
+    start(format!(
+        "workers.count = 1\npool.app.targets = ['{server}']\n{}",
+        String::from_iter((0..count).map(agent))
+    ))
+}
+
+/// Each agent has so many `connections`. The last node takes none unless it `is_sound`.
+fn grow(connections: usize, is_sound: bool) {
     let (count, policy) = std::env::var("EVENKEEL_CLUSTER_AGENTS")
         .map_or((90, QUICK), |count| (count.parse().unwrap(), "rebalance.warm_up = '0s'"));
-    let site = Site::new();
-    let old = [0, 1, 2].map(|number| site.node(number, "rebalance = false"));
-    let _agents = [0, 1, 2].map(|number| site.agents(&site.tunnels[number], count / 6, 1));
+    let (site, echo, policy) = (Site::new(), Echo::start("flows"), &format!("{policy}\n{FLOWS}"));
+    let old = [0, 1, 2].map(|number| site.node(number, &format!("rebalance = false\n{FLOWS}")));
+    // Of the agents of a node, two fifths each are for HTTP and TCP, and one is for UDP.
+    let fifth = count / connections / 15;
+    let _agents = [0, 1, 2]
+        .map(|number| &site.tunnels[number])
+        .map(|at| (site.agents(at, 2 * fifth, connections), udp_agents(at, &echo, fifth, connections)));
+    let are_settled = || agents(&old[0]).iter().all(|agent| agent.nodes.len() == connections);
     for node in &old {
-        wait_until("all agents", LONG, || node.admin.status().targets_total == count);
+        wait_until("all agents", LONG, || {
+            node.admin.status().targets_total == count / connections && are_settled()
+        });
     }
+    let moved = |node: &Evenkeel| node.admin.metric("evenkeel_moves_total", &["end=\"moved\""]);
+    // A second tunnel leaves the node of the first one in any case.
+    let for_redundancy = (count - count / connections) as f64;
     let mut new = Vec::new();
-    without_loss(&site, &old.each_ref(), || {
+    crowd_without_loss(&site, &old.each_ref(), || {
         let last = if is_sound { site.config(5, policy) } else { site.ingress_config(5, policy) };
         new.extend([site.node(3, policy), site.node(4, policy), site.launch(last).start()]);
         for (number, node) in old.iter().enumerate() {
@@ -31,23 +59,27 @@ fn grow(is_sound: bool) {
         let mean = (count / takers) as u32;
         let even = || nodes(&old[0]).iter().filter(|node| node.tunnels.abs_diff(mean) <= mean / 5).count();
         wait_until("all to be within 20 %", 2 * LONG, || even() == takers);
-        println!("{count} agents were spread after {:?}", begun.elapsed());
+        println!("{count} tunnels were spread after {:?}", begun.elapsed());
         assert!(!is_full_size() || begun.elapsed().as_secs() < 110);
-        wait_until("the moves to end", LONG, || agents(&old[0]).iter().all(|agent| agent.nodes.len() == 1));
+        wait_until("the moves to end", LONG, are_settled);
     });
-    let moved = |node: &Evenkeel| node.admin.metric("evenkeel_moves_total", &["end=\"moved\""]);
-    assert!(old.iter().chain(&new).map(moved).sum::<f64>() <= count as f64 * 0.6);
+    assert!(old.iter().chain(&new).map(moved).sum::<f64>() - for_redundancy <= count as f64 * 0.6);
     assert_eq!(nodes(&old[0])[5].tunnels > 0, is_sound);
 }
 
 #[test]
 fn new_nodes_get_their_share_and_nothing_is_lost() {
-    grow(true);
+    grow(1, true);
+}
+
+#[test]
+fn new_nodes_get_their_share_of_agents_with_two_tunnels() {
+    grow(2, true);
 }
 
 #[test]
 fn a_new_node_without_its_listener_gets_nothing() {
-    grow(false);
+    grow(1, false);
 }
 
 #[test]

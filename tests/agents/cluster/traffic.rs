@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use evenkeel_testkit::{Client, Evenkeel, WebSocket, wait_until};
+use evenkeel_testkit::{Client, Evenkeel, Load, LoadPlan, WebSocket, judge, wait_until};
 
-use super::kit::{LONG, Site};
+use super::kit::{LONG, Site, is_full_size};
+use crate::datagrams::ask;
 use crate::kit::Over;
+use crate::udp::Asker;
 
 /// Keeps the clients from taking the machine for themselves.
 const PACE: Duration = Duration::from_millis(20);
@@ -18,23 +20,58 @@ const PACE: Duration = Duration::from_millis(20);
 /// One exchange of a client, by its number; `None`: the end.
 type Step = Box<dyn FnMut(Option<usize>)>;
 
+/// A listener, and how a client of it begins.
+type Kind = (&'static str, fn(SocketAddr) -> Step);
+
 /// Runs POST requests, a WebSocket and a TCP stream through each of `ingresses`, from before `meanwhile` until after it.
 pub(super) fn without_loss(site: &Site, ingresses: &[&Evenkeel], meanwhile: impl FnOnce()) {
+    keep_busy(site, ingresses, &[("web", requests), ("web", messages), ("raw", bytes)], PACE, meanwhile);
+}
+
+/// The same with UDP flows to the listener `flows`, and requests that do not wait for each other. At full size, that is 500 requests
+/// per second, 300 WebSockets, 100 TCP streams and 50 flows.
+pub(super) fn crowd_without_loss(site: &Site, ingresses: &[&Evenkeel], meanwhile: impl FnOnce()) {
+    let share = |all: usize| if is_full_size() { all } else { all / 50 }.div_ceil(ingresses.len());
+    let crowds: [(Kind, usize); 4] = [
+        (("web", requests), 50),
+        (("web", messages), 300),
+        (("raw", bytes), 100),
+        (("flows", datagrams), 50),
+    ];
+    let kinds: Vec<Kind> = crowds.into_iter().flat_map(|(kind, all)| vec![kind; share(all)]).collect();
+    let plan = LoadPlan {
+        connections: share(100),
+        rate: share(500) as u32,
+        methods: [vec!["POST"], vec!["GET"; 9]].concat(),
+        body_bytes: 3000,
+        timeout: LONG,
+        ..LoadPlan::default()
+    };
+    keep_busy(site, ingresses, &kinds, if is_full_size() { 25 * PACE } else { PACE }, || {
+        let loads: Vec<_> = ingresses.iter().map(|node| Load::start(node.web(), plan.clone())).collect();
+        meanwhile();
+        for load in loads {
+            judge(&load.stop(), &[site.shop.journal()]).assert_all_answered("open loop");
+        }
+    });
+}
+
+fn keep_busy(site: &Site, ingresses: &[&Evenkeel], kinds: &[Kind], pace: Duration, meanwhile: impl FnOnce()) {
     // So there is nearly always a request in progress.
     site.shop.set(|behaviour| behaviour.delay_head = 2 * PACE);
     let (is_over, begun) = (&AtomicBool::new(false), &AtomicUsize::new(0));
-    let kinds = [("web", requests as fn(SocketAddr) -> Step), ("web", messages), ("raw", bytes)];
     thread::scope(|scope| {
         let _over = Over(is_over);
-        for (address, connect) in
-            ingresses.iter().flat_map(|node| kinds.map(|(name, kind)| (node.listener_addr(name), kind)))
+        for (address, connect) in ingresses
+            .iter()
+            .flat_map(|node| kinds.iter().map(|(name, kind)| (node.listener_addr(name), kind)))
         {
             scope.spawn(move || {
                 let mut step = connect(address);
                 step(Some(0));
                 begun.fetch_add(1, Relaxed);
                 for number in (2..).take_while(|_| !is_over.load(Relaxed)).chain([1]) {
-                    thread::sleep(PACE);
+                    thread::sleep(pace);
                     step(Some(number));
                 }
                 step(None);
@@ -67,6 +104,14 @@ fn messages(address: SocketAddr) -> Step {
         socket.renew_timeout(LONG);
         socket.send(&format!("{number:?}")).unwrap();
         assert_eq!(socket.receive().unwrap(), format!("{number:?}"));
+    })
+}
+
+fn datagrams(address: SocketAddr) -> Step {
+    let client = Asker::new(address);
+    Box::new(move |number| {
+        let datagram = format!("{number:?}").into_bytes();
+        assert_eq!(ask(&client, &datagram), datagram);
     })
 }
 
