@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use evenkeel_testkit::{Config, Origin};
 
 use crate::support::start;
-use crate::under_attack::{elsewhere, withstand};
+use crate::under_attack::{bystanding, elsewhere, withstand};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADERS: u8 = 1;
@@ -53,7 +53,7 @@ fn attack(web: SocketAddr, until: Instant, next: impl Fn(u32) -> Vec<u8>) {
 /// Runs an attack. `reason` is the one with which connections have to end, if any.
 fn hold(name: &str, reason: Option<&str>, next: impl Fn(u32) -> Vec<u8> + Sync) {
     // The attackers' requests go to another origin, so that its load does not matter.
-    let (origin, theirs) = (Origin::start("a"), elsewhere(|| Origin::start("b")));
+    let (origin, theirs) = (bystanding(|| Origin::start("a")), elsewhere(|| Origin::start("b")));
     let config = Config::http().target(&origin).workers(1).listener("http.h2c = true");
     let config = config
         .more_pool("theirs", [&theirs], "")

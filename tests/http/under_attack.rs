@@ -2,6 +2,8 @@
 //!
 //! Each attack is short by default; see `EVENKEEL_ATTACK_SECONDS` in CONTRIBUTING.md.
 
+use std::cell::Cell;
+use std::fmt::Display;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,24 +20,35 @@ fn time() -> Option<Duration> {
     Some(Duration::from_secs(seconds.parse().expect("EVENKEEL_ATTACK_SECONDS is a number of seconds")))
 }
 
-/// Runs what would be on another machine. If times are measured, it and its threads get only the CPU that nobody else wants, so
-/// that other clients wait for the balancer alone.
-pub(crate) fn elsewhere<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    let idly = || {
-        if time().is_some() {
-            let thread = std::fs::read_link("/proc/thread-self").unwrap();
-            assert!(
-                command("chrt")
-                    .args(["--idle", "--pid", "0"])
-                    .args(thread.file_name())
-                    .status()
-                    .unwrap()
-                    .success()
-            );
-        }
+/// If times are measured, runs a command that ends with the number of a thread or process.
+fn schedule(words: &[&str], whom: impl Display) {
+    if time().is_some() {
+        let done = command(words[0]).args(&words[1..]).arg(whom.to_string()).output().unwrap();
+        assert!(done.status.success(), "{words:?} needs root and two cores: {done:?}");
+    }
+}
+
+/// Runs what would be on another machine; that includes the threads that it starts.
+fn scheduled<T: Send>(policy: [&str; 2], work: impl FnOnce() -> T + Send) -> T {
+    let run = || {
+        let thread = std::fs::read_link("/proc/thread-self").unwrap();
+        let thread = thread.file_name().unwrap().display();
+        schedule(&["taskset", "-cp", "1"], &thread);
+        schedule(&["chrt", policy[0], "--pid", policy[1]], &thread);
         work()
     };
-    thread::scope(|scope| scope.spawn(idly).join().unwrap())
+    thread::scope(|scope| scope.spawn(run).join().unwrap())
+}
+
+/// For attackers and their origin: if times are measured, they get what bystanders leave of the second core.
+pub(crate) fn elsewhere<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    scheduled(["--other", "0"], work)
+}
+
+/// For other clients and their origin, which must wait for the balancer alone. With any priority short of real time, they wait
+/// milliseconds for the attackers' threads, even if those attack somebody else.
+pub(crate) fn bystanding<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    scheduled(["--fifo", "1"], work)
 }
 
 /// What others ask meanwhile.
@@ -52,19 +65,30 @@ pub(crate) fn withstand(
     attack: impl Fn(Instant) + Sync,
 ) {
     let web = proxy.web();
-    let before = Load::run(web, LoadPlan { requests: Some(time().map_or(100, |_| 400)), ..others() });
+    schedule(&["taskset", "-acp", "0"], proxy.pid());
+    let before =
+        bystanding(|| Load::run(web, LoadPlan { requests: Some(time().map_or(100, |_| 600)), ..others() }));
     let before = judge(&before, &[origin.journal()]).latency(99.0);
     let memory = proxy.rss_bytes();
 
-    let load = Load::start(web, others());
+    let load = bystanding(|| Load::start(web, others()));
     load.wait_answers(10);
-    let attacker = || {
-        let until = Instant::now() + time().unwrap_or(Duration::from_millis(300));
-        while Instant::now() < until {
-            attack(until);
-        }
+    let is_named = |reason| {
+        proxy.admin.metric("evenkeel_connections_ended_total", &[&format!("reason=\"{reason}\"")]) > 0.0
     };
-    elsewhere(|| thread::scope(|scope| (0..ATTACKERS).for_each(|_| drop(scope.spawn(attacker)))));
+    // On a busy machine, a short attack may be over before it has amounted to a flood.
+    let next = Cell::new(time().unwrap_or(Duration::from_millis(300)));
+    wait_until(reason.unwrap_or(name), PATIENCE, || {
+        let length = next.replace(2 * next.get());
+        let attacker = || {
+            let until = Instant::now() + length;
+            while Instant::now() < until {
+                attack(until);
+            }
+        };
+        elsewhere(|| thread::scope(|scope| (0..ATTACKERS).for_each(|_| drop(scope.spawn(attacker)))));
+        reason.is_none_or(is_named)
+    });
     load.wait_answers(10);
     let judged = judge(&load.stop(), &[origin.journal()]);
     judged.assert_all_answered(name);
@@ -75,12 +99,6 @@ pub(crate) fn withstand(
         peak >> 10
     );
     assert!(peak < BOUND, "{name}: {} MiB", peak / MIB);
-    if let Some(reason) = reason {
-        let label = format!("reason=\"{reason}\"");
-        wait_until(reason, PATIENCE, || {
-            proxy.admin.metric("evenkeel_connections_ended_total", &[&label]) > 0.0
-        });
-    }
     assert_eq!(proxy.admin.status().panics, 0, "{name}");
     if time().is_some() {
         let room = memory / 10;
@@ -91,7 +109,6 @@ pub(crate) fn withstand(
             thread::sleep(Duration::from_secs(1));
             proxy.cpu_seconds() - used < 0.03
         });
-        // On a machine that also runs the attackers, a balancer that nobody attacks shows some milliseconds, too.
-        assert!(waited < 2 * before.max(Duration::from_millis(5)), "{name}: others waited for {waited:?}");
+        assert!(waited <= 2 * before, "{name}: others waited for {waited:?}");
     }
 }

@@ -11,8 +11,9 @@ use crate::support::{launch, start};
 use crate::world::{tell, verb, wait_served};
 
 /// Constant, light load.
+/// A configuration is checked at a low priority, so more than this would starve it on a busy machine.
 fn gently() -> LoadPlan {
-    LoadPlan { connections: 4, pause: Duration::from_millis(2), ..LoadPlan::default() }
+    LoadPlan { connections: 4, pause: Duration::from_millis(25), ..LoadPlan::default() }
 }
 
 /// An invalid text, the position of its error, and a word from the message.

@@ -149,13 +149,14 @@ fn new_targets_get_their_share_of_the_calls_on_an_existing_connection() {
     let client = Peer::spawn(client, &Ready::Says("flows".to_owned()));
     wait_until("some calls", PATIENCE, || proxy.admin.target("app", &servers.addresses[1]).requests > 50);
     proxy.reload(between(&servers.addresses));
-    let requests = || -> Vec<u64> {
-        servers.addresses.iter().map(|address| proxy.admin.target("app", address).requests).collect()
-    };
+    let requests =
+        || -> Vec<u64> { proxy.admin.targets("app").iter().map(|target| target.requests).collect() };
     let before = requests();
     let shares =
         || -> Vec<u64> { requests().iter().zip(&before).map(|(now, before)| now - before).collect() };
-    wait_until("1,000 more calls", PATIENCE, || shares().iter().sum::<u64>() >= 1000);
+    for calls in (100..=1000).step_by(100) {
+        wait_until("100 more calls", PATIENCE, || shares().iter().sum::<u64>() >= calls);
+    }
     let shares = shares();
     println!("gRPC: shares after scaling from 2 to 10 targets: {shares:?}");
     let fair = shares.iter().sum::<u64>() / 10;

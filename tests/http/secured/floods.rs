@@ -11,7 +11,7 @@ use evenkeel_testkit::{Authority, Config, Evenkeel, Origin, PATIENCE, TempDir, w
 
 use super::{Person, Talk};
 use crate::support::start;
-use crate::under_attack::withstand;
+use crate::under_attack::{bystanding, withstand};
 
 struct Stand {
     proxy: Evenkeel,
@@ -69,7 +69,7 @@ fn rule_08_floods_of_tls() {
     authority.issue(&["a.test"]).write(&file);
     let tls = format!("tls = {{ certificates = '{}', max_handshakes = 20 }}", file.display());
     let hold = |name, reason, attack: &(dyn Fn(SocketAddr) + Sync)| {
-        let origin = Origin::start("a");
+        let origin = bystanding(|| Origin::start("a"));
         let proxy =
             start(Config::http().target(&origin).workers(1).more_listener("secured", "http", "app", &tls));
         let secured = proxy.listener_addr("secured");
