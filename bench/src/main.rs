@@ -104,7 +104,15 @@ fn measure_row(row: &Row, peers: &[Peer], options: &Options) -> Result<Vec<Measu
             return;
         }
         let (peer, work, origin) = (&entry.peer, &row.variants[entry.variant], &origins[entry.variant]);
-        let stand = Stand { ground: &ground, peer, work, first: &row.variants[0], origin, seconds, warmup };
+        let stand = Stand {
+            ground: &ground,
+            peer,
+            work,
+            first: (&peers[0], &row.variants[0]),
+            origin,
+            seconds,
+            warmup,
+        };
         let done = if is_traced {
             runs::closed_loop::calls(&stand).map(|calls| entry.calls = Some(calls))
         } else {

@@ -42,7 +42,6 @@ pub(crate) enum Run {
     Flows,
     Mixed,
     Viewers,
-    Tunnel,
     Agents,
     Paired,
 }

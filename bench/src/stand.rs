@@ -23,8 +23,8 @@ pub(crate) struct Stand<'a> {
     pub(crate) ground: &'a Ground,
     pub(crate) peer: &'a Peer,
     pub(crate) work: &'a Work,
-    /// The first variant of its row.
-    pub(crate) first: &'a Work,
+    /// What paired runs compare with: the first peer, in the first variant of the row.
+    pub(crate) first: (&'a Peer, &'a Work),
     pub(crate) origin: &'a Origin,
     /// Length of a measured run, in seconds.
     pub(crate) seconds: u32,
@@ -40,6 +40,13 @@ pub(crate) struct Proxy {
     pub(crate) address: SocketAddr,
     /// Keeps the port reserved.
     _port: ReservedPort,
+}
+
+impl Proxy {
+    /// Its own process, and then that of its agent.
+    pub(crate) fn processes(&self) -> impl Iterator<Item = &Process> {
+        std::iter::once(&self.process).chain(&self.agent)
+    }
 }
 
 impl Stand<'_> {

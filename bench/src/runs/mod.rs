@@ -34,7 +34,6 @@ pub(crate) fn measure(run: Run, stand: &Stand<'_>) -> Result<Sample> {
         Run::Paced => datagrams::paced(stand),
         Run::Flows => datagrams::flows(stand),
         Run::Viewers => viewers::measure(stand),
-        Run::Tunnel => tunnel::measure(stand),
         Run::Agents => tunnel::idle(stand),
         Run::Paired => paired::measure(stand),
         Run::Mixed => mixed::measure(stand),

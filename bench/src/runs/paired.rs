@@ -1,5 +1,5 @@
-//! Differences far below the noise of a machine. A variant and the first one of its row run together, and take turns so quickly
-//! that both meet the same changes of speed.
+//! Differences far below the noise of a machine. A peer runs together with Evenkeel in the first variant of the row, and they take
+//! turns so quickly that both meet the same changes of speed.
 
 use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::Duration;
@@ -15,31 +15,43 @@ use crate::usage::{Sample, cpu_us};
 const TURN: Duration = Duration::from_millis(10);
 
 pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
-    let stands = [Stand { work: stand.first, ..*stand }, *stand];
+    let stands = [Stand { peer: stand.first.0, work: stand.first.1, ..*stand }, *stand];
     let proxies = [start_warm(&stands[0])?, start_warm(&stands[1])?];
     let [first, own] = scope(|threads| {
         let (stands, proxies) = (&stands, &proxies);
         let loads = [0, 1].map(|at| threads.spawn(move || cost(&stands[at], &proxies[at])));
         for at in [0, 1].into_iter().cycle().take_while(|_| !loads.iter().all(ScopedJoinHandle::is_finished))
         {
-            proxies[at].process.signal(SIGSTOP);
-            proxies[1 - at].process.signal(SIGCONT);
+            proxies[at].processes().for_each(|process| process.signal(SIGSTOP));
+            proxies[1 - at].processes().for_each(|process| process.signal(SIGCONT));
             sleep(TURN);
         }
         loads.map(|load| load.join().map_err(|_| anyhow!("the load has panicked")))
     });
-    let ((first, errors), (own, more_errors)) = (first??, own??);
-    let figures = vec![
-        ("× the first variant", 3, own / first),
-        ("added µs", 2, own - first),
-        ("CPU µs/request", 2, own),
+    let (first, own) = (first??, own??);
+    let mut figures = vec![
+        ("× the first variant", 3, own.all_us / first.all_us),
+        ("added µs", 2, own.all_us - first.all_us),
+        ("CPU µs/request", 2, own.all_us),
     ];
-    Ok(Sample { figures, busy: None, errors: errors + more_errors })
+    figures
+        .extend(stand.work.tunnel.map(|_| ("the node alone, × the first", 3, own.proxy_us / first.all_us)));
+    Ok(Sample { figures, busy: None, errors: first.errors + own.errors })
 }
 
-/// CPU microseconds per request, and the errors.
-fn cost(stand: &Stand<'_>, proxy: &Proxy) -> Result<(f64, u64)> {
-    let before = cpu_us(proxy.process.pid())?;
+/// CPU time per request.
+struct Cost {
+    proxy_us: f64,
+    /// With its agent.
+    all_us: f64,
+    errors: u64,
+}
+
+fn cost(stand: &Stand<'_>, proxy: &Proxy) -> Result<Cost> {
+    let used = || proxy.processes().map(|process| cpu_us(process.pid())).collect::<Result<Vec<_>>>();
+    let before = used()?;
     let loaded = load(stand, proxy, stand.seconds)?;
-    Ok(((cpu_us(proxy.process.pid())? - before) / loaded.requests as f64, loaded.errors))
+    let each: Vec<_> =
+        used()?.iter().zip(before).map(|(now, before)| (now - before) / loaded.requests as f64).collect();
+    Ok(Cost { proxy_us: each[0], all_us: each.iter().sum(), errors: loaded.errors })
 }

@@ -1,4 +1,4 @@
-//! What a node and its agents cost.
+//! What idle agents cost.
 
 use std::io::Write;
 use std::thread::sleep;
@@ -6,32 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::load::{load, start_warm};
 use crate::peers::tunnels;
 use crate::rows::Work;
 use crate::stand::Stand;
-use crate::usage::{Group, Sample, cpu_us};
+use crate::usage::{Group, Sample};
 use crate::visitor::connect;
 
 const HANDSHAKE: &str = "GET /piko/v1/upstream/agent HTTP/1.1\r\nHost: bench\r\nConnection: Upgrade\r\nUpgrade: evenkeel-tunnel/1\r\n\r\n";
 /// For memory to be returned, and then for watching an idle process. All of it ends before the first ping is overdue.
 const SETTLE: Duration = Duration::from_secs(4);
-
-pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
-    let proxy = start_warm(stand)?;
-    let of_agent = || proxy.agent.as_ref().map_or(Ok(0.0), |agent| cpu_us(agent.pid()));
-    let before = of_agent()?;
-    let (loaded, used) = stand.used(&proxy, || load(stand, &proxy, stand.seconds))?;
-    let [node, agent] = [used.cpu_us, of_agent()? - before].map(|time| time / loaded.requests as f64);
-    let figures = vec![
-        ("CPU µs/request", 2, node + agent),
-        ("µs of the node", 2, node),
-        ("µs of the agent", 2, agent),
-        ("requests/s", 0, loaded.per_second()),
-        ("p99 ms", 2, loaded.p99_us as f64 / 1e3),
-    ];
-    Ok(Sample { figures, busy: None, errors: loaded.errors })
-}
 
 pub(super) fn idle(stand: &Stand<'_>) -> Result<Sample> {
     let proxy = stand.start()?;
