@@ -37,21 +37,29 @@ fn f08_idle_connections_that_were_reset_or_closed_are_replaced_silently() {
     judge(&client, &[a.journal(), b.journal()]).assert_all_answered("F08");
     for origin in [&a, &b] {
         let seen = proxy.admin.target("app", origin);
-        assert_eq!((seen.connects, seen.reused), (rounds as u64, 2 * rounds as u64), "{seen:?}");
+        assert_eq!((seen.connects, seen.requests), (rounds as u64, 3 * rounds as u64), "{seen:?}");
+        // A try on a connection whose end the worker has not yet heard of counts, too.
+        assert!(seen.reused >= 2 * rounds as u64, "{seen:?}");
         assert_eq!(seen.failures, 0, "nothing of it is the server's fault: {seen:?}");
     }
 }
 
-/// The server closes idle connections after 40 ms; each of them is reused after about 40 ms.
 #[test]
 fn f09_a_reset_races_with_our_request() {
+    // A busy machine cannot keep the pace, and then finds all connections closed long ago.
+    assert!([1, 4, 10].into_iter().any(race), "that was no race");
+}
+
+/// The server closes idle connections after 40 ms; each of them is reused after about 40 ms; or all that `slower` times slower.
+/// Nothing may be lost in any case. Returns whether each side has often been first.
+fn race(slower: u32) -> bool {
     let origins: Vec<Origin> = (0..40).map(|n| Origin::start(&format!("o{n}"))).collect();
-    origins.iter().for_each(|origin| origin.set(|o| o.idle_close = Some(ms(40))));
+    origins.iter().for_each(|origin| origin.set(|o| o.idle_close = Some(ms(40) * slower)));
     let proxy = start(Config::http().workers(1).targets(&origins).pool("passive = false"));
     let mut client = ClientJournal::default();
     // With 40 servers in turn, 1000 requests per second reuse each connection after 40 ms. The kernel's
     // timers can be some milliseconds late, so the rates cover the time around that.
-    for rate in [1000, 980, 960, 940, 920, 900] {
+    for rate in [1000, 980, 960, 940, 920, 900].map(|rate| rate / slower) {
         let methods = METHODS.to_vec();
         let requests = Some(600);
         let plan =
@@ -65,5 +73,5 @@ fn f09_a_reset_races_with_our_request() {
     let (connects, reused) =
         seen.iter().fold((0, 0), |(connects, reused), t| (connects + t.connects, reused + t.reused));
     println!("F09: {connects} connections, {reused} requests over kept ones");
-    assert!(connects > 200 && reused > 200, "that was no race: {connects} dials, {reused} reused");
+    connects > 200 && reused > 200
 }

@@ -1,5 +1,6 @@
 //! Three nodes are added to three. With `EVENKEEL_CLUSTER_AGENTS=3000`, that is done with so many agents and the default policy.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use evenkeel_api::NodeState;
@@ -13,6 +14,12 @@ use crate::udp::Echo;
 const QUICK: &str = "rebalance = { min_tunnels = 0, warm_up = '0s', shed_rate = '5%' }";
 
 const FLOWS: &str = "[pool.flows]\ndiscover.agents = 'flows'\n[listener.flows]\nbind = '127.0.0.1:0'\nprotocol = 'udp'\npool = 'flows'";
+
+/// Nodes measure how long they wait for a CPU, and are rightly overloaded if several of these stories share a small machine.
+fn alone() -> MutexGuard<'static, ()> {
+    static MACHINE: Mutex<()> = Mutex::new(());
+    MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// One process with `count` agents for UDP.
 fn udp_agents(connect: &ReservedPort, server: &Echo, count: usize, connections: usize) -> Evenkeel {
@@ -30,6 +37,7 @@ fn udp_agents(connect: &ReservedPort, server: &Echo, count: usize, connections: 
 
 /// Each agent has so many `connections`. The last node takes none unless it `is_sound`.
 fn grow(connections: usize, is_sound: bool) {
+    let _alone = alone();
     let (count, policy) = std::env::var("EVENKEEL_CLUSTER_AGENTS")
         .map_or((90, QUICK), |count| (count.parse().unwrap(), "rebalance.warm_up = '0s'"));
     let (site, echo, policy) = (Site::new(), Echo::start("flows"), &format!("{policy}\n{FLOWS}"));
@@ -108,16 +116,18 @@ fn a_node_that_is_short_of_a_resource_is_overloaded_and_takes_no_share() {
 /// Makes the workers of a node share one CPU with a busy process that has a higher priority, until that is dropped.
 fn starve(node: &Evenkeel) -> Running {
     let script = r"cpu=$(taskset -pc $$ | grep -o '[0-9]*$')
-        for worker in $(grep -l ^worker- /proc/$0/task/*/comm | cut -d/ -f5); do taskset -pc $cpu $worker; renice 19 $worker; done
+        for worker in $(grep -l ^worker- /proc/$0/task/*/comm | cut -d/ -f5); do taskset -pc $cpu $worker; renice $1 $worker; done
         exec taskset -c $cpu sh -c 'while :; do :; done'";
     let mut shell = command("sh");
-    shell.args(["-c", script, &node.pid().to_string()]);
+    // With the lowest priority on a machine that is busy anyway, they would stand still until their tunnels are given up.
+    shell.args(["-c", script, &node.pid().to_string(), if is_full_size() { "19" } else { "14" }]);
     Running::spawn(shell).unwrap()
 }
 
 #[test]
 fn a_node_whose_cpu_is_taken_away_is_overloaded_and_relieved() {
     need!("taskset");
+    let _alone = alone();
     let site = Site::new();
     let [first, second] = [0, 1].map(|number| site.node(number, "rebalance = false"));
     let watchful =

@@ -47,7 +47,7 @@ pub(super) fn crowd_without_loss(site: &Site, ingresses: &[&Evenkeel], meanwhile
         timeout: LONG,
         ..LoadPlan::default()
     };
-    keep_busy(site, ingresses, &kinds, if is_full_size() { 25 * PACE } else { PACE }, || {
+    keep_busy(site, ingresses, &kinds, if is_full_size() { 25 * PACE } else { 5 * PACE }, || {
         let loads: Vec<_> = ingresses.iter().map(|node| Load::start(node.web(), plan.clone())).collect();
         meanwhile();
         for load in loads {
