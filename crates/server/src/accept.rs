@@ -166,7 +166,7 @@ impl Shared {
         let cell = admitted.live.cell();
         let handshake = Rc::clone(self).secure(secure, admitted, stream, listener.connections.signal());
         let abort = self.track(handshake);
-        cell.set_task(abort);
+        cell.on_close(move || abort.abort());
     }
 
     fn serve(self: &Rc<Self>, admitted: Admitted, stream: Stream, drain: DrainSignal) {
@@ -183,7 +183,7 @@ impl Shared {
                 return admitted.ends(Reason::Draining);
             }
         };
-        cell.set_task(abort);
+        cell.on_close(move || abort.abort());
     }
 
     async fn serve_tunnel(self: Rc<Self>, admitted: Admitted, stream: Stream, drain: DrainSignal) {

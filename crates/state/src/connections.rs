@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use crossbeam_utils::atomic::AtomicCell;
 use evenkeel_base::{ClientAddr, IdMap, ListenerName, TargetId, WorkerId};
-use tokio::task::AbortHandle;
 
 use crate::cells::{Counter, Meter, Padded};
 use crate::introduction::Introduction;
@@ -60,8 +59,12 @@ pub struct ConnectionCell {
     pub(crate) meter: Meter,
     /// The target that serves it, or served it last; see [`IDLE`].
     target: AtomicU32,
-    task: AtomicCell<Option<AbortHandle>>,
+    /// Boxed again, since only a single word can be swapped without a lock.
+    close: AtomicCell<Option<Box<Close>>>,
 }
+
+/// Ends a connection from any thread.
+struct Close(Box<dyn FnOnce() + Send>);
 
 // Every idle connection has one. With its reference counts that is 128 bytes; the allocator's next larger size is 160.
 const _: () = assert!(size_of::<ConnectionCell>() <= 112);
@@ -86,9 +89,9 @@ impl ConnectionCell {
         self.target.store(next, Relaxed);
     }
 
-    /// Sets the task that is aborted to close the connection. After a TLS handshake, another one takes over.
-    pub fn set_task(&self, task: AbortHandle) {
-        self.task.store(Some(task));
+    /// Sets how another thread can end the connection. The last call counts: after a TLS handshake, another task takes over.
+    pub fn on_close(&self, close: impl FnOnce() + Send + 'static) {
+        self.close.store(Some(Box::new(Close(Box::new(close)))));
     }
 }
 
@@ -159,7 +162,7 @@ impl Connections {
             requests: Counter::default(),
             meter: Meter::default(),
             target: AtomicU32::new(0),
-            task: AtomicCell::new(None),
+            close: AtomicCell::new(None),
         });
         lock(&self.workers[usize::from(worker.0)]).insert(count, Arc::clone(&cell));
         LiveConnection { all: Some(Arc::clone(self)), cell }
@@ -178,9 +181,11 @@ impl Connections {
     /// Closes one; `false` if it is not (or no longer) open.
     pub fn close(&self, id: ConnectionId) -> bool {
         let Some(table) = self.workers.get(usize::from(id.worker)) else { return false };
-        let task = lock(table).get(&id.count).map(|cell| cell.task.take());
-        task.iter().flatten().for_each(AbortHandle::abort);
-        task.is_some()
+        let Some(cell) = lock(table).get(&id.count).cloned() else { return false };
+        if let Some(close) = cell.close.take() {
+            close.0();
+        }
+        true
     }
 
     /// How many are open.
@@ -254,18 +259,20 @@ fn lock(table: &Table) -> std::sync::MutexGuard<'_, IdMap<u64, Arc<ConnectionCel
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn a_connection_is_listed_until_its_guard_drops_and_can_be_closed() {
+    #[test]
+    fn a_connection_is_listed_until_its_guard_drops_and_can_be_closed() {
         let all = Arc::new(Connections::new(2));
         let name = ListenerName::new("web").unwrap();
         let guard = all.enter(WorkerId(1), ClientAddr::Unix, None, &name);
-        let [earlier, serving] = [(); 2].map(|()| tokio::spawn(async {}));
-        guard.set_task(earlier.abort_handle());
-        guard.set_task(serving.abort_handle());
+        let (close, closed) = std::sync::mpsc::channel();
+        for task in ["handshake", "serving"] {
+            let close = close.clone();
+            guard.on_close(move || close.send(task).unwrap());
+        }
         let id = all.list()[0].id;
         assert_eq!(id.to_string().parse(), Ok(id));
         assert!(all.close(id));
-        assert!(earlier.await.is_ok() && serving.await.unwrap_err().is_cancelled());
+        assert_eq!(closed.try_iter().collect::<Vec<_>>(), ["serving"]);
         drop(guard);
         assert!(!all.close(id));
         assert_eq!(all.len(), 0);

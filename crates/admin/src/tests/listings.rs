@@ -1,31 +1,12 @@
 //! The listings of the process, listeners, pools, targets, clients and connections.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
 use evenkeel_api as api;
 use evenkeel_base::{ClientAddr, Reason};
-use evenkeel_state::Admitted;
-use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinHandle;
 
 use super::play::{Stage, admit, lease};
-
-/// The tasks of connections, which do not run until they are counted.
-struct Tasks(Runtime, Vec<JoinHandle<()>>);
-
-impl Tasks {
-    fn new() -> Self {
-        Self(Builder::new_current_thread().build().unwrap(), Vec::new())
-    }
-
-    fn serve(&mut self, admitted: &Admitted) {
-        let task = self.0.spawn(async {});
-        admitted.live.set_task(task.abort_handle());
-        self.1.push(task);
-    }
-
-    fn aborted(self) -> usize {
-        self.1.into_iter().filter_map(|task| self.0.block_on(task).err()).count()
-    }
-}
 
 #[test]
 fn health_and_readiness() {
@@ -169,8 +150,9 @@ fn connections_are_listed_and_cut() {
     let held = lease(&pool, &worker, "192.0.2.7:1234");
     admitted.live.set_target(Some(held.target().id));
     admitted.live.requests.add(3);
-    let mut tasks = Tasks::new();
-    tasks.serve(&admitted);
+    let cut = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&cut);
+    admitted.live.on_close(move || flag.store(true, Relaxed));
 
     let seen: Vec<api::Connection> = stage.read("/api/v1/connections");
     assert_eq!((seen[0].client.as_str(), seen[0].listener.as_str()), ("192.0.2.7:1234", "web"));
@@ -183,7 +165,7 @@ fn connections_are_listed_and_cut() {
 
     let path = api::connection_path(&seen[0].id);
     assert_eq!(stage.json("DELETE", &path, "").status, 204);
-    assert_eq!(tasks.aborted(), 1);
+    assert!(cut.load(Relaxed));
     drop(admitted);
     let gone = stage.json("DELETE", &path, "");
     assert_eq!((gone.status, gone.refusal().reason.as_str()), (404, "not-found"));
@@ -195,13 +177,16 @@ fn connections_are_listed_and_cut() {
 fn connections_are_cut_by_whom_they_are_served() {
     let stage = Stage::new();
     let (worker, pool) = (stage.worker(), stage.pool("app"));
-    let mut tasks = Tasks::new();
+    let cut = Arc::new(AtomicUsize::new(0));
     let mut open = Vec::new();
     for client in ["192.0.2.1:1", "192.0.2.2:1", "192.0.2.3:1"] {
         let admitted = admit(&worker, "web", ClientAddr::Ip(client.parse().unwrap()));
         let held = lease(&pool, &worker, client);
         admitted.live.set_target(Some(held.target().id));
-        tasks.serve(&admitted);
+        let count = Arc::clone(&cut);
+        admitted.live.on_close(move || {
+            count.fetch_add(1, Relaxed);
+        });
         open.push((admitted, held));
     }
     // Between requests, a connection belongs to the target that served it last; if there was none, to nobody.
@@ -213,7 +198,7 @@ fn connections_are_cut_by_whom_they_are_served() {
     };
     assert_eq!(closed(Some("db"), None), 0);
     let address = open[0].1.target().address.to_string();
-    assert_eq!((closed(None, Some(&address)), tasks.aborted()), (served, served));
+    assert_eq!((closed(None, Some(&address)), cut.load(Relaxed)), (served, served));
     assert_eq!(closed(Some("app"), None), 3);
     assert_eq!(stage.audited().last().unwrap()["subject"], "app");
     drop(idle);

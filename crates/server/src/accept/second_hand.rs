@@ -26,7 +26,7 @@ impl Shared {
         let admitted = self.worker.enter(&listener.name).ok()?.identify(client).ok()?;
         let cell = admitted.live.cell();
         let abort = self.track(self.http.resume(admitted, stream, listener.connections.signal()));
-        cell.set_task(abort);
+        cell.on_close(move || abort.abort());
         Some(())
     }
 
