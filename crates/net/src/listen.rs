@@ -1,6 +1,6 @@
 //! Listening: sockets are bound on the control side, all or none, and accepted from on the workers.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::fs::Permissions;
 use std::io;
@@ -22,7 +22,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::descriptors::InHand;
 use crate::stream::Stream;
-use crate::{datagram, descriptors, socket, sys};
+use crate::{datagram, descriptors, rt, socket, sys};
 
 /// Why it is impossible to listen on an address.
 #[derive(Debug)]
@@ -252,7 +252,15 @@ pub struct Listener {
     socket: AsyncFd<Arc<OwnedFd>>,
     is_unix: bool,
     in_hand: RefCell<Option<InHand>>,
+    /// How many more clients are accepted before the worker's other tasks get a turn.
+    burst: Cell<u32>,
 }
+
+/// The clients that are accepted in a row, at least.
+const LEAST_BURST: u32 = 2;
+/// The longer the other tasks take, the more clients are accepted afterwards: one for each such time. With a fixed number,
+/// either a flood of new clients delays those who are connected, or thousands of busy connections keep new clients out.
+const TIME_PER_CLIENT: Duration = Duration::from_micros(100);
 
 /// How long to wait when descriptors or memory have run out. Retrying at once would only spin: other
 /// connections must end first.
@@ -267,7 +275,7 @@ impl Listener {
             BoundSocket::Udp(_) => return Err(io::ErrorKind::InvalidInput.into()),
         };
         let socket = sys::watched_shared(socket, Interest::READABLE)?;
-        Ok(Self { socket, is_unix, in_hand: RefCell::default() })
+        Ok(Self { socket, is_unix, in_hand: RefCell::default(), burst: Cell::new(LEAST_BURST) })
     }
 
     /// A second descriptor of the socket, for another process.
@@ -288,6 +296,12 @@ impl Listener {
     /// The next connection. It never fails: errors of a single client are skipped, and if a resource has run
     /// out, it calls `exhausted`, waits, and tries again.
     pub async fn accept(&self, mut exhausted: impl FnMut(&io::Error)) -> (Stream, ClientAddr) {
+        if self.burst.get() == 0 {
+            let begun = rt::Instant::now();
+            rt::turn().await;
+            self.burst.set(LEAST_BURST.max(begun.elapsed().div_duration_f32(TIME_PER_CLIENT) as u32));
+        }
+        self.burst.set(self.burst.get() - 1);
         loop {
             match std::future::poll_fn(|cx| self.poll_accept(cx)).await {
                 Ok(connection) => return connection,
@@ -315,6 +329,7 @@ impl Listener {
             // cheaper.
             if accepted.is_ok() && !self.has_waiting() {
                 readiness.clear_ready();
+                self.burst.set(LEAST_BURST);
             }
             return Poll::Ready(accepted);
         }
@@ -379,6 +394,28 @@ fn is_exhausted(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_crowd_of_new_clients_and_the_other_tasks_take_turns() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let _crowd = [(); 60].map(|()| std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap());
+        rt::run_worker(async {
+            let listener = Listener::serve(BoundSocket::Tcp(socket)).unwrap();
+            listener.accept(|_| {}).await;
+            let busy = rt::spawn_local(async { std::thread::sleep(50 * TIME_PER_CLIENT) });
+            for _ in 0..LEAST_BURST {
+                listener.accept(|_| {}).await;
+            }
+            assert!(busy.is_finished(), "the crowd has kept it waiting");
+            let next = rt::spawn_local(async {});
+            for _ in 0..40 {
+                listener.accept(|_| {}).await;
+            }
+            assert!(!next.is_finished(), "the crowd has not got its share");
+        })
+        .unwrap();
+    }
 
     #[test]
     fn a_guarded_socket_is_for_those_whom_its_mode_names() {
