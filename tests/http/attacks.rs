@@ -132,11 +132,11 @@ fn rule_08_bombs() {
     // A header of 4,000 bytes that enters the table, then one byte for each repetition.
     let large = [&[0x40, 1, b'a', 0x7f, 0xa1, 0x1e][..], &[b'x'; 4_000]].concat();
     let bomb = [GET, &large, &[0xbe; 8_000]].concat();
-    hold("fields out of a table", None, move |stream| frame(HEADERS, WHOLE, stream, &bomb));
+    hold("fields out of a table", Some("header-flood"), move |stream| frame(HEADERS, WHOLE, stream, &bomb));
     // A cookie in many pieces, at one byte each.
     let crumb = [&[0x60, 1][..], b"x"].concat();
     let crumbs = [GET, &crumb, &[0xbe; 8_000]].concat();
-    hold("cookies in crumbs", None, move |stream| frame(HEADERS, WHOLE, stream, &crumbs));
+    hold("cookies in crumbs", Some("header-flood"), move |stream| frame(HEADERS, WHOLE, stream, &crumbs));
 }
 
 /// Large answers, which the client never accepts.

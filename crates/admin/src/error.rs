@@ -62,7 +62,8 @@ fn status(reason: Reason) -> StatusCode {
         R::HandshakeFlood | R::Misdirected | R::CertificateRenewed | R::CertificateBroken | R::CertificateExpires |
         R::ProxyHeaderBad | R::ProxyHeaderMissing | R::ProxyHeaderTimeout | R::ProxyNotTrusted | R::ProxyNotExpected |
         R::BadFrame | R::PingFlood | R::SettingsFlood | R::PriorityFlood | R::WindowFlood |
-        R::ProtocolMismatch | R::TargetBusy | R::ContinuationFlood | R::DataFlood | R::FrameFlood | R::ResetFlood |
+        R::ProtocolMismatch | R::TargetBusy | R::HeaderFlood | R::ContinuationFlood |
+        R::DataFlood | R::FrameFlood | R::ResetFlood |
         R::TunnelLost | R::TunnelRetired | R::TunnelFull | R::StreamReset | R::BadStream | R::WindowExceeded | R::BadOffset | R::BadWebSocket | R::TextMessage => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

@@ -64,6 +64,7 @@ reasons! {
     SettingsFlood "settings-flood" "The client changed its HTTP/2 settings far too often.";
     PriorityFlood "priority-flood" "The client sent far more HTTP/2 priorities than requests.";
     WindowFlood "window-flood" "The client sent far more HTTP/2 window updates than its data required.";
+    HeaderFlood "header-flood" "The compressed head of an HTTP/2 request stands for several times the fields or bytes that are allowed.";
     ContinuationFlood "continuation-flood" "The client split the head of an HTTP/2 request into too many frames.";
     DataFlood "data-flood" "The client sent too many empty or tiny HTTP/2 data frames.";
     FrameFlood "frame-flood" "The client sent too many HTTP/2 frames of unknown types, or an agent too many frames without effect.";

@@ -4,10 +4,14 @@
 //! many of them. They are counted by kind before they are processed. Each kind has a burst size and a rate
 //! per second, plus an allowance for the bytes of answers, since honest clients react to those.
 
+mod field_counter;
+
 use std::time::Duration;
 
 use evenkeel_base::Reason;
 
+use self::field_counter::FieldCounter;
+use crate::fields::MAX_HEADERS;
 use crate::frame_order::{
     ACK, CONTINUATION, DATA, END_STREAM, ErrorCode, FrameHead, FrameOrder, GOAWAY, HEADERS, PING, PRIORITY,
     PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE,
@@ -66,6 +70,9 @@ enum Kind {
 /// The most CONTINUATION frames per head. With the usual limit, a head fits into the HEADERS frame.
 const MOST_CONTINUATIONS: u8 = 5;
 
+/// The most fields of a head that are decompressed, if only to refuse the request. Each may cost its sender a single byte.
+const MOST_FIELDS: usize = 4 * MAX_HEADERS;
+
 /// Why a connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameFault {
@@ -94,6 +101,7 @@ pub struct FrameMeter {
     /// The client has acknowledged our SETTINGS.
     is_settled: bool,
     continuations: u8,
+    fields: FieldCounter,
     frames: u32,
     /// The remaining allowance of each kind.
     left: [u32; RULES.len()],
@@ -113,6 +121,7 @@ impl Default for FrameMeter {
             skip: PREFACE.len(),
             is_settled: false,
             continuations: 0,
+            fields: FieldCounter::default(),
             frames: 0,
             left: RULES.map(|rule| rule.at_once),
             filled: Duration::ZERO,
@@ -141,9 +150,7 @@ impl FrameMeter {
             let (taken, judged) = if self.wanted > 0 {
                 self.see_payload(rest)
             } else if self.skip > 0 {
-                let skipped = self.skip.min(rest.len());
-                self.skip -= skipped;
-                (skipped, Ok(()))
+                self.see_rest(rest)
             } else {
                 if self.came == 0 {
                     frame_at = at;
@@ -185,6 +192,20 @@ impl FrameMeter {
         // Settings are checked one by one.
         self.wanted = if head.kind == SETTINGS { self.wanted.min(self.skip) } else { 0 };
         (taken, judged.map_err(|code| (Reason::BadFrame, code)))
+    }
+
+    /// Passes over the rest of a payload, and counts the fields in it.
+    fn see_rest(&mut self, bytes: &[u8]) -> (usize, Judged) {
+        let (head, left) = (FrameHead::of(self.header), self.skip);
+        let taken = left.min(bytes.len());
+        self.skip -= taken;
+        let Some(fields) = FrameOrder::fields(&head, self.payload[0]) else { return (taken, Ok(())) };
+        let here = |place: usize| place.saturating_sub(head.length - left).min(taken);
+        let fields = bytes.get(here(fields.start)..here(fields.end)).unwrap_or_default();
+        if self.fields.see(fields) > MOST_FIELDS {
+            return (taken, Err((Reason::HeaderFlood, ErrorCode::EnhanceYourCalm)));
+        }
+        (taken, Ok(()))
     }
 
     /// Counts a request that was cancelled soon, before its answer began: it costs us work and the client none.
@@ -244,7 +265,7 @@ impl FrameMeter {
     fn frame(&mut self, head: &FrameHead) -> Result<(), Reason> {
         match head.kind {
             DATA if head.length == 0 && !head.has(END_STREAM) => return self.take(Kind::Nothing),
-            HEADERS => self.continuations = 0,
+            HEADERS => (self.continuations, self.fields) = (0, FieldCounter::default()),
             PRIORITY => return self.take(Kind::Priority),
             // DATA is the purpose of the connection. Whether a reset counts depends on the request that it cancels;
             // see `given_up`.

@@ -129,6 +129,16 @@ impl FrameOrder {
         }
     }
 
+    /// Where the compressed fields are in a payload that begins with the byte `first`, if it has any.
+    pub(crate) fn fields(head: &FrameHead, first: u8) -> Option<std::ops::Range<usize>> {
+        let padding = if head.has(PADDED) { usize::from(first) } else { 0 };
+        match head.kind {
+            HEADERS => Some(least_length(head)..head.length.saturating_sub(padding)),
+            CONTINUATION => Some(0..head.length),
+            _ => None,
+        }
+    }
+
     /// Checks a frame's header.
     pub(crate) fn begins(&mut self, head: &FrameHead) -> Result<(), ErrorCode> {
         self.is_in_order = false;

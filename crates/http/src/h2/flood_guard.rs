@@ -55,7 +55,11 @@ impl FloodGuard {
 
     /// The name of a flood that the codec has detected.
     pub(super) fn flood(&self) -> Reason {
-        if self.meter.borrow().ends_in_data() { Reason::DataFlood } else { Reason::ResetFlood }
+        match self.fault() {
+            Some(FrameFault { reason: Reason::HeaderFlood, .. }) => Reason::HeaderFlood,
+            _ if self.meter.borrow().ends_in_data() => Reason::DataFlood,
+            _ => Reason::ResetFlood,
+        }
     }
 
     /// When something was last received, counted from the beginning of the connection.
@@ -109,6 +113,10 @@ impl Inspect for FloodGuard {
     /// (RFC 9113 §4.3).
     fn ends(&self, bytes: &mut [u8]) {
         const GOAWAY: [u8; 9] = [0, 0, 8, 7, 0, 0, 0, 0, 0];
+        // The codec tells only the client which of its limits was exceeded.
+        if bytes.ends_with(b"header_list_way_too_large") {
+            self.blame(FrameFault { at: 0, reason: Reason::HeaderFlood, code: ErrorCode::EnhanceYourCalm });
+        }
         if let Some((rest, code)) = bytes.split_last_chunk_mut::<4>()
             && let Some((rest, _last_stream)) = rest.split_last_chunk::<4>()
             && rest.ends_with(&GOAWAY)

@@ -49,6 +49,40 @@ fn each_flood_has_its_name_and_its_bound() {
 }
 
 #[test]
+fn fields_of_every_form_are_counted_wherever_they_are_cut() {
+    let long = [&[0x0f, 0x11, 0xff, 0x81, 0x01][..], &[0xbe; 256]].concat();
+    let forms: [&[u8]; 7] = [
+        b"\xbe",
+        b"\xff\x80\x01",
+        b"\x3f\xe1\x1f",
+        b"\x40\x01a\x02bc",
+        b"\x7f\x00\x00",
+        b"\x10\x00\x81x",
+        &long,
+    ];
+    let with = |kind, flags, stream, payload: &[u8]| {
+        [&frame(kind, flags, stream, payload.len())[..9], payload].concat()
+    };
+    for cut in 0..300 {
+        let mut meter = begun();
+        let mut see = |stream, count: usize| {
+            let fields = [forms.concat(), vec![0xbe; count - forms.len()]].concat();
+            // Neither the priority nor the padding is a field.
+            let first = [&[3, 0, 0, 0, 0, 9], &fields[..cut], &[0; 3]].concat();
+            let bytes =
+                [with(HEADERS, 8 | 32, stream, &first), with(CONTINUATION, 4, stream, &fields[cut..])]
+                    .concat();
+            bytes
+                .chunks(1 + cut % 23)
+                .try_for_each(|piece| meter.see(piece, START))
+                .map_err(|fault| fault.reason)
+        };
+        let seen = [see(3, MOST_FIELDS), see(5, MOST_FIELDS), see(7, MOST_FIELDS + 1)];
+        assert_eq!(seen, [Ok(()), Ok(()), Err(Reason::HeaderFlood)], "cut at {cut}");
+    }
+}
+
+#[test]
 fn what_connections_are_for_is_not_counted() {
     let mut meter = begun();
     assert!(!meter.is_settled());

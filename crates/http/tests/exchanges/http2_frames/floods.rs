@@ -53,6 +53,11 @@ fn each_flood_ends_by_its_name_and_others_are_served() {
         0 => frame(HEADERS, 1, 1, GET),
         _ => frame(CONTINUATION, 0, 1, field("a", "b")),
     });
+    // Too many fields, and a few that are too large together.
+    let large = [&[0x40, 1, b'a', 0x7f, 0xbd, 0x1d][..], &[b'x'; 3_900]].concat();
+    for fields in [vec![0x90; 2_000], [large, vec![0xbe; 200]].concat()] {
+        flood("header-flood", |number| frame(HEADERS, WHOLE, 2 * number + 1, [GET, &fields].concat()));
+    }
     flood("data-flood", |number| if number == 0 { post(0) } else { frame(DATA, 0, 1, "") });
 }
 
