@@ -12,7 +12,8 @@ fn dig(port: u16, count: usize) -> Output {
     let port = port.to_string();
     let names = (0..count).map(|n| format!("n{n}.example"));
     let mut dig = command("dig");
-    dig.args(["@127.0.0.1", "-p", &port, "+short", "+tries=3", "+time=2"]).args(names);
+    // dig shares ports with others: at our address, it would now and then pick the listener's, and ask itself.
+    dig.args(["-b", "127.0.0.2", "@127.0.0.1", "-p", &port, "+short", "+tries=3", "+time=2"]).args(names);
     dig.output().unwrap()
 }
 
@@ -35,7 +36,7 @@ fn dig_gets_all_answers_while_a_server_dies() {
     let output = asking.join().unwrap();
     let answers = addresses(&output);
     assert_eq!(answers.len(), 300, "{answers:?}");
-    assert!(answers.iter().all(|answer| ["192.0.2.1", "192.0.2.2"].contains(answer)));
+    assert!(answers.iter().all(|answer| ["192.0.2.1", "192.0.2.2"].contains(answer)), "{answers:?}");
     assert!(lives.asked().len() >= 140);
     wait_until("all flows to end with their answers", PATIENCE, || {
         let ended = proxy.admin.listener("web").connections_ended;

@@ -30,7 +30,8 @@ fn serve(dns: &str, pool: &str) -> Evenkeel {
 /// What `dig` prints, with single spaces between all words.
 fn dig(proxy: &Evenkeel, words: &str) -> String {
     let mut dig = command("dig");
-    dig.args(["-r", "@127.0.0.1", "-p", &proxy.web().port().to_string(), "+time=10"]);
+    // From another address, for the reason given in `dns.rs`.
+    dig.args(["-r", "-b", "127.0.0.2", "@127.0.0.1", "-p", &proxy.web().port().to_string(), "+time=10"]);
     let output = dig.args(words.split_whitespace()).output().unwrap();
     String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -217,6 +217,9 @@ fn pauses_before_retries_are_spread_over_the_whole_backoff() {
                 client.send(GET).await;
                 assert_eq!(answered(world, &mut client, &[BUSY]).await.0, 200);
                 pauses.push(begun.elapsed().as_millis());
+                // The budget goes by the real clock, and would be spent to the last retry.
+                client.send(GET).await;
+                assert_eq!(answered(world, &mut client, &[]).await.0, 200);
             }
             pauses.sort_unstable();
             assert!(pauses[0] < 400 && (600..=1_001).contains(&pauses[29]), "{pauses:?}");
