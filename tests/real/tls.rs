@@ -54,6 +54,7 @@ fn curl_is_served_over_tls_and_the_origin_knows() {
         (&["--tls-max", "1.2"][..], "2"),
         (&["--tlsv1.3"], "2"),
         (&["--http1.1"], "1.1"),
+        (&["--http1.0"], "1.1"),
         (&["--no-alpn"], "1.1"),
     ] {
         let said = curl(

@@ -143,7 +143,16 @@ impl Tls {
     #[must_use]
     pub fn renewed(&self, source: &dyn Source) -> Self {
         let found = self.places.iter().flat_map(|place| look(place, &self.files, source));
-        let files: Vec<CertificateFile> = found.map(|found| found.file).collect();
+        let mut files: Vec<CertificateFile> = found.map(|found| found.file).collect();
+        if files.is_empty() {
+            // Every handshake would fail, so the folders count as broken.
+            files.extend(self.places.iter().filter_map(|place| match place {
+                CertificatePlace::Directory(folder) => {
+                    Some(Found::broken(folder, format!("{folder} has no certificates any more"), None).file)
+                }
+                CertificatePlace::Files(_) => None,
+            }));
+        }
         let certificates = index(&files, source.now());
         let clients = self.clients.as_ref().map(|clients| clients.renewed(source));
         let mut now = Self { files, certificates: Arc::new(certificates), clients, ..self.clone() };

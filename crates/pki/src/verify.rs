@@ -194,6 +194,9 @@ pub fn client_fault(error: &Error) -> Option<String> {
     if let Error::PeerIncompatible(offer) = error {
         return Some(format!("it offers no {} that the listener accepts", missing(offer)?));
     }
+    if *error == Error::NoApplicationProtocol {
+        return Some("it offers no protocol (ALPN) that the listener accepts".to_owned());
+    }
     let Error::InvalidCertificate(error) = error else { return None };
     let fault = match error {
         CertificateError::UnknownIssuer => "no authority in client_ca has issued its certificate",

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use evenkeel_base::{ListenerName, Reason};
-use evenkeel_config::{Tls, TlsVersion};
+use evenkeel_config::{Protocol, Tls, TlsVersion};
 use evenkeel_net::{Drain, Listener, Tickets, TlsOffer, TlsServer};
 use evenkeel_state::{ListenerView, Worker};
 use evenkeel_udp::Door;
@@ -39,7 +39,11 @@ impl Known {
             return Ok(Some(known.clone()));
         }
         let ciphers: Vec<u16> = tls.ciphers.iter().map(|cipher| cipher.code()).collect();
-        let protocols: Vec<&str> = tls.alpn.iter().map(String::as_str).collect();
+        let mut protocols: Vec<&str> = tls.alpn.iter().map(String::as_str).collect();
+        if view.config.protocol() == Protocol::Http && protocols.contains(&"http/1.1") {
+            // A client that offers nothing else would be refused.
+            protocols.push("http/1.0");
+        }
         let authority = tls.clients.as_ref().map(|clients| &clients.authority);
         let certificates = Arc::clone(&tls.certificates);
         let offer = TlsOffer {

@@ -66,6 +66,17 @@ fn what_lies_in_a_folder_is_taken_and_what_breaks_there_goes_on_as_it_was() {
 }
 
 #[test]
+fn a_folder_that_is_emptied_locks_nobody_out() {
+    let (authority, files, origin) = (Authority::new("Test Authority"), TempDir::new(), Origin::start("a"));
+    authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
+    let place = format!("tls.certificates = {{ directory = '{}' }}", files.path().display());
+    let proxy = start(Config::http().target(&origin).listener(place));
+    fs::remove_file(files.path().join("a.pem")).unwrap();
+    proxy.admin.wait_event("the empty folder", |event| event.reason == "certificate-broken");
+    Person::new(&authority, None).visit(proxy.web(), "a.test").unwrap();
+}
+
+#[test]
 fn a_broken_certificate_file_does_not_prevent_the_removal_of_a_target() {
     let (authority, files) = (Authority::new("Test Authority"), TempDir::new());
     let (a, b) = (Origin::start("a"), Origin::start("b"));
