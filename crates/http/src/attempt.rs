@@ -45,6 +45,8 @@ pub(crate) enum Trouble {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Waiting {
     Body(u64),
+    /// In a gRPC call, either side may speak next.
+    Either(u64),
     TargetTakes(u64),
     Answer(u64),
     ClientTakes(u64),
@@ -54,6 +56,7 @@ impl Waiting {
     fn timeout(self, http: &HttpSettings) -> Duration {
         match self {
             Self::Body(_) => http.body_timeout,
+            Self::Either(_) => http.body_timeout.max(http.response_timeout),
             Self::TargetTakes(_) | Self::ClientTakes(_) => http.write_timeout,
             Self::Answer(_) => http.response_timeout,
         }
@@ -168,7 +171,7 @@ impl<'a> Attempt<'a> {
         if self.is_client_gone(cx) {
             return Poll::Ready(Err(Trouble::Gone(Reason::ClientReset)));
         }
-        let waiting = self.waits_for();
+        let waiting = self.waits_for(expecting);
         self.poll_deadline(cx, waiting).map(|()| Err(self.timed_out(waiting)))
     }
 
@@ -229,14 +232,14 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    fn waits_for(&self) -> Waiting {
+    fn waits_for(&self, expecting: &Expecting) -> Waiting {
         let moved = self.upload.moved();
         let is_asked = self.expects && self.upload.is_untouched() && self.upload.blocked() == Blocked::Read;
         if self.upload_is_over() || is_asked {
             // Bytes of the answer's head do not count as progress: a target that trickles them gains no time.
             Waiting::Answer(moved)
         } else if self.upload.blocked() == Blocked::Read {
-            Waiting::Body(moved)
+            if expecting.grpc { Waiting::Either(moved) } else { Waiting::Body(moved) }
         } else {
             Waiting::TargetTakes(moved)
         }
@@ -254,7 +257,7 @@ impl<'a> Attempt<'a> {
     fn timed_out(&self, waiting: Waiting) -> Trouble {
         match waiting {
             _ if self.client.is_late() => Trouble::Client(Reason::DeadlineExceeded),
-            Waiting::Body(_) => Trouble::Client(Reason::BodyTimeout),
+            Waiting::Body(_) | Waiting::Either(_) => Trouble::Client(Reason::BodyTimeout),
             Waiting::ClientTakes(_) => Trouble::Gone(Reason::WriteTimeout),
             Waiting::TargetTakes(_) | Waiting::Answer(_) => {
                 let reason = Reason::RequestTimeout;
@@ -314,6 +317,7 @@ impl<'a> Attempt<'a> {
         if let Poll::Ready(result) = download.poll(cx, &mut from, self.client.ends().1) {
             return Poll::Ready(result.map_err(|stopped| match stopped {
                 Stopped::Write => Reason::ClientReset,
+                Stopped::Truncated | Stopped::Read(_) if self.client.is_late() => Reason::DeadlineExceeded,
                 Stopped::Truncated => Reason::TargetClosedEarly,
                 Stopped::Read(error) => read_reason(error.kind()),
                 // Not the target, but our coder has failed.

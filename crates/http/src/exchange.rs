@@ -20,7 +20,7 @@ use crate::answer::{self, Manner, TRIES};
 use crate::ask::{Ask, Binding, Deed, limits_of};
 use crate::attempt::{Asking, Attempt, Trouble};
 use crate::downstream::Downstream;
-use crate::grpc::write_time_left;
+use crate::grpc::{late_end, write_time_left};
 use crate::hedge::{Hedge, Raced};
 use crate::idle::Care;
 use crate::lane::{Lane, Rest};
@@ -407,6 +407,10 @@ impl Exchange<'_> {
         let (reason, failure, is_unread) = match trouble {
             Trouble::Client(reason) => return AfterTry::Over(self.refuse(reason).await),
             Trouble::Gone(reason) => return AfterTry::Over(self.gone(reason)),
+            // The target knows the client's deadline, and may give up before our timer fires.
+            Trouble::Target { .. } if self.client.is_late() => {
+                return AfterTry::Over(self.refuse(Reason::DeadlineExceeded).await);
+            }
             Trouble::Target { reason, failure, is_unread } => (reason, failure, is_unread),
         };
         self.note_failed_try(lease, reason);
@@ -500,6 +504,10 @@ impl Exchange<'_> {
                 self.client.stream().reset_on_drop(false);
                 return self.refuse(reason).await;
             }
+        }
+        if reason == Reason::DeadlineExceeded && download.is_between_chunks() {
+            // After a reset, the client would report an internal error.
+            let _ = self.client.send(&late_end(), self.view.http.settings.write_timeout).await;
         }
         // With a known length, or chunks, the client sees by itself that the answer is incomplete. If the
         // close marks its end, only a reset shows it.

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use evenkeel_base::Reason;
 use evenkeel_wire::{
-    GRPC_STATUS, GRPC_TIMEOUT, GrpcStatus, Method, RequestHead, is_grpc, read_grpc_timeout,
-    write_grpc_timeout,
+    GRPC_STATUS, GRPC_TIMEOUT, GrpcStatus, Method, RequestHead, end_head, is_grpc, read_grpc_timeout,
+    write_chunk_size, write_grpc_end, write_grpc_timeout,
 };
 
 /// A request that is a gRPC call.
@@ -35,6 +36,15 @@ pub(crate) fn write_time_left(head: &mut Vec<u8>, left: Duration) {
     let mut value = vec![b' '];
     write_grpc_timeout(&mut value, left);
     head.splice(begin..begin + length, value);
+}
+
+/// The end of a chunked answer whose call has exceeded its deadline.
+pub(crate) fn late_end() -> Vec<u8> {
+    let mut end = Vec::new();
+    write_chunk_size(&mut end, 0);
+    write_grpc_end(&mut end, GrpcStatus::DeadlineExceeded, Reason::DeadlineExceeded.as_str());
+    end_head(&mut end);
+    end
 }
 
 /// The gRPC status in the trailers of a chunked body.

@@ -152,6 +152,12 @@ impl Transfer {
         self.rest.is_done() && !self.has_output() && !self.unflushed
     }
 
+    /// Whether what has been written could be followed by the end of a chunked body.
+    pub(crate) fn is_between_chunks(&self) -> bool {
+        let is_as_received = self.lane == Lane::Raw && !self.has_output();
+        is_as_received && matches!(&self.rest, Rest::Chunked(decoder) if decoder.is_between_chunks())
+    }
+
     /// What it waits for, after a poll that was pending.
     pub(crate) fn blocked(&self) -> Blocked {
         self.blocked

@@ -169,6 +169,11 @@ impl ChunkDecoder {
         std::mem::take(&mut self.kept)
     }
 
+    /// Whether a chunk, or the end, comes next.
+    pub fn is_between_chunks(&self) -> bool {
+        self.state == State::Size && self.count == 0
+    }
+
     /// Whether the body is complete.
     pub fn is_done(&self) -> bool {
         self.state == State::Done

@@ -77,6 +77,49 @@ fn the_time_of_a_call_ends_while_its_target_is_silent() {
     });
 }
 
+const FIRST_MESSAGE: &str = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\n\0\0\0\0\0\r\n";
+
+/// Go's server cancels a call at its deadline, and that may be seen before our own timer.
+#[test]
+fn a_target_that_gives_up_at_the_deadline_is_not_to_blame() {
+    for (begun, gives_up) in [("", true), (FIRST_MESSAGE, true), (FIRST_MESSAGE, false)] {
+        story(&format!("{ONE}{H2C}"), async |world| {
+            let mut client = connect(world).await;
+            let (answer, mut stream) = client.begin(call(&[("grpc-timeout", "2999500u")]));
+            stream.send_data(Bytes::new(), true).unwrap();
+            let (target, left) = take(world).await;
+            target.send(begun).await;
+            settle().await;
+            // Timers have a resolution of a millisecond, so ours has not fired yet.
+            tokio::time::advance(left.unwrap()).await;
+            if gives_up {
+                target.end.reset();
+            }
+            let mut answer = answer.await.unwrap();
+            if begun.is_empty() {
+                is_refused(&answer, "4", "deadline-exceeded");
+            } else {
+                let (message, trailers) = read(answer.body_mut()).await.unwrap();
+                assert_eq!((message.len(), trailers.unwrap()["grpc-status"].as_bytes()), (5, &b"4"[..]));
+            }
+            assert_eq!(world.registry.snapshot().pools["app"].targets[0].live.failures_in_a_row(), 0);
+        });
+    }
+}
+
+#[test]
+fn a_stream_may_be_silent_both_ways_for_as_long_as_an_answer_may_take() {
+    story(&format!("{ONE}{H2C}[listener.front.timeouts]\nresponse = '1h'"), async |world| {
+        let mut client = connect(world).await;
+        let (answer, _open) = client.begin(call(&[]));
+        let mut target = accept(world).await;
+        target.head().await.unwrap();
+        tokio::time::sleep(secs(3000)).await;
+        target.send(FIRST_MESSAGE).await;
+        assert_eq!(field(&answer.await.unwrap(), "x-evenkeel-reason"), "");
+    });
+}
+
 #[test]
 fn who_has_waited_for_a_place_has_less_time_left() {
     story(&format!("{NARROW}\nlimits.queue_timeout = '20s'{H2C}"), async |world| {
