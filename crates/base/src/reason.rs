@@ -44,7 +44,7 @@ reasons! {
     // Errors of clients (HTTP 4xx).
     BadRequestLine "bad-request-line" "The request line is not METHOD SP TARGET SP HTTP/1.x.";
     DowngradeRequired "downgrade-required" "NTLM authenticates a connection, so it needs HTTP/1.1 from the client and to the target.";
-    StreamRefused "stream-refused" "An HTTP/2 stream never became a request: its head was malformed or far too large, or it came beyond a limit or after a GOAWAY.";
+    StreamRefused "stream-refused" "An HTTP/2 stream never became a request: its head was malformed, or it came beyond a limit or after a GOAWAY.";
     TlsNotExpected "tls-not-expected" "The client uses TLS on a port for plain HTTP.";
     PlainHttpOnTls "plain-http-on-tls" "The client uses plain HTTP on a port for TLS.";
     ProxyHeaderBad "proxy-header-bad" "The proxy in front began the connection with a malformed PROXY header, or a UDP flow has a second one.";
@@ -66,8 +66,8 @@ reasons! {
     WindowFlood "window-flood" "The client sent far more HTTP/2 window updates than its data required.";
     HeaderFlood "header-flood" "The compressed head of an HTTP/2 request stands for several times the fields or bytes that are allowed.";
     ContinuationFlood "continuation-flood" "The client split the head of an HTTP/2 request into too many frames.";
-    DataFlood "data-flood" "The client sent too many empty or tiny HTTP/2 data frames.";
-    FrameFlood "frame-flood" "The client sent too many HTTP/2 frames of unknown types, or an agent too many frames without effect.";
+    DataFlood "data-flood" "The client sent too many empty HTTP/2 data frames.";
+    FrameFlood "frame-flood" "The client sent too many HTTP/2 frames without effect, such as those of unknown types, or an agent on its tunnel.";
     ResetFlood "reset-flood" "The client cancelled HTTP/2 requests, or caused us to reset them, faster than any user would.";
     BadMethod "bad-method" "The method is not a token, or is too long.";
     BadTarget "bad-target" "The request target has a form or a character that RFC 9112 forbids.";

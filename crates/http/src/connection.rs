@@ -5,10 +5,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use evenkeel_base::Reason;
+use evenkeel_http2::PREFACE;
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{DrainSignal, DrainWatch, Stream};
 use evenkeel_state::{Admitted, Visit};
-use evenkeel_wire::{PREFACE, Progress, is_grpc};
+use evenkeel_wire::{Progress, is_grpc};
 
 use crate::answer::{self, Manner};
 use crate::ask::Ask;

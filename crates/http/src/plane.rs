@@ -61,6 +61,7 @@ impl Plane {
         self.shared.own.reap(now);
         self.shared.trunks.tend(now);
         self.shared.deadlines.tick();
+        self.shared.outputs.tick();
         self.shared.coders.tick();
         self.slots.tick();
     }
@@ -68,6 +69,7 @@ impl Plane {
     /// Frees all unused memory.
     pub fn release(&self) {
         self.shared.deadlines.clear();
+        self.shared.outputs.clear();
         self.shared.permits.borrow_mut().clear();
         self.shared.coders.clear();
         self.slots.clear();

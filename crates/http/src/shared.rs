@@ -6,9 +6,10 @@ use std::rc::{Rc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use evenkeel_auth::Permits;
+use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::Deadline;
 use evenkeel_net::{Buffers, Dial, Shelf};
-use evenkeel_wire::{Scratch, write_field};
+use evenkeel_wire::{Scratch, WrittenField, write_field};
 
 use crate::coded::Coders;
 use crate::idle::IdlePool;
@@ -18,6 +19,8 @@ use crate::trunks::Trunks;
 
 /// How many free deadlines a worker keeps, at about 150 bytes each.
 const DEADLINES_KEPT: usize = 1024;
+/// How many free outputs it keeps. It needs one, and one for each HTTP/2 client that is slow.
+const OUTPUTS_KEPT: usize = 64;
 
 /// What all connections of one worker share.
 #[derive(Debug)]
@@ -32,6 +35,11 @@ pub(crate) struct Shared {
     pub(crate) trunks: Trunks,
     /// Scratch memory for the headers of one head at a time.
     pub(crate) scratch: RefCell<Scratch>,
+    /// The same for HTTP/2: for the fields of a request, and for those of an answer.
+    pub(crate) fields: RefCell<FieldList>,
+    pub(crate) lines: RefCell<Vec<WrittenField>>,
+    /// Memory for the frames that an HTTP/2 client gets.
+    pub(crate) outputs: Shelf<Vec<u8>>,
     pub(crate) clock: Clock,
     /// Deadlines of HTTP/2 requests that have ended. To use one again costs less than to set up another timer.
     pub(crate) deadlines: Shelf<Deadline>,
@@ -57,6 +65,9 @@ impl Shared {
             idle: IdlePool::default(),
             own: OwnPool::default(),
             scratch: RefCell::new(Scratch::new()),
+            fields: RefCell::default(),
+            lines: RefCell::default(),
+            outputs: Shelf::new(OUTPUTS_KEPT, |output| output.capacity() == OUTPUT_CAPACITY),
             clock: Clock::default(),
             deadlines: Shelf::new(DEADLINES_KEPT, |_| true),
             coders: Coders::default(),

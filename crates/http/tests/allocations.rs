@@ -207,9 +207,8 @@ fn a_logged_get_allocates_two_per_batch() {
     }
 }
 
-/// How many allocations an HTTP/2 request without headers may take: two for the answer's header map, two for its values, one for
-/// its body, and the two boxes that make the stream a connection of its own. The headers of a request take two more.
-const PER_STREAM: u64 = 7;
+/// How many allocations an HTTP/2 request takes: the two boxes that make its stream a connection of its own.
+const PER_STREAM: u64 = 2;
 
 /// Sends request after request, each on a new stream.
 fn over_http2(times: usize) -> Spent {
@@ -220,7 +219,7 @@ fn over_http2(times: usize) -> Spent {
     };
     steady::run::<Http>(LogBatch::new(None), |outside: &mut Outside| {
         // Without the acknowledgement of its settings, the server would close the connection after a while.
-        let begin = [&evenkeel_wire::PREFACE[..], &frame(4, 0, 0, &[]), &frame(4, 1, 0, &[])].concat();
+        let begin = [&evenkeel_http2::PREFACE[..], &frame(4, 0, 0, &[]), &frame(4, 1, 0, &[])].concat();
         outside.client.write_all(&begin).unwrap();
         let (mut target, mut space) = (None, vec![0; 64 * 1024]);
         for number in 0..times {
@@ -244,7 +243,7 @@ fn over_http2(times: usize) -> Spent {
 }
 
 #[test]
-fn a_get_over_http_2_allocates_what_its_codec_needs_and_no_task() {
+fn a_get_over_http_2_allocates_two_boxes_and_no_task() {
     let (short, long) = (over_http2(WARM_UP), over_http2(WARM_UP + MEASURED));
     long.assert_no_further_task();
     let extra = long.beyond(&short);

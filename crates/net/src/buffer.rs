@@ -66,12 +66,6 @@ impl Buffer {
         self.rest();
     }
 
-    /// Drops all but the first `n` bytes.
-    pub(crate) fn truncate(&mut self, n: usize) {
-        self.end = self.end.min(self.start + n);
-        self.rest();
-    }
-
     /// Returns the memory if the buffer is empty.
     #[inline]
     pub fn rest(&mut self) {

@@ -13,33 +13,17 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::buffer::Buffer;
+use crate::buffer::{Buffer, Buffers};
 use crate::rt;
 use crate::stream::Stream;
 
 /// How much is read between two calls of [`Cork::poll_send`], so that other connections get their turn.
 const READ_AT_ONCE: usize = 128 * 1024;
-/// What each frame counts towards that, besides its bytes: the work for a small one is about that of copying so much.
-const FRAME_COST: usize = 2048;
 
 /// Inspects incoming bytes before the codec sees them, and may withhold them.
 pub trait Inspect {
-    /// `bytes` are the next ones received. After a `false`, the codec gets nothing more, except the
-    /// [first few](Self::fine) of them.
+    /// `bytes` are the next ones received. After a `false`, the codec gets neither them nor any others.
     fn sees(&self, bytes: &[u8]) -> bool;
-
-    /// After [`Self::sees`] has returned `false`: how many of its bytes the codec still gets.
-    fn fine(&self) -> usize {
-        0
-    }
-
-    /// How many frames it has seen. May wrap around.
-    fn frames(&self) -> u32 {
-        0
-    }
-
-    /// `bytes` are the last output before the codec closes the connection, and may be corrected.
-    fn ends(&self, _bytes: &mut [u8]) {}
 }
 
 /// A stream behind the runtime's traits. Clones share the same stream.
@@ -58,8 +42,6 @@ struct Corked<W> {
     is_unflushed: Cell<bool>,
     /// How much may still be read before the next `poll_send`.
     left: Cell<usize>,
-    /// How much of that each byte in `incoming` takes.
-    cost: Cell<usize>,
 }
 
 impl<W> Clone for Cork<W> {
@@ -75,20 +57,17 @@ impl<W> fmt::Debug for Cork<W> {
 }
 
 impl<W: Inspect> Cork<W> {
-    /// `incoming` holds what was received already; `outgoing` is empty.
-    pub fn new(stream: Stream, incoming: Buffer, outgoing: Buffer, watch: W) -> Self {
-        let mut incoming = incoming;
-        let (may_pass, cost) = inspect(&watch, &mut incoming);
+    /// A stream from which nothing has been read.
+    pub fn new(stream: Stream, buffers: &Buffers, watch: W) -> Self {
         Self(Rc::new(Corked {
             stream,
             watch,
-            incoming: RefCell::new(incoming),
-            outgoing: RefCell::new(outgoing),
+            incoming: RefCell::new(buffers.buffer()),
+            outgoing: RefCell::new(buffers.buffer()),
             is_full: Cell::new(false),
-            is_shut: Cell::new(!may_pass),
+            is_shut: Cell::new(false),
             is_unflushed: Cell::new(false),
             left: Cell::new(READ_AT_ONCE),
-            cost: Cell::new(cost),
         }))
     }
 
@@ -137,17 +116,6 @@ impl<W> Corked<W> {
     }
 }
 
-/// Lets `watch` inspect new bytes, and removes those that the codec must not get. Returns whether it gets all of them,
-/// and the cost of each.
-fn inspect(watch: &impl Inspect, incoming: &mut Buffer) -> (bool, usize) {
-    let before = watch.frames();
-    if !watch.sees(incoming.filled()) {
-        incoming.truncate(watch.fine());
-        return (false, 1);
-    }
-    (true, 1 + watch.frames().wrapping_sub(before) as usize * FRAME_COST / incoming.len().max(1))
-}
-
 impl<W: Inspect> AsyncRead for Cork<W> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let corked = &*self.0;
@@ -157,18 +125,14 @@ impl<W: Inspect> AsyncRead for Cork<W> {
             if read == 0 {
                 return Poll::Ready(Ok(()));
             }
-            let (may_pass, cost) = inspect(&corked.watch, &mut incoming);
-            corked.is_shut.set(!may_pass);
-            corked.cost.set(cost);
+            corked.is_shut.set(!corked.watch.sees(incoming.filled()));
         }
-        // After a fault there is no next turn.
-        let (left, cost) =
-            (if corked.is_shut.get() { READ_AT_ONCE } else { corked.left.get() }, corked.cost.get());
-        if incoming.is_empty() || left == 0 {
+        let left = corked.left.get();
+        if incoming.is_empty() || left == 0 || corked.is_shut.get() {
             return Poll::Pending;
         }
-        let most = incoming.len().min(into.remaining()).min(left.div_ceil(cost));
-        corked.left.set(left.saturating_sub(most * cost));
+        let most = incoming.len().min(into.remaining()).min(left);
+        corked.left.set(left - most);
         into.put_slice(&incoming.filled()[..most]);
         incoming.consume(most);
         Poll::Ready(Ok(()))
@@ -214,7 +178,6 @@ impl<W: Inspect> AsyncWrite for Cork<W> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.watch.ends(self.0.outgoing.borrow_mut().filled_mut());
         ready!(self.poll_send(cx))?;
         Poll::Ready(self.0.stream.finish())
     }
@@ -225,7 +188,6 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
     use super::*;
-    use crate::buffer::Buffers;
     use crate::transport::Carried;
 
     /// Takes a limited number of bytes at a time, and reads back what was written.
@@ -287,10 +249,7 @@ mod tests {
     fn corked() -> (Rc<Narrow>, Cork<Sober>) {
         let (narrow, buffers) = (Rc::new(Narrow::default()), Buffers::default());
         let stream = Stream::carried(Box::new(Rc::clone(&narrow)));
-        let mut incoming = buffers.buffer();
-        incoming.space()[..5].copy_from_slice(b"first");
-        incoming.advance(5);
-        (narrow, Cork::new(stream, incoming, buffers.buffer(), Sober))
+        (narrow, Cork::new(stream, &buffers, Sober))
     }
 
     #[test]
@@ -337,43 +296,18 @@ mod tests {
     }
 
     #[test]
-    fn many_small_frames_take_many_turns() {
-        struct Tiny(Cell<u32>);
-        impl Inspect for Tiny {
-            fn sees(&self, bytes: &[u8]) -> bool {
-                self.0.set(self.0.get() + bytes.len() as u32 / 10);
-                true
-            }
-            fn frames(&self) -> u32 {
-                self.0.get()
-            }
-        }
-        let (buffers, cx) = (Buffers::default(), &mut Context::from_waker(std::task::Waker::noop()));
-        let mut incoming = buffers.buffer();
-        incoming.space()[..10_000].fill(0);
-        incoming.advance(10_000);
-        let stream = Stream::carried(Box::new(Rc::new(Narrow::default())));
-        let mut cork = Cork::new(stream, incoming, buffers.buffer(), Tiny(Cell::new(0)));
-        let mut space = vec![0; 10_000];
-        let mut into = ReadBuf::new(&mut space);
-        for turn in 1..=3 {
-            while into.remaining() > 0 && Pin::new(&mut cork).poll_read(cx, &mut into).is_ready() {}
-            assert_eq!(into.filled().len() / 10, turn * 64);
-            assert!(cork.poll_send(cx).is_ready());
-        }
-    }
-
-    #[test]
     fn a_codec_gets_what_its_watch_lets_pass() {
-        let (_, mut cork) = corked();
+        let (narrow, mut cork) = corked();
         let cx = &mut Context::from_waker(std::task::Waker::noop());
-        let mut space = [0; 4];
-        for expected in [&b"firs"[..], b"t"] {
+        let mut space = [0; 2];
+        narrow.is_good.set(true);
+        for expected in [&b"fi"[..], b"t"] {
             let mut into = ReadBuf::new(&mut space);
             assert!(Pin::new(&mut cork).poll_read(cx, &mut into).is_ready());
             assert_eq!(into.filled(), expected);
         }
-        for _ in 0..2 {
+        for is_good in [false, true] {
+            narrow.is_good.set(is_good);
             let mut into = ReadBuf::new(&mut space);
             assert!(Pin::new(&mut cork).poll_read(cx, &mut into).is_pending());
         }

@@ -13,8 +13,6 @@ mod client_hello;
 mod cookies;
 mod fields;
 mod forwarding;
-mod frame_meter;
-mod frame_order;
 mod grpc;
 mod head;
 mod head_out;
@@ -41,8 +39,6 @@ pub use client_hello::{Hello, peek_hello};
 pub use cookies::cookie;
 pub use fields::{Field, FieldKind, Fields, Kinds, MAX_HEADERS, MAX_NOMINATIONS, Scratch};
 pub use forwarding::{Forwarding, forwarded, forwarded_for, is_back, write_ip};
-pub use frame_meter::{FrameFault, FrameMeter, PREFACE};
-pub use frame_order::ErrorCode;
 pub use grpc::{
     GRPC_STATUS, GRPC_TIMEOUT, GrpcStatus, is_grpc, read_grpc_timeout, write_grpc_end, write_grpc_timeout,
 };
@@ -58,9 +54,9 @@ pub use proxy_header::{
     MAX_PROXY_HEADER_BYTES, Opening, ProxyHeader, read_datagram_header, read_proxy_header,
     write_local_proxy_header, write_proxy_header,
 };
-pub use read_back::{WrittenHead, read_back};
+pub use read_back::{WrittenField, WrittenHead, read_back};
 pub use request::{MAX_METHOD_BYTES, RequestHead, parse_request};
 pub use response::{Asked, ResponseHead, answer_fault, parse_response};
 pub use tables::is_token;
 pub use trace_context::{TraceContext, hex_digits};
-pub use transcript::{Coming, Pseudo, transcribe, transcribe_answer};
+pub use transcript::{Coming, Pseudo, declare_length, transcribe, transcribe_answer};

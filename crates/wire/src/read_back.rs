@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::tables::{first_colon, first_control};
+use crate::tables::{first_colon, first_control, trim};
 use crate::{Framing, Method};
 
 /// The head of an answer that we have written.
@@ -19,16 +19,27 @@ pub struct WrittenHead {
     pub len: usize,
 }
 
+/// Where a header is in the text of its head.
+#[derive(Debug, Clone)]
+pub struct WrittenField {
+    name: Range<usize>,
+    value: Range<usize>,
+}
+
+impl WrittenField {
+    /// Its name and value. `text` is what [`read_back`] was given.
+    #[inline]
+    pub fn of<'t>(&self, text: &'t [u8]) -> (&'t [u8], &'t [u8]) {
+        (&text[self.name.clone()], trim(&text[self.value.clone()]))
+    }
+}
+
 /// Reads the head at the start of `text`, which was written by this crate's functions for an HTTP/1.1 client that sent this
-/// method. Calls `field` for each header that HTTP/2 also has, with its name and the place of its value in `text`; a `false`
-/// stops.
+/// method. Replaces `fields` with the headers that HTTP/2 also has.
 ///
-/// `None` if there is no such head, or `field` has stopped.
-pub fn read_back<'t>(
-    text: &'t [u8],
-    asked: Method,
-    mut field: impl FnMut(&'t [u8], Range<usize>) -> bool,
-) -> Option<WrittenHead> {
+/// `None` if there is no such head.
+pub fn read_back(text: &[u8], asked: Method, fields: &mut Vec<WrittenField>) -> Option<WrittenHead> {
+    fields.clear();
     let digits = text.strip_prefix(b"HTTP/1.1 ")?.first_chunk::<3>()?;
     let status = digits.iter().fold(0, |number, digit| number * 10 + u16::from(digit.wrapping_sub(b'0')));
     let mut declared = Framing::UntilClose;
@@ -37,10 +48,11 @@ pub fn read_back<'t>(
         let colon = at + first_colon(&text[at..])?;
         let value = colon + 2..first_control(text, colon);
         let (name, bytes) = (&text[at..colon], text.get(value.clone())?);
-        at = value.end + 2;
+        let field = WrittenField { name: at..colon, value };
+        at = field.value.end + 2;
         // Most names differ from these already in their length.
         let is = |special: &str| name.eq_ignore_ascii_case(special.as_bytes());
-        if is("connection") || is("upgrade") {
+        if is("connection") || is("upgrade") || is("keep-alive") || is("proxy-connection") || is("te") {
             // They only concern the connection.
             continue;
         }
@@ -51,9 +63,7 @@ pub fn read_back<'t>(
         if is("content-length") {
             declared = Framing::Length(std::str::from_utf8(bytes).ok()?.parse().ok()?);
         }
-        if !field(name, value) {
-            return None;
-        }
+        fields.push(field);
     }
     let has_body = asked != Method::Head && !matches!(status, 100..=199 | 204 | 304);
     Some(WrittenHead { status, framing: if has_body { declared } else { Framing::None }, len: at + 2 })
@@ -105,10 +115,9 @@ mod tests {
                     (WrittenHead { status: head.status, framing: head.framing, len: head.head_len }, fields)
                 });
                 let mut fields = Vec::new();
-                let head = read_back(&text, method, |name, value| {
-                    fields.push((name.to_vec(), text[value].to_vec()));
-                    true
-                });
+                let head = read_back(&text, method, &mut fields);
+                let fields = fields.iter().map(|field| field.of(&text));
+                let fields: Vec<_> = fields.map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
                 assert_eq!(head.map(|head| (head, fields)), strict, "{what}: {}", text.escape_ascii());
                 count += 1;
             }
@@ -129,8 +138,7 @@ mod tests {
             b"HTTP/1.1 200 OK\r\na: b\r\n",
             b"HTTP/1.1 200 OK\r\ncontent-length: x\r\n\r\n",
         ] {
-            assert_eq!(read_back(text, Method::Get, |_, _| true), None, "{}", text.escape_ascii());
+            assert_eq!(read_back(text, Method::Get, &mut Vec::new()), None, "{}", text.escape_ascii());
         }
-        assert_eq!(read_back(b"HTTP/1.1 200 OK\r\na: b\r\n\r\n", Method::Get, |_, _| false), None);
     }
 }

@@ -34,9 +34,7 @@ pub struct Pseudo<'h> {
 pub enum Coming {
     /// There is no body.
     Nothing,
-    /// It has arrived completely and has this many bytes.
-    Whole(u64),
-    /// It is still arriving.
+    /// A body follows, perhaps an empty one.
     Stream,
 }
 
@@ -107,6 +105,16 @@ pub fn transcribe<'h, F: Iterator<Item = (&'h [u8], &'h [u8])>>(
     Ok(is_chunked)
 }
 
+/// Gives a head that [`transcribe`] has written for a chunked body the length of that body instead.
+pub fn declare_length(head: &mut Vec<u8>, length: u64) {
+    const CHUNKED: &[u8] = b"transfer-encoding: chunked\r\n\r\n";
+    if head.ends_with(CHUNKED) {
+        head.truncate(head.len() - CHUNKED.len());
+        write_content_length(head, length);
+        end_head(head);
+    }
+}
+
 /// Writes the fields that describe what follows the head. Returns whether that is chunked.
 fn write_coming(out: &mut Vec<u8>, pseudo: &Pseudo<'_>, coming: Coming, has_length: bool) -> bool {
     if let Some(key) = pseudo.socket {
@@ -117,7 +125,6 @@ fn write_coming(out: &mut Vec<u8>, pseudo: &Pseudo<'_>, coming: Coming, has_leng
     }
     let is_chunked = coming == Coming::Stream && !has_length;
     match coming {
-        Coming::Whole(length) if !has_length => write_content_length(out, length),
         // These methods normally have a body, and some servers insist on a length.
         Coming::Nothing if !has_length && matches!(pseudo.method, b"POST" | b"PUT" | b"PATCH") => {
             write_content_length(out, 0);

@@ -53,11 +53,10 @@ fn mutated_chunked_bodies() {
 
 #[test]
 fn mutated_heads_of_http_2() {
-    let all: [&[u8]; 4] = [
+    let all: [&[u8]; 3] = [
         b"GET\na.example\n/a?b\naccept\n*/*\ncookie\na=1\ncookie\nb=2",
         b"POST\n[::1]:80\n/\ncontent-length\n7\nhost\n[::1]\nte\ntrailers",
         b"OPTIONS\na\n*\nexpect\n100-continue\nx\n",
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x06\x04\0\0\0\0\0\0\x03\0\0\0\x64\0\0\x08\x06\0\0\0\0\0pingpong",
     ];
     mutated::hold_for_mutations(&all, 5, ROUNDS, any_bytes::http2);
 }

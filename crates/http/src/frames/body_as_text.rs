@@ -3,12 +3,11 @@
 //! The sender gets flow-control credit only when the reader asks for more, that is, after it has used what it
 //! got before.
 
-use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use evenkeel_net::Lent;
-use evenkeel_wire::{LAST_CHUNK, write_chunk_size};
+use evenkeel_wire::{end_head, write_chunk_size};
 use h2::RecvStream;
 
 use super::heads;
@@ -40,6 +39,15 @@ impl TextAhead {
         self.at = 0;
         write(&mut self.text)
     }
+
+    /// Replaces the text with the end of a chunked body, whose trailers `write` appends.
+    pub(crate) fn end_chunks(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.write(|text| {
+            write_chunk_size(text, 0);
+            write(text);
+            end_head(text);
+        });
+    }
 }
 
 /// How the body is framed in HTTP/1.
@@ -52,18 +60,23 @@ pub(crate) enum TextFraming {
     Over,
 }
 
-/// Smaller pieces are joined while nobody reads them.
-const SMALL_BYTES: usize = 1024;
+impl TextFraming {
+    /// `is_whole`: no body follows the head.
+    pub(crate) fn of(is_whole: bool, is_chunked: bool) -> Self {
+        match () {
+            () if is_whole => Self::Over,
+            () if is_chunked => Self::Chunks,
+            () => Self::Length,
+        }
+    }
+}
 
-/// A body with the text before it.
+/// A target's body with the text before it.
 #[derive(Debug)]
 pub(crate) struct BodyAsText {
     ahead: TextAhead,
-    /// The piece being read, and those that arrived after it.
+    /// The piece being read.
     piece: Bytes,
-    pieces: VecDeque<Bytes>,
-    /// Small pieces that arrived after those, joined.
-    small: BytesMut,
     /// Bytes read and not yet returned to the sender as credit.
     taken: usize,
     body: RecvStream,
@@ -71,61 +84,26 @@ pub(crate) struct BodyAsText {
 }
 
 impl BodyAsText {
-    /// The text `ahead` is read before the body, whose first `pieces` have already been taken from `body`.
-    pub(crate) fn new(
-        ahead: TextAhead,
-        pieces: VecDeque<Bytes>,
-        body: RecvStream,
-        framing: TextFraming,
-    ) -> Self {
-        Self { ahead, piece: Bytes::new(), pieces, small: BytesMut::new(), taken: 0, body, framing }
+    /// The text `ahead` is read before the body.
+    pub(crate) fn new(ahead: TextAhead, body: RecvStream, framing: TextFraming) -> Self {
+        Self { ahead, piece: Bytes::new(), taken: 0, body, framing }
     }
 
-    /// Whether all of the body has been received.
-    pub(crate) fn is_over(&self) -> bool {
-        self.framing == TextFraming::Over
-    }
-
-    /// Takes over what has arrived while nobody reads it. The codec would hold each frame separately, which takes far more
-    /// memory than flow control allows if they are small.
-    pub(crate) fn gather(&mut self, cx: &mut Context<'_>) {
-        while !self.is_over()
-            && let Poll::Ready(Some(Ok(piece))) = self.body.poll_data(cx)
-        {
-            if piece.len() < SMALL_BYTES {
-                self.small.extend_from_slice(&piece);
-            } else {
-                self.close_small();
-                self.pieces.push_back(piece);
-            }
-        }
-    }
-
-    /// Appends the joined pieces to the others.
-    fn close_small(&mut self) {
-        if !self.small.is_empty() {
-            self.pieces.push_back(std::mem::take(&mut self.small).freeze());
-        }
-    }
-
-    /// Reads into `space`; 0 is the end. `credited` is told how many bytes were returned to the sender as credit.
+    /// Reads into `space`; 0 is the end.
     pub(crate) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
         space: &mut [u8],
-        mut credited: impl FnMut(usize),
     ) -> Poll<Result<usize, h2::Error>> {
         let mut filled = 0;
         loop {
             filled += self.copy(&mut space[filled..]);
-            if filled == space.len() || self.is_over() {
+            if filled == space.len() || self.framing == TextFraming::Over {
                 return Poll::Ready(Ok(filled));
             }
             if self.taken > 0 {
                 // Everything read so far has been used, or fits into the reader's buffer.
-                let taken = std::mem::take(&mut self.taken);
-                let _ = self.body.flow_control().release_capacity(taken);
-                credited(taken);
+                let _ = self.body.flow_control().release_capacity(std::mem::take(&mut self.taken));
             }
             match self.poll_more(cx) {
                 Poll::Ready(Ok(())) => {}
@@ -139,49 +117,30 @@ impl BodyAsText {
 
     /// Copies what is available, and returns how much that was.
     fn copy(&mut self, space: &mut [u8]) -> usize {
-        let mut filled = 0;
-        self.close_small();
-        while filled < space.len() {
-            let rest = &mut space[filled..];
-            let ahead = self.ahead.copy(rest);
-            if ahead > 0 {
-                filled += ahead;
-            } else if !self.piece.is_empty() {
-                let most = rest.len().min(self.piece.len());
-                self.piece.copy_to_slice(&mut rest[..most]);
-                self.taken += most;
-                filled += most;
-                if self.piece.is_empty() && self.framing == TextFraming::Chunks {
-                    self.ahead.write(|text| text.extend_from_slice(b"\r\n"));
-                }
-            } else if let Some(next) = self.pieces.pop_front() {
-                if self.framing == TextFraming::Chunks && !next.is_empty() {
-                    self.ahead.write(|text| write_chunk_size(text, next.len() as u64));
-                }
-                self.piece = next;
-            } else {
-                break;
-            }
+        let ahead = self.ahead.copy(space);
+        let most = self.piece.len().min(space.len() - ahead);
+        let filled = ahead + most;
+        self.piece.copy_to_slice(&mut space[ahead..filled]);
+        self.taken += most;
+        if most > 0 && self.piece.is_empty() && self.framing == TextFraming::Chunks {
+            self.ahead.write(|text| text.extend_from_slice(b"\r\n"));
         }
-        filled
+        filled + self.ahead.copy(&mut space[filled..])
     }
 
     /// Takes the next piece of the body, or its end.
     fn poll_more(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+        let is_chunked = self.framing == TextFraming::Chunks;
         if let Some(piece) = ready!(self.body.poll_data(cx)) {
-            self.pieces.push_back(piece?);
+            self.piece = piece?;
+            if is_chunked && !self.piece.is_empty() {
+                self.ahead.write(|text| write_chunk_size(text, self.piece.len() as u64));
+            }
             return Poll::Ready(Ok(()));
         }
-        let trailers = ready!(self.body.poll_trailers(cx))?;
-        if self.framing == TextFraming::Chunks {
-            self.ahead.write(|text| match trailers {
-                None => text.extend_from_slice(LAST_CHUNK),
-                Some(trailers) => {
-                    text.extend_from_slice(b"0\r\n");
-                    heads::write_trailers(text, &trailers);
-                    text.extend_from_slice(b"\r\n");
-                }
-            });
+        let trailers = ready!(self.body.poll_trailers(cx))?.unwrap_or_default();
+        if is_chunked {
+            self.ahead.end_chunks(|text| heads::write_trailers(text, &trailers));
         }
         self.framing = TextFraming::Over;
         Poll::Ready(Ok(()))

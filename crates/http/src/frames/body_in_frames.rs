@@ -4,67 +4,32 @@ use std::io;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use evenkeel_wire::{ChunkDecoder, ChunkLimits, Framing, MAX_HEADERS};
 use h2::SendStream;
-use http::HeaderMap;
 
-use super::heads::{self, broken, reset};
+use super::heads::{self, reset};
+use super::payload::{Payload, trailer_fields};
 
 /// How much of a body waits here for flow control before no more is taken.
 const HELD_BYTES: usize = 16 * 1024;
-/// Generous, as the sender's limits have been applied before.
-const CHUNK_LIMITS: ChunkLimits =
-    ChunkLimits { ext_bytes: 1024, trailer_bytes: 64 * 1024, trailers: MAX_HEADERS, lenient: false };
 
 /// A body that is being sent.
 #[derive(Debug)]
 pub(crate) struct BodyInFrames {
-    next: Next,
+    payload: Payload,
     /// Payload that has not been sent.
     held: BytesMut,
-    trailers: Option<HeaderMap>,
-}
-
-/// What comes next in the text.
-#[derive(Debug)]
-enum Next {
-    Length(u64),
-    Chunks(Box<ChunkDecoder>),
-    /// Everything is payload, up to [`BodyInFrames::finish`].
-    Unframed,
-    /// The body is complete, but not sent.
-    Nothing,
-    /// The body has been sent.
-    Over,
+    /// The end has been sent, perhaps with the head.
+    is_over: bool,
 }
 
 impl BodyInFrames {
-    /// A body whose head declares this framing.
-    pub(crate) fn new(framing: Framing) -> Self {
-        let next = match framing {
-            Framing::Length(length) if length > 0 => Next::Length(length),
-            Framing::Chunked => Next::Chunks(Box::new(ChunkDecoder::new(CHUNK_LIMITS))),
-            // There is no body.
-            _ => Next::Over,
-        };
-        Self { next, held: BytesMut::new(), trailers: None }
-    }
-
-    /// The data of a WebSocket, which has no framing in HTTP/1.
-    pub(crate) fn unframed() -> Self {
-        Self { next: Next::Unframed, held: BytesMut::new(), trailers: None }
+    pub(crate) fn new(payload: Payload) -> Self {
+        Self { is_over: payload.is_complete(), payload, held: BytesMut::new() }
     }
 
     /// Ends a body without framing. Others end by themselves.
     pub(crate) fn finish(&mut self) {
-        if matches!(self.next, Next::Unframed) {
-            self.next = Next::Nothing;
-        }
-    }
-
-    /// Whether all of it has been sent.
-    pub(crate) fn is_over(&self) -> bool {
-        matches!(self.next, Next::Over)
+        self.payload.finish();
     }
 
     /// Whether some of it must be sent before more is taken.
@@ -75,44 +40,14 @@ impl BodyInFrames {
     /// Takes all of `text`.
     pub(crate) fn take(&mut self, mut text: &[u8]) -> io::Result<()> {
         while !text.is_empty() {
-            let taken = match &mut self.next {
-                Next::Length(left) => {
-                    let most = text.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
-                    self.held.extend_from_slice(&text[..most]);
-                    *left -= most as u64;
-                    if *left == 0 {
-                        self.next = Next::Nothing;
-                    }
-                    most
-                }
-                Next::Chunks(decoder) => {
-                    let step = decoder.advance(text).map_err(|_| broken())?;
-                    self.held.extend_from_slice(&text[step.data.unwrap_or_default()]);
-                    if step.done {
-                        let trailers = decoder.take_trailers();
-                        self.trailers =
-                            if trailers.is_empty() { None } else { Some(heads::read_trailers(&trailers)?) };
-                        self.next = Next::Nothing;
-                    }
-                    step.consumed
-                }
-                Next::Unframed => {
-                    self.held.extend_from_slice(text);
-                    text.len()
-                }
-                // Nothing may follow the end.
-                Next::Nothing | Next::Over => 0,
-            };
-            if taken == 0 {
-                return Err(broken());
-            }
+            let (taken, payload) = self.payload.cut(text)?;
+            self.held.extend_from_slice(payload);
             text = &text[taken..];
         }
         Ok(())
     }
 
-    /// Sends what is held, as far as flow control allows. `sent` is told the size of each frame, and whether nothing was held
-    /// back.
+    /// Sends what is held, as far as flow control allows.
     ///
     /// # Errors
     /// The stream is closed. Reading from it tells why.
@@ -120,9 +55,8 @@ impl BodyInFrames {
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut SendStream<Bytes>,
-        mut sent: impl FnMut(usize, bool),
     ) -> Poll<io::Result<()>> {
-        let is_last = matches!(self.next, Next::Nothing);
+        let is_last = self.payload.is_complete();
         while !self.held.is_empty() {
             // Reserved only for data that is here: other streams need the capacity.
             stream.reserve_capacity(self.held.len());
@@ -134,21 +68,17 @@ impl BodyInFrames {
                 }
             }
             let is_all = room == self.held.len();
-            sent(room, is_all);
-            let ends = is_last && is_all && self.trailers.is_none();
+            self.is_over = is_last && is_all && self.payload.trailers().is_empty();
             let frame = if is_all { std::mem::take(&mut self.held) } else { self.held.split_to(room) };
-            stream.send_data(frame.freeze(), ends).map_err(|_| reset())?;
-            if ends {
-                self.next = Next::Over;
-            }
+            stream.send_data(frame.freeze(), self.is_over).map_err(|_| reset())?;
         }
-        if matches!(self.next, Next::Nothing) {
-            match self.trailers.take() {
-                Some(trailers) => stream.send_trailers(trailers),
-                None => stream.send_data(Bytes::new(), true),
+        if is_last && !self.is_over {
+            match self.payload.trailers() {
+                [] => stream.send_data(Bytes::new(), true),
+                trailers => stream.send_trailers(heads::read_trailers(trailer_fields(trailers))?),
             }
             .map_err(|_| reset())?;
-            self.next = Next::Over;
+            self.is_over = true;
         }
         Poll::Ready(Ok(()))
     }

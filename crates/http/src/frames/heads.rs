@@ -1,13 +1,12 @@
-//! Converts heads and trailers between HTTP/1 text and the header maps of the codec.
+//! Converts heads and trailers between HTTP/1 text and the header maps of the codec for targets.
 
 use std::io::{self, ErrorKind};
 
 use bytes::Bytes;
-use evenkeel_base::Reason;
 use evenkeel_wire::websocket::{self, Accept};
 use evenkeel_wire::{
-    Coming, Field, FieldKind, Fields, Framing, Limits, MAX_HEADERS, Method, Parsed, Progress, Pseudo,
-    Scratch, WrittenHead, parse_request, read_back, transcribe, transcribe_answer, write_field,
+    Field, FieldKind, Fields, Framing, Limits, MAX_HEADERS, Method, Parsed, Progress, Scratch, parse_request,
+    transcribe_answer, write_field,
 };
 use h2::ext::Protocol;
 use http::header::{
@@ -15,70 +14,16 @@ use http::header::{
     SEC_WEBSOCKET_KEY, SET_COOKIE, UPGRADE,
 };
 use http::uri::{self, Authority, PathAndQuery, Scheme, Uri};
-use http::{Request, Response, StatusCode, request, response};
+use http::{Request, StatusCode, response};
 
 /// The protocol's name, in `Upgrade` and in `:protocol`.
 const WEBSOCKET: &str = "websocket";
-/// Most answers have fewer headers, so that their map need not grow.
-const USUAL_FIELDS: usize = 12;
-
-/// The `:protocol` of an extended CONNECT request (RFC 8441).
-pub(crate) fn protocol(head: &request::Parts) -> Option<&str> {
-    head.extensions.get::<Protocol>().map(Protocol::as_str)
-}
-
-/// Writes a request's head as HTTP/1, and returns whether its body is chunked. `most`: how many headers it
-/// may have. `socket`: the key for a WebSocket handshake.
-pub(crate) fn write_request(
-    out: &mut Vec<u8>,
-    head: &request::Parts,
-    coming: Coming,
-    most: usize,
-    socket: Option<&str>,
-) -> Result<bool, Reason> {
-    if protocol(head).is_some() && socket.is_none() {
-        return Err(Reason::MethodRefused);
-    }
-    let uri = &head.uri;
-    let pseudo = Pseudo {
-        method: head.method.as_str().as_bytes(),
-        // The codec requires a scheme, but drops it if there is no authority.
-        scheme: Some(uri.scheme_str().unwrap_or("https").as_bytes()),
-        authority: uri.authority().map(|authority| authority.as_str().as_bytes()),
-        path: uri.path_and_query().map(|path| path.as_str().as_bytes()),
-        socket: socket.map(str::as_bytes),
-    };
-    let fields = || head.headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
-    transcribe(out, &pseudo, fields, coming, most)
-}
 
 /// Writes the trailers of a chunked body, without the blank line.
 pub(crate) fn write_trailers(out: &mut Vec<u8>, trailers: &HeaderMap) {
     for (name, value) in trailers {
         write_field(out, name.as_str(), value.as_bytes());
     }
-}
-
-/// An answer's head, for the codec.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) response: Response<()>,
-    pub(crate) framing: Framing,
-    /// Its length in bytes.
-    pub(crate) len: usize,
-}
-
-/// Reads an answer's head, written by ourselves, from the start of `text`. `method`: of the request.
-pub(crate) fn read_answer(text: &[u8], method: Method) -> io::Result<Answer> {
-    let mut response = Response::new(());
-    let map = response.headers_mut();
-    map.reserve(USUAL_FIELDS);
-    // One allocation for all values; a small body behind the head does no harm.
-    let copy = Bytes::copy_from_slice(text);
-    let read = read_back(text, method, |name, value| insert(map, name, copy.slice(value)).is_ok());
-    let WrittenHead { status, framing, len } = read.ok_or_else(broken)?;
-    *response.status_mut() = StatusCode::from_u16(status).map_err(|_| broken())?;
-    Ok(Answer { response, framing, len })
 }
 
 /// A request's head, for the codec.
@@ -160,13 +105,11 @@ pub(crate) fn write_answer(out: &mut Vec<u8>, head: &response::Parts, asked: Met
     transcribe_answer(out, (head.status.as_u16(), phrase), fields, asked, is_whole)
 }
 
-/// Reads trailers in the form that
-/// [`ChunkDecoder::take_trailers`](evenkeel_wire::ChunkDecoder::take_trailers) returns.
-pub(crate) fn read_trailers(text: &[u8]) -> io::Result<HeaderMap> {
+/// Trailers, for the codec.
+pub(crate) fn read_trailers<'t>(fields: impl Iterator<Item = (&'t [u8], &'t [u8])>) -> io::Result<HeaderMap> {
     let mut map = HeaderMap::new();
-    for line in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-        let colon = line.iter().position(|byte| *byte == b':').ok_or_else(broken)?;
-        insert(&mut map, &line[..colon], Bytes::copy_from_slice(line[colon + 1..].trim_ascii()))?;
+    for (name, value) in fields {
+        insert(&mut map, name, Bytes::copy_from_slice(value))?;
     }
     Ok(map)
 }

@@ -1,171 +1,155 @@
 //! The answer of a stream: written as HTTP/1 text, sent as frames.
 
-use std::io;
-use std::task::{Context, Poll, Waker};
+use std::io::{self, IoSlice};
+use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
 use evenkeel_base::Reason::DowngradeRequired;
-use evenkeel_wire::{Framing, Method};
-use h2::server::SendResponse;
-use h2::{Reason, SendStream, StreamId};
-use http::StatusCode;
-use http::header::SEC_WEBSOCKET_ACCEPT;
+use evenkeel_http2::{Codec, ErrorCode, Seat};
+use evenkeel_wire::{Framing, Method, WrittenHead, read_back};
 
-use super::flood_guard::FloodGuard;
-use crate::frames::body_in_frames::BodyInFrames;
-use crate::frames::heads::{self, Answer, broken, reset};
+use super::framed::Framed;
+use crate::frames::heads::{broken, reset};
+use crate::frames::payload::{Payload, trailer_fields};
 
-/// Smaller frames do not entitle the client to more window updates: it chose a tiny window.
-const FAIR_BYTES: usize = 1024;
+/// At least this much of a body is taken at a time, and no more before it has been sent. So a client that opens its window byte
+/// by byte does not count as making progress.
+const LEAST_BYTES: usize = 1024;
 
 /// An answer in progress.
 pub(super) struct Answering {
+    seat: Seat,
     method: Method,
-    respond: SendResponse<Bytes>,
-    /// The final head has been sent.
-    begun: Option<Begun>,
+    /// From the final head on.
+    body: Option<Payload>,
+    /// Payload for which there was no room.
+    held: Vec<u8>,
+    /// The end has been sent.
+    is_over: bool,
     /// The request is for a WebSocket.
     wants_socket: bool,
     /// The WebSocket is open.
     is_socket: bool,
 }
 
-/// An answer whose head has been sent.
-struct Begun {
-    stream: SendStream<Bytes>,
-    body: BodyInFrames,
-}
-
 impl Answering {
-    pub(super) fn new(respond: SendResponse<Bytes>, method: Method, wants_socket: bool) -> Self {
-        Self { method, respond, begun: None, wants_socket, is_socket: false }
+    pub(super) fn new(seat: Seat, method: Method, wants_socket: bool) -> Self {
+        Self { seat, method, body: None, held: Vec::new(), is_over: false, wants_socket, is_socket: false }
     }
 
-    pub(super) fn stream_id(&self) -> StreamId {
-        self.respond.stream_id()
-    }
-
-    /// Accepts text, unless too much is held already.
+    /// Takes as much text as can be sent. A head must not be split.
     pub(super) fn poll_take(
         &mut self,
         cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-        watch: &FloodGuard,
+        slices: &[IoSlice<'_>],
+        framed: &Framed,
     ) -> Poll<io::Result<usize>> {
-        let is_full = |begun: &Option<Begun>| begun.as_ref().is_some_and(|begun| begun.body.is_full());
-        if is_full(&self.begun) && self.poll_send(cx, watch)?.is_pending() && is_full(&self.begun) {
-            return Poll::Pending;
+        if framed.codec().is_short_of(slices.iter().map(|slice| slice.len()).sum()) {
+            // If the client cannot take it now, this request queues.
+            let _ = framed.poll_send(cx)?;
         }
+        let codec = &mut *framed.codec();
+        ready!(self.poll_send(codec))?;
+        let mut all = 0;
         for slice in slices {
             let mut text = &slice[..];
-            while self.begun.is_none() && !text.is_empty() {
-                text = &text[self.take_head(text)?..];
-            }
-            if let Some(Begun { body, .. }) = &mut self.begun {
-                body.take(text)?;
+            while !text.is_empty() {
+                let taken = match &mut self.body {
+                    None if !codec.is_choked() => self.take_head(text, codec, framed)?,
+                    Some(body) if self.held.is_empty() => {
+                        let most = codec.room(self.seat).max(LEAST_BYTES);
+                        let (taken, payload) = body.cut(&text[..text.len().min(most)])?;
+                        let sent = codec.send_data(self.seat, payload, false);
+                        self.held.extend_from_slice(&payload[sent..]);
+                        taken
+                    }
+                    _ => return if all == 0 { Poll::Pending } else { Poll::Ready(Ok(all)) },
+                };
+                text = &text[taken..];
+                all += taken;
             }
         }
-        Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
+        Poll::Ready(Ok(all))
     }
 
     /// Sends the head at the start of `text`. Returns its length.
-    fn take_head(&mut self, text: &[u8]) -> io::Result<usize> {
-        let Answer { mut response, framing, len } = heads::read_answer(text, self.method)?;
-        let status = response.status();
-        if self.wants_socket && status == StatusCode::SWITCHING_PROTOCOLS {
-            // In HTTP/2, success is a 200, without the fields of the HTTP/1 handshake (RFC 8441 §5).
-            *response.status_mut() = StatusCode::OK;
-            response.headers_mut().remove(SEC_WEBSOCKET_ACCEPT);
-            let stream = self.respond.send_response(response, false).map_err(|_| reset())?;
-            self.begun = Some(Begun { stream, body: BodyInFrames::unframed() });
-            self.is_socket = true;
-            return Ok(len);
-        }
-        if status == StatusCode::HTTP_VERSION_NOT_SUPPORTED
-            && response
-                .headers()
-                .get("x-evenkeel-reason")
-                .is_some_and(|reason| reason == DowngradeRequired.as_str())
-        {
-            // With this code instead of the answer, clients repeat the request over HTTP/1.1 (RFC 9113 §7).
-            self.respond.send_reset(Reason::HTTP_1_1_REQUIRED);
-            return Ok(text.len());
-        }
-        if status.is_informational() {
-            self.respond.send_informational(response).map_err(|_| reset())?;
-            return Ok(len);
-        }
-        if self.wants_socket && status.is_success() {
-            // The client would take it for an open WebSocket.
-            *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
-        }
-        if framing == Framing::UntilClose {
+    fn take_head(&mut self, text: &[u8], codec: &mut Codec, framed: &Framed) -> io::Result<usize> {
+        let mut lines = framed.shared.lines.borrow_mut();
+        let WrittenHead { status, framing, len } =
+            read_back(text, self.method, &mut lines).ok_or_else(broken)?;
+        let fields = lines.iter().map(|line| line.of(text));
+        let downgrade = (&b"x-evenkeel-reason"[..], DowngradeRequired.as_str().as_bytes());
+        match status {
+            101 if self.wants_socket => {
+                // In HTTP/2, success is a 200, without the fields of the HTTP/1 handshake (RFC 8441 §5).
+                let fields = fields.filter(|(name, _)| !name.eq_ignore_ascii_case(b"sec-websocket-accept"));
+                codec.send_fields(self.seat, Some(200), fields, false);
+                (self.body, self.is_socket) = (Some(Payload::Unframed), true);
+            }
+            505 if fields.clone().any(|field| field == downgrade) => {
+                // With this code instead of the answer, clients repeat the request over HTTP/1.1 (RFC 9113 §7).
+                codec.reset(self.seat, ErrorCode::Http11Required);
+                (self.body, self.is_over) = (Some(Payload::new(Framing::None)), true);
+                return Ok(text.len());
+            }
+            ..200 => codec.send_fields(self.seat, Some(status), fields, false),
             // The client counts as HTTP/1.1, so that answers without a length are always chunked.
-            return Err(broken());
+            _ if framing == Framing::UntilClose => return Err(broken()),
+            _ => {
+                // The client would take a success for an open WebSocket.
+                let status = if self.wants_socket && status < 300 { 501 } else { status };
+                let body = self.body.insert(Payload::new(framing));
+                self.is_over = body.is_complete();
+                codec.send_fields(self.seat, Some(status), fields, self.is_over);
+            }
         }
-        let stream = self.respond.send_response(response, !framing.has_body()).map_err(|_| reset())?;
-        self.begun = Some(Begun { stream, body: BodyInFrames::new(framing) });
         Ok(len)
     }
 
-    /// Sends what is held, as far as the client's window allows.
-    pub(super) fn poll_send(&mut self, cx: &mut Context<'_>, watch: &FloodGuard) -> Poll<io::Result<()>> {
-        let Some(Begun { stream, body }) = &mut self.begun else { return Poll::Ready(Ok(())) };
-        body.poll_send(cx, stream, |bytes, is_all| {
-            if is_all || bytes >= FAIR_BYTES {
-                watch.answered(bytes);
+    /// Sends what is held, as far as there is room, and then the end if it has been written.
+    pub(super) fn poll_send(&mut self, codec: &mut Codec) -> Poll<io::Result<()>> {
+        if self.is_over {
+            return Poll::Ready(Ok(()));
+        }
+        if codec.is_reset(self.seat) {
+            return Poll::Ready(Err(reset()));
+        }
+        if !self.held.is_empty() {
+            let sent = codec.send_data(self.seat, &self.held, false);
+            self.held.drain(..sent);
+            if !self.held.is_empty() {
+                return Poll::Pending;
             }
-        })
+        }
+        if let Some(body) = self.body.as_ref().filter(|body| body.is_complete()) {
+            match body.trailers() {
+                [] => drop(codec.send_data(self.seat, &[], true)),
+                trailers => codec.send_fields(self.seat, None, trailer_fields(trailers), true),
+            }
+            self.is_over = true;
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Ends a WebSocket. Other answers end by their framing.
-    pub(super) fn finish(&mut self, watch: &FloodGuard) -> io::Result<()> {
-        match &mut self.begun {
-            Some(Begun { body, .. }) if self.is_socket => body.finish(),
+    pub(super) fn finish(&mut self, codec: &mut Codec) -> io::Result<()> {
+        match &mut self.body {
+            Some(body) if self.is_socket => body.finish(),
             _ => return Ok(()),
         }
-        match self.poll_send(&mut Context::from_waker(Waker::noop()), watch) {
+        match self.poll_send(codec) {
             Poll::Ready(sent) => sent,
             // Cannot happen: the caller has flushed it.
             Poll::Pending => Err(reset()),
         }
     }
 
-    /// Ready if the stream has been reset, or the connection is gone.
-    pub(super) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        match &mut self.begun {
-            Some(Begun { stream, .. }) => stream.poll_reset(cx),
-            None => self.respond.poll_reset(cx),
-        }
-        .map(drop)
-    }
-
-    fn is_over(&self) -> bool {
-        self.begun.as_ref().is_some_and(|begun| begun.body.is_over())
-    }
-
     /// Whether the answer is complete, so that the rest of the request is irrelevant.
     pub(super) fn is_answered(&self) -> bool {
-        self.is_over() && !self.is_socket
+        self.is_over && !self.is_socket
     }
 
     /// Whether this is an open WebSocket, where each direction ends by itself.
     pub(super) fn is_socket(&self) -> bool {
         self.is_socket
-    }
-
-    /// Resets the stream if the answer is incomplete. Returns whether the client had cancelled the request before its answer
-    /// began.
-    pub(super) fn end(&mut self) -> bool {
-        if self.is_over() {
-            // If the request is still being sent, the codec tells the client to stop.
-            return false;
-        }
-        let is_given_up = self.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready();
-        if !is_given_up {
-            // For a WebSocket, CANCEL corresponds to a TCP reset (RFC 8441 §5).
-            self.respond.send_reset(if self.is_socket { Reason::CANCEL } else { Reason::INTERNAL_ERROR });
-        }
-        is_given_up && self.begun.is_none()
     }
 }

@@ -1,85 +1,134 @@
 //! The request of a stream, as HTTP/1 text.
 
-use std::collections::VecDeque;
-use std::io;
-use std::task::{Context, Poll, Waker};
+use std::io::Read;
 
-use bytes::Bytes;
+use evenkeel_base::Reason;
+use evenkeel_http2::{Request, Seat};
 use evenkeel_net::Lent;
-use evenkeel_wire::Coming;
-use h2::RecvStream;
+use evenkeel_wire::{Coming, Method, Pseudo, declare_length, transcribe, write_chunk_size};
 
+use super::framed::Framed;
 use super::window::{Body, Window};
-use crate::frames::body_as_text::{BodyAsText, TextAhead, TextFraming};
-use crate::frames::heads::reset;
+use crate::frames::body_as_text::{TextAhead, TextFraming};
 
 /// A body up to this size that has arrived completely is sent with a `Content-Length`, which servers support best.
 const WHOLE_BYTES: usize = 16 * 1024;
 
+/// A request whose head has arrived. It starts once the frames that came with it have been handled, too.
+pub(super) struct Arrival {
+    pub(super) seat: Seat,
+    pub(super) method: Method,
+    pub(super) wants_socket: bool,
+    head: Lent<Vec<u8>>,
+    /// Or why it is invalid in HTTP/1.
+    pub(super) framing: Result<TextFraming, Reason>,
+}
+
+impl Arrival {
+    /// `most`: how many headers it may have. `key` makes one for the handshake, if the request is for a WebSocket.
+    pub(super) fn new(
+        framed: &Framed,
+        seat: Seat,
+        request: &Request<'_>,
+        most: usize,
+        key: impl FnOnce() -> String,
+    ) -> Self {
+        let Request { method, scheme, authority, path, protocol, .. } = *request;
+        let key = (protocol == Some(b"websocket")).then(key);
+        let pseudo = Pseudo { method, scheme, authority, path, socket: key.as_deref().map(str::as_bytes) };
+        let coming = if framed.codec().is_asking(seat) { Coming::Stream } else { Coming::Nothing };
+        let mut head = framed.shared.buffers.text();
+        let framing = match protocol {
+            Some(_) if key.is_none() => Err(Reason::MethodRefused),
+            _ => transcribe(&mut head, &pseudo, || request.fields.clone(), coming, most),
+        };
+        if framing.is_err() {
+            head.clear();
+        }
+        let framing = framing.map(|is_chunked| TextFraming::of(coming == Coming::Nothing, is_chunked));
+        let method = if key.is_some() { Method::Get } else { Method::from_bytes(method) };
+        Self { seat, method, wants_socket: key.is_some(), head, framing }
+    }
+
+    /// A request that is refused without a look at its head.
+    pub(super) fn refused(framed: &Framed, seat: Seat, reason: Reason) -> Self {
+        let head = framed.shared.buffers.text();
+        Self { seat, method: Method::Get, wants_socket: false, head, framing: Err(reason) }
+    }
+}
+
 /// A request, as it is read.
 pub(super) struct Asked {
-    text: BodyAsText,
+    ahead: TextAhead,
+    framing: TextFraming,
+    /// What is left of the chunk that is being read.
+    chunk: usize,
     /// Reserves the connection window while more of the body may arrive.
     room: Option<Body>,
 }
 
-/// The part of a body that arrived together with the head.
-pub(super) struct Came {
-    pieces: VecDeque<Bytes>,
-    body: RecvStream,
-    pub(super) coming: Coming,
-}
-
-impl Came {
-    pub(super) fn new(mut body: RecvStream) -> Self {
-        let mut pieces = VecDeque::new();
-        if body.is_end_stream() {
-            return Self { pieces, body, coming: Coming::Nothing };
-        }
-        let mut length = 0;
-        while length <= WHOLE_BYTES
-            && let Poll::Ready(Some(Ok(piece))) = body.poll_data(&mut Context::from_waker(Waker::noop()))
-        {
-            length += piece.len();
-            pieces.push_back(piece);
-            if body.is_end_stream() {
-                return Self { pieces, body, coming: Coming::Whole(length as u64) };
-            }
-        }
-        Self { pieces, body, coming: Coming::Stream }
-    }
-}
-
 impl Asked {
-    /// A request with this head and body.
-    pub(super) fn new(head: Lent<Vec<u8>>, came: Came, is_chunked: bool, window: &Window) -> Self {
-        let Came { pieces, body, coming } = came;
-        let framing = match coming {
-            Coming::Nothing => TextFraming::Over,
-            _ if is_chunked => TextFraming::Chunks,
-            _ => TextFraming::Length,
-        };
-        let room = (coming == Coming::Stream).then(|| window.body());
-        Self { text: BodyAsText::new(TextAhead::new(head), pieces, body, framing), room }
-    }
-
-    /// Takes over what has arrived while nobody reads it.
-    pub(super) fn gather(&mut self, cx: &mut Context<'_>) {
-        self.text.gather(cx);
-    }
-
-    /// Reads into `space`. The stream's window is only reopened when more is read, which happens after the previous part was
-    /// forwarded.
-    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let Self { text, room } = self;
-        let read = text.poll_read(cx, space, |credit| {
-            if let Some(room) = room {
-                room.forwarded(credit);
+    pub(super) fn new(framed: &Framed, arrival: Arrival, window: &Window) -> Self {
+        let Arrival { seat, mut head, framing, .. } = arrival;
+        let (mut framing, mut room) = (framing.unwrap_or(TextFraming::Over), None);
+        if framing != TextFraming::Over {
+            let inbox = framed.inbox(seat);
+            if framed.codec().is_asking(seat) || inbox.bytes.len() > WHOLE_BYTES {
+                room = Some(window.body());
+            } else if framing == TextFraming::Chunks && inbox.trailers.is_empty() {
+                declare_length(&mut head, inbox.bytes.len() as u64);
+                framing = TextFraming::Length;
             }
-        });
-        if text.is_over() {
-            *room = None;
         }
-        read.map_err(|_| reset())
+        Self { ahead: TextAhead::new(head), framing, chunk: 0, room }
+    }
+
+    /// Whether all of the body has been read.
+    pub(super) fn is_over(&self) -> bool {
+        self.framing == TextFraming::Over
+    }
+
+    /// Copies what has arrived into `space`, and returns how much that was. The client may then send as much again.
+    pub(super) fn read(&mut self, framed: &Framed, seat: Seat, space: &mut [u8]) -> usize {
+        let mut filled = self.ahead.copy(space);
+        while filled < space.len() && !self.is_over() {
+            let Some(read) = self.read_body(framed, seat, &mut space[filled..]) else { break };
+            filled += read;
+            filled += self.ahead.copy(&mut space[filled..]);
+        }
+        filled
+    }
+
+    /// Copies payload, or prepares the text that comes next. `None` if more has to arrive first.
+    fn read_body(&mut self, framed: &Framed, seat: Seat, space: &mut [u8]) -> Option<usize> {
+        let (mut inbox, is_chunked) = (framed.inbox(seat), self.framing == TextFraming::Chunks);
+        if inbox.bytes.is_empty() {
+            if framed.codec().is_asking(seat) {
+                return None;
+            }
+            if is_chunked {
+                self.ahead.end_chunks(|text| text.append(&mut inbox.trailers));
+            }
+            (self.framing, self.room) = (TextFraming::Over, None);
+            return Some(0);
+        }
+        if is_chunked && self.chunk == 0 {
+            self.chunk = inbox.bytes.len();
+            self.ahead.write(|text| write_chunk_size(text, self.chunk as u64));
+            return Some(0);
+        }
+        let most = if is_chunked { self.chunk.min(space.len()) } else { space.len() };
+        let read = inbox.bytes.read(&mut space[..most]).ok()?;
+        if is_chunked {
+            self.chunk -= read;
+            if self.chunk == 0 {
+                self.ahead.write(|text| text.extend_from_slice(b"\r\n"));
+            }
+        }
+        framed.codec().read(seat, read);
+        if let Some(room) = &self.room {
+            room.forwarded(read);
+        }
+        Some(read)
     }
 }

@@ -3,113 +3,78 @@
 //! The request is read as text: the head, then the body, chunked if its length is unknown ([`asked`](super::asked)). The answer
 //! is written as text ([`answering`](super::answering)). A WebSocket (RFC 8441) is requested as in HTTP/1; once it is open, its
 //! bytes are passed on unchanged.
+//!
+//! A call keeps no waker. It is only used by the [child](super::children) on its seat, which the connection polls whenever the
+//! codec has news for it.
 
 use std::cell::RefCell;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::rc::Rc;
+use std::task::{Context, Poll};
 
-use bytes::Bytes;
-use evenkeel_base::Reason;
-use evenkeel_net::{Buffers, Carried, Cork};
-use evenkeel_wire::Method;
-use h2::RecvStream;
-use h2::server::SendResponse;
-use http::request::Parts;
+use evenkeel_http2::{ErrorCode, Seat};
+use evenkeel_net::Carried;
 
 use super::answering::Answering;
-use super::asked::{Asked, Came};
-use super::flood_guard::FloodGuard;
+use super::asked::{Arrival, Asked};
+use super::framed::Framed;
 use super::window::Window;
-use crate::frames::heads::{self, reset};
+use crate::frames::heads::reset;
 
 /// One stream.
 pub(super) struct Call {
-    /// When it arrived, as [`FloodGuard::received`] counts.
-    begun: Duration,
-    cork: Cork<FloodGuard>,
+    framed: Rc<Framed>,
+    seat: Seat,
     asked: RefCell<Asked>,
     answer: RefCell<Answering>,
 }
 
-/// What is needed to convert a request.
-pub(super) struct Terms<'t> {
-    /// The limit on the number of headers.
-    pub(super) most_fields: usize,
-    /// The key for the handshake, if the request is for a WebSocket.
-    pub(super) socket: Option<String>,
-    /// The window for its body.
-    pub(super) window: &'t Window,
-}
-
 impl Call {
-    /// A received request, with a reason if it is invalid in HTTP/1.
-    pub(super) fn new(
-        buffers: &Buffers,
-        cork: Cork<FloodGuard>,
-        (head, body): (&Parts, RecvStream),
-        respond: SendResponse<Bytes>,
-        terms: &Terms<'_>,
-    ) -> (Self, Option<Reason>) {
-        let socket = terms.socket.as_deref();
-        let method = match socket {
-            Some(_) => Method::Get,
-            None => Method::from_bytes(head.method.as_str().as_bytes()),
-        };
-        let mut text = buffers.text();
-        let came = Came::new(body);
-        let written = heads::write_request(&mut text, head, came.coming, terms.most_fields, socket);
-        if written.is_err() {
-            text.clear();
-        }
-        let asked = Asked::new(text, came, written == Ok(true), terms.window);
-        let answer = Answering::new(respond, method, socket.is_some());
-        let (asked, answer) = (RefCell::new(asked), RefCell::new(answer));
-        (Self { begun: cork.watch().received(), cork, asked, answer }, written.err())
+    pub(super) fn new(framed: Rc<Framed>, arrival: Arrival, window: &Window) -> Self {
+        let seat = arrival.seat;
+        let answer = RefCell::new(Answering::new(seat, arrival.method, arrival.wants_socket));
+        let asked = RefCell::new(Asked::new(&framed, arrival, window));
+        Self { framed, seat, asked, answer }
     }
 
-    /// If the caller waits for something else than the request's body, takes over what has arrived of it.
-    fn gather_if(&self, waits: bool, cx: &mut Context<'_>) {
-        if waits {
-            self.asked.borrow_mut().gather(cx);
-        }
+    fn is_reset(&self) -> bool {
+        self.framed.codec().is_reset(self.seat)
     }
 }
 
 impl Carried for Call {
-    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let (mut asked, mut answer) = (self.asked.borrow_mut(), self.answer.borrow_mut());
-        if answer.is_answered() {
+    fn poll_read(&self, _: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        let (mut asked, answer) = (self.asked.borrow_mut(), self.answer.borrow());
+        if answer.is_answered() || space.is_empty() {
             // There is only one request, and it has been answered.
             return Poll::Ready(Ok(0));
         }
-        match ready!(asked.poll_read(cx, space))? {
-            0 if !space.is_empty() && !answer.is_socket() => answer.poll_reset(cx).map(|()| Err(reset())),
+        // The last words on a WebSocket count, even if a reset follows them.
+        let is_wanted = answer.is_socket() || !self.is_reset();
+        match if is_wanted { asked.read(&self.framed, self.seat, space) } else { 0 } {
+            0 if answer.is_socket() && asked.is_over() => Poll::Ready(Ok(0)),
+            0 if self.is_reset() => Poll::Ready(Err(reset())),
+            0 => Poll::Pending,
             read => Poll::Ready(Ok(read)),
         }
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let taken = self.answer.borrow_mut().poll_take(cx, slices, self.cork.watch());
-        self.gather_if(taken.is_pending(), cx);
-        taken
+        self.answer.borrow_mut().poll_take(cx, slices, &self.framed)
     }
 
-    fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let sent = self.answer.borrow_mut().poll_send(cx, self.cork.watch());
-        self.gather_if(sent.is_pending(), cx);
-        sent
+    fn poll_flush(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.answer.borrow_mut().poll_send(&mut self.framed.codec())
     }
 
     fn finish(&self) -> io::Result<()> {
-        self.answer.borrow_mut().finish(self.cork.watch())
+        self.answer.borrow_mut().finish(&mut self.framed.codec())
     }
 
-    fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.gather_if(true, cx);
-        self.answer.borrow_mut().poll_reset(cx)
+    fn poll_broken(&self, _: &mut Context<'_>) -> Poll<()> {
+        if self.is_reset() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     fn is_stale(&self) -> bool {
@@ -124,23 +89,20 @@ impl Carried for Call {
     }
 
     fn local_addr(&self) -> Option<SocketAddr> {
-        self.cork.stream().local_addr()
+        self.framed.stream.local_addr()
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let answer = self.answer.get_mut();
-        if answer.is_answered() {
-            self.cork.watch().completed();
-        } else if answer.end() {
-            self.cork.watch().given_up(self.begun);
-        }
+        // For a WebSocket, CANCEL corresponds to a TCP reset (RFC 8441 §5).
+        let code = if self.answer.get_mut().is_socket() { ErrorCode::Cancel } else { ErrorCode::Internal };
+        self.framed.release(self.seat, code);
     }
 }
 
 impl fmt::Debug for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Call({:?})", self.answer.borrow().stream_id())
+        write!(f, "Call({:?})", self.seat)
     }
 }

@@ -6,14 +6,12 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Wake, Waker};
 
-/// Concurrent requests per connection, as advertised to clients. A common value.
-pub(super) const MOST_STREAMS: u32 = 100;
-/// A few more than that, for requests that the client has cancelled but that have not ended here.
-const SEATS: usize = 127;
+use evenkeel_http2::SEATS;
+
 /// The bell of the connection itself.
-const CONNECTION: usize = 127;
+const CONNECTION: usize = SEATS;
 
 struct Bells {
     rung: [AtomicU64; 2],
@@ -50,10 +48,16 @@ struct Seat<F> {
     child: Option<F>,
 }
 
-/// The requests in progress.
+/// The requests in progress. Sets of seats have a bit for each.
 pub(super) struct Children<F> {
     seats: Vec<Seat<F>>,
-    free: Vec<usize>,
+    taken: u128,
+    /// Whose bells have been heard, or were rung by the task itself.
+    due: u128,
+    /// Where polling goes on after it was interrupted, so that low seats cannot starve high ones.
+    next: u32,
+    /// The task has left work undone.
+    goes_on: bool,
     bells: Arc<Bells>,
     connection: Waker,
 }
@@ -62,7 +66,8 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
     /// Without requests.
     pub(super) fn new() -> Self {
         let bells = Self::bells(Waker::noop());
-        Self { seats: Vec::new(), free: Vec::new(), connection: bell(&bells, CONNECTION), bells }
+        let connection = bell(&bells, CONNECTION);
+        Self { seats: Vec::new(), taken: 0, due: 0, next: 0, goes_on: false, connection, bells }
     }
 
     fn bells(task: &Waker) -> Arc<Bells> {
@@ -74,21 +79,33 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
     pub(super) fn wake_up(&mut self, task: &Waker) {
         if self.bells.task.will_wake(task) {
             self.bells.is_awake.store(true, SeqCst);
-            return;
+        } else {
+            self.bells = Self::bells(task);
+            self.connection = bell(&self.bells, CONNECTION);
+            for (number, seat) in self.seats.iter_mut().enumerate() {
+                seat.waker = bell(&self.bells, number);
+            }
         }
-        self.bells = Self::bells(task);
-        self.connection = bell(&self.bells, CONNECTION);
-        for (number, seat) in self.seats.iter_mut().enumerate() {
-            seat.waker = bell(&self.bells, number);
+        for (word, rung) in self.bells.rung.iter().enumerate() {
+            // To read costs much less than to change.
+            if rung.load(SeqCst) != 0 {
+                self.due |= u128::from(rung.swap(0, SeqCst)) << (64 * word);
+            }
         }
     }
 
-    /// The task stops. If a bell was rung in the meantime, it goes on once others have had their turn.
-    pub(super) fn rest(&self) {
+    /// The task stops. If there is more to do, it goes on once others have had their turn.
+    pub(super) fn rest(&mut self) {
         self.bells.is_awake.store(false, SeqCst);
-        if self.bells.rung.iter().any(|rung| rung.load(SeqCst) != 0) {
+        let is_rung = self.bells.rung.iter().any(|rung| rung.load(SeqCst) != 0);
+        if std::mem::take(&mut self.goes_on) || self.has_work() || is_rung {
             evenkeel_net::rt::wake_next_turn(&self.bells.task);
         }
+    }
+
+    /// The task wants another turn.
+    pub(super) fn go_on(&mut self) {
+        self.goes_on = true;
     }
 
     /// The waker for the connection itself.
@@ -96,80 +113,68 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
         self.connection.clone()
     }
 
-    /// Whether the connection's own bell was rung since the last call.
-    pub(super) fn is_rung(&self) -> bool {
-        let (rung, bit) = (&self.bells.rung[CONNECTION / 64], 1 << (CONNECTION % 64));
-        // Usually it was not, and to read costs much less than to change.
-        rung.load(SeqCst) & bit != 0 && rung.fetch_and(!bit, SeqCst) & bit != 0
+    /// Whether the connection's own bell was rung before this turn. True only once.
+    pub(super) fn is_rung(&mut self) -> bool {
+        let is_rung = self.due & (1 << CONNECTION) != 0;
+        self.due &= !(1 << CONNECTION);
+        is_rung
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.free.len() == self.seats.len()
+        self.taken == 0
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.free.is_empty() && self.seats.len() == SEATS
+    /// Whether a request is marked for polling.
+    pub(super) fn has_work(&self) -> bool {
+        self.due & self.taken != 0
     }
 
-    /// Adds a request, if there is a free seat, and marks it for polling.
-    pub(super) fn add(&mut self, child: F) {
-        let number = self.free.pop().unwrap_or(self.seats.len());
-        if number == self.seats.len() {
-            if number == SEATS {
-                return;
-            }
-            self.seats.push(Seat { waker: bell(&self.bells, number), child: None });
+    /// Puts a request on a free seat, and marks it for polling.
+    pub(super) fn add(&mut self, number: usize, child: F) {
+        for new in self.seats.len()..=number {
+            self.seats.push(Seat { waker: bell(&self.bells, new), child: None });
         }
         self.seats[number].child = Some(child);
-        self.bells.rung[number / 64].fetch_or(1 << (number % 64), SeqCst);
+        self.taken |= 1 << number;
+        self.due |= 1 << number;
     }
 
-    /// Marks all seats, after an event that concerns all requests.
-    pub(super) fn ring_all(&self) {
-        self.bells.rung.iter().for_each(|rung| rung.store(u64::MAX, SeqCst));
+    /// Marks these seats.
+    pub(super) fn ring(&mut self, seats: u128) {
+        self.due |= seats & self.taken;
     }
 
     /// Drops all remaining requests.
     pub(super) fn clear(&mut self) {
-        for (number, seat) in self.seats.iter_mut().enumerate() {
-            self.free.extend(seat.child.take().map(|_| number));
-        }
+        self.seats.clear();
+        self.taken = 0;
     }
 
     /// Polls at most `most` of the marked requests. Returns how many were polled.
     pub(super) fn poll(&mut self, most: u32) -> u32 {
-        let mut polled = 0;
-        for word in 0..self.bells.rung.len() {
-            let own = if word == CONNECTION / 64 { 1 << (CONNECTION % 64) } else { 0 };
-            if self.bells.rung[word].load(SeqCst) & !own == 0 {
-                continue;
+        for polled in 0..most {
+            if !self.has_work() {
+                self.next = 0;
+                return polled;
             }
-            let mut rung = self.bells.rung[word].fetch_and(own, SeqCst) & !own;
-            while rung != 0 {
-                let number = word * 64 + rung.trailing_zeros() as usize;
-                if polled == most && self.is_taken(number) {
-                    self.bells.rung[word].fetch_or(rung, SeqCst);
-                    break;
-                }
-                rung &= rung - 1;
-                polled += u32::from(self.poll_one(number));
-            }
+            let number =
+                (self.next + (self.due & self.taken).rotate_right(self.next).trailing_zeros()) % u128::BITS;
+            self.next = number + 1;
+            self.poll_one(number as usize);
         }
-        polled
+        most
     }
 
-    fn is_taken(&self, number: usize) -> bool {
-        self.seats.get(number).is_some_and(|seat| seat.child.is_some())
-    }
-
-    fn poll_one(&mut self, number: usize) -> bool {
-        let Some(seat) = self.seats.get_mut(number) else { return false };
-        let Some(child) = &mut seat.child else { return false };
-        if let Poll::Ready(()) = Pin::new(child).poll(&mut Context::from_waker(&seat.waker)) {
-            seat.child = None;
-            self.free.push(number);
+    /// Polls the request on this seat, marked or not.
+    pub(super) fn poll_one(&mut self, number: usize) {
+        self.due &= !(1 << number);
+        if let Some(Seat { waker, child: place }) = self.seats.get_mut(number)
+            && let Some(child) = place
+            && Pin::new(child).poll(&mut Context::from_waker(waker)).is_ready()
+        {
+            *place = None;
+            self.taken &= !(1 << number);
         }
-        true
     }
 }
 
@@ -178,6 +183,7 @@ mod tests {
     use std::cell::{Cell, RefCell};
     use std::rc::Rc;
     use std::sync::atomic::AtomicUsize;
+    use std::task::Poll;
 
     use super::*;
 
@@ -220,11 +226,8 @@ mod tests {
         let mut children = Children::new();
         children.wake_up(&task);
         let all: Vec<Child> = (0..SEATS).map(|_| Child::default()).collect();
-        for child in &all {
-            assert!(!children.is_full());
-            children.add(child.clone());
-        }
-        assert!(children.is_full() && children.is_rung() && !children.is_rung());
+        all.iter().enumerate().for_each(|(number, child)| children.add(number, child.clone()));
+        assert!(children.is_rung() && !children.is_rung());
         assert_eq!((children.poll(100), children.poll(100), children.poll(100)), (100, 27, 0));
         all[5].ring();
         assert_eq!(woken.0.load(SeqCst), 0, "the task is awake");
@@ -241,9 +244,20 @@ mod tests {
         all[70].is_over.set(true);
         assert!(children.is_rung());
         assert_eq!((children.poll(100), all[70].polls.get(), all[71].polls.get()), (1, 2, 1));
-        assert!(!children.is_full());
-        children.add(all[70].clone());
+        children.add(70, all[70].clone());
         assert_eq!(children.poll(100), 1);
+    }
+
+    #[test]
+    fn busy_requests_on_low_seats_starve_nobody() {
+        let mut children = Children::new();
+        let all: Vec<Child> = (0..96).map(|_| Child::default()).collect();
+        all.iter().enumerate().for_each(|(number, child)| children.add(number, child.clone()));
+        for _ in 0..6 {
+            children.ring(u128::MAX);
+            children.poll(32);
+        }
+        assert!(all.iter().all(|child| child.polls.get() == 2));
     }
 
     #[test]
@@ -252,7 +266,7 @@ mod tests {
         let mut children = Children::new();
         let child = Child::default();
         children.wake_up(&Waker::from(Arc::clone(&first)));
-        children.add(child.clone());
+        children.add(0, child.clone());
         children.poll(1);
         children.wake_up(&Waker::from(Arc::clone(&second)));
         assert_eq!(children.poll(1), 1, "it tells its new bell to whom it waits for");
@@ -261,6 +275,7 @@ mod tests {
         child.ring();
         assert_eq!((first.0.load(SeqCst), second.0.load(SeqCst)), (0, 1));
         child.is_over.set(true);
+        children.wake_up(&Waker::from(second));
         children.poll(1);
         assert!(children.is_empty());
     }

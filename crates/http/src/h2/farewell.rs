@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use evenkeel_net::rt::Deadline;
-use evenkeel_net::{Buffer, Cork, Stream};
+use evenkeel_net::{Buffer, Stream};
 
-use super::flood_guard::FloodGuard;
+use super::framed::Framed;
 use crate::downstream::{LINGER, linger};
 
 /// How long an idle client may take to close after a GOAWAY.
@@ -32,12 +32,12 @@ impl Delivery {
 /// Sends the rest, half-closes, and waits for the client to close. If we closed first, its next window update would reset the
 /// connection, and it would lose what it has not received yet. `patience` is the time without progress that a client gets while
 /// it is receiving; without it, the wait is short in any case.
-pub(super) async fn farewell(cork: Cork<FloodGuard>, mut buffer: Buffer, patience: Option<Duration>) {
+pub(super) async fn farewell(framed: &Framed, mut buffer: Buffer, patience: Option<Duration>) {
     let mut deadline = Deadline::after(FAREWELL);
-    if !matches!(deadline.guard(|cx| cork.poll_send(cx)).await, Some(Ok(()))) {
+    if !matches!(deadline.guard(|cx| framed.poll_send(cx)).await, Some(Ok(()))) {
         return;
     }
-    let stream = cork.stream();
+    let stream = &framed.stream;
     // A client that still reads either lets more of our bytes arrive, or sends window updates.
     let progress = || (stream.arrived(), stream.received());
     loop {

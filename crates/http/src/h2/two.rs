@@ -3,39 +3,36 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
 use evenkeel_base::Reason;
-use evenkeel_net::rt::Deadline;
-use evenkeel_net::{Cork, DrainSignal, DrainWatch, Stream};
-use evenkeel_state::Admitted;
-use evenkeel_wire::{ErrorCode, websocket};
-use h2::RecvStream;
-use h2::server::{Handshake, SendResponse};
-use http::request::Parts;
+use evenkeel_http2::{ErrorCode, Event, Offer, PREFACE};
+use evenkeel_net::rt::{Deadline, Instant};
+use evenkeel_net::{Buffer, DrainSignal, DrainWatch, Stream};
+use evenkeel_state::{Admitted, ListenerView};
+use evenkeel_wire::{websocket, write_field};
 
-use super::call::{Call, Terms};
+use super::asked::Arrival;
+use super::call::Call;
 use super::children::Children;
-use super::ends::{is_fault, reason_of};
 use super::farewell::{Delivery, FAREWELL, farewell};
-use super::flood_guard::FloodGuard;
-use super::window::Window;
-use super::{heads, offer};
+use super::framed::Framed;
+use super::window::{self, Window};
 use crate::connection::{self, Connection};
-use crate::shared::Shared;
 use crate::slot::{Guest, RequestSlot, Slots};
 
 /// How many requests are polled in a row before other connections get their turn.
 const POLLED_AT_ONCE: u32 = 32;
+/// How many bytes are handled in a row, and what each frame counts towards that besides its own: the work for a small one is
+/// about that of copying so many.
+const READ_AT_ONCE: usize = 128 * 1024;
+const FRAME_COST: usize = 2048;
 /// How long a client may take to acknowledge our SETTINGS (RFC 9113 §6.5.3).
 const SETTLING: Duration = Duration::from_secs(10);
 
 /// Requests need one or two polls to end after the client is gone.
 const ROUNDS_TO_END: u32 = 4;
-
-type Codec = h2::server::Connection<Cork<FloodGuard>, Bytes>;
 
 /// A client connection with all its requests. It takes the place of a [slot](crate::slot), which has one.
 pub(crate) struct Two<F> {
@@ -46,20 +43,20 @@ pub(crate) struct Two<F> {
 
 struct Work<F> {
     child: fn(Guest) -> F,
-    shared: Rc<Shared>,
     slots: Slots,
     admitted: Admitted,
-    cork: Cork<FloodGuard>,
-    stage: Stage,
+    framed: Rc<Framed>,
+    /// Received, but not yet handled.
+    incoming: Buffer,
+    /// There may be more, for which nobody would wake the task.
+    may_read: bool,
+    begun: Instant,
+    arrivals: Vec<Arrival>,
     children: Children<F>,
-    /// How many streams the codec has handed over.
-    accepted: u32,
     window: Window,
     /// The deadline for acknowledging our SETTINGS, until that has happened.
     settling: Option<Deadline>,
     drain: DrainWatch,
-    /// The client has sent more requests than there are seats, and the codec holds the rest.
-    is_crowded: bool,
     /// The idle deadline; it only applies while there is no request.
     deadline: Deadline,
     is_idle: bool,
@@ -67,13 +64,18 @@ struct Work<F> {
     delivery: Delivery,
     /// Why a GOAWAY was sent, if it was.
     leaving: Option<Reason>,
+    /// All requests have ended, and the client has not closed yet.
+    parting: Option<Pin<Box<dyn Future<Output = Reason>>>>,
 }
 
-enum Stage {
-    Opening(Handshake<Cork<FloodGuard>, Bytes>),
-    Open(Codec),
-    /// Everything was sent, and the client has not closed yet.
-    Parting(Pin<Box<dyn Future<Output = ()>>>, Reason),
+/// Why a connection ends.
+enum Stop {
+    /// The client is gone.
+    Gone(Reason),
+    /// It has broken a rule, and is told so.
+    Fault(Reason),
+    /// It has been asked to leave, and all its requests are answered.
+    Left(Reason),
 }
 
 impl<F> Two<F> {
@@ -91,7 +93,7 @@ impl<F: Future<Output = ()> + Unpin> RequestSlot for Two<F> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Reason>> {
         let Some(work) = &mut self.work else { return Poll::Ready(Err(Reason::Internal)) };
         let reason = ready!(work.poll(cx));
-        work.end(reason);
+        work.admitted.ends(reason);
         self.work = None;
         Poll::Ready(Err(reason))
     }
@@ -99,9 +101,10 @@ impl<F: Future<Output = ()> + Unpin> RequestSlot for Two<F> {
     /// Always `None`: the connection ends here, too.
     fn end(&mut self) -> Option<Box<Guest>> {
         if let Some(mut work) = self.work.take() {
-            // There was a panic, perhaps inside the codec, whose parts then panic again when they are dropped.
+            // There was a panic, perhaps inside the codec, which may panic again when the requests are dropped.
             work.admitted.cell().panics.add(1);
-            work.end(Reason::Internal);
+            work.count();
+            work.admitted.ends(Reason::Internal);
             let _ = catch_unwind(AssertUnwindSafe(|| drop(work)));
         }
         None
@@ -112,194 +115,199 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
     fn new(parts: connection::Parts, slots: Slots, child: fn(Guest) -> F) -> Self {
         let connection::Parts { shared, admitted, client, drain } = parts;
         admitted.cell().http2.add(1);
-        let (stream, buffer, deadline) = client.into_parts();
-        let cork = Cork::new(stream, buffer, shared.buffers.buffer(), FloodGuard::new());
-        let stage = Stage::Opening(offer::builder(&admitted.view).handshake(cork.clone()));
-        let window = Window::new(&shared.promises);
+        let (stream, mut incoming, deadline) = client.into_parts();
+        incoming.consume(PREFACE.len());
         Self {
             child,
-            shared,
             slots,
+            window: Window::new(&shared.promises),
+            framed: Rc::new(Framed::new(shared, stream, offer(&admitted.view))),
             admitted,
-            cork,
-            stage,
+            incoming,
+            may_read: true,
+            begun: Instant::now(),
+            arrivals: Vec::new(),
             children: Children::new(),
-            accepted: 0,
-            window,
-            settling: None,
+            settling: Some(Deadline::after(SETTLING)),
             drain,
-            is_crowded: false,
             deadline,
-            is_idle: true,
+            is_idle: false,
             delivery: Delivery::default(),
             leaving: None,
+            parting: None,
         }
-    }
-
-    fn end(&mut self, reason: Reason) {
-        // The codec refuses streams without telling us; only now is it certain which ones will never come.
-        for _ in self.accepted..self.cork.watch().streams() {
-            self.admitted.cell().requests.add(1);
-            self.admitted.cell().request_ends.count(Reason::StreamRefused);
-        }
-        self.count();
-        self.admitted.ends(reason);
     }
 
     fn count(&self) {
-        self.admitted.passed(self.cork.stream().received(), self.cork.stream().sent());
+        self.admitted.passed(self.framed.stream.received(), self.framed.stream.sent());
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Reason> {
         self.drain.wake_me(cx);
-        self.children.wake_up(cx.waker());
-        let waker = self.children.connection();
-        let polled = self.turn(&mut Context::from_waker(&waker));
+        let mut polled = Poll::Pending;
+        if self.parting.is_none() {
+            self.children.wake_up(cx.waker());
+            self.framed.lend_memory();
+            let waker = self.children.connection();
+            match self.turn(&mut Context::from_waker(&waker)) {
+                Ok(()) => self.children.rest(),
+                Err(stop) => polled = self.stop(stop),
+            }
+            self.framed.return_memory();
+        }
+        if let Some(parting) = &mut self.parting {
+            polled = parting.as_mut().poll(cx);
+        }
         self.count();
-        self.children.rest();
         polled
     }
 
-    /// Does all work that is possible now, and sends the output.
-    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Reason> {
+    /// Does a fair share of the work that is possible now, and sends the output.
+    fn turn(&mut self, cx: &mut Context<'_>) -> Result<(), Stop> {
         if self.drain.is_draining() {
             self.leave(Reason::Draining);
         }
-        loop {
-            if let Stage::Parting(farewell, reason) = &mut self.stage {
-                // Wake-ups for requests that are gone have to be consumed, too.
-                self.children.poll(u32::MAX);
-                self.children.is_rung();
-                return farewell.as_mut().poll(cx).map(|()| *reason);
+        self.may_read |= self.children.is_rung();
+        if self.may_read {
+            self.read(cx)?;
+            self.start_arrivals();
+        }
+        self.check_settling(cx)?;
+        self.poll_requests();
+        self.make_room(cx);
+        if self.poll_idle(cx).is_ready() {
+            // If it has been asked to leave, the client did not close by itself.
+            self.leaving.map_or(Ok(()), |reason| Err(Stop::Gone(reason)))?;
+            self.leave(Reason::IdleTimeout);
+        }
+        if let Poll::Ready(Err(_)) = self.framed.poll_send(cx) {
+            return Err(Stop::Gone(Reason::ClientReset));
+        }
+        let mut codec = self.framed.codec();
+        self.children.ring(codec.take_news());
+        if codec.has_turn() || (self.may_read && !codec.is_choked()) {
+            self.children.go_on();
+        }
+        self.leaving.filter(|_| codec.has_left()).map_or(Ok(()), |reason| Err(Stop::Left(reason)))
+    }
+
+    /// Handles the frames that have arrived, up to a fair share.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<(), Stop> {
+        let (now, mut left) = (self.begun.elapsed(), READ_AT_ONCE);
+        while left > 0 && !self.must_catch_up() {
+            if let Some(length) = self.handle_frame(now)? {
+                self.incoming.consume(length);
+                left = left.saturating_sub(length + FRAME_COST);
+                continue;
             }
-            if let Some(reason) = self.work(cx) {
-                self.abandon();
-                if is_fault(reason) || self.leaving == Some(reason) {
-                    self.part(reason);
-                    continue;
+            match self.framed.stream.poll_read(cx, &mut self.incoming) {
+                Poll::Ready(Ok(0)) => return Err(Stop::Gone(self.leaving.unwrap_or(self.end_of_all()))),
+                Poll::Ready(Ok(_)) => {}
+                Poll::Ready(Err(_)) => return Err(Stop::Gone(Reason::ClientReset)),
+                Poll::Pending => {
+                    self.may_read = false;
+                    break;
                 }
-                return Poll::Ready(reason);
-            }
-            if let Poll::Ready(Err(_)) = self.cork.poll_send(cx) {
-                self.abandon();
-                return Poll::Ready(Reason::ClientReset);
-            }
-            ready!(self.poll_idle(cx));
-            match self.leaving {
-                _ if matches!(self.stage, Stage::Opening(_)) => return Poll::Ready(Reason::HeaderTimeout),
-                // The client did not close by itself.
-                Some(reason) => return Poll::Ready(reason),
-                None => self.leave(Reason::IdleTimeout),
             }
         }
-    }
-
-    /// Accepts requests and polls them until all are pending. Returns why the connection ends, if it does.
-    fn work(&mut self, cx: &mut Context<'_>) -> Option<Reason> {
-        let mut left = POLLED_AT_ONCE;
-        let mut has_news = self.children.is_rung();
-        loop {
-            // The codec rings the connection's bell when it has something to do. Each of its polls costs as much as
-            // parsing a head, so it gets no other.
-            if (has_news || (self.is_crowded && !self.children.is_full()))
-                && let Err(reason) = self.accept(cx)
-            {
-                return Some(reason);
-            }
-            self.make_room(cx);
-            // A client that has just broken a rule is not served any more.
-            let polled = if self.cork.watch().fault().is_some() { 0 } else { self.children.poll(left) };
-            left -= polled;
-            if let Some((reason, code)) = self.fault(cx) {
-                self.break_off(code, cx);
-                return Some(reason);
-            }
-            if self.cork.watch().is_strained() {
-                // A well-meaning client continues on a new connection.
-                self.leave(Reason::Finished);
-            }
-            if left == 0 {
-                cx.waker().wake_by_ref();
-                return None;
-            }
-            has_news = self.children.is_rung();
-            if polled == 0 && !has_news {
-                return None;
-            }
-        }
-    }
-
-    /// Lets the codec read and write, and starts the requests that have arrived.
-    fn accept(&mut self, cx: &mut Context<'_>) -> Result<(), Reason> {
-        self.open(cx)?;
-        while let Stage::Open(codec) = &mut self.stage {
-            self.is_crowded = self.children.is_full();
-            let next = if self.is_crowded {
-                codec.poll_closed(cx).map(|closed| closed.err().map(Err))
-            } else {
-                codec.poll_accept(cx)
-            };
-            let (request, respond) = match next {
-                Poll::Pending => break,
-                Poll::Ready(Some(Ok(next))) => next,
-                Poll::Ready(Some(Err(error))) => return Err(reason_of(&error, self.cork.watch())),
-                Poll::Ready(None) => return Err(self.leaving.unwrap_or(self.end_of_all())),
-            };
-            self.accepted += 1;
-            let number = respond.stream_id().as_u32();
-            let (head, body) = request.into_parts();
-            self.start(number, &head, body, respond);
-            if number == self.cork.watch().latest_stream() {
-                // There cannot be another one, and the codec was polled until it had nothing more to do.
-                break;
-            }
+        if self.framed.codec().is_strained() {
+            // A well-meaning client continues on a new connection.
+            self.leave(Reason::Finished);
         }
         Ok(())
     }
 
-    /// Completes the codec's handshake.
-    fn open(&mut self, cx: &mut Context<'_>) -> Result<(), Reason> {
-        if let Stage::Opening(handshake) = &mut self.stage
-            && let Poll::Ready(opened) = Pin::new(handshake).poll(cx)
-        {
-            let mut codec = opened.map_err(|error| reason_of(&error, self.cork.watch()))?;
-            if self.leaving.is_some() {
-                codec.graceful_shutdown();
+    /// Whether reading has to wait: for the client to take our output, or for cancelled requests to leave their seats.
+    fn must_catch_up(&mut self) -> bool {
+        let mut codec = self.framed.codec();
+        self.children.ring(codec.take_news());
+        codec.is_choked() || (codec.is_crowded() && (self.children.has_work() || !self.arrivals.is_empty()))
+    }
+
+    /// Handles the next frame if all of it is here, and returns its length.
+    fn handle_frame(&mut self, now: Duration) -> Result<Option<usize>, Stop> {
+        let framed = &*self.framed;
+        let mut fields = framed.shared.fields.borrow_mut();
+        let handled = framed.codec().handle_frame(self.incoming.filled(), now, &mut fields);
+        let Some((length, event)) = handled.map_err(|fault| Stop::Fault(fault.reason))? else {
+            return Ok(None);
+        };
+        match event {
+            Event::Nothing => {}
+            Event::Request(seat, request) => {
+                self.admitted.renew();
+                let (worker, most) = (&self.admitted.worker, self.admitted.view.http.settings.max_headers);
+                let key = || websocket::key([worker.random(), worker.random()]);
+                self.arrivals.push(Arrival::new(framed, seat, &request, usize::from(most), key));
             }
-            self.stage = Stage::Open(codec);
-            self.settling = Some(Deadline::after(SETTLING));
+            Event::TooLarge(seat) => self.arrivals.push(Arrival::refused(framed, seat, Reason::HeadTooLarge)),
+            Event::Refused => self.count_refused(),
+            Event::Data(seat, bytes) => framed.inbox(seat).add(bytes),
+            Event::Trailers(seat, fields) => {
+                let trailers = &mut framed.inbox(seat).trailers;
+                for (name, value) in fields {
+                    write_field(trailers, str::from_utf8(name).unwrap_or_default(), value);
+                }
+            }
+        }
+        Ok(Some(length))
+    }
+
+    fn count_refused(&self) {
+        self.admitted.cell().requests.add(1);
+        self.admitted.cell().request_ends.count(Reason::StreamRefused);
+    }
+
+    /// Starts the requests that have arrived, except for those that were cancelled in the same breath.
+    fn start_arrivals(&mut self) {
+        if !self.arrivals.is_empty() && self.admitted.view.is_superseded() {
+            // The current configuration does not apply to this connection.
+            self.leave(Reason::Draining);
+        }
+        for arrival in self.arrivals.drain(..) {
+            let (seat, verdict) = (arrival.seat, arrival.framing.err());
+            if self.framed.codec().is_reset(seat) {
+                self.framed.release(seat, ErrorCode::Cancel);
+                continue;
+            }
+            let number = self.framed.codec().number(seat);
+            let stream = Stream::carried(Box::new(Call::new(Rc::clone(&self.framed), arrival, &self.window)));
+            let (shared, drain) = (Rc::clone(&self.framed.shared), DrainSignal::clone(&self.drain));
+            let connection =
+                Connection::for_one(shared, self.admitted.share(), stream, drain, number, verdict);
+            self.children.add(seat.index(), (self.child)(Guest { connection, slots: self.slots.clone() }));
             self.is_idle = false;
         }
+    }
+
+    fn check_settling(&mut self, cx: &mut Context<'_>) -> Result<(), Stop> {
+        let Some(deadline) = &mut self.settling else { return Ok(()) };
+        let mut codec = self.framed.codec();
+        if codec.is_settled() {
+            self.settling = None;
+        } else if deadline.poll_passed(cx).is_ready() {
+            codec.break_off(Some(ErrorCode::SettingsTimeout));
+            return Err(Stop::Fault(Reason::BadFrame));
+        }
         Ok(())
     }
 
-    /// What the client did wrong, with the error code to send.
-    fn fault(&mut self, cx: &mut Context<'_>) -> Option<(Reason, ErrorCode)> {
-        if let Some(fault) = self.cork.watch().fault() {
-            return Some((fault.reason, fault.code));
+    /// First those that have waited for room on the connection, then all that have something to do.
+    fn poll_requests(&mut self) {
+        for _ in 0..POLLED_AT_ONCE {
+            let Some(seat) = self.framed.codec().next_turn() else { break };
+            self.children.poll_one(seat.index());
+            self.framed.codec().end_turn();
         }
-        if self.settling.is_some() && self.cork.watch().is_settled() {
-            self.settling = None;
-        }
-        let is_late = self.settling.as_mut()?.poll_passed(cx).is_ready();
-        is_late.then_some((Reason::BadFrame, ErrorCode::SettingsTimeout))
+        self.children.ring(self.framed.codec().take_news());
+        self.children.poll(POLLED_AT_ONCE);
     }
 
     /// Adapts the flow-control windows to the request bodies in progress.
     fn make_room(&mut self, cx: &Context<'_>) {
-        if let Stage::Open(codec) = &mut self.stage {
-            // It fails while the client has not acknowledged the previous SETTINGS.
-            self.window.resize_streams(|size| {
-                let is_set = codec.set_initial_window_size(size).is_ok();
-                if is_set {
-                    // The codec does not ask to be polled for this.
-                    cx.waker().wake_by_ref();
-                }
-                is_set
-            });
-            if let Some(size) = self.window.grown(cx.waker()) {
-                codec.set_target_window_size(size);
-            }
+        self.window.resize_streams(|size| self.framed.codec().resize_streams(size));
+        if let Some(size) = self.window.grown(cx.waker()) {
+            self.framed.codec().grow_window(size);
         }
         if self.window.is_recalled(cx.waker()) {
             // The client continues on a new connection, with a small window.
@@ -307,47 +315,18 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
         }
     }
 
-    fn start(&mut self, number: u32, head: &Parts, body: RecvStream, mut respond: SendResponse<Bytes>) {
-        if respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
-            let watch = self.cork.watch();
-            return watch.given_up(watch.received());
-        }
-        self.admitted.renew();
-        if self.admitted.view.is_superseded() {
-            // The current configuration does not apply to this connection.
-            self.leave(Reason::Draining);
-        }
-        let drain = DrainSignal::clone(&self.drain);
-        let worker = &self.admitted.worker;
-        let wants_socket = heads::protocol(head) == Some("websocket");
-        let terms = Terms {
-            most_fields: usize::from(self.admitted.view.http.settings.max_headers),
-            socket: wants_socket.then(|| websocket::key([worker.random(), worker.random()])),
-            window: &self.window,
-        };
-        let (call, fault) = Call::new(&self.shared.buffers, self.cork.clone(), (head, body), respond, &terms);
-        let stream = Stream::carried(Box::new(call));
-        let shared = Rc::clone(&self.shared);
-        let connection = Connection::for_one(shared, self.admitted.share(), stream, drain, number, fault);
-        self.children.add((self.child)(Guest { connection, slots: self.slots.clone() }));
-    }
-
     /// Ready if there was no request for too long, and the client is not receiving answers any more.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if !self.children.is_empty() {
-            self.is_idle = false;
             return Poll::Pending;
         }
-        if !self.is_idle {
-            self.is_idle = true;
+        if !std::mem::replace(&mut self.is_idle, true) {
             let keep_alive = self.admitted.view.http.settings.keep_alive_timeout;
             self.deadline.set(if self.leaving.is_some() { FAREWELL } else { keep_alive });
         }
         loop {
             ready!(self.deadline.poll_passed(cx));
-            // The codec counts a stream until all of its answer has been written.
-            let has_more = matches!(&self.stage, Stage::Open(codec) if codec.has_streams());
-            if !self.delivery.goes_on(self.cork.stream(), has_more) {
+            if !self.delivery.goes_on(&self.framed.stream, !self.framed.codec().output().is_empty()) {
                 return Poll::Ready(());
             }
             self.deadline.set(self.admitted.view.http.settings.write_timeout);
@@ -356,43 +335,55 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
 
     /// Starts a graceful shutdown: requests that the client sends before it learns of it are still answered.
     fn leave(&mut self, reason: Reason) {
-        if self.leaving.is_some() {
-            return;
-        }
-        self.leaving = Some(reason);
-        if let Stage::Open(codec) = &mut self.stage {
-            codec.graceful_shutdown();
+        if self.leaving.is_none() {
+            self.leaving = Some(reason);
+            self.framed.codec().leave();
             self.is_idle = false;
-            self.children.connection().wake();
+            self.children.go_on();
         }
     }
 
-    /// Ends the connection with this error code.
-    fn break_off(&mut self, code: ErrorCode, cx: &mut Context<'_>) {
-        if let Stage::Open(codec) = &mut self.stage {
-            codec.abrupt_shutdown(h2::Reason::from(code as u32));
-            // This only writes the GOAWAY; `part` sends it.
-            let _ = codec.poll_closed(cx);
-        }
-    }
-
-    /// Lets all requests notice that the client is gone, and drops those that do not end.
-    fn abandon(&mut self) {
+    /// Lets all requests notice that the client is gone, and drops those that do not end. If the client is still there, it gets
+    /// the time to receive everything, including the GOAWAY, and to close.
+    fn stop(&mut self, stop: Stop) -> Poll<Reason> {
+        self.framed.codec().break_off(None);
+        std::mem::take(&mut self.arrivals).iter().for_each(|_| self.count_refused());
         for _ in 0..ROUNDS_TO_END {
-            self.children.ring_all();
+            self.children.ring(u128::MAX);
             self.children.poll(u32::MAX);
         }
         self.children.clear();
-    }
-
-    /// Waits for the client to receive everything, including the GOAWAY, and to close.
-    fn part(&mut self, reason: Reason) {
-        let patience = (!is_fault(reason)).then_some(self.admitted.view.http.settings.write_timeout);
-        let farewell = farewell(self.cork.clone(), self.shared.buffers.buffer(), patience);
-        self.stage = Stage::Parting(Box::pin(farewell), reason);
+        let (reason, patience) = match stop {
+            Stop::Gone(reason) => return Poll::Ready(reason),
+            Stop::Fault(reason) => (reason, None),
+            Stop::Left(reason) => (reason, Some(self.admitted.view.http.settings.write_timeout)),
+        };
+        let (framed, buffer) = (Rc::clone(&self.framed), self.incoming.take());
+        self.parting = Some(Box::pin(async move {
+            farewell(&framed, buffer, patience).await;
+            reason
+        }));
+        Poll::Pending
     }
 
     fn end_of_all(&self) -> Reason {
         if self.admitted.live.requests.read() > 0 { Reason::Finished } else { Reason::ClientClosed }
+    }
+}
+
+/// The settings for clients of this listener.
+fn offer(view: &ListenerView) -> Offer {
+    let http = &view.http.settings;
+    Offer {
+        stream_window: window::BODY,
+        // RFC 9113 §6.5.2 counts 32 bytes of overhead per header. Twice the limit, so that the log can tell which request has
+        // exceeded it.
+        head_bytes: 2 * http.max_head_bytes + 32 * u32::from(http.max_headers),
+        // A WebSocket takes a pool.
+        takes_protocols: view
+            .routes
+            .iter()
+            .chain(&view.default)
+            .any(|plan| plan.action.pools().next().is_some()),
     }
 }

@@ -12,7 +12,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::task::Waker;
 
-use super::children::MOST_STREAMS;
+use evenkeel_http2::{FIRST_WINDOW, MOST_STREAMS};
+
 use crate::promises::Promises;
 
 /// The window of each stream, at first.
@@ -23,8 +24,6 @@ const FAST_BODY: u32 = 1 << 20;
 const SHOWN: u64 = 4 * BODY as u64;
 /// With more bodies than this, windows are small again. They would take more than `MOST_STREAMS` small ones.
 const FEW: u32 = MOST_STREAMS * BODY / FAST_BODY;
-/// The initial window of every connection, which cannot be configured (RFC 9113 §6.9.2).
-const FIRST: u32 = 65_535;
 
 /// The windows of one connection. The connection window never shrinks, since the client may already be using it.
 #[derive(Debug)]
@@ -118,7 +117,7 @@ impl Window {
         } else if std::mem::take(&mut self.is_short) {
             self.promises.suffice(self.number);
         }
-        (more > 0).then(|| FIRST + self.promised)
+        (more > 0).then(|| FIRST_WINDOW + self.promised)
     }
 
     /// Whether the connection should close because others need what it holds, and it has no uploads. `waker` is woken when
@@ -179,12 +178,12 @@ mod tests {
         let mut bodies: Vec<Body> = (0..3).map(|_| window.body()).collect();
         assert_eq!(
             (window.grown(Waker::noop()), window.grown(Waker::noop())),
-            (Some(FIRST + 3 * BODY), None)
+            (Some(FIRST_WINDOW + 3 * BODY), None)
         );
         bodies.pop();
         assert_eq!(window.grown(Waker::noop()), None);
         bodies.extend([window.body(), window.body()]);
-        assert_eq!(window.grown(Waker::noop()), Some(FIRST + 4 * BODY));
+        assert_eq!(window.grown(Waker::noop()), Some(FIRST_WINDOW + 4 * BODY));
 
         // Other connections use up the rest.
         let mut others = Vec::new();
@@ -192,7 +191,7 @@ mod tests {
             let mut other = Window::new(&promises);
             let bodies: Vec<Body> = (0..2 * MOST_STREAMS).map(|_| other.body()).collect();
             match other.grown(Waker::noop()) {
-                Some(size) => assert!(size <= FIRST + MOST_STREAMS * BODY),
+                Some(size) => assert!(size <= FIRST_WINDOW + MOST_STREAMS * BODY),
                 None => break,
             }
             others.push((other, bodies));
@@ -200,7 +199,7 @@ mod tests {
         bodies.push(window.body());
         assert_eq!(window.grown(Waker::noop()), None, "nothing is left");
         others.pop();
-        assert_eq!(window.grown(Waker::noop()), Some(FIRST + 5 * BODY));
+        assert_eq!(window.grown(Waker::noop()), Some(FIRST_WINDOW + 5 * BODY));
         drop((others, window));
         assert_eq!(promises.make(u32::MAX), all, "all of it came back");
     }
@@ -230,7 +229,7 @@ mod tests {
         assert_eq!((late.grown(waker), recalled(&mut holders)), (None, vec![2]), "one is enough");
         let again = holders[3].0.body();
         holders.remove(2);
-        assert_eq!((late.grown(waker), recalled(&mut holders)), (Some(FIRST + 2 * BODY), vec![]));
+        assert_eq!((late.grown(waker), recalled(&mut holders)), (Some(FIRST_WINDOW + 2 * BODY), vec![]));
         drop(again);
     }
 
@@ -254,7 +253,7 @@ mod tests {
         assert_eq!(resized(&mut window, true), Some(FAST_BODY), "the first attempt has failed");
         assert_eq!(
             (resized(&mut window, true), window.grown(Waker::noop())),
-            (None, Some(FIRST + FAST_BODY))
+            (None, Some(FIRST_WINDOW + FAST_BODY))
         );
         bodies.extend((0..FEW).map(|_| window.body()));
         assert_eq!(resized(&mut window, true), Some(BODY));

@@ -4,7 +4,6 @@
 //! because a target that stops reading may still have answered. Reading tells what has happened.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::fmt;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -23,6 +22,7 @@ use super::trunk::{Trunk, wants_fewer};
 use crate::frames::body_as_text::{BodyAsText, TextAhead, TextFraming};
 use crate::frames::body_in_frames::BodyInFrames;
 use crate::frames::heads::{self, RequestOut, reset};
+use crate::frames::payload::Payload;
 
 /// One request to a target, and its answer.
 pub(super) struct Branch {
@@ -83,8 +83,8 @@ impl Branch {
                     Ok((head, stream)) => {
                         let ahead = TextAhead::new(self.trunk.text());
                         let body = match socket {
-                            Some(_) => BodyInFrames::unframed(),
-                            None => BodyInFrames::new(framing),
+                            Some(_) => BodyInFrames::new(Payload::Unframed),
+                            None => BodyInFrames::new(Payload::new(framing)),
                         };
                         let expected = Expected { method, socket };
                         (AnswerSoFar::Head(expected, head, ahead), Some((len, SentHead { stream, body })))
@@ -143,7 +143,7 @@ impl AnswerSoFar {
         loop {
             let (expected, head, lines) = match self {
                 Self::None | Self::Unsendable | Self::Refused(_) => return Poll::Pending,
-                Self::Body(body) => return body.poll_read(cx, space, |_| {}),
+                Self::Body(body) => return body.poll_read(cx, space),
                 Self::Head(expected, head, lines) => (*expected, head, lines),
             };
             let method = expected.method;
@@ -163,12 +163,7 @@ impl AnswerSoFar {
             let mut lines = TextAhead::new(trunk.text());
             let is_whole = body.is_end_stream();
             let is_chunked = lines.write(|text| heads::write_answer(text, &head, method, is_whole));
-            let form = match () {
-                () if is_whole => TextFraming::Over,
-                () if is_chunked => TextFraming::Chunks,
-                () => TextFraming::Length,
-            };
-            *self = Self::Body(BodyAsText::new(lines, VecDeque::new(), body, form));
+            *self = Self::Body(BodyAsText::new(lines, body, TextFraming::of(is_whole, is_chunked)));
         }
     }
 }
@@ -196,7 +191,7 @@ impl Carried for Branch {
             (head_len, *asking) = (len, Some(begun));
         }
         let Some(SentHead { stream, body }) = &mut *asking else { return Poll::Pending };
-        if body.is_full() && (body.poll_send(cx, stream, |_, _| {}).is_pending() || body.is_full()) {
+        if body.is_full() && (body.poll_send(cx, stream).is_pending() || body.is_full()) {
             return Poll::Pending;
         }
         for slice in slices {
@@ -209,7 +204,7 @@ impl Carried for Branch {
 
     fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self.asking.borrow_mut() {
-            Some(SentHead { stream, body }) => match body.poll_send(cx, stream, |_, _| {}) {
+            Some(SentHead { stream, body }) => match body.poll_send(cx, stream) {
                 Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
                 _ => Poll::Pending,
             },
@@ -222,7 +217,7 @@ impl Carried for Branch {
         if let Some(SentHead { stream, body }) = &mut *self.asking.borrow_mut() {
             body.finish();
             // Everything before has been flushed, so this cannot be pending.
-            let _ = body.poll_send(&mut Context::from_waker(Waker::noop()), stream, |_, _| {});
+            let _ = body.poll_send(&mut Context::from_waker(Waker::noop()), stream);
         }
         Ok(())
     }

@@ -144,7 +144,7 @@ impl Trunk {
         let by_name = matches!(target.address, TargetAddr::Name { .. });
         let peer = by_name.then(|| stream.peer_addr()).flatten();
         let buffers = &common.buffers;
-        let cork = Cork::new(stream, buffers.buffer(), buffers.buffer(), Greeting::default());
+        let cork = Cork::new(stream, buffers, Greeting::default());
         let begun = builder(terms.window).handshake(cork.clone()).await;
         let (mut send, mut codec) = begun.map_err(|_| not_spoken(&cork))?;
         let has_settings = poll_fn(|cx| {
@@ -424,7 +424,7 @@ impl Inspect for Greeting {
 fn not_spoken(cork: &Cork<Greeting>) -> DialError {
     const CLOSED: &str = "it closed the connection at the start of HTTP/2";
     let (reason, what) = match (cork.stream().fault(), cork.watch().kind.get()) {
-        (Some(fault), _) => (Reason::ProtocolMismatch, fault),
+        (Some(fault), _) => (Reason::TlsBroken, fault),
         (None, Some(Greeting::SETTINGS)) => (Reason::ConnectFailed, CLOSED.to_owned()),
         (None, None) => (Reason::ProtocolMismatch, CLOSED.to_owned()),
         // As in "HTTP/1.1 400 Bad Request".

@@ -8,7 +8,7 @@ mod messages;
 mod refused;
 mod streams;
 
-use evenkeel_wire::PREFACE;
+use evenkeel_http2::PREFACE;
 
 use crate::http2::H2C;
 use crate::kit::{self, OK, ONE, Peer, accept, story};

@@ -16,6 +16,7 @@ mod grpc;
 mod hedges;
 mod hostile;
 mod http2;
+mod http2_crowds;
 mod http2_frames;
 mod http2_sockets;
 mod http2_windows;

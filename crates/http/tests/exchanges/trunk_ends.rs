@@ -1,7 +1,7 @@
 //! What requests to HTTP/2 targets lose when a connection ends: nothing that can safely be sent again.
 
+use evenkeel_http2::PREFACE;
 use evenkeel_net::rt;
-use evenkeel_wire::PREFACE;
 use h2::Reason;
 use h2::server::Builder;
 

@@ -36,6 +36,18 @@ fn judged(pseudo: &Pseudo<'_>, fields: &Pairs<'_>, coming: Coming) -> Result<Fra
 }
 
 #[test]
+fn a_body_that_turns_out_to_be_whole_gets_its_length() {
+    let post = Pseudo { method: b"POST", path: Some(b"/a?b"), ..GET };
+    let announced: &Pairs<'_> = &[(b"content-length", b"7"), (b"trailer", b"x")];
+    for (fields, kept) in [(&[][..], ""), (announced, "trailer: x\r\n")] {
+        let (mut text, _) = written(&post, fields, Coming::Stream).unwrap();
+        declare_length(&mut text, 7);
+        let expected = format!("POST /a?b HTTP/1.1\r\nhost: a.example\r\n{kept}content-length: 7\r\n\r\n");
+        assert_eq!(text, expected.as_bytes());
+    }
+}
+
+#[test]
 fn a_head_is_written_as_http_1_would_have_said_it() {
     let post = Pseudo { method: b"POST", path: Some(b"/a?b"), ..GET };
     let crumbs: &Pairs<'_> =
@@ -77,13 +89,6 @@ fn a_head_is_written_as_http_1_would_have_said_it() {
             &[],
             Coming::Nothing,
             "POST /a?b HTTP/1.1\r\nhost: a.example\r\ncontent-length: 0\r\n\r\n",
-            false,
-        ),
-        (
-            &post,
-            &[],
-            Coming::Whole(7),
-            "POST /a?b HTTP/1.1\r\nhost: a.example\r\ncontent-length: 7\r\n\r\n",
             false,
         ),
         (

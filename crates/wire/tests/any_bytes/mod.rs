@@ -10,11 +10,11 @@ use evenkeel_base::{ProxyVersion, Reason};
 
 use evenkeel_wire::websocket::{Carrying, Reader};
 use evenkeel_wire::{
-    Asked, ChunkDecoder, ChunkLimits, Coming, FieldKind, Fields, FrameFault, FrameMeter, Framing, Hello,
-    Kinds, LAST_CHUNK, Limits, MAX_HEADERS, MAX_PROXY_HEADER_BYTES, Method, Opening, Parsed, Progress,
-    Pseudo, RequestHead, ResponseHead, Scratch, Version, end_head, parse_request, parse_response, peek_hello,
-    read_proxy_header, transcribe, write_chunk_size, write_chunked, write_field, write_proxy_header,
-    write_request_head, write_response_head,
+    Asked, ChunkDecoder, ChunkLimits, Coming, FieldKind, Fields, Framing, Hello, Kinds, LAST_CHUNK, Limits,
+    MAX_HEADERS, MAX_PROXY_HEADER_BYTES, Method, Opening, Parsed, Progress, Pseudo, RequestHead,
+    ResponseHead, Scratch, Version, end_head, parse_request, parse_response, peek_hello, read_proxy_header,
+    transcribe, write_chunk_size, write_chunked, write_field, write_proxy_header, write_request_head,
+    write_response_head,
 };
 
 /// Small, so that short inputs can reach them.
@@ -377,7 +377,7 @@ pub(crate) fn websocket(data: &[u8]) {
 }
 
 /// Builds an HTTP/2 head from the lines of the input (method, host, path, then names and values): it becomes
-/// one HTTP/1 request, or is refused. Also, frames are counted the same, whole or in pieces.
+/// one HTTP/1 request, or is refused.
 pub(crate) fn http2(data: &[u8]) {
     let mut pieces = data.split(|byte| *byte == b'\n');
     let mut next = || pieces.next().unwrap_or_default();
@@ -386,7 +386,7 @@ pub(crate) fn http2(data: &[u8]) {
         Pseudo { method, scheme: Some(b"http"), authority: Some(authority), path: Some(path), socket: None };
     let rest: Vec<&[u8]> = pieces.collect();
     let fields = || rest.chunks_exact(2).map(|pair| (pair[0], pair[1]));
-    for coming in [Coming::Nothing, Coming::Whole(7), Coming::Stream] {
+    for coming in [Coming::Nothing, Coming::Stream] {
         let mut out = Vec::new();
         let Ok(is_chunked) = transcribe(&mut out, &pseudo, fields, coming, 20) else { continue };
         let (mut progress, mut scratch) = (Progress::new(), Scratch::new());
@@ -401,9 +401,4 @@ pub(crate) fn http2(data: &[u8]) {
             Err(_) => {}
         }
     }
-    let now = std::time::Duration::ZERO;
-    let (mut whole, mut pieces) = (FrameMeter::default(), FrameMeter::default());
-    let what = |fault: FrameFault| (fault.reason, fault.code);
-    let in_pieces = data.chunks(7).try_for_each(|piece| pieces.see(piece, now));
-    assert_eq!(whole.see(data, now).map_err(what), in_pieces.map_err(what));
 }

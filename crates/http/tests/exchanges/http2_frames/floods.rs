@@ -92,6 +92,49 @@ fn bombs_of_fields_are_refused_before_they_are_unpacked() {
     });
 }
 
+/// Targets get no more connections than there are requests that may be cancelled.
+#[test]
+fn rapid_resets_open_few_connections_to_targets() {
+    for (is_apart, most) in [(false, 0), (true, 101)] {
+        story(&format!("{ONE}{H2C}"), async |world| {
+            let client = begin(world).await;
+            for stream in (1..2_000).step_by(2) {
+                client.send(frame(HEADERS, WHOLE, stream, GET)).await;
+                if is_apart {
+                    settle().await;
+                }
+                client.send(frame(RST_STREAM, 0, stream, [0, 0, 0, 8])).await;
+                settle().await;
+            }
+            assert_eq!(Frames::of(client).farewell().await, Some(ENHANCE_YOUR_CALM));
+            assert!(world.network.dialled().len() <= most, "{}", world.network.dialled().len());
+        });
+    }
+}
+
+#[test]
+fn a_window_that_opens_byte_by_byte_is_no_progress() {
+    story(&format!("{ONE}{H2C}"), async |world| {
+        let mut frames = Frames::of(begin(world).await);
+        frames
+            .client
+            .send([frame(SETTINGS, 1, 0, ""), setting(4, 1), frame(HEADERS, WHOLE, 1, GET)].concat())
+            .await;
+        let mut target = accept(world).await;
+        target.request().await;
+        target.send([&b"HTTP/1.1 200 OK\r\ncontent-length: 9000\r\n\r\n"[..], &[b'x'; 9_000]].concat()).await;
+        while let Some((kind, ..)) = frames.next().await
+            && kind != RST_STREAM
+        {
+            if kind == DATA {
+                evenkeel_net::rt::sleep(kit::secs(1)).await;
+                frames.client.send(frame(WINDOW_UPDATE, 0, 1, [0, 0, 0, 1])).await;
+            }
+        }
+        assert!((30..33).contains(&world.now().as_secs()), "{:?}", world.now());
+    });
+}
+
 #[test]
 fn ten_thousand_idle_connections_end_by_themselves() {
     story(&format!("{ONE}{H2C}"), async |world| {

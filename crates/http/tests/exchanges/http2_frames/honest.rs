@@ -77,6 +77,22 @@ fn requests_that_a_slow_target_leaves_unanswered_may_be_cancelled() {
     });
 }
 
+/// A browser that leaves a page.
+#[test]
+fn cancelled_requests_make_room_for_those_that_follow_at_once() {
+    story(&format!("{ONE}{H2C}"), async |world| {
+        let mut frames = roomy(world).await;
+        let asked =
+            |numbers: std::ops::Range<u32>| numbers.flat_map(|n| frame(HEADERS, WHOLE, 2 * n + 1, GET));
+        frames.client.send(asked(0..100).collect::<Vec<u8>>()).await;
+        rt::sleep(secs(1)).await;
+        let cancelled = (0..100).flat_map(|n| frame(RST_STREAM, 0, 2 * n + 1, [0, 0, 0, 8]));
+        frames.client.send(cancelled.chain(asked(100..200)).collect::<Vec<u8>>()).await;
+        rt::sleep(secs(1)).await;
+        assert_eq!((frames.told().await, world.network.dialled().len()), (Fine, 200));
+    });
+}
+
 /// A search field asks with every letter, and cancels the previous request.
 #[test]
 fn every_other_request_may_be_cancelled_at_once() {

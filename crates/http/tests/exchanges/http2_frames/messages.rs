@@ -20,6 +20,11 @@ fn what_is_no_request_is_reset_and_nobody_is_asked() {
         ("8.1.1 less than was announced", [length("1"), frame(DATA, 1, 1, "")].concat()),
         ("8.1.1 nothing where there was to be something", with("content-length", "1")),
         ("8.1.1 a length that is none", with("content-length", "1x")),
+        ("8.2 a name in capitals", with("X-A", "b")),
+        ("8.2.1 a name with a space", with("a b", "c")),
+        ("8.2.1 a line's end in a value", with("a", "b\r\nc: d")),
+        ("8.2.1 a line's end in a trailer", open(frame(HEADERS, WHOLE, 1, field("a", "b\r\nc: d")))),
+        ("8.3 what nobody knows", with(":what", "x")),
         ("8.2.2 a field of the connection", with("connection", "x")),
         ("8.2.2 another one", with("transfer-encoding", "chunked")),
         ("8.2.2 a third one", with("keep-alive", "x")),
@@ -36,18 +41,4 @@ fn what_is_no_request_is_reset_and_nobody_is_asked() {
         ("8441 3 a protocol inside of something else", block(&[&field(":protocol", "websocket"), GET])),
     ];
     assert_eq!(misjudged(&rows.map(|(section, bytes)| (section, bytes, Reset(1, PROTOCOL_ERROR)))), []);
-}
-
-/// RFC 9113 asks for stream errors here. The codec does not distinguish these cases from invalid compression, which has to
-/// end the connection.
-#[test]
-fn what_is_no_field_ends_the_connection() {
-    for (section, bytes) in [
-        ("8.2 a name in capitals", with("X-A", "b")),
-        ("8.2.1 a name with a space", with("a b", "c")),
-        ("8.2.1 a line's end in a value", with("a", "b\r\nc: d")),
-        ("8.3 what nobody knows", with(":what", "x")),
-    ] {
-        assert_eq!(misjudged(&[(section, bytes, Away(COMPRESSION_ERROR))]), []);
-    }
 }

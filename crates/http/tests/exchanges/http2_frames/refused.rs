@@ -10,8 +10,6 @@ mod samples;
 
 /// Only the syntax of lines was invalid, which HTTP/2 does not have.
 const LINES: &[&str] = &["space behind the version", "HTTP/1.10", "version with NUL", "no colon"];
-/// The codec removes fragments, so that they are neither matched, logged nor forwarded.
-const CUT: &[&str] = &["fragment", "fragment in the query"];
 
 /// A header of any length that is not to be indexed.
 fn literal(name: &[u8], value: &[u8]) -> Vec<u8> {
@@ -65,7 +63,7 @@ fn what_is_refused_in_http_1_is_refused_in_http_2() {
                 let target = accept(world).await;
                 settle().await;
                 let came = target.end.take();
-                if !LINES.contains(what) && !CUT.contains(what) || came.contains(&b'#') {
+                if !LINES.contains(what) {
                     let _ = writeln!(passed, "{what}: {}", came.escape_ascii());
                 }
                 target.send(OK).await;

@@ -1,4 +1,5 @@
 use super::*;
+use crate::frame::MOST_BYTES;
 
 const FINE: Result<(), ErrorCode> = Ok(());
 const WHOLE: u8 = END_STREAM | END_HEADERS;
@@ -18,8 +19,8 @@ fn begun() -> FrameOrder {
 fn last(frames: &[FrameHead]) -> Result<(), ErrorCode> {
     let mut order = begun();
     let (last, before) = frames.split_last().unwrap();
-    before.iter().for_each(|frame| order.begins(frame).unwrap());
-    order.begins(last)
+    assert!(before.iter().all(|frame| order.begins(frame).is_ok()));
+    order.begins(last).map(drop)
 }
 
 #[test]
@@ -30,7 +31,7 @@ fn a_connection_begins_with_settings() {
         (head(PING, 0, 0, 8), Err(ErrorCode::Protocol)),
         (head(HEADERS, WHOLE, 1, 8), Err(ErrorCode::Protocol)),
     ] {
-        assert_eq!(FrameOrder::default().begins(&frame), expected, "{frame:?}");
+        assert_eq!(FrameOrder::default().begins(&frame).map(drop), expected, "{frame:?}");
     }
 }
 
@@ -66,12 +67,16 @@ fn what_is_long_ago_is_left_to_the_codec() {
     order.begins(&head(HEADERS, END_HEADERS, 1, 8)).unwrap();
     for number in 1..128 {
         order.begins(&head(HEADERS, WHOLE, 2 * number + 1, 8)).unwrap();
-        assert_eq!(order.begins(&head(DATA, 0, 1, 8)), FINE, "an upload goes on behind {number} others");
+        assert_eq!(
+            order.begins(&head(DATA, 0, 1, 8)),
+            Ok(Past::Open),
+            "an upload goes on behind {number} others"
+        );
     }
     assert_eq!(order.begins(&head(DATA, 0, 3, 8)), Err(ErrorCode::StreamClosed));
     order.begins(&head(HEADERS, WHOLE, 257, 8)).unwrap();
-    assert_eq!(order.begins(&head(DATA, END_STREAM, 1, 8)), FINE);
-    assert_eq!(order.begins(&head(DATA, 0, 1, 8)), FINE, "nobody knows any more");
+    assert_eq!(order.begins(&head(DATA, END_STREAM, 1, 8)), Ok(Past::Forgotten));
+    assert_eq!(order.begins(&head(DATA, 0, 1, 8)), Ok(Past::Forgotten), "nobody knows any more");
     // A jump beyond all remembered streams, and the largest possible number.
     for stream in [9_001, (1 << 31) - 1] {
         order.begins(&head(HEADERS, WHOLE, stream, 8)).unwrap();
@@ -104,7 +109,6 @@ fn each_kind_has_its_place_and_its_length() {
         (head(HEADERS, WHOLE | HAS_PRIORITY | PADDED, 1, 6), FINE),
         (head(HEADERS, WHOLE | HAS_PRIORITY | PADDED, 1, 5), frame_size),
         (head(HEADERS, WHOLE, 1, MOST_BYTES), FINE),
-        (head(HEADERS, WHOLE, 1, MOST_BYTES + 1), frame_size),
         (head(HEADERS, WHOLE, 0, 8), protocol),
         (head(DATA, 0, 0, 8), protocol),
         (head(PRIORITY, 0, 1, 5), FINE),
@@ -128,22 +132,5 @@ fn each_kind_has_its_place_and_its_length() {
         (head(0xee, 0xff, 7, 0), FINE),
     ] {
         assert_eq!(last(&[frame]), expected, "{frame:?}");
-    }
-}
-
-#[test]
-fn a_payload_is_looked_at_where_its_fault_has_a_name() {
-    let order = begun();
-    let (settings, padded) = (head(SETTINGS, 0, 0, 12), head(HEADERS, PADDED | HAS_PRIORITY, 1, 10));
-    assert_eq!((FrameOrder::wants(&settings), FrameOrder::wants(&padded)), (6, 1));
-    assert_eq!((FrameOrder::wants(&head(HEADERS, 0, 1, 8)), FrameOrder::wants(&head(DATA, 8, 1, 8))), (0, 0));
-    for (frame, bytes, expected) in [
-        (&settings, &[0, 4, 0x7f, 255, 255, 255][..], FINE),
-        (&settings, &[0, 4, 0x80, 0, 0, 0], Err(ErrorCode::FlowControl)),
-        (&settings, &[0, 6, 0x80, 0, 0, 0], FINE),
-        (&padded, &[4], FINE),
-        (&padded, &[5], Err(ErrorCode::Protocol)),
-    ] {
-        assert_eq!(order.payload(frame, bytes), expected, "{bytes:?}");
     }
 }

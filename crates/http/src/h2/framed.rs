@@ -1,0 +1,98 @@
+//! A client's connection with its codec, shared by the connection's task and its requests.
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use evenkeel_http2::{Codec, ErrorCode, OUTPUT_CAPACITY, Offer, Seat};
+use evenkeel_net::Stream;
+
+use crate::shared::Shared;
+
+/// What all requests of a connection share.
+#[derive(Debug)]
+pub(super) struct Framed {
+    pub(super) shared: Rc<Shared>,
+    pub(super) stream: Stream,
+    codec: RefCell<Codec>,
+    /// By seat, as far as requests have had bodies.
+    inboxes: RefCell<Vec<Inbox>>,
+    /// Some of what was written may still be buffered on our side.
+    is_unflushed: Cell<bool>,
+}
+
+/// What has arrived of a request's body, and has not been read.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    pub(super) bytes: VecDeque<u8>,
+    /// As lines of HTTP/1.
+    pub(super) trailers: Vec<u8>,
+}
+
+impl Inbox {
+    /// Takes no more memory than the stream's window, which is a power of two, however small the pieces are.
+    pub(super) fn add(&mut self, piece: &[u8]) {
+        let needed = self.bytes.len() + piece.len();
+        self.bytes.reserve_exact(needed.next_power_of_two() - self.bytes.len());
+        self.bytes.extend(piece);
+    }
+}
+
+impl Framed {
+    pub(super) fn new(shared: Rc<Shared>, stream: Stream, offer: Offer) -> Self {
+        let codec = RefCell::new(Codec::new(offer));
+        Self { shared, stream, codec, inboxes: RefCell::default(), is_unflushed: Cell::new(false) }
+    }
+
+    pub(super) fn codec(&self) -> RefMut<'_, Codec> {
+        self.codec.borrow_mut()
+    }
+
+    pub(super) fn inbox(&self, seat: Seat) -> RefMut<'_, Inbox> {
+        RefMut::map(self.inboxes.borrow_mut(), |all| {
+            all.resize_with(all.len().max(seat.index() + 1), Inbox::default);
+            &mut all[seat.index()]
+        })
+    }
+
+    /// Ends a request, and drops what is left of its body. If the answer is incomplete, the stream is reset with this code.
+    pub(super) fn release(&self, seat: Seat, code: ErrorCode) {
+        self.codec().release(seat, code);
+        if let Some(inbox) = self.inboxes.borrow_mut().get_mut(seat.index()) {
+            *inbox = Inbox::default();
+        }
+    }
+
+    /// Sends the codec's output. The answers to many requests take one system call, and one TLS record.
+    pub(super) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut codec = self.codec();
+        while !codec.output().is_empty() {
+            match ready!(self.stream.poll_write(cx, &[IoSlice::new(codec.output())]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => codec.sent(written),
+            }
+            self.is_unflushed.set(true);
+        }
+        if self.is_unflushed.get() {
+            ready!(self.stream.poll_flush(cx))?;
+            self.is_unflushed.set(false);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Lends the codec memory for its output. Mostly all connections of a worker use the same, one after the other.
+    pub(super) fn lend_memory(&self) {
+        if let Some(memory) = self.codec().memory() {
+            *memory = self.shared.outputs.take().unwrap_or_else(|| Vec::with_capacity(OUTPUT_CAPACITY));
+        }
+    }
+
+    /// Takes it back, unless the client is slow.
+    pub(super) fn return_memory(&self) {
+        if let Some(memory) = self.codec().memory() {
+            self.shared.outputs.put(std::mem::take(memory));
+        }
+    }
+}

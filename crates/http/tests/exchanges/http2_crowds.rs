@@ -1,0 +1,110 @@
+//! Many requests on one HTTP/2 connection, and what they must not do to each other.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_base::SplitMix64;
+use evenkeel_net::rt::{self, Instant};
+use h2::client::SendRequest;
+
+use crate::http2::{connect, field, h2c, read, request};
+use crate::kit::{ONE, Peer, story};
+use crate::memory::World;
+
+/// Plays all targets, which answer with their port, after the time that `delay` gives for it. Returns a count of their requests.
+fn serve(world: &World, delay: impl Fn(u16) -> Duration + 'static) -> Rc<Cell<u32>> {
+    let (network, delay, asked) = (world.network.clone(), Rc::new(delay), Rc::new(Cell::new(0)));
+    let count = Rc::clone(&asked);
+    rt::spawn_local(async move {
+        loop {
+            let (port, end) = network.accept().await;
+            let (delay, asked) = (Rc::clone(&delay), Rc::clone(&asked));
+            rt::spawn_local(async move {
+                let mut target = Peer::new(end);
+                while target.head().await.is_some() {
+                    asked.set(asked.get() + 1);
+                    rt::sleep(delay(port)).await;
+                    target
+                        .send(format!("HTTP/1.1 200 OK\r\nport: {port}\r\ncontent-length: 2\r\n\r\nok"))
+                        .await;
+                }
+            });
+        }
+    });
+    count
+}
+
+/// Asks once, and returns the port of the target.
+async fn ask(client: &SendRequest<bytes::Bytes>, method: &str) -> Result<u16, h2::Error> {
+    let mut client = client.clone().ready().await?;
+    let mut answer = client.send_request(request(method, "/"), true)?.0.await?;
+    assert_eq!(read(answer.body_mut()).await.unwrap().0, b"ok");
+    Ok(field(&answer, "port").parse().unwrap())
+}
+
+/// A bug of others (grpc-go#1387, envoy#39876): requests that crossed the GOAWAY were lost. Here each is either answered, or
+/// refused in a way that lets its client repeat it, and then no target has seen it.
+#[test]
+fn of_100_000_requests_around_drains_none_is_lost() {
+    let (mut random, all) = (SplitMix64::new(4), Rc::new(Cell::new(0)));
+    while all.get() < 100_000 {
+        let (drain_at, before) = (all.get() + 1 + random.below(1_000) as u32, all.get());
+        story(&h2c(ONE), async |world| {
+            let turn = Cell::new(0);
+            let asked = serve(world, move |_| Duration::from_millis(turn.replace((turn.get() + 1) % 3)));
+            let (client, due) = (connect(world).await, Rc::new(rt::Notify::new()));
+            let user = |_| {
+                let (send, all, due) = (client.send.clone(), Rc::clone(&all), Rc::clone(&due));
+                rt::spawn_local(async move {
+                    loop {
+                        if let Err(error) = ask(&send, "POST").await {
+                            return error;
+                        }
+                        if all.replace(all.get() + 1) == drain_at {
+                            due.notify_one();
+                        }
+                    }
+                })
+            };
+            let users: Vec<_> = (0..32).map(user).collect();
+            due.notified().await;
+            world.drain.start();
+            for user in users {
+                let error = user.await.unwrap();
+                assert!(error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR), "{error}");
+            }
+            assert_eq!(asked.get(), all.get() - before);
+        });
+    }
+}
+
+#[test]
+fn f05_a_target_that_is_a_hundred_times_slower_delays_nobody_else() {
+    let p99_of_others = |slow: u64| {
+        let times = Rc::new(RefCell::new(Vec::new()));
+        story(&h2c("targets = ['10.0.0.1:1', '10.0.0.2:2', '10.0.0.3:3']"), async |world| {
+            serve(world, move |port| Duration::from_millis(if port == 3 { slow } else { 10 }));
+            let (client, mut users) = (connect(world).await, Vec::new());
+            for _ in 0..1_000 {
+                let (send, times) = (client.send.clone(), Rc::clone(&times));
+                users.push(rt::spawn_local(async move {
+                    let begun = Instant::now();
+                    if ask(&send, "GET").await.unwrap() != 3 {
+                        times.borrow_mut().push(begun.elapsed());
+                    }
+                }));
+                rt::sleep(Duration::from_millis(5)).await;
+            }
+            for user in users {
+                user.await.unwrap();
+            }
+        });
+        let mut times = times.take();
+        times.sort_unstable();
+        assert!(times.len() > 600);
+        times[times.len() * 99 / 100]
+    };
+    let (quiet, meanwhile) = (p99_of_others(10), p99_of_others(1_000));
+    assert!(meanwhile <= quiet.mul_f64(1.2), "{quiet:?} became {meanwhile:?}");
+}

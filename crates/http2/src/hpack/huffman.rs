@@ -1,0 +1,131 @@
+//! Decodes the Huffman code of RFC 7541 Appendix B.
+//!
+//! The code is canonical: if the symbols are sorted by the length of their codes, the codes are consecutive numbers. So all
+//! tables follow from the lengths.
+
+/// The bits of the code of each byte, and of the symbol for the end.
+#[rustfmt::skip]
+const LENGTHS: [u8; 257] = [
+    13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28,
+    28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28,
+    6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6,
+    5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 7, 8, 15, 6, 12, 10,
+    13, 6, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7,
+    7, 7, 7, 7, 7, 7, 7, 7, 8, 7, 8, 13, 19, 13, 14, 6,
+    15, 5, 6, 5, 6, 5, 6, 6, 6, 5, 7, 7, 6, 6, 6, 5,
+    6, 7, 6, 5, 5, 6, 7, 7, 7, 7, 7, 15, 11, 14, 13, 28,
+    20, 22, 20, 20, 22, 22, 22, 23, 22, 23, 23, 23, 23, 23, 24, 23,
+    24, 24, 22, 23, 24, 23, 23, 23, 23, 21, 22, 23, 22, 23, 23, 24,
+    22, 21, 20, 22, 22, 23, 23, 21, 23, 22, 22, 24, 21, 22, 23, 23,
+    21, 21, 22, 21, 23, 22, 23, 23, 20, 22, 22, 22, 23, 22, 22, 23,
+    26, 26, 20, 19, 22, 23, 22, 25, 26, 26, 26, 27, 27, 26, 24, 25,
+    19, 21, 26, 27, 27, 26, 27, 24, 21, 21, 26, 26, 28, 27, 27, 27,
+    20, 24, 20, 21, 22, 21, 21, 23, 22, 22, 25, 25, 24, 24, 26, 23,
+    26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
+    30,
+];
+const LONGEST: usize = 30;
+/// Codes up to this length are looked up at once: those of letters, digits and most punctuation.
+const SHORT: usize = 8;
+
+struct Tables {
+    /// By their codes.
+    symbols: [u16; 257],
+    /// For each length: its first code, how many there are, and where their symbols begin.
+    lengths: [(u32, u32, usize); LONGEST + 1],
+    /// For each value of the next bits: the symbol and its length; 0 if that is not short.
+    short: [(u8, u8); 1 << SHORT],
+}
+
+static TABLES: Tables = tables();
+
+/// Appends the text. `None` if it contains the symbol for the end, or is not padded with its first bits (§5.2).
+pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    // The next `count` bits are the highest ones.
+    let (mut bits, mut count) = (0_u64, 0_u32);
+    let mut coded = coded.iter();
+    loop {
+        while count <= 48
+            && let Some(byte) = coded.next()
+        {
+            bits |= u64::from(*byte) << (56 - count);
+            count += 8;
+        }
+        let next = ((bits | (u64::MAX >> count)) >> 32) as u32;
+        let (symbol, length) = match TABLES.short[(next >> (32 - SHORT)) as usize] {
+            (_, 0) => long(next)?,
+            (symbol, length) => (u16::from(symbol), u32::from(length)),
+        };
+        if length > count {
+            return (count < 8 && next == u32::MAX).then_some(());
+        }
+        out.push(u8::try_from(symbol).ok()?);
+        bits <<= length;
+        count -= length;
+    }
+}
+
+/// The symbol whose code is in the highest bits, with its length.
+fn long(next: u32) -> Option<(u16, u32)> {
+    // Most texts end with padding, which looks like the longest code.
+    let least = if next == u32::MAX { LONGEST } else { SHORT + 1 };
+    (least..=LONGEST).find_map(|length| {
+        let (first, count, at) = TABLES.lengths[length];
+        let place = (next >> (32 - length)).checked_sub(first).filter(|place| *place < count)?;
+        Some((TABLES.symbols[at + place as usize], length as u32))
+    })
+}
+
+const fn tables() -> Tables {
+    let mut tables =
+        Tables { symbols: [0; 257], lengths: [(0, 0, 0); LONGEST + 1], short: [(0, 0); 1 << SHORT] };
+    let (mut code, mut at, mut length) = (0, 0, 1);
+    while length <= LONGEST {
+        code <<= 1;
+        tables.lengths[length] = (code, 0, at);
+        let mut symbol = 0;
+        while symbol < LENGTHS.len() {
+            if LENGTHS[symbol] as usize == length {
+                tables.symbols[at] = symbol as u16;
+                tables.lengths[length].1 += 1;
+                let mut rest = 0;
+                while length <= SHORT && rest < 1 << (SHORT - length) {
+                    tables.short[((code as usize) << (SHORT - length)) + rest] = (symbol as u8, length as u8);
+                    rest += 1;
+                }
+                (code, at) = (code + 1, at + 1);
+            }
+            symbol += 1;
+        }
+        length += 1;
+    }
+    tables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Samples of each length from Appendix B.
+    #[test]
+    fn long_codes_are_those_of_the_standard() {
+        for (symbol, code, length) in [
+            (b'!', 0x3f8_u64, 10),
+            (b'|', 0x7fc, 11),
+            (b'#', 0xffa, 12),
+            (0, 0x1ff8, 13),
+            (b'^', 0x3ffc, 14),
+            (b'<', 0x7ffc, 15),
+            (b'\\', 0x7fff0, 19),
+            (128, 0xfffe6, 20),
+            (1, 0x7fffd8, 23),
+            (255, 0x3ffffee, 26),
+            (b'\n', 0x3ffffffc, 30),
+        ] {
+            let padded = ((code << (64 - length)) | (u64::MAX >> length)).to_be_bytes();
+            let mut out = Vec::new();
+            assert_eq!(decode(&padded[..usize::div_ceil(length, 8)], &mut out), Some(()));
+            assert_eq!(out, [symbol]);
+        }
+    }
+}

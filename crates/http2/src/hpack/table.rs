@@ -1,0 +1,109 @@
+//! The fields that an index can refer to: first the static ones, then the recent ones, latest first (RFC 7541 §2.3).
+
+use std::collections::VecDeque;
+
+/// What each field counts besides its name and value, in bytes (§4.1).
+pub(super) const OVERHEAD: usize = 32;
+/// The size of a table unless settings say otherwise, in bytes.
+pub(super) const FIRST_SIZE: usize = 4096;
+
+/// Appendix A. Indexes count from 1.
+#[rustfmt::skip]
+pub(super) const STATIC: [(&str, &str); 61] = [
+    (":authority", ""), (":method", "GET"), (":method", "POST"), (":path", "/"), (":path", "/index.html"),
+    (":scheme", "http"), (":scheme", "https"), (":status", "200"), (":status", "204"), (":status", "206"),
+    (":status", "304"), (":status", "400"), (":status", "404"), (":status", "500"), ("accept-charset", ""),
+    ("accept-encoding", "gzip, deflate"), ("accept-language", ""), ("accept-ranges", ""), ("accept", ""),
+    ("access-control-allow-origin", ""), ("age", ""), ("allow", ""), ("authorization", ""), ("cache-control", ""),
+    ("content-disposition", ""), ("content-encoding", ""), ("content-language", ""), ("content-length", ""),
+    ("content-location", ""), ("content-range", ""), ("content-type", ""), ("cookie", ""), ("date", ""), ("etag", ""),
+    ("expect", ""), ("expires", ""), ("from", ""), ("host", ""), ("if-match", ""), ("if-modified-since", ""),
+    ("if-none-match", ""), ("if-range", ""), ("if-unmodified-since", ""), ("last-modified", ""), ("link", ""),
+    ("location", ""), ("max-forwards", ""), ("proxy-authenticate", ""), ("proxy-authorization", ""), ("range", ""),
+    ("referer", ""), ("refresh", ""), ("retry-after", ""), ("server", ""), ("set-cookie", ""),
+    ("strict-transport-security", ""), ("transfer-encoding", ""), ("user-agent", ""), ("vary", ""), ("via", ""),
+    ("www-authenticate", ""),
+];
+
+/// The recent fields of one direction. It takes memory only as it fills.
+#[derive(Debug)]
+pub(super) struct Table {
+    /// Names and values, oldest first, behind some that have been evicted.
+    bytes: Vec<u8>,
+    /// The latest first.
+    fields: VecDeque<Stored>,
+    size: usize,
+    most: usize,
+}
+
+/// Where a field is in the bytes. They never exceed twice [`FIRST_SIZE`].
+#[derive(Debug, Clone, Copy)]
+struct Stored {
+    at: u16,
+    name: u16,
+    value: u16,
+}
+
+impl Table {
+    /// An empty table of `most` bytes, which must not be more than [`FIRST_SIZE`].
+    pub(super) fn new(most: usize) -> Self {
+        Self { bytes: Vec::new(), fields: VecDeque::new(), size: 0, most }
+    }
+
+    pub(super) fn most(&self) -> usize {
+        self.most
+    }
+
+    pub(super) fn resize(&mut self, most: usize) {
+        self.most = most;
+        self.evict(most);
+    }
+
+    /// The name and value at this index.
+    pub(super) fn field(&self, index: usize) -> Option<(&[u8], &[u8])> {
+        match STATIC.get(index.checked_sub(1)?) {
+            Some((name, value)) => Some((name.as_bytes(), value.as_bytes())),
+            None => self.fields.get(index - STATIC.len() - 1).map(|stored| self.read(*stored)),
+        }
+    }
+
+    /// The index of this field among the recent ones.
+    pub(super) fn find(&self, name: &[u8], value: &[u8]) -> Option<usize> {
+        let is_it = |stored: &Stored| {
+            (usize::from(stored.value), usize::from(stored.name)) == (value.len(), name.len())
+                && self.read(*stored) == (name, value)
+        };
+        self.fields.iter().position(is_it).map(|place| STATIC.len() + 1 + place)
+    }
+
+    /// Adds a field and evicts old ones. One that does not fit empties the table (§4.4).
+    pub(super) fn add(&mut self, name: &[u8], value: &[u8]) {
+        let size = name.len() + value.len() + OVERHEAD;
+        self.evict(self.most.saturating_sub(size));
+        if size > self.most {
+            return;
+        }
+        let evicted = self.fields.back().map_or(self.bytes.len() as u16, |oldest| oldest.at);
+        if 2 * usize::from(evicted) > self.bytes.len() {
+            self.bytes.drain(..usize::from(evicted));
+            self.fields.iter_mut().for_each(|stored| stored.at -= evicted);
+        }
+        let at = self.bytes.len() as u16;
+        self.fields.push_front(Stored { at, name: name.len() as u16, value: value.len() as u16 });
+        self.bytes.extend_from_slice(name);
+        self.bytes.extend_from_slice(value);
+        self.size += size;
+    }
+
+    fn evict(&mut self, down_to: usize) {
+        while self.size > down_to
+            && let Some(oldest) = self.fields.pop_back()
+        {
+            self.size -= usize::from(oldest.name + oldest.value) + OVERHEAD;
+        }
+    }
+
+    fn read(&self, Stored { at, name, value }: Stored) -> (&[u8], &[u8]) {
+        self.bytes[usize::from(at)..usize::from(at + name + value)].split_at(usize::from(name))
+    }
+}

@@ -1,0 +1,64 @@
+//! What holds for any bytes; shared by the tests and the fuzzer.
+
+use std::time::Duration;
+
+use evenkeel_http2::{Codec, ErrorCode, Event, FieldList, Offer, Seat};
+
+/// Plays these bytes as a client's, behind its first SETTINGS. The codec does not panic, lets no field through that could end
+/// a line, writes whole frames, and does the same whether the bytes arrive at once or in pieces.
+pub(crate) fn client(bytes: &[u8]) {
+    let bytes = [b"\0\0\0\x04\0\0\0\0\0", bytes].concat();
+    let output = converse(&bytes, bytes.len());
+    assert_eq!(output, converse(&bytes, 7));
+    let mut rest = &output[..];
+    while let [a, b, c, ..] = *rest {
+        rest = &rest[9 + u32::from_be_bytes([0, a, b, c]) as usize..];
+    }
+    assert!(rest.is_empty());
+}
+
+/// Echoes all fields and bodies, and returns the output.
+fn converse(bytes: &[u8], step: usize) -> Vec<u8> {
+    let mut codec = Codec::new(Offer { stream_window: 65_536, head_bytes: 600, takes_protocols: true });
+    let (mut list, mut seats) = (FieldList::default(), Vec::<Seat>::new());
+    let (mut at, mut came) = (0, 0);
+    loop {
+        let (length, event) = match codec.handle_frame(&bytes[at..came], Duration::ZERO, &mut list) {
+            Ok(Some(handled)) => handled,
+            Ok(None) if came < bytes.len() => {
+                came = bytes.len().min(came + step);
+                continue;
+            }
+            Ok(None) | Err(_) => return codec.output().to_vec(),
+        };
+        at += length;
+        match event {
+            Event::Request(seat, request) => {
+                assert!(!seats.contains(&seat));
+                seats.push(seat);
+                for (name, value) in request.fields.clone() {
+                    assert!(!name.is_empty() && !name.contains(&b':'));
+                    assert!(!name.iter().chain(value).any(|byte| b"\0\r\n".contains(byte)));
+                }
+                codec.send_fields(seat, Some(200), request.fields, false);
+            }
+            Event::TooLarge(seat) => codec.release(seat, ErrorCode::Internal),
+            Event::Data(seat, data) => {
+                codec.read(seat, data.len());
+                codec.send_data(seat, data, false);
+            }
+            Event::Trailers(seat, fields) => codec.send_fields(seat, None, fields, true),
+            Event::Nothing | Event::Refused => {}
+        }
+        let is_over = |codec: &Codec, seat| codec.is_reset(seat) || !codec.is_asking(seat);
+        while let Some(place) = seats.iter().position(|seat| is_over(&codec, *seat)) {
+            let seat = seats.swap_remove(place);
+            codec.send_data(seat, &[], true);
+            codec.release(seat, ErrorCode::Internal);
+        }
+        if let Some(seat) = codec.next_turn() {
+            assert!(seats.contains(&seat));
+            codec.end_turn();
+        }
+    }
+}
