@@ -2,7 +2,7 @@
 
 use evenkeel_testkit::{Client, Config, PATIENCE, wait_until};
 
-use crate::kit::listener;
+use crate::kit::{listener, serving};
 use crate::support::launch;
 
 pub(crate) fn greet(path: &str, fields: &str) -> String {
@@ -64,4 +64,24 @@ fn an_address_has_only_so_many_tunnels() {
     assert_eq!([first.0, second.0, third.0], [101, 101, 429]);
     drop(first);
     wait_until("its place", PATIENCE, || connect().0 == 101);
+}
+
+#[test]
+fn an_agent_that_a_reload_shuts_out_serves_no_longer() {
+    let config = |lines: &str| Config::http().pool("discover.agents = 'shop'").more(listener(lines));
+    let open = "tunnel.token.env = 'OLD'";
+    let balancer = launch(config(open)).env("OLD", "old-secret").env("NEW", "new-secret").start();
+    for (lines, reason) in [
+        ("tunnel.token.env = 'NEW'", "agent-refused"),
+        ("tunnel.token.env = 'OLD'\ndeny = '127.0.0.0/8'", "address-denied"),
+        ("tunnel = { token.env = 'OLD', agents = false, forward = true }", "no-route"),
+    ] {
+        balancer.reload(config(open));
+        let mut agent = Client::connect(balancer.listener_addr("agents"));
+        agent.send(greet("/piko/v1/upstream/shop", "Authorization: Bearer old-secret\r\n"));
+        assert_eq!(agent.answer("GET").status, 101);
+        balancer.reload(config(lines));
+        let has_ended = || balancer.admin.listener("agents").connections_ended.get(reason) == Some(&1);
+        wait_until(reason, 2 * PATIENCE, || has_ended() && serving(&balancer, "app") == 0);
+    }
 }

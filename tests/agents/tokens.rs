@@ -80,3 +80,21 @@ fn a_tenant_signs_for_its_own_endpoints_alone() {
         }
     }
 }
+
+#[test]
+fn a_key_that_is_removed_takes_its_agents_along_and_no_others() {
+    need!("python3");
+    let new = &*SECRET.replace('a', "b");
+    let config = |variable: &str| {
+        Config::http().pool("discover.agents = '*'").more(listener(&format!("jwt.secret.env = '{variable}'")))
+    };
+    let balancer = launch(config("BOTH")).env("BOTH", &format!("{SECRET}\n{new}")).env("NEW", new).start();
+    let agents = [("new", new), ("old", SECRET)].map(|(endpoint, secret)| {
+        present(&balancer, &format!("/piko/v1/upstream/{endpoint}"), "", &[secret, "600"])
+    });
+    assert!(agents.iter().all(|(answer, _)| answer.status == 101));
+    balancer.reload(config("NEW"));
+    let untrusted = || balancer.admin.listener("agents").connections_ended.get("token-untrusted").copied();
+    wait_until("one tunnel to end", 2 * PATIENCE, || untrusted() == Some(1));
+    assert_eq!((serving(&balancer, "app:old"), serving(&balancer, "app:new")), (0, 1));
+}

@@ -139,6 +139,11 @@ impl KeySet {
         self.current.load().is_some()
     }
 
+    /// A number that changes whenever the keys do; `None` if there are none yet.
+    pub fn version(&self) -> Option<u64> {
+        self.current.load().as_ref().map(|version| version.number)
+    }
+
     /// Replaces the keys. Returns whether they differ from those before.
     pub(crate) fn put(&self, keys: Arc<Keys>) -> bool {
         let is_other = self.current.load().as_ref().is_none_or(|version| version.keys != keys);

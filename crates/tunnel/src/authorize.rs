@@ -1,11 +1,12 @@
 //! Whether a token is good for an endpoint, by the rules and with the words of Piko.
 
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_base::Reason;
 use evenkeel_config::TunnelService;
 use evenkeel_pki::sha256;
-use evenkeel_state::{Admitted, Tokens};
+use evenkeel_state::{ListenerView, Tokens, Worker};
 use evenkeel_wire::RequestHead;
 use evenkeel_wire::tunnel::TENANT;
 
@@ -14,28 +15,94 @@ use crate::refusal::Refusal;
 /// The claim of a token that limits it to some endpoints.
 const ENDPOINTS: &str = "piko.endpoints";
 
-/// For how long the token in this request lets its sender use the endpoint.
-pub(crate) fn authorize(
-    request: &RequestHead<'_>,
-    open: &Admitted,
-    service: &TunnelService,
-    endpoint: &str,
-) -> Result<Duration, Refusal> {
-    let unknown = || Refusal::new(Reason::AgentRefused, 401, "unknown tenant");
-    if let Some(id) = request.fields.find(TENANT).filter(|id| !id.is_empty()) {
-        let mut tenants = service.tenants.iter().zip(&*open.view.tenants);
-        let (tenant, tokens) = tenants.find(|(tenant, _)| tenant.id.as_bytes() == id).ok_or_else(unknown)?;
-        let valid_for = verify(request, open, (service, tokens), endpoint)?;
-        return if tenant.owns(endpoint) { Ok(valid_for) } else { Err(not_permitted()) };
+/// What somebody has shown in the handshake. An agent's is kept, since other keys may have to judge it later.
+pub(crate) struct Credentials {
+    tenant: Option<Box<[u8]>>,
+    /// Or what is wrong with its header.
+    token: Result<Box<[u8]>, &'static str>,
+}
+
+impl Credentials {
+    pub(crate) fn of(request: &RequestHead<'_>) -> Self {
+        let tenant = request.fields.find(TENANT).filter(|id| !id.is_empty());
+        Self { tenant: tenant.map(Box::from), token: sent_token(request).map(Box::from) }
     }
-    match (&service.token, &open.view.tokens) {
-        (_, Some(tokens)) => verify(request, open, (service, tokens), endpoint),
+
+    fn token(&self) -> Result<&[u8], Refusal> {
+        self.token.as_deref().map_err(|told| Refusal::new(Reason::AgentRefused, 401, *told))
+    }
+}
+
+/// The permission to use an endpoint.
+#[derive(Clone)]
+pub(crate) struct Grant {
+    /// Since 1970.
+    until: Duration,
+    /// `None` if no signature was needed.
+    terms: Option<Terms>,
+}
+
+impl Grant {
+    /// How much of it is left.
+    pub(crate) fn valid_for(&self) -> Duration {
+        self.until.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default())
+    }
+
+    /// Whether its keys have been replaced since, which needs no reload.
+    pub(crate) fn has_other_keys(&self) -> bool {
+        self.terms.as_ref().is_some_and(|terms| terms.tokens.keys().version() != terms.keys)
+    }
+}
+
+/// All that the verdict on a signed token depends on, except for the time.
+#[derive(Clone)]
+struct Terms {
+    tokens: Arc<Tokens>,
+    /// Their version.
+    keys: Option<u64>,
+    requires_endpoints: bool,
+}
+
+impl Terms {
+    fn is_like(&self, other: &Self) -> bool {
+        (self.keys, self.requires_endpoints) == (other.keys, other.requires_endpoints)
+            && self.tokens.config == other.tokens.config
+    }
+}
+
+/// Whether these credentials let their sender use the endpoint. If they have had a grant `before`, their signature is only
+/// checked again if that can have another result.
+pub(crate) fn authorize(
+    sent: &Credentials,
+    worker: &Worker,
+    (view, service): (&ListenerView, &TunnelService),
+    endpoint: &str,
+    before: Option<&Grant>,
+) -> Result<Grant, Refusal> {
+    let unknown = || Refusal::new(Reason::AgentRefused, 401, "unknown tenant");
+    let signed = |tokens: &Arc<Tokens>| -> Result<Grant, Refusal> {
+        let (keys, requires_endpoints) = (tokens.keys().version(), service.requires_endpoints);
+        let terms = Terms { tokens: Arc::clone(tokens), keys, requires_endpoints };
+        let until = match before {
+            Some(Grant { until, terms: Some(known) }) if known.is_like(&terms) => *until,
+            _ => verify(sent.token()?, worker, &terms, endpoint)?,
+        };
+        Ok(Grant { until, terms: Some(terms) })
+    };
+    if let Some(id) = sent.tenant.as_deref() {
+        let mut tenants = service.tenants.iter().zip(&*view.tenants);
+        let (tenant, tokens) = tenants.find(|(tenant, _)| tenant.id.as_bytes() == id).ok_or_else(unknown)?;
+        let grant = signed(tokens)?;
+        return if tenant.owns(endpoint) { Ok(grant) } else { Err(not_permitted()) };
+    }
+    match (&service.token, &view.tokens) {
+        (_, Some(tokens)) => signed(tokens),
         // Hashes differ at once if the tokens do, so the time of the comparison tells nothing about the token.
-        (Some(token), None) if sha256(sent_token(request)?) != sha256(token.0.as_bytes()) => {
+        (Some(token), None) if sha256(sent.token()?) != sha256(token.0.as_bytes()) => {
             Err(Refusal::new(Reason::AgentRefused, 401, "invalid token"))
         }
         (None, None) if !service.tenants.is_empty() => Err(unknown()),
-        _ => Ok(Duration::MAX),
+        _ => Ok(Grant { until: Duration::MAX, terms: None }),
     }
 }
 
@@ -43,42 +110,30 @@ fn not_permitted() -> Refusal {
     Refusal::new(Reason::ClaimsMissing, 401, "endpoint not permitted")
 }
 
-fn verify(
-    request: &RequestHead<'_>,
-    open: &Admitted,
-    (service, tokens): (&TunnelService, &Tokens),
-    endpoint: &str,
-) -> Result<Duration, Refusal> {
+/// Until when a signed token is good for the endpoint.
+fn verify(token: &[u8], worker: &Worker, terms: &Terms, endpoint: &str) -> Result<Duration, Refusal> {
     let bearer =
-        open.worker.verify(tokens, &String::from_utf8_lossy(sent_token(request)?)).map_err(|reason| {
-            match reason {
-                // After 401, agents of Piko would give up.
-                Reason::KeysMissing => Refusal::new(reason, 503, "the keys for tokens are not known yet"),
-                Reason::TokenExpired => Refusal::new(reason, 401, "expired token"),
-                _ => Refusal::new(reason, 401, "invalid token"),
-            }
+        worker.verify(&terms.tokens, &String::from_utf8_lossy(token)).map_err(|reason| match reason {
+            // After 401, agents of Piko would give up.
+            Reason::KeysMissing => Refusal::new(reason, 503, "the keys for tokens are not known yet"),
+            Reason::TokenExpired => Refusal::new(reason, 401, "expired token"),
+            _ => Refusal::new(reason, 401, "invalid token"),
         })?;
-    let is_for_all = bearer.claims.is_empty(ENDPOINTS) && !service.requires_endpoints;
+    let is_for_all = bearer.claims.is_empty(ENDPOINTS) && !terms.requires_endpoints;
     if !bearer.is_entitled
         || !(is_for_all || bearer.claims.values(ENDPOINTS).iter().any(|name| name == endpoint))
     {
         return Err(not_permitted());
     }
-    let end =
-        bearer.claims.expires().map_or(Duration::MAX, |end| end.saturating_add(tokens.config.rules.leeway));
-    Ok(end.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default()))
+    let leeway = terms.tokens.config.rules.leeway;
+    Ok(bearer.claims.expires().map_or(Duration::MAX, |end| end.saturating_add(leeway)))
 }
 
 /// The token in Piko's own header, or else in the standard one.
-fn sent_token<'r>(request: &RequestHead<'r>) -> Result<&'r [u8], Refusal> {
-    let refuse = |told: &str| Refusal::new(Reason::AgentRefused, 401, told);
+fn sent_token<'r>(request: &RequestHead<'r>) -> Result<&'r [u8], &'static str> {
     let sent = request.fields.find("x-piko-authorization").or_else(|| request.fields.find("authorization"));
-    let sent = sent.ok_or_else(|| refuse("missing authorization"))?;
-    let space = sent.iter().position(|byte| *byte == b' ').ok_or_else(|| refuse("invalid authorization"))?;
+    let sent = sent.ok_or("missing authorization")?;
+    let space = sent.iter().position(|byte| *byte == b' ').ok_or("invalid authorization")?;
     let (scheme, token) = sent.split_at(space);
-    if scheme.eq_ignore_ascii_case(b"bearer") {
-        Ok(token.trim_ascii())
-    } else {
-        Err(refuse("unsupported auth type"))
-    }
+    if scheme.eq_ignore_ascii_case(b"bearer") { Ok(token.trim_ascii()) } else { Err("unsupported auth type") }
 }

@@ -1,7 +1,6 @@
 //! The handshake: a request for an upgrade whose path names an endpoint, as Piko has it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use evenkeel_base::{AgentId, NodeName, PoolName, Reason, Weight};
 use evenkeel_net::{Buffer, Framing, Stream};
@@ -15,12 +14,11 @@ use evenkeel_wire::{
     write_status_line,
 };
 
-use crate::authorize::authorize;
+use crate::authorize::{Credentials, Grant, authorize};
 use crate::here::Here;
 use crate::refusal::Refusal;
 
 /// A handshake that is accepted.
-#[derive(Debug)]
 pub(crate) struct Greeting {
     pub(crate) endpoint: PoolName,
     /// `Some`: this is no agent, but a client that wants a connection to one of this pool.
@@ -30,8 +28,8 @@ pub(crate) struct Greeting {
     pub(crate) weight: Weight,
     /// The name of this node, for an agent that can be moved.
     node: Option<NodeName>,
-    /// For how long its token is valid.
-    pub(crate) valid_for: Duration,
+    pub(crate) credentials: Credentials,
+    pub(crate) grant: Grant,
     /// Confirms the handshake of a WebSocket; `None`: there are no frames.
     accept: Option<websocket::Accept>,
 }
@@ -111,7 +109,8 @@ fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Gree
     {
         return Err(Refusal::new(Reason::Misdirected, 421, "this is another node"));
     }
-    let valid_for = authorize(request, open, service, endpoint)?;
+    let credentials = Credentials::of(request);
+    let grant = authorize(&credentials, &open.worker, (&*open.view, service), endpoint, None)?;
     let accept = match (request.upgrade, request.fields.find("sec-websocket-key")) {
         (Some(UNFRAMED), _) => None,
         (Some(_), Some(key)) => Some(websocket::accept(key)),
@@ -133,7 +132,8 @@ fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Gree
     let mut features = request.fields.find(FEATURES).unwrap_or_default().split(|byte| *byte == b',');
     let node = node.filter(|_| claimed.is_some() && features.any(|word| word.trim_ascii() == CLUSTER));
     let agent = claimed.map(|claimed| number(claimed, &endpoint, node.is_some()));
-    Ok(Greeting { endpoint, forward: pool.filter(|_| !is_agent), agent, weight, node, valid_for, accept })
+    let forward = pool.filter(|_| !is_agent);
+    Ok(Greeting { endpoint, forward, agent, weight, node, credentials, grant, accept })
 }
 
 /// The first pool that names the endpoint, or else the one that it gets from a pool for any, once it has had an agent.

@@ -21,6 +21,7 @@ mod link;
 mod plane;
 mod reach;
 mod refusal;
+mod review;
 mod roll;
 mod serve;
 mod switchboard;

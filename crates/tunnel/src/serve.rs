@@ -7,6 +7,7 @@
 //!
 //! We never close such a connection in the ordinary way: agents of Piko 0.9 would exit instead of connecting again.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use crate::greet::{Greeting, greeting};
 use crate::here::Here;
 use crate::hosted::Hosted;
 use crate::refusal::Refusal;
+use crate::review::Review;
 
 /// From the connection to the end of the handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,9 +31,9 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 const PARTING: Duration = Duration::from_secs(1);
 /// How long an agent serves both processes in an upgrade: longer than clients have for their last requests to the old one.
 const OVERLAP: Duration = Duration::from_secs(6);
-/// How long streams may go on after the token of their agent has expired.
+/// How long streams may go on after the token of their agent has expired, or was revoked.
 const AFTER_EXPIRY: Duration = Duration::from_secs(30);
-/// How often transferred bytes are counted.
+/// How often transferred bytes are counted, and a change of the configuration is looked for.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// A client that wants a connection to an endpoint, after its handshake. From here on it is like any TCP client.
@@ -146,11 +148,16 @@ impl Served {
             return Reason::ClientReset;
         }
         let driving = hosted.tunnel.drive(&self.agent, greeting.framing(), received, here.buffers(), drop);
-        let mut dismissed = None;
+        let (mut dismissed, valid_for) = (None, greeting.grant.valid_for());
+        let (revoked, revocation) = (Cell::new(None), rt::Notify::new());
         let serving = async {
             let ending = async {
-                if rt::timeout(greeting.valid_for, drain.started()).await.is_none() {
+                if rt::timeout(valid_for, rt::either(drain.started(), revocation.notified())).await.is_none()
+                {
                     return Reason::TokenExpired;
+                }
+                if let Some(reason) = revoked.get() {
+                    return reason;
                 }
                 if drain.has_successor() && greeting.agent.is_some() {
                     // Agents of ours make their next connection at once, and go on serving this one.
@@ -159,30 +166,44 @@ impl Served {
                 }
                 Reason::Draining
             };
-            let served = rt::timeout(
-                greeting.valid_for.saturating_add(AFTER_EXPIRY),
-                hosted.serve(entered, orders, ending),
-            );
+            let served =
+                rt::timeout(valid_for.saturating_add(AFTER_EXPIRY), hosted.serve(entered, orders, ending));
             dismissed = Some(served.await.unwrap_or(Reason::TokenExpired));
             rt::sleep(PARTING).await;
         };
-        let ended = match rt::either(driving, rt::either(serving, self.count(here, &hosted))).await {
+        let revoke = |reason: Reason| {
+            revoked.set(Some(reason));
+            revocation.notify_one();
+        };
+        let watching = self.watch(here, &hosted, greeting, revoke);
+        let ended = match rt::either(driving, rt::either(serving, watching)).await {
             rt::Either::Left(reason) => reason,
             rt::Either::Right(_) => Reason::Draining,
         };
-        dismissed.unwrap_or(ended)
+        dismissed.or(revoked.get()).unwrap_or(ended)
     }
 
-    /// Keeps the figures of a tunnel up to date, until dropped.
-    async fn count(&self, here: &Here, hosted: &Hosted) {
-        let mut counted = 0;
-        loop {
+    /// Keeps the figures of a tunnel up to date. Calls `revoke` if its agent would no longer be let in, and then returns once
+    /// its streams have had their time.
+    async fn watch(&self, here: &Here, hosted: &Hosted, greeting: &Greeting, revoke: impl Fn(Reason)) {
+        let (mut counted, mut review) = (0, Review::new(&self.open, greeting));
+        let mut revoked: Option<rt::Instant> = None;
+        while revoked.is_none_or(|since| since.elapsed() < AFTER_EXPIRY) {
             rt::sleep(LOOK).await;
             let (received, sent) = (self.agent.received(), self.agent.sent());
             self.open.passed(received, sent);
             hosted.live.streams.store(hosted.tunnel.streams() as u32, Relaxed);
             here.registry().tunnels().bytes.fetch_add(received + sent - counted, Relaxed);
             counted = received + sent;
+            if revoked.is_some() || !review.is_due(&self.open.worker) {
+                continue;
+            }
+            // In turns, since all agents are due at once. Boxed, since that is rare.
+            let refusal = Box::pin(here.signatures().take(|| review.refusal(&self.open, greeting))).await;
+            if let Some(reason) = refusal {
+                revoked = Some(rt::Instant::now());
+                revoke(reason);
+            }
         }
     }
 }
