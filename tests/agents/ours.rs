@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    Client, Config, Link, LinkPlan, Origin, PATIENCE, Server, reserve_port, signal, wait_until,
+    Client, Config, Hang, Link, LinkPlan, Origin, PATIENCE, Server, reserve_port, signal, wait_until,
 };
 
 use crate::kit::{Shopper, agent, balancer, listener, port, serving, start_agent, under_load};
@@ -143,4 +143,28 @@ fn an_agent_that_takes_a_byte_per_second_holds_up_its_clients_alone() {
         assert_eq!(upload.write_all(&vec![0; 100_000_000]).unwrap_err().kind(), ErrorKind::WouldBlock);
     });
     assert!(balancer.peak_rss_bytes() < memory + (20 << 20));
+}
+
+#[test]
+fn a_request_that_waits_at_an_agent_is_not_carried_out_for_a_client_that_has_left() {
+    let (server, balancer) = (Origin::start("a"), start(balancer()));
+    let limits = "limits = { connections = 1, pending = 2, queue_timeout = '1m' }\n";
+    let narrow = start(agent(port(&balancer), "http", server.addr()) + limits);
+    wait_until("the agent is a target", PATIENCE, || serving(&balancer, "app:shop") == 1);
+    let post = |path: &str| {
+        let mut client = Client::connect(balancer.web());
+        client.send(format!("POST {path} HTTP/1.1\r\nhost: shop\r\ncontent-length: 1\r\n\r\nx"));
+        client
+    };
+    server.set(|b| b.hang = Some(Hang::Answer));
+    let mut first = post("/first");
+    server.wait_requests(1);
+    let ghost = post("/ghost");
+    wait_until("it to wait", PATIENCE, || narrow.admin.pool("app").waiting == 1);
+    ghost.reset();
+    wait_until("it to leave the queue", PATIENCE, || narrow.admin.pool("app").waiting == 0);
+    server.set(|b| b.hang = None);
+    assert_eq!((first.answer("POST").status, post("/last").answer("POST").status), (200, 200));
+    let paths: Vec<String> = server.journal().entries().into_iter().map(|entry| entry.path).collect();
+    assert_eq!(paths, ["/first", "/last"]);
 }

@@ -250,6 +250,7 @@ impl Answered {
             }
         }
         lease.finished();
+        self.target.answered();
         self.target.count(lease);
         let Self { target, answer, reply } = self;
         if reply.target_keep_alive && reply.framing != Framing::UntilClose && answer.is_empty() {

@@ -477,6 +477,7 @@ impl Exchange<'_> {
         }
         let Err(reason) = delivered else {
             lease.finished();
+            target.answered();
             if let (Some(status), Some(_)) = (download.grpc_status(), &self.ask.grpc) {
                 lease.called(status);
             }

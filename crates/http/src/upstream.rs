@@ -28,6 +28,8 @@ pub(crate) struct Upstream {
 impl Upstream {
     /// A new connection.
     pub(crate) fn new(stream: Stream, lease: &Lease) -> Self {
+        // Until it is `answered`. Such a stream serves one request only.
+        stream.reset_on_drop_if_tunnelled();
         let by_name = matches!(lease.target().address, TargetAddr::Name { .. });
         let peer = by_name.then(|| stream.peer_addr()).flatten().map(Box::new);
         let terms = lease.destination().terms();
@@ -42,6 +44,12 @@ impl Upstream {
             lease.cell().reused.add(1);
             self
         })
+    }
+
+    /// The whole answer has arrived, so its end no longer means that the request was given up.
+    #[inline]
+    pub(crate) fn answered(&self) {
+        self.stream.reset_on_drop(false);
     }
 
     /// The underlying stream.

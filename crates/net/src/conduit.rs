@@ -160,6 +160,10 @@ impl Carried for Conduit {
         self.resets.store(resets, Relaxed);
     }
 
+    fn is_tunnelled(&self) -> bool {
+        true
+    }
+
     fn arrived(&self) -> Option<u64> {
         Some(self.with(|ours, _| ours.taken))
     }

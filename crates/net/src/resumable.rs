@@ -265,6 +265,10 @@ impl Carried for User {
         self.resets.set(resets);
     }
 
+    fn is_tunnelled(&self) -> bool {
+        true
+    }
+
     fn arrived(&self) -> Option<u64> {
         self.end.lock().resume.is_unread().then_some(0)
     }

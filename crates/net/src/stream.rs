@@ -224,6 +224,14 @@ impl Stream {
         }
     }
 
+    /// Like `reset_on_drop(true)` for a stream through a tunnel, whose other end takes a close for a half-close and goes on
+    /// working. A socket is left as it is: its reset would cost a system call.
+    pub fn reset_on_drop_if_tunnelled(&self) {
+        if matches!(self.transport(), Transport::Carried(carried) if carried.is_tunnelled()) {
+            self.reset_on_drop(true);
+        }
+    }
+
     /// Our own address, for TCP.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.transport().local_addr()

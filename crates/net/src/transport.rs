@@ -32,6 +32,10 @@ pub trait Carried: fmt::Debug {
     fn is_stale(&self) -> bool;
     /// Whether dropping it resets the stream instead of closing it.
     fn reset_on_drop(&self, resets: bool);
+    /// Whether it leads through a tunnel; see [`Stream::reset_on_drop_if_tunnelled`](crate::Stream::reset_on_drop_if_tunnelled).
+    fn is_tunnelled(&self) -> bool {
+        false
+    }
     /// An upper limit of how many of our bytes have arrived; `None` if unknown.
     fn arrived(&self) -> Option<u64>;
     /// Our address on the connection below, for TCP.

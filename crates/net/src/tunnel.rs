@@ -343,6 +343,10 @@ impl Carried for Branch {
         self.resets.set(resets);
     }
 
+    fn is_tunnelled(&self) -> bool {
+        true
+    }
+
     fn arrived(&self) -> Option<u64> {
         self.tunnel.mux.borrow().unread(self.id).then_some(0)
     }
