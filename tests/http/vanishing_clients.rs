@@ -5,7 +5,9 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use evenkeel_api::connection_path;
-use evenkeel_testkit::{AnswerStyle, Client, Config, Evenkeel, Hang, Origin, PATIENCE, get, wait_until};
+use evenkeel_testkit::{
+    AnswerStyle, Client, Config, Evenkeel, Hang, Origin, PATIENCE, TempDir, get, wait_until,
+};
 
 use crate::support::start;
 
@@ -289,4 +291,20 @@ fn rule_09_who_closes_a_unix_socket_leaves_the_queue() {
         assert_eq!(first.answer("GET").status, 200);
         assert_eq!(origin.journal().len(), 1, "nothing is done for those who have left");
     }
+}
+
+#[test]
+fn who_leaves_while_its_password_is_verified_is_not_waited_for() {
+    let (origin, dir) = (Origin::start("a"), TempDir::new());
+    // This hash takes seconds, and the test ends long before.
+    let users = dir.write("users", "anna:$2y$15$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n");
+    let auth = format!("pool = 'app'\nbasic_auth.users = '{}'", users.display());
+    let config = Config::http().target(&origin).listener("abort_on_close = true");
+    let proxy = start(config.route("path = '/staff'", auth));
+    let mut client = Client::connect(proxy.web());
+    client.send("GET /staff HTTP/1.1\r\nhost: a\r\nauthorization: Basic YW5uYTpzZWNyZXQ=\r\n\r\n");
+    // Unlike a reset, this cannot overtake the request.
+    client.finish();
+    assert_eq!(String::from_utf8_lossy(&client.rest().0), "", "there is no verdict");
+    assert!(origin.journal().is_empty());
 }

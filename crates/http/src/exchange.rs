@@ -11,8 +11,8 @@ use evenkeel_config::PoolProtocol;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{Buffer, Direction, DrainSignal, Lent, Patience, relay};
 use evenkeel_state::{
-    Admitted, Bond, FailedTry, Failure, Fault, HeldPool, Lease, Pool, RetryDecision, Search, Sent, Target,
-    View,
+    Admitted, Bond, Check, FailedTry, Failure, Fault, HeldPool, Lease, Pool, RetryDecision, Search, Sent,
+    Target, View,
 };
 use evenkeel_wire::{Asked, Framing, Method, Version, end_head, write_field};
 
@@ -103,10 +103,15 @@ impl Exchange<'_> {
     pub(crate) async fn run(&mut self) -> Next {
         let view = self.view;
         if let Some(parts) = self.ask.choice.parts(view) {
-            if let Some(reason) = self.ask.policed.refusal(parts, &self.shared.buffers).await {
+            // Boxed, like those below: large and rarely needed, so it must not enlarge the state of every request.
+            if let Some(check) = self.ask.policed.check.take()
+                && let Some(next) = Box::pin(self.await_password(check)).await
+            {
+                return next;
+            }
+            if let Some(reason) = self.ask.policed.refusal(parts, &self.shared.buffers) {
                 return self.refuse(reason).await;
             }
-            // Boxed: large and rarely needed, so it must not enlarge the state of every request.
             if let Some(questions) = self.ask.policed.questions.take()
                 && let Some(next) = Box::pin(self.consult(&parts.policies.asides, *questions)).await
             {
@@ -131,6 +136,15 @@ impl Exchange<'_> {
             Deed::Options => self.own(204, answer::options).await,
             Deed::Refuse(reason) => self.refuse(reason).await,
         }
+    }
+
+    /// Waits until the password is verified. If the client leaves meanwhile, its request is over, and a check that has not
+    /// begun is skipped.
+    async fn await_password(&mut self, check: Check) -> Option<Next> {
+        let first = rt::either(self.client.gone(), check.verdict()).await;
+        let rt::Either::Right(verdict) = first else { return Some(self.given_up().await) };
+        self.ask.policed.refused = verdict.err();
+        None
     }
 
     /// Tries targets until one answers or none is left.

@@ -55,17 +55,14 @@ pub(crate) struct Policed {
     /// Who sends the request, if it has a valid token.
     bearer: Option<Rc<Bearer>>,
     /// What there is to wait for before the request may go on.
-    check: Option<Check>,
+    pub(crate) check: Option<Check>,
     /// The request counts as in progress until this is dropped.
     place: Option<Place>,
 }
 
 impl Policed {
-    /// Waits for what could not be decided at once, and says why the request is refused, if it is.
-    pub(crate) async fn refusal(&mut self, parts: &Parts, buffers: &Buffers) -> Option<Reason> {
-        if let Some(check) = self.check.take() {
-            self.refused = check.verdict().await.err();
-        }
+    /// Says why the request is refused, if it is. Its `check` must be over.
+    pub(crate) fn refusal(&mut self, parts: &Parts, buffers: &Buffers) -> Option<Reason> {
         if let (Some(Reason::CredentialsMissing | Reason::CredentialsRefused), Some(passwords)) =
             (self.refused, &parts.passwords)
         {
