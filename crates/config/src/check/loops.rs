@@ -13,41 +13,70 @@ use crate::read::Cx;
 /// How many targets that are listeners of ours to examine; usually there is none.
 const MOST: usize = 32;
 
-/// From a pool, through a target, to a listener.
+/// From a pool, through a target or an agent of our own, to a listener.
 struct Step<'c> {
     pool: &'c Placed<'c, Pool>,
-    target: &'c TargetAddr,
+    /// `None`: the listener is an agent of the pool.
+    target: Option<&'c TargetAddr>,
     listener: &'c Listener,
 }
 
 /// Hints at loops, as far as the addresses show them. Which other addresses this machine has is known only at
 /// run time.
 pub(super) fn check(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], listeners: &[Placed<'_, Listener>]) {
-    for is_udp in [false, true] {
-        check_one(cx, pools, &ListenersByAddress::new(listeners, is_udp));
-    }
+    let (streams, datagrams) =
+        (ListenersByAddress::new(listeners, false), ListenersByAddress::new(listeners, true));
+    let all = listeners.iter().filter_map(|listener| listener.value.as_ref());
+    let (udp_agents, agents): (Vec<&Listener>, Vec<&Listener>) = all
+        .filter(|listener| is_own_agent(listener, &streams))
+        .partition(|listener| listener.udp().is_some());
+    check_one(cx, pools, &streams, &agents);
+    check_one(cx, pools, &datagrams, &udp_agents);
 }
 
-fn check_one(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], doors: &ListenersByAddress<'_>) {
+/// Whether it is an agent that connects to this very process.
+fn is_own_agent(listener: &Listener, doors: &ListenersByAddress<'_>) -> bool {
+    let direct = listener.agent.as_ref().filter(|agent| agent.proxy.is_none());
+    direct.and_then(|agent| doors.owner(&agent.to.address)).is_some_and(Listener::takes_agents)
+}
+
+fn is_agent_of(listener: &Listener, pool: &Placed<'_, Pool>) -> bool {
+    let discover = pool.value.as_ref().and_then(|pool| pool.discover.as_ref());
+    let both = discover.zip(listener.agent.as_ref());
+    both.is_some_and(|(discover, agent)| discover.takes_agents_of(agent.endpoint.as_str()))
+}
+
+fn check_one(cx: &Cx<'_>, pools: &[Placed<'_, Pool>], doors: &ListenersByAddress<'_>, agents: &[&Listener]) {
     let mut steps = Vec::new();
     for pool in pools {
         let listed = pool.value.iter().flat_map(|pool| &pool.targets).map(|target| &target.address);
         let targets = listed.chain(pool.value.iter().filter_map(|pool| pool.emergency.as_ref()));
-        steps
-            .extend(targets.filter_map(|target| Some(Step { pool, target, listener: doors.owner(target)? })));
+        steps.extend(
+            targets.filter_map(|target| {
+                Some(Step { pool, target: Some(target), listener: doors.owner(target)? })
+            }),
+        );
+        let own = agents.iter().copied().filter(|listener| is_agent_of(listener, pool));
+        steps.extend(own.map(|listener| Step { pool, target: None, listener }));
     }
     for step in steps.iter().take(MOST).filter(|step| leads_back(step, &steps)) {
         let Step { pool, target, listener } = step;
+        let (way, advice) = match target {
+            Some(target) => (
+                format!("target {target}"),
+                "write the server's own address; requests that loop back are refused (loop)",
+            ),
+            None => (
+                "an agent".to_owned(),
+                "give that listener a pool of servers, or let it connect to another balancer",
+            ),
+        };
         let message = format!(
-            "target {target} of the pool {:?} is the listener {:?}, which leads back to this pool",
+            "{way} of the pool {:?} is the listener {:?}, which leads back to this pool",
             pool.name,
             listener.name.as_str()
         );
-        cx.hint(
-            &pool.place,
-            message,
-            "write the server's own address; requests that loop back are refused (loop)",
-        );
+        cx.hint(&pool.place, message, advice);
     }
 }
 
