@@ -174,18 +174,20 @@ pub(crate) fn pools(pools: &[Pool], look: Look) -> String {
 
 /// Where the targets of pools are discovered, one line each, and what is wrong with that.
 pub(crate) fn feeds(pools: &[Pool]) -> String {
-    let line = |pool: &Pool| {
-        let feed = pool.discovery.as_ref()?;
-        let state = match (&feed.fault, &feed.adopted) {
-            (Some(fault), _) => fault.as_str(),
-            (None, None) => "not answered yet",
-            (None, Some(_)) => "up to date",
-        };
-        let (count, source) = (plural(feed.targets, "target"), harmless(&feed.source));
-        Some(format!("{}: {count} from {source}: {}\n", harmless(&pool.name), harmless(state)))
-    };
-    let lines: String = pools.iter().filter_map(line).collect();
+    let lines: String =
+        pools.iter().filter_map(|pool| Some(feed_line(&pool.name, pool.discovery.as_ref()?))).collect();
     if lines.is_empty() { lines } else { format!("\n{lines}") }
+}
+
+fn feed_line(pool: &str, feed: &evenkeel_api::Discovery) -> String {
+    let state = match (&feed.fault, &feed.adopted) {
+        (Some(fault), _) => fault.as_str(),
+        // Agents come by themselves: nobody is asked for them.
+        (None, None) if !feed.source.starts_with("agents ") => "not answered yet",
+        (None, _) => "up to date",
+    };
+    let (count, source) = (plural(feed.targets, "target"), harmless(&feed.source));
+    format!("{}: {count} from {source}: {}\n", harmless(pool), harmless(state))
 }
 
 /// What is wrong with targets, if that does not fit into a column; empty if nothing is wrong.
@@ -467,6 +469,18 @@ mod tests {
 
     /// Wide enough for every column.
     const WIDE: Look = Look { width: 200, is_colored: false, is_terminal: false };
+
+    #[test]
+    fn a_pool_of_agents_does_not_wait_for_an_answer() {
+        let line = |source: &str| {
+            feed_line(
+                "app",
+                &evenkeel_api::Discovery { source: source.into(), targets: 1, adopted: None, fault: None },
+            )
+        };
+        assert_eq!(line("agents shop"), "app: 1 target from agents shop: up to date\n");
+        assert_eq!(line("dns a:80"), "app: 1 target from dns a:80: not answered yet\n");
+    }
 
     fn target(address: &str, state: TargetState) -> Target {
         Target {
