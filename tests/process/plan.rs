@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 
 use evenkeel_api::{EffectKind, Plan};
 use evenkeel_base::SplitMix64;
-use evenkeel_testkit::{Client, Config, Evenkeel, Hang, Origin, ReservedPort, get, reserve_port};
+use evenkeel_testkit::{Client, Config, Evenkeel, Hang, Origin, ReservedPort, TempDir, get, reserve_port};
 
 use crate::support::start;
 use crate::world::tell;
@@ -204,4 +204,45 @@ fn what_a_reload_would_refuse_a_plan_refuses() {
     assert!(plan().contains("no such file"));
     std::fs::write(&file, "\ngraec = '1s'").unwrap();
     assert!(plan().contains("new.toml:2:1"), "{}", plan());
+}
+
+#[test]
+fn other_secrets_in_the_same_files_are_a_change() {
+    const HASH: &str = "$2b$05$UnAisJHRz2njGqqD2VYL/.a9Yzh76.8hKft.z6CZjFlPNcFAZ.rTS";
+    let (dir, origin) = (TempDir::new(), Origin::start("a"));
+    let text = |file: &str, letter: &str| match file {
+        "users" => format!("{letter}:{HASH}\n"),
+        _ => letter.repeat(40),
+    };
+    let files = [
+        ("jwt", "listener web: jwt.secret changed"),
+        ("own", "listener web: route path=/b: jwt.secret changed"),
+        ("users", "listener web: route path=/a: basic_auth.users changed"),
+        ("cookie", "pool app: affinity.secret changed"),
+        ("token", "pool found: discover.token changed"),
+        ("password", "pool cache: health.password changed"),
+    ];
+    let [jwt, own, users, cookie, token, password] = files.map(|(file, _)| dir.write(file, &text(file, "a")));
+    let proxy = start(
+        Config::http()
+            .target(&origin)
+            .listener(format!("jwt.secret.file = {jwt:?}"))
+            .pool(format!("affinity = {{ by = 'cookie', secret.file = {cookie:?} }}"))
+            .more(format!(
+                "[[listener.web.route]]\nwhen.path = '/a'\npool = 'app'\nbasic_auth.users = {users:?}"
+            ))
+            .more(format!(
+                "[[listener.web.route]]\nwhen.path = '/b'\npool = 'app'\njwt.secret.file = {own:?}"
+            ))
+            .more(format!("[pool.found]\ndiscover = {{ http = 'http://{origin}/', token.file = {token:?} }}"))
+            .more(format!(
+                "[pool.cache]\ntargets = []\nhealth = {{ check = 'redis', password.file = {password:?} }}"
+            )),
+    );
+    for (file, told) in files {
+        dir.write(file, &text(file, "b"));
+        assert!(tell(&proxy, &["plan"]).fine().contains(told), "{told}");
+        assert_eq!(proxy.admin.reload().changes, [told]);
+    }
+    assert!(proxy.admin.reload().changes.is_empty());
 }

@@ -1,5 +1,7 @@
 //! Describes, for people, what changes from one configuration to another.
 
+mod secrets;
+
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
@@ -212,6 +214,7 @@ impl Changes {
         {
             self.push("tunnel.token changed");
         }
+        secrets::of_listener(old, new).iter().for_each(|key| self.push(format!("{key} changed")));
         self.routes(old.routes(), new.routes());
     }
 
@@ -253,6 +256,7 @@ impl Changes {
         let wanted = facts::pool(new);
         self.blocks(&facts::pool(old), &wanted, &wanted, 2);
         self.trust(old, new);
+        secrets::of_pool(old, new).for_each(|key| self.push(format!("{key} changed")));
         self.targets(&old.targets, &new.targets);
     }
 
