@@ -304,7 +304,9 @@ impl Changes {
             let name = if place.is_empty() { key.name.to_owned() } else { format!("{place}.{}", key.name) };
             match (fact(old, key.name), fact(new, key.name)) {
                 (Some(Fact { value: Value::List(old), .. }), Some(Fact { value: Value::List(new), .. })) => {
-                    self.lists(&name, &old, &new);
+                    let next = fact(next, key.name).map(|fact| fact.value);
+                    let is_adopted = matches!(next, Some(Value::List(next)) if next == new);
+                    self.lists(&name, &old, &new, !is_adopted);
                 }
                 // Defaults of a table appear and disappear with it.
                 (Some(Fact { is_preset: true, .. }), None) | (None, Some(Fact { is_preset: true, .. })) => {}
@@ -320,16 +322,16 @@ impl Changes {
         }
     }
 
-    fn lists(&mut self, name: &str, old: &[Value], new: &[Value]) {
+    fn lists(&mut self, name: &str, old: &[Value], new: &[Value], needs_restart: bool) {
         let before = self.list.len();
         for value in new.iter().filter(|value| !old.contains(value)) {
-            self.push(format!("{name} {} added", shown(Some(value))));
+            self.add(&format!("{name} {} added", shown(Some(value))), needs_restart);
         }
         for value in old.iter().filter(|value| !new.contains(value)) {
-            self.push(format!("{name} {} removed", shown(Some(value))));
+            self.add(&format!("{name} {} removed", shown(Some(value))), needs_restart);
         }
         if self.list.len() == before && old != new {
-            self.push(format!("{name} reordered"));
+            self.add(&format!("{name} reordered"), needs_restart);
         }
     }
 

@@ -236,3 +236,13 @@ fn a_new_secret_is_told_without_telling_it() {
     let lines: Vec<_> = diff(&with("one"), &with("two")).iter().map(ToString::to_string).collect();
     assert_eq!(lines, ["admin.token changed"]);
 }
+
+#[test]
+fn another_list_of_capabilities_needs_a_restart() {
+    let one = "[privileges]\nkeep = ['CAP_NET_RAW']";
+    let two = "[privileges]\nkeep = ['CAP_NET_RAW', 'CAP_NET_BIND_SERVICE']";
+    let added = ["privileges.keep CAP_NET_BIND_SERVICE added (needs a restart)"];
+    waits_for_a_restart(one, two, &added, &added);
+    let removed = ["privileges.keep CAP_NET_BIND_SERVICE removed (needs a restart)"];
+    waits_for_a_restart(two, one, &removed, &removed);
+}
