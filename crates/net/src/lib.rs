@@ -1,7 +1,8 @@
 //! The lowest layer: the only crate that touches sockets, timers and the kernel.
 //!
 //! Owns: the async runtime's types under our own names ([`rt`]), listening, dialling, buffers, the byte relay
-//! with `splice(2)`, batches of datagrams ([`datagram`]), and every line of `unsafe` in the product.
+//! with `splice(2)`, batches of datagrams ([`datagram`]), replacing a file safely, and every line of `unsafe`
+//! in the product.
 //!
 //! Does not know: pools, routes, health, HTTP, or what a connection is for.
 
@@ -17,6 +18,7 @@ mod descriptors;
 pub mod detour;
 mod dial;
 mod drain;
+mod files;
 pub mod forwarding;
 mod framing;
 mod hand_over;
@@ -54,6 +56,7 @@ pub use cork::{Cork, Inspect};
 pub use descriptors::{descriptor_limit, keep_descriptors, short_of_descriptors};
 pub use dial::{Dial, DialError, Dialling, Direct, connect, is_local, may_use_any_address};
 pub use drain::{Drain, DrainSignal, DrainWatch, Successor};
+pub use files::replace_file;
 pub use framing::Framing;
 pub use hand_over::Handover;
 pub use handshakes::Handshakes;

@@ -13,7 +13,7 @@ use evenkeel_base::Reason;
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints};
-use evenkeel_net::BoundSocket;
+use evenkeel_net::{BoundSocket, replace_file};
 use evenkeel_state::Registry;
 
 use crate::balancer::{Balancer, Refused};
@@ -294,6 +294,6 @@ fn replace(main: &Path, file: &Path, text: &str, running: &Arc<Config>) -> Resul
     }
     let permissions = std::fs::metadata(file).map(|there| there.permissions());
     let written =
-        permissions.and_then(|permissions| files::replace(&files::real(file)?, text, Some(permissions)));
+        permissions.and_then(|permissions| replace_file(&files::real(file)?, text, Some(permissions)));
     written.map_err(|error| format!("{}: {error}", file.display()))
 }

@@ -1,7 +1,6 @@
-//! Files whose paths come from the configuration: resolving the path, and replacing the file atomically.
+//! Files whose paths come from the configuration: where such a path leads.
 
-use std::fs::{File, Permissions};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The same limit as the kernel's.
@@ -23,23 +22,6 @@ pub(crate) fn real(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("its symbolic links form a loop"))
 }
 
-/// Replaces a [`real`] file by renaming, so that readers see either the old text or the new one, never a
-/// part.
-pub(crate) fn replace(file: &Path, text: &str, permissions: Option<Permissions>) -> io::Result<()> {
-    let fresh = file.with_extension(format!("{}.new", std::process::id()));
-    // Left over if a process with our id was killed here. Never write into it, whatever it is.
-    let _ = std::fs::remove_file(&fresh);
-    let written = File::create_new(&fresh).and_then(|mut out| {
-        permissions.map_or(Ok(()), |permissions| out.set_permissions(permissions))?;
-        out.write_all(text.as_bytes())?;
-        std::fs::rename(&fresh, file)
-    });
-    if written.is_err() {
-        let _ = std::fs::remove_file(&fresh);
-    }
-    written
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -56,7 +38,7 @@ mod tests {
         symlink("round", base.join("round")).unwrap();
         // First while the file does not exist, then when it does.
         assert_eq!(real(&base.join("c.toml")).unwrap(), base.join("r1/c.toml"));
-        replace(&base.join("r1/c.toml"), "x", None).unwrap();
+        std::fs::write(base.join("r1/c.toml"), "x").unwrap();
         assert_eq!(real(&base.join("./c.toml")).unwrap(), base.join("r1/c.toml"));
         assert!(real(&base.join("round")).is_err() && real(&base.join("absent/c.toml")).is_err());
     }

@@ -3,7 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::files::{real, replace};
+use evenkeel_net::replace_file;
+
+use crate::files::real;
 use crate::source::{read_regular, regular};
 use crate::start_error::StartError;
 
@@ -18,7 +20,7 @@ impl PidFile {
     /// Writes it again, after another process has overwritten or removed it.
     pub(crate) fn restore(&self) {
         if let Some(Written(place)) = self.0.as_ref().filter(|written| refuse_other(&written.0).is_ok()) {
-            let _ = replace(place, &format!("{}\n", std::process::id()), None);
+            let _ = replace_file(place, &format!("{}\n", std::process::id()), None);
         }
     }
 
@@ -66,7 +68,7 @@ impl Written {
     /// Writes the whole file, or nothing.
     fn new(place: PathBuf) -> io::Result<Self> {
         refuse_other(&place)?;
-        replace(&place, &format!("{}\n", std::process::id()), None)?;
+        replace_file(&place, &format!("{}\n", std::process::id()), None)?;
         Ok(Self(place))
     }
 }

@@ -4,10 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use evenkeel_base::PoolName;
+use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Feed, Target, targets_of_json, targets_to_json};
 use serde_json::Value as Json;
 
-use crate::system::said;
+use crate::system::{Watched, said};
 
 /// The file of one pool.
 #[derive(Debug)]
@@ -29,7 +30,7 @@ impl Store {
     pub(super) async fn read(&self, dir: PathBuf) -> Vec<Target> {
         let (path, feed) = (dir.join(&self.file), self.feed.clone());
         let read = move || {
-            let text = std::fs::read(path).ok()?;
+            let text = Watched::new(path).read_changed(MAX_FILE_BYTES as u64).ok()??;
             let json: Json = serde_json::from_slice(&text).ok()?;
             (json["feed"] == feed.as_str()).then(|| targets_of_json(&text).ok())?
         };
@@ -53,9 +54,7 @@ impl Store {
 /// Replaces the file by renaming, so that a crash leaves the old text or the new one.
 fn replace(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    let fresh = path.with_extension("new");
-    std::fs::write(&fresh, text)?;
-    std::fs::rename(&fresh, path)
+    evenkeel_net::replace_file(path, text, None)
 }
 
 #[cfg(test)]
@@ -78,5 +77,22 @@ mod tests {
         let trouble = store.write(blocked.clone(), &targets).await.unwrap();
         assert!(trouble.starts_with("its targets cannot be stored in "), "{trouble}");
         assert_eq!(store.write(blocked, &targets).await, None, "said once");
+    }
+
+    #[tokio::test]
+    async fn what_others_left_in_the_folder_is_neither_waited_for_nor_written_to() {
+        let dir = TempDir::new();
+        let (place, dear) = (|| dir.path().to_owned(), dir.write("dear", "dear"));
+        let made = std::process::Command::new("mkfifo").arg(place().join("app.targets.json")).status();
+        assert!(made.unwrap().success());
+        for name in ["app.targets.new".to_owned(), format!("app.targets.{}.new", std::process::id())] {
+            std::os::unix::fs::symlink(&dear, place().join(name)).unwrap();
+        }
+        let targets = targets_of_json(br#"["a:1"]"#).unwrap();
+        let mut store = Store::new(&PoolName::new("app").unwrap(), &Feed::File("x.toml".into()));
+        assert_eq!(store.read(place()).await, []);
+        assert_eq!(store.write(place(), &targets).await, None);
+        assert_eq!(store.read(place()).await, targets);
+        assert_eq!(std::fs::read_to_string(dear).unwrap(), "dear");
     }
 }
