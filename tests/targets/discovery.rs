@@ -83,3 +83,13 @@ fn a_feed_that_fails_is_shown_and_its_targets_stay() {
     let stored = fs::read_to_string(proxy.dir().join("state/app.targets.json")).unwrap();
     assert!(origins.iter().all(|origin| stored.contains(&origin.to_string())), "{stored}");
 }
+
+#[test]
+fn a_state_dir_that_a_reload_adds_gets_the_targets_although_they_do_not_change() {
+    let (proxy, origins) = (start(followed()), [Origin::start("a")]);
+    list(&proxy, &origins);
+    wait_listed(&proxy, &origins);
+    proxy.reload(followed().top("state_dir = '{dir}/state'"));
+    let stored = || fs::read_to_string(proxy.dir().join("state/app.targets.json")).unwrap_or_default();
+    wait_until("the targets to be stored", PATIENCE, || stored().contains(&origins[0].to_string()));
+}

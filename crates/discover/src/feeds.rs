@@ -30,7 +30,7 @@ use std::time::Duration;
 use evenkeel_base::{PoolName, SplitMix64};
 use evenkeel_config::{Config, Discover};
 use evenkeel_state::{KeySet, Registry};
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
@@ -65,6 +65,8 @@ pub struct Feeds {
     config: Option<Arc<Config>>,
     following: HashMap<PoolName, Following>,
     keys: Vec<FollowedKeys>,
+    /// Tells the followers that `state_dir` has changed.
+    moved: watch::Sender<()>,
     listener: Option<mpsc::Sender<String>>,
     random: SplitMix64,
 }
@@ -106,6 +108,7 @@ impl Feeds {
             config: None,
             following: HashMap::new(),
             keys: Vec::new(),
+            moved: watch::Sender::new(()),
             listener: None,
             random,
         }
@@ -148,6 +151,9 @@ impl Feeds {
         let snapshot = self.registry.snapshot();
         if self.config.as_ref().is_some_and(|config| Arc::ptr_eq(config, &snapshot.config)) {
             return;
+        }
+        if self.config.as_ref().is_some_and(|config| config.state_dir != snapshot.config.state_dir) {
+            self.moved.send_replace(());
         }
         self.config = Some(Arc::clone(&snapshot.config));
         let mut before = std::mem::take(&mut self.following);
@@ -197,6 +203,7 @@ impl Feeds {
             pool: pool.clone(),
             discover: Arc::clone(&discover),
             places: self.places.clone(),
+            moved: self.moved.subscribe(),
             lookups: Arc::clone(&self.lookups),
             listener: self.listener.clone(),
             random: SplitMix64::new(self.random.next_u64()),

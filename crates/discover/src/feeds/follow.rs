@@ -1,16 +1,17 @@
 //! Follows one feed.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use evenkeel_base::{PoolName, Reason, SplitMix64};
 use evenkeel_config::{Discover, Target};
 use evenkeel_state::{Fault, Listing, Registry};
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::sleep;
 
 use super::guard::{Guard, Weighed};
 use super::provider::Provider;
-use super::site::Names;
+use super::site::{Answer, Names};
 use super::store::Store;
 use super::{Places, guard};
 use crate::lookups::Lookups;
@@ -26,6 +27,8 @@ pub(super) struct Follower {
     pub(super) pool: PoolName,
     pub(super) discover: Arc<Discover>,
     pub(super) places: Places,
+    /// Changes when `state_dir` does.
+    pub(super) moved: watch::Receiver<()>,
     pub(super) lookups: Arc<Mutex<Lookups>>,
     pub(super) listener: Option<mpsc::Sender<String>>,
     pub(super) random: SplitMix64,
@@ -51,7 +54,7 @@ impl Follower {
         }
         let mut failures = 0;
         loop {
-            match source.next().await {
+            match self.next_answer(&mut source, &mut store, &listed).await {
                 Ok(wanted) => {
                     failures = 0;
                     let is_changed = self.adopt(&mut listed, wanted);
@@ -70,6 +73,20 @@ impl Follower {
                         sleep(retry_pause(failures - 1, self.random.next_u64())).await;
                     }
                 }
+            }
+        }
+    }
+
+    /// Waits for the feed, which may have nothing new for months. So a new `state_dir` gets the targets meanwhile.
+    async fn next_answer(&mut self, source: &mut Provider, store: &mut Store, listed: &[Target]) -> Answer {
+        let mut next = pin!(source.next());
+        loop {
+            tokio::select! {
+                answer = &mut next => return answer,
+                Ok(()) = self.moved.changed() => {}
+            }
+            if !listed.is_empty() && !self.is_other {
+                self.store(store, listed).await;
             }
         }
     }
