@@ -3,7 +3,9 @@
 use std::fmt::Display;
 use std::net::TcpStream;
 
-use evenkeel_testkit::{Client, Config, Evenkeel, Origin, PATIENCE, ReservedPort, reserve_port, wait_until};
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, Origin, PATIENCE, ReservedPort, need, reserve_port, wait_until,
+};
 
 use crate::kit::{LONG, UdpClient, client_address, udp_target, upgrade};
 use crate::support::launch;
@@ -127,4 +129,16 @@ fn strangers_learn_nothing_and_keep_nobody_out() {
     served(&b, 5..10);
     wait_clients(&a, 6);
     assert!(a.admin.metric("evenkeel_sync_refused_total", &[]) > 0.0);
+}
+
+#[test]
+fn a_peer_gets_through_when_strangers_have_taken_all_descriptors() {
+    need!("prlimit");
+    let (ports, origin) = ([reserve_port(), reserve_port()], Origin::start("a"));
+    let config = |own| shared(&sticky(Config::http().workers(1).target(&origin)), &ports, own);
+    let a = launch(config(0)).env("SECRET", SECRET).wrap(&["prlimit", "--nofile=64:64"]).start();
+    let _silent: Vec<_> = (0..100).map(|_| TcpStream::connect(ports[0].addr()).unwrap()).collect();
+    let b = start(config(1));
+    served(&b, 0..5);
+    wait_clients(&a, 5);
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use evenkeel_api::{Event, TargetState};
 use evenkeel_testkit::{
     Addr, Client, Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, Stream, WebSocket, judge, need,
-    wait_until,
+    reserve_port, wait_until,
 };
 
 use crate::support::launch;
@@ -170,4 +170,24 @@ fn f35_a_target_that_cannot_be_dialled_for_want_of_a_descriptor_is_an_explicit_5
         0,
         "our own shortage was held against a target"
     );
+}
+
+#[test]
+fn strangers_at_the_ports_for_peers_leave_descriptors_to_the_operator() {
+    need!("prlimit");
+    for table in ["[sync]\npeers = '127.0.0.1:1'\nsecret.env = 'KEY'", "[cluster]\nkey.env = 'KEY'"] {
+        let (origin, port) = (Origin::start("a"), reserve_port());
+        let config = Config::http().workers(1).target(&origin).more(format!("{table}\nbind = '{port}'"));
+        let proxy = launch(config)
+            .env("KEY", "abcdefghijklmnopqrstuvwxyz0123456789ABCDEFG")
+            .wrap(&["prlimit", &format!("--nofile={LIMIT}:{LIMIT}")])
+            .start();
+        let mut silent = Vec::new();
+        for n in 0..120_u8 {
+            silent.push(Client::connect_from([127, 0, 0, 1 + n % 16].into(), port.addr()));
+            assert!(proxy.fd_count() <= LIMIT - KEPT / 2, "{table}: {:?}", proxy.descriptors());
+        }
+        assert_eq!(proxy.admin.ask("GET", "/health", "").status, 200);
+        assert!(proxy.admin.reload().changes.is_empty());
+    }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_base::Reason;
-use evenkeel_net::{CALL_PREFACE, GOSSIP_PREFACE, LINK_PREFACE};
+use evenkeel_net::{CALL_PREFACE, GOSSIP_PREFACE, LINK_PREFACE, Seat, Unproved};
 use evenkeel_pki::ClusterKeys;
 use evenkeel_state::{ApiCall, EventKind, Registry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -99,22 +99,31 @@ impl Transport {
 
     /// Accepts other nodes. Their connections for gossip end when this is dropped.
     pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, accept_link: AcceptLink) {
-        let (mut admission, mut tasks) = (Admission::default(), JoinSet::new());
+        let (mut admission, mut unproved, mut tasks) =
+            (Admission::default(), Unproved::default(), JoinSet::new());
         loop {
             let Ok((socket, from)) = listener.accept().await else {
                 sleep(PAUSE).await;
                 continue;
             };
             while tasks.try_join_next().is_some() {}
-            let (ip, directory) = (from.ip().to_canonical(), self.registry.nodes().directory());
-            let is_node =
-                directory.is_some_and(|all| all.others.values().any(|node| node.address.ip() == ip));
+            let ip = from.ip().to_canonical();
+            let is_node = self
+                .registry
+                .nodes()
+                .directory()
+                .is_some_and(|all| all.others.values().any(|node| node.address.ip() == ip));
             let permit = admission.admit(ip, is_node);
+            let seat = if permit.is_some() { unproved.seat(&socket, is_node).await } else { None };
+            // It is closed here and not in a task, or a burst would hold a descriptor each until their tasks run.
+            let (Some(permit), Some(seat)) = (permit, seat) else {
+                self.registry.nodes().strangers.fetch_add(1, Relaxed);
+                continue;
+            };
             let (transport, accept_link) = (Arc::clone(&self), Arc::clone(&accept_link));
             tasks.spawn(async move {
-                let accepting = async {
-                    transport.accept(socket, permit.ok_or(ErrorKind::ResourceBusy)?, &accept_link).await
-                };
+                let proof = transport.accept(socket, (permit, seat.clone()), &accept_link);
+                let accepting = seat.prove(proof);
                 match timeout(HANDSHAKE_TIMEOUT, accepting).await {
                     Ok(Ok(Accepted::Gossip(stream))) => {
                         drop(transport.converse(stream, from, transport.enter(from).1).await);
@@ -144,7 +153,7 @@ impl Transport {
     async fn accept(
         &self,
         mut socket: TcpStream,
-        permit: Permit,
+        permit: (Permit, Seat),
         accept_link: &AcceptLink,
     ) -> io::Result<Accepted> {
         socket.set_nodelay(true)?;

@@ -55,8 +55,17 @@ pub(crate) fn leave_some() {
     IS_WORKER.set(true);
 }
 
+/// How many descriptors are reserved.
+pub(crate) fn kept() -> u64 {
+    KEPT.load(Relaxed)
+}
+
+pub(crate) fn is_kept(descriptor: &impl AsRawFd) -> bool {
+    descriptor.as_raw_fd() >= FIRST_KEPT.load(Relaxed)
+}
+
 fn may_have(descriptor: &impl AsRawFd) -> bool {
-    descriptor.as_raw_fd() < FIRST_KEPT.load(Relaxed) || !IS_WORKER.get()
+    !is_kept(descriptor) || !IS_WORKER.get()
 }
 
 /// Refuses a descriptor that this thread must not use, with the error that the kernel returns when there is

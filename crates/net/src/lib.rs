@@ -48,6 +48,7 @@ mod transport;
 mod tunnel;
 mod turns;
 mod unframed;
+mod unproved;
 
 pub use activation::Activated;
 pub use buffer::{Buffer, Buffers};
@@ -81,3 +82,4 @@ pub use transport::Carried;
 pub use tunnel::Tunnel;
 pub use turns::Turns;
 pub use unframed::unframed;
+pub use unproved::{Seat, Unproved};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::limits::MAX_SYNC_PEERS;
+use evenkeel_net::Unproved;
 use evenkeel_state::uptime;
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
@@ -24,6 +25,7 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn accept(node: &Arc<Node>, listener: &TcpListener) {
     let (mut opening, mut links, mut latest) =
         (JoinSet::new(), JoinSet::new(), [VecDeque::new(), VecDeque::new()]);
+    let mut unproved = Unproved::default();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
@@ -34,8 +36,13 @@ pub(crate) async fn accept(node: &Arc<Node>, listener: &TcpListener) {
                 let (key, identity) = (node.config.key.clone(), node.identity);
                 // A peer may connect from another of its addresses, so strangers get a chance, but in a queue of their own.
                 let is_listed = node.config.peers.iter().any(|peer| peer.ip() == from.ip().to_canonical());
+                let Some(seat) = unproved.seat(&stream, is_listed).await else {
+                    node.registry.vitals().strangers.add(1);
+                    continue;
+                };
+                let proof = async move { Link::open(stream, Side::Receiver, &key, &identity).await };
                 let latest = &mut latest[usize::from(is_listed)];
-                latest.push_back(opening.spawn(async move { Link::open(stream, Side::Receiver, &key, &identity).await }));
+                latest.push_back(opening.spawn(seat.prove(proof)));
                 if latest.len() > MAX_LINKS {
                     latest.pop_front().iter().for_each(AbortHandle::abort);
                 }
