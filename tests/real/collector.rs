@@ -207,3 +207,17 @@ fn a_collector_that_refuses_is_told_of_once_and_costs_only_its_spans() {
     assert!(proxy.wait_stderr("works again (collector-recovered)", PATIENCE).is_some(), "{}", proxy.stderr());
     assert_eq!((told("collector-failed"), dropped()), (1, 2), "{}", proxy.stderr());
 }
+
+#[test]
+fn a_second_collector_that_refuses_is_told_of_too() {
+    let (origin, collectors) = (Origin::start("a"), [Collector::start(), Collector::start()]);
+    let proxy = start(Config::http().target(&origin));
+    for (collector, status) in collectors.iter().zip([400, 401]) {
+        collector.status.store(status, SeqCst);
+        let tracing = format!("[tracing]\nsample = '100%'\notlp = 'http://{}/otel'", collector.server);
+        proxy.reload(Config::http().target(&origin).more(tracing));
+        assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
+        let told = format!("it does not get the traces: it answered with status {status}");
+        assert!(proxy.wait_stderr(&told, PATIENCE).is_some(), "{}", proxy.stderr());
+    }
+}

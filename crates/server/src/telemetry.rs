@@ -42,7 +42,7 @@ impl Telemetry {
             what,
             path,
             to: None,
-            is_failing: false,
+            failing: None,
         };
         let spans = tokio::spawn(send_spans(route("traces", "/v1/traces")));
         let metrics = tokio::spawn(send_metrics(route("metrics", "/v1/metrics"), api.clone(), since));
@@ -161,7 +161,8 @@ struct Route {
     path: &'static str,
     /// Where the last one went.
     to: Option<(Collector, Post)>,
-    is_failing: bool,
+    /// The URL that was last reported as failing, until something is accepted.
+    failing: Option<String>,
 }
 
 impl Route {
@@ -188,11 +189,12 @@ impl Route {
 
     /// Reports when a collector begins to fail, and when it works again.
     fn hear(&mut self, collector: &Collector, unsent: Option<Unsent>) {
-        if self.is_failing == unsent.is_some() {
+        let failing = unsent.is_some().then(|| collector.endpoint.url.clone());
+        if self.failing == failing {
             return;
         }
-        self.is_failing = unsent.is_some();
-        let reason = if self.is_failing { Reason::CollectorFailed } else { Reason::CollectorRecovered };
+        self.failing = failing;
+        let reason = if unsent.is_some() { Reason::CollectorFailed } else { Reason::CollectorRecovered };
         let fault = unsent.map(|unsent| format!("it does not get the {}: {}", self.what, unsent.why));
         self.registry
             .events()
