@@ -146,7 +146,8 @@ impl Control for Controlled {
         }
         let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
         let now = Arc::clone(&self.balancer.registry.snapshot().config);
-        let loaded = load_text_again(&text, &path, &now);
+        let running = Arc::clone(&now);
+        let loaded = aside(move || load_text_again(&text, &path, &running)).await.ok_or_else(no_thread)?;
         let (config, hints) = loaded.map_err(|error| Refusal::from(Refused::from(error)))?;
         let only_in_file = new_program(&now, &config).map(refused_program);
         if dry_run {
@@ -171,8 +172,7 @@ impl Control for Controlled {
         let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
         // With ten thousand routes, checking them takes a while.
         let edited = aside(move || one_route::edit(&now, &path, &place, change)).await;
-        let busy = || Refusal::new(Reason::Overloaded, "no thread could be started");
-        let Edited { config, keys, hints } = edited.ok_or_else(busy)??;
+        let Edited { config, keys, hints } = edited.ok_or_else(no_thread)??;
         let changes = self.balancer.adopt(config).await.map_err(Refusal::from)?;
         Ok((Plan { hints, ..self.adopted(&changes, &Hints::default()) }, keys))
     }
@@ -219,6 +219,10 @@ impl Control for Controlled {
             ready: !draining,
         }
     }
+}
+
+fn no_thread() -> Refusal {
+    Refusal::new(Reason::Overloaded, "no thread could be started")
 }
 
 /// A program that only the new configuration would run. Whoever may call the API must not thereby run programs.
