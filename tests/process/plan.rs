@@ -246,3 +246,18 @@ fn other_secrets_in_the_same_files_are_a_change() {
     }
     assert!(proxy.admin.reload().changes.is_empty());
 }
+
+#[test]
+fn a_plan_refuses_a_taken_address_for_sync_but_not_its_own() {
+    let (dir, origin, port) = (TempDir::new(), Origin::start("a"), reserve_port());
+    let secret = dir.write("secret", &"a".repeat(40));
+    let config = |bind: std::net::SocketAddr| {
+        let sync = format!("[sync]\nbind = '{bind}'\npeers = '127.0.0.1:1'\nsecret.file = {secret:?}");
+        Config::http().target(&origin).more(sync)
+    };
+    let proxy = start(config(port.addr()));
+    assert!(tell(&proxy, &["plan"]).fine().contains("nothing would change"));
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    proxy.write_config(config(taken.local_addr().unwrap()));
+    assert_eq!(tell(&proxy, &["plan"]).refused(1), tell(&proxy, &["reload"]).refused(1));
+}

@@ -296,7 +296,8 @@ impl Balancer {
     /// Whether the rights and addresses that a configuration needs are to be had. Changes nothing.
     pub(crate) async fn could_adopt(&self, config: &Config) -> Result<(), Refused> {
         rights::check(config).map_err(Refused::File)?;
-        self.listeners.lock().await.could_bind(config).map_err(Refused::Bind)
+        self.listeners.lock().await.could_bind(config).map_err(Refused::Bind)?;
+        self.sharing().could_bind(config).map_err(Refused::Bind)
     }
 
     pub(crate) fn revisions(&self) -> MutexGuard<'_, Revisions> {

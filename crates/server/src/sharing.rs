@@ -47,6 +47,16 @@ impl Sharing {
         config.sync.as_ref().map(prepare).transpose()
     }
 
+    /// Binds a new port for a moment, without listening. As with listeners, a port of ours is not tried.
+    pub(crate) fn could_bind(&self, config: &Config) -> Result<(), BindError> {
+        let Some(sync) = &config.sync else { return Ok(()) };
+        let wanted = port(&sync.bind);
+        if wanted.is_none() || self.socket.as_ref().is_some_and(|(at, _)| port(at) == wanted) {
+            return Ok(());
+        }
+        evenkeel_net::bind(Transport::Stream, &sync.bind, 1, false, false).map(drop)
+    }
+
     pub(crate) fn commit(&mut self, prepared: Prepared, registry: &Arc<Registry>, teller: &Teller) {
         if self.running.as_ref().zip(prepared.as_ref()).is_some_and(|(old, new)| old.0 == new.0) {
             return;
@@ -74,8 +84,6 @@ impl Sharing {
     }
 
     fn open(&self, address: &BindAddr) -> io::Result<OwnedFd> {
-        let port =
-            |address: &BindAddr| Spot { transport: Transport::Stream, address: address.clone() }.port();
         let overlaps = match &self.socket {
             Some((at, socket)) if at == address => return socket.try_clone(),
             other => other.as_ref().is_some_and(|(at, _)| port(at) == port(address)),
@@ -86,4 +94,8 @@ impl Sharing {
         socket.listen(QUEUE)?;
         socket.as_fd().try_clone_to_owned()
     }
+}
+
+fn port(address: &BindAddr) -> Option<u16> {
+    Spot { transport: Transport::Stream, address: address.clone() }.port()
 }
