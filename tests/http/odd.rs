@@ -57,3 +57,13 @@ fn an_answer_that_goes_out_while_the_process_ends_says_that_it_is_the_last() {
     assert!(answer.status == 200 && answer.closes());
     client.assert_closed();
 }
+
+#[test]
+fn a_path_as_received_reaches_the_target_unchanged() {
+    let origin = Origin::start("a");
+    for (form, seen) in [("as-received", "/%7Eb/%61?q=%7e"), ("canonical", "/~b/a?q=%7e")] {
+        let proxy = start(Config::http().target(&origin).listener(format!("http.path = '{form}'")));
+        assert_eq!(Client::connect(proxy.web()).get("/%7Eb/%61?q=%7e").status, 200);
+        assert_eq!(origin.journal().last().unwrap().path, seen, "{form}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Probes: what they request, how many results change the state, and where the state is visible.
 
 use evenkeel_api::{Target, TargetState};
-use evenkeel_testkit::{Addr, Config, Evenkeel, Hang, Origin, PATIENCE, wait_until};
+use evenkeel_testkit::{Addr, Config, Evenkeel, Hang, Origin, PATIENCE, Server, wait_until};
 
 use crate::kit::{assert_refused, get, target_events, wait_state};
 use crate::support::start;
@@ -192,5 +192,17 @@ fn the_emergency_target_serves_the_very_first_request_that_finds_all_others_dead
     b.stop();
     for _ in 0..20 {
         assert_eq!(get(proxy.web()).origin(), "e");
+    }
+}
+
+#[test]
+fn probes_and_traffic_judge_a_server_that_ends_lines_with_a_line_feed_alike() {
+    let server = Server::answering("HTTP/1.1 200 OK\ncontent-length: 2\n\nok");
+    for (lenient, state, status) in [(false, TargetState::Down, 502), (true, TargetState::Up, 200)] {
+        // With `fail_open`, traffic reaches it whatever the probes say.
+        let keys = format!("health = '/'\nfail_open = true\nlenient = {lenient}");
+        let proxy = start(Config::http().target(&server).pool(keys));
+        wait_state(&proxy, &server, state);
+        assert_eq!(get(proxy.web()).status, status, "lenient = {lenient}");
     }
 }
