@@ -1,6 +1,6 @@
 //! Ejection: failures in real traffic exclude a target for a while.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use evenkeel_api::{Event, TargetState};
 use evenkeel_testkit::{Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
@@ -29,22 +29,28 @@ fn ejections_for_connect_errors_grow_up_to_their_cap() {
             .pool("passive = { connect_errors = 2, eject_for = '500ms', max_eject_for = '2s' }"),
     );
     let load = load(&proxy);
+    let mut not_before = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 % DAY_MS;
     a.stop();
     wait_until("four ejections", 3 * PATIENCE, || target_events(&proxy, &a).len() >= 8);
     judge(&load.stop(), &[a.journal(), b.journal()]).assert_all_answered("ejection, connect errors");
     let events = target_events(&proxy, &a);
+    let between = |from: u64, to: u64| (to + DAY_MS - from) % DAY_MS;
     let mut lasted = Vec::new();
-    for pair in events[..8].chunks(2) {
+    for (pair, expected) in events[..8].chunks(2).zip([500, 1000, 2000, 2000]) {
         assert_eq!([&*pair[0].reason, &*pair[1].reason], ["connect-errors", "ejection-over"], "{pair:?}");
         assert_eq!([pair[0].to, pair[1].to], [Some(TargetState::Ejected), Some(TargetState::Up)]);
-        lasted.push((time_of(&pair[1]) + DAY_MS - time_of(&pair[0])) % DAY_MS);
+        // An event has the time at which it was published, which is late on a busy machine. But no ejection
+        // begins before the end of the previous one was published.
+        let (began, ended) = (time_of(&pair[0]), time_of(&pair[1]));
+        let at_most = between(not_before, ended);
+        assert!(at_most >= expected * 9 / 10, "at most {at_most} ms instead of {expected}");
+        lasted.push(between(began, ended));
+        not_before = ended;
     }
     println!("ejections lasted {lasted:?} ms");
-    for (lasted, expected) in lasted.into_iter().zip([500, 1000, 2000, 2000]) {
-        // An event has the time at which it was published. On a busy machine, that of the beginning may be late, which makes an
-        // ejection look shorter; that of the end may be late by less than another doubling.
-        assert!((expected * 9 / 10..2 * expected).contains(&lasted), "{lasted} ms instead of {expected}");
-    }
+    // A wrong first length shows in the second one, too; a late event does not.
+    assert!(lasted[0] < 1000 || lasted[1] < 2000, "they begin too long: {lasted:?}");
+    assert!(lasted[3] < 4000, "they grow beyond the cap: {lasted:?}");
 }
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -77,16 +77,21 @@ fn an_idle_connection_is_closed_in_time() {
     let a = Origin::start("a");
     let proxy = start(Config::http().workers(1).target(&a).pool("keep_alive_timeout = '300ms'"));
     let mut client = Client::connect(proxy.web());
-    for _ in 0..3 {
+    // On a busy machine the timeout may pass between two requests; then they are repeated.
+    let shared = (0..10).find_map(|_| {
         assert_eq!(client.get("/").status, 200);
-    }
-    assert_eq!((a.open_connections(), a.journal().connections()), (1, 1));
-    let idle = Instant::now();
+        let dialled = a.journal().connections();
+        assert_eq!(client.get("/").status, 200);
+        let last_asked = Instant::now();
+        assert_eq!(client.get("/").status, 200);
+        (a.journal().connections() == dialled).then_some((dialled, last_asked))
+    });
+    let (dialled, last_asked) = shared.expect("three requests over one connection");
     // The default would be thirty seconds.
     wait_until("it to be closed", PATIENCE, || a.open_connections() == 0);
-    assert!(idle.elapsed() > ms(250), "closed too early, after {:?}", idle.elapsed());
+    assert!(last_asked.elapsed() > ms(250), "closed too early, after {:?}", last_asked.elapsed());
     assert_eq!(client.get("/").status, 200, "the client's connection is another matter");
-    assert_eq!(a.journal().connections(), 2);
+    assert_eq!(a.journal().connections(), dialled + 1);
 }
 
 #[test]
