@@ -3,7 +3,7 @@
 use evenkeel_api::{Target, TargetState};
 use evenkeel_testkit::{Addr, Config, Evenkeel, Hang, Origin, PATIENCE, Server, wait_until};
 
-use crate::kit::{assert_refused, get, target_events, wait_state};
+use crate::kit::{assert_refused, get, target_events, wait_probes, wait_state};
 use crate::support::start;
 
 fn probed(origin: &Origin, check: &str) -> Evenkeel {
@@ -105,13 +105,16 @@ fn it_takes_fall_failures_and_rise_successes_in_a_row() {
     let check = "check = 'http', path = '/healthz', fall = 4, rise = 3";
     let proxy = probed(&a, check);
     wait_verdict(&proxy, &a);
-    for (health, state, needed) in [(500, TargetState::Down, 4), (200, TargetState::Up, 3)] {
+    // There are never more in a row than it should take. They are repeated in case an answer is late.
+    for (statuses, state) in [
+        (&[500_u16, 500, 500, 500, 200][..], TargetState::Down),
+        (&[500, 200, 200, 200][..], TargetState::Up),
+    ] {
         let before = a.journal().health_checks();
-        a.set(|o| o.health = health);
+        a.answer_probes(&statuses.repeat(50));
         wait_state(&proxy, &a, state);
         let took = a.journal().health_checks() - before;
-        // One probe may have been in progress before, and one more may have followed since.
-        assert!((needed..=needed + 2).contains(&took), "{state} took {took} probes instead of {needed}");
+        assert!(took >= 4, "{state} after only {took} of {statuses:?}");
     }
 }
 
@@ -122,18 +125,13 @@ fn failures_with_successes_between_them_do_not_add_up() {
     let check = "check = 'http', path = '/healthz', fall = 3, rise = 1";
     let proxy = probed(&a, check);
     wait_verdict(&proxy, &a);
-    let next_probes = |count| {
-        let seen = a.journal().health_checks();
-        wait_until("a probe", PATIENCE, || a.journal().health_checks() >= seen + count);
-    };
-    for _ in 0..6 {
-        a.set(|o| o.health = 500);
-        next_probes(1);
-        a.set(|o| o.health = 200);
-        next_probes(2);
-    }
-    let events = target_events(&proxy, &a);
-    assert_eq!(events.len(), 1, "12 failures, but never 3 in a row: {events:?}");
+    let falls =
+        || target_events(&proxy, &a).iter().filter(|event| event.to == Some(TargetState::Down)).count();
+    let before = falls();
+    // Two successes, since a late one counts as a failure.
+    a.answer_probes(&[500, 200, 200].repeat(6));
+    wait_probes(&a, 18);
+    assert_eq!(falls(), before, "6 failures, but never 3 in a row: {:?}", target_events(&proxy, &a));
 }
 
 #[test]

@@ -60,6 +60,15 @@ pub(crate) fn wait_told(origin: &Origin) {
     wait_until(&format!("the ends of {addr} to arrive"), PATIENCE, all_told);
 }
 
+/// Waits until this many more probes have reached the origin.
+#[track_caller]
+pub(crate) fn wait_probes(origin: &Origin, more: u64) {
+    for _ in 0..more {
+        let seen = origin.journal().health_checks();
+        wait_until("a probe", PATIENCE, || origin.journal().health_checks() > seen);
+    }
+}
+
 /// Sets the administrative state of a target.
 #[track_caller]
 pub(crate) fn order(proxy: &Evenkeel, target: &(impl ToString + ?Sized), duty: Duty) {

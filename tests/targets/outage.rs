@@ -9,7 +9,7 @@ use evenkeel_testkit::{
     Client, Config, Load, LoadPlan, Origin, PATIENCE, RequestEnd, Rules, judge, judge_by, wait_until,
 };
 
-use crate::kit::{assert_refused, get, ms, target_events, wait_state};
+use crate::kit::{assert_refused, get, ms, target_events, wait_probes, wait_state};
 use crate::support::start;
 
 /// Probes at `/healthz`, with these additional keys.
@@ -184,30 +184,30 @@ fn f17_without_fail_open_a_pool_whose_probes_fail_refuses() {
     assert!(a.journal().is_empty());
 }
 
-/// Half a second up, half a second down: without damping these are two events per second.
+/// Five probes fail and five succeed, each half a second: without damping these are two events per second.
 #[test]
 fn f18_flapping_at_one_hertz_is_damped() {
     let origins = ["a", "b", "c"].map(Origin::start);
     let a = &origins[0];
     let config = probed("interval = '100ms', timeout = '100ms', rise = 2, fall = 4");
     let proxy = start(config.targets(&origins));
-    wait_until("the first verdict", PATIENCE, || !target_events(&proxy, a).is_empty());
-    let load = Load::start(proxy.web(), LoadPlan { connections: 4, pause: ms(20), ..LoadPlan::default() });
-    let (began, half) = (Instant::now(), ms(500));
-    let mut late = 0;
-    for turn in 0..14 {
-        a.set(|o| o.health = if turn % 2 == 0 { 500 } else { 200 });
-        while began.elapsed() < half * (turn + 1) {
-            std::thread::sleep(ms(5));
-        }
-        if turn == 9 {
-            late = target_events(&proxy, a).len();
-        }
+    for origin in &origins {
+        let is_up =
+            || target_events(&proxy, origin).pop().is_some_and(|event| event.to == Some(TargetState::Up));
+        wait_until("the first verdict", PATIENCE, is_up);
     }
-    let events = target_events(&proxy, a);
-    println!("F18: {} events in 7 s of flapping at 1 Hz", events.len() - 1);
-    assert!(events.len() > 4, "it did not flap: {events:?}");
-    assert!(events.len() <= 9, "a storm of events: {events:?}");
-    assert!(events.len() <= late + 2, "it does not come to rest: {late} after 5 s, then {events:?}");
+    let before = target_events(&proxy, a).len();
+    let changes = || target_events(&proxy, a).split_off(before);
+    let load = Load::start(proxy.web(), LoadPlan { connections: 4, pause: ms(20), ..LoadPlan::default() });
+    a.answer_probes(&[[500_u16; 5], [200; 5]].concat().repeat(100));
+    // The third and the fourth fall each double `rise`, to more than five. Late answers only put that off.
+    let has_flapped = (0..20).any(|_| {
+        wait_probes(a, 10);
+        changes().len() >= 7
+    });
+    assert!(has_flapped, "it did not flap: {:?}", changes());
+    wait_probes(a, 20);
+    let changes = changes();
+    assert_eq!(changes.len(), 7, "it does not come to rest: {changes:?}");
     judge(&load.stop(), &origins.each_ref().map(Origin::journal)).assert_all_answered("F18");
 }

@@ -94,11 +94,18 @@ impl Origin {
         state.once.push_back(behaviour);
     }
 
+    /// Answers the next probes with these statuses, one each, however late the test's own thread is. After
+    /// them, [`Behaviour::health`] applies again. Replaces what is left of an earlier call.
+    pub fn answer_probes(&self, statuses: &[u16]) {
+        self.shared.lock().probes = statuses.iter().copied().collect();
+    }
+
     /// Restores the correct behaviour.
     pub fn behave(&self) {
         let mut state = self.shared.lock();
         state.behaviour = Behaviour::default();
         state.once.clear();
+        state.probes.clear();
         drop(state);
         self.shared.changed.notify_all();
     }

@@ -43,8 +43,11 @@ pub(super) fn connection(shared: &Shared, connection: &Connection, stream: Strea
 }
 
 fn health(shared: &Shared, wire: &mut Wire<Stream>, head: &Head, out: &mut Out<'_>) -> Result<(), Ended> {
+    // Counted under the lock, so that a test can tell by the count which probes came after a change.
+    let mut state = shared.lock();
     shared.journal.health_check();
-    let status = shared.lock().behaviour.health;
+    let status = state.probes.pop_front().unwrap_or(state.behaviour.health);
+    drop(state);
     let body = if head.word(0) == "HEAD" { "" } else { "ok\n" };
     out.put(
         wire.stream(),

@@ -39,6 +39,8 @@ impl Connection {
 pub(super) struct State {
     pub(super) behaviour: Behaviour,
     pub(super) once: VecDeque<Behaviour>,
+    /// The statuses for the next probes.
+    pub(super) probes: VecDeque<u16>,
     pub(super) connections: HashMap<u64, Arc<Connection>>,
 }
 
