@@ -24,7 +24,8 @@ fn busy() -> (Origin, Evenkeel, Client, String) {
             .target(&origin)
             .target(&closed)
             .pool("affinity.by = 'client-ip'")
-            .pool("health = { check = 'tcp', interval = '50ms', timeout = '50ms', rise = 1, fall = 1 }")
+            // The first probe decides, and no later one can change the picture.
+            .pool("health = { check = 'tcp', interval = '1h', timeout = '5s' }")
             .more_pool("spare", [""; 0], "emergency = '127.0.0.1:1'"),
     );
     wait_until("the verdicts", PATIENCE, || {

@@ -18,7 +18,8 @@ fn the_running_process_says_who_gets_the_next_request_and_takes_nothing_for_it()
     let proxy = start(
         Config::http()
             .targets(origins.iter().map(ToString::to_string).chain([closed.clone()]))
-            .pool("health = { check = 'tcp', interval = '50ms', timeout = '50ms', rise = 1, fall = 1 }")
+            // The first probe decides, and no later one can change the picture.
+            .pool("health = { check = 'tcp', interval = '1h', timeout = '5s' }")
             .listener("http = { h2c = true }")
             .route("path = '/few/**'", "pool = 'app'\nrate_limit = { rate = '1/d', burst = 5 }")
             .route("path = '/few/**', method = 'PUT'", "respond = { status = 405 }"),

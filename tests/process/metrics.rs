@@ -103,16 +103,21 @@ fn one_transition_has_the_same_reason_in_log_api_and_metrics() {
         Config::http()
             .target(&a)
             .target(&b)
-            .pool("health = { check = 'tcp', interval = '50ms', timeout = '50ms', rise = 1, fall = 1 }"),
+            .pool("health = { check = 'tcp', interval = '500ms', timeout = '500ms', rise = 1, fall = 2 }"),
     );
     let address = Some(a.to_string());
     let count = |reason: &str| {
         let reason = format!("reason=\"{reason}\"");
         proxy.admin.metric("evenkeel_target_transitions_total", &[r#"pool="app""#, &reason])
     };
+    wait_until("the first verdicts", PATIENCE, || {
+        proxy.admin.targets("app").iter().all(|target| target.state == TargetState::Up)
+    });
     let ups = count("probe-succeeded");
     a.kill();
-    let down = proxy.admin.wait_event("the target to be down", |event| event.to == Some(TargetState::Down));
+    let down = proxy.admin.wait_event("the target to be down", |event| {
+        (event.from, event.to) == (Some(TargetState::Up), Some(TargetState::Down))
+    });
     assert_eq!(down.reason, "probe-refused", "{down:?}");
     assert_eq!(down.target, address, "{down:?}");
     let seen = proxy.admin.target("app", &a);

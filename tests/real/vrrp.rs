@@ -49,11 +49,16 @@ impl Lan {
 
     /// Starts a balancer that answers with this name.
     fn start(&self, host: usize, name: &str, vrrp: &str) -> Evenkeel {
+        self.start_advertising("200ms", host, name, vrrp)
+    }
+
+    /// The same, with this interval between its advertisements.
+    fn start_advertising(&self, interval: &str, host: usize, name: &str, vrrp: &str) -> Evenkeel {
         let config = format!(
             "[listener.web]\nbind = '{ADDRESS}:80'\nprotocol = 'http'\n\
              [[listener.web.route]]\nwhen = {{ path = '/**' }}\nrespond = {{ status = 200, body = '{name}' }}\n\
              [vrrp.web]\ninterface = 'eth0'\nrouter_id = 7\naddresses = '{ADDRESS}/24'\n\
-             advertise_interval = '200ms'\n{vrrp}\n"
+             advertise_interval = '{interval}'\n{vrrp}\n"
         );
         launch(config).env("EVENKEEL_FAILPOINTS", "1").wrap(&self.hosts[host].wrap()).start()
     }

@@ -27,7 +27,7 @@ fn a_cookie_leads_back_to_its_server_through_drains_restarts_and_new_secrets() {
         config
             .target(&a)
             .target(&b)
-            .pool("health = { interval = '100ms', timeout = '100ms', fall = 1, rise = 1 }")
+            .pool("health = { interval = '500ms', timeout = '500ms', fall = 2, rise = 1 }")
             .pool("affinity = { by = 'cookie', secret = { env = 'SECRET' } }")
     };
     let config = sticky(Config::http());

@@ -8,16 +8,24 @@ use evenkeel_testkit::{Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE,
 use crate::kit::{ms, wait_state};
 use crate::support::start;
 
-const RESPONSE_TIMEOUT: Duration = ms(300);
+/// Long enough for the healthy servers on a busy machine, and shorter than the two probes that find a hang.
+const RESPONSE_TIMEOUT: Duration = ms(800);
 /// The default of `passive.connect_errors`.
 const EJECTS: usize = 3;
 
 fn start_impatient(origins: &[&Origin]) -> Evenkeel {
-    start(Config::http().targets(origins).pool("health = { check = 'http', path = '/healthz', interval = '250ms', timeout = '250ms', fall = 2 }").pool("passive = { eject_for = '1s', max_eject_for = '1s' }").listener("timeouts.response = '300ms'"))
+    let config = Config::http()
+        .targets(origins)
+        .pool(
+            "health = { check = 'http', path = '/healthz', interval = '500ms', timeout = '500ms', fall = 2 }",
+        )
+        .pool("passive = { eject_for = '1500ms', max_eject_for = '1500ms' }")
+        .listener(format!("timeouts.response = '{}ms'", RESPONSE_TIMEOUT.as_millis()));
+    start(config)
 }
 
 fn load(proxy: &Evenkeel, methods: Vec<&'static str>) -> Load {
-    let plan = LoadPlan { connections: 8, methods, body_bytes: 300, ..LoadPlan::default() };
+    let plan = LoadPlan { connections: 8, methods, body_bytes: 300, pause: ms(5), ..LoadPlan::default() };
     let load = Load::start(proxy.web(), plan);
     load.wait_answers(400);
     load

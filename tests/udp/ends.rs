@@ -10,7 +10,8 @@ use crate::support::start;
 #[test]
 fn a_flow_ends_with_its_answer_or_when_it_is_idle() {
     let server = Echo::start("a");
-    for (line, reason) in [("udp.answers = 1", "finished"), ("idle_timeout = '50ms'", "idle-timeout")] {
+    // The flow must not be idle for that long before a busy machine has answered.
+    for (line, reason) in [("udp.answers = 1", "finished"), ("idle_timeout = '1s'", "idle-timeout")] {
         let proxy = start(Config::udp().target(&server).listener(line).access_log());
         assert_eq!(Asker::new(proxy.web()).who(), "a");
         wait_until("the end of the flow", PATIENCE, || proxy.admin.listener("web").open == 0);

@@ -7,7 +7,9 @@ use evenkeel_testkit::{Config, Evenkeel, PATIENCE, wait_until};
 use crate::kit::{Asker, Echo};
 use crate::support::start;
 
-const FAST: &str = "interval = '50ms', timeout = '50ms', rise = 1, fall = 1";
+/// A late answer would take a good server down, or replace the reason of a bad one for good. The first probe
+/// after a start or a change does not wait for the interval.
+const TIMING: &str = "interval = '1s', timeout = '1s', rise = 1, fall = 1";
 
 #[track_caller]
 fn wait_states(proxy: &Evenkeel, expected: &[TargetState]) {
@@ -22,7 +24,7 @@ fn name_servers_are_asked_and_their_answers_judged() {
     let silent = NameServer::new(|_| Vec::new());
     let targets = [good.addr, other.addr, silent.addr];
     let check = "check = 'dns', query = 'app.example', expect = { address = '192.0.2.1' }";
-    let proxy = start(Config::udp().targets(targets).pool(format!("health = {{ {check}, {FAST} }}")));
+    let proxy = start(Config::udp().targets(targets).pool(format!("health = {{ {check}, {TIMING} }}")));
     wait_states(&proxy, &[TargetState::Up, TargetState::Down, TargetState::Down]);
     assert!(good.count("app.example") > 0);
     let reasons = proxy.admin.targets("app").into_iter().map(|target| target.reason.unwrap_or_default());
@@ -34,11 +36,12 @@ fn name_servers_are_asked_and_their_answers_judged() {
 #[test]
 fn any_udp_service_can_be_asked() {
     let (up, closed) = (Echo::start("a"), Echo::start("b").addr);
-    let proxy =
-        start(Config::udp().target(&up).target(closed).pool(format!("health = {{ check = 'udp', {FAST} }}")));
+    let proxy = start(
+        Config::udp().target(&up).target(closed).pool(format!("health = {{ check = 'udp', {TIMING} }}")),
+    );
     wait_states(&proxy, &[TargetState::Up, TargetState::Down]);
     let expecting = |body: &str| {
-        let health = format!("health = {{ check = 'udp', send = 'who?', expect = {{ {body} }}, {FAST} }}");
+        let health = format!("health = {{ check = 'udp', send = 'who?', expect = {{ {body} }}, {TIMING} }}");
         Config::udp().target(&up).pool(health)
     };
     proxy.reload(expecting("body = 'a'"));

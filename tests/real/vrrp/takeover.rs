@@ -107,12 +107,14 @@ fn clients_keep_their_targets_if_the_machine_has_too_few() {
 #[test]
 fn without_preemption_or_after_giving_up_a_machine_leaves_the_address_where_it_is() {
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
-    let b = lan.start(1, "b", "priority = 100");
+    // Whoever is stalled for three intervals is rightly taken for dead.
+    let b = lan.start_advertising("500ms", 1, "b", "priority = 100");
     wait_role(&b, "active", "peer-silent");
-    let a = lan.start(0, "a", "priority = 200\npreempt = false");
+    let a = lan.start_advertising("500ms", 0, "a", "priority = 200\npreempt = false");
     let stays = || {
-        // Twice the time after which it would take over.
-        std::thread::sleep(std::time::Duration::from_millis(1300));
+        wait_until("the other to be heard", PATIENCE, || router(&a).peer_priority == Some(100));
+        // By now its timer runs, with which it would take over after 1.6 s.
+        std::thread::sleep(std::time::Duration::from_millis(2200));
         assert_eq!((router(&a).takeovers, router(&a).peer_priority), (0, Some(100)));
     };
     stays();
