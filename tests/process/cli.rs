@@ -6,8 +6,8 @@ use std::process::Command;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, Running, TempDir, judge, reserve_port,
-    signal, wait_until,
+    Client, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, Running, TempDir, command, judge, need,
+    reserve_port, signal, wait_until,
 };
 
 use serde_json::Value;
@@ -119,6 +119,27 @@ fn status_lists_each_kind_as_a_table_and_as_json() {
     assert!(red.len() == 1 && red[0].contains(&closed), "{colored:?}");
     let glance: Value = serde_json::from_str(&tell(&proxy, &["status", "--json"]).fine()).unwrap();
     assert_eq!((&glance["pid"], &glance["ready"]), (&proxy.pid().into(), &true.into()), "{glance}");
+}
+
+#[test]
+fn no_color_rules_on_a_terminal_unless_the_command_line_speaks() {
+    need!("script");
+    let (_origin, proxy, _client, closed) = busy();
+    let is_colored = |no_color: Option<&str>, options: &str| {
+        let dir = TempDir::new();
+        let line = format!("'{BIN}' status targets {options} --api {}", proxy.admin.addr());
+        let (mut terminal, file) = (command("script"), dir.write("screen", ""));
+        terminal.args(["-qefc", &line]).arg(&file).env("TERM", "xterm").env("SHELL", "/bin/sh");
+        terminal.env_remove("CLICOLOR").env_remove("CLICOLOR_FORCE").env_remove("NO_COLOR");
+        terminal.envs(no_color.map(|value| ("NO_COLOR", value)));
+        assert!(Running::spawn(terminal).unwrap().wait_exit(PATIENCE).success());
+        let screen = fs::read_to_string(&file).unwrap();
+        assert!(screen.contains(&closed), "{screen:?}");
+        screen.contains("\u{1b}[")
+    };
+    assert!(is_colored(None, ""));
+    assert!(!is_colored(Some("1"), ""));
+    assert!(is_colored(Some("1"), "--color always"));
 }
 
 #[test]

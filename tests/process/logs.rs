@@ -158,6 +158,51 @@ fn f40_a_reader_that_stalls_costs_lines_and_no_time() {
     reader.stop(&mut blocked.pipe);
 }
 
+fn auditing(origin: &Origin, path: &str) -> Config {
+    Config::http()
+        .target(origin)
+        .more(format!("[admin]\nbind = 'unix:{{dir}}/admin.sock'\naudit_log = '{path}'"))
+}
+
+/// Causes this many lines in the audit log, by changes that are refused and therefore cheap.
+fn audit(proxy: &Evenkeel, lines: u64) {
+    for _ in 0..lines {
+        assert_eq!(proxy.admin.ask("DELETE", "/api/v1/pools/app/targets/127.0.0.1:1", "").status, 404);
+    }
+}
+
+fn audit_dropped(proxy: &Evenkeel) -> u64 {
+    proxy.admin.metric("evenkeel_audit_log_dropped_total", &[]) as u64
+}
+
+#[test]
+fn f40_lines_that_the_audit_log_cannot_write_are_counted() {
+    let origin = Origin::start("a");
+    let proxy = start(auditing(&origin, "/dev/full"));
+    assert_eq!(audit_dropped(&proxy), 0);
+    audit(&proxy, 3);
+    wait_until("every line to be counted", PATIENCE, || audit_dropped(&proxy) == 3);
+}
+
+#[test]
+fn f40_a_stalled_audit_log_costs_counted_lines_and_holds_no_change_up() {
+    let origin = Origin::start("a");
+    let mut blocked = Blocked::new();
+    let redirected = format!("exec \"$@\" > {}", blocked.path().display());
+    let proxy = launch(auditing(&origin, "/dev/stdout")).wrap(&["sh", "-c", &redirected, "sh"]).start();
+    blocked.fill();
+    audit(&proxy, 1_030);
+    // 1,024 lines wait, and the writer may hold one more.
+    let lost = audit_dropped(&proxy);
+    assert!((5..=6).contains(&lost), "{lost} lines were dropped");
+
+    let reader = Reader::start(&blocked.pipe);
+    wait_until("all other lines to be read", PATIENCE, || reader.lines() + lost == 1_030);
+    assert_eq!(audit_dropped(&proxy), lost);
+    drop(proxy);
+    reader.stop(&mut blocked.pipe);
+}
+
 /// Counts the lines that come through a pipe.
 struct Reader {
     lines: Arc<AtomicU64>,

@@ -31,7 +31,7 @@ fn the_page_is_what_is_committed() {
 fn what_is_described_is_there_and_what_is_there_is_described() {
     let stage = Stage::new();
     let described = operations();
-    assert!(described.len() >= 26, "{described:?}");
+    assert_eq!(described.len(), 51, "{described:?}");
     for (method, path) in &described {
         let path = if path.ends_with("/events") { format!("{path}?follow=0") } else { path.clone() };
         let response = stage.call(method, &path, &[], b"");
