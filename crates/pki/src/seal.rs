@@ -13,9 +13,6 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// How much longer a closed message is.
-    pub const OVERHEAD_BYTES: usize = 16;
-
     /// `context` must never be used for another sequence, so it should contain 16 random bytes of the end that closes.
     /// `None`: there is no memory.
     pub fn new(key: &TokenKey, context: &[u8]) -> Option<Self> {
@@ -55,7 +52,7 @@ mod tests {
         let seal = |key: &[u8], context: &[u8]| Seal::new(&TokenKey::of(key), context).unwrap();
         let mut closing = seal(b"key", b"here");
         let [first, second] = [b"one", b"two"].map(|text| closing.close(text.to_vec()).unwrap());
-        assert_eq!(first.len(), 3 + Seal::OVERHEAD_BYTES);
+        assert_eq!(first.len(), 3 + AES_256_GCM.tag_len());
         assert_eq!(seal(b"other", b"here").open(first.clone()), None);
         assert_eq!(seal(b"key", b"there").open(first.clone()), None);
         assert_eq!(seal(b"key", b"here").open(second.clone()), None);

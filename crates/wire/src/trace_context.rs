@@ -9,7 +9,7 @@ pub struct TraceContext {
     pub trace: [u8; 16],
     /// Who asks, as one part of that trace; not zero.
     pub parent: [u8; 8],
-    /// See [`SAMPLED`](Self::SAMPLED) and [`RANDOM`](Self::RANDOM).
+    /// Only [`SAMPLED`](Self::SAMPLED) has a meaning here.
     pub flags: u8,
 }
 
@@ -19,8 +19,6 @@ const LENGTH: usize = 55;
 impl TraceContext {
     /// Who asks records what it does.
     pub const SAMPLED: u8 = 1;
-    /// At least the last seven bytes of the trace are random.
-    pub const RANDOM: u8 = 2;
 
     /// The context in which a request was sent; `None` if it has none, or a malformed one, or several.
     ///
