@@ -1,7 +1,7 @@
 //! Follows the feeds that list the targets of pools, and the keys that tokens are signed with.
 //!
 //! ```text
-//!  name servers, a file, HTTP, Docker, Consul ──▶ Provider ──▶ answer ──▶ guard ──▶ registry
+//!  name servers, a file, HTTP, Docker, Consul ──▶ Provider ──▶ answer ──▶ limit ──▶ registry
 //!                                                                                    └──▶ Store (for the next start)
 //! ```
 
@@ -11,12 +11,12 @@ mod dns;
 mod docker;
 mod file;
 mod follow;
-mod guard;
 mod http;
 mod keys;
 mod listing;
 mod post;
 mod provider;
+mod removal;
 mod site;
 mod store;
 mod web;

@@ -10,7 +10,7 @@ use evenkeel_balance::hash_target;
 use evenkeel_config::limits::MAX_DSR_TARGETS;
 use evenkeel_config::{DsrService, SourceAddr};
 use evenkeel_net::Interface;
-use evenkeel_net::forwarding::{Link, monotonic_seconds};
+use evenkeel_net::forwarding::{InterfaceState, monotonic_seconds};
 use evenkeel_state::{Pool, Snapshot, Target};
 
 use crate::accounts::{Accounts, Census};
@@ -36,7 +36,7 @@ pub(crate) struct Device {
     pub(crate) pins: Arc<Pins>,
     pub(crate) accounts: Accounts,
     pub(crate) hops: Hops,
-    link: Link,
+    link: InterfaceState,
     /// A map that was created for this program, until that starts: a refused reload must not leave it behind.
     new_flows: Provisional,
     announcement: Announcement,

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use evenkeel_config::DsrMode;
-use evenkeel_net::forwarding::{Link, Route, neighbour};
+use evenkeel_net::forwarding::{InterfaceState, Route, neighbour};
 
 use crate::error::Error;
 use crate::layout::Hop;
@@ -31,7 +31,12 @@ struct Known {
 
 impl Hops {
     /// The way to a target; `None` while its Ethernet address is being asked for.
-    pub(crate) fn to(&mut self, target: IpAddr, mode: DsrMode, link: Link) -> Result<Option<Hop>, Error> {
+    pub(crate) fn to(
+        &mut self,
+        target: IpAddr,
+        mode: DsrMode,
+        link: InterfaceState,
+    ) -> Result<Option<Hop>, Error> {
         let is_tunnel = mode == DsrMode::Ipip;
         let new = || Known { since: Instant::now(), hop: None, is_current: false };
         let known = self.0.entry((target, is_tunnel)).or_insert_with(new);
@@ -69,10 +74,12 @@ pub(crate) fn address_among(addresses: &[SocketAddr]) -> Option<IpAddr> {
 }
 
 /// The route to a target, if a program on this link can follow it.
-pub(crate) fn route(target: IpAddr, mode: DsrMode, link: Link) -> Result<Route, Error> {
+pub(crate) fn route(target: IpAddr, mode: DsrMode, link: InterfaceState) -> Result<Route, Error> {
     let route = Route::to(target).map_err(|error| Error::caused("there is no route to it", &error))?;
     // A VLAN or a bond has the Ethernet address of the interface below it.
-    if route.link != link.index && !Link::numbered(route.link).is_ok_and(|other| other.mac == link.mac) {
+    if route.link != link.index
+        && !InterfaceState::numbered(route.link).is_ok_and(|other| other.mac == link.mac)
+    {
         return Err(Error::new("its route does not lead through the listener's interface"));
     }
     match (mode, route.gateway, route.source) {

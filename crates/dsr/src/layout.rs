@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use evenkeel_base::Reason;
 use evenkeel_config::{AccessList, DsrService};
-use evenkeel_net::forwarding::Link;
+use evenkeel_net::forwarding::InterfaceState;
 use ipnet::IpNet;
 
 /// `enum reason`.
@@ -54,7 +54,7 @@ pub(crate) fn belongs(flow: &FlowKey, service: &DsrService) -> bool {
 }
 
 /// `struct device`.
-pub(crate) fn device(link: Link, lease_ends: u32) -> [u8; 12] {
+pub(crate) fn device(link: InterfaceState, lease_ends: u32) -> [u8; 12] {
     join(&[&lease_ends.to_le_bytes(), &link.mac, &u16::try_from(link.mtu).unwrap_or(u16::MAX).to_le_bytes()])
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use evenkeel_base::{ListenerName, TargetAddr};
 use evenkeel_config::{Config, DsrService};
-use evenkeel_net::forwarding::{Link, is_permitted};
+use evenkeel_net::forwarding::{InterfaceState, is_permitted};
 
 use crate::error::Error;
 use crate::hops;
@@ -33,15 +33,15 @@ pub fn examine(config: &Config, resolve: impl Fn(&TargetAddr) -> Vec<SocketAddr>
 }
 
 /// The interface, if a program can be put on it.
-pub(crate) fn check(settings: &DsrService) -> Result<Link, Error> {
+pub(crate) fn check(settings: &DsrService) -> Result<InterfaceState, Error> {
     rights()?;
     file_system(settings)?;
     link(settings)
 }
 
-pub(crate) fn link(settings: &DsrService) -> Result<Link, Error> {
+pub(crate) fn link(settings: &DsrService) -> Result<InterfaceState, Error> {
     let name = &settings.interface;
-    match Link::named(name) {
+    match InterfaceState::named(name) {
         Ok(link) if link.mac == [0; 6] => Err(Error::new(format!("{name} is not an Ethernet interface"))),
         found => found.map_err(|error| Error::caused(&format!("interface {name}"), &error)),
     }

@@ -14,7 +14,7 @@ use aya::maps::{Map, MapData};
 use aya::programs::links::{FdLink, PinnedLink};
 use aya::programs::{ProgramError, Xdp};
 use evenkeel_config::{DsrService, XdpMode};
-use evenkeel_net::forwarding::Link;
+use evenkeel_net::forwarding::InterfaceState;
 use libc::ENOLINK;
 
 use crate::error::Error;
@@ -41,7 +41,7 @@ pub(crate) struct Pins {
 
 impl Pins {
     /// `takes_over`: the process that this one replaces may be using it.
-    pub(crate) fn open(settings: &DsrService, link: Link, takes_over: bool) -> Result<Self, Error> {
+    pub(crate) fn open(settings: &DsrService, link: InterfaceState, takes_over: bool) -> Result<Self, Error> {
         let folder = folder(settings);
         let lock =
             DirBuilder::new().recursive(true).mode(0o700).create(&folder).and_then(|()| File::open(&folder));
@@ -63,7 +63,7 @@ impl Pins {
     }
 
     /// Whether these settings can be adopted without taking the program off.
-    pub(crate) fn suits(&self, settings: &DsrService, link: Link) -> Result<(), Error> {
+    pub(crate) fn suits(&self, settings: &DsrService, link: InterfaceState) -> Result<(), Error> {
         let is_wanted = |name| settings.xdp == XdpMode::Auto || modes(settings.xdp, link)[0].0 == name;
         if folder(settings) == self.folder && self.mode(link).is_none_or(is_wanted) {
             return Ok(());
@@ -83,18 +83,23 @@ impl Pins {
     }
 
     /// The name of the mode in which a program is attached, if one is.
-    pub(crate) fn mode(&self, link: Link) -> Option<&'static str> {
+    pub(crate) fn mode(&self, link: InterfaceState) -> Option<&'static str> {
         [NATIVE.0, GENERIC.0].into_iter().find(|name| self.link(name, link).exists())
     }
 
     /// Whether this program is the attached one.
-    pub(crate) fn has(&self, program: &Xdp, link: Link) -> bool {
+    pub(crate) fn has(&self, program: &Xdp, link: InterfaceState) -> bool {
         let attached = self.pinned(link).and_then(|pinned| pinned.info().ok());
         attached.zip(program.info().ok()).is_some_and(|(attached, ours)| attached.program_id() == ours.id())
     }
 
     /// Attaches a program. If there is one of ours already, it is replaced between two packets.
-    pub(crate) fn attach(&self, program: &mut Xdp, settings: &DsrService, link: Link) -> Result<(), Error> {
+    pub(crate) fn attach(
+        &self,
+        program: &mut Xdp,
+        settings: &DsrService,
+        link: InterfaceState,
+    ) -> Result<(), Error> {
         let pinned = self.pinned(link).and_then(|pinned| pinned.try_into().ok());
         match pinned.map(|pinned| program.attach_to_link(pinned)) {
             Some(Ok(id)) => {
@@ -154,11 +159,11 @@ impl Pins {
         }
     }
 
-    fn link(&self, mode: &str, link: Link) -> PathBuf {
+    fn link(&self, mode: &str, link: InterfaceState) -> PathBuf {
         self.folder.join(format!("link{}-{mode}", link.index))
     }
 
-    fn pinned(&self, link: Link) -> Option<FdLink> {
+    fn pinned(&self, link: InterfaceState) -> Option<FdLink> {
         PinnedLink::from_pin(self.link(self.mode(link)?, link)).ok().map(FdLink::from)
     }
 
@@ -196,7 +201,7 @@ fn folder(settings: &DsrService) -> PathBuf {
 }
 
 /// In the order in which they are tried; at least one.
-fn modes(wanted: XdpMode, link: Link) -> &'static [Mode] {
+fn modes(wanted: XdpMode, link: InterfaceState) -> &'static [Mode] {
     match wanted {
         XdpMode::Native => &[NATIVE],
         // A veth accepts a native program, but drops what that sends unless its other end is prepared.

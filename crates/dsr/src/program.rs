@@ -12,7 +12,7 @@ use evenkeel_balance::{Candidate, HashKey, MAGLEV_ENTRIES, maglev_table};
 use evenkeel_base::ListenerName;
 use evenkeel_config::limits::MAX_DSR_TARGETS;
 use evenkeel_config::{AccessList, AffinityBy, Config, DsrService, Listener, Pool};
-use evenkeel_net::forwarding::Link;
+use evenkeel_net::forwarding::InterfaceState;
 
 use crate::error::Error;
 use crate::layout::{self, FlowKey, FlowWords, Hop, Prefix, REASONS};
@@ -143,7 +143,7 @@ impl Program {
     }
 
     /// Lets it forward up to this second of the monotonic clock.
-    pub(crate) fn lease(&mut self, link: Link, ends: u32) -> Result<(), Error> {
+    pub(crate) fn lease(&mut self, link: InterfaceState, ends: u32) -> Result<(), Error> {
         Ok(self.device.set(0, layout::device(link, ends), 0)?)
     }
 

@@ -158,7 +158,7 @@ impl<T> Flows<T> {
     /// The number of the flow's socket, and its target.
     pub fn outlet(&self, flow: FlowId) -> (u32, Peer) {
         let outlet = self.records.at(flow.0).outlet;
-        (outlet.socket, self.outlets.peer(outlet.lane))
+        (outlet.socket, self.outlets.peer(outlet.target))
     }
 
     /// When the flow was last used.
@@ -343,19 +343,19 @@ impl<T> Flows<T> {
         now_ns: u64,
         mut whose: Option<u32>,
     ) -> (OutletId, Option<Ended<T>>, Option<u32>) {
-        let lane = self.outlets.lane(to);
+        let target = self.outlets.target(to);
         if self.terms.answers == Some(0) {
-            return (self.outlets.share(lane), None, whose);
+            return (self.outlets.share(target), None, whose);
         }
         let most = self.terms.sockets.max(1);
-        if let Some(socket) = self.outlets.free(lane, now_ns, most) {
-            return (OutletId { lane, socket }, None, whose);
+        if let Some(socket) = self.outlets.free(target, now_ns, most) {
+            return (OutletId { target, socket }, None, whose);
         }
-        if let Some(socket) = self.outlets.next_best(lane, most) {
-            return (OutletId { lane, socket }, None, whose);
+        if let Some(socket) = self.outlets.next_best(target, most) {
+            return (OutletId { target, socket }, None, whose);
         }
         let spare = |flow: &u32| (self.records.at(*flow).is_proven, self.records.at(*flow).seen_ns);
-        let replaced = self.outlets.sample(lane).min_by_key(spare).map(|flow| {
+        let replaced = self.outlets.sample(target).min_by_key(spare).map(|flow| {
             let (ended, moved) = self.remove(flow, Reason::FlowReplaced, now_ns);
             if whose.is_some() && whose == moved {
                 whose = Some(flow);
@@ -363,10 +363,11 @@ impl<T> Flows<T> {
             ended
         });
         // Its socket is free now.
-        let socket = self.outlets.next_best(lane, most).or_else(|| self.outlets.free(lane, now_ns, u32::MAX));
+        let socket =
+            self.outlets.next_best(target, most).or_else(|| self.outlets.free(target, now_ns, u32::MAX));
         let outlet = match socket {
-            Some(socket) => OutletId { lane, socket },
-            None => self.outlets.share(lane),
+            Some(socket) => OutletId { target, socket },
+            None => self.outlets.share(target),
         };
         (outlet, replaced, whose)
     }

@@ -40,7 +40,7 @@ const SAMPLE: usize = 16;
 
 /// One target's outlets.
 #[derive(Debug)]
-struct Lane {
+struct TargetOutlets {
     peer: Peer,
     /// The flow that uses each socket.
     flows: Vec<u32>,
@@ -60,19 +60,20 @@ struct Lane {
 /// A flow's socket and target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OutletId {
-    pub(crate) lane: u32,
+    /// Its place among the targets of [`Outlets`].
+    pub(crate) target: u32,
     pub(crate) socket: u32,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Outlets {
-    lanes: Vec<Lane>,
+    targets: Vec<TargetOutlets>,
     by_peer: BTreeMap<Peer, u32>,
-    /// Lanes of targets that nobody uses any more.
+    /// The places of targets that nobody uses any more.
     vacant: Vec<u32>,
 }
 
-impl Lane {
+impl TargetOutlets {
     fn new(peer: Peer) -> Self {
         let (answered, unanswered) = Default::default();
         // The first socket is the shared one.
@@ -174,50 +175,50 @@ impl Lane {
 }
 
 impl Outlets {
-    pub(crate) fn lane(&mut self, peer: Peer) -> u32 {
-        if let Some(lane) = self.by_peer.get(&peer) {
-            return *lane;
+    pub(crate) fn target(&mut self, peer: Peer) -> u32 {
+        if let Some(target) = self.by_peer.get(&peer) {
+            return *target;
         }
-        let lane = self.vacant.pop().unwrap_or(self.lanes.len() as u32);
-        match self.lanes.get_mut(lane as usize) {
-            Some(vacant) => *vacant = Lane::new(peer),
-            None => self.lanes.push(Lane::new(peer)),
+        let target = self.vacant.pop().unwrap_or(self.targets.len() as u32);
+        match self.targets.get_mut(target as usize) {
+            Some(vacant) => *vacant = TargetOutlets::new(peer),
+            None => self.targets.push(TargetOutlets::new(peer)),
         }
-        self.by_peer.insert(peer, lane);
-        lane
+        self.by_peer.insert(peer, target);
+        target
     }
 
-    pub(crate) fn peer(&self, lane: u32) -> Peer {
-        self.lanes[lane as usize].peer
+    pub(crate) fn peer(&self, target: u32) -> Peer {
+        self.targets[target as usize].peer
     }
 
     /// A socket for one more flow with this target: one that has rested, or a new one if the target has fewer
     /// than `most`. To be confirmed with [`Self::set`].
-    pub(crate) fn free(&mut self, lane: u32, now_ns: u64, most: u32) -> Option<u32> {
-        self.lanes[lane as usize].free(now_ns, most)
+    pub(crate) fn free(&mut self, target: u32, now_ns: u64, most: u32) -> Option<u32> {
+        self.targets[target as usize].free(now_ns, most)
     }
 
     /// Makes this the next socket that the target gets, if it has had none with such a number. Those that are skipped rest.
     pub(crate) fn skip_to(&mut self, peer: Peer, socket: u32, now_ns: u64) {
-        let lane = self.lane(peer);
-        let lane = &mut self.lanes[lane as usize];
-        for skipped in lane.flows.len() as u32..socket {
-            lane.flows.push(NOBODY);
-            lane.rest(skipped, now_ns + REST_NS, false);
+        let target = self.target(peer);
+        let target = &mut self.targets[target as usize];
+        for skipped in target.flows.len() as u32..socket {
+            target.flows.push(NOBODY);
+            target.rest(skipped, now_ns + REST_NS, false);
         }
     }
 
     /// The socket that has rested longest, even if that is not long enough.
-    pub(crate) fn next_best(&mut self, lane: u32, most: u32) -> Option<u32> {
-        self.lanes[lane as usize].next_best(most)
+    pub(crate) fn next_best(&mut self, target: u32, most: u32) -> Option<u32> {
+        self.targets[target as usize].next_best(most)
     }
 
     /// Some flows with this target, others each time.
-    pub(crate) fn sample(&mut self, lane: u32) -> impl Iterator<Item = u32> + '_ {
-        let lane = &mut self.lanes[lane as usize];
-        let (len, first) = (lane.flows.len(), lane.hand);
-        lane.hand = (first + SAMPLE) % len;
-        let flows = &lane.flows;
+    pub(crate) fn sample(&mut self, target: u32) -> impl Iterator<Item = u32> + '_ {
+        let target = &mut self.targets[target as usize];
+        let (len, first) = (target.flows.len(), target.hand);
+        target.hand = (first + SAMPLE) % len;
+        let flows = &target.flows;
         // Everybody's turn comes, but holes must not hide those who are there.
         let around = (first..len).chain(0..first.min(len)).filter(|socket| *socket != SHARED as usize);
         around.map(move |socket| flows[socket]).filter(|flow| *flow < RETIRED).take(SAMPLE)
@@ -225,24 +226,24 @@ impl Outlets {
 
     /// This flow uses the outlet now. For the shared socket, it is the one that is told of a refusal.
     pub(crate) fn set(&mut self, outlet: OutletId, flow: u32) {
-        let lane = &mut self.lanes[outlet.lane as usize];
-        lane.flows[outlet.socket as usize] = flow;
+        let target = &mut self.targets[outlet.target as usize];
+        target.flows[outlet.socket as usize] = flow;
         if outlet.socket == SHARED {
             return;
         }
-        lane.taken += 1;
-        lane.peak = lane.peak.max(lane.taken);
+        target.taken += 1;
+        target.peak = target.peak.max(target.taken);
     }
 
     /// One more flow uses the shared socket.
-    pub(crate) fn share(&mut self, lane: u32) -> OutletId {
-        self.lanes[lane as usize].sharing += 1;
-        OutletId { lane, socket: SHARED }
+    pub(crate) fn share(&mut self, target: u32) -> OutletId {
+        self.targets[target as usize].sharing += 1;
+        OutletId { target, socket: SHARED }
     }
 
     /// The flow with number `from` has this one now.
     pub(crate) fn renumber(&mut self, outlet: OutletId, from: u32, to: u32) {
-        let flow = &mut self.lanes[outlet.lane as usize].flows[outlet.socket as usize];
+        let flow = &mut self.targets[outlet.target as usize].flows[outlet.socket as usize];
         if *flow == from {
             *flow = to;
         }
@@ -250,28 +251,28 @@ impl Outlets {
 
     /// The flow no longer uses it. `is_quiet`: no answer is to be expected any more.
     pub(crate) fn release(&mut self, outlet: OutletId, flow: u32, now_ns: u64, is_quiet: bool) {
-        let lane = &mut self.lanes[outlet.lane as usize];
+        let target = &mut self.targets[outlet.target as usize];
         if outlet.socket != SHARED {
-            lane.taken -= 1;
-            lane.rest(outlet.socket, now_ns + if is_quiet { SHORT_REST_NS } else { REST_NS }, is_quiet);
+            target.taken -= 1;
+            target.rest(outlet.socket, now_ns + if is_quiet { SHORT_REST_NS } else { REST_NS }, is_quiet);
             return;
         }
-        lane.sharing -= 1;
-        if lane.flows[0] == flow {
-            lane.flows[0] = NOBODY;
+        target.sharing -= 1;
+        if target.flows[0] == flow {
+            target.flows[0] = NOBODY;
         }
     }
 
     /// The flow that uses this socket with this target.
     pub(crate) fn flow(&self, peer: &Peer, socket: u32) -> Option<u32> {
-        let lane = &self.lanes[*self.by_peer.get(peer)? as usize];
-        lane.flows.get(socket as usize).copied().filter(|flow| *flow < RETIRED)
+        let target = &self.targets[*self.by_peer.get(peer)? as usize];
+        target.flows.get(socket as usize).copied().filter(|flow| *flow < RETIRED)
     }
 
     /// An answer came for nobody.
     pub(crate) fn disturb(&mut self, peer: &Peer, socket: u32) {
-        let Some(lane) = self.by_peer.get(peer) else { return };
-        if let Some(flow) = self.lanes[*lane as usize].flows.get_mut(socket as usize)
+        let Some(target) = self.by_peer.get(peer) else { return };
+        if let Some(flow) = self.targets[*target as usize].flows.get_mut(socket as usize)
             && *flow == NOBODY
             && socket != SHARED
         {
@@ -281,13 +282,13 @@ impl Outlets {
 
     /// Gives up what is no longer needed; called about once a second.
     pub(crate) fn settle(&mut self, now_ns: u64) {
-        let (lanes, vacant) = (&mut self.lanes, &mut self.vacant);
+        let (targets, vacant) = (&mut self.targets, &mut self.vacant);
         self.by_peer.retain(|_, number| {
-            let lane = &mut lanes[*number as usize];
-            let is_idle = lane.is_idle(now_ns);
-            lane.settle(now_ns);
+            let target = &mut targets[*number as usize];
+            let is_idle = target.is_idle(now_ns);
+            target.settle(now_ns);
             if is_idle {
-                *lane = Lane::new(lane.peer);
+                *target = TargetOutlets::new(target.peer);
                 vacant.push(*number);
             }
             !is_idle
@@ -297,13 +298,17 @@ impl Outlets {
     /// How many sockets a group needs. Those with higher numbers can be closed.
     pub(crate) fn sockets(&self, group: u16) -> usize {
         let of_group = self.by_peer.iter().filter(|(peer, _)| peer.group == group);
-        of_group.map(|(_, lane)| self.lanes[*lane as usize].flows.len()).max().unwrap_or(0)
+        of_group.map(|(_, target)| self.targets[*target as usize].flows.len()).max().unwrap_or(0)
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
         let entry = size_of::<(u32, u64)>();
-        let resting = |lane: &Lane| (lane.answered.capacity() + lane.unanswered.capacity()) * entry;
-        let of_lane = |lane: &Lane| 4 * (lane.flows.capacity() + lane.retired.capacity()) + resting(lane);
-        self.lanes.iter().map(of_lane).sum::<usize>() + self.lanes.capacity() * size_of::<Lane>()
+        let resting =
+            |target: &TargetOutlets| (target.answered.capacity() + target.unanswered.capacity()) * entry;
+        let of_target = |target: &TargetOutlets| {
+            4 * (target.flows.capacity() + target.retired.capacity()) + resting(target)
+        };
+        self.targets.iter().map(of_target).sum::<usize>()
+            + self.targets.capacity() * size_of::<TargetOutlets>()
     }
 }

@@ -8,7 +8,7 @@ use crate::breaker::{Breaker, Phase};
 use crate::ejector::Ejector;
 use crate::policy::{PassivePolicy, Policy};
 use crate::state::{Outcome, State};
-use crate::verdict::{Standing, Verdict};
+use crate::verdict::{Conclusion, Verdict};
 
 /// The state of one target.
 #[derive(Debug, Clone)]
@@ -36,17 +36,19 @@ impl Target {
 
     pub(crate) fn state(&self, policy: &Policy) -> State {
         let phase = self.breaker.as_ref().map_or(Phase::Closed, |breaker| breaker.phase());
-        match (self.verdict.standing(), self.ejector.ejection()) {
-            (Standing::Down(reason), _) => State::Down { reason },
+        match (self.verdict.conclusion(), self.ejector.ejection()) {
+            (Conclusion::Down(reason), _) => State::Down { reason },
             _ if phase != Phase::Closed => match phase {
                 Phase::Open { reason, until } => State::Open { reason, until },
                 Phase::HalfOpen { reason, .. } => State::HalfOpen { reason },
                 Phase::Closed => State::Up,
             },
             (_, Some(ejection)) => State::Ejected { reason: ejection.reason, until: ejection.until },
-            (Standing::Open | Standing::Up, None) => match self.kept {
+            (Conclusion::Open | Conclusion::Up, None) => match self.kept {
                 Some(kept) => State::Failing { reason: kept.reason },
-                None if self.verdict.standing() == Standing::Open && policy.probe.is_some() => State::Unknown,
+                None if self.verdict.conclusion() == Conclusion::Open && policy.probe.is_some() => {
+                    State::Unknown
+                }
                 None => State::Up,
             },
         }
@@ -90,7 +92,7 @@ impl Target {
             Outcome::ProbeOk => {
                 // A late result, after probes were turned off.
                 let probe = policy.probe?;
-                let was_down = matches!(self.verdict.standing(), Standing::Down(_));
+                let was_down = matches!(self.verdict.conclusion(), Conclusion::Down(_));
                 let rose = self.verdict.succeed(probe, now);
                 if rose && was_down {
                     self.kept = None;

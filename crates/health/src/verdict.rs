@@ -15,7 +15,7 @@ const MAX_DAMPING: u32 = 8;
 
 /// The verdict of the probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum Conclusion {
     /// No result yet.
     Open,
     Up,
@@ -25,7 +25,7 @@ pub(crate) enum Standing {
 /// The verdict, and the consecutive results that lead to the next one.
 #[derive(Debug, Clone)]
 pub(crate) struct Verdict {
-    standing: Standing,
+    conclusion: Conclusion,
     successes: u32,
     failures: u32,
     flaps: Flaps,
@@ -33,22 +33,22 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     pub(crate) fn new() -> Self {
-        Self { standing: Standing::Open, successes: 0, failures: 0, flaps: Flaps::new() }
+        Self { conclusion: Conclusion::Open, successes: 0, failures: 0, flaps: Flaps::new() }
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        self.standing
+    pub(crate) fn conclusion(&self) -> Conclusion {
+        self.conclusion
     }
 
     /// Records a successful probe. Returns whether the verdict changed.
     pub(crate) fn succeed(&mut self, policy: ProbePolicy, now: Duration) -> bool {
         self.failures = 0;
         self.successes = self.successes.saturating_add(1);
-        match self.standing {
-            Standing::Up => return false,
+        match self.conclusion {
+            Conclusion::Up => return false,
             // At start-up, one success is enough, since nothing contradicts it.
-            Standing::Open => {}
-            Standing::Down(_) => {
+            Conclusion::Open => {}
+            Conclusion::Down(_) => {
                 let rise = u32::from(policy.rise.max(1));
                 if self.successes < rise.saturating_mul(self.flaps.damping(now)) {
                     return false;
@@ -56,7 +56,7 @@ impl Verdict {
                 self.flaps.record_rise(now);
             }
         }
-        self.standing = Standing::Up;
+        self.conclusion = Conclusion::Up;
         true
     }
 
@@ -65,19 +65,19 @@ impl Verdict {
     pub(crate) fn fail(&mut self, reason: Reason, policy: ProbePolicy, now: Duration) -> bool {
         self.successes = 0;
         self.failures = self.failures.saturating_add(1);
-        let is_over = match self.standing {
-            Standing::Down(_) => return false,
+        let is_over = match self.conclusion {
+            Conclusion::Down(_) => return false,
             // There has been no success yet.
-            Standing::Open => true,
-            Standing::Up => self.failures >= u32::from(policy.fall.max(1)),
+            Conclusion::Open => true,
+            Conclusion::Up => self.failures >= u32::from(policy.fall.max(1)),
         };
         if !is_over {
             return false;
         }
-        if self.standing == Standing::Up {
+        if self.conclusion == Conclusion::Up {
             self.flaps.record_fall(now);
         }
-        self.standing = Standing::Down(reason);
+        self.conclusion = Conclusion::Down(reason);
         true
     }
 }
@@ -143,12 +143,12 @@ mod tests {
     #[test]
     fn the_first_result_decides_either_way() {
         let mut verdict = Verdict::new();
-        assert_eq!(verdict.standing(), Standing::Open);
+        assert_eq!(verdict.conclusion(), Conclusion::Open);
         assert!(verdict.succeed(TWO_THREE, at(1)));
-        assert_eq!(verdict.standing(), Standing::Up);
+        assert_eq!(verdict.conclusion(), Conclusion::Up);
         let mut verdict = Verdict::new();
         assert!(refused(&mut verdict, TWO_THREE, at(0)));
-        assert_eq!(verdict.standing(), Standing::Down(Reason::ProbeRefused));
+        assert_eq!(verdict.conclusion(), Conclusion::Down(Reason::ProbeRefused));
         // From now on, it needs as many successes as any other target.
         assert!(!verdict.succeed(TWO_THREE, at(1)));
         assert!(verdict.succeed(TWO_THREE, at(2)));
@@ -179,7 +179,7 @@ mod tests {
         verdict.fail(Reason::ProbeRefused, ProbePolicy { rise: 1, fall: 2 }, at(0));
         assert!(verdict.fail(Reason::ProbeStatus, ProbePolicy { rise: 1, fall: 2 }, at(1)));
         assert!(!verdict.fail(Reason::ProbeTimeout, ProbePolicy { rise: 1, fall: 2 }, at(2)));
-        assert_eq!(verdict.standing(), Standing::Down(Reason::ProbeStatus));
+        assert_eq!(verdict.conclusion(), Conclusion::Down(Reason::ProbeStatus));
     }
 
     #[test]

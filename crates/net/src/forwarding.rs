@@ -17,7 +17,7 @@ pub fn is_permitted() -> bool {
 
 /// A network interface at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Link {
+pub struct InterfaceState {
     /// The kernel's number for it.
     pub index: u32,
     /// Its Ethernet address; 0 if it has none.
@@ -28,7 +28,7 @@ pub struct Link {
     pub is_veth: bool,
 }
 
-impl Link {
+impl InterfaceState {
     /// The one with this name; `ENODEV` if there is none.
     pub fn named(name: &str) -> io::Result<Self> {
         Self::numbered(crate::netlink::link(name)?.0)

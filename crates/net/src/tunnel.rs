@@ -187,7 +187,7 @@ impl Tunnel {
 
 impl Inner {
     fn stream(self: &Rc<Self>, id: StreamId) -> Stream {
-        Stream::carried(Box::new(Branch { tunnel: Rc::clone(self), id, resets: Cell::new(false) }))
+        Stream::carried(Box::new(TunnelStream { tunnel: Rc::clone(self), id, resets: Cell::new(false) }))
     }
 
     fn wake_driver(&self) {
@@ -269,13 +269,13 @@ impl Drop for Broken {
 }
 
 /// One stream.
-struct Branch {
+struct TunnelStream {
     tunnel: Rc<Inner>,
     id: StreamId,
     resets: Cell<bool>,
 }
 
-impl Branch {
+impl TunnelStream {
     /// Lets the driver send what there is to send.
     fn push(&self) {
         if self.tunnel.mux.borrow().has_output() {
@@ -284,7 +284,7 @@ impl Branch {
     }
 }
 
-impl Carried for Branch {
+impl Carried for TunnelStream {
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         let read = self.tunnel.mux.borrow_mut().read(self.id, space);
         // The peer may be owed a larger window, or learn only now that there is a stream.
@@ -352,7 +352,7 @@ impl Carried for Branch {
     }
 }
 
-impl Drop for Branch {
+impl Drop for TunnelStream {
     fn drop(&mut self) {
         let mut mux = self.tunnel.mux.borrow_mut();
         if self.resets.get() {
@@ -366,8 +366,8 @@ impl Drop for Branch {
     }
 }
 
-impl fmt::Debug for Branch {
+impl fmt::Debug for TunnelStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Branch").field(&self.id).finish()
+        f.debug_tuple("TunnelStream").field(&self.id).finish()
     }
 }

@@ -65,9 +65,9 @@ impl Prober<'_> {
 
     fn start_due(&mut self) {
         while self.probes.len() < MAX_PROBES {
-            let Some(plan) = self.roster.start(Instant::now()) else { return };
-            let (target, pool) = (plan.target, plan.pool.clone());
-            let task = self.probes.spawn(async move { ask(&plan).await });
+            let Some(assignment) = self.roster.start(Instant::now()) else { return };
+            let (target, pool) = (assignment.target, assignment.pool.clone());
+            let task = self.probes.spawn(async move { ask(&assignment).await });
             self.under_way.insert(target, Probe { task, pool });
         }
     }

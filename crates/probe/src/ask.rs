@@ -10,11 +10,11 @@ use evenkeel_health::Outcome;
 use evenkeel_net::{DialError, Socket, connect, secure};
 use evenkeel_state::Fault as Found;
 
+use crate::assignment::{Assignment, Call};
 use crate::fault::Fault;
 use crate::http::{self, Http1, Wire};
 use crate::http2::Http2;
 use crate::patience::patiently;
-use crate::plan::{Call, Plan};
 use crate::{custom, datagram, exec, grpc, mysql, postgres, redis, smtp};
 
 /// How often to repeat a probe that failed while this thread was stalled, before giving up without an
@@ -22,9 +22,9 @@ use crate::{custom, datagram, exec, grpc, mysql, postgres, redis, smtp};
 const REPEATS: u32 = 3;
 
 /// Probes a target, again if we were stalled meanwhile. `None` if nothing can be said about the target.
-pub(crate) async fn ask(plan: &Plan) -> Option<Outcome> {
+pub(crate) async fn ask(assignment: &Assignment) -> Option<Outcome> {
     for _ in 0..=REPEATS {
-        let waited = patiently(plan.health.timeout, ask_once(plan)).await;
+        let waited = patiently(assignment.health.timeout, ask_once(assignment)).await;
         let (reason, what) = match waited.output.unwrap_or_else(|| Err(Reason::ProbeTimeout.into())) {
             // If we were stalled, a healthy target looks just like this.
             Err(Fault::Target {
@@ -38,9 +38,9 @@ pub(crate) async fn ask(plan: &Plan) -> Option<Outcome> {
             Ok(()) => (None, None),
         };
         // What an earlier probe was told no longer applies.
-        let is_old = plan.live.fault().is_some_and(|known| is_probes_own(known.reason));
+        let is_old = assignment.live.fault().is_some_and(|known| is_probes_own(known.reason));
         if what.is_some() || is_old {
-            plan.live.found(what.and_then(|what| Some(Found { reason: reason?, what })));
+            assignment.live.found(what.and_then(|what| Some(Found { reason: reason?, what })));
         }
         return Some(reason.map_or(Outcome::ProbeOk, Outcome::ProbeFailed));
     }
@@ -63,10 +63,10 @@ fn is_probes_own(reason: Reason) -> bool {
 type Asked<'p> = Pin<Box<dyn Future<Output = Result<(), Fault>> + Send + 'p>>;
 
 /// Asks all questions at the same time. The first bad answer decides.
-async fn ask_once(plan: &Plan) -> Result<(), Fault> {
+async fn ask_once(assignment: &Assignment) -> Result<(), Fault> {
     let mut open: Vec<Asked<'_>> = Vec::new();
-    for (question, call) in plan.questions() {
-        open.push(Box::pin(ask_one(plan, question, call)));
+    for (question, call) in assignment.questions() {
+        open.push(Box::pin(ask_one(assignment, question, call)));
     }
     poll_fn(|cx| {
         let mut result = Ok(());
@@ -84,7 +84,7 @@ async fn ask_once(plan: &Plan) -> Result<(), Fault> {
     .await
 }
 
-async fn ask_one(plan: &Plan, question: &Question, call: &Call) -> Result<(), Fault> {
+async fn ask_one(assignment: &Assignment, question: &Question, call: &Call) -> Result<(), Fault> {
     match &question.check {
         Check::Exec { command } => return exec::run(command, &call.destination).await,
         Check::Custom(check) => return custom::check(&**check, &call.destination).await,
@@ -99,25 +99,26 @@ async fn ask_one(plan: &Plan, question: &Question, call: &Call) -> Result<(), Fa
     }
     let socket = dial(call).await?;
     let Some(peer) = &call.peer else {
-        return check(plan, question, call, socket, plan.protocol == PoolProtocol::Http2).await;
+        return check(assignment, question, call, socket, assignment.protocol == PoolProtocol::Http2).await;
     };
     let secured = secure(socket, peer).await.map_err(|error| {
-        plan.live.found(error.what().map(|what| Found { reason: error.reason, what }));
+        assignment.live.found(error.what().map(|what| Found { reason: error.reason, what }));
         fault(&error)
     });
     let secured = secured?;
-    let is_http2 = plan.protocol == PoolProtocol::Http2 || secured.get_ref().1.alpn_protocol() == Some(b"h2");
-    check(plan, question, call, secured, is_http2).await?;
+    let is_http2 =
+        assignment.protocol == PoolProtocol::Http2 || secured.get_ref().1.alpn_protocol() == Some(b"h2");
+    check(assignment, question, call, secured, is_http2).await?;
     // With a bare handshake, the target may still reject our certificate.
     let is_heard = !matches!(question.check, Check::Tcp | Check::Tls { .. });
-    if is_heard || plan.live.fault().is_some_and(|known| known.reason != Reason::TlsBroken) {
-        plan.live.found(None);
+    if is_heard || assignment.live.fault().is_some_and(|known| known.reason != Reason::TlsBroken) {
+        assignment.live.found(None);
     }
     Ok(())
 }
 
 async fn check(
-    plan: &Plan,
+    assignment: &Assignment,
     question: &Question,
     call: &Call,
     wire: impl Wire,
@@ -129,18 +130,18 @@ async fn check(
         // They need no connection, and were asked before.
         Check::Exec { .. } | Check::Custom(_) | Check::Dns { .. } | Check::Udp { .. } => Ok(()),
         Check::Grpc { service, .. } => {
-            let (is_secure, head_bytes) = (call.peer.is_some(), plan.form.limits.head_bytes);
+            let (is_secure, head_bytes) = (call.peer.is_some(), assignment.form.limits.head_bytes);
             let question = grpc::Question { service, authority: &call.host, is_secure, head_bytes };
             grpc::check(wire, question).await.map_err(Fault::from)
         }
         Check::Http(check) if is_http2 => {
             let scheme = if call.peer.is_some() { "https" } else { "http" };
             let answer = Http2::ask(wire, scheme, &call.host, check).await?;
-            http::judge(answer, check, plan.form).await.map_err(Fault::from)
+            http::judge(answer, check, assignment.form).await.map_err(Fault::from)
         }
         Check::Http(check) => {
             let answer = Http1::ask(wire, &call.host, check).await?;
-            http::judge(answer, check, plan.form).await.map_err(Fault::from)
+            http::judge(answer, check, assignment.form).await.map_err(Fault::from)
         }
         Check::Redis { login, role } => redis::check(wire, login, *role).await,
         Check::Postgres { login, database, role } => {

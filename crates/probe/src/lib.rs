@@ -9,6 +9,7 @@
 
 mod active;
 mod ask;
+mod assignment;
 mod custom;
 mod datagram;
 mod exec;
@@ -20,7 +21,6 @@ mod http2;
 mod mysql;
 mod passive;
 mod patience;
-mod plan;
 mod postgres;
 mod redis;
 mod roster;

@@ -9,7 +9,7 @@ use evenkeel_health::{State, first_probe_delay, probe_delay};
 use evenkeel_state::{Pool, Snapshot};
 use tokio::time::Instant;
 
-use crate::plan::Plan;
+use crate::assignment::Assignment;
 
 /// How often to probe targets that are down while their pool has none available, if the pool's own interval
 /// is longer. Meanwhile every client is refused, so finding the first target to recover is worth four probes
@@ -34,7 +34,7 @@ struct Seen {
 
 #[derive(Debug)]
 struct ProbedTarget {
-    plan: Arc<Plan>,
+    assignment: Arc<Assignment>,
     turn: ProbeState,
     /// The target is down, and its pool has none available.
     urgent: bool,
@@ -48,7 +48,7 @@ enum ProbeState {
 
 impl ProbedTarget {
     fn interval(&self) -> Duration {
-        let interval = self.plan.health.interval;
+        let interval = self.assignment.health.interval;
         if self.urgent { interval.min(RECOVERY_INTERVAL) } else { interval }
     }
 }
@@ -82,7 +82,7 @@ impl Roster {
     }
 
     /// The next probe, if one is due. It counts as in progress until [`Roster::finish`].
-    pub(crate) fn start(&mut self, now: Instant) -> Option<Arc<Plan>> {
+    pub(crate) fn start(&mut self, now: Instant) -> Option<Arc<Assignment>> {
         let (at, id) = *self.due.first()?;
         if at > now {
             return None;
@@ -90,7 +90,7 @@ impl Roster {
         self.due.pop_first();
         let entry = self.targets.get_mut(&id)?;
         entry.turn = ProbeState::Asked(now);
-        Some(Arc::clone(&entry.plan))
+        Some(Arc::clone(&entry.assignment))
     }
 
     /// A probe has ended. The next one is due an interval after this one began.
@@ -105,10 +105,10 @@ impl Roster {
         let is_empty = pool.available() == 0;
         let mut probed = Vec::new();
         for target in &pool.targets {
-            let Some(plan) = Plan::of(pool, target) else { continue };
+            let Some(assignment) = Assignment::of(pool, target) else { continue };
             probed.push(target.id);
             let urgent = is_empty && matches!(target.health, State::Down { .. });
-            if self.update_target(plan, urgent, now) {
+            if self.update_target(assignment, urgent, now) {
                 stopped.push(target.id);
             }
         }
@@ -123,21 +123,23 @@ impl Roster {
     }
 
     /// Returns whether a probe in progress is no longer of use.
-    fn update_target(&mut self, plan: Plan, urgent: bool, now: Instant) -> bool {
-        let id = plan.target;
-        let interval = plan.health.interval;
+    fn update_target(&mut self, assignment: Assignment, urgent: bool, now: Instant) -> bool {
+        let id = assignment.target;
+        let interval = assignment.health.interval;
         let Some(entry) = self.targets.get_mut(&id) else {
-            self.targets
-                .insert(id, ProbedTarget { plan: Arc::new(plan), turn: ProbeState::Asked(now), urgent });
+            self.targets.insert(
+                id,
+                ProbedTarget { assignment: Arc::new(assignment), turn: ProbeState::Asked(now), urgent },
+            );
             self.hurry(id, interval, now);
             return false;
         };
-        let same_question = entry.plan.asks_the_same(&plan);
-        let same_place = entry.plan.asks_there(&plan);
+        let same_question = entry.assignment.asks_the_same(&assignment);
+        let same_place = entry.assignment.asks_there(&assignment);
         let more_urgent = urgent && !entry.urgent;
         entry.urgent = urgent;
         if !same_question || !same_place {
-            entry.plan = Arc::new(plan);
+            entry.assignment = Arc::new(assignment);
         }
         if !same_question {
             self.hurry(id, interval, now);

@@ -11,7 +11,7 @@ use http::Uri;
 
 use crate::connection::Connection;
 use crate::listener::Listener;
-use crate::worker::{self, Outcome};
+use crate::worker::{self, ReplyTo};
 
 /// The way to a balancer's listener with `protocol = "tunnel"`, or to a server of Piko.
 #[derive(Clone)]
@@ -90,14 +90,15 @@ impl Client {
     /// Why that has failed, for an operator to read.
     pub async fn dial(&self, endpoint: &str) -> io::Result<Connection> {
         let remote = self.remote(endpoint)?;
-        let connect = async move |buffers, outcome: Outcome<Connection>| match dial(&remote, &buffers).await {
+        let connect = async move |buffers, reply_to: ReplyTo<Connection>| match dial(&remote, &buffers).await
+        {
             Ok(stream) => {
                 let (connection, joining) = Connection::of(stream, buffers);
-                if outcome.try_send(Ok(connection)).is_ok() {
+                if reply_to.try_send(Ok(connection)).is_ok() {
                     joining.await;
                 }
             }
-            Err(what) => drop(outcome.try_send(Err(what))),
+            Err(what) => drop(reply_to.try_send(Err(what))),
         };
         worker::start(connect).await
     }

@@ -10,7 +10,7 @@ use evenkeel_net::{Buffers, Stream, rt};
 use tokio::sync::{mpsc, watch};
 
 use crate::connection::Connection;
-use crate::worker::{self, Outcome};
+use crate::worker::{self, ReplyTo};
 
 /// A cluster moves them to different nodes, so that one can fail.
 const TUNNELS: usize = 2;
@@ -28,8 +28,8 @@ pub struct Listener {
 impl Listener {
     pub(crate) async fn start(remote: Remote) -> io::Result<Self> {
         let ((backlog, connections), (fault, seen)) = (mpsc::channel(BACKLOG), watch::channel(None));
-        let keep = async move |buffers, outcome| {
-            let program = Program { backlog: backlog.downgrade(), fault, outcome, buffers };
+        let keep = async move |buffers, reply_to| {
+            let program = Program { backlog: backlog.downgrade(), fault, reply_to, buffers };
             let (remote, id, arrivals) =
                 (Rc::new(remote), AgentId(RandomState::new().hash_one(())), Arrivals::default());
             for _ in 0..TUNNELS {
@@ -62,7 +62,7 @@ struct Program {
     /// Tracked tasks keep it open.
     backlog: mpsc::WeakSender<Connection>,
     fault: watch::Sender<Option<String>>,
-    outcome: Outcome<()>,
+    reply_to: ReplyTo<()>,
     buffers: Buffers,
 }
 
@@ -86,12 +86,12 @@ impl Host for Program {
         let earlier = self.fault.send_replace(fault.map(str::to_owned));
         // One tunnel is enough for a start.
         if fault.is_none() || earlier.is_some() {
-            let _ = self.outcome.try_send(fault.map_or(Ok(()), |what| Err(what.to_owned())));
+            let _ = self.reply_to.try_send(fault.map_or(Ok(()), |what| Err(what.to_owned())));
         }
     }
 
     fn count(&self, _: bool) {
-        let _ = self.outcome.try_send(Ok(()));
+        let _ = self.reply_to.try_send(Ok(()));
     }
 
     fn buffers(&self) -> &Buffers {

@@ -34,14 +34,14 @@ static WORKER: LazyLock<mpsc::Sender<Job>> = LazyLock::new(|| {
 });
 
 /// Where a task says how it has begun. Only the first message counts.
-pub(crate) type Outcome<T> = mpsc::Sender<Result<T, String>>;
+pub(crate) type ReplyTo<T> = mpsc::Sender<Result<T, String>>;
 
-/// Starts a task on the thread, and waits for its [`Outcome`].
+/// Starts a task on the thread, and waits for what it sends to its [`ReplyTo`].
 pub(crate) async fn start<T: Send + 'static, F: Future<Output = ()> + 'static>(
-    task: impl FnOnce(Buffers, Outcome<T>) -> F + Send + 'static,
+    task: impl FnOnce(Buffers, ReplyTo<T>) -> F + Send + 'static,
 ) -> io::Result<T> {
-    let (outcome, mut told) = mpsc::channel(1);
-    drop(WORKER.send(Box::new(|buffers| drop(rt::spawn_local(task(buffers, outcome))))).await);
+    let (reply_to, mut told) = mpsc::channel(1);
+    drop(WORKER.send(Box::new(|buffers| drop(rt::spawn_local(task(buffers, reply_to))))).await);
     told.recv()
         .await
         .unwrap_or_else(|| Err("the thread for tunnels cannot run".to_owned()))

@@ -1,7 +1,7 @@
 //! Shared client tables: machines tell each other who was sent where, so that clients keep their targets after a take-over.
 //!
 //! Owns: the form in which entries travel (`batch`), how tables and targets are named between processes (`tables`), and
-//! the encrypted connections to peers (`link`). Each machine connects to every other one, and tells it first all that it
+//! the encrypted connections to peers (`connection`). Each machine connects to every other one, and tells it first all that it
 //! knows, then what is new. Nothing is queued for a peer, and planes do nothing for it: the tables are read.
 //!
 //! Does not know: which machine is active, how targets are chosen, or the planes.
@@ -10,7 +10,7 @@
 #![allow(clippy::disallowed_types)]
 
 mod batch;
-mod link;
+mod connection;
 mod node;
 mod receive;
 mod send;

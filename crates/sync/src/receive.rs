@@ -12,18 +12,18 @@ use evenkeel_state::uptime;
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::link::{ALL, Link, NEWS, Side};
+use crate::connection::{ALL, NEWS, PeerConnection, Side};
 use crate::node::Node;
 use crate::tables::Tables;
 
 /// The most connections of peers, each of which has two processes during an upgrade; and as many of those who have yet to
 /// prove the secret, from listed addresses and from others. The oldest of these makes room.
-const MAX_LINKS: usize = 2 * MAX_SYNC_PEERS;
+const MAX_CONNECTIONS: usize = 2 * MAX_SYNC_PEERS;
 /// How long to wait when descriptors have run out.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn accept(node: &Arc<Node>, listener: &TcpListener) {
-    let (mut opening, mut links, mut latest) =
+    let (mut opening, mut connections, mut latest) =
         (JoinSet::new(), JoinSet::new(), [VecDeque::new(), VecDeque::new()]);
     let mut unproved = Unproved::default();
     loop {
@@ -40,34 +40,34 @@ pub(crate) async fn accept(node: &Arc<Node>, listener: &TcpListener) {
                     node.registry.vitals().strangers.add(1);
                     continue;
                 };
-                let proof = async move { Link::open(stream, Side::Receiver, &key, &identity).await };
+                let proof = async move { PeerConnection::open(stream, Side::Receiver, &key, &identity).await };
                 let latest = &mut latest[usize::from(is_listed)];
                 latest.push_back(opening.spawn(seat.prove(proof)));
-                if latest.len() > MAX_LINKS {
+                if latest.len() > MAX_CONNECTIONS {
                     latest.pop_front().iter().for_each(AbortHandle::abort);
                 }
             }
             Some(opened) = opening.join_next() => match opened {
-                Ok(Ok((link, _))) if links.len() < MAX_LINKS => drop(links.spawn(learn(Arc::clone(node), link))),
+                Ok(Ok((connection, _))) if connections.len() < MAX_CONNECTIONS => drop(connections.spawn(learn(Arc::clone(node), connection))),
                 _ => node.registry.vitals().strangers.add(1),
             },
             // The sender reports why, and connects again.
-            Some(_) = links.join_next() => {}
+            Some(_) = connections.join_next() => {}
         }
     }
 }
 
-async fn learn(node: Arc<Node>, mut link: Link) -> io::Result<Infallible> {
+async fn learn(node: Arc<Node>, mut connection: PeerConnection) -> io::Result<Infallible> {
     let (mut tables, vitals) = (Tables::default(), node.registry.vitals());
     // Machines get a new target one after the other. Its clients are asked for again once it is here.
     let (mut has_missed, mut wants_all) = (false, false);
     loop {
-        let batch = link.receive().await?;
+        let batch = connection.receive().await?;
         if tables.renew(&node.registry.snapshot()) {
             wants_all |= std::mem::take(&mut has_missed);
         }
         if batch.is_empty() {
-            link.send(if std::mem::take(&mut wants_all) { ALL } else { NEWS }.to_vec()).await?;
+            connection.send(if std::mem::take(&mut wants_all) { ALL } else { NEWS }.to_vec()).await?;
             continue;
         }
         let (entries, unmatched) = tables.learn(&batch, uptime()).ok_or(io::ErrorKind::InvalidData)?;

@@ -9,7 +9,7 @@ use evenkeel_state::uptime;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use crate::link::{ALL, Link, Side, in_time};
+use crate::connection::{ALL, PeerConnection, Side, in_time};
 use crate::node::Node;
 use crate::tables::Tables;
 
@@ -39,8 +39,8 @@ struct Peer<'n> {
 impl Peer<'_> {
     async fn tell(&mut self) -> io::Result<()> {
         let stream = in_time(TcpStream::connect(self.address)).await?;
-        let (mut link, other) =
-            Link::open(stream, Side::Sender, &self.node.config.key, &self.node.identity).await?;
+        let (mut connection, other) =
+            PeerConnection::open(stream, Side::Sender, &self.node.config.key, &self.node.identity).await?;
         if other == self.node.identity {
             return Ok(());
         }
@@ -49,12 +49,12 @@ impl Peer<'_> {
             let now = uptime();
             tables.renew(&self.node.registry.snapshot());
             for batch in tables.batches(since, now) {
-                link.send(batch).await?;
+                connection.send(batch).await?;
                 // This thread also sends the advertisements of VRRP.
                 tokio::task::yield_now().await;
             }
-            link.send(Vec::new()).await?;
-            since = (link.receive().await? != ALL).then_some(now);
+            connection.send(Vec::new()).await?;
+            since = (connection.receive().await? != ALL).then_some(now);
             self.failures = 0;
             self.report(None);
             sleep(PAUSE).await;

@@ -9,11 +9,11 @@ use evenkeel_state::{Fault, Listing, Registry};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::sleep;
 
-use super::guard::{Guard, Weighed};
 use super::provider::Provider;
+use super::removal::{RemovalLimit, Weighed};
 use super::site::{Answer, Names};
 use super::store::Store;
-use super::{Places, guard};
+use super::{Places, removal};
 use crate::lookups::Lookups;
 use crate::roster::retry_pause;
 
@@ -109,8 +109,8 @@ impl Follower {
     /// Returns whether the pool's targets have changed.
     fn adopt(&mut self, listed: &mut Vec<Target>, wanted: Vec<Target>) -> bool {
         let most = if self.is_other { 100 } else { self.discover.max_removed_percent };
-        let limits = Guard { min_targets: self.discover.min_targets, max_removed_percent: most };
-        let Weighed { targets, held } = guard::weigh(listed, wanted, limits);
+        let limits = RemovalLimit { min_targets: self.discover.min_targets, max_removed_percent: most };
+        let Weighed { targets, held } = removal::weigh(listed, wanted, limits);
         let is_changed = *listed != targets || self.is_other && held.is_none();
         if is_changed {
             self.registry.discovered(self.pool.as_str(), targets.clone());

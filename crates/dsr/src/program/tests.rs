@@ -10,7 +10,7 @@ use evenkeel_testkit::{TempDir, command, need, skip};
 
 use super::*;
 
-const LINK: Link = Link { index: 1, mac: [2, 0, 0, 0, 1, 0], mtu: 1500, is_veth: false };
+const LINK: InterfaceState = InterfaceState { index: 1, mac: [2, 0, 0, 0, 1, 0], mtu: 1500, is_veth: false };
 const ROUTER: [u8; 6] = [2, 0, 0, 0, 2, 0];
 const BIND: &str = "bind = ['10.0.0.9:80', '[fd00::9]:80']";
 /// A client and its service, in both versions.

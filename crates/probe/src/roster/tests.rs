@@ -30,7 +30,7 @@ fn roster(registry: &Registry, now: Instant) -> Roster {
 
 /// The targets that are due by then.
 fn due(roster: &mut Roster, until: Instant) -> Vec<TargetId> {
-    std::iter::from_fn(|| roster.start(until)).map(|plan| plan.target).collect()
+    std::iter::from_fn(|| roster.start(until)).map(|assignment| assignment.target).collect()
 }
 
 fn id(registry: &Registry, address: &str) -> TargetId {
@@ -109,8 +109,8 @@ fn another_question_stops_the_one_under_way_and_is_asked_soon() {
     registry.apply(config(&format!("targets = [\"10.0.0.1:1\"]\n{}\nport = 99", health("10s"))));
     let later = now + 300 * MS;
     assert_eq!(roster.update(&registry.snapshot(), later), asked);
-    let plan = roster.start(later + 100 * MS).unwrap();
-    assert_eq!(plan.calls[0].destination.addresses(), ["10.0.0.1:99".parse().unwrap()]);
+    let assignment = roster.start(later + 100 * MS).unwrap();
+    assert_eq!(assignment.calls[0].destination.addresses(), ["10.0.0.1:99".parse().unwrap()]);
 }
 
 #[test]
@@ -126,8 +126,8 @@ fn new_addresses_are_asked_soon_but_stop_no_probe() {
     roster.finish(asked[0], now + 400 * MS);
     registry.resolved("db.test", vec![IpAddr::from([10, 0, 0, 3])]);
     assert!(roster.update(&registry.snapshot(), now + 500 * MS).is_empty());
-    let plan = roster.start(now + 600 * MS).unwrap();
-    assert_eq!(plan.calls[0].destination.addresses(), ["10.0.0.3:1".parse().unwrap()]);
+    let assignment = roster.start(now + 600 * MS).unwrap();
+    assert_eq!(assignment.calls[0].destination.addresses(), ["10.0.0.3:1".parse().unwrap()]);
 }
 
 #[test]

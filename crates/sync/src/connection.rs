@@ -21,20 +21,20 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) const NEWS: &[u8] = b"news";
 pub(crate) const ALL: &[u8] = b"all";
 
-/// Which end of a link.
+/// Which end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Sender,
     Receiver,
 }
 
-pub(crate) struct Link {
+pub(crate) struct PeerConnection {
     stream: TcpStream,
     ours: Seal,
     theirs: Seal,
 }
 
-impl Link {
+impl PeerConnection {
     /// Returns it with the identity of the other end, once that has proved to know the key.
     pub(crate) async fn open(
         mut stream: TcpStream,
@@ -57,10 +57,10 @@ impl Link {
         };
         let (ours, theirs) =
             (seal(side == Side::Sender, &said, &heard)?, seal(side != Side::Sender, &heard, &said)?);
-        let mut link = Self { stream, ours, theirs };
-        link.send(identity.to_vec()).await?;
-        let other = link.receive().await?;
-        Ok((link, other))
+        let mut connection = Self { stream, ours, theirs };
+        connection.send(identity.to_vec()).await?;
+        let other = connection.receive().await?;
+        Ok((connection, other))
     }
 
     pub(crate) async fn send(&mut self, message: Vec<u8>) -> io::Result<()> {

@@ -6,7 +6,7 @@ use evenkeel_config::Target;
 
 /// What an answer may take away.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Guard {
+pub(super) struct RemovalLimit {
     pub(super) min_targets: u32,
     /// By how much the number of targets may shrink. Replaced targets do not count, so that a new release can take over
     /// at once.
@@ -23,11 +23,11 @@ pub(super) struct Weighed {
 }
 
 /// Weighs an answer against the targets in use.
-pub(super) fn weigh(running: &[Target], wanted: Vec<Target>, guard: Guard) -> Weighed {
+pub(super) fn weigh(running: &[Target], wanted: Vec<Target>, limit: RemovalLimit) -> Weighed {
     let (before, now) = (running.len(), wanted.len());
-    let is_few = now < usize::try_from(guard.min_targets).unwrap_or(usize::MAX);
+    let is_few = now < usize::try_from(limit.min_targets).unwrap_or(usize::MAX);
     let removed = before.saturating_sub(now);
-    let is_shrunken = removed * 100 > before * usize::from(guard.max_removed_percent);
+    let is_shrunken = removed * 100 > before * usize::from(limit.max_removed_percent);
     if !is_few && !is_shrunken {
         return Weighed { targets: wanted, held: None };
     }
@@ -35,8 +35,8 @@ pub(super) fn weigh(running: &[Target], wanted: Vec<Target>, guard: Guard) -> We
     let missed: Vec<Target> =
         running.iter().filter(|target| !listed.contains(&target.address)).cloned().collect();
     let why = match is_few {
-        true => format!("min_targets is {}", guard.min_targets),
-        false => format!("max_removed_percent is {}", guard.max_removed_percent),
+        true => format!("min_targets is {}", limit.min_targets),
+        false => format!("max_removed_percent is {}", limit.max_removed_percent),
     };
     let than = if before > now { format!(" instead of {before}") } else { String::new() };
     let held = format!("it lists {now} targets{than}, so none was removed ({why})");
@@ -60,9 +60,9 @@ mod tests {
 
     #[test]
     fn an_answer_may_add_and_replace_but_not_empty_a_pool() {
-        const USUAL: Guard = Guard { min_targets: 1, max_removed_percent: 50 };
-        const ANY: Guard = Guard { min_targets: 0, max_removed_percent: 100 };
-        for (running, wanted, guard, expected, is_held) in [
+        const USUAL: RemovalLimit = RemovalLimit { min_targets: 1, max_removed_percent: 50 };
+        const ANY: RemovalLimit = RemovalLimit { min_targets: 0, max_removed_percent: 100 };
+        for (running, wanted, limit, expected, is_held) in [
             (&[][..], &[][..], USUAL, &[][..], true),
             (&[], &[], ANY, &[], false),
             (&[], &[1], USUAL, &[1], false),
@@ -75,28 +75,28 @@ mod tests {
             (&[1, 2, 3, 4], &[5], USUAL, &[5, 1, 2, 3, 4], true),
             (&[1, 2, 3, 4], &[], USUAL, &[1, 2, 3, 4], true),
             (&[1, 2, 3, 4], &[], ANY, &[], false),
-            (&[1, 2, 3], &[1, 2], Guard { min_targets: 3, ..ANY }, &[1, 2, 3], true),
-            (&[1], &[], Guard { max_removed_percent: 0, ..ANY }, &[1], true),
+            (&[1, 2, 3], &[1, 2], RemovalLimit { min_targets: 3, ..ANY }, &[1, 2, 3], true),
+            (&[1], &[], RemovalLimit { max_removed_percent: 0, ..ANY }, &[1], true),
         ] {
-            let weighed = weigh(&targets(running.to_vec()), targets(wanted.to_vec()), guard);
+            let weighed = weigh(&targets(running.to_vec()), targets(wanted.to_vec()), limit);
             assert_eq!(
                 (ports(&weighed.targets), weighed.held.is_some()),
                 (expected.to_vec(), is_held),
-                "{running:?} {wanted:?} {guard:?}"
+                "{running:?} {wanted:?} {limit:?}"
             );
         }
     }
 
     proptest! {
         #[test]
-        fn what_is_listed_is_used_and_a_pool_never_shrinks_beyond_its_guard(
+        fn what_is_listed_is_used_and_a_pool_never_shrinks_beyond_its_limit(
             running in proptest::collection::btree_set(1u16..40, 0..30),
             wanted in proptest::collection::btree_set(1u16..40, 0..30),
             min_targets in 0u32..30,
             max_removed_percent in 0u8..=100,
         ) {
-            let guard = Guard { min_targets, max_removed_percent };
-            let weighed = weigh(&targets(running.clone()), targets(wanted.clone()), guard);
+            let limit = RemovalLimit { min_targets, max_removed_percent };
+            let weighed = weigh(&targets(running.clone()), targets(wanted.clone()), limit);
             let used = ports(&weighed.targets);
             prop_assert!(wanted.iter().all(|port| used.contains(port)));
             prop_assert!(used.iter().all(|port| wanted.contains(port) || running.contains(port)));

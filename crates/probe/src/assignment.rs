@@ -13,7 +13,7 @@ use crate::http::Form;
 
 /// Everything that a probe needs to know.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct Assignment {
     pub(crate) pool: PoolName,
     pub(crate) target: TargetId,
     /// The protocol of the pool's traffic.
@@ -38,7 +38,7 @@ pub(crate) struct Call {
     pub(crate) host: Arc<str>,
 }
 
-impl Plan {
+impl Assignment {
     /// How to probe this target; `None` if it is not to be probed.
     pub(crate) fn of(pool: &Pool, target: &Target) -> Option<Self> {
         let health = pool.config.health.as_ref()?;
@@ -75,15 +75,15 @@ impl Plan {
         self.health.questions.iter().zip(&self.calls)
     }
 
-    /// Whether the other plan asks the same in the same way, though perhaps at another address.
+    /// Whether the other assignment asks the same in the same way, though perhaps at another address.
     pub(crate) fn asks_the_same(&self, other: &Self) -> bool {
-        let terms = |plan: &Self| -> Vec<_> {
-            plan.calls.iter().map(|call| (call.destination.terms(), Arc::clone(&call.host))).collect()
+        let terms = |assignment: &Self| -> Vec<_> {
+            assignment.calls.iter().map(|call| (call.destination.terms(), Arc::clone(&call.host))).collect()
         };
         self.health == other.health && self.form == other.form && terms(self) == terms(other)
     }
 
-    /// Whether the other plan asks at the same addresses.
+    /// Whether the other assignment asks at the same addresses.
     pub(crate) fn asks_there(&self, other: &Self) -> bool {
         self.calls
             .iter()
