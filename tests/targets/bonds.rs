@@ -92,3 +92,19 @@ fn a_header_leads_to_the_same_server_also_after_a_restart() {
     drop(proxy);
     assert_eq!(homes(&start(config)), first);
 }
+
+#[test]
+fn a_retry_does_not_go_back_to_a_draining_server() {
+    for by in ["cookie", "header:x-tenant"] {
+        let origins = ["a", "b"].map(Origin::start);
+        let retry = "retry = { on = ['503'], budget_percent = 100, backoff = '0' }";
+        let proxy = start(Config::http().targets(&origins).pool(retry).pool(format!("affinity.by = '{by}'")));
+        let first = ask(&proxy, "x-tenant: 1");
+        let mine = given(&first).map_or("x-tenant: 1".to_owned(), |cookie| format!("cookie: {cookie}"));
+        let (home, other) = if first.origin() == "a" { (&origins[0], "b") } else { (&origins[1], "a") };
+        order(&proxy, home, Duty::Draining);
+        home.set(|o| o.status = 503);
+        let answer = ask(&proxy, &mine);
+        assert_eq!((answer.status, answer.origin()), (200, other), "{by}");
+    }
+}

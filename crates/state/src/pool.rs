@@ -235,12 +235,20 @@ impl Pool {
 
     /// How many members may be chosen now.
     pub fn available(&self) -> usize {
+        self.available_slots().count()
+    }
+
+    /// The slots of those members.
+    pub(crate) fn available_slots(&self) -> impl Iterator<Item = Slot> {
         let may_serve = |target: &Target| match target.standing() {
             Standing::Available | Standing::Failing(_) => true,
             Standing::Unknown => !target.is_nowhere(),
             _ => false,
         };
-        self.targets.iter().filter(|target| !target.emergency && may_serve(target)).count()
+        let members = self.targets.iter().enumerate();
+        members
+            .filter(move |(_, target)| !target.emergency && may_serve(target))
+            .map(|(index, _)| Slot(index as u32))
     }
 }
 

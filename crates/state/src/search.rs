@@ -80,7 +80,7 @@ impl Search {
     pub fn second(&mut self, worker: &Worker, first: &Lease, now: Instant) -> Option<Lease> {
         let mut tried = self.tried;
         tried.add(first.slot());
-        let is_free = self.pool.live.waiting() == 0 && self.pool.available() > tried.len();
+        let is_free = self.pool.live.waiting() == 0 && self.has_others(&tried);
         if !is_free || !self.pool.live.admits_retry(uptime()) {
             return None;
         }
@@ -92,6 +92,12 @@ impl Search {
             }
             _ => None,
         }
+    }
+
+    /// Whether an available target is untried. Counting them would not tell: a client's own target is tried even if it is
+    /// draining.
+    fn has_others(&self, tried: &Tried) -> bool {
+        self.pool.available_slots().any(|slot| !tried.contains(slot))
     }
 
     /// What the next lease would be. Takes nothing.
@@ -251,7 +257,7 @@ impl Search {
             // Who answers can be asked again a little later, unless somebody else may do better. So can who has closed a
             // connection without reading the request, as servers do while they reload.
             let may_serve = is_answered || (sent.is_unread && failure == Failure::Broken);
-            if may_serve && self.pool.available() <= self.tried.len() {
+            if may_serve && !self.has_others(&self.tried) {
                 self.tried.begin_again();
             }
             self.pauses = is_answered && !retry.backoff.is_zero();
