@@ -59,7 +59,7 @@ fn a_cookie_leads_back_to_its_server_through_drains_restarts_and_new_secrets() {
     // Another process accepts the cookie; with a new secret in front of the old one, too.
     drop(proxy);
     proxy = secret("a-second-secret-follows the-first-secret!");
-    comes_home(&proxy);
+    assert!((0..5).all(|_| ask(&proxy, &mine).origin() == "a"));
 
     // If the server dies, the client gets another one, and another cookie.
     a.kill();
@@ -67,6 +67,26 @@ fn a_cookie_leads_back_to_its_server_through_drains_restarts_and_new_secrets() {
     let moved = ask(&proxy, &mine);
     assert_eq!(moved.origin(), "b");
     assert_ne!(given(&moved).unwrap(), cookie);
+}
+
+#[test]
+fn a_cookie_of_an_old_secret_is_renewed_and_outlasts_its_removal() {
+    let origins = ["a", "b"].map(Origin::start);
+    let config =
+        Config::http().targets(&origins).pool("affinity = { by = 'cookie', secret = { env = 'SECRET' } }");
+    let secret = |text: &str| launch(config.clone()).env("SECRET", text).start();
+    let first = ask(&secret("the-first-secret!"), "x: 1");
+    let old = given(&first).unwrap();
+    let both = secret("a-second-secret-follows the-first-secret!");
+    let renewed = ask(&both, &format!("cookie: {old}"));
+    let new = given(&renewed).expect("a new cookie");
+    assert_ne!(new, old);
+    for proxy in [both, secret("a-second-secret-follows")] {
+        for _ in 0..2 {
+            let answer = ask(&proxy, &format!("cookie: {new}"));
+            assert_eq!((answer.origin(), given(&answer)), (first.origin(), None));
+        }
+    }
 }
 
 #[test]

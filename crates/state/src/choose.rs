@@ -35,6 +35,8 @@ pub struct Caller {
 pub enum Bond {
     /// It belongs to this target.
     Target(TargetId),
+    /// The same, by a cookie of an older secret. It needs a new one before that secret is removed.
+    Outdated(TargetId),
     /// It is one that affinity knows by this number.
     Client(IpAddr),
     /// Nothing.
@@ -158,7 +160,11 @@ impl Pool {
             AffinityBy::ClientIp => None,
             AffinityBy::Cookie(_) => {
                 let wanted = self.cookies.as_ref()?.wanted(fields.find_all("cookie"));
-                Some(wanted.map_or(Bond::Unknown, Bond::Target))
+                Some(match wanted {
+                    Some((target, true)) => Bond::Target(target),
+                    Some((target, false)) => Bond::Outdated(target),
+                    None => Bond::Unknown,
+                })
             }
             AffinityBy::Header(name) => {
                 // An address that belongs to nobody (RFC 4193).

@@ -17,8 +17,8 @@ pub struct Cookies {
     name: String,
     /// What the clients of each target get.
     tokens: IdMap<TargetId, Token>,
-    /// Every valid token, also those made with older secrets.
-    targets: HashMap<Token, TargetId>,
+    /// Every valid token, also those made with older secrets, and whether it is the one that clients get now.
+    targets: HashMap<Token, (TargetId, bool)>,
 }
 
 impl Cookies {
@@ -35,7 +35,7 @@ impl Cookies {
             let address = address.to_string();
             for (index, key) in keys.iter().enumerate() {
                 let token = key.token(pool, &address);
-                targets.insert(token, id);
+                targets.entry(token).or_insert((id, index == 0));
                 if index == 0 {
                     tokens.insert(id, token);
                 }
@@ -44,8 +44,9 @@ impl Cookies {
         Self { name: config.name.clone(), tokens, targets }
     }
 
-    /// The target that a request's `Cookie` fields ask for. An unknown or forged cookie counts as none.
-    pub fn wanted<'v>(&self, fields: impl Iterator<Item = &'v [u8]>) -> Option<TargetId> {
+    /// The target that a request's `Cookie` fields ask for, and whether the cookie was made with the current secret.
+    /// An unknown or forged cookie counts as none.
+    pub fn wanted<'v>(&self, fields: impl Iterator<Item = &'v [u8]>) -> Option<(TargetId, bool)> {
         let mut crumbs = fields.flat_map(|value| value.split(|byte| *byte == b';'));
         crumbs.find_map(|crumb| {
             let value = crumb.trim_ascii_start().strip_prefix(self.name.as_bytes())?.strip_prefix(b"=")?;
@@ -86,7 +87,7 @@ mod tests {
     }
 
     fn wanted(cookies: &Cookies, fields: &[&str]) -> Option<u32> {
-        cookies.wanted(fields.iter().map(|field| field.as_bytes())).map(|id| id.0)
+        cookies.wanted(fields.iter().map(|field| field.as_bytes())).map(|(id, _)| id.0)
     }
 
     #[test]

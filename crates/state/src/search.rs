@@ -65,7 +65,7 @@ impl Search {
     /// Heeds what the client's request says about it.
     pub fn heed(&mut self, bond: Bond) {
         (self.wanted, self.known_as) = match bond {
-            Bond::Target(target) => (Some(target), None),
+            Bond::Target(target) | Bond::Outdated(target) => (Some(target), None),
             Bond::Client(number) => (None, Some(number)),
             Bond::Unknown => (None, None),
         };
