@@ -18,11 +18,13 @@ pub(super) struct Consul {
     /// 0: answer at once.
     index: u64,
     due: Option<Instant>,
+    /// Why instances of the last answer were left out.
+    pub(super) skipped: Vec<String>,
 }
 
 impl Consul {
     pub(super) fn new(site: Site) -> Self {
-        Self { site, index: 0, due: None }
+        Self { site, index: 0, due: None, skipped: Vec::new() }
     }
 
     pub(super) async fn next(&mut self) -> Answer {
@@ -52,6 +54,7 @@ impl Consul {
         let listed = listing::of_consul(&reply.body().await?)?;
         // It goes backwards if the servers were restored; then everything begins anew.
         self.index = if index < self.index { 0 } else { index };
-        Ok(listed)
+        self.skipped = listed.skipped;
+        Ok(listed.targets)
     }
 }

@@ -23,11 +23,13 @@ pub(super) struct Docker {
     site: Site,
     pool: PoolName,
     events: Option<Reply>,
+    /// Why containers of the last answer were left out.
+    pub(super) skipped: Vec<String>,
 }
 
 impl Docker {
     pub(super) fn new(site: Site, pool: PoolName) -> Self {
-        Self { site, pool, events: None }
+        Self { site, pool, events: None, skipped: Vec::new() }
     }
 
     pub(super) async fn next(&mut self) -> Answer {
@@ -55,6 +57,8 @@ impl Docker {
         let path =
             format!("/containers/json?filters=%7B%22label%22%3A%5B%22evenkeel.pool%3D{}%22%5D%7D", self.pool);
         let reply = self.site.server().await?.get(&path, &[], Duration::ZERO).await?.good()?;
-        listing::of_docker(&reply.body().await?, &self.pool)
+        let listed = listing::of_docker(&reply.body().await?, &self.pool)?;
+        self.skipped = listed.skipped;
+        Ok(listed.targets)
     }
 }

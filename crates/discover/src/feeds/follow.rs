@@ -1,5 +1,6 @@
 //! Follows one feed.
 
+use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -53,10 +54,12 @@ impl Follower {
             }
         }
         let mut failures = 0;
+        let mut told = HashSet::new();
         loop {
             match self.next_answer(&mut source, &mut store, &listed).await {
                 Ok(wanted) => {
                     failures = 0;
+                    told = self.tell_skipped(source.skipped(), &told);
                     let is_changed = self.adopt(&mut listed, wanted);
                     drop(first.take());
                     if is_changed {
@@ -123,6 +126,16 @@ impl Follower {
 
     fn tell(&self, fault: Option<Fault>) {
         self.registry.heard_feed(self.pool.as_str(), fault);
+    }
+
+    /// Reports each entry that is left out once, for as long as it is listed. Returns those that have been reported; if the
+    /// channel is full, the others follow with the next answer.
+    fn tell_skipped(&self, skipped: &[String], told: &HashSet<String>) -> HashSet<String> {
+        let say = |why: &str| {
+            let line = format!("pool {}: discovery: left out: {why}", self.pool);
+            self.listener.as_ref().is_some_and(|listener| listener.try_send(line).is_ok())
+        };
+        skipped.iter().filter(|why| told.contains(why.as_str()) || say(why.as_str())).cloned().collect()
     }
 
     fn state_dir(&self) -> Option<std::path::PathBuf> {

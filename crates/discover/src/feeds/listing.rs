@@ -7,10 +7,29 @@ use evenkeel_config::Target;
 use hickory_resolver::proto::rr::rdata::SRV;
 use serde_json::Value as Json;
 
-use super::site::Answer;
-
 /// The labels that a container may have.
 const PREFIX: &str = "evenkeel";
+
+/// What a registry lists. Its entries are made by many hands, so one that is unusable must not cost the others their place.
+#[derive(Debug)]
+pub(super) struct Entries {
+    pub(super) targets: Vec<Target>,
+    /// What is wrong with each of those that are left out.
+    pub(super) skipped: Vec<String>,
+}
+
+impl Entries {
+    fn of(read: impl Iterator<Item = Result<Target, String>>) -> Self {
+        let (mut targets, mut skipped) = (Vec::new(), Vec::new());
+        for entry in read {
+            match entry {
+                Ok(target) => targets.push(target),
+                Err(why) => skipped.push(why),
+            }
+        }
+        Self { targets: sorted(targets), skipped }
+    }
+}
 
 fn target(address: TargetAddr) -> Target {
     Target { address, weight: Weight::ONE, priority: 0, max_connections: None }
@@ -51,48 +70,52 @@ pub(super) fn of_services(records: &[SRV]) -> Vec<Target> {
 }
 
 /// The instances in an answer of Consul's `/v1/health/service/…`.
-pub(super) fn of_consul(body: &[u8]) -> Answer {
+pub(super) fn of_consul(body: &[u8]) -> Result<Entries, String> {
     let entries: Vec<Json> =
         serde_json::from_slice(body).map_err(|error| format!("it is not JSON: {error}"))?;
-    let mut targets = Vec::with_capacity(entries.len());
-    for entry in &entries {
-        let (service, node) = (&entry["Service"], &entry["Node"]);
-        let text = |json: &Json| json.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-        // An instance without an address of its own has its node's.
-        let host = text(&service["Address"]).or_else(|| text(&node["Address"]));
-        let port = service["Port"].as_u64().unwrap_or(0);
-        let address = host.and_then(|host| at(&host, port));
-        let address =
-            address.ok_or_else(|| format!("the instance {} has no usable address", service["ID"]))?;
-        let weight = service["Weights"]["Passing"].as_u64();
-        targets.push(Target { weight: weight_of(weight), ..target(address) });
-    }
-    Ok(sorted(targets))
+    Ok(Entries::of(entries.iter().map(of_instance)))
+}
+
+fn of_instance(entry: &Json) -> Result<Target, String> {
+    let (service, node) = (&entry["Service"], &entry["Node"]);
+    let text = |json: &Json| json.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    // An instance without an address of its own has its node's.
+    let host = text(&service["Address"]).or_else(|| text(&node["Address"]));
+    let port = service["Port"].as_u64().unwrap_or(0);
+    let address = host.and_then(|host| at(&host, port));
+    let address = address.ok_or_else(|| format!("the instance {} has no usable address", service["ID"]))?;
+    let weight = service["Weights"]["Passing"].as_u64();
+    Ok(Target { weight: weight_of(weight), ..target(address) })
 }
 
 /// The containers in an answer of Docker's `/containers/json` that belong to a pool. Those that are not healthy are left
 /// out, if they have a health check of their own.
-pub(super) fn of_docker(body: &[u8], pool: &PoolName) -> Answer {
+pub(super) fn of_docker(body: &[u8], pool: &PoolName) -> Result<Entries, String> {
     let containers: Vec<Json> =
         serde_json::from_slice(body).map_err(|error| format!("it is not JSON: {error}"))?;
-    let mut targets = Vec::with_capacity(containers.len());
-    for container in &containers {
-        let label = |name: &str| container["Labels"][format!("{PREFIX}.{name}")].as_str();
+    let serving = containers.iter().filter(|container| {
         let status = container["Status"].as_str().unwrap_or_default();
         let is_sick = status.contains("(unhealthy)") || status.contains("(health: starting)");
-        if label("pool") != Some(pool.as_str()) || container["State"].as_str() != Some("running") || is_sick {
-            continue;
-        }
-        let name = container["Names"][0].as_str().unwrap_or_default().trim_start_matches('/');
-        let address = address_of(container, label("port"), label("network"));
-        let address = address.map_err(|why| format!("the container {name:?} {why}"))?;
-        let weight = label("weight").map(|text| {
-            text.parse()
-                .map_err(|_| format!("the container {name:?} has a weight of {text:?}, which is no number"))
-        });
-        targets.push(Target { weight: weight_of(weight.transpose()?), ..target(address) });
-    }
-    Ok(sorted(targets))
+        label(container, "pool") == Some(pool.as_str())
+            && container["State"].as_str() == Some("running")
+            && !is_sick
+    });
+    Ok(Entries::of(serving.map(of_container)))
+}
+
+fn of_container(container: &Json) -> Result<Target, String> {
+    let name = container["Names"][0].as_str().unwrap_or_default().trim_start_matches('/');
+    let address = address_of(container, label(container, "port"), label(container, "network"));
+    let address = address.map_err(|why| format!("the container {name:?} {why}"))?;
+    let weight = label(container, "weight").map(|text| {
+        text.parse()
+            .map_err(|_| format!("the container {name:?} has a weight of {text:?}, which is no number"))
+    });
+    Ok(Target { weight: weight_of(weight.transpose()?), ..target(address) })
+}
+
+fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
+    container["Labels"][format!("{PREFIX}.{name}")].as_str()
 }
 
 fn address_of(container: &Json, port: Option<&str>, network: Option<&str>) -> Result<TargetAddr, String> {

@@ -47,6 +47,15 @@ impl Provider {
         matches!(self, Self::File(_) | Self::Program(_))
     }
 
+    /// Why entries of its last answer were left out. Lists that have a single author are taken whole or not at all.
+    pub(super) fn skipped(&self) -> &[String] {
+        match self {
+            Self::Docker(source) => &source.skipped,
+            Self::Consul(source) => &source.skipped,
+            Self::Addresses(_) | Self::Services(_) | Self::File(_) | Self::Http(_) | Self::Program(_) => &[],
+        }
+    }
+
     /// Waits until something may have changed, and asks.
     pub(super) async fn next(&mut self) -> Answer {
         match self {

@@ -2,10 +2,17 @@ use hickory_resolver::proto::rr::Name;
 use serde_json::json;
 
 use super::*;
+use crate::feeds::site::Answer;
 
 fn shown(answer: Answer) -> Result<Vec<String>, String> {
     let one = |target: &Target| format!("{} {}/{}", target.address, target.priority, target.weight.as_u16());
     answer.map(|targets| targets.iter().map(one).collect())
+}
+
+/// The targets, or else why the first entry was left out.
+fn whole(read: Result<Entries, String>) -> Answer {
+    let Entries { targets, skipped } = read?;
+    skipped.into_iter().next().map_or(Ok(targets), Err)
 }
 
 fn services(records: &[(u16, u16, u16, &str)]) -> Vec<String> {
@@ -45,11 +52,11 @@ const CONSUL: &str = r#"[
 #[test]
 fn consul_lists_instances_with_weights() {
     let expected = ["10.1.10.12:8001 0/1", "10.1.10.13:8000 0/10", "[2001:db8::7]:80 0/1"];
-    assert_eq!(shown(of_consul(CONSUL.as_bytes())).unwrap(), expected);
-    assert_eq!(of_consul(b"[]"), Ok(Vec::new()));
+    assert_eq!(shown(whole(of_consul(CONSUL.as_bytes()))).unwrap(), expected);
+    assert_eq!(whole(of_consul(b"[]")), Ok(Vec::new()));
     assert!(of_consul(b"{}").unwrap_err().starts_with("it is not JSON"));
     let nameless = of_consul(br#"[{"Service": {"ID": "x", "Port": 1}}]"#);
-    assert_eq!(nameless.unwrap_err(), "the instance \"x\" has no usable address");
+    assert_eq!(whole(nameless).unwrap_err(), "the instance \"x\" has no usable address");
 }
 
 fn container(labels: &Json, status: &str, ports: &[u16]) -> Json {
@@ -73,7 +80,7 @@ fn docker_lists_the_running_containers_of_a_pool() {
     };
     let of = |labels: &Json, status: &str, ports: &[u16]| {
         let body = json!([container(labels, status, ports)]).to_string();
-        shown(of_docker(body.as_bytes(), &PoolName::new("app").unwrap()))
+        shown(whole(of_docker(body.as_bytes(), &PoolName::new("app").unwrap())))
     };
     let one = |text: &str| Ok(vec![text.to_owned()]);
     assert_eq!(of(&labels(&[]), "Up 3 hours", &[80, 80]), one("172.17.0.2:80 0/1"));
@@ -92,5 +99,21 @@ fn docker_lists_the_running_containers_of_a_pool() {
     ] {
         let problem = of(&labels, "Up", ports).unwrap_err();
         assert!(problem.starts_with("the container \"web\"") && problem.contains(expected), "{problem}");
+    }
+}
+
+#[test]
+fn one_bad_entry_does_not_cost_the_others_their_place() {
+    let instance = |port: u16| json!({ "Service": { "ID": "x", "Address": "172.17.0.2", "Port": port } });
+    let instances = json!([instance(0), instance(80)]).to_string();
+    let labels = json!({ "evenkeel.pool": "app" });
+    let containers =
+        Json::Array(vec![container(&labels, "Up", &[]), container(&labels, "Up", &[80])]).to_string();
+    for read in
+        [of_consul(instances.as_bytes()), of_docker(containers.as_bytes(), &PoolName::new("app").unwrap())]
+    {
+        let Entries { targets, skipped } = read.unwrap();
+        assert_eq!(shown(Ok(targets)).unwrap(), ["172.17.0.2:80 0/1"]);
+        assert_eq!(skipped.len(), 1, "{skipped:?}");
     }
 }
