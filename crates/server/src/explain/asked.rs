@@ -24,11 +24,16 @@ pub(super) struct HttpRequest {
     pub(super) is_tls: Option<bool>,
     /// The host as a TLS client names it.
     pub(super) host: String,
+    /// Nobody has named a host, so the head has [`ANY_HOST`].
+    pub(super) is_host_assumed: bool,
     pub(super) port: Option<u16>,
     pub(super) method: String,
     /// The whole request without a body.
     pub(super) head: Vec<u8>,
 }
+
+/// The host of a request of which only the path is given: without any, it would be refused.
+pub(super) const ANY_HOST: &str = "localhost";
 
 const FORM: &str =
     "write METHOD URL, such as GET https://example.com/, or tcp :3306, tls example.com:443, udp :53";
@@ -76,16 +81,17 @@ impl HttpRequest {
         }
         let slash = if target.is_empty() || target.starts_with('?') { "/" } else { "" };
         let mut head = format!("{method} {slash}{target} HTTP/1.1\r\n");
-        let mut host = authority.to_owned();
+        let mut host = (!authority.is_empty()).then_some(authority);
         for line in headers {
             let field = line.split_once(':').filter(|_| !line.contains(char::is_control));
             let (name, value) = field.ok_or_else(|| format!("{line:?} is no header; write 'name: value'"))?;
             if name.eq_ignore_ascii_case("host") {
-                value.trim().clone_into(&mut host);
+                host = Some(value.trim());
             } else {
                 head.push_str(&format!("{name}: {}\r\n", value.trim()));
             }
         }
+        let (is_host_assumed, host) = (host.is_none(), host.unwrap_or(ANY_HOST));
         if !host.is_empty() {
             head.push_str(&format!("host: {host}\r\n"));
         }
@@ -93,7 +99,7 @@ impl HttpRequest {
         let ports = if authority.is_empty() { ("", None) } else { split_port(authority)? };
         let port = ports.1.or(is_tls.map(|is_tls| if is_tls { 443 } else { 80 }));
         let (host, method) = (ports.0.to_owned(), method.to_owned());
-        Ok(Self { is_tls, host, port, method, head: head.into_bytes() })
+        Ok(Self { is_tls, host, is_host_assumed, port, method, head: head.into_bytes() })
     }
 }
 
@@ -150,7 +156,7 @@ mod tests {
                 Some(8080),
                 "GET / HTTP/1.1\r\nhost: [::1]:8080\r\n\r\n",
             ),
-            ("OPTIONS *", &[], None, None, "OPTIONS * HTTP/1.1\r\n\r\n"),
+            ("OPTIONS *", &[], None, None, "OPTIONS * HTTP/1.1\r\nhost: localhost\r\n\r\n"),
         ] {
             let Ok(Asked::Http(read)) = read(request, headers) else { panic!("{request}") };
             assert_eq!((read.is_tls, read.port), (is_tls, port), "{request}");

@@ -143,6 +143,9 @@ impl Scene<'_> {
         if tls.is_some_and(|tls| tls.clients.is_some()) {
             explanation.assumed.push("the client has a valid certificate".to_owned());
         }
+        if request.is_host_assumed {
+            explanation.assumed.push(format!("the host is {}", asked::ANY_HOST));
+        }
         let secured = tls.map(|_| secured(&request.host, alpn));
         let question = Question {
             worker: self.worker,

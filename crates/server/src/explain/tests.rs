@@ -89,6 +89,13 @@ fn a_request_is_followed_from_its_listener_to_its_target() {
 }
 
 #[test]
+fn a_path_alone_is_not_refused_for_its_missing_host() {
+    let told = explain("GET /a", "10.1.2.3");
+    assert_eq!((told.outcome, told.status), (Outcome::Forward, None));
+    assert_eq!(told.assumed, ["the host is localhost", "all targets are up"]);
+}
+
+#[test]
 fn copies_and_compression_are_told() {
     let request = "GET http://api.example:8080/v1/x";
     let told = explain(request, "");
