@@ -8,7 +8,7 @@ use toml_edit::{ArrayOfTables, DocumentMut, InlineTable, Item, Table, TableLike,
 use super::{EditError, document, push, remove};
 use crate::checked::{Config, Route};
 use crate::facts;
-use crate::keys::{self, LISTENER, ROUTE, Section, TOP, Table as _};
+use crate::keys::{self, Kind, LISTENER, ROUTE, Section, TOP, Table as _};
 use crate::print::value_text;
 
 /// The keys of a route as they are written in a file. Whether they make sense is checked with the whole configuration.
@@ -22,7 +22,7 @@ impl RouteKeys {
     }
 
     /// Keys as somebody writes them on a command line: `when.path=/buy/**`, `pool=shop`, `order=1`. A value is TOML or, if it is
-    /// not, a text; without one, the key is null.
+    /// not or the key takes text, a text; without one, the key is null.
     ///
     /// # Errors
     /// What is wrong with the first word that has no such form.
@@ -33,9 +33,13 @@ impl RouteKeys {
                 || format!("{word:?} is not a key with its value, such as pool=shop or when.path=/buy/**");
             let (key, value) = word.split_once('=').ok_or_else(refused)?;
             let parse = |value: &str| format!("{key} = {value}").parse::<DocumentMut>();
-            let quoted = || parse(&Value::from(value).to_string());
-            let document = parse(value).or_else(|_| quoted()).map_err(|_| refused())?;
-            let mut read = json_of(document.as_item());
+            let quoted = parse(&Value::from(value).to_string()).map_err(|_| refused())?;
+            let mut read = json_of(quoted.as_item());
+            if (value.starts_with(['"', '\'']) || !takes_text(&read, keys::Route::SECTION))
+                && let Ok(document) = parse(value)
+            {
+                read = json_of(document.as_item());
+            }
             if value.is_empty() {
                 empty(&mut read);
             }
@@ -191,6 +195,19 @@ fn key_in(table: &DeTable<'_>, at: usize) -> Option<String> {
         let own = || is_here().then(|| key.get_ref().to_string());
         inner.map(|inner| format!("{}.{inner}", key.get_ref())).or_else(own)
     })
+}
+
+/// Whether the only key in these nested tables takes its word as a text, even if that looks like a number, as in `respond.body=123`.
+fn takes_text(json: &Json, section: &Section) -> bool {
+    let Some((name, inner)) = json.as_object().and_then(|object| object.iter().next()) else { return false };
+    let Some(key) = section.key(name) else { return false };
+    let is_text = |kind: &Kind| matches!(kind, Kind::Text { .. } | Kind::Form { .. } | Kind::Prose { .. });
+    match (&key.kind, inner) {
+        (Kind::List { of, .. }, Json::String(word)) => is_text(of) && !word.starts_with('['),
+        (kind, Json::String(_)) => is_text(kind),
+        (Kind::Map, _) => true,
+        (kind, _) => kind.section().is_some_and(|section| takes_text(inner, section)),
+    }
 }
 
 /// The two ways to write routes.

@@ -136,6 +136,26 @@ fn lists_and_inline_listeners_are_known() {
 }
 
 #[test]
+fn a_number_needs_no_quotes_where_a_text_is_wanted() {
+    for (word, expected) in [
+        ("when.header.x-v=1", r#"{"when":{"header":{"x-v":"1"}}}"#),
+        ("when.query.v=1.10", r#"{"when":{"query":{"v":"1.10"}}}"#),
+        ("when.cookie.beta=true", r#"{"when":{"cookie":{"beta":"true"}}}"#),
+        ("when.header={a='1'}", r#"{"when":{"header":{"a":"1"}}}"#),
+        ("when.method=['GET']", r#"{"when":{"method":["GET"]}}"#),
+        ("rewrite.query.remove=7", r#"{"rewrite":{"query":{"remove":"7"}}}"#),
+        ("respond.body=123", r#"{"respond":{"body":"123"}}"#),
+        ("respond.body='123'", r#"{"respond":{"body":"123"}}"#),
+        ("respond.body={}", r#"{"respond":{"body":"{}"}}"#),
+        ("respond.body=", r#"{"respond":{"body":null}}"#),
+        ("respond.status=200", r#"{"respond":{"status":200}}"#),
+        ("split.app=9", r#"{"split":{"app":9}}"#),
+    ] {
+        assert_eq!(Json::Object(keys(&[word]).json().clone()).to_string(), expected, "{word}");
+    }
+}
+
+#[test]
 fn words_are_toml_or_text() {
     let read =
         keys(&["a=1", "b=x y", "c=true", "d='7'", "e=[\"GET\"]", "f.g=/a=b", "f.\"h.i\"=10.0.0.0/8", "j="]);
