@@ -27,6 +27,12 @@ fn followed() -> Config {
 }
 
 #[test]
+fn a_feed_that_fails_from_the_start_is_logged() {
+    let proxy = start(followed());
+    assert!(proxy.wait_stderr("(discovery-failed)", PATIENCE).is_some(), "{}", proxy.stderr());
+}
+
+#[test]
 fn ten_targets_are_replaced_one_by_one_and_no_request_fails() {
     let begin = |n: usize| {
         let origin = Origin::start(&format!("o{n}"));

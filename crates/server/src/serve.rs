@@ -136,7 +136,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     let predecessor = predecessor.transpose().map_err(StartError::Inherited)?;
     let took_over = predecessor.as_ref().map(|one| one.routers.clone()).unwrap_or_default();
     balancer.listen(predecessor.is_some()).await?;
-    tokio::spawn(balancer.teller.clone().tell_events(Arc::clone(&registry)));
+    tokio::spawn(balancer.teller.clone().tell_faults_and_events(Arc::clone(&registry)));
     cluster.iter().for_each(Cluster::serve);
     tokio::spawn(memory::watch(Arc::clone(&balancer)));
     tokio::spawn(descriptors::tell_shortage(balancer.teller.clone()));

@@ -10,7 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 use evenkeel_base::Reason;
 use evenkeel_config::{Log, LogLevel};
-use evenkeel_state::{Event, EventKind, Registry};
+use evenkeel_state::{Event, EventKind, Registry, Snapshot};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 
@@ -173,6 +173,44 @@ impl Teller {
         }
     }
 
+    /// Reports the feeds and keys that have failed during the start, and then every event. The other events of a start are no
+    /// news: there is one for each target that is found.
+    pub(crate) async fn tell_faults_and_events(self, registry: Arc<Registry>) {
+        self.tell_faults(&registry.snapshot());
+        self.tell_events(registry).await;
+    }
+
+    fn tell_faults(&self, snapshot: &Snapshot) {
+        for (name, pool) in &snapshot.pools {
+            if let Some(fault) = pool.live.feed.heard().and_then(|heard| heard.fault.clone()) {
+                self.tell_of_feed(name, Some(&fault.what), fault.reason);
+            }
+        }
+        for set in &snapshot.key_sets {
+            if let Some(fault) = set.live.heard().and_then(|heard| heard.fault.clone())
+                && let Some(source) = set.source.place.followed()
+            {
+                self.tell_of_keys(&source, Some(&fault.what), fault.reason);
+            }
+        }
+    }
+
+    fn tell_of_feed(&self, pool: &dyn Display, fault: Option<&str>, reason: Reason) {
+        let what = fault.unwrap_or("works again");
+        let level = if fault.is_some() { LogLevel::Warn } else { LogLevel::Info };
+        let message = format!("pool {pool}: discovery: {what} ({reason})");
+        self.say(level, &message, &[("pool", pool), ("reason", &reason)]);
+    }
+
+    fn tell_of_keys(&self, source: &dyn Display, fault: Option<&str>, reason: Reason) {
+        let (level, what) = match fault {
+            Some(fault) => (LogLevel::Error, format!("cannot be read: {fault}")),
+            None => (LogLevel::Info, "renewed".to_owned()),
+        };
+        let message = format!("keys for tokens from {source} {what}");
+        self.say(level, &message, &[("file", source), ("reason", &reason)]);
+    }
+
     fn tell_of_certificate(&self, file: &dyn Display, fault: Option<&str>, reason: Reason) {
         let (level, message) = match fault {
             Some(fault) if reason == Reason::CertificateExpires => (LogLevel::Warn, fault.to_owned()),
@@ -214,20 +252,8 @@ impl Teller {
             EventKind::Certificate { file, fault } => {
                 self.tell_of_certificate(file, fault.as_deref(), event.reason);
             }
-            EventKind::Discovery { pool, fault } => {
-                let what = fault.as_deref().unwrap_or("works again");
-                let level = if fault.is_some() { LogLevel::Warn } else { LogLevel::Info };
-                let message = format!("pool {pool}: discovery: {what} ({reason})");
-                self.say(level, &message, &[("pool", pool), ("reason", reason)]);
-            }
-            EventKind::Keys { source, fault } => {
-                let (level, what) = match fault {
-                    Some(fault) => (LogLevel::Error, format!("cannot be read: {fault}")),
-                    None => (LogLevel::Info, "renewed".to_owned()),
-                };
-                let message = format!("keys for tokens from {source} {what}");
-                self.say(level, &message, &[("file", source), ("reason", reason)]);
-            }
+            EventKind::Discovery { pool, fault } => self.tell_of_feed(pool, fault.as_deref(), event.reason),
+            EventKind::Keys { source, fault } => self.tell_of_keys(source, fault.as_deref(), event.reason),
             EventKind::Collector { url, fault } => {
                 let what = fault.as_deref().unwrap_or("works again");
                 let level = if fault.is_some() { LogLevel::Warn } else { LogLevel::Info };
