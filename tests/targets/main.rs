@@ -27,6 +27,7 @@ mod pool_reuse;
 mod pooled;
 mod retry;
 mod round_robin;
+mod starved;
 mod tls;
 mod transparent;
 mod unreachable;
