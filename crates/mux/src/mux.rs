@@ -78,6 +78,7 @@ pub struct Mux {
     /// The frame whose payload is arriving, and how much of it is missing.
     payload: Option<(Frame, u32)>,
     received_bytes: usize,
+    is_thrifty: bool,
 
     /// Frames that concern no stream, or no longer any. They go first.
     control: Vec<u8>,
@@ -111,6 +112,7 @@ impl Mux {
             header: Partial::default(),
             payload: None,
             received_bytes: 0,
+            is_thrifty: false,
             control: Vec::new(),
             pong: None,
             turns: VecDeque::new(),
@@ -234,7 +236,7 @@ impl Mux {
         if self.fault.is_some() {
             return Ok(Read::Bytes(taken));
         }
-        let most = self.limits.window(self.received_bytes);
+        let most = if self.is_thrifty { Limits::MIN_WINDOW } else { self.limits.window(self.received_bytes) };
         if let Some(length) = stream.owe(taken, most) {
             Frame { kind: Kind::Window, flags: 0, stream: id.0, length }.write(&mut self.control);
         }
@@ -331,10 +333,9 @@ impl Mux {
         self.streams.len()
     }
 
-    /// Limits what may be received without being read. With 0, all streams get the smallest window: for times when memory is
-    /// short.
-    pub fn limit_received_bytes(&mut self, bytes: usize) {
-        self.limits.received_bytes = bytes;
+    /// While memory is scarce, all streams get the smallest window.
+    pub fn set_thrifty(&mut self, is_thrifty: bool) {
+        self.is_thrifty = is_thrifty;
     }
 
     /// Lets time pass: sends a ping when the peer has been silent for long. Returns when to call this again, on the clock of

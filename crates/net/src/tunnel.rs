@@ -75,6 +75,11 @@ impl Tunnel {
         self.0.is_patient.set(true);
     }
 
+    /// While memory is scarce, the peer may send only little ahead of those who read.
+    pub fn set_thrifty(&self, is_thrifty: bool) {
+        self.0.mux.borrow_mut().set_thrifty(is_thrifty);
+    }
+
     /// How many streams there are.
     pub fn streams(&self) -> usize {
         self.0.mux.borrow().streams()

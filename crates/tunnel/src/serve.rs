@@ -195,6 +195,7 @@ impl Served {
             hosted.live.streams.store(hosted.tunnel.streams() as u32, Relaxed);
             here.registry().tunnels().bytes.fetch_add(received + sent - counted, Relaxed);
             counted = received + sent;
+            hosted.tunnel.set_thrifty(self.open.worker.is_thrifty());
             if revoked.is_some() || !review.is_due(&self.open.worker) {
                 continue;
             }

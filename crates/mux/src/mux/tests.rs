@@ -128,7 +128,7 @@ fn a_slow_reader_stops_its_writer_and_nobody_else() {
 #[test]
 fn a_full_tunnel_gives_small_windows_and_stops_no_stream() {
     let (mut server, mut client) = pair();
-    client.limit_received_bytes(0);
+    client.set_thrifty(true);
     let id = server.open().unwrap();
     let (mut sent, mut most, mut space) = (0, 0, vec![0; 3000]);
     let mut theirs = None;
