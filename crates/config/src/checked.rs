@@ -2,6 +2,7 @@
 
 mod aside;
 mod cluster;
+mod detour;
 mod discover;
 mod dns;
 mod dsr;

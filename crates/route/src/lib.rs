@@ -9,10 +9,12 @@
 mod canonical;
 mod expression;
 mod pattern;
+mod readings;
 mod table;
 mod when;
 
 pub use canonical::{canonical_path, has_dot_segment};
 pub use pattern::{HostPattern, MAX_PATTERN_BYTES, MAX_PATTERN_SEGMENTS, PathPattern, PatternError};
-pub use table::{PassedOver, RouteTable};
+pub use readings::may_climb;
+pub use table::{Detour, PassedOver, RouteTable};
 pub use when::{Request, Wanted, When};

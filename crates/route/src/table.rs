@@ -13,7 +13,8 @@ use std::net::IpAddr;
 use evenkeel_base::Reason;
 
 use crate::canonical::careless_reading;
-use crate::pattern::{End, Host, HostPattern, MAX_HOST_BYTES, PathRank, next_segment};
+use crate::pattern::{End, Host, HostPattern, MAX_HOST_BYTES, PathPattern, PathRank, next_segment};
+use crate::readings::{is_ambiguous, readings};
 use crate::when::{Request, When};
 pub use passed_over::PassedOver;
 
@@ -26,6 +27,20 @@ pub struct RouteTable {
     routes: Vec<When>,
     /// By order; at the end those without one.
     levels: Vec<Level>,
+    /// Some pattern may tell `@` from `%40`, or the like.
+    has_reserved: bool,
+}
+
+/// A request that takes one route, while some targets read its path as that of another. `None` stands for no route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Detour {
+    /// The route of the path as it is written.
+    pub taken: Option<usize>,
+    /// The route of the other reading.
+    pub other: Option<usize>,
+    /// That reading drops nothing, and only falls back to a less specific route, as `/projects/a%2Fb` does beside
+    /// `/projects/*`. Honest clients send such paths.
+    pub is_fallback: bool,
 }
 
 /// Routes that compete with each other.
@@ -66,7 +81,13 @@ impl RouteTable {
             let order = route.order.map_or(u32::MAX, u32::from);
             levels.entry(order).or_default().insert(index, route);
         }
-        let mut table = Self { routes: routes.to_vec(), levels: levels.into_values().collect() };
+        let is_reserved = |byte: u8| !byte.is_ascii_alphanumeric() && !b"-._~".contains(&byte);
+        let has_reserved = routes.iter().filter_map(|route| route.path.as_ref()).any(|path| {
+            path.regex().is_some()
+                || path.segments().iter().flatten().any(|text| text.bytes().any(is_reserved))
+        });
+        let mut table =
+            Self { routes: routes.to_vec(), levels: levels.into_values().collect(), has_reserved };
         for node in table.levels.iter_mut().flat_map(Level::trees).flat_map(|tree| &mut tree.0) {
             for list in [&mut node.regex, &mut node.here, &mut node.slash, &mut node.below] {
                 list.sort_by_key(|index| (Reverse(routes[*index].further_conditions()), *index));
@@ -80,16 +101,51 @@ impl RouteTable {
     ///
     /// # Errors
     /// [`Reason::BadTarget`] if some targets would take the path for another one (`/admin%2Fx`, `/admin;a=b`,
-    /// `/%2561dmin`), and that has a more specific route: so no spelling gets past a route.
-    pub fn route(&self, request: &impl Request) -> Result<Option<usize>, Reason> {
+    /// `/%2561dmin`), and that has a more specific route, or one whose guard the request `evades`: so no spelling gets
+    /// past a route. For escapes of reserved characters (`/%40me`), only the guard counts.
+    pub fn route(
+        &self,
+        request: &impl Request,
+        evades: impl Fn(Detour) -> bool,
+    ) -> Result<Option<usize>, Reason> {
         let found = self.find(request);
-        if let Some(path) = careless_reading(request.path())? {
-            let other = self.find(&Reread { request, path: &path });
-            if other != found && self.rank(other) > self.rank(found) {
+        if is_ambiguous(request.path(), self.has_reserved) {
+            self.reread(request, found, &evades)?;
+        }
+        Ok(found)
+    }
+
+    #[cold]
+    fn reread(
+        &self,
+        request: &impl Request,
+        taken: Option<usize>,
+        evades: &dyn Fn(Detour) -> bool,
+    ) -> Result<(), Reason> {
+        let last = careless_reading(request.path())?;
+        if let Some(path) = &last
+            && self.rank(self.find(&Reread { request, path })) > self.rank(taken)
+        {
+            return Err(Reason::BadTarget);
+        }
+        for reading in readings(request.path(), last.as_deref()) {
+            let other = self.find(&Reread { request, path: &reading.path });
+            let is_lower = self.rank(other) < self.rank(taken);
+            let detour = Detour { taken, other, is_fallback: is_lower && !reading.is_shortened };
+            if other != taken && evades(detour) && !(is_lower && self.means(taken, &reading.path)) {
                 return Err(Reason::BadTarget);
             }
         }
-        Ok(found)
+        Ok(())
+    }
+
+    /// Whether the route's own pattern can be read so that it matches: whoever writes `/a%3Ab/**` means `/a:b/x`, too.
+    fn means(&self, route: Option<usize>, path: &str) -> bool {
+        let pattern = route.and_then(|route| self.routes[route].path.as_ref());
+        pattern.filter(|pattern| pattern.regex().is_none()).is_some_and(|pattern| {
+            let read = readings(&pattern.to_string(), None);
+            read.iter().any(|read| read.path.parse::<PathPattern>().is_ok_and(|read| read.matches(path)))
+        })
     }
 
     fn rank(&self, route: Option<usize>) -> Option<(Reverse<u32>, PathRank)> {

@@ -25,8 +25,11 @@ pub(super) fn decide(
     if request.method == Method::Options && forwards_left(request) == Some(0) {
         return Choice::Options;
     }
-    let found =
-        if view.table.is_empty() { Ok(None) } else { view.table.route(&Routed { request, target, client }) };
+    let found = if view.table.is_empty() {
+        Ok(None)
+    } else {
+        view.table.route(&Routed { request, target, client }, |detour| view.config.is_evaded_by(detour))
+    };
     match found {
         Err(reason) => Choice::Refuse(reason),
         Ok(Some(index)) => Choice::Route(index),

@@ -306,10 +306,57 @@ fn no_spelling_gets_past_a_route() {
     for guard in ["/admin/**", "/admin/x", "/admin/*", "~/admin/.*", "~/admin(/.*)?"] {
         let table = RouteTable::build(&[when("", "/**"), when("", guard)]);
         for spelling in spellings {
-            let routed = crate::canonical_path(spelling).and_then(|path| table.route(&ask("h", &path)));
+            let routed =
+                crate::canonical_path(spelling).and_then(|path| table.route(&ask("h", &path), |_| false));
             assert!(matches!(routed, Ok(Some(1)) | Err(Reason::BadTarget)), "{guard}: {spelling} {routed:?}");
         }
     }
+    // Everything is denied but what is open; and a guard that is no more specific than its neighbour.
+    for (guard, open) in [("/**", "/a/**"), ("/**", "~.*\\.css"), ("~(?i)/admin(/.*)?", "~/.*")] {
+        for spelling in spellings {
+            let routed = beside(guard, open, spelling);
+            assert!(matches!(routed, Ok(Some(0)) | Err(Reason::BadTarget)), "{open}: {spelling} {routed:?}");
+        }
+    }
+}
+
+/// The route of a path, if the first route has a guard and the second has none.
+fn beside(guard: &str, open: &str, path: &str) -> Result<Option<usize>, Reason> {
+    let table = RouteTable::build(&[when("", guard), when("", open)]);
+    table.route(&ask("h", &crate::canonical_path(path)?), |detour| detour.other == Some(0))
+}
+
+#[test]
+fn an_open_route_is_no_way_to_what_is_guarded() {
+    for (guard, open, path) in [
+        ("/**", "/public/**", "/public/%252e%252e/admin"),
+        ("/**", "/public/**", "/public//%252e%252e/admin"),
+        ("/**", "/public/**", "/public/..%3B/admin"),
+        ("/**", "~.*\\.css", "/admin;.css"),
+        ("/admin/**", "/**", "/admin;a/%252e%252e/x"),
+        ("/@me/**", "/**", "/%40me/x"),
+        ("/@me/**", "/**", "/%2540me/x"),
+        ("/@me/*", "/**", "/%40me/a%2Fb"),
+        ("/a:b/**", "/**", "/a%3Ab/x"),
+        ("/x+y/**", "/**", "/x%2By/a"),
+        ("/**", "/a%3Ab/**", "/a%3Ab/%252e%252e/admin"),
+    ] {
+        assert_eq!(beside(guard, open, path), Err(Reason::BadTarget), "{path}");
+    }
+}
+
+#[test]
+fn escapes_that_evade_no_guard_are_forwarded() {
+    for (guard, open, path) in [
+        ("/**", "/public/**", "/public/a%2Fb;c=d/e%40f/100%25"),
+        ("/**", "~.*\\.css", "/a;v=1/b%2Bc.css"),
+        ("/**", "/a%3Ab/**", "/a%3Ab/x"),
+        ("/@me/**", "/**", "/%40you/x"),
+    ] {
+        assert_eq!(beside(guard, open, path), Ok(Some(1)), "{path}");
+    }
+    let table = RouteTable::build(&[when("", "/@me/**"), when("", "/**")]);
+    assert_eq!(table.route(&ask("h", "/%40me/x"), |_| false), Ok(Some(1)));
 }
 
 #[test]
@@ -319,7 +366,7 @@ fn an_encoded_slash_is_fine_where_it_makes_no_difference() {
         when("", "/projects/secret/**"),
         when("", "/api/**"),
     ]);
-    let route = |path| table.route(&ask("h", path));
+    let route = |path| table.route(&ask("h", path), |_| false);
     assert_eq!(route("/projects/group%2Fname/issues"), Ok(Some(0)));
     assert_eq!(route("/projects/secret%2Fname/issues"), Err(Reason::BadTarget));
     assert_eq!(route("/api/a%2Fb;c=d"), Ok(Some(2)));

@@ -19,7 +19,7 @@ pub(crate) fn path(data: &[u8]) {
 
     // Whatever a target that decodes slashes takes for the guarded path gets its route, or is refused.
     let table = RouteTable::build(&[When { path: "/admin/**".parse().ok(), ..When::default() }]);
-    let routed = table.route(&Get { host: "", path: &path });
+    let routed = table.route(&Get { host: "", path: &path }, |detour| detour.other.is_some());
     if path.replace("%2F", "/").split('/').find(|segment| !segment.is_empty()) == Some("admin")
         && !path.contains('.')
     {

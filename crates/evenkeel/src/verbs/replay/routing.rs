@@ -100,7 +100,8 @@ impl<'c> Routing<'c> {
             }
             Some((listener, table)) => {
                 let request = Replayed { logged, listener, unknown: RefCell::default() };
-                let found = table.route(&request).map(|index| index.map(|index| &listener.routes()[index]));
+                let found = table.route(&request, |detour| listener.is_evaded_by(detour));
+                let found = found.map(|index| index.map(|index| &listener.routes()[index]));
                 let to = found.map_or_else(refusal, |route| request.destination(route, &from));
                 (to, found.ok().flatten(), request.unknown.into_inner())
             }
