@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use evenkeel_base::Reason;
 use evenkeel_net::Lent;
 use evenkeel_policy::Rewrite;
-use evenkeel_route::canonical_path;
+use evenkeel_route::{canonical_path, may_climb};
 
 use super::Seen;
 
@@ -25,8 +25,12 @@ impl Rewritten {
             "*" => text.push(b'*'),
             path => rules.write_path(path, seen, &mut text),
         }
-        if let Cow::Owned(canonical) = canonical_path(str::from_utf8(&text).map_err(|_| Reason::BadTarget)?)?
-        {
+        let path = str::from_utf8(&text).map_err(|_| Reason::BadTarget)?;
+        // Whoever resolved a `..` now, we or the target, would leave the prefix that the rules have given the path.
+        if path != &*seen.target.path && may_climb(path) {
+            return Err(Reason::BadTarget);
+        }
+        if let Cow::Owned(canonical) = canonical_path(path)? {
             text.clear();
             text.extend_from_slice(canonical.as_bytes());
         }

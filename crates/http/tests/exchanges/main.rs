@@ -28,5 +28,6 @@ mod mirror;
 #[path = "../../../../tests/mutated.rs"]
 mod mutated;
 mod retries;
+mod spellings;
 mod trunk_ends;
 mod trunks;
