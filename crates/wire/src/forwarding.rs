@@ -51,12 +51,13 @@ fn marks<'b>(fields: &Fields<'b>) -> impl Iterator<Item = &'b [u8]> {
     })
 }
 
-/// The client that the nearest proxy has seen, by the last element of `X-Forwarded-For`. Some proxies add its port.
+/// The client that the nearest proxy has seen, by the last element of `X-Forwarded-For`. Some proxies add its port,
+/// and some write an IPv4 address as `::ffff:a.b.c.d`, which no rule for IPv4 would match.
 pub fn forwarded_for(fields: &Fields<'_>) -> Option<IpAddr> {
     let last = fields.values(FieldKind::XForwardedFor).next_back()?.rsplit(|&b| b == b',').next()?;
     let text = std::str::from_utf8(last).ok()?.trim();
     let with_port = || text.parse::<SocketAddr>().map(|address| address.ip());
-    text.parse().or_else(|_| with_port()).ok()
+    text.parse::<IpAddr>().or_else(|_| with_port()).ok().map(|ip| ip.to_canonical())
 }
 
 impl Forwarding<'_> {
@@ -238,6 +239,8 @@ mod tests {
             ("X-Forwarded-For: 10.0.0.1\r\nX-Forwarded-For: 2001:db8::1\r\n", Some("2001:db8::1")),
             ("X-Forwarded-For: 192.0.2.1:4711\r\n", Some("192.0.2.1")),
             ("X-Forwarded-For: 10.0.0.1, [2001:db8::1]:443\r\n", Some("2001:db8::1")),
+            ("X-Forwarded-For: ::ffff:10.0.0.1\r\n", Some("10.0.0.1")),
+            ("X-Forwarded-For: [::ffff:a00:1]:443\r\n", Some("10.0.0.1")),
             ("X-Forwarded-For: 10.0.0.1, unknown\r\n", None),
             ("X-Forwarded-For: 10.0.0.1,\r\n", None),
             ("", None),

@@ -316,7 +316,7 @@ pub struct AccessList {
 impl AccessList {
     /// Whether this address may connect. `None` is a client on a unix socket, where file permissions decide.
     pub fn admits(&self, ip: Option<IpAddr>) -> bool {
-        let Some(ip) = ip else { return true };
+        let Some(ip) = ip.map(|ip| ip.to_canonical()) else { return true };
         if self.deny.iter().any(|net| net.contains(&ip)) {
             return false;
         }
@@ -325,6 +325,7 @@ impl AccessList {
 
     /// The rule by which [`AccessList::admits`] decides about this address, in words.
     pub fn rule(&self, ip: IpAddr) -> String {
+        let ip = ip.to_canonical();
         let holding = |nets: &[IpNet]| nets.iter().find(|net| net.contains(&ip)).copied();
         let denied = holding(&self.deny).map(|net| format!("{ip} is in deny {net}"));
         denied.unwrap_or_else(|| match &self.allow {

@@ -21,3 +21,13 @@ fn a_rewritten_path_does_not_leave_its_prefix() {
         });
     }
 }
+
+#[test]
+fn a_denied_address_is_denied_in_the_form_of_ipv6_too() {
+    let route = with_route("deny = '10.0.0.7'");
+    story(&format!("{route}\n[listener.front.http]\ntrust_forwarded = true"), async |world| {
+        let mut client = connect(world);
+        client.send("GET / HTTP/1.1\r\nhost: a\r\nx-forwarded-for: ::ffff:10.0.0.7\r\n\r\n").await;
+        assert_eq!(client.answer().await.verdict(), (403, "address-denied"));
+    });
+}
