@@ -271,6 +271,7 @@ impl Exchange<'_> {
         let rest = Rest::of(self.ask.framing, &limits_of(http), false);
         let kept = lease.pool().config.retry.body_bytes as usize;
         let mut upload = Transfer::new(head, rest, Lane::Raw, allowed, buffers).keeping(kept);
+        upload.police(self.ask.choice, self.view);
         let mut answer = buffers.buffer();
         let (expecting, patience) = (self.expecting(lease), self.patience(lease));
         let begun = self.begin_try(target);

@@ -6,6 +6,8 @@
 
 use evenkeel_base::Reason;
 use evenkeel_net::Buffer;
+use evenkeel_policy::edit_fields;
+use evenkeel_state::Parts;
 use evenkeel_wire::{ChunkDecoder, ChunkLimits, Framing, LAST_CHUNK, Limits};
 
 /// The most bytes of chunk extensions, which nobody uses.
@@ -143,6 +145,24 @@ impl Rest {
         *self = Self::Done;
         Some(if lane == (Lane::Plain { chunked: true }) { LAST_CHUNK } else { b"" })
     }
+}
+
+/// Removes the trailers of a request that a client could not have sent as headers: some targets merge the two. `text`: as
+/// the raw lane has them, without the last chunk.
+#[cold]
+pub(crate) fn withhold_trailers(parts: &Parts, text: &mut Vec<u8>) {
+    let policies = &parts.policies;
+    // Filters may protect any name, and never see trailers.
+    let is_filtered = policies.asides.external.is_some() || !policies.filters.is_empty();
+    // Fields begin after a first line.
+    text.insert(0, b'\n');
+    edit_fields(text, &[], |line| {
+        let copied = policies.asides.forward_auth.iter().flat_map(|auth| auth.copy_headers.iter());
+        (is_filtered && !line.is_named("content-digest"))
+            || policies.request.drops(|name| line.is_read_as(name))
+            || parts.telling.iter().chain(copied).any(|name| line.is_read_as(name))
+    });
+    text.remove(0);
 }
 
 /// Passes chunks on unchanged, but removes forbidden trailers. Also returns whether the body is complete.

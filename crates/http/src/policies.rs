@@ -27,7 +27,7 @@ use evenkeel_policy::{Accepted, Preflight, Values, Variable, add_security_header
 use evenkeel_state::{Bearer, Check, Needs, Parts, Place, RouteAction};
 use evenkeel_wire::{FieldKind, Forwarding, Kinds, Method, RequestHead, cookie, write_ip};
 
-pub(crate) use self::questions::{Question, Questions, introduce, lines_of};
+pub(crate) use self::questions::{BODY, Question, Questions, introduce, lines_of};
 use crate::grpc::GrpcCall;
 use crate::reading::{Choice, Reading, RequestTarget};
 use crate::tracing::Trace;

@@ -1,16 +1,19 @@
 //! One message passing through: a head that we wrote, then the body as it arrives.
 
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use evenkeel_base::Reason;
 use evenkeel_net::{Broken, Buffer, Buffers, Direction, Lent, Stream};
+use evenkeel_state::{ListenerView, Parts};
 use evenkeel_wire::{GrpcStatus, LAST_CHUNK, write_chunk_size};
 
 use crate::coded::Coded;
 use crate::grpc::status_in;
 use crate::kept::Kept;
-use crate::lane::{Before, Lane, Rest};
+use crate::lane::{Before, Lane, Rest, withhold_trailers};
+use crate::reading::Choice;
 
 /// When at least this much of a body of known length remains, `splice` takes over after a few full reads.
 const SPLICE_FROM: u64 = 128 * 1024;
@@ -92,6 +95,8 @@ pub(crate) struct Transfer {
     grpc_status: Option<GrpcStatus>,
     /// Compresses the body. Boxed, because few messages need it.
     coded: Option<Box<Coded>>,
+    /// The policies of a chunked request, which may keep trailers from the target.
+    policies: Option<Arc<Parts>>,
 }
 
 impl Transfer {
@@ -120,6 +125,7 @@ impl Transfer {
             distrusted: false,
             grpc_status: None,
             coded: None,
+            policies: None,
         }
     }
 
@@ -129,6 +135,14 @@ impl Transfer {
             self.kept = Some(Kept::new(self.buffers.text(), most, self.before.len()));
         }
         self
+    }
+
+    /// Lets the route's policies see to the trailers of a request.
+    #[inline]
+    pub(crate) fn police(&mut self, choice: Choice, view: &ListenerView) {
+        if matches!(self.rest, Rest::Chunked(_)) {
+            self.policies = choice.plan(view).ok().and_then(|plan| plan.parts.clone());
+        }
     }
 
     /// Compresses the body, if there is something to do it. The lane must be [`Lane::Plain`].
@@ -370,7 +384,10 @@ impl Transfer {
         match before {
             Before::Nothing => {}
             Before::Size(size) => write_chunk_size(&mut self.before, size),
-            Before::Trailers(text) => {
+            Before::Trailers(mut text) => {
+                if let Some(parts) = &self.policies {
+                    withhold_trailers(parts, &mut text);
+                }
                 self.grpc_status = status_in(&text);
                 self.before.extend_from_slice(&text);
             }

@@ -57,10 +57,13 @@ impl FieldLine<'_> {
             && self.0.iter().zip(prefix.as_bytes()).all(|(own, other)| own.eq_ignore_ascii_case(other))
     }
 
-    /// Whether a target may take it for a field of this name: many programs read `_` as `-`.
+    /// Whether a target may take it for a field of this name: many programs read `_` as `-`, PHP also `.`, and
+    /// some CGI servers any punctuation.
     #[inline]
     pub fn is_read_as(self, name: &str) -> bool {
-        let read = |byte: &u8| if *byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
+        let read = |byte: &u8| {
+            if byte.is_ascii_alphanumeric() || *byte == b':' { byte.to_ascii_lowercase() } else { b'-' }
+        };
         self.0.get(name.len()) == Some(&b':')
             && self.0.iter().zip(name.as_bytes()).all(|(own, other)| read(own) == read(other))
     }
@@ -75,6 +78,8 @@ mod tests {
         for (line, is_named, is_read_as) in [
             ("X-a: 1", true, true),
             ("x_A:", false, true),
+            ("x.a: 1", false, true),
+            ("x:a: 1", false, false),
             ("x-ab: 1", false, false),
             ("x: : 1", false, false),
             ("y-a: x-a: 1", false, false),

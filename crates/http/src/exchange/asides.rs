@@ -14,7 +14,7 @@ use evenkeel_wire::{Method, end_head, write_content_length, write_field};
 use super::{Exchange, Next};
 use crate::answer;
 use crate::aside::{Aside, Told};
-use crate::policies::{Question, Questions, introduce, lines_of};
+use crate::policies::{BODY, Question, Questions, introduce, lines_of};
 use crate::transfer::Transfer;
 
 /// The longest body of an answer that is meant for clients. It is a page for people, at most.
@@ -86,7 +86,7 @@ impl Exchange<'_> {
     /// Lets a program change the request, or answer it.
     async fn filter(&mut self, external: &External, mut text: Lent<Vec<u8>>) -> Result<(), Next> {
         let (body, is_whole) = self.body_so_far(external.body_bytes as usize).await?;
-        write_field(&mut text, "x-evenkeel-body", if is_whole { b"whole" } else { b"part" });
+        write_field(&mut text, BODY, if is_whole { b"whole" } else { b"part" });
         write_content_length(&mut text, body.len() as u64);
         end_head(&mut text);
         text.extend_from_slice(&body);

@@ -30,6 +30,8 @@ const OF_CONTENT: [&str; 6] =
     ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "if-range", "range"];
 const METHOD: &str = "X-Forwarded-Method";
 const URI: &str = "X-Forwarded-Uri";
+/// Tells an external filter whether it has all of the body.
+pub(crate) const BODY: &str = "x-evenkeel-body";
 
 impl Questions {
     /// `None`: nobody is asked.
@@ -59,8 +61,11 @@ fn describe(seen: &Seen<'_>, method: &str, path: &str) -> Lent<Vec<u8>> {
     }
     let skip = skip.with(FieldKind::ContentLength).with(FieldKind::Expect).with(FieldKind::Trailer);
     write_fields(out, &request.fields, skip);
+    let parts = seen.choice.parts(seen.reading.view);
     edit_fields(out, &[], |line| {
-        OF_CONTENT.iter().any(|name| line.is_named(name)) || line.is_read_as(METHOD) || line.is_read_as(URI)
+        OF_CONTENT.iter().any(|name| line.is_named(name))
+            || [METHOD, URI, BODY].iter().any(|name| line.is_read_as(name))
+            || parts.is_some_and(|parts| parts.telling.iter().any(|name| line.is_read_as(name)))
     });
     forwarded(out, &request.fields, &forwarding);
     if let Some(identity) = seen.reading.secured.and_then(|secured| secured.identity.as_ref()) {

@@ -1,6 +1,6 @@
 //! Clients gain nothing by how they write a path or a header.
 
-use crate::kit::{connect, story};
+use crate::kit::{OK, accept, connect, story};
 
 fn with_route(route: &str) -> String {
     format!("targets = ['10.0.0.1:1']\n[[listener.front.route]]\npool = 'app'\n{route}")
@@ -30,4 +30,43 @@ fn a_denied_address_is_denied_in_the_form_of_ipv6_too() {
         client.send("GET / HTTP/1.1\r\nhost: a\r\nx-forwarded-for: ::ffff:10.0.0.7\r\n\r\n").await;
         assert_eq!(client.answer().await.verdict(), (403, "address-denied"));
     });
+}
+
+#[test]
+fn a_protected_header_passes_neither_with_a_dot_nor_as_a_trailer() {
+    let auth = "forward_auth = { pool = 'auth', path = '/', copy_headers = ['x-user'] }";
+    story(&with_route(&format!("{auth}\n[pool.auth]\ntargets = ['10.0.0.1:9']")), async |world| {
+        let mut client = connect(world);
+        let head = "PUT / HTTP/1.1\r\nhost: a\r\nx.user: root\r\ntransfer-encoding: chunked\r\n\r\n";
+        client.send(format!("{head}1\r\na\r\n0\r\nx-user: root\r\nx-sum: 1\r\n\r\n")).await;
+        let mut service = accept(world).await;
+        service.request().await;
+        service.send(OK).await;
+        let mut target = accept(world).await;
+        crate::memory::settle().await;
+        target.send("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await;
+        let mut came = Vec::new();
+        target.rest(&mut came).await;
+        let came = String::from_utf8(came).unwrap();
+        assert!(came.ends_with("0\r\nx-sum: 1\r\n\r\n") && !came.contains("root"), "{came}");
+        assert_eq!(client.answer().await.status(), 200);
+    });
+}
+
+#[test]
+fn a_client_cannot_tell_a_filter_that_it_has_the_whole_body() {
+    story(
+        &with_route("external = { pool = 'filter' }\n[pool.filter]\ntargets = ['10.0.0.1:9']"),
+        async |world| {
+            let mut client = connect(world);
+            client
+                .send("PUT / HTTP/1.1\r\nhost: a\r\nx-evenkeel-body: whole\r\ncontent-length: 1\r\n\r\na")
+                .await;
+            let mut filter = accept(world).await;
+            let asked = filter.request().await;
+            assert!(!asked.head.contains("whole"), "{}", asked.head);
+            filter.send("HTTP/1.1 403 No\r\ncontent-length: 0\r\n\r\n").await;
+            assert_eq!(client.answer().await.status(), 403);
+        },
+    );
 }
