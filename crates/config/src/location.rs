@@ -35,12 +35,65 @@ impl Location {
     /// The location for a request.
     ///
     /// The path always contributes exactly one slash at its beginning, and so does a location without a host: browsers take
-    /// `//evil.example` for a host.
+    /// `//evil.example` for a host. What a client has chosen can be a part of the host, but cannot make it another one.
     pub fn of(&self, values: &impl Values) -> String {
         let mut text = Vec::with_capacity(2 * self.as_str().len());
-        self.template.write(&InUrl(values), &mut text);
+        let parts = self.template.parts();
+        for (at, part) in parts.iter().enumerate() {
+            let begin = text.len();
+            match part {
+                Part::Text(fixed) => text.extend_from_slice(fixed.as_bytes()),
+                Part::Variable(variable) => {
+                    // Nothing has ended the host as long as there are only the two slashes of the scheme.
+                    let is_in_host =
+                        !self.is_path && text.iter().filter(|byte| ends_host(**byte)).count() == 2;
+                    InUrl(values).write(variable, &mut text);
+                    if is_in_host && is_any_text(variable) {
+                        keep_host(&mut text, begin, &parts[at + 1..]);
+                    }
+                }
+            }
+        }
         let text = String::from_utf8_lossy(&text);
         if self.is_path { format!("/{}", text.trim_start_matches('/')) } else { text.into_owned() }
+    }
+}
+
+fn ends_host(byte: u8) -> bool {
+    matches!(byte, b'/' | b'?' | b'#')
+}
+
+fn is_any_text(variable: &Variable) -> bool {
+    matches!(variable, Variable::Group(_) | Variable::Header(_) | Variable::Method | Variable::RequestId)
+}
+
+/// Makes the value from `begin` on, which stands in or right behind the host, harmless. `later`: the rest of the template.
+fn keep_host(text: &mut Vec<u8>, begin: usize, later: &[Part]) {
+    let goes_on = later.iter().find_map(|part| match part {
+        Part::Text(fixed) => Some(!fixed.bytes().next().is_some_and(ends_host)),
+        Part::Variable(Variable::Path | Variable::Query) => Some(false),
+        Part::Variable(Variable::Host) => Some(true),
+        Part::Variable(_) => None,
+    });
+    let goes_on = goes_on == Some(true);
+    let follows_name = text[..begin].last().is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b']');
+    let Some(&first) = text.get(begin) else { return };
+    if follows_name && ends_host(first) {
+        return;
+    }
+    if follows_name && !goes_on {
+        // `https://example.com$1`: the host is complete, so this is the path.
+        return text.insert(begin, b'/');
+    }
+    // `https://$1.example.com`: the host must not end early, nor become the name of a user.
+    let mut is_in_host = true;
+    for byte in text.split_off(begin) {
+        if is_in_host && (byte == b'@' || (goes_on && ends_host(byte))) {
+            text.extend_from_slice(format!("%{byte:02X}").as_bytes());
+        } else {
+            is_in_host &= !ends_host(byte);
+            text.push(byte);
+        }
     }
 }
 
@@ -162,6 +215,34 @@ mod tests {
             "",
         ] {
             assert!(location(to, None).is_err(), "{to}");
+        }
+    }
+
+    struct Group(&'static str);
+
+    impl Values for Group {
+        fn write(&self, variable: &Variable, out: &mut Vec<u8>) {
+            out.extend_from_slice(if *variable == Variable::Host { "www.test" } else { self.0 }.as_bytes());
+        }
+    }
+
+    #[test]
+    fn a_group_does_not_lead_to_another_host() {
+        for (to, group, expected) in [
+            ("https://a.test$1", ".evil.test", "https://a.test/.evil.test"),
+            ("https://a.test$1", "@evil.test", "https://a.test/@evil.test"),
+            ("https://{host}$1?a", ".evil.test", "https://www.test/.evil.test?a"),
+            ("https://a.test:$1", "@evil.test/@", "https://a.test:%40evil.test/@"),
+            ("https://$1.a.test/", "evil.test/", "https://evil.test%2F.a.test/"),
+            ("https://a.test$1", "/b@c", "https://a.test/b@c"),
+            ("https://a.test$1", "", "https://a.test"),
+            ("https://a.test$1.html", "/b", "https://a.test/b.html"),
+            ("https://a.test/b$1", ".c", "https://a.test/b.c"),
+            ("https://node$1.a.test/", "7", "https://node7.a.test/"),
+            ("https://$1", "b.test/c", "https://b.test/c"),
+        ] {
+            let regex = Regex::whole("(.*)").unwrap();
+            assert_eq!(location(to, Some(&regex)).unwrap().of(&Group(group)), expected, "{to}");
         }
     }
 }
