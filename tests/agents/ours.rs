@@ -103,6 +103,37 @@ fn a_route_names_the_endpoint_and_agents_share_it_by_their_weights() {
 }
 
 #[test]
+fn cookies_limits_and_the_algorithm_of_a_pool_apply_to_agents() {
+    let config = balancer().workers(1).pool(
+        "algorithm = 'least-connections'\naffinity = { by = 'cookie' }\nlimits = { connections = 2, pending = 0 }",
+    );
+    let (servers, balancer) = (["a", "b"].map(Origin::start), start(config));
+    let _agents = servers.each_ref().map(|server| start_agent(&balancer, "http", "app:shop", server));
+    let ask = |cookie: &str| {
+        let mut client = Client::connect(balancer.web());
+        client.send(format!("GET / HTTP/1.1\r\nhost: shop\r\ncookie: {cookie}\r\n\r\n"));
+        client
+    };
+    servers.iter().for_each(|server| server.set(|b| b.hang = Some(Hang::Answer)));
+    let held = [1, 2].map(|count| {
+        let client = ask("none=yet");
+        let arrived = || servers.iter().map(|server| server.journal().len()).sum::<usize>();
+        wait_until("it to arrive", PATIENCE, || arrived() == count);
+        client
+    });
+    assert_eq!(ask("none=yet").answer("GET").verdict(), (503, "queue-full"));
+    servers.iter().for_each(|server| server.set(|b| b.hang = None));
+    let answers = held.map(|mut client| client.answer("GET"));
+    assert_ne!(answers[0].origin(), answers[1].origin(), "the second one goes to the idle agent");
+    for first in &answers {
+        let cookie = first.header("set-cookie").unwrap().split(';').next().unwrap();
+        for _ in 0..4 {
+            assert_eq!(ask(cookie).answer("GET").origin(), first.origin());
+        }
+    }
+}
+
+#[test]
 fn an_agent_withdraws_while_its_server_is_down() {
     let (at, balancer) = (reserve_port(), start(balancer()));
     let probed = agent(port(&balancer), "tcp", &at)

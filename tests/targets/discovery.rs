@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use evenkeel_testkit::{Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
+use evenkeel_testkit::{Client, Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
 
 use crate::kit::{get, ms};
 use crate::support::start;
@@ -64,6 +64,23 @@ fn ten_targets_are_replaced_one_by_one_and_no_request_fails() {
     let journals: Vec<_> = gone.iter().chain(&origins).map(Origin::journal).collect();
     judge(&client, &journals).assert_all_answered("ten replaced targets");
     assert!((0..20).all(|n| client.answers_of(&format!("o{n}")) > 0), "every one of them served");
+}
+
+#[test]
+fn a_cookie_binds_a_client_to_a_target_that_a_file_lists() {
+    let origins = ["a", "b", "c"].map(Origin::start);
+    let proxy = start(followed().pool("algorithm = 'round-robin'\naffinity = { by = 'cookie' }"));
+    list(&proxy, &origins[..2]);
+    wait_listed(&proxy, &origins[..2]);
+    let mut client = Client::connect(proxy.web());
+    let first = client.get("/");
+    let cookie = first.header("set-cookie").unwrap().split(';').next().unwrap();
+    list(&proxy, &origins);
+    wait_listed(&proxy, &origins);
+    for _ in 0..6 {
+        client.send(format!("GET / HTTP/1.1\r\nhost: shop\r\ncookie: {cookie}\r\n\r\n"));
+        assert_eq!(client.answer("GET").origin(), first.origin());
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use evenkeel_config::AffinityCookie;
 use evenkeel_pki::{Token, TokenKey};
 
 /// The cookies of one pool.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Cookies {
     name: String,
     /// What the clients of each target get.
@@ -29,19 +29,38 @@ impl Cookies {
         pool: &str,
         members: impl Iterator<Item = (&'t TargetAddr, TargetId)>,
     ) -> Self {
+        let mut cookies =
+            Self { name: config.name.clone(), tokens: IdMap::default(), targets: HashMap::new() };
+        cookies.set_members(config, own, pool, members);
+        cookies
+    }
+
+    /// Adopts other members, with the same settings as before. Only new ones are signed: agents come by the thousand, one
+    /// after the other.
+    pub(crate) fn set_members<'t>(
+        &mut self,
+        config: &AffinityCookie,
+        own: &TokenKey,
+        pool: &str,
+        members: impl Iterator<Item = (&'t TargetAddr, TargetId)>,
+    ) {
         let keys = if config.keys.is_empty() { std::slice::from_ref(own) } else { &config.keys[..] };
-        let (mut tokens, mut targets) = (IdMap::default(), HashMap::new());
+        let mut before = std::mem::take(&mut self.tokens);
         for (address, id) in members {
+            if let Some(token) = before.remove(&id) {
+                self.tokens.insert(id, token);
+                continue;
+            }
             let address = address.to_string();
             for (index, key) in keys.iter().enumerate() {
                 let token = key.token(pool, &address);
-                targets.entry(token).or_insert((id, index == 0));
+                self.targets.entry(token).or_insert((id, index == 0));
                 if index == 0 {
-                    tokens.insert(id, token);
+                    self.tokens.insert(id, token);
                 }
             }
         }
-        Self { name: config.name.clone(), tokens, targets }
+        self.targets.retain(|_, (id, _)| !before.contains_key(&*id));
     }
 
     /// The target that a request's `Cookie` fields ask for, and whether the cookie was made with the current secret.
@@ -119,5 +138,19 @@ mod tests {
         assert_eq!([&old, &both, &new].map(|some| wanted(some, &[&of_old])), [Some(1), Some(1), None]);
         assert_eq!(given(&both, 1), given(&new, 1));
         assert_ne!(given(&cookies(&[]), 1), given(&cookies(&[]), 1));
+    }
+
+    #[test]
+    fn only_new_members_are_signed_and_those_that_left_are_forgotten() {
+        let mut cookies = cookies(&["a"]);
+        let (one, two) = (given(&cookies, 1), given(&cookies, 2));
+        // Whatever is signed again would differ with this key.
+        let config = AffinityCookie { name: "id".into(), keys: Default::default(), from: None };
+        let members = ["10.0.0.2:80", "10.0.0.3:80"].map(|address| address.parse::<TargetAddr>().unwrap());
+        cookies.set_members(&config, &own_key(), "app", members.iter().zip([TargetId(2), TargetId(3)]));
+        assert_eq!(given(&cookies, 2), two);
+        let three = given(&cookies, 3);
+        assert_eq!([one, two, three].map(|one| wanted(&cookies, &[&one])), [None, Some(2), Some(3)]);
+        assert_eq!(cookies.binding(TargetId(1), false), None);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_base::TargetAddr;
-use evenkeel_config::{Pool, Target};
+use evenkeel_config::{AffinityBy, Pool, Target};
 
 use super::{Ledger, PoolState};
 use crate::target::Listing;
@@ -90,6 +90,12 @@ impl Ledger {
         let config = Arc::clone(&state.config);
         self.adopt_members(state, &config, now);
         state.meet(&config, false);
+        if let Some(AffinityBy::Cookie(cookie)) = config.affinity.as_ref().map(|affinity| &affinity.by)
+            && let Some(cookies) = &mut state.cookies
+        {
+            let members = state.members.iter().map(|(address, member)| (address, member.id));
+            Arc::make_mut(cookies).set_members(cookie, &self.own_key, config.name.as_str(), members);
+        }
         state.built = None;
         self.is_changed = true;
     }
