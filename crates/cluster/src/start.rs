@@ -154,6 +154,8 @@ async fn find_others(
     predecessor: Option<SocketAddr>,
 ) -> Result<View, String> {
     let begun = Instant::now();
+    // Even if no seed answers, this node may be one itself. After its restart, the others call it within a second or two.
+    let may_be_called = predecessor.is_none() && !settings.join.is_empty();
     loop {
         let view = local.look(settings).await;
         if let Some(other) = local.namesake() {
@@ -163,7 +165,7 @@ async fn find_others(
                 Reason::NodeNameTaken
             ));
         }
-        let is_hopeful = local.meet_seeds(predecessor);
+        let is_hopeful = local.meet_seeds(predecessor) || may_be_called;
         let is_alone = view.directory.others.is_empty();
         if is_alone && settings.require_join {
             if begun.elapsed() > REQUIRED_JOIN {

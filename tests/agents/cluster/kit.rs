@@ -29,16 +29,22 @@ impl Site {
     }
 
     /// A node that takes no agents, with further lines of `[cluster]`. Other tests on the machine must not overload it.
+    /// The first one has no `join`, so that it does not wait for the others.
     pub(super) fn ingress_config(&self, number: usize, lines: &str) -> String {
-        let (bind, seed) = (&self.cluster[number], &self.cluster[0]);
+        let (bind, join) = (&self.cluster[number], if number == 0 { String::new() } else { self.join() });
         let config = Config::http()
             .workers(2)
             .pool("discover = { agents = 'shop' }\nlimits.queue_timeout = '5s'")
             .more_listener("raw", "tcp", "echo", "");
         format!(
             "{config}\n[pool.echo]\ndiscover = {{ agents = 'echo' }}\n\
-             [cluster]\nnode = 'n{number}'\nbind = '{bind}'\njoin = '{seed}'\nkey.env = 'KEY'\noverload = '100%'\n{lines}\n"
+             [cluster]\nnode = 'n{number}'\nbind = '{bind}'\n{join}\nkey.env = 'KEY'\noverload = '100%'\n{lines}\n"
         )
+    }
+
+    /// The line that names the seed.
+    pub(super) fn join(&self) -> String {
+        format!("join = '{}'", self.cluster[0])
     }
 
     pub(super) fn config(&self, number: usize, lines: &str) -> String {

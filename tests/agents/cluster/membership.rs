@@ -101,8 +101,8 @@ fn every_key_is_reloaded_or_said_to_need_a_restart() {
     let node = site.node(0, "");
     let live = "zone = 'b'\nweight = 2\nprefer_near = false\nbandwidth = 9\nrequire_join = true\nadvertise_agents = 'lb.test:1'\n\
                 rebalance = { start = '30%', stop = '1%', shed_rate = '1%', burst = 1, min_tunnels = 1, warm_up = '0s' }";
-    let plan = node.reload(site.config(0, live));
-    assert!(plan.changes.len() == 12 && !plan.changes.concat().contains("restart"), "{plan:?}");
+    let plan = node.reload(site.config(0, &format!("{live}\n{}", site.join())));
+    assert!(plan.changes.len() == 13 && !plan.changes.concat().contains("restart"), "{plan:?}");
     wait_until("them to take effect", LONG, || {
         let own = nodes(&node).remove(0);
         (own.zone.as_deref(), own.agents_address.as_deref(), own.share)

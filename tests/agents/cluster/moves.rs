@@ -1,7 +1,7 @@
 //! Agents change their nodes on purpose, and nobody notices.
 
 use evenkeel_api::{Moved, NodeState};
-use evenkeel_testkit::{Config, Link, LinkPlan, Successor, signal, wait_until};
+use evenkeel_testkit::{Client, Config, Link, LinkPlan, Successor, signal, wait_until};
 
 use super::kit::{LONG, Site, agents, assert_told, tell, wait_agents, wait_healthy, wait_state};
 use super::traffic::without_loss;
@@ -94,6 +94,15 @@ fn a_rolling_restart_loses_nothing() {
             wait_agents(&first, 2, &[other]);
             restarted.push(site.node(number, ""));
         }
+    });
+    // The only seed knows nobody, and has to wait until the others call.
+    restarted.iter().for_each(|node| wait_agents(node, 2, &["n1"]));
+    without_loss(&site, &[&restarted[1]], || {
+        first.signal(signal::SIGTERM);
+        assert!(first.wait_exit(LONG).success(), "{}", first.stderr());
+        let seed = site.launch(site.ingress_config(0, &site.join())).start();
+        assert!(!agents(&seed).is_empty(), "it was ready before it knew the agents");
+        assert_eq!(Client::connect(seed.web()).patient_for(LONG).get("/").status, 200);
     });
 }
 
