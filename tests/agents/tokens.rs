@@ -13,14 +13,19 @@ const SIGN: &str = "
 import base64, hmac, json, sys, time
 text = lambda raw: base64.urlsafe_b64encode(raw).rstrip(b'=')
 claims = {'exp': int(time.time()) + int(sys.argv[2]), 'piko': {'endpoints': [json.loads(name) if name == '{}' else name for name in sys.argv[3:]]}}
+if sys.argv[2] == '0': del claims['exp']
 signed = b'.'.join(text(json.dumps(part).encode()) for part in [{'alg': 'HS256'}, claims])
 print((signed + b'.' + text(hmac.digest(sys.argv[1].encode(), signed, 'sha256'))).decode(), end='')";
 
-/// Connects with a token that is made of a secret, the seconds that it lasts, and its endpoints.
+/// A token that is made of a secret, the seconds that it lasts (0: no `exp`), and its endpoints.
+fn sign(words: &[&str]) -> String {
+    String::from_utf8(Command::new("python3").args(["-c", SIGN]).args(words).output().unwrap().stdout)
+        .unwrap()
+}
+
+/// Connects with such a token.
 fn present(balancer: &Evenkeel, path: &str, tenant: &str, words: &[&str]) -> (Response, Client) {
-    let token =
-        String::from_utf8(Command::new("python3").args(["-c", SIGN]).args(words).output().unwrap().stdout)
-            .unwrap();
+    let token = sign(words);
     let mut client = Client::connect(balancer.listener_addr("agents"));
     client.send(greet(path, &format!("Authorization: Bearer {token}\r\nX-Piko-Tenant-Id: {tenant}\r\n")));
     (client.answer("GET"), client)
@@ -49,6 +54,21 @@ fn a_token_says_which_endpoints_an_agent_may_serve_and_for_how_long() {
     assert_eq!(answer.status, 101);
     let expired = || balancer.admin.listener("agents").connections_ended.get("token-expired").copied();
     wait_until("its tunnel to end", 4 * PATIENCE, || expired() == Some(2) && serving(&balancer, "app") == 0);
+}
+
+#[test]
+fn a_token_without_an_end_is_good_for_agents_as_in_piko_but_not_for_http() {
+    need!("python3");
+    let jwt = "jwt.secret.env = 'JWT'";
+    let config = Config::http().listener(jwt).pool("discover.agents = 'shop'").more(listener(jwt));
+    let balancer = launch(config).env("JWT", SECRET).start();
+    let (answer, _open) = present(&balancer, "/piko/v1/upstream/shop", "", &[SECRET, "0"]);
+    assert_eq!(answer.status, 101, "{answer:?}");
+    wait_until("the agent is a target", PATIENCE, || serving(&balancer, "app") == 1);
+    let mut client = Client::connect(balancer.web());
+    let token = sign(&[SECRET, "0"]);
+    client.send(format!("GET / HTTP/1.1\r\nhost: shop\r\nauthorization: Bearer {token}\r\n\r\n"));
+    assert_eq!(client.answer("GET").verdict(), (401, "token-expired"));
 }
 
 #[test]

@@ -26,11 +26,13 @@ pub(super) fn of_listener(listener: &Reader<'_, keys::Listener>) -> Option<Arc<J
 
 /// The tokens that the agents of a listener or a tenant must have.
 pub(super) fn of_agents<T: Table>(owner: &Reader<'_, T>, key: Key<T, One<keys::Jwt>>) -> Option<Arc<Jwt>> {
-    let jwt = Arc::new(read(&owner.table(key)?, None)?);
+    let mut jwt = read(&owner.table(key)?, None)?;
+    // Piko accepts tokens without `exp`, and its agents give up for good when they are refused.
+    jwt.rules.endless = true;
     if jwt.is_optional || !jwt.headers.is_empty() || jwt.from != TokenPlace::Header {
         owner.conflict(key, "`optional`, `headers` and `from` do not apply to agents", "remove them");
     }
-    Some(jwt)
+    Some(Arc::new(jwt))
 }
 
 /// What a route requires. `listener`: what applies without its own table.

@@ -19,7 +19,7 @@ table! {
     /// (`exp`). What a listener requires applies to all its routes, except for those with `jwt = false`, and those that ask for
     /// a password instead (`basic_auth`). A route's own table needs no keys, and then adds to that of the listener: whatever it
     /// does not mention stays as it is there. With `protocol = "tunnel"`, agents need such a token; if it has the claim
-    /// `piko.endpoints`, they may serve only those.
+    /// `piko.endpoints`, they may serve only those. As in Piko, their tokens need no `exp`.
     JWT: Jwt = "listener.NAME.jwt";
 
     /// The secret that signs tokens (HS256, HS384 or HS512), of at least 32 bytes, stored in `env` or `file` as for
