@@ -12,6 +12,8 @@ use crate::pool::ABSENCE;
 
 /// How long an endpoint's own pool is kept without agents. If one returns in time, its counters go on.
 const VACANCY: Duration = Duration::from_secs(600);
+/// How many are kept like that: whoever may connect can make up names of endpoints.
+const MOST_VACANT: usize = 256;
 
 /// How long a pool has been without agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -114,8 +116,23 @@ impl Ledger {
             }
             true
         });
+        self.limit_vacant();
         self.is_changed |= self.pools.len() != count;
         due.into_iter().filter(|due| *due > now).min()
+    }
+
+    /// Removes the pools that have been vacant longest, if there are too many. Those that still expect their agents stay, or
+    /// the death of a node with many endpoints would fail requests that could wait.
+    fn limit_vacant(&mut self) {
+        let age = |state: &PoolState| match state.vacant {
+            Vacant::Since(since) if state.config.name.is_endpoint() => Some((since, state.number)),
+            _ => None,
+        };
+        let mut vacant: Vec<_> = self.pools.values().filter_map(age).collect();
+        if let Some(last) = vacant.len().checked_sub(MOST_VACANT + 1) {
+            let last = *vacant.select_nth_unstable(last).1;
+            self.pools.retain(|_, state| age(state).is_none_or(|own| own > last));
+        }
     }
 }
 
@@ -234,5 +251,25 @@ mod tests {
         pass(&mut ledger, 10 * SECOND + VACANCY);
         pass(&mut ledger, 10 * SECOND + VACANCY);
         assert_eq!((awaits(&ledger), ledger.last().pools.len()), (None, 1));
+    }
+
+    #[test]
+    fn endpoints_that_came_and_went_do_not_pile_up() {
+        let mut ledger = ledger(ALL);
+        register(&mut ledger, "shop", &[1], SECOND);
+        for (prefix, count, now) in [("old", 3, SECOND), ("new", MOST_VACANT, 2 * SECOND)] {
+            for ids in [&[2_u64][..], &[][..]] {
+                let endpoint =
+                    |number: usize| (PoolName::new(&format!("{prefix}{number}")).unwrap(), agents(ids));
+                let command = Command::Registered((0..count).map(endpoint).collect());
+                ledger.handle(command, Origin::Operator, now).unwrap();
+            }
+        }
+        pass(&mut ledger, 3 * SECOND);
+        assert_eq!(ledger.last().pools.len(), 2 + 3 + MOST_VACANT, "their agents are still expected");
+        pass(&mut ledger, 2 * SECOND + ABSENCE);
+        assert_eq!(ledger.last().pools.len(), 2 + MOST_VACANT);
+        let kept = ["all:shop", "all:old2", "all:new0"].map(|pool| available(ledger.last(), pool));
+        assert_eq!(kept, [Some(1), None, Some(0)]);
     }
 }
