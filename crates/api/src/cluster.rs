@@ -16,6 +16,8 @@ words! {
         Draining "draining",
         /// It serves, but is short of CPU, memory or network.
         Overloaded "overloaded",
+        /// It serves, but agents that were sent to it have not arrived.
+        Failing "failing",
         /// It is silent, or refuses connections.
         Unreachable "unreachable",
         /// It has stopped, and said so.
@@ -25,8 +27,17 @@ words! {
 
 impl NodeState {
     /// The words of a filter: two groups, and every state.
-    pub const FILTERS: &'static [&'static str] =
-        &["healthy", "problem", "joining", "active", "draining", "overloaded", "unreachable", "left"];
+    pub const FILTERS: &'static [&'static str] = &[
+        "healthy",
+        "problem",
+        "joining",
+        "active",
+        "draining",
+        "overloaded",
+        "failing",
+        "unreachable",
+        "left",
+    ];
 
     /// The states that some [`NodeState::FILTERS`], separated by commas, stand for.
     ///
@@ -38,7 +49,13 @@ impl NodeState {
             match word {
                 "healthy" => states.push(Self::Active),
                 "problem" => {
-                    states.extend([Self::Joining, Self::Draining, Self::Overloaded, Self::Unreachable]);
+                    states.extend([
+                        Self::Joining,
+                        Self::Draining,
+                        Self::Overloaded,
+                        Self::Failing,
+                        Self::Unreachable,
+                    ]);
                 }
                 word => {
                     states.push(word.parse().map_err(|error| UnknownWord { known: Self::FILTERS, ..error })?);

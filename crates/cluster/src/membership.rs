@@ -48,6 +48,8 @@ pub(crate) struct Report {
     /// Of CPU, memory and network.
     pub(crate) usage_percent: [u8; 3],
     pub(crate) is_overloaded: bool,
+    /// Landings there have failed lately.
+    pub(crate) is_failing: bool,
     /// It takes part in rebalancing.
     pub(crate) has_share: bool,
     // These are those of a `Load`.
@@ -74,6 +76,7 @@ impl Report {
         match self.phase {
             Phase::Joining => NodeState::Joining,
             Phase::Active if self.is_overloaded => NodeState::Overloaded,
+            Phase::Active if self.is_failing => NodeState::Failing,
             Phase::Active => NodeState::Active,
             Phase::Draining => NodeState::Draining,
             Phase::Left => NodeState::Left,
@@ -87,6 +90,7 @@ impl Report {
             NodeState::Joining | NodeState::Unreachable | NodeState::Left => Intake::Closed,
             _ if self.agents_address.is_none() => Intake::Closed,
             _ if !self.has_share => Intake::Probation,
+            NodeState::Failing => Intake::Probation,
             NodeState::Overloaded => Intake::Overloaded,
             NodeState::Active => Intake::Open,
         };

@@ -169,10 +169,9 @@ impl<M: Membership> Local<M> {
 
     /// The address of another node that serves under the name of this one.
     pub(crate) fn namesake(&self) -> Option<SocketAddr> {
-        let serving = self
-            .roster
-            .nodes()
-            .filter(|(_, state)| matches!(state, NodeState::Active | NodeState::Overloaded));
+        let serving = self.roster.nodes().filter(|(_, state)| {
+            matches!(state, NodeState::Active | NodeState::Overloaded | NodeState::Failing)
+        });
         let own = &self.own.identity;
         // At the same address, it is the process that this one replaces.
         serving
@@ -244,6 +243,7 @@ impl<M: Membership> Local<M> {
         let is_warm =
             settings.rebalance.as_ref().is_some_and(|rebalance| now >= self.started + rebalance.warm_up);
         let staying = self.tunnels.iter().filter(|tunnel| !tunnel.is_leaving.load(Relaxed)).count();
+        let is_failing = self.mover.grants.is_on_probation(now);
         Report {
             phase: if is_drained { Phase::Draining } else { phase },
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -253,7 +253,8 @@ impl<M: Membership> Local<M> {
             }),
             usage_percent: self.usage_percent,
             is_overloaded: self.headroom.is_overloaded(),
-            has_share: is_warm && !self.mover.grants.is_on_probation(now),
+            is_failing,
+            has_share: is_warm && !is_failing,
             tunnels: staying as u32 + self.mover.grants.reserved(),
             weight: settings.weight,
             headroom: self.headroom.thousandths(),
@@ -268,6 +269,7 @@ impl<M: Membership> Local<M> {
             (_, Some(NodeState::Left)) => Reason::NodeLeft,
             (_, Some(NodeState::Draining)) => Reason::Draining,
             (_, Some(NodeState::Overloaded)) => Reason::Overloaded,
+            (_, Some(NodeState::Failing)) => Reason::LandingUnreachable,
             (None | Some(NodeState::Joining), _) => Reason::NodeJoined,
             _ => Reason::Recovered,
         };

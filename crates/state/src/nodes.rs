@@ -23,6 +23,8 @@ pub enum NodeState {
     Draining,
     /// It serves, but is short of CPU, memory or network.
     Overloaded,
+    /// It serves, but agents that were sent to it have not arrived.
+    Failing,
     /// It is silent, or refuses connections.
     Unreachable,
     /// It has stopped, and said so.
@@ -37,6 +39,7 @@ impl NodeState {
             Self::Active => "active",
             Self::Draining => "draining",
             Self::Overloaded => "overloaded",
+            Self::Failing => "failing",
             Self::Unreachable => "unreachable",
             Self::Left => "left",
         }

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use evenkeel_api::NodeState;
-use evenkeel_testkit::{Evenkeel, ReservedPort, Running, command, need, wait_until};
+use evenkeel_api::{Node, NodeState};
+use evenkeel_testkit::{Evenkeel, ReservedPort, Running, command, need, reserve_port, wait_until};
 
 use super::kit::{LONG, Site, agents, is_full_size, nodes, wait_agents, wait_state};
 use super::traffic::{crowd_without_loss, without_loss};
@@ -35,9 +35,19 @@ fn udp_agents(connect: &ReservedPort, server: &Echo, count: usize, connections: 
     ))
 }
 
-/// Each agent has so many `connections`. The last node takes none unless it `is_sound`.
-fn grow(connections: usize, is_sound: bool) {
+/// How the last of the new nodes is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Last {
+    Sound,
+    WithoutListener,
+    /// Nobody listens at the address that it advertises to agents.
+    OutOfReach,
+}
+
+/// Each agent has so many `connections`. The last node takes none unless it is sound.
+fn grow(connections: usize, last: Last) {
     let _alone = alone();
+    let (is_sound, dead) = (last == Last::Sound, reserve_port());
     let (count, policy) = std::env::var("EVENKEEL_CLUSTER_AGENTS")
         .map_or((90, QUICK), |count| (count.parse().unwrap(), "rebalance.warm_up = '0s'"));
     let (site, echo, policy) = (Site::new(), Echo::start("flows"), &format!("{policy}\n{FLOWS}"));
@@ -58,12 +68,22 @@ fn grow(connections: usize, is_sound: bool) {
     let for_redundancy = (count - count / connections) as f64;
     let mut new = Vec::new();
     crowd_without_loss(&site, &old.each_ref(), || {
-        let last = if is_sound { site.config(5, policy) } else { site.ingress_config(5, policy) };
-        new.extend([site.node(3, policy), site.node(4, policy), site.launch(last).start()]);
+        let config = match last {
+            Last::Sound => site.config(5, policy),
+            Last::WithoutListener => site.ingress_config(5, policy),
+            Last::OutOfReach => site.config(5, &format!("advertise_agents = '{dead}'\n{policy}")),
+        };
+        new.extend([site.node(3, policy), site.node(4, policy), site.launch(config).start()]);
         for (number, node) in old.iter().enumerate() {
             node.reload(site.config(number, policy));
         }
         let (begun, takers) = (Instant::now(), if is_sound { 6 } else { 5 });
+        if last == Last::OutOfReach {
+            let problems = || old[0].admin.read::<Vec<Node>>("/api/v1/nodes?status=problem");
+            wait_until("it to be a problem", 2 * LONG, || {
+                problems().iter().any(|node| node.name == "n5" && node.state == NodeState::Failing)
+            });
+        }
         let mean = (count / takers) as u32;
         let even = || nodes(&old[0]).iter().filter(|node| node.tunnels.abs_diff(mean) <= mean / 5).count();
         wait_until("all to be within 20 %", 2 * LONG, || even() == takers);
@@ -77,17 +97,22 @@ fn grow(connections: usize, is_sound: bool) {
 
 #[test]
 fn new_nodes_get_their_share_and_nothing_is_lost() {
-    grow(1, true);
+    grow(1, Last::Sound);
 }
 
 #[test]
 fn new_nodes_get_their_share_of_agents_with_two_tunnels() {
-    grow(2, true);
+    grow(2, Last::Sound);
 }
 
 #[test]
 fn a_new_node_without_its_listener_gets_nothing() {
-    grow(1, false);
+    grow(1, Last::WithoutListener);
+}
+
+#[test]
+fn a_new_node_that_agents_cannot_reach_gets_nothing_and_is_a_problem() {
+    grow(1, Last::OutOfReach);
 }
 
 #[test]

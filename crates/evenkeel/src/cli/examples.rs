@@ -126,7 +126,7 @@ Examples:
   evenkeel status targets --json | jq '.[].address'
 
 Values of --status: up, draining, disabled, unresolved, down, ejected, open, half-open; healthy, unhealthy.
-For nodes: joining, active, draining, overloaded, unreachable, left; healthy, problem.";
+For nodes: joining, active, draining, overloaded, failing, unreachable, left; healthy, problem.";
 
 pub(super) const TOP: &str = "\
 Examples:

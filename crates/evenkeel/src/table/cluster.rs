@@ -39,7 +39,7 @@ pub(crate) fn nodes(nodes: &[Node], look: Look) -> String {
         ];
         match node.state {
             NodeState::Active => (PLAIN, cells),
-            NodeState::Overloaded | NodeState::Unreachable => (BAD, cells),
+            NodeState::Overloaded | NodeState::Failing | NodeState::Unreachable => (BAD, cells),
             NodeState::Joining | NodeState::Draining | NodeState::Left => (RESTING, cells),
         }
     };
