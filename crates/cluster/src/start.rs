@@ -224,3 +224,54 @@ fn reached_at(listener: &BindAddr, own: IpAddr) -> Option<SocketAddr> {
 fn host_name() -> Option<NodeName> {
     std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().parse().ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_config::{Files, NoSource, Source, load};
+
+    use super::*;
+
+    /// An environment in which every variable is a key.
+    struct Keys;
+
+    impl Source for Keys {
+        fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
+            NoSource.include(pattern)
+        }
+
+        fn env(&self, _: &str) -> Option<String> {
+            Some("abcdefghijklmnopqrstuvwxyz0123456789ABCDEFG".to_owned())
+        }
+
+        fn secret_file(&self, path: &str) -> Result<String, String> {
+            NoSource.secret_file(path)
+        }
+    }
+
+    /// How the start of a node ends that finds nobody, and after which time.
+    async fn start_alone(lines: &str) -> (Result<(), String>, Duration) {
+        let text = format!(
+            "[listener.web]\nbind = ':80'\nprotocol = 'http'\npool = 'app'\n[pool.app]\ndiscover.agents = 'shop'\n\
+             [cluster]\nnode = 'n0'\nbind = '127.0.0.1:0'\nkey.env = 'KEY'\n{lines}"
+        );
+        let config = load(&text, "x", &Keys).unwrap_or_else(|problems| panic!("{}", problems.render(false)));
+        let settings = config.cluster.clone().unwrap();
+        let around = Surroundings {
+            accept_link: Arc::new(|_: std::net::TcpStream, _: Box<dyn Send>| {}),
+            agents_listener: Box::new(|| None),
+            takes_over: false,
+        };
+        let (registry, begun) = (Arc::new(Registry::new(1, config, 1)), Instant::now());
+        (Cluster::join(registry, &settings, around).await.map(drop), begun.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_finds_nobody_serves_at_once_or_after_a_while_or_gives_up() {
+        let (end, took) = start_alone("").await;
+        assert!(end.is_ok() && took < JOIN, "{end:?} after {took:?}");
+        let (end, took) = start_alone("join = '127.0.0.1:1'").await;
+        assert!(end.is_ok() && took >= JOIN && took < 2 * JOIN, "{end:?} after {took:?}");
+        let (end, took) = start_alone("join = '127.0.0.1:1'\nrequire_join = true").await;
+        assert!(end.unwrap_err().contains("no other node has answered") && took >= REQUIRED_JOIN, "{took:?}");
+    }
+}

@@ -3,7 +3,9 @@
 use std::io::{Read, Write};
 
 use evenkeel_api::NodeState;
-use evenkeel_testkit::{Authority, Client, Stream, TempDir, TlsClient, signal, wait_until};
+use evenkeel_testkit::{
+    Authority, Client, Stream, TempDir, TlsClient, command, need, signal, skip, wait_until,
+};
 
 use super::kit::{LONG, Site, assert_told, nodes, tell, wait_agents, wait_healthy, wait_state};
 use super::traffic::without_loss;
@@ -51,6 +53,23 @@ fn a_seed_may_be_a_name_and_start_late() {
         assert!(nodes(&joined).len() > 1, "it was ready before it had joined");
         wait_healthy(&early, 3);
     });
+}
+
+#[test]
+fn a_seed_is_found_after_its_name_has_got_another_address() {
+    need!("unshare");
+    let (site, files) = (Site::new(), TempDir::new());
+    let hosts = files.write("hosts", "127.0.0.2 seed.test\n").display().to_string();
+    let mount = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
+    let words = ["unshare", "--mount", "sh", "-c", mount, hosts.as_str()];
+    if !command(words[0]).args(&words[1..]).arg("true").output().unwrap().status.success() {
+        skip!("a hosts file of its own needs root");
+    }
+    let config = site.config(1, "").replace("join = '127.0.0.1", "join = 'seed.test");
+    let (seed, late) = (site.node(0, ""), site.launch(config).wrap(&words).start());
+    assert_eq!(nodes(&late).len(), 1);
+    files.write("hosts", "127.0.0.1 seed.test\n");
+    wait_healthy(&seed, 2);
 }
 
 #[test]
