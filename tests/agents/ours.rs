@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    Client, Config, Hang, Link, LinkPlan, Origin, PATIENCE, Server, reserve_port, signal, wait_until,
+    Client, Config, Evenkeel, Hang, Link, LinkPlan, Origin, PATIENCE, Server, reserve_port, signal,
+    wait_until,
 };
 
 use crate::kit::{Shopper, agent, balancer, listener, port, serving, start_agent, under_load};
@@ -34,6 +35,35 @@ fn connections_reach_a_server_behind_an_agent() {
     for _ in 0..3 {
         assert_eq!(Client::connect(balancer.web()).get("/").status, 200);
     }
+}
+
+#[test]
+fn an_agent_whose_server_is_down_loses_no_post_and_is_ejected() {
+    let (server, closed, balancer) = (Origin::start("a"), reserve_port(), start(balancer()));
+    let _agents = [server.to_string(), closed.to_string()]
+        .map(|behind| start_agent(&balancer, "http", "app:shop", behind));
+    wait_until("it to be ejected", 3 * PATIENCE, || {
+        assert_eq!(Shopper::new(&balancer).ask("POST", "/", &[b'x'; 3000]).0, 200);
+        has_ejected_one(&balancer, "app:shop")
+    });
+}
+
+#[test]
+fn a_server_behind_an_agent_cannot_have_a_post_repeated() {
+    let (server, balancer) = (Origin::start("a"), start(balancer()));
+    let _agents = [(); 2].map(|()| start_agent(&balancer, "http", "app:shop", &server));
+    server.set(|b| {
+        b.status = 503;
+        b.headers = vec![("x-evenkeel-unsent".to_owned(), "connect-refused".to_owned())];
+    });
+    assert_eq!(Shopper::new(&balancer).ask("POST", "/", b"x").0, 503);
+    server.wait_requests(1);
+    assert_eq!(server.journal().entries().len(), 1);
+}
+
+fn has_ejected_one(balancer: &Evenkeel, pool: &str) -> bool {
+    let targets = balancer.admin.targets(pool);
+    targets.iter().any(|target| target.state == TargetState::Ejected && target.connect_errors > 0)
 }
 
 #[test]

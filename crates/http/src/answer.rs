@@ -78,6 +78,10 @@ pub(crate) struct Manner<'m> {
 /// a request: otherwise, the retries of both would multiply.
 pub(crate) const TRIES: &str = "x-evenkeel-tries";
 
+/// With this, an agent tells its balancer that no server has seen the request, and why, so that another agent can get it. It is
+/// never passed on: a server must not be able to have a request repeated.
+pub(crate) const UNSENT: &str = "x-evenkeel-unsent";
+
 impl<'m> Manner<'m> {
     /// For a client about which nothing is known, and whose connection closes.
     pub(crate) fn closing(clock: &'m Clock) -> Self {
@@ -117,7 +121,14 @@ pub(crate) fn refusal(out: &mut Vec<u8>, reason: Reason, manner: Manner<'_>) {
     finish(out, body.as_bytes(), manner);
 }
 
-/// The same for gRPC clients: a head only ("Trailers-Only"), with the status of the call.
+/// Adds [`UNSENT`] to a complete error answer.
+pub(crate) fn mark_unsent(out: &mut Vec<u8>, reason: Reason) {
+    let rest = out.split_off(out.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1));
+    write_field(out, UNSENT, reason.as_str().as_bytes());
+    out.extend_from_slice(&rest);
+}
+
+/// The same as [`refusal`] for gRPC clients: a head only ("Trailers-Only"), with the status of the call.
 fn grpc_refusal(out: &mut Vec<u8>, reason: Reason, manner: Manner<'_>) {
     let status = match reason {
         Reason::DeadlineExceeded => GrpcStatus::DeadlineExceeded,

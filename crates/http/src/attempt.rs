@@ -144,6 +144,9 @@ impl<'a> Attempt<'a> {
                 polled
             })
             .await?;
+            if let Some(reason) = reply.unsent.filter(|_| self.target.stream().is_tunnelled()) {
+                return Err(Trouble::Target { reason, failure: Failure::Dial, is_unread: true });
+            }
             if reply.status >= 200 || reply.upgrade {
                 return Ok(reply);
             }

@@ -56,6 +56,8 @@ pub(crate) struct Course {
     pub(crate) queued: Duration,
     pub(crate) connected: Duration,
     pub(crate) first_byte: Duration,
+    /// A target may have read some of the request.
+    may_be_read: bool,
     last_target: Option<TargetId>,
     failed_tries: Vec<FailedTry>,
     /// The head that the last target got. Keeping it costs less than copying anything from it.
@@ -306,6 +308,7 @@ impl Exchange<'_> {
         match answered {
             Ok(mut reply) => {
                 let now = Instant::now();
+                self.course.may_be_read = true;
                 lease.answered(reply.status, (now - begun).as_micros() as u64);
                 if let Some(status) = reply.grpc_status {
                     lease.called(status);
@@ -328,9 +331,7 @@ impl Exchange<'_> {
                 AfterTry::Over(next)
             }
             Err(trouble) => {
-                if let Some(what) = target.stream().fault() {
-                    lease.found(Some(Fault { reason: Reason::TlsBroken, what }));
-                }
+                note_trouble(lease, target, trouble);
                 self.take_back(upload);
                 self.judge(search, lease, trouble).await
             }
@@ -428,6 +429,7 @@ impl Exchange<'_> {
             }
             Trouble::Target { reason, failure, is_unread } => (reason, failure, is_unread),
         };
+        self.course.may_be_read |= !is_unread;
         self.note_failed_try(lease, reason);
         let (is_whole, is_idempotent) = (self.ask.outgoing.is_some(), self.ask.method.is_idempotent());
         match search.failed(lease, Sent { is_whole, is_idempotent, is_unread }, failure, reason) {
@@ -435,6 +437,17 @@ impl Exchange<'_> {
             RetryDecision::Elsewhere => AfterTry::Elsewhere,
             RetryDecision::GiveUp | RetryDecision::Pass => AfterTry::Over(self.refuse(reason).await),
         }
+    }
+}
+
+/// Records what a try without an answer has shown about its target.
+fn note_trouble(lease: &Lease, target: &Upstream, trouble: Trouble) {
+    if let Some(what) = target.stream().fault() {
+        lease.found(Some(Fault { reason: Reason::TlsBroken, what }));
+    }
+    if matches!(trouble, Trouble::Target { failure: Failure::Dial, .. }) {
+        // An agent has not reached its server.
+        lease.cell().connect_errors.add(1);
     }
 }
 
@@ -588,7 +601,16 @@ impl Exchange<'_> {
     async fn refuse(&mut self, reason: Reason) -> Next {
         self.course.reason = Some(reason);
         let status = if self.ask.grpc.is_some() { 200 } else { answer::status_of(reason) };
-        self.own(status, |out, manner| answer::refusal(out, reason, manner)).await
+        let is_down = matches!(reason, Reason::NoTarget | Reason::BreakerOpen)
+            || (reason.is_dial_failure() && reason != Reason::Loop && !reason.is_our_own());
+        let is_unsent = is_down && !self.course.may_be_read && self.client.stream().is_tunnelled();
+        self.own(status, move |out, manner| {
+            answer::refusal(out, reason, manner);
+            if is_unsent {
+                answer::mark_unsent(out, reason);
+            }
+        })
+        .await
     }
 
     /// Answers without asking a target. A request body that has not arrived is not awaited; the connection

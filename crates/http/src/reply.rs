@@ -11,7 +11,7 @@ use evenkeel_wire::{
     write_response_head,
 };
 
-use crate::answer::TRIES;
+use crate::answer::{TRIES, UNSENT};
 use crate::lane::Lane;
 use crate::shared::{Clock, Shared};
 
@@ -29,6 +29,8 @@ pub(crate) struct Reply {
     pub(crate) close: bool,
     /// An error for which another balancer has already made all the tries that make sense.
     pub(crate) is_final: bool,
+    /// Why no server has seen the request, if the answer says so; see [`UNSENT`].
+    pub(crate) unsent: Option<Reason>,
     /// The status of a gRPC call, if the head has it already.
     pub(crate) grpc_status: Option<GrpcStatus>,
     /// The head for the client.
@@ -122,6 +124,7 @@ impl Expecting {
             upgrade,
             close: false,
             is_final: response.status >= 400 && response.fields.find(TRIES).is_some(),
+            unsent: None,
             grpc_status: None,
             head: shared.buffers.text(),
         };
@@ -130,6 +133,12 @@ impl Expecting {
         }
         reply.close = !upgrade && (!self.keep_alive || reply.ends_by_close());
         compose(&mut reply, &response, self.version, &shared.clock);
+        if (response.status >= 500 || self.grpc)
+            && let Some(told) = response.fields.find(UNSENT)
+        {
+            reply.unsent = Some(unsent_reason(told));
+            edit_fields(&mut reply.head, &[], |line| line.is_named(UNSENT));
+        }
         let head_len = response.head_len;
         buffer.consume(head_len);
         Ok(Some(reply))
@@ -152,6 +161,14 @@ impl Reply {
         });
         self.lane = Lane::Plain { chunked };
     }
+}
+
+/// Only reasons that count against a target: what an agent lacks is not our own lack.
+fn unsent_reason(told: &[u8]) -> Reason {
+    [Reason::ConnectRefused, Reason::ConnectTimeout, Reason::Unreachable]
+        .into_iter()
+        .find(|reason| reason.as_str().as_bytes() == told)
+        .unwrap_or(Reason::ConnectFailed)
 }
 
 fn is_accepted(response: &ResponseHead<'_>, accept: &Accept) -> bool {

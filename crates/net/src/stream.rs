@@ -227,9 +227,15 @@ impl Stream {
     /// Like `reset_on_drop(true)` for a stream through a tunnel, whose other end takes a close for a half-close and goes on
     /// working. A socket is left as it is: its reset would cost a system call.
     pub fn reset_on_drop_if_tunnelled(&self) {
-        if matches!(self.transport(), Transport::Carried(carried) if carried.is_tunnelled()) {
+        if self.is_tunnelled() {
             self.reset_on_drop(true);
         }
+    }
+
+    /// Whether it leads through a tunnel, between a balancer and an agent.
+    #[inline]
+    pub fn is_tunnelled(&self) -> bool {
+        matches!(self.transport(), Transport::Carried(carried) if carried.is_tunnelled())
     }
 
     /// Our own address, for TCP.
