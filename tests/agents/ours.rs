@@ -49,6 +49,20 @@ fn an_agent_whose_server_is_down_loses_no_post_and_is_ejected() {
 }
 
 #[test]
+fn an_agent_whose_server_is_down_loses_no_connection_and_is_ejected() {
+    let (server, closed) = (Origin::start("a"), reserve_port());
+    let balancer = start(Config::tcp().pool("discover = { agents = 'shop' }").more(listener("")));
+    let _agents =
+        [server.to_string(), closed.to_string()].map(|behind| start_agent(&balancer, "tcp", "app", behind));
+    wait_until("it to be ejected", 3 * PATIENCE, || {
+        for size in [0, 10, 700_000] {
+            assert_eq!(Shopper::new(&balancer).ask("POST", "/", &vec![b'x'; size]).0, 200);
+        }
+        has_ejected_one(&balancer, "app")
+    });
+}
+
+#[test]
 fn a_server_behind_an_agent_cannot_have_a_post_repeated() {
     let (server, balancer) = (Origin::start("a"), start(balancer()));
     let _agents = [(); 2].map(|()| start_agent(&balancer, "http", "app:shop", &server));

@@ -35,7 +35,7 @@ const CLOSE: u8 = b'C';
 enum Close {
     Orderly = 0,
     Reset = 1,
-    /// Without having read or written anything.
+    /// Without having read, written or finished anything.
     Untouched = 2,
 }
 
@@ -111,9 +111,11 @@ impl Resume {
 
     /// The user lets go. What it has written still arrives, followed by the end or, if it `resets`, by an error.
     pub fn close(&mut self, resets: bool) {
+        // Who has passed on the end of a server's empty answer has not refused the stream.
+        let is_untouched = self.taken == 0 && self.written() == 0 && !self.is_finished;
         self.is_finished |= !resets;
         self.closed = Some(match resets {
-            _ if self.taken == 0 && self.written() == 0 => Close::Untouched,
+            _ if is_untouched => Close::Untouched,
             true => Close::Reset,
             false => Close::Orderly,
         });

@@ -35,6 +35,8 @@ struct Half {
     is_closed: bool,
     /// It has broken off.
     is_broken: bool,
+    /// See [`Denial::deny`].
+    is_denied: bool,
     /// Those who wait at this end: to read, to write, and for a break.
     waiting: [Option<Waker>; 3],
 }
@@ -89,7 +91,7 @@ impl Denial {
     pub fn deny(self) {
         let mut line = self.line.lock().unwrap_or_else(PoisonError::into_inner);
         let sent = &mut line[1 - self.side];
-        (sent.taken, sent.bytes) = (0, VecDeque::new());
+        (sent.taken, sent.bytes, sent.is_denied) = (0, VecDeque::new(), true);
         line[self.side].has_ended = true;
         line[1 - self.side].wake(READER);
     }
@@ -162,6 +164,10 @@ impl Carried for Conduit {
 
     fn is_tunnelled(&self) -> bool {
         true
+    }
+
+    fn is_refused(&self) -> bool {
+        self.with(|ours, _| ours.is_denied)
     }
 
     fn arrived(&self) -> Option<u64> {

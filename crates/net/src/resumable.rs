@@ -269,6 +269,10 @@ impl Carried for User {
         true
     }
 
+    fn is_refused(&self) -> bool {
+        self.end.lock().resume.is_unread()
+    }
+
     fn arrived(&self) -> Option<u64> {
         self.end.lock().resume.is_unread().then_some(0)
     }

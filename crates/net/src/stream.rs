@@ -238,6 +238,17 @@ impl Stream {
         matches!(self.transport(), Transport::Carried(carried) if carried.is_tunnelled())
     }
 
+    /// A stream through a tunnel is open before the agent has reached its server. This is ready once there is something to read,
+    /// or an end, and says whether the agent has let go of the stream unused. It reads nothing.
+    pub fn poll_refused(&self, cx: &mut Context<'_>) -> Poll<bool> {
+        match &self.layer {
+            Layer::Plain(Transport::Carried(carried)) if carried.is_tunnelled() => {
+                carried.poll_read(cx, &mut []).map(|_| carried.is_refused())
+            }
+            _ => Poll::Ready(false),
+        }
+    }
+
     /// Our own address, for TCP.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.transport().local_addr()

@@ -36,6 +36,10 @@ pub trait Carried: fmt::Debug {
     fn is_tunnelled(&self) -> bool {
         false
     }
+    /// Whether the other end of a tunnel has let go of it unused. Ask once reading has ended or failed.
+    fn is_refused(&self) -> bool {
+        false
+    }
     /// An upper limit of how many of our bytes have arrived; `None` if unknown.
     fn arrived(&self) -> Option<u64>;
     /// Our address on the connection below, for TCP.

@@ -352,6 +352,10 @@ impl Carried for TunnelStream {
         true
     }
 
+    fn is_refused(&self) -> bool {
+        self.tunnel.mux.borrow().unread(self.id)
+    }
+
     fn arrived(&self) -> Option<u64> {
         self.tunnel.mux.borrow().unread(self.id).then_some(0)
     }

@@ -5,16 +5,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use evenkeel_base::{ClientAddr, Reason};
-use evenkeel_net::{Buffer, Direction, Patience, Stream, reach, relay, rt};
+use evenkeel_net::{Buffer, DialError, Direction, Patience, Stream, reach, relay, rt};
 use evenkeel_state::{
     Admitted, FailedTry, Failure, Fault, Lease, Meter, Pool, RetryDecision, Search, Sent, Visit,
 };
 
 use crate::log::{self, Course};
+use crate::offer::offer;
 use crate::peek;
 use crate::shared::Shared;
 
-/// Nothing is sent before a connection is established, so a failed try can always be repeated.
+/// Nothing is read by a target before its connection is established, so a failed try can always be repeated.
 const UNSENT: Sent = Sent { is_whole: true, is_idempotent: false, is_unread: true };
 
 /// Serves one client from its first byte to its last. `wanted`: its pool, if that is not up to the listener.
@@ -39,8 +40,8 @@ pub(crate) async fn serve(shared: Rc<Shared>, open: Admitted, client: Stream, wa
     };
     course.pool = Some(pool.name().clone());
     let mut search = Search::new(open.worker.hold(pool), open.live.client);
-    let begun = rt::Instant::now();
-    let reason = match connect(&shared, &mut search, open, client, &mut ahead, course, begun).await {
+    let mut begun = rt::Instant::now();
+    let reason = match connect(&shared, &mut search, open, client, &mut ahead, course, &mut begun).await {
         Ok((lease, target)) => {
             log::record(open, pool, course, begun.elapsed(), Reason::Finished);
             carry(&shared, open, &lease, (client, ahead), &target).await
@@ -79,8 +80,8 @@ pub(crate) fn refuse(visit: &Visit, client: &Stream, reason: Reason) {
 }
 
 /// Gets a lease and a connection, trying further targets after failures that the client never sees. Stops if
-/// the client disconnects. If a half-close counts as that, what the client sends meanwhile is read into
-/// `ahead`.
+/// the client disconnects. `ahead` is left with what the client has sent, and the target has not got. `begun`
+/// is moved on by the time in which an agent was serving the client already.
 async fn connect(
     shared: &Shared,
     search: &mut Search,
@@ -88,22 +89,14 @@ async fn connect(
     client: &Stream,
     ahead: &mut Buffer,
     course: &mut Course,
-    begun: rt::Instant,
+    begun: &mut rt::Instant,
 ) -> Result<(Lease, Stream), Reason> {
-    let aborts = open.view.config.abort_on_close;
-    let gone = async {
-        if aborts {
-            client.ended(ahead).await;
-        } else if open.live.client == ClientAddr::Unix {
-            rt::either(client.broken(), client.hung_up()).await;
-        } else {
-            client.broken().await;
-        }
-    };
-    let mut gone = std::pin::pin!(gone);
     loop {
-        let asked = rt::Instant::now().into_std();
-        let found = search.next(&open.worker, asked, rt::sleep, |cx| gone.as_mut().poll(cx)).await;
+        let found = {
+            let asked = rt::Instant::now().into_std();
+            let mut gone = std::pin::pin!(gone(open, client, ahead));
+            search.next(&open.worker, asked, rt::sleep, |cx| gone.as_mut().poll(cx)).await
+        };
         course.queued = search.queued();
         let found = found?;
         let lease = found.ok_or(Reason::ClientReset)?;
@@ -118,15 +111,31 @@ async fn connect(
             let to = open.way_to(&lease, || client.local_addr());
             reach(&*shared.dial, &to, target.peer.as_deref(), &shared.buffers).await
         };
-        let error = match rt::either(dialling, gone.as_mut()).await {
-            rt::Either::Left(Ok(stream)) => {
+        let stream = match rt::either(dialling, gone(open, client, ahead)).await {
+            rt::Either::Left(stream) => stream,
+            rt::Either::Right(()) => return Err(Reason::ClientReset),
+        };
+        let error = match stream {
+            Ok(stream) => {
                 course.connected = dialled.elapsed();
                 course.target = Some(Arc::clone(lease.target()));
-                lease.connected(course.connected.as_micros() as u64);
-                return Ok((lease, stream));
+                let mut is_taken = true;
+                if stream.is_tunnelled() {
+                    open.live.set_target(Some(lease.id()));
+                    // Boxed, so that it does not enlarge the state of every connection.
+                    is_taken = Box::pin(offer(open, client, ahead, &stream)).await?;
+                    if is_taken {
+                        *begun += dialled.elapsed().saturating_sub(course.connected);
+                    }
+                }
+                if is_taken {
+                    lease.connected(course.connected.as_micros() as u64);
+                    return Ok((lease, stream));
+                }
+                course.target = None;
+                DialError::from(Reason::ConnectRefused)
             }
-            rt::Either::Left(Err(error)) => error,
-            rt::Either::Right(()) => return Err(Reason::ClientReset),
+            Err(error) => error,
         };
         let reason = error.reason;
         course.failed_tries.push(FailedTry { target: lease.id(), reason, after: begun.elapsed() });
@@ -135,6 +144,17 @@ async fn connect(
         if search.failed(&lease, UNSENT, Failure::Dial, reason) != RetryDecision::Elsewhere {
             return Err(reason);
         }
+    }
+}
+
+/// Waits until the client disconnects. If a half-close counts as that, what it sends meanwhile is read into `ahead`.
+async fn gone(open: &Admitted, client: &Stream, ahead: &mut Buffer) {
+    if open.view.config.abort_on_close {
+        client.ended(ahead).await;
+    } else if open.live.client == ClientAddr::Unix {
+        rt::either(client.broken(), client.hung_up()).await;
+    } else {
+        client.broken().await;
     }
 }
 
@@ -162,6 +182,10 @@ async fn carry(
         }
     })
     .await;
+    if target.is_tunnelled() {
+        // The offer may have sent all that there was.
+        lease.passed(&meter, target.received(), target.sent());
+    }
     // A TLS 1.3 server reports what is wrong with our certificate only after we consider the handshake
     // complete.
     match target.fault() {

@@ -8,6 +8,7 @@
 
 mod connection;
 mod log;
+mod offer;
 mod peek;
 mod plane;
 mod shared;

@@ -87,6 +87,16 @@ fn a_reset_is_no_end_and_a_refusal_is_known_as_one() {
 }
 
 #[test]
+fn an_empty_answer_is_no_refusal() {
+    let (mut ours, mut theirs, mut sent) = (Resume::default(), Resume::default(), Vec::new());
+    theirs.finish();
+    theirs.close(false);
+    theirs.flush(&mut sent);
+    ours.feed(&sent).unwrap();
+    assert_eq!((ours.read(&mut [0; 9]), ours.is_unread()), (Ok(Read::End), false));
+}
+
+#[test]
 fn lies_are_named() {
     for (kind, number, reason) in [
         (DATA, WINDOW as u64 + 1, Reason::WindowExceeded),
