@@ -17,14 +17,14 @@ const MOST: usize = 100_000;
 pub struct Arrivals(Arc<Mutex<HashMap<(AgentId, u128), Resumable>>>);
 
 impl Arrivals {
-    /// Uses a carrier until it ends. `serve` gets its stream if that is new. Once `leaving` is ready, no other carrier is awaited.
+    /// Uses a carrier until it ends. `serve` gets its stream if that is new. Once `stopping` is ready, no other carrier is awaited.
     pub(crate) async fn carry(
         &self,
         (agent, opening): (AgentId, Opening),
         carrier: Stream,
         buffers: &Buffers,
         serve: impl FnOnce(Stream),
-        leaving: impl AsyncFnOnce(),
+        stopping: impl AsyncFnOnce(),
     ) {
         let (key, attempt) = ((agent, opening.key), opening.attempt);
         let Some((end, is_new)) = self.find(key, opening.may_be_new) else {
@@ -45,7 +45,7 @@ impl Arrivals {
         drop(carrier);
         if !is_settled {
             // Boxed: it is rare, and every request has this future.
-            Box::pin(await_carrier(&end, attempt, leaving())).await;
+            Box::pin(await_carrier(&end, attempt, stopping())).await;
         }
         if end.abandon(attempt) {
             self.lock().remove(&key);
@@ -66,10 +66,10 @@ impl Arrivals {
     }
 }
 
-/// Remembers a stream whose carrier is lost. If the agent leaves meanwhile, its user is told at once.
-async fn await_carrier(end: &Resumable, attempt: u32, leaving: impl Future<Output = ()>) {
+/// Remembers a stream whose carrier is lost. If the agent stops meanwhile, its user is told at once.
+async fn await_carrier(end: &Resumable, attempt: u32, stopping: impl Future<Output = ()>) {
     let mut remembered = pin!(rt::sleep(REMEMBERED));
-    if let rt::Either::Right(()) = rt::either(&mut remembered, leaving).await {
+    if let rt::Either::Right(()) = rt::either(&mut remembered, stopping).await {
         end.abandon(attempt);
         remembered.await;
     }

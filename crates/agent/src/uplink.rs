@@ -34,6 +34,10 @@ pub trait Host: 'static {
     fn track(&self, task: impl Future<Output = ()> + 'static);
     /// Ready once the agent should leave.
     fn leaving(&self) -> impl Future<Output = ()>;
+    /// Ready once it will make no other tunnel either, so that streams which have lost theirs cannot go on.
+    fn stopping(&self) -> impl Future<Output = ()> {
+        self.leaving()
+    }
     /// Reports why there is no tunnel, or that there is one again.
     fn report(&self, fault: Option<&str>);
     /// A tunnel was made (`true`), or has ended.
@@ -179,7 +183,7 @@ impl<H: Host> Uplink<H> {
         if kind == STREAM {
             let opening = Opening::read(receive(&stream, &mut buffers.buffer()).await?);
             let serve = |client| self.host.serve(client);
-            self.arrivals.carry((self.id, opening), stream, buffers, serve, || self.host.leaving()).await;
+            self.arrivals.carry((self.id, opening), stream, buffers, serve, || self.host.stopping()).await;
         } else if kind == Command::MARK {
             // Boxed: it is rare, and every request has this future.
             Box::pin(self.obey(stream, moves)).await;

@@ -203,6 +203,11 @@ impl Host for Post {
         self.withdraws.started().await;
     }
 
+    async fn stopping(&self) {
+        let stopping = self.outpost.known.connections.signal();
+        stopping.started().await;
+    }
+
     fn report(&self, fault: Option<&str>) {
         let (name, url, teller) =
             (&self.outpost.known.name, &self.outpost.agent.to.url, &self.outpost.teller);

@@ -195,7 +195,7 @@ impl Hosted {
                 .is_some_and(|all| all.agents.values().any(|other| other.endpoint == *endpoint))
     }
 
-    /// `switches`: streams can go on in another tunnel of the agent.
+    /// `switches`: the agent is asked for another tunnel, in which streams can go on.
     async fn retire(&self, (connected, enrolled): Entered, switches: bool) -> Retired {
         if switches {
             // Make before break: the agent connects anew, and meanwhile still takes streams here.
@@ -216,7 +216,11 @@ impl Hosted {
         if !switches {
             self.tunnel.go_away(GoAway::Normal);
         }
-        while self.tunnel.streams() > 0 && !(switches && begun.elapsed() > STAY && self.is_elsewhere()) {
+        // An agent that leaves by itself may have new tunnels, after a reload. If it stops instead, its other ones must not be
+        // taken for those while the news of their end is on its way.
+        let stay = if switches { STAY } else { REPLACEMENT };
+        let may_switch = || self.live.agent.is_movable() && begun.elapsed() > stay && self.is_elsewhere();
+        while self.tunnel.streams() > 0 && !may_switch() {
             rt::sleep(LOOK).await;
         }
         let switched = self.tunnel.streams();
@@ -227,9 +231,9 @@ impl Hosted {
     fn is_elsewhere(&self) -> bool {
         let stays =
             |other: &Arc<TunnelLive>| other.agent == self.live.agent && !other.is_leaving.load(Relaxed);
-        self.here
-            .directory()
-            .is_some_and(|all| all.nodes_of(self.live.agent).any(|node| node.state != NodeState::Draining))
-            || self.here.registry().tunnels().list().iter().any(stays)
+        self.here.directory().is_some_and(|all| {
+            all.nodes_of(self.live.agent)
+                .any(|node| node.state.is_running() && node.state != NodeState::Draining)
+        }) || self.here.registry().tunnels().list().iter().any(stays)
     }
 }

@@ -76,6 +76,10 @@ impl Site {
 
     /// One process with `count` agents for each of the two endpoints.
     pub(super) fn agents(&self, connect: impl Display, count: usize, connections: usize) -> Evenkeel {
+        start(self.agents_config(connect, count, connections))
+    }
+
+    pub(super) fn agents_config(&self, connect: impl Display, count: usize, connections: usize) -> String {
         let mut config = format!(
             "[workers]\ncount = 2\n[pool.shop]\ntargets = ['{}']\n[pool.echo]\ntargets = ['{}']\n",
             self.shop, self.echo
@@ -88,7 +92,7 @@ impl Site {
                 );
             }
         }
-        start(config)
+        config
     }
 }
 

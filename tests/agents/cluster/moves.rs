@@ -3,7 +3,7 @@
 use evenkeel_api::{Moved, NodeState};
 use evenkeel_testkit::{Client, Config, Link, LinkPlan, Successor, signal, wait_until};
 
-use super::kit::{LONG, Site, agents, assert_told, tell, wait_agents, wait_healthy, wait_state};
+use super::kit::{LONG, Site, agents, assert_told, resumed, tell, wait_agents, wait_healthy, wait_state};
 use super::traffic::without_loss;
 use crate::datagrams;
 use crate::kit::spawn;
@@ -36,6 +36,25 @@ fn a_move_and_a_drain_take_open_streams_along() {
     assert_told(&second, &format!("agent move {shop} --to n2"), 1, "does not take the agent");
     assert_told(&third, "node enable", 0, "takes agents again");
     wait_state(&first, "n2", NodeState::Active);
+}
+
+#[test]
+fn open_streams_outlive_a_reload_of_their_agent_and_then_its_node() {
+    let site = Site::new();
+    let [first, second, _third] = site.nodes();
+    let config = site.agents_config(&site.tunnels[1], 1, 1);
+    let agent = start(&config);
+    wait_agents(&first, 2, &["n1"]);
+    without_loss(&site, &[&first], || {
+        agent.write_config(config.replace("connect =", "weight = 2, connect ="));
+        agent.admin.reload();
+        wait_until("the old tunnels to end", LONG, || {
+            resumed(&first) >= 2.0 && agent.admin.metric("evenkeel_agent_tunnels", &[]) < 3.0
+        });
+        second.signal(signal::SIGTERM);
+        assert!(second.wait_exit(LONG).success(), "{}", second.stderr());
+        wait_agents(&first, 2, &["n2"]);
+    });
 }
 
 #[test]
