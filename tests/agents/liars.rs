@@ -1,15 +1,19 @@
 //! Agents that break the protocol lose their tunnel, with a reason; nobody else notices.
 
-use evenkeel_testkit::{Client, Evenkeel, Origin, PATIENCE, wait_until};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 
-use crate::kit::{balancer, start_agent, under_load};
+use evenkeel_testkit::{Client, Evenkeel, Origin, PATIENCE, reserve_port, wait_until};
+
+use crate::kit::{balancer, serving, start_agent, under_load};
 use crate::refusals::greet;
-use crate::support::start;
+use crate::support::{launch, start};
 
 const DATA: u8 = 0;
 const WINDOW: u8 = 1;
 const PING: u8 = 2;
 const SYN: u8 = 1;
+const ACK: u8 = 2;
 
 fn frame(kind: u8, flags: u8, stream: u32, length: u32) -> Vec<u8> {
     [[0, kind, 0, flags], stream.to_be_bytes(), length.to_be_bytes()].concat()
@@ -50,4 +54,51 @@ fn each_lie_costs_a_reason_and_little_memory() {
         }
     });
     assert!(balancer.peak_rss_bytes() < memory + (20 << 20));
+}
+
+/// An agent of a cluster that obeys commands, and answers each request with a lie, until its tunnel ends.
+fn tell_lies(mut tunnel: &TcpStream, endpoint: &str, lie: &[u8]) -> io::Result<()> {
+    let fields = format!("evenkeel-agent: {endpoint}\r\nevenkeel-features: cluster\r\n");
+    let greeting = greet(&format!("/piko/v1/upstream/{endpoint}"), &fields);
+    tunnel.write_all(greeting.replace("websocket", "evenkeel-tunnel/1").as_bytes())?;
+    let mut reader = BufReader::new(tunnel);
+    while reader.read_line(&mut String::new())? > 2 {}
+    loop {
+        let mut header = [0; 12];
+        reader.read_exact(&mut header)?;
+        let [stream, length] = [4, 8].map(|at| u32::from_be_bytes(header[at..at + 4].try_into().unwrap()));
+        let mut payload = vec![0; if header[1] == DATA { length as usize } else { 0 }];
+        reader.read_exact(&mut payload)?;
+        if header[1] == PING {
+            tunnel.write_all(&frame(PING, ACK, 0, length))?;
+        } else if header[3] & SYN != 0 {
+            let answer: &[u8] = if payload.starts_with(b"C") { b"ok\n" } else { lie };
+            tunnel.write_all(&[&frame(DATA, ACK, stream, answer.len() as u32)[..], answer].concat())?;
+        }
+    }
+}
+
+#[test]
+fn a_lie_within_a_resumable_stream_costs_a_reason_and_the_tunnel() {
+    let port = reserve_port();
+    let cluster = format!("[cluster]\nnode = 'n0'\nbind = '{port}'\nkey.env = 'KEY'\noverload = '100%'\n");
+    let node =
+        launch(balancer().more(cluster)).env("KEY", "the key of a cluster that has only one node").start();
+    for (name, kind, number, reason) in [
+        ("ack-beyond", b'A', 1_u64 << 40, "bad-offset"),
+        ("offset-gap", b'O', 1 << 40, "bad-offset"),
+        ("huge", b'D', 1 << 62, "window-exceeded"),
+        ("unknown-kind", b'Z', 0, "bad-frame"),
+    ] {
+        let count = || node.admin.listener("agents").connections_ended.get(reason).copied();
+        let (before, tunnel) = (count(), TcpStream::connect(node.listener_addr("agents")).unwrap());
+        let lie = [&[kind][..], &number.to_be_bytes()[..]].concat();
+        let liar = std::thread::spawn(move || tell_lies(&tunnel, name, &lie));
+        wait_until(name, PATIENCE, || serving(&node, &format!("app:{name}")) == 1);
+        let mut client = Client::connect(node.web());
+        client.send(format!("POST / HTTP/1.1\r\nHost: {name}\r\nContent-Length: 0\r\n\r\n"));
+        assert_eq!(client.answer("POST").status, 502, "{name}");
+        wait_until(name, PATIENCE, || count() > before && liar.is_finished());
+        assert!(node.admin.metric("evenkeel_resumes_total", &[format!("end=\"{reason}\"").as_str()]) >= 1.0);
+    }
 }

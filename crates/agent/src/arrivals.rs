@@ -38,7 +38,7 @@ impl Arrivals {
         }
         let is_settled = match end.carry(&carrier, attempt, None, buffers).await {
             Parted::Replaced => return,
-            Parted::Lost => false,
+            Parted::Lost | Parted::Violated(_) => false,
             // It may be offered again if the node has not seen its end, or if an earlier carrier is stuck in a relay.
             Parted::Done => attempt == 0 && ends_orderly(&carrier, buffers).await,
         };

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use evenkeel_base::Reason;
 use evenkeel_mux::{Read, Resume};
 
 use crate::buffer::Buffers;
@@ -62,6 +63,8 @@ pub enum Parted {
     Lost,
     /// A later one has taken over.
     Replaced,
+    /// The peer has broken the protocol, and with it the stream.
+    Violated(Reason),
 }
 
 /// One end. Cloning it refers to the same.
@@ -148,11 +151,13 @@ impl Resumable {
             let mut has_ended = false;
             while !has_ended && let Poll::Ready(read) = carrier.poll_read(cx, &mut incoming) {
                 has_ended = !matches!(read, Ok(1..));
-                if state.resume.feed(incoming.filled()).is_err() {
-                    state.resume.abandon();
-                }
+                let fed = state.resume.feed(incoming.filled());
                 incoming.consume(usize::MAX);
                 state.wake(READER..=WATCHER);
+                if let Err(reason) = fed {
+                    state.resume.abandon();
+                    return Poll::Ready(Parted::Violated(reason));
+                }
             }
             incoming.rest();
             match poll_send(cx, &mut state.resume, &mut outgoing, carrier, buffers) {

@@ -90,6 +90,12 @@ impl Tunnel {
         drop(Broken(Rc::downgrade(&self.0)));
     }
 
+    /// Breaks all streams, and lets [`Tunnel::drive`] return this reason.
+    pub fn end(&self, reason: Reason) {
+        self.0.mux.borrow_mut().fail(reason);
+        self.0.wake_driver();
+    }
+
     /// How long the latest answered ping took.
     pub fn round_trip(&self) -> Option<Duration> {
         self.0.mux.borrow().round_trip()

@@ -1,11 +1,12 @@
 //! The tunnels and links of this process, as the control side sees them. Workers write the counters; the lists are not theirs.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use evenkeel_base::{AgentId, ClientAddr, NodeName, PoolName, Weight, WorkerId};
+use evenkeel_base::{AgentId, ClientAddr, NodeName, PoolName, Reason, Weight, WorkerId};
 use tokio::sync::mpsc;
 
 /// One connection of an agent to this process.
@@ -29,13 +30,15 @@ pub struct TunnelLive {
     pub orders: mpsc::Sender<Order>,
 }
 
-/// What the control side wants of a tunnel. Each is answered once, unless the tunnel ends first.
+/// What the control side wants of a tunnel. Those with a sender are answered once, unless the tunnel ends first.
 #[derive(Debug)]
 pub enum Order {
     /// The agent should open another tunnel, to this node at this address. The answer says why it could not.
     Connect(NodeName, String, mpsc::Sender<Result<(), String>>),
     /// Close it without losing anything. If its streams can neither finish nor go on elsewhere, it stays, and there is no answer.
     Retire(mpsc::Sender<Retired>),
+    /// End it at once: its agent has broken the protocol.
+    Expel(Reason),
 }
 
 /// What became of the streams of a tunnel that was closed.
@@ -77,6 +80,7 @@ pub struct Tunnels {
     pub gap_us: AtomicU64,
     /// Streams that found no other way.
     pub lost: AtomicU64,
+    violations: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl Tunnels {
@@ -88,6 +92,25 @@ impl Tunnels {
     /// Replaces the list.
     pub fn publish(&self, list: Vec<Arc<TunnelLive>>) {
         self.list.store(Arc::new(list));
+    }
+
+    /// An agent has broken the protocol within a resumable stream. It loses the tunnels that it has to this process.
+    pub fn expel(&self, agent: AgentId, reason: Reason) {
+        *self
+            .violations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(reason.as_str())
+            .or_default() += 1;
+        for tunnel in self.list().iter().filter(|tunnel| tunnel.agent == agent) {
+            // One that is busy with another order goes after the next violation.
+            let _ = tunnel.orders.try_send(Order::Expel(reason));
+        }
+    }
+
+    /// How often that has happened, by the name of the reason.
+    pub fn violations(&self) -> BTreeMap<&'static str, u64> {
+        self.violations.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Lists a link for as long as it exists.

@@ -133,6 +133,7 @@ impl Hosted {
             };
             match order {
                 Some(Order::Retire(report)) => return report,
+                Some(Order::Expel(reason)) => self.tunnel.end(reason),
                 Some(Order::Connect(node, address, report)) => {
                     let _ = report.try_send(match address.parse() {
                         Ok(address) => self.command(&Command::Move(node, address)).await,

@@ -137,8 +137,10 @@ impl Reach {
         let mut lost = begun;
         loop {
             let (attached, before) = (rt::Instant::now(), carrier.received());
-            if end.carry(&carrier, opening.attempt, Some(opening), here.buffers()).await != Parted::Lost {
-                return;
+            match end.carry(&carrier, opening.attempt, Some(opening), here.buffers()).await {
+                Parted::Lost => {}
+                Parted::Done | Parted::Replaced => return,
+                Parted::Violated(reason) => return here.registry().tunnels().expel(agent, reason),
             }
             let was_answered = carrier.received() > before;
             drop(carrier);

@@ -111,6 +111,9 @@ fn work(text: &mut Text, registry: &Registry) {
     );
     text.sample(&Labels::new().with("end", "resumed"), tunnels.resumed.load(Relaxed));
     text.sample(&Labels::new().with("end", "tunnel-lost"), tunnels.lost.load(Relaxed));
+    for (end, count) in tunnels.violations() {
+        text.sample(&Labels::new().with("end", end), count);
+    }
     text.family(
         "evenkeel_resume_gap_seconds_total",
         Kind::Counter,
