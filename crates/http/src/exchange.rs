@@ -266,15 +266,22 @@ impl Exchange<'_> {
         }
     }
 
-    async fn try_once(&mut self, search: &mut Search, lease: &Lease, target: &mut Upstream) -> AfterTry {
-        let (http, buffers) = (&self.view.http.settings, &self.shared.buffers);
+    /// The request, ready to be sent to this target.
+    #[inline]
+    fn upload(&mut self, lease: &Lease) -> Transfer {
+        let buffers = &self.shared.buffers;
         let allowed = self.ask.choice.max_body_bytes(self.view).unwrap_or(u64::MAX);
         let head = self.ask.outgoing.take().unwrap_or_else(|| buffers.text());
-        let rest = Rest::of(self.ask.framing, &limits_of(http), false);
+        let rest = Rest::of(self.ask.framing, &limits_of(&self.view.http.settings), false);
         let kept = lease.pool().config.retry.body_bytes as usize;
         let mut upload = Transfer::new(head, rest, Lane::Raw, allowed, buffers).keeping(kept);
         upload.police(self.ask.choice, self.view);
-        let mut answer = buffers.buffer();
+        upload
+    }
+
+    async fn try_once(&mut self, search: &mut Search, lease: &Lease, target: &mut Upstream) -> AfterTry {
+        let (http, mut upload) = (&self.view.http.settings, self.upload(lease));
+        let mut answer = self.shared.buffers.buffer();
         let (expecting, patience) = (self.expecting(lease), self.patience(lease));
         let begun = self.begin_try(target);
         let expects = self.ask.expects;

@@ -69,6 +69,7 @@ struct Work<F> {
 }
 
 /// Why a connection ends.
+#[derive(Clone, Copy)]
 enum Stop {
     /// The client is gone.
     Gone(Reason),
