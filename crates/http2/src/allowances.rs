@@ -28,7 +28,7 @@ const fn rule(reason: Reason, at_once: u32, per_second: u32, per_piece: u32) -> 
 const PIECE: usize = 4096;
 
 /// In the order of [`Chore`].
-const RULES: [Rule; 7] = [
+const RULES: [Rule; 8] = [
     // gRPC sends a ping with each burst of data it receives, to measure the round-trip time.
     rule(Reason::PingFlood, 100, 10, 1),
     rule(Reason::SettingsFlood, 50, 5, 0),
@@ -41,6 +41,8 @@ const RULES: [Rule; 7] = [
     rule(Reason::ResetFlood, 100, 20, 0),
     // Some clients send one whenever their program flushes.
     rule(Reason::DataFlood, 100, 10, 0),
+    // Some clients answer each frame of a stream that they have cancelled.
+    rule(Reason::FrameFlood, 100, 10, 1),
 ];
 
 /// What is counted.
@@ -56,6 +58,8 @@ pub(crate) enum Chore {
     GivenUp,
     /// An empty DATA frame that does not end the body.
     Nothing,
+    /// A reset of a stream that has ended.
+    LateReset,
 }
 
 /// What is left of the limits of one connection. `now` is the time since it began.
@@ -78,6 +82,12 @@ impl Allowances {
         let left = &mut self.left[chore as usize];
         *left = left.checked_sub(1).ok_or(Fault::flood(RULES[chore as usize].reason))?;
         Ok(())
+    }
+
+    /// A stream was opened. Its client may reset it when it is over, and again for its head.
+    pub(crate) fn opened(&mut self) {
+        let left = &mut self.left[Chore::LateReset as usize];
+        *left = left.saturating_add(2);
     }
 
     /// A request was answered completely: one more may be cancelled, or have an empty frame.

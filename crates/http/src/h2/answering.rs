@@ -100,6 +100,10 @@ impl Answering {
                 let body = self.body.insert(Payload::new(framing));
                 self.is_over = body.is_complete();
                 codec.send_fields(self.seat, Some(status), fields, self.is_over);
+                if self.is_over {
+                    // A refusal has a body even for HEAD, if the request could not be read.
+                    return Ok(text.len());
+                }
             }
         }
         Ok(len)

@@ -1,7 +1,5 @@
 //! The request of a stream, as HTTP/1 text.
 
-use std::io::Read;
-
 use evenkeel_base::Reason;
 use evenkeel_http2::{Request, Seat};
 use evenkeel_net::Lent;
@@ -50,10 +48,10 @@ impl Arrival {
         Self { seat, method, wants_socket: key.is_some(), head, framing }
     }
 
-    /// A request that is refused without a look at its head.
-    pub(super) fn refused(framed: &Framed, seat: Seat, reason: Reason) -> Self {
-        let head = framed.shared.buffers.text();
-        Self { seat, method: Method::Get, wants_socket: false, head, framing: Err(reason) }
+    /// A request that is refused for its size.
+    pub(super) fn too_large(framed: &Framed, seat: Seat, method: &[u8]) -> Self {
+        let (method, head) = (Method::from_bytes(method), framed.shared.buffers.text());
+        Self { seat, method, wants_socket: false, head, framing: Err(Reason::HeadTooLarge) }
     }
 }
 
@@ -118,7 +116,7 @@ impl Asked {
             return Some(0);
         }
         let most = if is_chunked { self.chunk.min(space.len()) } else { space.len() };
-        let read = inbox.bytes.read(&mut space[..most]).ok()?;
+        let read = inbox.read(&mut space[..most]);
         if is_chunked {
             self.chunk -= read;
             if self.chunk == 0 {

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Read};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -37,6 +37,16 @@ impl Inbox {
         let needed = self.bytes.len() + piece.len();
         self.bytes.reserve_exact(needed.next_power_of_two() - self.bytes.len());
         self.bytes.extend(piece);
+    }
+
+    /// Moves bytes to `space`, and returns how many. Memory that they leave is freed, since the client gets their credit back
+    /// and can use it on other streams.
+    pub(super) fn read(&mut self, space: &mut [u8]) -> usize {
+        let read = self.bytes.read(space).unwrap_or(0);
+        if self.bytes.len() <= self.bytes.capacity() / 4 {
+            self.bytes.shrink_to(2 * self.bytes.len());
+        }
+        read
     }
 }
 
@@ -93,6 +103,21 @@ impl Framed {
     pub(super) fn return_memory(&self) {
         if let Some(memory) = self.codec().memory() {
             self.shared.outputs.put(std::mem::take(memory));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_takes_memory_only_for_what_has_not_been_read() {
+        let mut inbox = Inbox::default();
+        (0..64).for_each(|_| inbox.add(&[0; 16_384]));
+        assert_eq!(inbox.bytes.capacity(), 1 << 20);
+        while inbox.read(&mut [0; 30_000]) > 0 {
+            assert!(inbox.bytes.capacity() <= 4 * inbox.bytes.len());
         }
     }
 }

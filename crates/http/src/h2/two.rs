@@ -181,15 +181,13 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
             self.leaving.map_or(Ok(()), |reason| Err(Stop::Gone(reason)))?;
             self.leave(Reason::IdleTimeout);
         }
-        if let Poll::Ready(Err(_)) = self.framed.poll_send(cx) {
-            return Err(Stop::Gone(Reason::ClientReset));
-        }
+        let is_sent = self.framed.poll_send(cx).map_err(|_| Stop::Gone(Reason::ClientReset))?.is_ready();
         let mut codec = self.framed.codec();
         self.children.ring(codec.take_news());
         if codec.has_turn() || (self.may_read && !codec.is_choked()) {
             self.children.go_on();
         }
-        self.leaving.filter(|_| codec.has_left()).map_or(Ok(()), |reason| Err(Stop::Left(reason)))
+        self.leaving.filter(|_| is_sent && codec.has_left()).map_or(Ok(()), |reason| Err(Stop::Left(reason)))
     }
 
     /// Handles the frames that have arrived, up to a fair share.
@@ -241,7 +239,7 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
                 let key = || websocket::key([worker.random(), worker.random()]);
                 self.arrivals.push(Arrival::new(framed, seat, &request, usize::from(most), key));
             }
-            Event::TooLarge(seat) => self.arrivals.push(Arrival::refused(framed, seat, Reason::HeadTooLarge)),
+            Event::TooLarge(seat, method) => self.arrivals.push(Arrival::too_large(framed, seat, method)),
             Event::Refused => self.count_refused(),
             Event::Data(seat, bytes) => framed.inbox(seat).add(bytes),
             Event::Trailers(seat, fields) => {

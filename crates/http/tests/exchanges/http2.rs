@@ -311,6 +311,20 @@ fn what_is_refused_is_refused_by_the_same_names() {
 }
 
 #[test]
+fn a_refusal_of_head_has_no_body_even_if_its_request_was_not_read() {
+    for (size, expected) in [(5, (400, "bad-header-value")), (20_000, (431, "head-too-large"))] {
+        story(&h2c(ONE), async |world| {
+            let (mut client, mut asked) = (connect(world).await, request("HEAD", "/"));
+            for name in ["a", "b"] {
+                asked.headers_mut().insert(name, format!(" {}", "x".repeat(size)).parse().unwrap());
+            }
+            let answer = client.send.send_request(asked, true).unwrap().0.await.unwrap();
+            assert_eq!((verdict(&answer), answer.body().is_end_stream()), (expected, true));
+        });
+    }
+}
+
+#[test]
 fn an_answer_before_its_time_is_whole_and_then_the_rest_is_not_wanted() {
     let body = &pattern(4 * 1024 * 1024);
     story(&h2c(ONE), async |world| {

@@ -16,8 +16,8 @@ use crate::hpack::{FieldList, Pairs};
 use crate::message::{Request, is_field};
 use crate::order::Past;
 
-/// The most CONTINUATION frames per head. With the usual limit, a head fits into the HEADERS frame.
-const MOST_CONTINUATIONS: u8 = 5;
+/// The most CONTINUATION frames per head, unless the limit on heads needs more. With the usual one, most fit into HEADERS.
+const MOST_CONTINUATIONS: usize = 5;
 /// A request that is cancelled later than this is not part of a flood: the client has waited for an answer. Well below
 /// the usual deadlines of gRPC clients, which cancel whatever a slow target leaves unanswered.
 const SOON: Duration = Duration::from_millis(500);
@@ -29,8 +29,8 @@ pub enum Event<'a> {
     Nothing,
     /// A new request, which must be [released](Codec::release) in the end.
     Request(Seat, Request<'a>),
-    /// The same, but its head is [too large](super::Offer::head_bytes).
-    TooLarge(Seat),
+    /// The same, but its head is [too large](super::Offer::head_bytes). With its `:method`.
+    TooLarge(Seat, &'a [u8]),
     /// A stream was reset before it became a request: it was malformed, or one too many.
     Refused,
     /// A part of a request's body, which counts against its windows until it is [read](Codec::read).
@@ -54,7 +54,7 @@ struct Block {
 pub(super) struct Unfinished {
     block: Block,
     bytes: Vec<u8>,
-    continuations: u8,
+    continuations: usize,
 }
 
 impl Codec {
@@ -90,7 +90,7 @@ impl Codec {
         self.allowances.fill(now);
         let past = self.order.begins(head)?;
         match head.kind {
-            DATA => return self.data(head, payload),
+            DATA => return self.data(head, past, payload),
             HEADERS => return self.headers(head, past, payload, now, list),
             CONTINUATION => return self.continuation(head, payload, now, list),
             PRIORITY => self.priority(head.stream, payload),
@@ -105,7 +105,7 @@ impl Codec {
         .map(|()| Event::Nothing)
     }
 
-    fn data<'a>(&mut self, head: &FrameHead, payload: &'a [u8]) -> Result<Event<'a>, Fault> {
+    fn data<'a>(&mut self, head: &FrameHead, past: Past, payload: &'a [u8]) -> Result<Event<'a>, Fault> {
         let (data, ends, length) = (head.unpadded(payload)?, head.has(END_STREAM), head.length as u32);
         if data.is_empty() && !ends {
             self.allowances.take(Chore::Nothing)?;
@@ -114,7 +114,10 @@ impl Codec {
             return Err(ErrorCode::FlowControl.into());
         }
         let Some(seat) = self.asking(head.stream)? else {
-            // It was on its way when we ended the stream.
+            // It was on its way when we ended the stream; of a recent one, only one end can be.
+            if data.is_empty() && ends && past != Past::Open {
+                self.allowances.take(Chore::Nothing)?;
+            }
             self.give_credit(length);
             return Ok(Event::Nothing);
         };
@@ -161,7 +164,9 @@ impl Codec {
         list: &'a mut FieldList,
     ) -> Result<Event<'a>, Fault> {
         let mut unfinished = self.unfinished.take().ok_or(ErrorCode::Protocol)?;
-        if unfinished.continuations == MOST_CONTINUATIONS {
+        if unfinished.continuations
+            == MOST_CONTINUATIONS.max((self.offer.head_bytes as usize).div_ceil(MOST_BYTES))
+        {
             return Err(Fault::flood(Reason::ContinuationFlood));
         }
         unfinished.continuations += 1;
@@ -183,17 +188,21 @@ impl Codec {
     ) -> Result<Event<'a>, Fault> {
         let most = self.offer.head_bytes as usize;
         self.decoder.decode(bytes, list, most.saturating_mul(4))?;
-        let fields = (list.size() <= most).then(|| list.pairs());
-        if block.past == Past::Idle { self.open(block, fields, now) } else { self.trailers(block, fields) }
+        let (fields, is_too_large) = (list.pairs(), list.size() > most);
+        match block.past {
+            Past::Idle => self.open(block, fields, is_too_large, now),
+            _ => self.trailers(block, (!is_too_large).then_some(fields)),
+        }
     }
 
-    /// `fields` is `None` if they are too large.
     fn open<'a>(
         &mut self,
         block: Block,
-        fields: Option<Pairs<'a>>,
+        fields: Pairs<'a>,
+        is_too_large: bool,
         now: Duration,
     ) -> Result<Event<'a>, Fault> {
+        self.allowances.opened();
         if !self.has_place() {
             self.send_reset(block.stream, ErrorCode::RefusedStream);
             // Until the client has our settings, it does not know the limit.
@@ -202,29 +211,29 @@ impl Codec {
             }
             return Ok(Event::Refused);
         }
-        let request = fields.map(|fields| Request::of(fields, self.offer.takes_protocols));
+        let request = Request::of(fields, self.offer.takes_protocols).filter(|_| !block.depends_on_itself);
         let mut stream = StreamState {
             id: block.stream,
             arrived: now,
             is_asking: true,
             answer: Progress::Due,
             is_reset: false,
-            missing: request.as_ref().and_then(|request| request.as_ref()?.length),
+            missing: request.as_ref().and_then(|request| request.length),
             credit: Credit::default(),
             unread: 0,
             balance: 0,
             is_queued: false,
         };
-        if matches!(request, Some(None)) || block.depends_on_itself || !stream.receive(0, block.ends) {
+        let Some(request) = request.filter(|_| stream.receive(0, block.ends)) else {
             return self.reject(block.stream, ErrorCode::Protocol).map(|_| Event::Refused);
-        }
+        };
         let seat = Seat(self.taken.trailing_ones() as u8);
         self.taken |= seat.bit();
         match self.streams.get_mut(seat.index()) {
             Some(old) => *old = stream,
             None => self.streams.push(stream),
         }
-        Ok(request.flatten().map_or(Event::TooLarge(seat), |request| Event::Request(seat, request)))
+        Ok(if is_too_large { Event::TooLarge(seat, request.method) } else { Event::Request(seat, request) })
     }
 
     fn has_place(&self) -> bool {
@@ -234,6 +243,7 @@ impl Codec {
         !is_at_limit && !self.is_crowded() && !matches!(self.leaving, Leaving::After(_))
     }
 
+    /// `fields` is `None` if they are too large.
     fn trailers<'a>(&mut self, block: Block, fields: Option<Pairs<'a>>) -> Result<Event<'a>, Fault> {
         let Some(seat) = self.asking(block.stream)? else {
             if block.past != Past::Open || !block.ends {
@@ -262,7 +272,7 @@ impl Codec {
     }
 
     fn cancelled(&mut self, stream: u32, now: Duration) -> Result<(), Fault> {
-        let Some(seat) = self.seat_of(stream) else { return Ok(()) };
+        let Some(seat) = self.seat_of(stream) else { return self.allowances.take(Chore::LateReset) };
         let stream = &mut self.streams[seat.index()];
         stream.is_reset = stream.is_open();
         self.news |= seat.bit();

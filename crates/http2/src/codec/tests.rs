@@ -31,7 +31,7 @@ impl Client {
     fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Result<(), Reason> {
         let bytes = [&FrameHead { length: payload.len(), kind, flags, stream }.to_bytes(), payload].concat();
         match self.codec.handle_frame(&bytes, Duration::ZERO, &mut FieldList::default()) {
-            Ok(Some((_, Event::Request(seat, _) | Event::TooLarge(seat)))) => self.seats.push(seat),
+            Ok(Some((_, Event::Request(seat, _) | Event::TooLarge(seat, _)))) => self.seats.push(seat),
             Ok(Some((_, Event::Refused))) => self.refused += 1,
             Ok(handled) => assert!(handled.is_some()),
             Err(fault) => return Err(fault.reason),
@@ -90,6 +90,7 @@ fn each_flood_has_its_name_and_its_bound() {
         (DATA, 8, 1, &[1, 0], 100, Reason::DataFlood),
         (CONTINUATION, 0, 1, &[], 5, Reason::ContinuationFlood),
         // The first of these resets the stream.
+        (RST_STREAM, 0, 1, &[0; 4], 103, Reason::FrameFlood),
         (HEADERS, END_HEADERS, 1, &[], 51, Reason::FrameFlood),
     ] {
         let mut client = Client::new();
@@ -106,6 +107,18 @@ fn each_flood_has_its_name_and_its_bound() {
         Some((count, client.send(RST_STREAM, 0, 2 * count + 1, &[0; 4]).err()?))
     });
     assert_eq!(given_up, Some((100, Reason::ResetFlood)));
+}
+
+#[test]
+fn a_head_may_have_as_many_frames_as_its_limit_needs() {
+    let mut client = Client::new();
+    client.codec.offer.head_bytes = 200_000;
+    // Its value has 180,000 bytes.
+    let block = [GET, b"\0\x01a\x7f\xa1\xfd\x0a", &[b'x'; 180_000]].concat();
+    client.send(HEADERS, END_STREAM, 1, &[]).unwrap();
+    block.chunks(16_384).for_each(|piece| client.send(CONTINUATION, 0, 1, piece).unwrap());
+    client.send(CONTINUATION, END_HEADERS, 1, &[]).unwrap();
+    assert_eq!(client.seats.len(), 1);
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn converse(bytes: &[u8], step: usize) -> Vec<u8> {
                 }
                 codec.send_fields(seat, Some(200), request.fields, false);
             }
-            Event::TooLarge(seat) => codec.release(seat, ErrorCode::Internal),
+            Event::TooLarge(seat, _) => codec.release(seat, ErrorCode::Internal),
             Event::Data(seat, data) => {
                 codec.read(seat, data.len());
                 codec.send_data(seat, data, false);
