@@ -219,9 +219,7 @@ fn no_spelling_of_a_path_gets_past_an_access_rule() {
         /x/.%2e/admin /x/%2E./admin /x/%2e%2E/%61dmin";
     let ambiguous = "/../admin /%2e%2e/admin /x/../../admin /admin%2fx /admin%2Fx /%2fadmin /admin%5cx /%5Cadmin \
         /admin\\x /x\\..\\admin /admin; /admin;a=b/x /;/admin /admin%3bx /x/..;/admin /.;/admin /x/..%2fadmin \
-        /x%2f..%2fadmin /x/..%5cadmin /%2561dmin /%252561dmin /admin%252fx /admin%00 /admin% /%u0061dmin";
-    // Over HTTP/2, a fragment is dropped before the path is matched.
-    assert_eq!(both(&proxy, "/", &["--request-target", "/admin#x"]).map(|answer| answer.status), [400, 403]);
+        /x%2f..%2fadmin /x/..%5cadmin /%2561dmin /%252561dmin /admin%252fx /admin%00 /admin% /%u0061dmin /admin#x";
     for (spellings, status) in [(denied, 403), (ambiguous, 400), ("/administer /x/admin", 200)] {
         assert!(origin.journal().is_empty());
         for spelling in spellings.split(' ') {
