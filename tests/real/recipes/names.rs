@@ -34,11 +34,17 @@ fn state(proxy: &Evenkeel, pool: &str, target: usize) -> TargetState {
     proxy.admin.targets(pool)[target].state
 }
 
+/// A target that fails its very first probe, as one that is still starting may, is down at once; later, it takes three in a row.
+fn are_up(proxy: &Evenkeel) -> bool {
+    [0, 1].map(|target| state(proxy, "resolvers", target)) == [TargetState::Up; 2]
+}
+
 #[test]
 fn dnsperf_loses_nothing_once_a_killed_server_is_noticed() {
     let site = site!("unbound", "dnsperf");
     let [dies, _lives] = resolvers(&site, "");
     let proxy = site.balance("dns", &[TWO_SERVERS]);
+    wait_until("the first probes", 3 * PATIENCE, || are_up(&proxy));
     let asked = || proxy.admin.listener("dns").requests;
     std::thread::scope(|scope| {
         let load = scope.spawn(|| dnsperf(&site, 1_000, ""));
@@ -58,9 +64,7 @@ fn f45_nothing_is_lost_but_what_the_network_loses() {
     let site = site!("unbound", "dnsperf", "nft");
     let _servers = resolvers(&site, "");
     let proxy = site.balance("dns", &[TWO_SERVERS]);
-    // A target that fails its very first probe is down at once; later, it takes three in a row.
-    let are_up = || [0, 1].map(|target| state(&proxy, "resolvers", target)) == [TargetState::Up; 2];
-    wait_until("the first probes", PATIENCE, are_up);
+    wait_until("the first probes", PATIENCE, || are_up(&proxy));
     // Every 19th packet, on both sides and in both directions.
     let chain = "type filter hook input priority 0; numgen inc mod 19 0 counter drop;";
     site.run(&format!("nft 'table ip lossy {{ chain input {{ {chain} }}; }}'"));
@@ -68,7 +72,7 @@ fn f45_nothing_is_lost_but_what_the_network_loses() {
     let rules = site.run("nft list ruleset");
     let dropped = rules.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap();
     assert!((1..=dropped.parse().unwrap()).contains(&lost), "{lost} lost\n{rules}");
-    assert!(are_up());
+    assert!(are_up(&proxy));
     assert_eq!(dnsperf(&site, 100, "-m tcp -t 40"), [0_u64; 0]);
 }
 
