@@ -8,7 +8,7 @@ import { type Column, Table } from "../parts/table";
 import type { Agent, ClusterNode } from "../types";
 import type { Tone } from "../words";
 
-const TONES: Record<string, Tone> = { active: "good", draining: "warn", overloaded: "warn", unreachable: "bad" };
+const TONES: Record<string, Tone> = { active: "good", draining: "warn", overloaded: "warn", failing: "warn", unreachable: "bad" };
 
 export function AgentsPage() {
   const { data: agents, refresh } = usePolled<Agent[]>("agents", 2000);
