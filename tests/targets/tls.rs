@@ -84,6 +84,27 @@ fn a_target_that_does_not_prove_itself_is_refused_and_it_is_said_why() {
     assert_eq!(origin.journal().len(), 5);
 }
 
+/// CVE-2025-66220: a name that a comparison in C would take for another.
+#[test]
+fn only_the_whole_name_in_a_certificate_counts() {
+    let (trust, origin) = (Trust::new(), Origin::start("a"));
+    let front = TlsFront::before(origin.addr(), &trust.known.issue(HERE));
+    let pool = "tls.server_name = 'xn--bcher-kva.shop.test'\nmax_idle = 0\npassive = false";
+    let proxy = start(trust.pool(Config::http().target(&front).pool(pool)));
+    for (name, status) in [
+        ("xn--bcher-kva.shop.test\0.evil.test", 502),
+        ("xn--bcher-kva.shop.test.evil.test", 502),
+        ("bucher.shop.test", 502),
+        ("*.test", 502),
+        ("127.0.0.1", 502),
+        ("*.shop.test", 200),
+        ("XN--BCHER-KVA.shop.test", 200),
+    ] {
+        front.show(&trust.known.issue(&[name]));
+        assert_eq!(get(proxy.web()).status, status, "{name:?}");
+    }
+}
+
 /// CVE-2025-66491: a setting that says "verify" but turns it off.
 #[test]
 fn every_way_to_say_whom_to_trust_means_what_it_says() {

@@ -90,6 +90,22 @@ fn rule_07_the_limit_on_fields_is_exact() {
     });
 }
 
+/// CVE-2026-42055.
+#[test]
+fn the_limit_on_the_bytes_of_a_head_is_exact() {
+    for_all_pairs("", async |pair| {
+        let others = "PUT / HTTP/1.1\r\nhost: a.test\r\nx-a: \r\ncontent-length: 1\r\n\r\n".len();
+        let [below, at, above] = [16_383, 16_384, 16_385].map(|all| "v".repeat(all - others));
+        for value in [below, at] {
+            let (mut client, mut target) = pair.begin("PUT", &[("x-a", &value)], Body::Length(1)).await;
+            assert!(target.fields["x-a"] == value);
+            transfer(&mut client, &mut target, 1).await;
+            complete(client, target).await;
+        }
+        assert_eq!(pair.request("PUT", &[("x-a", &above)], Body::Length(1)).await.status().await, 431);
+    });
+}
+
 #[test]
 fn a_head_beyond_the_limit_is_refused_with_its_reason() {
     for_all_pairs("", async |pair| {

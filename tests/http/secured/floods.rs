@@ -1,13 +1,13 @@
 //! Starting a handshake costs a client next to nothing. Clients that start many of them, or start one and
 //! stall, must not affect others.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use evenkeel_testkit::{Authority, Config, Evenkeel, Origin, PATIENCE, TempDir, wait_until};
+use evenkeel_testkit::{Authority, Config, Evenkeel, Origin, PATIENCE, TempDir, TlsClient, wait_until};
 
 use super::{Person, Talk};
 use crate::support::start;
@@ -100,6 +100,34 @@ fn handshakes_that_stall_make_room_for_those_that_do_not() {
     }
     drop((stalled, early));
     stand.proxy.admin.assert_quiet();
+}
+
+/// RUSTSEC-2024-0336 and RUSTSEC-2024-0399.
+#[test]
+fn a_hello_in_fragments_is_answered_and_an_empty_one_refused() {
+    const HANDSHAKE: u8 = 22;
+    let stand = Stand::new("timeout = '1h'");
+    let (config, mut hello) = (TlsClient::believing(&Authority::new("Any")).config(), Vec::new());
+    let mut client = rustls::ClientConnection::new(config, "a.test".try_into().unwrap()).unwrap();
+    client.write_tls(&mut hello).unwrap();
+    let in_records_of = |size: usize| -> Vec<u8> {
+        let record = |piece: &[u8]| [&[HANDSHAKE, 3, 1, 0, piece.len() as u8], piece].concat();
+        hello[5..].chunks(size).flat_map(record).collect()
+    };
+    for (bytes, is_answered) in [
+        (in_records_of(200), true),
+        (in_records_of(3), true),
+        (vec![HANDSHAKE, 3, 1, 0, 0], false),
+        (vec![HANDSHAKE, 3, 1, 0, 4, 1, 0, 0, 0], false),
+    ] {
+        let (mut socket, mut first) = (TcpStream::connect(stand.proxy.web()).unwrap(), [0]);
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.write_all(&bytes).unwrap();
+        // An alert, or the end.
+        let read = socket.read(&mut first).unwrap();
+        assert_eq!(first[..read] == [HANDSHAKE], is_answered, "{} bytes", bytes.len());
+    }
+    assert_eq!(stand.proxy.admin.status().panics, 0);
 }
 
 #[test]
