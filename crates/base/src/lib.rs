@@ -28,4 +28,4 @@ pub use name::{
 };
 pub use random::SplitMix64;
 pub use reason::Reason;
-pub use regex::{MAX_REGEX_BYTES, Regex, RegexError};
+pub use regex::{Groups, MAX_REGEX_BYTES, Regex, RegexError};

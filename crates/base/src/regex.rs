@@ -18,6 +18,23 @@ pub struct Regex {
     matcher: regex::bytes::Regex,
 }
 
+/// Where a match and its groups are in a text.
+#[derive(Debug)]
+pub struct Groups(regex::bytes::CaptureLocations);
+
+impl Groups {
+    /// Group 0 is the whole match. A group that took no part in it, or does not exist, is empty.
+    #[inline]
+    pub fn get(&self, number: usize) -> Range<usize> {
+        self.0.get(number).map_or(0..0, |(start, end)| start..end)
+    }
+
+    /// All of them, from 0 on.
+    pub fn all(self) -> impl Iterator<Item = Range<usize>> {
+        (0..self.0.len()).map(move |number| self.get(number))
+    }
+}
+
 /// Why an expression was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegexError(String);
@@ -60,11 +77,10 @@ impl Regex {
         self.matcher.is_match(text)
     }
 
-    /// Where the first match and its groups are; empty if there is none. Group 0 is the whole match; a group that took
-    /// no part is an empty range.
-    pub fn groups(&self, text: &[u8]) -> Vec<Range<usize>> {
-        let Some(found) = self.matcher.captures(text) else { return Vec::new() };
-        (0..found.len()).map(|group| found.get(group).map_or(0..0, |part| part.range())).collect()
+    /// Where the first match and its groups are, if there is one.
+    pub fn groups(&self, text: &[u8]) -> Option<Groups> {
+        let mut found = self.matcher.capture_locations();
+        self.matcher.captures_read(&mut found, text).map(|_| Groups(found))
     }
 
     /// The number of a group, by its number or name.
@@ -155,8 +171,8 @@ mod tests {
     #[test]
     fn groups_are_found_by_number_and_name() {
         let regex = Regex::whole("/(\\w+)/(?<id>\\d+)(/x)?").unwrap();
-        assert_eq!(regex.groups(b"/ab/12"), [0..6, 1..3, 4..6, 0..0]);
-        assert!(regex.groups(b"/ab/c").is_empty());
+        assert_eq!(regex.groups(b"/ab/12").unwrap().all().collect::<Vec<_>>(), [0..6, 1..3, 4..6, 0..0]);
+        assert!(regex.groups(b"/ab/c").is_none());
         assert_eq!(
             ["0", "1", "id", "4", "x"].map(|name| regex.group(name)),
             [Some(0), Some(1), Some(2), None, None]

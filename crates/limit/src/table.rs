@@ -7,6 +7,7 @@
 //! Two workers that see a new client at the same moment as a word becomes free might each choose another one.
 //! The client then gets one request too many, which is the only one.
 
+use std::hint::black_box;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,6 +23,8 @@ const MOMENT: u64 = (1 << 36) - 1;
 /// Buckets per level: together 19 MiB, for 2.4 million clients with a used budget.
 const SIZES: [usize; LEVELS] = [1 << 6, 1 << 9, 1 << 12, 1 << 15, 1 << 18];
 const LEVELS: usize = 5;
+/// How many of them are so small that the processor keeps them near.
+const CACHED_LEVELS: usize = 2;
 
 /// The clients that have used some of their budgets.
 ///
@@ -35,6 +38,7 @@ pub struct Table {
 
 #[derive(Debug)]
 struct Level {
+    /// A power of two.
     size: usize,
     buckets: OnceLock<Box<[Bucket]>>,
 }
@@ -130,6 +134,10 @@ impl Table {
     /// least.
     fn find(&self, pace: &Pace, client: ClientKey, tick: u64) -> SeenEntry<'_> {
         let read = |entry| SeenEntry::read(entry, client, pace, tick);
+        // The large levels are in no cache. Asked for now, their lines arrive together, while the small ones are searched.
+        for level in self.levels[CACHED_LEVELS..].iter().take_while(|level| level.buckets.get().is_some()) {
+            black_box(level.bucket(client).0[0].load(Relaxed));
+        }
         let mut best = read(&self.levels[0].bucket(client).0[0]);
         for level in &self.levels {
             if best.ahead == 0 && level.buckets.get().is_none() {
@@ -160,7 +168,7 @@ impl Level {
     /// Where a client is, if it is on this level. The first one to ask makes the level.
     fn bucket(&self, client: ClientKey) -> &Bucket {
         let make = || (0..self.size).map(|_| Bucket::default()).collect();
-        &self.buckets.get_or_init(make)[client.0 as usize % self.size]
+        &self.buckets.get_or_init(make)[client.0 as usize & (self.size - 1)]
     }
 }
 

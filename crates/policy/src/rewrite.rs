@@ -1,8 +1,6 @@
 //! Changes the path and the query that a target gets.
 
-use std::ops::Range;
-
-use evenkeel_base::Regex;
+use evenkeel_base::{Groups, Regex};
 
 use crate::{Template, Values, Variable};
 
@@ -32,8 +30,15 @@ pub struct QueryRules {
 
 impl Rewrite {
     /// Whether nothing changes.
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.keeps_path() && self.host.is_none() && self.query.is_empty()
+    }
+
+    /// Whether the path stays as it is.
+    #[inline]
+    pub fn keeps_path(&self) -> bool {
+        self.strip_prefix.is_none() && self.regex.is_none() && self.add_prefix.is_none()
     }
 
     /// Appends the new path. It may still contain what is not canonical: the caller must check it as if a client had sent it.
@@ -44,9 +49,9 @@ impl Rewrite {
         );
         let begin = out.len();
         if let Some((regex, to)) = &self.regex
-            && let groups = regex.groups(path)
-            && let Some(whole) = groups.first().cloned()
+            && let Some(groups) = regex.groups(path)
         {
+            let whole = groups.get(0);
             out.extend_from_slice(&path[..whole.start]);
             to.write(&Grouped { values, text: path, groups }, out);
             out.extend_from_slice(&path[whole.end..]);
@@ -70,16 +75,13 @@ impl Rewrite {
 struct Grouped<'v, V> {
     values: &'v V,
     text: &'v [u8],
-    groups: Vec<Range<usize>>,
+    groups: Groups,
 }
 
 impl<V: Values> Values for Grouped<'_, V> {
     fn write(&self, variable: &Variable, out: &mut Vec<u8>) {
         match variable {
-            Variable::Group(number) => {
-                let place = self.groups.get(*number).cloned().unwrap_or_default();
-                out.extend_from_slice(&self.text[place]);
-            }
+            Variable::Group(number) => out.extend_from_slice(&self.text[self.groups.get(*number)]),
             other => self.values.write(other, out),
         }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use evenkeel_base::{Regex, RegexError};
+use evenkeel_base::{Groups, Regex, RegexError};
 
 use crate::canonical::canonical_path;
 use crate::expression::{literal_beginning, with_single_slashes};
@@ -272,7 +272,8 @@ impl PathPattern {
     /// What the groups of the regular expression match; empty without one.
     pub fn groups(&self, path: &str) -> Vec<String> {
         let path = with_single_slashes(path);
-        let ranges = self.regex.iter().flat_map(|regex| regex.groups(path.as_bytes()));
+        let ranges =
+            self.regex.iter().filter_map(|regex| regex.groups(path.as_bytes())).flat_map(Groups::all);
         ranges.map(|range| path.get(range).unwrap_or_default().to_owned()).collect()
     }
 

@@ -7,6 +7,10 @@ use crate::canonical::hex;
 pub fn may_climb(path: &str) -> bool {
     let climbs =
         |path: &str| path.contains("..") && without_parameters(path).split('/').any(|part| part == "..");
+    // Paths are short, and most have neither of these two.
+    if !path.bytes().any(|byte| matches!(byte, b'%' | b'.')) {
+        return false;
+    }
     if !path.contains('%') {
         return climbs(path);
     }

@@ -22,17 +22,11 @@ impl Rewritten {
     pub(super) fn new(rules: &Rewrite, seen: &Seen<'_>) -> Result<Self, Reason> {
         let mut text = seen.reading.buffers.text();
         match &*seen.target.path {
-            "*" => text.push(b'*'),
-            path => rules.write_path(path, seen, &mut text),
-        }
-        let path = str::from_utf8(&text).map_err(|_| Reason::BadTarget)?;
-        // Whoever resolved a `..` now, we or the target, would leave the prefix that the rules have given the path.
-        if path != &*seen.target.path && may_climb(path) {
-            return Err(Reason::BadTarget);
-        }
-        if let Cow::Owned(canonical) = canonical_path(path)? {
-            text.clear();
-            text.extend_from_slice(canonical.as_bytes());
+            path if path == "*" || rules.keeps_path() => text.extend_from_slice(path.as_bytes()),
+            path => {
+                rules.write_path(path, seen, &mut text);
+                make_canonical(&mut text, path)?;
+            }
         }
         rules.query.write(seen.target.query, seen, &mut text);
         let target_end = text.len();
@@ -55,4 +49,18 @@ impl Rewritten {
     pub(crate) fn host(&self) -> Option<&[u8]> {
         Some(&self.text[self.target_end..]).filter(|host| !host.is_empty())
     }
+}
+
+/// Checks the path that the rules have made of `before`.
+fn make_canonical(text: &mut Vec<u8>, before: &str) -> Result<(), Reason> {
+    let path = str::from_utf8(text).map_err(|_| Reason::BadTarget)?;
+    // Whoever resolved a `..` now, we or the target, would leave the prefix that the rules have given the path.
+    if may_climb(path) && path != before {
+        return Err(Reason::BadTarget);
+    }
+    if let Cow::Owned(canonical) = canonical_path(path)? {
+        text.clear();
+        text.extend_from_slice(canonical.as_bytes());
+    }
+    Ok(())
 }
