@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use divan::{Bencher, black_box};
 use evenkeel_benches::clients;
-use evenkeel_limit::{ClientKey, Keys, Pace, Quota, Table};
+use evenkeel_limit::{BudgetKey, Keys, Pace, Quota, Table};
 
 use crate::size;
 
@@ -13,7 +13,7 @@ const TEST: usize = 10_000;
 const NOW: Duration = Duration::from_secs(1);
 
 /// The budgets of these clients, each of which has made so many requests.
-fn used(clients_in: usize, requests: u32) -> (Table, Pace, Vec<ClientKey>) {
+fn used(clients_in: usize, requests: u32) -> (Table, Pace, Vec<BudgetKey>) {
     let quota = Quota { rate: "1/d".parse().unwrap(), burst: Quota::MAX_BURST };
     let (table, keys) = (Table::default(), Keys::new(0x5eed));
     let pace =

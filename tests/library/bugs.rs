@@ -26,13 +26,13 @@ impl Discovery for Bug {
 }
 
 impl Filter for Bug {
-    fn request(&self, request: &mut Request<'_>) -> Verdict {
+    fn request(&self, request: &mut Request<'_>) -> Decision {
         match request.path_and_query() {
             "/bug/request" => panic!("in a filter"),
-            "/bug/status" => return Verdict::Respond { status: 101, body: String::new() },
+            "/bug/status" => return Decision::Respond { status: 101, body: String::new() },
             _ => request.on_answer(|_| panic!("in a filter of answers")),
         }
-        Verdict::Pass
+        Decision::Pass
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_base::Reason;
-use evenkeel_net::{CALL_PREFACE, GOSSIP_PREFACE, LINK_PREFACE, Seat, Unproved};
+use evenkeel_net::{CALL_PREFACE, GOSSIP_PREFACE, LINK_PREFACE, Newcomer, Unproved};
 use evenkeel_pki::ClusterKeys;
 use evenkeel_state::{ApiCall, EventKind, Registry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -114,16 +114,16 @@ impl Transport {
                 .directory()
                 .is_some_and(|all| all.others.values().any(|node| node.address.ip() == ip));
             let permit = admission.admit(ip, is_node);
-            let seat = if permit.is_some() { unproved.seat(&socket, is_node).await } else { None };
+            let newcomer = if permit.is_some() { unproved.admit(&socket, is_node).await } else { None };
             // It is closed here and not in a task, or a burst would hold a descriptor each until their tasks run.
-            let (Some(permit), Some(seat)) = (permit, seat) else {
+            let (Some(permit), Some(newcomer)) = (permit, newcomer) else {
                 self.registry.nodes().strangers.fetch_add(1, Relaxed);
                 continue;
             };
             let (transport, accept_link) = (Arc::clone(&self), Arc::clone(&accept_link));
             tasks.spawn(async move {
-                let proof = transport.accept(socket, (permit, seat.clone()), &accept_link);
-                let accepting = seat.prove(proof);
+                let proof = transport.accept(socket, (permit, newcomer.clone()), &accept_link);
+                let accepting = newcomer.prove(proof);
                 match timeout(HANDSHAKE_TIMEOUT, accepting).await {
                     Ok(Ok(Accepted::Gossip(stream))) => {
                         drop(transport.converse(stream, from, transport.enter(from).1).await);
@@ -153,7 +153,7 @@ impl Transport {
     async fn accept(
         &self,
         mut socket: TcpStream,
-        permit: (Permit, Seat),
+        permit: (Permit, Newcomer),
         accept_link: &AcceptLink,
     ) -> io::Result<Accepted> {
         socket.set_nodelay(true)?;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use evenkeel::extend::{Extensions, Failure, Filter, HeaderName, Request, Verdict};
+use evenkeel::extend::{Decision, Extensions, Failure, Filter, HeaderName, Request};
 use evenkeel::prelude::*;
 
 struct Tenants {
@@ -11,10 +11,10 @@ struct Tenants {
 }
 
 impl Filter for Tenants {
-    fn request(&self, request: &mut Request<'_>) -> Verdict {
+    fn request(&self, request: &mut Request<'_>) -> Decision {
         let host = request.headers.values("host").next().unwrap_or_default().to_ascii_lowercase();
         let Some(tenant) = host.strip_suffix(b".shop.example") else {
-            return Verdict::Respond { status: 404, body: "there is no such shop\n".into() };
+            return Decision::Respond { status: 404, body: "there is no such shop\n".into() };
         };
         request.headers.set(&self.tenant, tenant);
 
@@ -22,7 +22,7 @@ impl Filter for Tenants {
         request.on_answer(move |answer| {
             answer.headers.add(&timing, format!("shop;dur={}", begun.elapsed().as_millis()));
         });
-        Verdict::Pass
+        Decision::Pass
     }
 }
 

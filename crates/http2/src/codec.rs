@@ -1,6 +1,6 @@
 //! One connection, from the server's side.
 //!
-//! [`inbound`] handles the client's frames, and [`outbound`] sends answers. Each request has a [`Seat`] from its head until
+//! [`inbound`] handles the client's frames, and [`outbound`] sends answers. Each request has a [`Handle`] from its head until
 //! the caller [releases](Codec::release) it.
 
 mod inbound;
@@ -25,7 +25,7 @@ pub use inbound::Event;
 /// Concurrent requests per connection, as advertised to clients. A common value.
 pub const MOST_STREAMS: u32 = 100;
 /// A few more than that, for requests that are over for the client but have not been released.
-pub const SEATS: usize = 127;
+pub const HANDLES: usize = 127;
 
 /// The payload of the PING that follows the first GOAWAY.
 const LAST_CALL: &[u8] = b"lastcall";
@@ -43,10 +43,10 @@ pub struct Offer {
 
 /// Identifies a request in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seat(u8);
+pub struct Handle(u8);
 
-impl Seat {
-    /// Its number, below [`SEATS`]. Low ones are used first.
+impl Handle {
+    /// Its number, below [`HANDLES`]. Low ones are used first.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -67,9 +67,9 @@ pub struct Codec {
     output: Output,
     /// A head or trailers whose last frame is still to come.
     unfinished: Option<Box<inbound::Unfinished>>,
-    /// By seat; those that are not `taken` have been reset.
+    /// By handle; those that are not `taken` have been reset.
     streams: Vec<StreamState>,
-    /// A bit for each seat.
+    /// A bit for each handle.
     taken: u128,
     news: u128,
     /// What the client may send: on the connection, and on each stream as far as it has acknowledged that.
@@ -83,8 +83,8 @@ pub struct Codec {
     their_window: u32,
     their_stream_window: u32,
     /// Who waits for room on the connection, and whose turn it is with how many bytes.
-    queue: VecDeque<Seat>,
-    turn: Option<(Seat, usize)>,
+    queue: VecDeque<Handle>,
+    turn: Option<(Handle, usize)>,
     leaving: Leaving,
 }
 
@@ -190,14 +190,14 @@ impl Codec {
         self.output.is_choked()
     }
 
-    /// The requests that may be able to go on since the last call, as a bit for each [`Seat::index`].
+    /// The requests that may be able to go on since the last call, as a bit for each [`Handle::index`].
     pub fn take_news(&mut self) -> u128 {
         std::mem::take(&mut self.news)
     }
 
     /// Whether another request would be refused until one is released.
     pub fn is_crowded(&self) -> bool {
-        self.taken.trailing_ones() as usize == SEATS
+        self.taken.trailing_ones() as usize == HANDLES
     }
 
     /// Whether the client has acknowledged our first SETTINGS.
@@ -258,24 +258,24 @@ impl Codec {
     }
 
     /// The number of a request's stream.
-    pub fn number(&self, seat: Seat) -> u32 {
-        self.streams[seat.index()].id
+    pub fn number(&self, handle: Handle) -> u32 {
+        self.streams[handle.index()].id
     }
 
     /// Whether a request's stream was reset, by either side or with the connection.
-    pub fn is_reset(&self, seat: Seat) -> bool {
-        self.streams[seat.index()].is_reset
+    pub fn is_reset(&self, handle: Handle) -> bool {
+        self.streams[handle.index()].is_reset
     }
 
     /// Whether the client has not sent the end of a request.
-    pub fn is_asking(&self, seat: Seat) -> bool {
-        self.streams[seat.index()].is_asking
+    pub fn is_asking(&self, handle: Handle) -> bool {
+        self.streams[handle.index()].is_asking
     }
 
     /// So many bytes of a request's body have been read, and the client may send that much more.
-    pub fn read(&mut self, seat: Seat, bytes: usize) {
+    pub fn read(&mut self, handle: Handle, bytes: usize) {
         let window = self.proposed.map_or(self.stream_window, |new| new.min(self.stream_window));
-        let stream = &mut self.streams[seat.index()];
+        let stream = &mut self.streams[handle.index()];
         let bytes = stream.unread.min(u32::try_from(bytes).unwrap_or(u32::MAX));
         stream.unread -= bytes;
         if stream.is_asking
@@ -288,33 +288,33 @@ impl Codec {
     }
 
     /// Resets a request's stream, unless that is closed.
-    pub fn reset(&mut self, seat: Seat, code: ErrorCode) {
-        let stream = &mut self.streams[seat.index()];
+    pub fn reset(&mut self, handle: Handle, code: ErrorCode) {
+        let stream = &mut self.streams[handle.index()];
         if stream.is_open() {
             stream.is_reset = true;
             self.output.frame(RST_STREAM, 0, stream.id, &(code as u32).to_be_bytes());
         }
     }
 
-    /// Ends a request, and frees its seat. If the answer is incomplete, the stream is reset with this code.
-    pub fn release(&mut self, seat: Seat, code: ErrorCode) {
-        let stream = &self.streams[seat.index()];
+    /// Ends a request, and frees its handle. If the answer is incomplete, the stream is reset with this code.
+    pub fn release(&mut self, handle: Handle, code: ErrorCode) {
+        let stream = &self.streams[handle.index()];
         let missing = stream.missing.and_then(|missing| u32::try_from(missing).ok());
         if stream.answer != Progress::Ended {
-            self.reset(seat, code);
+            self.reset(handle, code);
         } else if !missing.is_some_and(|missing| stream.credit.allows(missing, self.stream_window)) {
             // The rest of the request is not wanted (§8.1). Some clients take this for an error, although they have the whole
             // answer, so one that can finish without us is left to do so.
-            self.reset(seat, ErrorCode::None);
+            self.reset(handle, ErrorCode::None);
         }
-        let stream = &mut self.streams[seat.index()];
+        let stream = &mut self.streams[handle.index()];
         stream.is_reset = true;
         if stream.is_queued {
-            self.queue.retain(|queued| *queued != seat);
+            self.queue.retain(|queued| *queued != handle);
         }
         let unread = std::mem::take(&mut stream.unread);
         self.give_credit(unread);
-        self.taken &= !seat.bit();
+        self.taken &= !handle.bit();
     }
 
     /// Returns credit for the connection.

@@ -15,7 +15,7 @@ mod message;
 mod order;
 mod output;
 
-pub use codec::{Codec, Event, MOST_STREAMS, Offer, SEATS, Seat};
+pub use codec::{Codec, Event, HANDLES, Handle, MOST_STREAMS, Offer};
 pub use frame::{ErrorCode, FIRST_WINDOW, Fault, PREFACE};
 pub use hpack::{FieldList, Pairs};
 pub use message::Request;

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A client, as a number that only this process can compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClientKey(pub(crate) u64);
+pub struct BudgetKey(pub(crate) u64);
 
 /// Makes keys. Without its seed, nobody can find two clients that share a key, or a budget.
 #[derive(Clone, Copy)]
@@ -23,7 +23,7 @@ impl Keys {
     /// The client at this address. A customer of IPv6 has a whole /64 (RFC 6177), and could take a new address
     /// for each request, so all of them are one client.
     #[inline]
-    pub fn of_address(&self, ip: IpAddr) -> ClientKey {
+    pub fn of_address(&self, ip: IpAddr) -> BudgetKey {
         match ip.to_canonical() {
             IpAddr::V4(v4) => self.of(ADDRESS, &v4.octets()),
             IpAddr::V6(v6) => self.of(ADDRESS, &v6.octets()[..8]),
@@ -32,12 +32,12 @@ impl Keys {
 
     /// The client that says this of itself, such as the value of a header.
     #[inline]
-    pub fn of_text(&self, text: &[u8]) -> ClientKey {
+    pub fn of_text(&self, text: &[u8]) -> BudgetKey {
         self.of(TEXT, text)
     }
 
-    fn of(&self, kind: u64, bytes: &[u8]) -> ClientKey {
-        ClientKey(xxh3_64_with_seed(bytes, self.seed ^ kind))
+    fn of(&self, kind: u64, bytes: &[u8]) -> BudgetKey {
+        BudgetKey(xxh3_64_with_seed(bytes, self.seed ^ kind))
     }
 }
 
@@ -55,7 +55,7 @@ const TEXT: u64 = 1;
 mod tests {
     use super::*;
 
-    fn key(text: &str) -> ClientKey {
+    fn key(text: &str) -> BudgetKey {
         Keys::new(7).of_address(text.parse().unwrap())
     }
 

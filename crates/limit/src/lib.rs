@@ -27,7 +27,7 @@ mod pace;
 mod rate;
 mod table;
 
-pub use key::{ClientKey, Keys};
+pub use key::{BudgetKey, Keys};
 pub use pace::Pace;
 pub use rate::{BadRate, Quota, Rate};
 pub use table::Table;

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::atomic::AtomicU64;
-use crate::key::ClientKey;
+use crate::key::BudgetKey;
 use crate::pace::{Pace, REQUEST};
 use crate::rate::Quota;
 
@@ -77,7 +77,7 @@ impl Table {
     /// # Errors
     /// If the budget is used up: how long it takes until there is another request in it.
     #[inline]
-    pub fn take(&self, pace: &Pace, client: ClientKey, now: Duration) -> Result<(), Duration> {
+    pub fn take(&self, pace: &Pace, client: BudgetKey, now: Duration) -> Result<(), Duration> {
         let tick = pace.tick(now);
         loop {
             let place = self.find(pace, client, tick);
@@ -100,7 +100,7 @@ impl Table {
     ///
     /// # Errors
     /// Like [`Table::take`].
-    pub fn left(&self, pace: &Pace, client: ClientKey, now: Duration) -> Result<u32, Duration> {
+    pub fn left(&self, pace: &Pace, client: BudgetKey, now: Duration) -> Result<u32, Duration> {
         let place = self.find(pace, client, pace.tick(now));
         let used = if place.is_own { place.ahead } else { 0 };
         match pace.most_ahead.checked_sub(used) {
@@ -132,7 +132,7 @@ impl Table {
 
     /// The client's own entry, or else the one that it gets: a free one, or that of the client that has used
     /// least.
-    fn find(&self, pace: &Pace, client: ClientKey, tick: u64) -> SeenEntry<'_> {
+    fn find(&self, pace: &Pace, client: BudgetKey, tick: u64) -> SeenEntry<'_> {
         let read = |entry| SeenEntry::read(entry, client, pace, tick);
         // The large levels are in no cache. Asked for now, their lines arrive together, while the small ones are searched.
         for level in self.levels[CACHED_LEVELS..].iter().take_while(|level| level.buckets.get().is_some()) {
@@ -157,7 +157,7 @@ impl Table {
 }
 
 impl<'t> SeenEntry<'t> {
-    fn read(entry: &'t AtomicU64, client: ClientKey, pace: &Pace, tick: u64) -> Self {
+    fn read(entry: &'t AtomicU64, client: BudgetKey, pace: &Pace, tick: u64) -> Self {
         let word = entry.load(Relaxed);
         let (ahead, is_own) = (ahead(word, tick, pace.farthest), word & !MOMENT == name_of(client));
         Self { entry, word, ahead, is_own }
@@ -166,14 +166,14 @@ impl<'t> SeenEntry<'t> {
 
 impl Level {
     /// Where a client is, if it is on this level. The first one to ask makes the level.
-    fn bucket(&self, client: ClientKey) -> &Bucket {
+    fn bucket(&self, client: BudgetKey) -> &Bucket {
         let make = || (0..self.size).map(|_| Bucket::default()).collect();
         &self.buckets.get_or_init(make)[client.0 as usize & (self.size - 1)]
     }
 }
 
 /// The part of a client's key that its entry has. Where the entry is says some more.
-fn name_of(client: ClientKey) -> u64 {
+fn name_of(client: BudgetKey) -> u64 {
     client.0 & !MOMENT
 }
 

@@ -22,7 +22,7 @@ pub struct DrainSignal(Rc<Shared>);
 struct Shared {
     draining: Cell<bool>,
     started: Notify,
-    watchers: RefCell<Seats>,
+    watchers: RefCell<Watchers>,
     successor: OnceCell<Box<dyn Successor>>,
 }
 
@@ -34,39 +34,39 @@ pub trait Successor: std::fmt::Debug {
 
 /// Tasks to wake when draining starts. A connection registers once, not per request.
 #[derive(Debug, Default)]
-struct Seats {
+struct Watchers {
     taken: Vec<Option<Waker>>,
     free: Vec<u32>,
 }
 
-impl Seats {
+impl Watchers {
     fn take(&mut self, waker: Waker) -> u32 {
-        if let Some(seat) = self.free.pop() {
-            self.taken[seat as usize] = Some(waker);
-            return seat;
+        if let Some(index) = self.free.pop() {
+            self.taken[index as usize] = Some(waker);
+            return index;
         }
         self.taken.push(Some(waker));
         (self.taken.len() - 1) as u32
     }
 
-    fn leave(&mut self, seat: u32) {
-        self.taken[seat as usize] = None;
-        self.free.push(seat);
+    fn leave(&mut self, index: u32) {
+        self.taken[index as usize] = None;
+        self.free.push(index);
         // After a peak, release the memory.
-        if self.free.len() == self.taken.len() && self.taken.len() > FEW_SEATS {
+        if self.free.len() == self.taken.len() && self.taken.len() > FEW_WATCHERS {
             *self = Self::default();
         }
     }
 }
 
 /// The list keeps its memory up to this length.
-const FEW_SEATS: usize = 1024;
+const FEW_WATCHERS: usize = 1024;
 
 /// A signal that can also wake its holder's task.
 #[derive(Debug)]
 pub struct DrainWatch {
     signal: DrainSignal,
-    seat: Option<u32>,
+    index: Option<u32>,
 }
 
 impl Deref for DrainWatch {
@@ -81,16 +81,16 @@ impl DrainWatch {
     /// by one task.
     #[inline]
     pub fn wake_me(&mut self, cx: &Context<'_>) {
-        if self.seat.is_none() {
-            self.seat = Some(self.signal.0.watchers.borrow_mut().take(cx.waker().clone()));
+        if self.index.is_none() {
+            self.index = Some(self.signal.0.watchers.borrow_mut().take(cx.waker().clone()));
         }
     }
 }
 
 impl Drop for DrainWatch {
     fn drop(&mut self) {
-        if let Some(seat) = self.seat {
-            self.signal.0.watchers.borrow_mut().leave(seat);
+        if let Some(index) = self.index {
+            self.signal.0.watchers.borrow_mut().leave(index);
         }
     }
 }
@@ -137,7 +137,7 @@ impl DrainSignal {
 
     /// The same signal for a task that also waits for other things; see [`DrainWatch::wake_me`].
     pub fn watch(self) -> DrainWatch {
-        DrainWatch { signal: self, seat: None }
+        DrainWatch { signal: self, index: None }
     }
 
     /// Waits until draining starts.
@@ -169,17 +169,17 @@ mod tests {
         let woken = Arc::new(Count(AtomicUsize::new(0)));
         let waker = Waker::from(Arc::clone(&woken));
         let cx = Context::from_waker(&waker);
-        let mut watches: Vec<_> = (0..2 * FEW_SEATS).map(|_| drain.signal().watch()).collect();
+        let mut watches: Vec<_> = (0..2 * FEW_WATCHERS).map(|_| drain.signal().watch()).collect();
         for watch in &mut watches {
             watch.wake_me(&cx);
             watch.wake_me(&cx);
         }
         let silent = drain.signal().watch();
-        watches.truncate(FEW_SEATS);
+        watches.truncate(FEW_WATCHERS);
         let mut late = drain.signal().watch();
         late.wake_me(&cx);
         drain.start();
-        assert_eq!(woken.0.load(Relaxed), FEW_SEATS + 1);
+        assert_eq!(woken.0.load(Relaxed), FEW_WATCHERS + 1);
         assert!(watches[0].is_draining() && silent.is_draining());
         drop((watches, late));
         assert_eq!(drain.0.watchers.borrow().taken.capacity(), 0, "everybody has gone");

@@ -82,4 +82,4 @@ pub use transport::Carried;
 pub use tunnel::Tunnel;
 pub use turns::Turns;
 pub use unframed::unframed;
-pub use unproved::{Seat, Unproved};
+pub use unproved::{Newcomer, Unproved};

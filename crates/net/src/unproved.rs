@@ -14,46 +14,47 @@ use crate::descriptors::{is_kept, kept};
 #[derive(Debug, Default)]
 pub struct Unproved {
     /// From strangers, and from addresses of peers, which strangers thus cannot push out. The oldest comes first.
-    seats: [VecDeque<Weak<Notify>>; 2],
+    newcomers: [VecDeque<Weak<Notify>>; 2],
 }
 
 /// Counts a connection as unproved until it and its clones are dropped.
 #[derive(Debug, Clone)]
-pub struct Seat(Arc<Notify>);
+pub struct Newcomer(Arc<Notify>);
 
 impl Unproved {
-    /// A seat for a connection that was just accepted; the oldest one makes room. `None`: there is none, and the
+    /// Admits a connection that was just accepted; the oldest one makes room. `None`: there is no room, and the
     /// connection must be closed before the next is accepted. `is_known`: it comes from the address of a peer.
-    pub async fn seat(&mut self, socket: &TcpStream, is_known: bool) -> Option<Seat> {
-        let seat = Seat(Arc::new(Notify::new()));
+    pub async fn admit(&mut self, socket: &TcpStream, is_known: bool) -> Option<Newcomer> {
+        let newcomer = Newcomer(Arc::new(Notify::new()));
         if !is_kept(socket) {
-            return Some(seat);
+            return Some(newcomer);
         }
-        let (seats, most) = (&mut self.seats[usize::from(is_known)], (kept() / 16).clamp(2, 8) as usize);
-        seats.retain(|seat| seat.strong_count() > 0);
-        if seats.len() >= most {
-            if let Some(oldest) = seats.front().and_then(Weak::upgrade) {
+        let (newcomers, most) =
+            (&mut self.newcomers[usize::from(is_known)], (kept() / 16).clamp(2, 8) as usize);
+        newcomers.retain(|newcomer| newcomer.strong_count() > 0);
+        if newcomers.len() >= most {
+            if let Some(oldest) = newcomers.front().and_then(Weak::upgrade) {
                 oldest.notify_one();
             }
             // If it cannot leave, because a worker has it, another one is asked next time.
-            seats.rotate_left(1);
+            newcomers.rotate_left(1);
             // Its descriptor is free only once its task has run.
             tokio::task::yield_now().await;
-            seats.retain(|seat| seat.strong_count() > 0);
+            newcomers.retain(|newcomer| newcomer.strong_count() > 0);
         }
-        if seats.len() >= most {
+        if newcomers.len() >= most {
             return None;
         }
-        seats.push_back(Arc::downgrade(&seat.0));
-        Some(seat)
+        newcomers.push_back(Arc::downgrade(&newcomer.0));
+        Some(newcomer)
     }
 }
 
-impl Seat {
+impl Newcomer {
     /// Waits for the connection's proof.
     ///
     /// # Errors
-    /// Those of `proof`; or a newer connection needs the seat.
+    /// Those of `proof`; or a newer connection needs its place.
     pub async fn prove<T>(self, proof: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         tokio::select! {
             biased;

@@ -12,12 +12,12 @@ use crate::{FieldNameError, HeaderRules, edit_fields};
 /// It runs on the worker, after all other policies of the route, and must not block. A panic costs that request.
 pub trait Filter: Send + Sync + 'static {
     /// Decides about a request.
-    fn request(&self, request: &mut Request<'_>) -> Verdict;
+    fn request(&self, request: &mut Request<'_>) -> Decision;
 }
 
 /// What a filter makes of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Decision {
     /// It goes on.
     Pass,
     /// It gets this answer; no further filter and no target sees it.
@@ -140,12 +140,12 @@ impl Filtering {
         &mut self,
         filters: impl Iterator<Item = &'f dyn Filter>,
         head: &mut Vec<u8>,
-    ) -> Verdict {
+    ) -> Decision {
         let mut request = Request { headers: Headers(head), filtering: self };
         filters
             .map(|filter| filter.request(&mut request))
-            .find(|verdict| *verdict != Verdict::Pass)
-            .unwrap_or(Verdict::Pass)
+            .find(|decision| *decision != Decision::Pass)
+            .unwrap_or(Decision::Pass)
     }
 
     /// Lets them change the answer, in reverse order.
@@ -169,14 +169,14 @@ mod tests {
     struct Mark(&'static str);
 
     impl Filter for Mark {
-        fn request(&self, request: &mut Request<'_>) -> Verdict {
+        fn request(&self, request: &mut Request<'_>) -> Decision {
             let (name, mark) = ("x-by".parse().unwrap(), self.0);
             request.headers.add(&name, format!("{mark} {}", request.method()));
             request.on_answer(move |answer| answer.headers.add(&name, format!("{mark} {}", answer.status())));
             if request.path_and_query() == mark {
-                Verdict::Respond { status: 403, body: mark.into() }
+                Decision::Respond { status: 403, body: mark.into() }
             } else {
-                Verdict::Pass
+                Decision::Pass
             }
         }
     }
@@ -187,7 +187,7 @@ mod tests {
         let (mut filtering, mut head) = (Filtering::new(None), b"PUT /b HTTP/1.1\r\n\r\n".to_vec());
         assert_eq!(
             filtering.request(filters.into_iter(), &mut head),
-            Verdict::Respond { status: 403, body: "/b".into() }
+            Decision::Respond { status: 403, body: "/b".into() }
         );
         assert_eq!(head, b"PUT /b HTTP/1.1\r\nx-by: /a PUT\r\nx-by: /b PUT\r\n\r\n");
         let mut head = b"HTTP/1.1 403 \r\n\r\n".to_vec();

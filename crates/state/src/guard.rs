@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_config::{ClientBy, RateLimit};
-use evenkeel_limit::{ClientKey, Keys, Pace, Quota, Table};
+use evenkeel_limit::{BudgetKey, Keys, Pace, Quota, Table};
 
 use crate::atomic::AtomicU32;
 use crate::cells::Padded;
@@ -67,7 +67,7 @@ impl RateLimiter {
     /// # Errors
     /// If it is used up: when there will be another one in it.
     #[inline]
-    pub fn take(&self, client: ClientKey, now: Duration) -> Result<(), Duration> {
+    pub fn take(&self, client: BudgetKey, now: Duration) -> Result<(), Duration> {
         self.budgets.table.take(&self.pace, client, now)
     }
 
@@ -75,7 +75,7 @@ impl RateLimiter {
     ///
     /// # Errors
     /// If its budget is used up: when there will be another one in it.
-    pub fn left(&self, client: ClientKey, now: Duration) -> Result<u32, Duration> {
+    pub fn left(&self, client: BudgetKey, now: Duration) -> Result<u32, Duration> {
         self.budgets.table.left(&self.pace, client, now)
     }
 

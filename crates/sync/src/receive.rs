@@ -36,13 +36,13 @@ pub(crate) async fn accept(node: &Arc<Node>, listener: &TcpListener) {
                 let (key, identity) = (node.config.key.clone(), node.identity);
                 // A peer may connect from another of its addresses, so strangers get a chance, but in a queue of their own.
                 let is_listed = node.config.peers.iter().any(|peer| peer.ip() == from.ip().to_canonical());
-                let Some(seat) = unproved.seat(&stream, is_listed).await else {
+                let Some(newcomer) = unproved.admit(&stream, is_listed).await else {
                     node.registry.vitals().strangers.add(1);
                     continue;
                 };
                 let proof = async move { PeerConnection::open(stream, Side::Receiver, &key, &identity).await };
                 let latest = &mut latest[usize::from(is_listed)];
-                latest.push_back(opening.spawn(seat.prove(proof)));
+                latest.push_back(opening.spawn(newcomer.prove(proof)));
                 if latest.len() > MAX_CONNECTIONS {
                     latest.pop_front().iter().for_each(AbortHandle::abort);
                 }

@@ -35,14 +35,14 @@ impl Credentials {
 
 /// The permission to use an endpoint.
 #[derive(Clone)]
-pub(crate) struct Grant {
+pub(crate) struct Permission {
     /// Since 1970.
     until: Duration,
     /// `None` if no signature was needed.
     terms: Option<Terms>,
 }
 
-impl Grant {
+impl Permission {
     /// How much of it is left.
     pub(crate) fn valid_for(&self) -> Duration {
         self.until.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default())
@@ -70,30 +70,30 @@ impl Terms {
     }
 }
 
-/// Whether these credentials let their sender use the endpoint. If they have had a grant `before`, their signature is only
+/// Whether these credentials let their sender use the endpoint. If they have had a permission `before`, their signature is only
 /// checked again if that can have another result.
 pub(crate) fn authorize(
     sent: &Credentials,
     worker: &Worker,
     (view, service): (&ListenerView, &TunnelService),
     endpoint: &str,
-    before: Option<&Grant>,
-) -> Result<Grant, Refusal> {
+    before: Option<&Permission>,
+) -> Result<Permission, Refusal> {
     let unknown = || Refusal::new(Reason::AgentRefused, 401, "unknown tenant");
-    let signed = |tokens: &Arc<Tokens>| -> Result<Grant, Refusal> {
+    let signed = |tokens: &Arc<Tokens>| -> Result<Permission, Refusal> {
         let (keys, requires_endpoints) = (tokens.keys().version(), service.requires_endpoints);
         let terms = Terms { tokens: Arc::clone(tokens), keys, requires_endpoints };
         let until = match before {
-            Some(Grant { until, terms: Some(known) }) if known.is_like(&terms) => *until,
+            Some(Permission { until, terms: Some(known) }) if known.is_like(&terms) => *until,
             _ => verify(sent.token()?, worker, &terms, endpoint)?,
         };
-        Ok(Grant { until, terms: Some(terms) })
+        Ok(Permission { until, terms: Some(terms) })
     };
     if let Some(id) = sent.tenant.as_deref() {
         let mut tenants = service.tenants.iter().zip(&*view.tenants);
         let (tenant, tokens) = tenants.find(|(tenant, _)| tenant.id.as_bytes() == id).ok_or_else(unknown)?;
-        let grant = signed(tokens)?;
-        return if tenant.owns(endpoint) { Ok(grant) } else { Err(not_permitted()) };
+        let permission = signed(tokens)?;
+        return if tenant.owns(endpoint) { Ok(permission) } else { Err(not_permitted()) };
     }
     match (&service.token, &view.tokens) {
         (_, Some(tokens)) => signed(tokens),
@@ -102,7 +102,7 @@ pub(crate) fn authorize(
             Err(Refusal::new(Reason::AgentRefused, 401, "invalid token"))
         }
         (None, None) if !service.tenants.is_empty() => Err(unknown()),
-        _ => Ok(Grant { until: Duration::MAX, terms: None }),
+        _ => Ok(Permission { until: Duration::MAX, terms: None }),
     }
 }
 

@@ -14,7 +14,7 @@ use evenkeel_wire::{
     write_status_line,
 };
 
-use crate::authorize::{Credentials, Grant, authorize};
+use crate::authorize::{Credentials, Permission, authorize};
 use crate::here::Here;
 use crate::refusal::Refusal;
 
@@ -29,7 +29,7 @@ pub(crate) struct Greeting {
     /// The name of this node, for an agent that can be moved.
     node: Option<NodeName>,
     pub(crate) credentials: Credentials,
-    pub(crate) grant: Grant,
+    pub(crate) permission: Permission,
     /// Confirms the handshake of a WebSocket; `None`: there are no frames.
     accept: Option<websocket::Accept>,
 }
@@ -110,7 +110,7 @@ fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Gree
         return Err(Refusal::new(Reason::Misdirected, 421, "this is another node"));
     }
     let credentials = Credentials::of(request);
-    let grant = authorize(&credentials, &open.worker, (&*open.view, service), endpoint, None)?;
+    let permission = authorize(&credentials, &open.worker, (&*open.view, service), endpoint, None)?;
     let accept = match (request.upgrade, request.fields.find("sec-websocket-key")) {
         (Some(UNFRAMED), _) => None,
         (Some(_), Some(key)) => Some(websocket::accept(key)),
@@ -133,7 +133,7 @@ fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Gree
     let node = node.filter(|_| claimed.is_some() && features.any(|word| word.trim_ascii() == CLUSTER));
     let agent = claimed.map(|claimed| number(claimed, &endpoint, node.is_some()));
     let forward = pool.filter(|_| !is_agent);
-    Ok(Greeting { endpoint, forward, agent, weight, node, credentials, grant, accept })
+    Ok(Greeting { endpoint, forward, agent, weight, node, credentials, permission, accept })
 }
 
 /// The first pool that names the endpoint, or else the one that it gets from a pool for any, once it has had an agent.

@@ -148,7 +148,7 @@ impl Served {
             return Reason::ClientReset;
         }
         let driving = hosted.tunnel.drive(&self.agent, greeting.framing(), received, here.buffers(), drop);
-        let (mut dismissed, valid_for) = (None, greeting.grant.valid_for());
+        let (mut dismissed, valid_for) = (None, greeting.permission.valid_for());
         let (revoked, revocation) = (Cell::new(None), rt::Notify::new());
         let serving = async {
             let ending = async {

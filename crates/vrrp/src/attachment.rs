@@ -50,7 +50,7 @@ pub(crate) struct Said {
 
 /// Dropping it gives the addresses up, and says so.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct Attachment {
     /// The one that gets the addresses.
     interface: Interface,
     /// It is our own, with the virtual MAC address.
@@ -69,7 +69,7 @@ pub(crate) struct Seat {
     live: Arc<RouterLive>,
 }
 
-impl Seat {
+impl Attachment {
     pub(crate) fn open(router: &VirtualRouter, live: Arc<RouterLive>) -> Result<Self, Fault> {
         let name = &router.interface;
         let interface =
@@ -116,7 +116,7 @@ impl Seat {
         self.own
     }
 
-    /// Uses new settings, except for those that need another seat.
+    /// Uses new settings, except for those that need another attachment.
     pub(crate) fn adopt(&mut self, router: &VirtualRouter) {
         self.advert = Advert { priority: self.advert.priority, ..advert(router, self.version) };
     }
@@ -196,7 +196,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Attachment {
     fn drop(&mut self) {
         if self.live.is_left.load(Relaxed) {
             return;

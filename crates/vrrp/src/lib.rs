@@ -9,12 +9,12 @@
 
 mod advert;
 mod announce;
+mod attachment;
 mod checksum;
 mod election;
 mod fitness;
 mod node;
 mod programs;
-mod seat;
 mod virtual_mac;
 
 use std::collections::BTreeMap;

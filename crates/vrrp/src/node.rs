@@ -12,10 +12,10 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::advert::Version;
+use crate::attachment::{Attachment, Fault, MESSAGE_BYTES, Said};
 use crate::election::{Election, Heard, Role, Step, Terms};
 use crate::fitness;
 use crate::programs::Programs;
-use crate::seat::{Fault, MESSAGE_BYTES, Said, Seat};
 
 /// How long to wait before trying again to take part.
 const RETRY: Duration = Duration::from_secs(1);
@@ -45,11 +45,11 @@ pub enum Before {
     GivenUp,
 }
 
-/// Why a node leaves its seat.
+/// Why a node detaches from the network.
 enum Leaving {
     /// The virtual router is no longer configured, or left to another process.
     Removed,
-    /// Its new settings need another seat.
+    /// Its new settings need another attachment.
     Moved,
     Broken(Fault),
 }
@@ -81,15 +81,15 @@ impl Node {
         tokio::select! {
             _ = programs.check(self.configs.clone(), self.checked.clone()) => {}
             () = programs.tell(self.configs.clone(), self.roles.subscribe()) => {}
-            () = self.keep_seat(is_active) => {}
+            () = self.keep_attachment(is_active) => {}
         }
     }
 
     /// `is_active`: the addresses are here already.
-    async fn keep_seat(&mut self, mut is_active: bool) {
+    async fn keep_attachment(&mut self, mut is_active: bool) {
         loop {
-            let left = match Seat::open(&self.router, Arc::clone(&self.live)) {
-                Ok(seat) => self.serve(seat, std::mem::take(&mut is_active)).await,
+            let left = match Attachment::open(&self.router, Arc::clone(&self.live)) {
+                Ok(attachment) => self.serve(attachment, std::mem::take(&mut is_active)).await,
                 Err(fault) => fault.into(),
             };
             match left {
@@ -107,7 +107,7 @@ impl Node {
         }
     }
 
-    async fn serve(&mut self, mut seat: Seat, is_active: bool) -> Leaving {
+    async fn serve(&mut self, mut attachment: Attachment, is_active: bool) -> Leaving {
         if self.live.status().role != RouterRole::Backup {
             self.set_role(RouterRole::Backup, Reason::Recovered, None);
         }
@@ -116,13 +116,17 @@ impl Node {
             election.hurry(uptime());
         } else {
             // A process that was killed has left its virtual MAC address up.
-            seat.leave();
+            attachment.leave();
         }
-        let Err(leaving) = self.take_part(&mut seat, &mut election).await;
+        let Err(leaving) = self.take_part(&mut attachment, &mut election).await;
         leaving
     }
 
-    async fn take_part(&mut self, seat: &mut Seat, election: &mut Election) -> Result<Infallible, Leaving> {
+    async fn take_part(
+        &mut self,
+        attachment: &mut Attachment,
+        election: &mut Election,
+    ) -> Result<Infallible, Leaving> {
         let mut changes = self.registry.subscribe();
         let (mut stalled, mut checked) =
             (self.registry.vitals().stalled.subscribe(), self.checked.subscribe());
@@ -132,8 +136,8 @@ impl Node {
         loop {
             let wait = election.due().saturating_sub(uptime());
             let step = tokio::select! {
-                said = seat.listen(&mut buffer) => {
-                    let step = self.hear(election, seat, &said?);
+                said = attachment.listen(&mut buffer) => {
+                    let step = self.hear(election, attachment, &said?);
                     if step.advertise.is_some() {
                         // Neighbours may have learned of a rival. Not at once: two that disagree must not flood the network.
                         announcements = announcements.max(2);
@@ -149,15 +153,15 @@ impl Node {
                     if changed.is_err() {
                         return Err(Leaving::Removed);
                     }
-                    self.adopt(seat, election)?;
+                    self.adopt(attachment, election)?;
                     Step::default()
                 }
                 _ = extend.tick() => {
                     if election.role() == Role::Active {
-                        seat.hold(&self.router.addresses)?;
+                        attachment.hold(&self.router.addresses)?;
                         if announcements > 0 {
                             announcements -= 1;
-                            seat.announce();
+                            attachment.announce();
                         }
                     }
                     Step::default()
@@ -170,29 +174,29 @@ impl Node {
             if step.change.is_some_and(|(role, _)| role == Role::Active) {
                 announcements = ANNOUNCEMENTS;
             }
-            self.carry_out(&step, seat, election)?;
+            self.carry_out(&step, attachment, election)?;
         }
     }
 
-    fn carry_out(&self, step: &Step, seat: &mut Seat, election: &Election) -> Result<(), Fault> {
+    fn carry_out(&self, step: &Step, attachment: &mut Attachment, election: &Election) -> Result<(), Fault> {
         self.live.update(|status| status.priority = election.priority());
         if step.change.is_some_and(|(role, _)| role == Role::Active) {
             // First, since others stop waiting once they are told.
-            seat.hold(&self.router.addresses)?;
+            attachment.hold(&self.router.addresses)?;
         }
         if let Some(priority) = step.advertise {
-            seat.advertise(priority)?;
+            attachment.advertise(priority)?;
         }
         match step.change {
             Some((Role::Active, why)) => {
-                seat.announce();
+                attachment.announce();
                 self.set_role(RouterRole::Active, why, self.flaw());
             }
             Some((Role::Backup, why)) => {
-                seat.leave();
+                attachment.leave();
                 if why == Reason::PeerPreferred && !self.router.virtual_mac {
                     // After a split, the winner may not have heard of us, and must announce the addresses again.
-                    seat.advertise(election.priority())?;
+                    attachment.advertise(election.priority())?;
                 }
                 self.set_role(RouterRole::Backup, why, self.flaw());
             }
@@ -201,11 +205,11 @@ impl Node {
         Ok(())
     }
 
-    fn hear(&self, election: &mut Election, seat: &Seat, said: &Said) -> Step {
+    fn hear(&self, election: &mut Election, attachment: &Attachment, said: &Said) -> Step {
         match &said.advert {
             Ok(advert) => {
                 self.live.update(|status| status.peer = Some((said.from, advert.priority)));
-                let is_higher = said.from > seat.own();
+                let is_higher = said.from > attachment.own();
                 let heard = Heard { priority: advert.priority, interval: advert.interval, is_higher };
                 election.hear(heard, uptime())
             }
@@ -219,8 +223,8 @@ impl Node {
         }
     }
 
-    /// Uses new settings without leaving the seat, if possible.
-    fn adopt(&mut self, seat: &mut Seat, election: &mut Election) -> Result<(), Leaving> {
+    /// Uses new settings without detaching, if possible.
+    fn adopt(&mut self, attachment: &mut Attachment, election: &mut Election) -> Result<(), Leaving> {
         let new = Arc::clone(&self.configs.borrow_and_update());
         let old = std::mem::replace(&mut self.router, Arc::clone(&new));
         let place = |router: &VirtualRouter| {
@@ -237,11 +241,11 @@ impl Node {
         if place(&old) != place(&new) {
             return Err(Leaving::Moved);
         }
-        seat.adopt(&new);
+        attachment.adopt(&new);
         election.adopt(self.terms(), self.is_fit());
         if election.role() == Role::Active {
-            seat.hold(&new.addresses)?;
-            seat.announce();
+            attachment.hold(&new.addresses)?;
+            attachment.announce();
         }
         Ok(())
     }

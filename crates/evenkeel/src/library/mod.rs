@@ -42,7 +42,7 @@ pub mod extend {
         Extensions, Failure, Listed,
     };
     pub use evenkeel_policy::FieldNameError;
-    pub use evenkeel_policy::filter::{Answer, Filter, HeaderName, Headers, Request, Verdict};
+    pub use evenkeel_policy::filter::{Answer, Decision, Filter, HeaderName, Headers, Request};
 }
 
 /// What most programs need.

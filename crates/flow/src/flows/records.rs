@@ -1,15 +1,15 @@
 //! The flows themselves, in blocks of memory that never move.
 
+use crate::conduits::ConduitId;
 use crate::flows::FlowKey;
 use crate::order::{Linked, Links};
-use crate::outlets::OutletId;
 
 /// One flow. With a payload of 64 bytes, it takes 176.
 #[derive(Debug)]
 pub(super) struct Record<T> {
     pub(super) key: FlowKey,
     pub(super) links: Links,
-    pub(super) outlet: OutletId,
+    pub(super) conduit: ConduitId,
     /// How many more answers belong to the questions so far.
     pub(super) due: u32,
     pub(super) questions: u32,

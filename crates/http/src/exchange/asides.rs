@@ -7,7 +7,7 @@ use evenkeel_base::{PoolName, Reason};
 use evenkeel_config::{Asides, External, ForwardAuth, OnFilterError};
 use evenkeel_net::{Lent, rt};
 use evenkeel_policy::Edits;
-use evenkeel_policy::filter::Verdict;
+use evenkeel_policy::filter::Decision;
 use evenkeel_state::{Parts, uptime};
 use evenkeel_wire::{Method, end_head, write_content_length, write_field};
 
@@ -49,12 +49,12 @@ impl Exchange<'_> {
     pub(super) async fn run_filters(&mut self, parts: &Parts) -> Option<Next> {
         let filters = parts.policies.filters.iter().map(|filter| &**filter);
         match self.ask.policed.filtering.as_mut()?.request(filters, self.ask.outgoing.as_mut()?) {
-            Verdict::Pass => None,
-            Verdict::Respond { status: status @ 200..=599, body } => {
+            Decision::Pass => None,
+            Decision::Respond { status: status @ 200..=599, body } => {
                 self.course.reason = Some(Reason::FilterAnswered);
                 Some(self.own(status, |out, manner| answer::route_response(out, status, &body, manner)).await)
             }
-            Verdict::Respond { .. } => Some(self.refuse(Reason::FilterFailed).await),
+            Decision::Respond { .. } => Some(self.refuse(Reason::FilterFailed).await),
         }
     }
 

@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 use std::task::{Context, Poll, ready};
 
 use evenkeel_base::Reason::DowngradeRequired;
-use evenkeel_http2::{Codec, ErrorCode, Seat};
+use evenkeel_http2::{Codec, ErrorCode, Handle};
 use evenkeel_wire::{Framing, Method, WrittenHead, read_back};
 
 use super::framed::Framed;
@@ -17,7 +17,7 @@ const LEAST_BYTES: usize = 1024;
 
 /// An answer in progress.
 pub(super) struct Answering {
-    seat: Seat,
+    handle: Handle,
     method: Method,
     /// From the final head on.
     body: Option<Payload>,
@@ -32,8 +32,8 @@ pub(super) struct Answering {
 }
 
 impl Answering {
-    pub(super) fn new(seat: Seat, method: Method, wants_socket: bool) -> Self {
-        Self { seat, method, body: None, held: Vec::new(), is_over: false, wants_socket, is_socket: false }
+    pub(super) fn new(handle: Handle, method: Method, wants_socket: bool) -> Self {
+        Self { handle, method, body: None, held: Vec::new(), is_over: false, wants_socket, is_socket: false }
     }
 
     /// Takes as much text as can be sent. A head must not be split.
@@ -56,9 +56,9 @@ impl Answering {
                 let taken = match &mut self.body {
                     None if !codec.is_choked() => self.take_head(text, codec, framed)?,
                     Some(body) if self.held.is_empty() => {
-                        let most = codec.room(self.seat).max(LEAST_BYTES);
+                        let most = codec.room(self.handle).max(LEAST_BYTES);
                         let (taken, payload) = body.cut(&text[..text.len().min(most)])?;
-                        let sent = codec.send_data(self.seat, payload, false);
+                        let sent = codec.send_data(self.handle, payload, false);
                         self.held.extend_from_slice(&payload[sent..]);
                         taken
                     }
@@ -82,16 +82,16 @@ impl Answering {
             101 if self.wants_socket => {
                 // In HTTP/2, success is a 200, without the fields of the HTTP/1 handshake (RFC 8441 §5).
                 let fields = fields.filter(|(name, _)| !name.eq_ignore_ascii_case(b"sec-websocket-accept"));
-                codec.send_fields(self.seat, Some(200), fields, false);
+                codec.send_fields(self.handle, Some(200), fields, false);
                 (self.body, self.is_socket) = (Some(Payload::Unframed), true);
             }
             505 if fields.clone().any(|field| field == downgrade) => {
                 // With this code instead of the answer, clients repeat the request over HTTP/1.1 (RFC 9113 §7).
-                codec.reset(self.seat, ErrorCode::Http11Required);
+                codec.reset(self.handle, ErrorCode::Http11Required);
                 (self.body, self.is_over) = (Some(Payload::new(Framing::None)), true);
                 return Ok(text.len());
             }
-            ..200 => codec.send_fields(self.seat, Some(status), fields, false),
+            ..200 => codec.send_fields(self.handle, Some(status), fields, false),
             // The client counts as HTTP/1.1, so that answers without a length are always chunked.
             _ if framing == Framing::UntilClose => return Err(broken()),
             _ => {
@@ -99,7 +99,7 @@ impl Answering {
                 let status = if self.wants_socket && status < 300 { 501 } else { status };
                 let body = self.body.insert(Payload::new(framing));
                 self.is_over = body.is_complete();
-                codec.send_fields(self.seat, Some(status), fields, self.is_over);
+                codec.send_fields(self.handle, Some(status), fields, self.is_over);
                 if self.is_over {
                     // A refusal has a body even for HEAD, if the request could not be read.
                     return Ok(text.len());
@@ -114,11 +114,11 @@ impl Answering {
         if self.is_over {
             return Poll::Ready(Ok(()));
         }
-        if codec.is_reset(self.seat) {
+        if codec.is_reset(self.handle) {
             return Poll::Ready(Err(reset()));
         }
         if !self.held.is_empty() {
-            let sent = codec.send_data(self.seat, &self.held, false);
+            let sent = codec.send_data(self.handle, &self.held, false);
             self.held.drain(..sent);
             if !self.held.is_empty() {
                 return Poll::Pending;
@@ -126,8 +126,8 @@ impl Answering {
         }
         if let Some(body) = self.body.as_ref().filter(|body| body.is_complete()) {
             match body.trailers() {
-                [] => drop(codec.send_data(self.seat, &[], true)),
-                trailers => codec.send_fields(self.seat, None, trailer_fields(trailers), true),
+                [] => drop(codec.send_data(self.handle, &[], true)),
+                trailers => codec.send_fields(self.handle, None, trailer_fields(trailers), true),
             }
             self.is_over = true;
         }

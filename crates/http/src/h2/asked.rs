@@ -1,7 +1,7 @@
 //! The request of a stream, as HTTP/1 text.
 
 use evenkeel_base::Reason;
-use evenkeel_http2::{Request, Seat};
+use evenkeel_http2::{Handle, Request};
 use evenkeel_net::Lent;
 use evenkeel_wire::{Coming, Method, Pseudo, declare_length, transcribe, write_chunk_size};
 
@@ -14,7 +14,7 @@ const WHOLE_BYTES: usize = 16 * 1024;
 
 /// A request whose head has arrived. It starts once the frames that came with it have been handled, too.
 pub(super) struct Arrival {
-    pub(super) seat: Seat,
+    pub(super) handle: Handle,
     pub(super) method: Method,
     pub(super) wants_socket: bool,
     head: Lent<Vec<u8>>,
@@ -26,7 +26,7 @@ impl Arrival {
     /// `most`: how many headers it may have. `key` makes one for the handshake, if the request is for a WebSocket.
     pub(super) fn new(
         framed: &Framed,
-        seat: Seat,
+        handle: Handle,
         request: &Request<'_>,
         most: usize,
         key: impl FnOnce() -> String,
@@ -34,7 +34,7 @@ impl Arrival {
         let Request { method, scheme, authority, path, protocol, .. } = *request;
         let key = (protocol == Some(b"websocket")).then(key);
         let pseudo = Pseudo { method, scheme, authority, path, socket: key.as_deref().map(str::as_bytes) };
-        let coming = if framed.codec().is_asking(seat) { Coming::Stream } else { Coming::Nothing };
+        let coming = if framed.codec().is_asking(handle) { Coming::Stream } else { Coming::Nothing };
         let mut head = framed.shared.buffers.text();
         let framing = match protocol {
             Some(_) if key.is_none() => Err(Reason::MethodRefused),
@@ -45,13 +45,13 @@ impl Arrival {
         }
         let framing = framing.map(|is_chunked| TextFraming::of(coming == Coming::Nothing, is_chunked));
         let method = if key.is_some() { Method::Get } else { Method::from_bytes(method) };
-        Self { seat, method, wants_socket: key.is_some(), head, framing }
+        Self { handle, method, wants_socket: key.is_some(), head, framing }
     }
 
     /// A request that is refused for its size.
-    pub(super) fn too_large(framed: &Framed, seat: Seat, method: &[u8]) -> Self {
+    pub(super) fn too_large(framed: &Framed, handle: Handle, method: &[u8]) -> Self {
         let (method, head) = (Method::from_bytes(method), framed.shared.buffers.text());
-        Self { seat, method, wants_socket: false, head, framing: Err(Reason::HeadTooLarge) }
+        Self { handle, method, wants_socket: false, head, framing: Err(Reason::HeadTooLarge) }
     }
 }
 
@@ -67,11 +67,11 @@ pub(super) struct Asked {
 
 impl Asked {
     pub(super) fn new(framed: &Framed, arrival: Arrival, window: &Window) -> Self {
-        let Arrival { seat, mut head, framing, .. } = arrival;
+        let Arrival { handle, mut head, framing, .. } = arrival;
         let (mut framing, mut room) = (framing.unwrap_or(TextFraming::Over), None);
         if framing != TextFraming::Over {
-            let inbox = framed.inbox(seat);
-            if framed.codec().is_asking(seat) || inbox.bytes.len() > WHOLE_BYTES {
+            let inbox = framed.inbox(handle);
+            if framed.codec().is_asking(handle) || inbox.bytes.len() > WHOLE_BYTES {
                 room = Some(window.body());
             } else if framing == TextFraming::Chunks && inbox.trailers.is_empty() {
                 declare_length(&mut head, inbox.bytes.len() as u64);
@@ -87,10 +87,10 @@ impl Asked {
     }
 
     /// Copies what has arrived into `space`, and returns how much that was. The client may then send as much again.
-    pub(super) fn read(&mut self, framed: &Framed, seat: Seat, space: &mut [u8]) -> usize {
+    pub(super) fn read(&mut self, framed: &Framed, handle: Handle, space: &mut [u8]) -> usize {
         let mut filled = self.ahead.copy(space);
         while filled < space.len() && !self.is_over() {
-            let Some(read) = self.read_body(framed, seat, &mut space[filled..]) else { break };
+            let Some(read) = self.read_body(framed, handle, &mut space[filled..]) else { break };
             filled += read;
             filled += self.ahead.copy(&mut space[filled..]);
         }
@@ -98,10 +98,10 @@ impl Asked {
     }
 
     /// Copies payload, or prepares the text that comes next. `None` if more has to arrive first.
-    fn read_body(&mut self, framed: &Framed, seat: Seat, space: &mut [u8]) -> Option<usize> {
-        let (mut inbox, is_chunked) = (framed.inbox(seat), self.framing == TextFraming::Chunks);
+    fn read_body(&mut self, framed: &Framed, handle: Handle, space: &mut [u8]) -> Option<usize> {
+        let (mut inbox, is_chunked) = (framed.inbox(handle), self.framing == TextFraming::Chunks);
         if inbox.bytes.is_empty() {
-            if framed.codec().is_asking(seat) {
+            if framed.codec().is_asking(handle) {
                 return None;
             }
             if is_chunked {
@@ -123,7 +123,7 @@ impl Asked {
                 self.ahead.write(|text| text.extend_from_slice(b"\r\n"));
             }
         }
-        framed.codec().read(seat, read);
+        framed.codec().read(handle, read);
         if let Some(room) = &self.room {
             room.forwarded(read);
         }

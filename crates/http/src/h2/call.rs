@@ -4,7 +4,7 @@
 //! is written as text ([`answering`](super::answering)). A WebSocket (RFC 8441) is requested as in HTTP/1; once it is open, its
 //! bytes are passed on unchanged.
 //!
-//! A call keeps no waker. It is only used by the [child](super::children) on its seat, which the connection polls whenever the
+//! A call keeps no waker. It is only used by the [child](super::children) with its handle, which the connection polls whenever the
 //! codec has news for it.
 
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use evenkeel_http2::{ErrorCode, Seat};
+use evenkeel_http2::{ErrorCode, Handle};
 use evenkeel_net::Carried;
 
 use super::answering::Answering;
@@ -26,21 +26,21 @@ use crate::frames::heads::reset;
 /// One stream.
 pub(super) struct Call {
     framed: Rc<Framed>,
-    seat: Seat,
+    handle: Handle,
     asked: RefCell<Asked>,
     answer: RefCell<Answering>,
 }
 
 impl Call {
     pub(super) fn new(framed: Rc<Framed>, arrival: Arrival, window: &Window) -> Self {
-        let seat = arrival.seat;
-        let answer = RefCell::new(Answering::new(seat, arrival.method, arrival.wants_socket));
+        let handle = arrival.handle;
+        let answer = RefCell::new(Answering::new(handle, arrival.method, arrival.wants_socket));
         let asked = RefCell::new(Asked::new(&framed, arrival, window));
-        Self { framed, seat, asked, answer }
+        Self { framed, handle, asked, answer }
     }
 
     fn is_reset(&self) -> bool {
-        self.framed.codec().is_reset(self.seat)
+        self.framed.codec().is_reset(self.handle)
     }
 }
 
@@ -53,7 +53,7 @@ impl Carried for Call {
         }
         // The last words on a WebSocket count, even if a reset follows them.
         let is_wanted = answer.is_socket() || !self.is_reset();
-        match if is_wanted { asked.read(&self.framed, self.seat, space) } else { 0 } {
+        match if is_wanted { asked.read(&self.framed, self.handle, space) } else { 0 } {
             0 if answer.is_socket() && asked.is_over() => Poll::Ready(Ok(0)),
             0 if self.is_reset() => Poll::Ready(Err(reset())),
             0 => Poll::Pending,
@@ -97,12 +97,12 @@ impl Drop for Call {
     fn drop(&mut self) {
         // For a WebSocket, CANCEL corresponds to a TCP reset (RFC 8441 §5).
         let code = if self.answer.get_mut().is_socket() { ErrorCode::Cancel } else { ErrorCode::Internal };
-        self.framed.release(self.seat, code);
+        self.framed.release(self.handle, code);
     }
 }
 
 impl fmt::Debug for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Call({:?})", self.seat)
+        write!(f, "Call({:?})", self.handle)
     }
 }

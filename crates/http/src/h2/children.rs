@@ -1,17 +1,17 @@
 //! The requests of one connection, as futures inside its task.
 //!
-//! Each request has a seat with a bell, its waker. Ringing it marks the seat and wakes the connection's task, which then
-//! polls only the marked seats. A task per request would cost several times as much.
+//! Each request has a handle with a bell, its waker. Ringing it marks the handle and wakes the connection's task, which then
+//! polls only the marked handles. A task per request would cost several times as much.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::task::{Context, Wake, Waker};
 
-use evenkeel_http2::SEATS;
+use evenkeel_http2::HANDLES;
 
 /// The bell of the connection itself.
-const CONNECTION: usize = SEATS;
+const CONNECTION: usize = HANDLES;
 
 struct Bells {
     rung: [AtomicU64; 2],
@@ -22,7 +22,7 @@ struct Bells {
 
 struct Bell {
     bells: Arc<Bells>,
-    seat: usize,
+    handle: usize,
 }
 
 impl Wake for Bell {
@@ -31,30 +31,30 @@ impl Wake for Bell {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let bit = 1 << (self.seat % 64);
-        let rung = self.bells.rung[self.seat / 64].fetch_or(bit, SeqCst);
+        let bit = 1 << (self.handle % 64);
+        let rung = self.bells.rung[self.handle / 64].fetch_or(bit, SeqCst);
         if rung & bit == 0 && !self.bells.is_awake.load(SeqCst) {
             self.bells.task.wake_by_ref();
         }
     }
 }
 
-fn bell(bells: &Arc<Bells>, seat: usize) -> Waker {
-    Waker::from(Arc::new(Bell { bells: Arc::clone(bells), seat }))
+fn bell(bells: &Arc<Bells>, handle: usize) -> Waker {
+    Waker::from(Arc::new(Bell { bells: Arc::clone(bells), handle }))
 }
 
-struct Seat<F> {
+struct Child<F> {
     waker: Waker,
     child: Option<F>,
 }
 
-/// The requests in progress. Sets of seats have a bit for each.
+/// The requests in progress. Sets of handles have a bit for each.
 pub(super) struct Children<F> {
-    seats: Vec<Seat<F>>,
+    handles: Vec<Child<F>>,
     taken: u128,
     /// Whose bells have been heard, or were rung by the task itself.
     due: u128,
-    /// Where polling goes on after it was interrupted, so that low seats cannot starve high ones.
+    /// Where polling goes on after it was interrupted, so that low handles cannot starve high ones.
     next: u32,
     /// The task has left work undone.
     goes_on: bool,
@@ -67,7 +67,7 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
     pub(super) fn new() -> Self {
         let bells = Self::bells(Waker::noop());
         let connection = bell(&bells, CONNECTION);
-        Self { seats: Vec::new(), taken: 0, due: 0, next: 0, goes_on: false, connection, bells }
+        Self { handles: Vec::new(), taken: 0, due: 0, next: 0, goes_on: false, connection, bells }
     }
 
     fn bells(task: &Waker) -> Arc<Bells> {
@@ -75,15 +75,15 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
         Arc::new(Bells { rung, is_awake: AtomicBool::new(true), task: task.clone() })
     }
 
-    /// The task starts to run. If it is a different task than before, all seats get new wakers.
+    /// The task starts to run. If it is a different task than before, all handles get new wakers.
     pub(super) fn wake_up(&mut self, task: &Waker) {
         if self.bells.task.will_wake(task) {
             self.bells.is_awake.store(true, SeqCst);
         } else {
             self.bells = Self::bells(task);
             self.connection = bell(&self.bells, CONNECTION);
-            for (number, seat) in self.seats.iter_mut().enumerate() {
-                seat.waker = bell(&self.bells, number);
+            for (number, handle) in self.handles.iter_mut().enumerate() {
+                handle.waker = bell(&self.bells, number);
             }
         }
         for (word, rung) in self.bells.rung.iter().enumerate() {
@@ -129,24 +129,24 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
         self.due & self.taken != 0
     }
 
-    /// Puts a request on a free seat, and marks it for polling.
+    /// Adds a request under a free handle, and marks it for polling.
     pub(super) fn add(&mut self, number: usize, child: F) {
-        for new in self.seats.len()..=number {
-            self.seats.push(Seat { waker: bell(&self.bells, new), child: None });
+        for new in self.handles.len()..=number {
+            self.handles.push(Child { waker: bell(&self.bells, new), child: None });
         }
-        self.seats[number].child = Some(child);
+        self.handles[number].child = Some(child);
         self.taken |= 1 << number;
         self.due |= 1 << number;
     }
 
-    /// Marks these seats.
-    pub(super) fn ring(&mut self, seats: u128) {
-        self.due |= seats & self.taken;
+    /// Marks these handles.
+    pub(super) fn ring(&mut self, handles: u128) {
+        self.due |= handles & self.taken;
     }
 
     /// Drops all remaining requests.
     pub(super) fn clear(&mut self) {
-        self.seats.clear();
+        self.handles.clear();
         self.taken = 0;
     }
 
@@ -165,10 +165,10 @@ impl<F: Future<Output = ()> + Unpin> Children<F> {
         most
     }
 
-    /// Polls the request on this seat, marked or not.
+    /// Polls the request with this handle, marked or not.
     pub(super) fn poll_one(&mut self, number: usize) {
         self.due &= !(1 << number);
-        if let Some(Seat { waker, child: place }) = self.seats.get_mut(number)
+        if let Some(Child { waker, child: place }) = self.handles.get_mut(number)
             && let Some(child) = place
             && Pin::new(child).poll(&mut Context::from_waker(waker)).is_ready()
         {
@@ -225,7 +225,7 @@ mod tests {
         let task = Waker::from(Arc::clone(&woken));
         let mut children = Children::new();
         children.wake_up(&task);
-        let all: Vec<Child> = (0..SEATS).map(|_| Child::default()).collect();
+        let all: Vec<Child> = (0..HANDLES).map(|_| Child::default()).collect();
         all.iter().enumerate().for_each(|(number, child)| children.add(number, child.clone()));
         assert!(children.is_rung() && !children.is_rung());
         assert_eq!((children.poll(100), children.poll(100), children.poll(100)), (100, 27, 0));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_requests_on_low_seats_starve_nobody() {
+    fn busy_requests_on_low_handles_starve_nobody() {
         let mut children = Children::new();
         let all: Vec<Child> = (0..96).map(|_| Child::default()).collect();
         all.iter().enumerate().for_each(|(number, child)| children.add(number, child.clone()));

@@ -6,7 +6,7 @@ use std::io::{self, IoSlice, Read};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use evenkeel_http2::{Codec, ErrorCode, OUTPUT_CAPACITY, Offer, Seat};
+use evenkeel_http2::{Codec, ErrorCode, Handle, OUTPUT_CAPACITY, Offer};
 use evenkeel_net::Stream;
 
 use crate::shared::Shared;
@@ -17,7 +17,7 @@ pub(super) struct Framed {
     pub(super) shared: Rc<Shared>,
     pub(super) stream: Stream,
     codec: RefCell<Codec>,
-    /// By seat, as far as requests have had bodies.
+    /// By handle, as far as requests have had bodies.
     inboxes: RefCell<Vec<Inbox>>,
     /// Some of what was written may still be buffered on our side.
     is_unflushed: Cell<bool>,
@@ -60,17 +60,17 @@ impl Framed {
         self.codec.borrow_mut()
     }
 
-    pub(super) fn inbox(&self, seat: Seat) -> RefMut<'_, Inbox> {
+    pub(super) fn inbox(&self, handle: Handle) -> RefMut<'_, Inbox> {
         RefMut::map(self.inboxes.borrow_mut(), |all| {
-            all.resize_with(all.len().max(seat.index() + 1), Inbox::default);
-            &mut all[seat.index()]
+            all.resize_with(all.len().max(handle.index() + 1), Inbox::default);
+            &mut all[handle.index()]
         })
     }
 
     /// Ends a request, and drops what is left of its body. If the answer is incomplete, the stream is reset with this code.
-    pub(super) fn release(&self, seat: Seat, code: ErrorCode) {
-        self.codec().release(seat, code);
-        if let Some(inbox) = self.inboxes.borrow_mut().get_mut(seat.index()) {
+    pub(super) fn release(&self, handle: Handle, code: ErrorCode) {
+        self.codec().release(handle, code);
+        if let Some(inbox) = self.inboxes.borrow_mut().get_mut(handle.index()) {
             *inbox = Inbox::default();
         }
     }

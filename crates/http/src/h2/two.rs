@@ -216,7 +216,7 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
         Ok(())
     }
 
-    /// Whether reading has to wait: for the client to take our output, or for cancelled requests to leave their seats.
+    /// Whether reading has to wait: for the client to take our output, or for cancelled requests to free their handles.
     fn must_catch_up(&mut self) -> bool {
         let mut codec = self.framed.codec();
         self.children.ring(codec.take_news());
@@ -233,17 +233,17 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
         };
         match event {
             Event::Nothing => {}
-            Event::Request(seat, request) => {
+            Event::Request(handle, request) => {
                 self.admitted.renew();
                 let (worker, most) = (&self.admitted.worker, self.admitted.view.http.settings.max_headers);
                 let key = || websocket::key([worker.random(), worker.random()]);
-                self.arrivals.push(Arrival::new(framed, seat, &request, usize::from(most), key));
+                self.arrivals.push(Arrival::new(framed, handle, &request, usize::from(most), key));
             }
-            Event::TooLarge(seat, method) => self.arrivals.push(Arrival::too_large(framed, seat, method)),
+            Event::TooLarge(handle, method) => self.arrivals.push(Arrival::too_large(framed, handle, method)),
             Event::Refused => self.count_refused(),
-            Event::Data(seat, bytes) => framed.inbox(seat).add(bytes),
-            Event::Trailers(seat, fields) => {
-                let trailers = &mut framed.inbox(seat).trailers;
+            Event::Data(handle, bytes) => framed.inbox(handle).add(bytes),
+            Event::Trailers(handle, fields) => {
+                let trailers = &mut framed.inbox(handle).trailers;
                 for (name, value) in fields {
                     write_field(trailers, str::from_utf8(name).unwrap_or_default(), value);
                 }
@@ -264,17 +264,17 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
             self.leave(Reason::Draining);
         }
         for arrival in self.arrivals.drain(..) {
-            let (seat, verdict) = (arrival.seat, arrival.framing.err());
-            if self.framed.codec().is_reset(seat) {
-                self.framed.release(seat, ErrorCode::Cancel);
+            let (handle, verdict) = (arrival.handle, arrival.framing.err());
+            if self.framed.codec().is_reset(handle) {
+                self.framed.release(handle, ErrorCode::Cancel);
                 continue;
             }
-            let number = self.framed.codec().number(seat);
+            let number = self.framed.codec().number(handle);
             let stream = Stream::carried(Box::new(Call::new(Rc::clone(&self.framed), arrival, &self.window)));
             let (shared, drain) = (Rc::clone(&self.framed.shared), DrainSignal::clone(&self.drain));
             let connection =
                 Connection::for_one(shared, self.admitted.share(), stream, drain, number, verdict);
-            self.children.add(seat.index(), (self.child)(Guest { connection, slots: self.slots.clone() }));
+            self.children.add(handle.index(), (self.child)(Guest { connection, slots: self.slots.clone() }));
             self.is_idle = false;
         }
     }
@@ -294,8 +294,8 @@ impl<F: Future<Output = ()> + Unpin> Work<F> {
     /// First those that have waited for room on the connection, then all that have something to do.
     fn poll_requests(&mut self) {
         for _ in 0..POLLED_AT_ONCE {
-            let Some(seat) = self.framed.codec().next_turn() else { break };
-            self.children.poll_one(seat.index());
+            let Some(handle) = self.framed.codec().next_turn() else { break };
+            self.children.poll_one(handle.index());
             self.framed.codec().end_turn();
         }
         self.children.ring(self.framed.codec().take_news());

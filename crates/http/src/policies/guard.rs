@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use evenkeel_base::Reason;
 use evenkeel_config::ClientBy;
-use evenkeel_limit::{ClientKey, Quota};
+use evenkeel_limit::{BudgetKey, Quota};
 use evenkeel_state::{Parts, RateLimiter, uptime};
 use evenkeel_wire::{FieldKind, cookie};
 
@@ -93,7 +93,7 @@ fn take(limit: &RateLimiter, scope: &str, seen: &Seen<'_>, policed: &mut Policed
 
 /// Who the client is to this limit. Without the header, cookie or claim that tells clients apart, it is known by its address:
 /// nobody gets around a limit by leaving something out.
-pub(super) fn key_of(limit: &RateLimiter, seen: &Seen<'_>, policed: &Policed) -> ClientKey {
+pub(super) fn key_of(limit: &RateLimiter, seen: &Seen<'_>, policed: &Policed) -> BudgetKey {
     let (fields, client) = (&seen.request.fields, seen.client_ip());
     let name = match limit.by() {
         ClientBy::Address => None,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_base::Reason;
 
-use super::{Codec, LAST_CALL, Leaving, MOST_STREAMS, Progress, Seat, StreamState};
+use super::{Codec, Handle, LAST_CALL, Leaving, MOST_STREAMS, Progress, StreamState};
 use crate::allowances::Chore;
 use crate::credit::Credit;
 use crate::frame::{
@@ -28,15 +28,15 @@ pub enum Event<'a> {
     /// Nothing but, perhaps, [news](Codec::take_news).
     Nothing,
     /// A new request, which must be [released](Codec::release) in the end.
-    Request(Seat, Request<'a>),
+    Request(Handle, Request<'a>),
     /// The same, but its head is [too large](super::Offer::head_bytes). With its `:method`.
-    TooLarge(Seat, &'a [u8]),
+    TooLarge(Handle, &'a [u8]),
     /// A stream was reset before it became a request: it was malformed, or one too many.
     Refused,
     /// A part of a request's body, which counts against its windows until it is [read](Codec::read).
-    Data(Seat, &'a [u8]),
+    Data(Handle, &'a [u8]),
     /// The trailers of a request.
-    Trailers(Seat, Pairs<'a>),
+    Trailers(Handle, Pairs<'a>),
 }
 
 /// What the HEADERS frame of a block says about it.
@@ -113,7 +113,7 @@ impl Codec {
         if !self.credit.take(length, self.window) {
             return Err(ErrorCode::FlowControl.into());
         }
-        let Some(seat) = self.asking(head.stream)? else {
+        let Some(handle) = self.asking(head.stream)? else {
             // It was on its way when we ended the stream; of a recent one, only one end can be.
             if data.is_empty() && ends && past != Past::Open {
                 self.allowances.take(Chore::Nothing)?;
@@ -123,7 +123,7 @@ impl Codec {
         };
         // The client may already use a larger window, and still an earlier one.
         let window = self.proposed.map_or(self.stream_window, |new| new.max(self.stream_window));
-        let stream = &mut self.streams[seat.index()];
+        let stream = &mut self.streams[handle.index()];
         stream.unread += length;
         if !stream.credit.take(length, window) {
             return self.reject(head.stream, ErrorCode::FlowControl);
@@ -131,9 +131,9 @@ impl Codec {
         if !stream.receive(data.len(), ends) {
             return self.reject(head.stream, ErrorCode::Protocol);
         }
-        self.read(seat, payload.len() - data.len());
-        self.news |= seat.bit();
-        Ok(Event::Data(seat, data))
+        self.read(handle, payload.len() - data.len());
+        self.news |= handle.bit();
+        Ok(Event::Data(handle, data))
     }
 
     fn headers<'a>(
@@ -227,13 +227,17 @@ impl Codec {
         let Some(request) = request.filter(|_| stream.receive(0, block.ends)) else {
             return self.reject(block.stream, ErrorCode::Protocol).map(|_| Event::Refused);
         };
-        let seat = Seat(self.taken.trailing_ones() as u8);
-        self.taken |= seat.bit();
-        match self.streams.get_mut(seat.index()) {
+        let handle = Handle(self.taken.trailing_ones() as u8);
+        self.taken |= handle.bit();
+        match self.streams.get_mut(handle.index()) {
             Some(old) => *old = stream,
             None => self.streams.push(stream),
         }
-        Ok(if is_too_large { Event::TooLarge(seat, request.method) } else { Event::Request(seat, request) })
+        Ok(if is_too_large {
+            Event::TooLarge(handle, request.method)
+        } else {
+            Event::Request(handle, request)
+        })
     }
 
     fn has_place(&self) -> bool {
@@ -245,7 +249,7 @@ impl Codec {
 
     /// `fields` is `None` if they are too large.
     fn trailers<'a>(&mut self, block: Block, fields: Option<Pairs<'a>>) -> Result<Event<'a>, Fault> {
-        let Some(seat) = self.asking(block.stream)? else {
+        let Some(handle) = self.asking(block.stream)? else {
             if block.past != Past::Open || !block.ends {
                 // These cannot be trailers that were on their way when we ended the stream.
                 self.allowances.take(Chore::Ignored)?;
@@ -254,9 +258,9 @@ impl Codec {
         };
         let is_fine = block.ends && !block.depends_on_itself;
         match fields.filter(|fields| is_fine && fields.clone().all(|(name, value)| is_field(name, value))) {
-            Some(fields) if self.streams[seat.index()].receive(0, true) => {
-                self.news |= seat.bit();
-                Ok(Event::Trailers(seat, fields))
+            Some(fields) if self.streams[handle.index()].receive(0, true) => {
+                self.news |= handle.bit();
+                Ok(Event::Trailers(handle, fields))
             }
             _ => self.reject(block.stream, ErrorCode::Protocol),
         }
@@ -272,10 +276,10 @@ impl Codec {
     }
 
     fn cancelled(&mut self, stream: u32, now: Duration) -> Result<(), Fault> {
-        let Some(seat) = self.seat_of(stream) else { return self.allowances.take(Chore::LateReset) };
-        let stream = &mut self.streams[seat.index()];
+        let Some(handle) = self.handle_of(stream) else { return self.allowances.take(Chore::LateReset) };
+        let stream = &mut self.streams[handle.index()];
         stream.is_reset = stream.is_open();
-        self.news |= seat.bit();
+        self.news |= handle.bit();
         if stream.answer == Progress::Due && now.saturating_sub(stream.arrived) < SOON {
             // It has cost us work, and the client none.
             self.allowances.take(Chore::GivenUp)?;
@@ -332,37 +336,37 @@ impl Codec {
         if stream == 0 {
             let window = Some(self.their_window + more).filter(|window| *window <= MOST_31);
             self.their_window = window.ok_or(ErrorCode::FlowControl)?;
-        } else if let Some(seat) = self.seat_of(stream) {
-            self.news |= seat.bit();
-            self.streams[seat.index()].balance += i64::from(more);
-            if self.streams[seat.index()].overflows(self.their_stream_window) {
+        } else if let Some(handle) = self.handle_of(stream) {
+            self.news |= handle.bit();
+            self.streams[handle.index()].balance += i64::from(more);
+            if self.streams[handle.index()].overflows(self.their_stream_window) {
                 self.reject(stream, ErrorCode::FlowControl)?;
             }
         }
         Ok(())
     }
 
-    /// The seat of a stream that has not been reset.
-    fn seat_of(&self, id: u32) -> Option<Seat> {
+    /// The handle of a stream that has not been reset.
+    fn handle_of(&self, id: u32) -> Option<Handle> {
         self.streams
             .iter()
             .position(|stream| stream.id == id && !stream.is_reset)
-            .map(|index| Seat(index as u8))
+            .map(|index| Handle(index as u8))
     }
 
     /// The same for a stream on which the client sends.
-    fn asking(&self, id: u32) -> Result<Option<Seat>, ErrorCode> {
-        match self.seat_of(id) {
-            Some(seat) if !self.is_asking(seat) => Err(ErrorCode::StreamClosed),
-            seat => Ok(seat),
+    fn asking(&self, id: u32) -> Result<Option<Handle>, ErrorCode> {
+        match self.handle_of(id) {
+            Some(handle) if !self.is_asking(handle) => Err(ErrorCode::StreamClosed),
+            handle => Ok(handle),
         }
     }
 
     /// Resets a stream for an error of the client. That counts as if the client had cancelled it (CVE-2025-8671).
     fn reject(&mut self, stream: u32, code: ErrorCode) -> Result<Event<'static>, Fault> {
-        if let Some(seat) = self.seat_of(stream) {
-            self.streams[seat.index()].is_reset = true;
-            self.news |= seat.bit();
+        if let Some(handle) = self.handle_of(stream) {
+            self.streams[handle.index()].is_reset = true;
+            self.news |= handle.bit();
         }
         self.send_reset(stream, code);
         self.allowances.take(Chore::GivenUp).map(|()| Event::Nothing)

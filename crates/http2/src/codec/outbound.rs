@@ -3,7 +3,7 @@
 //! As long as the connection has room, whoever has something sends it. Otherwise they queue, and take turns of a few
 //! kilobytes, so that each makes progress however slow the client is.
 
-use super::{Codec, Progress, Seat};
+use super::{Codec, Handle, Progress};
 
 /// What all who wait may send in one round, and the least that each of them may, in bytes.
 const ROUND: usize = 64 * 1024;
@@ -16,12 +16,12 @@ impl Codec {
     /// follows. The fields must be valid in HTTP/2, except for capitals in their names.
     pub fn send_fields<'f>(
         &mut self,
-        seat: Seat,
+        handle: Handle,
         status: Option<u16>,
         fields: impl Iterator<Item = (&'f [u8], &'f [u8])>,
         ends: bool,
     ) {
-        let stream = &mut self.streams[seat.index()];
+        let stream = &mut self.streams[handle.index()];
         if stream.is_reset || stream.answer == Progress::Ended {
             return;
         }
@@ -32,18 +32,18 @@ impl Codec {
             self.allowances.answered(1);
         }
         if ends {
-            self.complete(seat);
+            self.complete(handle);
         }
     }
 
     /// How many bytes of an answer's body can be sent now.
-    pub fn room(&self, seat: Seat) -> usize {
+    pub fn room(&self, handle: Handle) -> usize {
         let share = match self.turn {
             _ if self.queue.is_empty() => usize::MAX,
-            Some((whose, left)) if whose == seat => left,
+            Some((whose, left)) if whose == handle => left,
             _ => 0,
         };
-        share.min(self.common_room()).min(self.own_room(seat))
+        share.min(self.common_room()).min(self.own_room(handle))
     }
 
     /// Whether this many bytes of bodies could be sent only after the [output](Self::output).
@@ -53,15 +53,15 @@ impl Codec {
 
     /// Sends as much of `data` as there is [room](Self::room) for, and returns how much. `ends`: the answer ends with all of it.
     /// For the rest, the request will have [news](Self::take_news) or a [turn](Self::next_turn).
-    pub fn send_data(&mut self, seat: Seat, data: &[u8], ends: bool) -> usize {
-        let (sent, own_room) = (self.room(seat).min(data.len()), self.own_room(seat));
-        let stream = &mut self.streams[seat.index()];
+    pub fn send_data(&mut self, handle: Handle, data: &[u8], ends: bool) -> usize {
+        let (sent, own_room) = (self.room(handle).min(data.len()), self.own_room(handle));
+        let stream = &mut self.streams[handle.index()];
         if stream.is_reset || stream.answer != Progress::Begun {
             return 0;
         }
         let is_all = sent == data.len();
         if !is_all && sent < own_room && !std::mem::replace(&mut stream.is_queued, true) {
-            self.queue.push_back(seat);
+            self.queue.push_back(handle);
         }
         if sent > 0 || (ends && is_all) {
             self.output.data(stream.id, &data[..sent], ends && is_all);
@@ -75,7 +75,7 @@ impl Codec {
             self.allowances.answered(sent);
         }
         if ends && is_all {
-            self.complete(seat);
+            self.complete(handle);
         }
         sent
     }
@@ -86,12 +86,12 @@ impl Codec {
     }
 
     /// Gives the request that has waited longest its turn, if there is room. The turn lasts until [`Self::end_turn`].
-    pub fn next_turn(&mut self) -> Option<Seat> {
+    pub fn next_turn(&mut self) -> Option<Handle> {
         let share = LEAST_TURN.max(ROUND / self.queue.len().max(1));
-        let seat = self.has_turn().then(|| self.queue.pop_front())??;
-        self.streams[seat.index()].is_queued = false;
-        self.turn = Some((seat, share));
-        Some(seat)
+        let handle = self.has_turn().then(|| self.queue.pop_front())??;
+        self.streams[handle.index()].is_queued = false;
+        self.turn = Some((handle, share));
+        Some(handle)
     }
 
     /// The request whose turn it was has sent what it could.
@@ -104,12 +104,13 @@ impl Codec {
     }
 
     /// New settings can make a window negative (RFC 9113 §6.9.2).
-    fn own_room(&self, seat: Seat) -> usize {
-        usize::try_from(i64::from(self.their_stream_window) + self.streams[seat.index()].balance).unwrap_or(0)
+    fn own_room(&self, handle: Handle) -> usize {
+        usize::try_from(i64::from(self.their_stream_window) + self.streams[handle.index()].balance)
+            .unwrap_or(0)
     }
 
-    fn complete(&mut self, seat: Seat) {
-        self.streams[seat.index()].answer = Progress::Ended;
+    fn complete(&mut self, handle: Handle) {
+        self.streams[handle.index()].answer = Progress::Ended;
         self.allowances.completed();
     }
 }

@@ -14,14 +14,14 @@ const WINDOW: u32 = 65_536;
 /// A client whose greeting has been handled, and what the codec makes of its frames.
 struct Client {
     codec: Codec,
-    seats: Vec<Seat>,
+    handles: Vec<Handle>,
     refused: usize,
 }
 
 impl Client {
     fn new() -> Self {
         let offer = Offer { stream_window: WINDOW, head_bytes: 1000, takes_protocols: false };
-        let mut client = Self { codec: Codec::new(offer), seats: Vec::new(), refused: 0 };
+        let mut client = Self { codec: Codec::new(offer), handles: Vec::new(), refused: 0 };
         client.send(SETTINGS, 0, 0, &[]).unwrap();
         client.send(SETTINGS, ACK, 0, &[]).unwrap();
         client.frames();
@@ -31,7 +31,9 @@ impl Client {
     fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Result<(), Reason> {
         let bytes = [&FrameHead { length: payload.len(), kind, flags, stream }.to_bytes(), payload].concat();
         match self.codec.handle_frame(&bytes, Duration::ZERO, &mut FieldList::default()) {
-            Ok(Some((_, Event::Request(seat, _) | Event::TooLarge(seat, _)))) => self.seats.push(seat),
+            Ok(Some((_, Event::Request(handle, _) | Event::TooLarge(handle, _)))) => {
+                self.handles.push(handle)
+            }
             Ok(Some((_, Event::Refused))) => self.refused += 1,
             Ok(handled) => assert!(handled.is_some()),
             Err(fault) => return Err(fault.reason),
@@ -40,12 +42,12 @@ impl Client {
     }
 
     /// Opens a stream, and lets its answer begin.
-    fn ask(&mut self, flags: u8, stream: u32, more: &[u8]) -> Seat {
+    fn ask(&mut self, flags: u8, stream: u32, more: &[u8]) -> Handle {
         self.send(HEADERS, flags, stream, &[GET, more].concat()).unwrap();
-        let seat = *self.seats.last().unwrap();
-        self.codec.send_fields(seat, Some(200), std::iter::empty(), false);
+        let handle = *self.handles.last().unwrap();
+        self.codec.send_fields(handle, Some(200), std::iter::empty(), false);
         self.frames();
-        seat
+        handle
     }
 
     fn allow(&mut self, stream: u32, bytes: u32) {
@@ -118,31 +120,31 @@ fn a_head_may_have_as_many_frames_as_its_limit_needs() {
     client.send(HEADERS, END_STREAM, 1, &[]).unwrap();
     block.chunks(16_384).for_each(|piece| client.send(CONTINUATION, 0, 1, piece).unwrap());
     client.send(CONTINUATION, END_HEADERS, 1, &[]).unwrap();
-    assert_eq!(client.seats.len(), 1);
+    assert_eq!(client.handles.len(), 1);
 }
 
 #[test]
 fn a_body_is_no_flood_however_small_its_frames() {
     let mut client = Client::new();
-    let seat = client.ask(END_HEADERS, 1, &[]);
+    let handle = client.ask(END_HEADERS, 1, &[]);
     for _ in 0..100_000 {
         client.send(DATA, 0, 1, b"x").unwrap();
-        client.codec.read(seat, 1);
+        client.codec.read(handle, 1);
     }
-    assert!(!client.codec.is_strained() && !client.codec.is_reset(seat));
+    assert!(!client.codec.is_strained() && !client.codec.is_reset(handle));
     assert_eq!(client.told().len(), 2 * 3, "a window update for each 32 KiB");
 }
 
 #[test]
 fn who_sends_beyond_a_window_loses_the_stream_or_the_connection() {
     let mut client = Client::new();
-    let (seat, _) = (client.ask(END_HEADERS, 1, &[]), client.ask(END_HEADERS, 3, &[]));
+    let (handle, _) = (client.ask(END_HEADERS, 1, &[]), client.ask(END_HEADERS, 3, &[]));
     client.codec.grow_window(WINDOW + 20_000);
     (0..4).for_each(|_| client.send(DATA, 0, 1, &[0; 16_384]).unwrap());
     client.frames();
     client.send(DATA, 0, 1, b"x").unwrap();
     assert_eq!(client.told(), [(RST_STREAM, 1, ErrorCode::FlowControl as u32)]);
-    client.codec.release(seat, ErrorCode::Internal);
+    client.codec.release(handle, ErrorCode::Internal);
     assert_eq!(client.told(), [(WINDOW_UPDATE, 0, WINDOW + 1)], "what nobody has read is returned");
 
     let mut client = Client::new();
@@ -154,16 +156,16 @@ fn who_sends_beyond_a_window_loses_the_stream_or_the_connection() {
 #[test]
 fn a_smaller_window_applies_once_the_client_knows_it() {
     let mut client = Client::new();
-    let seat = client.ask(END_HEADERS, 1, &[]);
+    let handle = client.ask(END_HEADERS, 1, &[]);
     client.codec.grow_window(1 << 20);
     assert!(client.codec.resize_streams(1 << 20) && !client.codec.resize_streams(WINDOW));
     client.send(SETTINGS, ACK, 0, &[]).unwrap();
     assert!(client.codec.resize_streams(WINDOW));
     (0..8).for_each(|_| client.send(DATA, 0, 1, &[0; 16_384]).unwrap());
     client.send(SETTINGS, ACK, 0, &[]).unwrap();
-    assert!(!client.codec.is_reset(seat));
+    assert!(!client.codec.is_reset(handle));
     client.send(DATA, 0, 1, b"x").unwrap();
-    assert!(client.codec.is_reset(seat));
+    assert!(client.codec.is_reset(handle));
 }
 
 #[test]
@@ -173,9 +175,9 @@ fn after_an_early_answer_only_those_are_stopped_who_would_need_more_window() {
         [(length("5"), false), (length("65536"), false), (length("65537"), true), (vec![], true)]
     {
         let mut client = Client::new();
-        let seat = client.ask(END_HEADERS, 1, &more);
-        client.codec.send_data(seat, b"no", true);
-        client.codec.release(seat, ErrorCode::Internal);
+        let handle = client.ask(END_HEADERS, 1, &more);
+        client.codec.send_data(handle, b"no", true);
+        client.codec.release(handle, ErrorCode::Internal);
         assert_eq!(client.told().contains(&(RST_STREAM, 1, 0)), is_stopped, "{more:?}");
         client.send(DATA, END_STREAM, 1, b"late.").unwrap();
         assert_eq!(client.told(), []);
@@ -187,12 +189,12 @@ fn requests_that_cross_the_first_goaway_are_served() {
     let mut client = Client::new();
     client.codec.leave();
     assert_eq!(client.told()[0], (GOAWAY, 0, MOST_31));
-    let seat = client.ask(WHOLE, 1, &[]);
+    let handle = client.ask(WHOLE, 1, &[]);
     client.send(PING, ACK, 0, LAST_CALL).unwrap();
     client.send(HEADERS, WHOLE, 3, GET).unwrap();
     assert_eq!(client.told(), [(GOAWAY, 0, 1), (RST_STREAM, 3, ErrorCode::RefusedStream as u32)]);
-    client.codec.send_data(seat, b"ok", true);
-    client.codec.release(seat, ErrorCode::Internal);
+    client.codec.send_data(handle, b"ok", true);
+    client.codec.release(handle, ErrorCode::Internal);
     assert_eq!((client.refused, client.codec.has_left()), (1, false));
     client.frames();
     assert!(client.codec.has_left());
@@ -202,10 +204,10 @@ fn requests_that_cross_the_first_goaway_are_served() {
 fn small_writes_share_a_frame_and_large_heads_are_split() {
     let mut client = Client::new();
     client.send(HEADERS, WHOLE, 1, GET).unwrap();
-    let seat = client.seats[0];
-    client.codec.send_fields(seat, Some(200), [(&b"link"[..], &[b'x'; 40_000][..])].into_iter(), false);
-    (0..20).for_each(|_| assert_eq!(client.codec.send_data(seat, &[0; 1000], false), 1000));
-    client.codec.send_data(seat, &[], true);
+    let handle = client.handles[0];
+    client.codec.send_fields(handle, Some(200), [(&b"link"[..], &[b'x'; 40_000][..])].into_iter(), false);
+    (0..20).for_each(|_| assert_eq!(client.codec.send_data(handle, &[0; 1000], false), 1000));
+    client.codec.send_data(handle, &[], true);
     let frames: Vec<_> =
         client.frames().iter().map(|(head, _)| (head.kind, head.flags, head.length)).collect();
     let expected = [
@@ -219,33 +221,33 @@ fn small_writes_share_a_frame_and_large_heads_are_split() {
 }
 
 /// Sends what is left of an answer, as a request does when it is polled.
-fn pump(codec: &mut Codec, seat: Seat, left: &mut [usize]) {
+fn pump(codec: &mut Codec, handle: Handle, left: &mut [usize]) {
     static BYTES: [u8; 200_000] = [0; 200_000];
-    if left[seat.index()] > 0 {
-        left[seat.index()] -= codec.send_data(seat, &BYTES[..left[seat.index()]], true);
+    if left[handle.index()] > 0 {
+        left[handle.index()] -= codec.send_data(handle, &BYTES[..left[handle.index()]], true);
     }
 }
 
 /// Polls whoever the codec names, and nobody else.
 fn turn(client: &mut Client, left: &mut [usize]) {
-    while let Some(seat) = client.codec.next_turn() {
-        pump(&mut client.codec, seat, left);
+    while let Some(handle) = client.codec.next_turn() {
+        pump(&mut client.codec, handle, left);
         client.codec.end_turn();
     }
     let news = client.codec.take_news();
     client
-        .seats
+        .handles
         .iter()
-        .filter(|seat| news & seat.bit() != 0)
-        .for_each(|seat| pump(&mut client.codec, *seat, left));
+        .filter(|handle| news & handle.bit() != 0)
+        .for_each(|handle| pump(&mut client.codec, *handle, left));
 }
 
 #[test]
 fn on_a_narrow_connection_all_answers_make_progress() {
     let (mut client, mut left) = (Client::new(), [200_000; 100]);
     client.set_windows(1 << 20);
-    let seats: Vec<Seat> = (0..100).map(|number| client.ask(WHOLE, 2 * number + 1, &[])).collect();
-    seats.iter().for_each(|seat| pump(&mut client.codec, *seat, &mut left));
+    let handles: Vec<Handle> = (0..100).map(|number| client.ask(WHOLE, 2 * number + 1, &[])).collect();
+    handles.iter().for_each(|handle| pump(&mut client.codec, *handle, &mut left));
     for _ in 0..5 {
         let before = left;
         // About 4 KiB for each.
@@ -266,8 +268,8 @@ fn games_with_windows_lose_nothing() {
         let mut left: Vec<usize> = (0..8).map(|_| 1 + random.below(200_000) as usize).collect();
         let mut missing = left.clone();
         let (mut first, mut common, mut own) = (i64::from(FIRST_WINDOW), i64::from(FIRST_WINDOW), [0_i64; 8]);
-        let seats: Vec<Seat> = (0..8).map(|number| client.ask(WHOLE, 2 * number + 1, &[])).collect();
-        seats.iter().for_each(|seat| pump(&mut client.codec, *seat, &mut left));
+        let handles: Vec<Handle> = (0..8).map(|number| client.ask(WHOLE, 2 * number + 1, &[])).collect();
+        handles.iter().for_each(|handle| pump(&mut client.codec, *handle, &mut left));
         for round in 0..600 {
             for (head, _) in client.frames().iter().filter(|(head, _)| head.kind == DATA) {
                 let index = head.stream as usize / 2;

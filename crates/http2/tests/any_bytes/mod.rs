@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_http2::{Codec, ErrorCode, Event, FieldList, Offer, Seat};
+use evenkeel_http2::{Codec, ErrorCode, Event, FieldList, Handle, Offer};
 
 /// Plays these bytes as a client's, behind its first SETTINGS. The codec does not panic, lets no field through that could end
 /// a line, writes whole frames, and does the same whether the bytes arrive at once or in pieces.
@@ -20,7 +20,7 @@ pub(crate) fn client(bytes: &[u8]) {
 /// Echoes all fields and bodies, and returns the output.
 fn converse(bytes: &[u8], step: usize) -> Vec<u8> {
     let mut codec = Codec::new(Offer { stream_window: 65_536, head_bytes: 600, takes_protocols: true });
-    let (mut list, mut seats) = (FieldList::default(), Vec::<Seat>::new());
+    let (mut list, mut handles) = (FieldList::default(), Vec::<Handle>::new());
     let (mut at, mut came) = (0, 0);
     loop {
         let (length, event) = match codec.handle_frame(&bytes[at..came], Duration::ZERO, &mut list) {
@@ -33,31 +33,31 @@ fn converse(bytes: &[u8], step: usize) -> Vec<u8> {
         };
         at += length;
         match event {
-            Event::Request(seat, request) => {
-                assert!(!seats.contains(&seat));
-                seats.push(seat);
+            Event::Request(handle, request) => {
+                assert!(!handles.contains(&handle));
+                handles.push(handle);
                 for (name, value) in request.fields.clone() {
                     assert!(!name.is_empty() && !name.contains(&b':'));
                     assert!(!name.iter().chain(value).any(|byte| b"\0\r\n".contains(byte)));
                 }
-                codec.send_fields(seat, Some(200), request.fields, false);
+                codec.send_fields(handle, Some(200), request.fields, false);
             }
-            Event::TooLarge(seat, _) => codec.release(seat, ErrorCode::Internal),
-            Event::Data(seat, data) => {
-                codec.read(seat, data.len());
-                codec.send_data(seat, data, false);
+            Event::TooLarge(handle, _) => codec.release(handle, ErrorCode::Internal),
+            Event::Data(handle, data) => {
+                codec.read(handle, data.len());
+                codec.send_data(handle, data, false);
             }
-            Event::Trailers(seat, fields) => codec.send_fields(seat, None, fields, true),
+            Event::Trailers(handle, fields) => codec.send_fields(handle, None, fields, true),
             Event::Nothing | Event::Refused => {}
         }
-        let is_over = |codec: &Codec, seat| codec.is_reset(seat) || !codec.is_asking(seat);
-        while let Some(place) = seats.iter().position(|seat| is_over(&codec, *seat)) {
-            let seat = seats.swap_remove(place);
-            codec.send_data(seat, &[], true);
-            codec.release(seat, ErrorCode::Internal);
+        let is_over = |codec: &Codec, handle| codec.is_reset(handle) || !codec.is_asking(handle);
+        while let Some(place) = handles.iter().position(|handle| is_over(&codec, *handle)) {
+            let handle = handles.swap_remove(place);
+            codec.send_data(handle, &[], true);
+            codec.release(handle, ErrorCode::Internal);
         }
-        if let Some(seat) = codec.next_turn() {
-            assert!(seats.contains(&seat));
+        if let Some(handle) = codec.next_turn() {
+            assert!(handles.contains(&handle));
             codec.end_turn();
         }
     }

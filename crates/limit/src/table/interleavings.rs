@@ -23,8 +23,8 @@ fn in_any_order(story: fn()) {
 }
 
 /// Clients that share all their buckets.
-fn neighbour(number: u64) -> ClientKey {
-    ClientKey(number << 36)
+fn neighbour(number: u64) -> BudgetKey {
+    BudgetKey(number << 36)
 }
 
 fn pace(burst: u32) -> Pace {

@@ -13,12 +13,12 @@ fn quota(rate: &str, burst: u32) -> Quota {
 }
 
 /// Another client for each number.
-fn client(number: u32) -> ClientKey {
+fn client(number: u32) -> BudgetKey {
     Keys::new(0x5eed).of_address(IpAddr::from(number.to_be_bytes()))
 }
 
 /// How many of so many requests, at the same moment, are allowed.
-fn allowed(table: &Table, pace: &Pace, client: ClientKey, requests: u32, now: Duration) -> usize {
+fn allowed(table: &Table, pace: &Pace, client: BudgetKey, requests: u32, now: Duration) -> usize {
     (0..requests).filter(|_| table.take(pace, client, now).is_ok()).count()
 }
 
