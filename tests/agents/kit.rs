@@ -1,14 +1,19 @@
 //! A balancer for agents, and our own agents.
 
+use std::cell::RefCell;
 use std::fmt::Display;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
-use evenkeel_api::TargetState;
+use evenkeel_api::{Target, TargetState};
 use evenkeel_testkit::{Client, Config, Evenkeel, PATIENCE, Running, wait_until};
 
 use crate::support::{BIN, start};
+
+/// A line for a pool whose verdicts follow each probe.
+pub(crate) const PROBED: &str =
+    "health = { check = 'http', path = '/healthz', interval = '2s', timeout = '2s', rise = 1, fall = 1 }";
 
 /// A balancer whose HTTP clients name an endpoint, and whose agents connect to the listener `agents`.
 pub(crate) fn balancer() -> Config {
@@ -61,6 +66,20 @@ pub(crate) fn serving(balancer: &Evenkeel, pool: &str) -> usize {
     }
     let is_there = |state| matches!(state, TargetState::Up | TargetState::Unknown);
     balancer.admin.targets(pool).iter().filter(|target| is_there(target.state)).count()
+}
+
+/// Waits until a pool, which may not exist yet, has a target in this state.
+#[track_caller]
+pub(crate) fn wait_target(balancer: &Evenkeel, pool: &str, state: TargetState) -> Target {
+    let found = RefCell::new(None);
+    wait_until(&format!("a target of {pool} to be {state:?}"), 3 * PATIENCE, || {
+        if balancer.admin.pools().iter().any(|known| known.name == pool) {
+            *found.borrow_mut() =
+                balancer.admin.targets(pool).into_iter().find(|target| target.state == state);
+        }
+        found.borrow().is_some()
+    });
+    found.into_inner().unwrap()
 }
 
 /// A client of the endpoint `shop`, for one request after the other.

@@ -11,6 +11,7 @@ mod udp;
 mod cluster;
 mod datagrams;
 mod forward;
+mod health;
 mod kit;
 mod liars;
 mod ours;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use evenkeel_base::{Destination, Reason};
 use evenkeel_pki::{Peer, server_fault};
 use rustls::ClientConnection;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::buffer::Buffers;
 use crate::dial::{Dial, DialError};
@@ -57,14 +58,17 @@ async fn agree(stream: Stream, peer: &Peer, buffers: &Buffers) -> Result<Stream,
 }
 
 /// A socket with TLS, for callers that move it between threads and have no worker's buffers.
-pub type TlsSocket = tokio_rustls::client::TlsStream<Socket>;
+pub type TlsSocket<S = Socket> = tokio_rustls::client::TlsStream<S>;
 
 /// Performs a TLS handshake over a socket. The target must always prove its identity; no session is resumed.
 /// There is no timeout; the caller must set one.
 ///
 /// # Errors
 /// Like those of [`reach`].
-pub async fn secure(socket: Socket, peer: &Peer) -> Result<TlsSocket, DialError> {
+pub async fn secure<S>(socket: S, peer: &Peer) -> Result<TlsSocket<S>, DialError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
     let connector = tokio_rustls::TlsConnector::from(Arc::clone(peer.config(true)));
     connector.connect(peer.name().clone(), socket).await.map_err(|error| failed(&error))
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use evenkeel_base::{SplitMix64, TargetId};
 use evenkeel_health::Outcome;
+use evenkeel_net::Courier;
 use evenkeel_state::Registry;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -16,9 +17,14 @@ use crate::roster::Roster;
 pub const MAX_PROBES: usize = 256;
 
 /// Probes until dropped.
-pub(crate) async fn probe(registry: &Registry, random: SplitMix64) {
-    let mut prober =
-        Prober { registry, roster: Roster::new(random), probes: JoinSet::new(), under_way: HashMap::new() };
+pub(crate) async fn probe(registry: &Registry, random: SplitMix64, courier: Courier) {
+    let mut prober = Prober {
+        registry,
+        courier,
+        roster: Roster::new(random),
+        probes: JoinSet::new(),
+        under_way: HashMap::new(),
+    };
     let mut changes = registry.subscribe();
     loop {
         // Mark the change as seen before reading the snapshot: one published in between is then processed
@@ -31,6 +37,7 @@ pub(crate) async fn probe(registry: &Registry, random: SplitMix64) {
 
 struct Prober<'r> {
     registry: &'r Registry,
+    courier: Courier,
     roster: Roster,
     probes: JoinSet<Option<Outcome>>,
     under_way: HashMap<TargetId, Probe>,
@@ -67,7 +74,8 @@ impl Prober<'_> {
         while self.probes.len() < MAX_PROBES {
             let Some(assignment) = self.roster.start(Instant::now()) else { return };
             let (target, pool) = (assignment.target, assignment.pool.clone());
-            let task = self.probes.spawn(async move { ask(&assignment).await });
+            let courier = self.courier.clone();
+            let task = self.probes.spawn(async move { ask(&assignment, &courier).await });
             self.under_way.insert(target, Probe { task, pool });
         }
     }

@@ -7,8 +7,10 @@ use std::task::Poll;
 use evenkeel_base::Reason;
 use evenkeel_config::{Check, PoolProtocol, Question};
 use evenkeel_health::Outcome;
-use evenkeel_net::{DialError, Socket, connect, secure};
+use evenkeel_net::{Courier, DialError, Relayed, Socket, connect, secure};
 use evenkeel_state::Fault as Found;
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
 
 use crate::assignment::{Assignment, Call};
 use crate::fault::Fault;
@@ -17,20 +19,28 @@ use crate::http2::Http2;
 use crate::patience::patiently;
 use crate::{custom, datagram, exec, grpc, mysql, postgres, redis, smtp};
 
-/// How often to repeat a probe that failed while this thread was stalled, before giving up without an
-/// outcome.
+/// How often to repeat a probe that failed while this thread was stalled, or that found no way to an agent, before
+/// giving up without an outcome.
 const REPEATS: u32 = 3;
 
 /// Probes a target, again if we were stalled meanwhile. `None` if nothing can be said about the target.
-pub(crate) async fn ask(assignment: &Assignment) -> Option<Outcome> {
+pub(crate) async fn ask(assignment: &Assignment, courier: &Courier) -> Option<Outcome> {
+    let mut may_have_moved = assignment.is_agent();
     for _ in 0..=REPEATS {
-        let waited = patiently(assignment.health.timeout, ask_once(assignment)).await;
+        // Before the time runs: the search for an agent says nothing about its server.
+        let Some(streams) = open_streams(assignment, courier).await else { continue };
+        let waited = patiently(assignment.health.timeout, ask_once(assignment, streams)).await;
         let (reason, what) = match waited.output.unwrap_or_else(|| Err(Reason::ProbeTimeout.into())) {
             // If we were stalled, a healthy target looks just like this.
             Err(Fault::Target {
                 reason: Reason::ProbeTimeout | Reason::ProbeFailed | Reason::TargetClosedEarly,
                 ..
             }) if waited.stalled => {
+                continue;
+            }
+            // The way to an agent may have ended meanwhile. If so, the next try finds another one, or none.
+            Err(Fault::Target { reason, .. }) if may_have_moved && is_unanswered(reason) => {
+                may_have_moved = false;
                 continue;
             }
             Err(Fault::Ours) => return None,
@@ -45,6 +55,29 @@ pub(crate) async fn ask(assignment: &Assignment) -> Option<Outcome> {
         return Some(reason.map_or(Outcome::ProbeOk, Outcome::ProbeFailed));
     }
     None
+}
+
+/// For an agent, one stream for each question; for other targets, none. `None` if there is no way to it now.
+async fn open_streams(assignment: &Assignment, courier: &Courier) -> Option<Vec<Relayed>> {
+    let mut streams = Vec::new();
+    if assignment.is_agent() {
+        for call in &assignment.calls {
+            streams.push(courier.dial(&call.destination).await?);
+        }
+    }
+    Some(streams)
+}
+
+/// Whether a probe can fail like this without a word of the server.
+fn is_unanswered(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::ProbeTimeout
+            | Reason::ProbeRefused
+            | Reason::ProbeFailed
+            | Reason::TargetClosedEarly
+            | Reason::TlsHandshakeFailed
+    )
 }
 
 /// Whether only probes find such faults.
@@ -63,10 +96,13 @@ fn is_probes_own(reason: Reason) -> bool {
 type Asked<'p> = Pin<Box<dyn Future<Output = Result<(), Fault>> + Send + 'p>>;
 
 /// Asks all questions at the same time. The first bad answer decides.
-async fn ask_once(assignment: &Assignment) -> Result<(), Fault> {
+async fn ask_once(assignment: &Assignment, mut streams: Vec<Relayed>) -> Result<(), Fault> {
     let mut open: Vec<Asked<'_>> = Vec::new();
     for (question, call) in assignment.questions() {
-        open.push(Box::pin(ask_one(assignment, question, call)));
+        match streams.pop() {
+            Some(stream) => open.push(Box::pin(ask_agent(assignment, question, call, stream))),
+            None => open.push(Box::pin(ask_one(assignment, question, call))),
+        }
     }
     poll_fn(|cx| {
         let mut result = Ok(());
@@ -98,10 +134,40 @@ async fn ask_one(assignment: &Assignment, question: &Question, call: &Call) -> R
         _ => {}
     }
     let socket = dial(call).await?;
+    ask_over(assignment, question, call, socket).await
+}
+
+async fn ask_agent(
+    assignment: &Assignment,
+    question: &Question,
+    call: &Call,
+    mut stream: Relayed,
+) -> Result<(), Fault> {
+    if matches!(question.check, Check::Tcp) && call.peer.is_none() {
+        // An agent does not say that it has reached its server, but ends the stream if it has not.
+        let first = timeout(assignment.health.timeout / 2, stream.read_u8()).await;
+        return if matches!(first, Ok(Err(_))) { Err(Reason::ProbeRefused.into()) } else { Ok(()) };
+    }
+    let answer = ask_over(assignment, question, call, stream.clone()).await;
+    if answer.is_err() && stream.is_refused() {
+        // A handshake that has reached nobody says nothing about the server's TLS.
+        assignment.live.found(None);
+        return Err(Reason::ProbeRefused.into());
+    }
+    answer
+}
+
+/// Asks over a new connection, with TLS if the call has it.
+async fn ask_over(
+    assignment: &Assignment,
+    question: &Question,
+    call: &Call,
+    wire: impl Wire,
+) -> Result<(), Fault> {
     let Some(peer) = &call.peer else {
-        return check(assignment, question, call, socket, assignment.protocol == PoolProtocol::Http2).await;
+        return check(assignment, question, call, wire, assignment.protocol == PoolProtocol::Http2).await;
     };
-    let secured = secure(socket, peer).await.map_err(|error| {
+    let secured = secure(wire, peer).await.map_err(|error| {
         assignment.live.found(error.what().map(|what| Found { reason: error.reason, what }));
         fault(&error)
     });

@@ -42,7 +42,8 @@ impl Assignment {
     /// How to probe this target; `None` if it is not to be probed.
     pub(crate) fn of(pool: &Pool, target: &Target) -> Option<Self> {
         let health = pool.config.health.as_ref()?;
-        let is_unresolved = target.resolved().is_empty() && !matches!(target.destination.way(), Way::Unix(_));
+        let is_unresolved =
+            target.resolved().is_empty() && matches!(target.destination.way(), Way::Addresses(_));
         let is_past = matches!(target.standing(), Standing::Disabled | Standing::Leaving);
         if target.emergency || is_past || is_unresolved {
             return None;
@@ -68,6 +69,11 @@ impl Assignment {
             },
             calls: health.questions.iter().map(call).collect(),
         })
+    }
+
+    /// Whether the target is an agent.
+    pub(crate) fn is_agent(&self) -> bool {
+        self.calls.iter().any(|call| matches!(call.destination.way(), Way::Agent(_)))
     }
 
     /// Each question, and whom to ask it.

@@ -5,7 +5,7 @@
 //! entries of client tables.
 //!
 //! Does not know: how many failures make a verdict (that is `evenkeel-health`), which target gets work, how
-//! names are resolved, the planes, or the admin API.
+//! names are resolved, where agents are connected, the planes, or the admin API.
 
 mod active;
 mod ask;
@@ -31,6 +31,7 @@ mod words;
 use std::sync::Arc;
 
 use evenkeel_base::SplitMix64;
+use evenkeel_net::Courier;
 use evenkeel_state::Registry;
 
 pub use active::MAX_PROBES;
@@ -49,12 +50,13 @@ pub use roster::RECOVERY_INTERVAL;
 /// * Our own problems are not held against targets: if we are out of descriptors or local ports, or this
 ///   thread was stalled for a quarter of a probe's timeout, a failure is not counted (F35, F37, F38). Time is
 ///   monotonic, so a clock that jumps has no effect (F41).
+/// * Agents are reached through `courier`. While there is no way to one, as in a move, nothing is held against it.
 ///
 /// `seed` spreads the probes in time. Run this on the control side's runtime, once per registry, because the
 /// planes' signals can be taken only once.
-pub async fn run(registry: Arc<Registry>, seed: u64) {
+pub async fn run(registry: Arc<Registry>, seed: u64, courier: Courier) {
     tokio::join!(
-        active::probe(&registry, SplitMix64::new(seed)),
+        active::probe(&registry, SplitMix64::new(seed), courier),
         passive::take_signals(&registry),
         passive::sample(&registry),
         upkeep::poll(&registry),

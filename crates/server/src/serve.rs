@@ -13,7 +13,7 @@ use evenkeel_cluster::Cluster;
 use evenkeel_config::{Config, WorkerCount};
 use evenkeel_discover::{Discovery, Feeds, Places};
 use evenkeel_net::rt::mpsc;
-use evenkeel_net::{BindError, BoundSocket, Queue, Tickets, Transport};
+use evenkeel_net::{BindError, BoundSocket, Courier, Queue, Tickets, Transport};
 use evenkeel_state::{LogWriter, Registry};
 use evenkeel_tunnel::{Roll, Switchboard, keep_roll};
 use evenkeel_vrrp::Programs;
@@ -128,7 +128,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     let mut discovery = Discovery::new(Arc::clone(&registry));
     tokio::spawn(balancer.teller.clone().tell_all(discovery.troubles()));
     discovery.resolve_once(FIRST_RESOLUTION).await;
-    let cluster = cluster::join(&balancer, board, handover.is_some(), &mut asked).await?;
+    let cluster = cluster::join(&balancer, board.clone(), handover.is_some(), &mut asked).await?;
     let predecessor = match handover {
         Some(from) => Some(Predecessor::ask(from, Arc::clone(&registry), workers.clone()).await),
         None => None,
@@ -142,7 +142,7 @@ async fn start(config: Config, options: Options, teller: Teller) -> Result<Servi
     tokio::spawn(descriptors::tell_shortage(balancer.teller.clone()));
     tokio::spawn(losses::watch(Arc::clone(&balancer)));
     tokio::spawn(release.watch());
-    tokio::spawn(evenkeel_probe::run(registry, seed));
+    tokio::spawn(evenkeel_probe::run(registry, seed, Courier::new(move |errand| board.send_errand(errand))));
     tokio::spawn(discovery.run());
     tokio::spawn(feeds.run());
     let programs = Programs {

@@ -66,7 +66,8 @@ pub struct Pool {
     pub(crate) by_number: Option<Table>,
     /// Increases each time the pool is built.
     pub(crate) version: u64,
-    /// Its last agent has just gone, and should be back soon: who finds no target waits.
+    /// Its last agent has just gone, and should be back soon, or it has only agents that await their first probe: who
+    /// finds no target waits.
     pub awaits_agents: bool,
     /// See [`Target::tier`].
     pub(crate) tiers: [Table; TIERS],
@@ -187,6 +188,7 @@ impl Target {
     pub(crate) fn tier(&self, fail_open: FailOpen) -> Option<usize> {
         match self.standing() {
             Standing::Available | Standing::Unknown | Standing::Failing(_) if self.is_nowhere() => None,
+            Standing::Unknown if self.awaits_probe => None,
             Standing::Available | Standing::Unknown if self.emergency => Some(2),
             // Trials are ordinary requests. Once they are used up, the target is passed over.
             Standing::Available | Standing::HalfOpen(_) => Some(0),
@@ -242,7 +244,7 @@ impl Pool {
     pub(crate) fn available_slots(&self) -> impl Iterator<Item = Slot> {
         let may_serve = |target: &Target| match target.standing() {
             Standing::Available | Standing::Failing(_) => true,
-            Standing::Unknown => !target.is_nowhere(),
+            Standing::Unknown => !target.is_nowhere() && !target.awaits_probe,
             _ => false,
         };
         let members = self.targets.iter().enumerate();

@@ -139,6 +139,9 @@ pub struct Target {
     /// It is probed, and was added to a pool that was already serving, so it gets traffic only after passing a probe.
     /// Targets that a pool starts with get traffic until a probe fails.
     pub(crate) joined: bool,
+    /// It is an agent that has yet to get its first probe, and gets no traffic before: that it has connected says nothing
+    /// about its server.
+    pub(crate) awaits_probe: bool,
     /// It has served a probe or a client.
     pub(crate) is_proved: bool,
     /// Its verdict by probes and traffic.
@@ -197,6 +200,7 @@ impl Target {
             self.standing(),
             Standing::Available | Standing::Unknown | Standing::Failing(_) | Standing::Draining
         ) && !self.is_nowhere()
+            && !self.awaits_probe
     }
 }
 

@@ -159,8 +159,8 @@ impl Drop for Connected {
     }
 }
 
-/// Relays between a conduit to another worker and a stream to an agent.
-async fn join(buffers: Buffers, wanted: Stream, denial: Denial, stream: Stream) {
+/// Relays between a conduit to another thread and a stream to an agent.
+pub(crate) async fn join(buffers: Buffers, wanted: Stream, denial: Denial, stream: Stream) {
     // Also before the relay begins: what was given up must not arrive as if it were complete.
     stream.reset_on_drop(true);
     let mut up = Direction::new(&buffers, buffers.buffer(), None, true);

@@ -10,6 +10,7 @@
 //! ```text
 //!  an agent ──WebSocket, yamux──▶ [`Plane`] ──which endpoint──▶ [`keep_roll`] ──▶ registry ──▶ pools
 //!  a request's target is an agent ──▶ [`Reach`] ──▶ a stream on this worker, by way of the [`Switchboard`], or through a link
+//!  a probe of an agent ──[`Switchboard`]──▶ any worker ──▶ [`Reach`]
 //! ```
 
 mod admission;

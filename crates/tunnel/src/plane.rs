@@ -15,7 +15,7 @@ use crate::{link, serve};
 
 /// The tunnel plane of one worker. Cloning it refers to the same.
 #[derive(Debug, Clone)]
-pub struct Plane(Here);
+pub struct Plane(Here, Reach);
 
 impl Plane {
     /// A plane without agents.
@@ -26,7 +26,8 @@ impl Plane {
         roll: Roll,
         registry: Arc<Registry>,
     ) -> Self {
-        Self(Here::new(worker, buffers, board, roll, registry))
+        let here = Here::new(worker, buffers, board, roll, registry);
+        Self(here.clone(), Reach::new(here))
     }
 
     /// Serves one agent from its first byte to its last, unless it turns out to be a client.
@@ -47,14 +48,15 @@ impl Plane {
 
     /// Connects to targets, of which some are agents.
     pub fn reach(&self) -> Reach {
-        Reach::new(self.0.clone())
+        self.1.clone()
     }
 
-    /// Connects agents with those who want to reach them from other workers and nodes, until dropped.
+    /// Connects agents with those who want to reach them from other threads and nodes, until dropped.
     pub async fn transfer(self, mut transfers: Handoffs) {
         while let Some(transfer) = transfers.0.recv().await {
             match transfer {
                 Handoff::Stream(agent, conduit) => self.0.transfer(agent, conduit),
+                Handoff::Errand(errand) => drop(rt::spawn_local(self.reach().run_errand(*errand))),
                 Handoff::Link(socket, permit) => {
                     drop(rt::spawn_local(link::accept(self.0.clone(), socket, permit)));
                 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use evenkeel_base::{AgentId, Destination, NodeId, Reason, Way};
 use evenkeel_net::resumable::{OFFERED, Opening, Parted, Resumable};
-use evenkeel_net::{Dial, DialError, Dialling, Direct, Stream, introduction, rt};
+use evenkeel_net::{Dial, DialError, Dialling, Direct, Errand, Stream, introduction, rt};
 
-use crate::here::Here;
+use crate::here::{Here, join};
 use crate::link::Links;
 
 /// Within this time, pools learn that an agent has lost its connection.
@@ -27,6 +27,8 @@ const SLOW_NODE: Duration = Duration::from_millis(500);
 const AVOIDED: Duration = Duration::from_secs(10);
 /// How long a stream may take to deliver its rest after its user has let go.
 const LINGER: Duration = Duration::from_secs(60);
+/// How long the stream of an errand may take to close by itself; then it is reset, so that it holds up no tunnel.
+const PARTING: Duration = Duration::from_millis(250);
 /// The longest pause between two searches.
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
@@ -37,6 +39,8 @@ pub struct Reach {
     links: Links,
     /// When each node has last been too slow.
     slow: Rc<RefCell<HashMap<NodeId, rt::Instant>>>,
+    /// Whether a worker that stops waits for its streams.
+    is_tracked: bool,
 }
 
 impl Dial for Reach {
@@ -55,7 +59,26 @@ impl Dial for Reach {
 
 impl Reach {
     pub(crate) fn new(here: Here) -> Self {
-        Self { here, links: Links::default(), slow: Rc::default() }
+        Self { here, links: Links::default(), slow: Rc::default(), is_tracked: true }
+    }
+
+    /// Dials for the control side, by the same ways as for clients, and relays until that has let go.
+    pub(crate) async fn run_errand(mut self, errand: Errand) {
+        let Errand { to, conduit, found } = errand;
+        // Probes go on while the process stops, so there might never be a moment without one.
+        self.is_tracked = false;
+        let relaying = async {
+            let Ok(stream) = self.dial(&to).await else { return };
+            // Whoever asked may have stopped waiting.
+            let _ = found.try_send(());
+            let denial = conduit.denial();
+            join(self.here.buffers().clone(), Stream::carried(Box::new(conduit)), denial, stream).await;
+        };
+        let left = async {
+            found.closed().await;
+            rt::sleep(PARTING).await;
+        };
+        rt::either(relaying, left).await;
     }
 
     async fn open(&self, agent: AgentId, timeout: Duration) -> Result<Stream, Reason> {
@@ -72,7 +95,12 @@ impl Reach {
             return Ok(carrier);
         }
         let end = Resumable::default();
-        self.here.track(self.clone().keep(agent, end.clone(), carrier));
+        let keeping = self.clone().keep(agent, end.clone(), carrier);
+        if self.is_tracked {
+            self.here.track(keeping);
+        } else {
+            drop(rt::spawn_local(keeping));
+        }
         Ok(end.stream())
     }
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_base::{AgentId, Reason, WorkerId};
-use evenkeel_net::Conduit;
 use evenkeel_net::rt::mpsc;
+use evenkeel_net::{Conduit, Errand};
 
 use crate::admission::Admission;
 
@@ -20,6 +20,8 @@ pub(crate) enum Handoff {
     Stream(AgentId, Conduit),
     /// Another node opens a link; the second part is to be held until its handshake is over.
     Link(TcpStream, Box<dyn Send>),
+    /// The control side wants a stream to an agent, wherever that is.
+    Errand(Box<Errand>),
 }
 
 /// What a worker receives from the others.
@@ -33,8 +35,8 @@ pub struct Switchboard {
     lines: Arc<[mpsc::Sender<Handoff>]>,
     /// The workers that each agent is connected to, once per connection.
     agents: Arc<Mutex<HashMap<AgentId, Vec<WorkerId>>>>,
-    /// How many links were accepted.
-    links: Arc<AtomicUsize>,
+    /// How many links and errands were handed out.
+    turns: Arc<AtomicUsize>,
     pub(crate) admission: Admission,
 }
 
@@ -47,7 +49,7 @@ impl Switchboard {
             Self {
                 lines: lines.into(),
                 agents: Arc::default(),
-                links: Arc::default(),
+                turns: Arc::default(),
                 admission: Admission::default(),
             },
             transfers,
@@ -56,9 +58,18 @@ impl Switchboard {
 
     /// Gives a link from another node to the next worker that can take it. `permit` is held until its handshake is over.
     pub fn accept_link(&self, socket: TcpStream, permit: Box<dyn Send>) {
-        let (before, after) = self.lines.split_at(self.links.fetch_add(1, Relaxed) % self.lines.len().max(1));
+        self.hand_to_next(Handoff::Link(socket, permit));
+    }
+
+    /// Gives an errand of the control side to the next worker that can take it. Any will do, as for a request.
+    pub fn send_errand(&self, errand: Errand) {
+        self.hand_to_next(Handoff::Errand(Box::new(errand)));
+    }
+
+    fn hand_to_next(&self, handoff: Handoff) {
+        let (before, after) = self.lines.split_at(self.turns.fetch_add(1, Relaxed) % self.lines.len().max(1));
         if let Some(place) = after.iter().chain(before).find_map(|line| line.try_reserve().ok()) {
-            place.send(Handoff::Link(socket, permit));
+            place.send(handoff);
         }
     }
 

@@ -3,10 +3,11 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use evenkeel_testkit::{Client, Evenkeel, WebSocket, wait_until};
+use evenkeel_api::TargetState;
+use evenkeel_testkit::{Client, Evenkeel, WebSocket, signal, wait_until};
 
-use super::kit::{LONG, Site, agents, wait_agents};
-use crate::kit::Shopper;
+use super::kit::{LONG, Site, agents, wait_agents, wait_healthy};
+use crate::kit::{PROBED, Shopper, wait_target};
 
 #[test]
 fn megabytes_pass_another_node_and_a_client_that_does_not_read_holds_up_nobody() {
@@ -31,6 +32,30 @@ fn megabytes_pass_another_node_and_a_client_that_does_not_read_holds_up_nobody()
     wait_until("nothing to be left", LONG, || {
         first.admin.metric("evenkeel_link_streams", &[]) == 0.0 && site.echo.open() == 0
     });
+}
+
+#[test]
+fn an_agent_at_another_node_is_probed_and_stays_up_while_it_moves() {
+    let site = Site::new();
+    let config = site.ingress_config(0, "").replace("[pool.app]\n", &format!("[pool.app]\n{PROBED}\n"));
+    let (first, second, _third) = (site.launch(config).start(), site.node(1, ""), site.node(2, ""));
+    wait_healthy(&second, 3);
+    site.shop.set(|b| b.health = 500);
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    wait_target(&first, "app", TargetState::Down);
+    assert_eq!(Shopper::new(&first).ask("GET", "/", b"").0, 503);
+    assert!(site.shop.journal().is_empty());
+    site.shop.set(|b| b.health = 200);
+    wait_target(&first, "app", TargetState::Up);
+    second.signal(signal::SIGTERM);
+    assert!(second.wait_exit(LONG).success(), "{}", second.stderr());
+    wait_agents(&first, 2, &["n2"]);
+    let before = site.shop.journal().health_checks();
+    wait_until("a probe by the new way", LONG, || site.shop.journal().health_checks() > before);
+    assert_eq!(Shopper::new(&first).ask("GET", "/", b"").0, 200);
+    let falls = first.admin.events().into_iter().filter(|event| event.to == Some(TargetState::Down));
+    assert_eq!(falls.count(), 1);
 }
 
 #[test]

@@ -16,7 +16,9 @@ use super::health::health;
 use super::hint_unless_ours;
 use super::pool_tls::{self, Schemes};
 use crate::address;
-use crate::checked::{Breaker, Feed, Passive, Pool, PoolLimits, PoolProtocol, Retry, SourceAddr, Target};
+use crate::checked::{
+    Breaker, Check, Feed, HealthCheck, Passive, Pool, PoolLimits, PoolProtocol, Retry, SourceAddr, Target,
+};
 use crate::complaint::Complaint;
 use crate::keys::{self, BREAKER, LIMITS, PASSIVE, POOL, Preset, RETRY, TARGET};
 use crate::problem::Finding;
@@ -46,8 +48,9 @@ pub(super) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
     let algorithm = if custom.is_some() { Some(Algorithm::RoundRobin) } else { reader.word(POOL.algorithm) };
     let tls = pool_tls::read(reader, &schemes, protocol);
     let discover = discover(reader);
+    let health = health(reader, tls.is_some());
     if discover.as_ref().is_some_and(|discover| matches!(discover.feed, Feed::Agents(_))) {
-        check_agents(reader);
+        check_agents(reader, health.as_ref());
     }
     Some(Pool {
         custom_algorithm: custom.and_then(|item| extension::find(&item, "algorithm", |all| &all.algorithms)),
@@ -64,7 +67,7 @@ pub(super) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
         lenient: reader.flag(POOL.lenient),
         protocol,
         affinity: affinity(reader, named.name),
-        health: health(reader, tls.is_some()),
+        health,
         tls: tls.map(Arc::new),
         passive: passive(reader),
         retry: retries(reader, shows_clients),
@@ -89,11 +92,17 @@ fn fail_open_below_percent(reader: &PoolReader<'_>) -> u8 {
 }
 
 /// Refuses what agents cannot do.
-fn check_agents(reader: &PoolReader<'_>) {
-    if reader.has(POOL.health) {
-        let advice = "remove it: an agent is up while it is connected, and failing requests eject it; the agent itself can \
-                      probe the servers behind it";
-        reader.conflict(POOL.health, "agents are not probed", advice);
+fn check_agents(reader: &PoolReader<'_>, health: Option<&HealthCheck>) {
+    let advice =
+        "move this check to the agent's own pool: the agent then withdraws while its servers are down";
+    for question in health.into_iter().flat_map(|health| &health.questions) {
+        let check = &question.check;
+        if matches!(check, Check::Udp { .. } | Check::Dns { .. } | Check::Exec { .. } | Check::Custom(_)) {
+            let message = format!("the check {:?} cannot go through the tunnel of an agent", check.as_str());
+            reader.conflict(POOL.health, message, advice);
+        } else if question.port.is_some() {
+            reader.conflict(POOL.health, "a check cannot choose the `port` behind an agent", advice);
+        }
     }
     if reader.has(POOL.source) {
         reader.conflict(
@@ -328,5 +337,26 @@ pub(super) fn limits(reader: &Reader<'_, keys::Limits>) -> PoolLimits {
         adaptive: reader.flag(LIMITS.adaptive),
         pending: reader.number(LIMITS.pending),
         queue_timeout: reader.duration(LIMITS.queue_timeout),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{NoSource, load};
+
+    #[test]
+    fn agents_can_have_the_checks_that_go_through_a_tunnel() {
+        let problems = |health: &str| {
+            let text = format!(
+                "[listener.web]\nbind = ':80'\nprotocol = 'http'\npool = 'app'\n\
+                 [pool.app]\ndiscover.agents = '*'\nhealth = {health}\n"
+            );
+            load(&text, "test", &NoSource).err().map(|problems| problems.render(false)).unwrap_or_default()
+        };
+        for health in ["'/healthz'", "{ check = 'tcp' }", "{ check = 'redis' }"] {
+            assert_eq!(problems(health), "");
+        }
+        assert!(problems("{ check = 'dns' }").contains("cannot go through the tunnel"));
+        assert!(problems("{ check = 'tcp', port = 9000 }").contains("cannot choose the `port`"));
     }
 }

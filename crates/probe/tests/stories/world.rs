@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use evenkeel_base::Reason;
 use evenkeel_config::{Config, NoSource, load};
+use evenkeel_net::Courier;
 use evenkeel_state::{Event, EventKind, Registry, Target};
 use tokio::sync::broadcast;
 use tokio::task::JoinHandle;
@@ -25,7 +26,7 @@ impl World {
     pub(crate) fn new(pools: &[(&str, String)]) -> Self {
         let registry = Arc::new(Registry::new(1, config(pools), 7));
         let events = registry.events().subscribe();
-        let prober = tokio::spawn(evenkeel_probe::run(Arc::clone(&registry), 7));
+        let prober = tokio::spawn(evenkeel_probe::run(Arc::clone(&registry), 7, Courier::new(drop)));
         Self { registry, events, prober }
     }
 

@@ -18,7 +18,7 @@ use crate::plan::{Endpoints, RouteAction, RoutePlan, Split};
 use crate::pool::{FailOpen, Pool, Seat, TIERS};
 use crate::referral::Zones;
 use crate::snapshot::{ListenerLive, ListenerView, Snapshot};
-use crate::target::{Listing, Stale, Target};
+use crate::target::{Listing, Stale, Standing, Target};
 
 impl Ledger {
     /// Builds the next snapshot. Pools that did not change are shared with the last one.
@@ -176,6 +176,8 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
     let weights = reduced_weights(&targets.iter().map(shares).collect::<Vec<_>>());
     let fail_open = FailOpen::of(&state.config, &targets);
     let tiers = build_tiers(&state.config, fail_open, &targets, &weights);
+    let is_about_to_serve = tiers.iter().all(Table::is_empty)
+        && targets.iter().any(|target| target.awaits_probe && target.standing() == Standing::Unknown);
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
     let by_number = matches!(by, Some(AffinityBy::Header(_))).then(|| {
         let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
@@ -195,7 +197,7 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
         reads_requests: !matches!(by, None | Some(AffinityBy::ClientIp)),
         by_number,
         version,
-        awaits_agents: matches!(state.vacant, Vacant::Awaiting(_)),
+        awaits_agents: is_about_to_serve || matches!(state.vacant, Vacant::Awaiting(_)),
         tiers,
         fail_open,
         streak_limit: streak_limit(&state.config),
@@ -258,6 +260,10 @@ fn build_target(
         duty: member.duty,
         listing: listing.unwrap_or(Listing::Config),
         joined: member.joined && pool.config.health.is_some(),
+        awaits_probe: matches!(config.address, TargetAddr::Agent(_))
+            && pool.config.health.is_some()
+            && health == State::Unknown
+            && !member.live.is_proved(),
         is_proved: member.live.is_proved(),
         health,
         emergency: listing.is_none(),
