@@ -143,7 +143,7 @@ fn a_route_names_the_endpoint_and_agents_share_it_by_their_weights() {
                 == 2
     });
     assert_eq!((0..40).filter(|_| client.get("/cart").origin() == "b").count(), 30);
-    assert_eq!(client.get("/").status, 503);
+    assert_eq!(client.get("/").verdict(), (502, "no-target"));
 }
 
 #[test]

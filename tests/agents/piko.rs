@@ -2,9 +2,11 @@
 
 use std::process::Command;
 
-use evenkeel_testkit::{Evenkeel, PATIENCE, Peer, Ready, have, reserve_port, skip, wait_until};
+use evenkeel_testkit::{
+    Client, Evenkeel, Origin, PATIENCE, Peer, Ready, Response, have, reserve_port, skip, wait_until,
+};
 
-use crate::kit::{Shopper, balancer, port, serving, under_load};
+use crate::kit::{Shopper, balancer, port, serving, start_agent, under_load};
 use crate::support::start;
 
 const LISTENER_NAME: &str = "[listener.agents]\n";
@@ -65,4 +67,36 @@ fn they_are_told_to_connect_again_when_the_listener_goes_and_never_see_a_close()
         }
     });
     assert!(asked > 0);
+}
+
+/// The answer to a request with this host, and perhaps further lines.
+fn ask(balancer: &Evenkeel, path: &str, host: &str) -> Response {
+    let mut client = Client::connect(balancer.web());
+    client.send(format!("GET {path} HTTP/1.1\r\nhost: {host}\r\n\r\n"));
+    client.answer("GET")
+}
+
+#[test]
+fn clients_that_name_their_endpoint_get_the_errors_of_piko() {
+    let (server, closed) = (Origin::start("a"), reserve_port());
+    let balancer = start(balancer().route("path = '/ours'", "pool = 'app'\nendpoint = 'blog'"));
+    let _agent = start_agent(&balancer, "http", "app:shop", closed.to_string());
+    let missing = ((400, "endpoint-missing"), "missing endpoint id");
+    let nobody = ((502, "no-target"), "no available upstreams");
+    for (host, (verdict, text)) in [
+        ("localhost:8000", missing),
+        ("127.0.0.1:8000", missing),
+        ("[::ffff:127.0.0.1]", missing),
+        ("localhost\r\nx-piko-endpoint: ", missing),
+        ("blog.example.com", nobody),
+        ("127.0.0.1\r\nx-piko-endpoint: blog", nobody),
+        ("shop.example.com", ((502, "connect-refused"), "upstream unreachable")),
+    ] {
+        let answer = ask(&balancer, "/", host);
+        assert_eq!(answer.verdict(), verdict, "{host}");
+        assert_eq!(answer.text(), format!("{{\"error\":\"{text}\"}}\n"), "{host}");
+    }
+    assert_eq!(ask(&balancer, "/ours", "localhost").verdict(), (503, "no-target"));
+    balancer.reload(crate::kit::balancer().target(&server));
+    assert_eq!(ask(&balancer, "/", "localhost").status, 200, "the pool's own targets take what is left");
 }

@@ -118,6 +118,7 @@ reasons! {
     RouteFull "route-full" "The route has reached max_requests.";
     AgentRefused "agent-refused" "The agent's token is missing or wrong.";
     EndpointUnknown "endpoint-unknown" "No pool has agents of the endpoint that an agent wants to serve.";
+    EndpointMissing "endpoint-missing" "The request names no endpoint of agents, neither by x-piko-endpoint nor by its host.";
     RouteResponse "route-response" "A route answered without a target.";
     NoRoute "no-route" "No route matches, and the listener has no default pool.";
 

@@ -4,10 +4,12 @@ use std::io::Write as _;
 
 use evenkeel_base::Reason;
 use evenkeel_policy::edit_fields;
+use evenkeel_state::{ListenerView, RouteAction};
 use evenkeel_wire::{
     GrpcStatus, end_head, write_content_length, write_field, write_grpc_end, write_status_line,
 };
 
+use crate::reading::Choice;
 use crate::shared::Clock;
 
 macro_rules! statuses {
@@ -23,7 +25,7 @@ macro_rules! statuses {
 statuses! {
     400: StreamRefused BadRequestLine TlsNotExpected PlainHttpOnTls BadMethod BadTarget BadHeaderName BadHeaderValue SpaceBeforeColon FoldedHeader BareLineFeed
          BareCarriageReturn ConflictingFraming BadContentLength BadTransferEncoding BadChunk BadTrailer MissingHost BadHost
-         BadInput ProxyHeaderBad ProxyHeaderMissing ProxyNotExpected CredentialsRepeated;
+         BadInput ProxyHeaderBad ProxyHeaderMissing ProxyNotExpected CredentialsRepeated EndpointMissing;
     401: AgentRefused Unauthorized CredentialsMissing CredentialsRefused TokenMalformed TokenUntrusted TokenKeyUnknown TokenExpired TokenEarly TokenMisdirected;
     403: AddressDenied AuthRefused FilterAnswered Forbidden ProxyNotTrusted ClaimsMissing;
     404: NoRoute NotFound;
@@ -54,6 +56,46 @@ statuses! {
          DataFlood FrameFlood ResetFlood BadStream WindowExceeded BadOffset BadWebSocket TextMessage;
 }
 
+/// Whose errors a client expects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Dialect {
+    /// Those of Evenkeel.
+    #[default]
+    Ours,
+    /// It names an endpoint of agents as clients of Piko do, and so gets the errors of Piko, where that has one.
+    Piko,
+}
+
+impl Dialect {
+    /// For a request that has taken this way.
+    pub(crate) fn of(choice: Choice, view: &ListenerView) -> Self {
+        match choice.plan(view).map(|plan| &plan.action) {
+            Ok(RouteAction::Endpoints(_)) => Self::Piko,
+            _ => Self::Ours,
+        }
+    }
+
+    /// The status for a reason.
+    pub fn status(self, reason: Reason) -> u16 {
+        self.error(reason).map_or(status_of(reason), |(status, _)| status)
+    }
+
+    /// The status and the text, if they are not ours.
+    fn error(self, reason: Reason) -> Option<(u16, &'static str)> {
+        if self == Self::Ours {
+            return None;
+        }
+        let is_unreached =
+            matches!(reason, Reason::ConnectRefused | Reason::ConnectFailed | Reason::Unreachable);
+        match (reason, status_of(reason)) {
+            (Reason::EndpointMissing, _) => Some((400, "missing endpoint id")),
+            (Reason::NoTarget | Reason::AgentGone, _) => Some((502, "no available upstreams")),
+            (_, 504) => Some((504, "upstream timeout")),
+            (_, status) => (status == 502 || is_unreached).then_some((502, "upstream unreachable")),
+        }
+    }
+}
+
 /// What an answer depends on besides its reason.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Manner<'m> {
@@ -72,6 +114,8 @@ pub(crate) struct Manner<'m> {
     pub(crate) grpc: bool,
     /// How many times a target was asked; see [`TRIES`].
     pub(crate) tries: u32,
+    /// Whose errors the client expects.
+    pub(crate) dialect: Dialect,
 }
 
 /// Says that an error comes after our own tries, and how many there were. A balancer in front of us does not repeat such
@@ -85,7 +129,8 @@ pub(crate) const UNSENT: &str = "x-evenkeel-unsent";
 impl<'m> Manner<'m> {
     /// For a client about which nothing is known, and whose connection closes.
     pub(crate) fn closing(clock: &'m Clock) -> Self {
-        Self { clock, html: false, head_only: false, close: true, old: false, grpc: false, tries: 0 }
+        let dialect = Dialect::Ours;
+        Self { clock, html: false, head_only: false, close: true, old: false, grpc: false, tries: 0, dialect }
     }
 }
 
@@ -94,8 +139,11 @@ pub(crate) fn refusal(out: &mut Vec<u8>, reason: Reason, manner: Manner<'_>) {
     if manner.grpc {
         return grpc_refusal(out, reason, manner);
     }
-    let status = status_of(reason);
-    let body = if manner.html {
+    let (status, foreign) = (manner.dialect.status(reason), manner.dialect.error(reason));
+    let is_html = manner.html && foreign.is_none();
+    let body = if let Some((_, text)) = foreign {
+        format!("{{\"error\":\"{text}\"}}\n")
+    } else if is_html {
         let phrase = phrase(status);
         let (name, meaning) = (reason.as_str(), reason.meaning());
         format!(
@@ -105,10 +153,13 @@ pub(crate) fn refusal(out: &mut Vec<u8>, reason: Reason, manner: Manner<'_>) {
         let (name, meaning) = (reason.as_str(), reason.meaning());
         format!("{{\"error\":{{\"reason\":\"{name}\",\"message\":\"{meaning}\"}}}}\n")
     };
-    let kind = if manner.html { "text/html; charset=utf-8" } else { "application/json" };
+    let kind = if is_html { "text/html; charset=utf-8" } else { "application/json" };
     write_status_line(out, status, phrase(status).as_bytes());
     write_field(out, "content-type", kind.as_bytes());
     write_field(out, "x-evenkeel-reason", reason.as_str().as_bytes());
+    if foreign.is_some() {
+        write_field(out, "x-content-type-options", b"nosniff");
+    }
     if manner.tries > 0 {
         write_field(out, TRIES, manner.tries.to_string().as_bytes());
     }
@@ -245,6 +296,27 @@ mod tests {
             assert!(head.contains(&format!("content-length: {}", body.len())), "{text}");
             assert!(head.contains(&format!("x-evenkeel-reason: {reason}")), "{text}");
             assert!(body.starts_with('{') && body.ends_with("}\n"));
+        }
+    }
+
+    #[test]
+    fn clients_of_piko_get_its_errors_and_ours_where_it_has_none() {
+        for (reason, status, body) in [
+            (Reason::EndpointMissing, 400, r#"{"error":"missing endpoint id"}"#),
+            (Reason::AgentGone, 502, r#"{"error":"no available upstreams"}"#),
+            (Reason::ConnectRefused, 502, r#"{"error":"upstream unreachable"}"#),
+            (Reason::TunnelLost, 502, r#"{"error":"upstream unreachable"}"#),
+            (Reason::RequestTimeout, 504, r#"{"error":"upstream timeout"}"#),
+            (Reason::QueueFull, 503, r#"{"error":{"reason":"queue-full""#),
+        ] {
+            let mut out = Vec::new();
+            refusal(
+                &mut out,
+                reason,
+                Manner { dialect: Dialect::Piko, ..Manner::closing(&Clock::default()) },
+            );
+            let text = String::from_utf8(out).unwrap();
+            assert!(text.starts_with(&format!("HTTP/1.1 {status} ")) && text.contains(body), "{text}");
         }
     }
 

@@ -16,7 +16,7 @@ use evenkeel_state::{
 };
 use evenkeel_wire::{Asked, Framing, Method, Version, end_head, write_field};
 
-use crate::answer::{self, Manner, TRIES};
+use crate::answer::{self, Dialect, Manner, TRIES};
 use crate::ask::{Ask, Binding, Deed, limits_of};
 use crate::attempt::{Asking, Attempt, Trouble};
 use crate::downstream::Downstream;
@@ -586,8 +586,12 @@ impl Exchange<'_> {
     fn manner(&self, close: bool) -> Manner<'_> {
         let head_only = self.ask.method == Method::Head;
         let (old, grpc) = (self.ask.version == Version::Http10, self.ask.grpc.is_some());
-        let tries = self.course.attempts;
-        Manner { clock: &self.shared.clock, html: self.ask.html, head_only, close, old, grpc, tries }
+        let (tries, dialect) = (self.course.attempts, self.dialect());
+        Manner { clock: &self.shared.clock, html: self.ask.html, head_only, close, old, grpc, tries, dialect }
+    }
+
+    fn dialect(&self) -> Dialect {
+        Dialect::of(self.ask.choice, self.view)
     }
 
     /// The client has disconnected, or its own deadline has passed; only in the second case it gets an answer.
@@ -607,7 +611,7 @@ impl Exchange<'_> {
     /// Answers with an error of our own.
     async fn refuse(&mut self, reason: Reason) -> Next {
         self.course.reason = Some(reason);
-        let status = if self.ask.grpc.is_some() { 200 } else { answer::status_of(reason) };
+        let status = if self.ask.grpc.is_some() { 200 } else { self.dialect().status(reason) };
         let is_down = matches!(reason, Reason::NoTarget | Reason::BreakerOpen)
             || (reason.is_dial_failure() && reason != Reason::Loop && !reason.is_our_own());
         let is_unsent = is_down && !self.course.may_be_read && self.client.stream().is_tunnelled();

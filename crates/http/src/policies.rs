@@ -24,7 +24,7 @@ use evenkeel_config::ClientBy;
 use evenkeel_net::{Buffers, Lent};
 use evenkeel_policy::filter::Filtering;
 use evenkeel_policy::{Accepted, Preflight, Values, Variable, add_security_headers, edit_fields};
-use evenkeel_state::{Bearer, Check, Needs, Parts, Place, RouteAction};
+use evenkeel_state::{Bearer, Check, Endpoints, Needs, Parts, Place, RouteAction};
 use evenkeel_wire::{FieldKind, Forwarding, Kinds, Method, RequestHead, cookie, write_ip};
 
 pub(crate) use self::questions::{BODY, Question, Questions, introduce, lines_of};
@@ -213,7 +213,7 @@ pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) -> 
 pub(crate) fn share(seen: &Seen<'_>) -> usize {
     let split = match seen.choice.plan(seen.reading.view).map(|plan| &plan.action) {
         Ok(RouteAction::Split(split)) => split,
-        Ok(RouteAction::Endpoints(endpoints)) => return endpoints.find(endpoint_of(seen.request)),
+        Ok(RouteAction::Endpoints(endpoints)) => return endpoint_of(seen.request, endpoints),
         _ => return 0,
     };
     let mut address = seen.reading.buffers.text();
@@ -231,12 +231,22 @@ pub(crate) fn share(seen: &Seen<'_>) -> usize {
     split.choose(key, seen.reading.worker.random())
 }
 
-/// The endpoint of agents that a request is for: it is named by a header, as clients of Piko do, or by its host.
-fn endpoint_of<'r>(request: &RequestHead<'r>) -> &'r [u8] {
-    request.fields.find("x-piko-endpoint").unwrap_or_else(|| {
-        let host = request.host_name().as_bytes();
-        host.split(|byte| *byte == b'.').next().unwrap_or(host)
-    })
+/// The number of the endpoint that a request is for: it is named by a header, as clients of Piko do, or by its host.
+fn endpoint_of(request: &RequestHead<'_>, endpoints: &Endpoints) -> usize {
+    if let Some(name) = request.fields.find("x-piko-endpoint").filter(|name| !name.is_empty()) {
+        return endpoints.find(name).unwrap_or(0);
+    }
+    let host = request.host_name();
+    // No top-level domain is a number, so names are rarely parsed.
+    let may_be_ipv4 = host.ends_with(|last: char| last.is_ascii_digit());
+    if host.starts_with('[') || may_be_ipv4 && host.parse::<IpAddr>().is_ok() {
+        return Endpoints::UNNAMED;
+    }
+    match host.split_once('.') {
+        Some((label, _)) => endpoints.find(label.as_bytes()).unwrap_or(0),
+        // Such as `localhost`. For Piko it never names an endpoint; for us it does if there is one of that name.
+        None => endpoints.find(host.as_bytes()).unwrap_or(Endpoints::UNNAMED),
+    }
 }
 
 /// The question of a browser, whether a script may send a request.

@@ -76,7 +76,7 @@ pub use nodes::{
     ApiCall, Directory, MoveRequest, Node, NodeState, Nodes, Presence, Registration, RemoteAgent,
 };
 pub use passwords::{Check, Passwords};
-pub use plan::{Needs, Parts, RouteAction, RoutePlan, Split};
+pub use plan::{Endpoints, Needs, Parts, RouteAction, RoutePlan, Split};
 pub use pool::{Pool, PoolLive, Seen, Signal};
 pub use queue::{Grant, Outlook, Queued};
 pub use recorder::{Record, Recorder};

@@ -85,21 +85,27 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
+    /// The number for a request that names no endpoint. It leads to the pool for any.
+    pub const UNNAMED: usize = usize::MAX;
+
     /// `pools`: those of the endpoints of `any`.
     pub(crate) fn new(any: Arc<Pool>, mut pools: Vec<Arc<Pool>>) -> Self {
         pools.sort_by(|one, other| one.name().cmp(other.name()));
         Self { any, pools: pools.into() }
     }
 
-    /// The number of an endpoint's pool; of the pool for any if no agent has registered it.
-    pub fn find(&self, endpoint: &[u8]) -> usize {
+    /// The number of an endpoint's pool, if an agent has registered it. That of the pool for any is 0.
+    pub fn find(&self, endpoint: &[u8]) -> Option<usize> {
         let begin = self.any.name().as_str().len() + 1;
         let own = |pool: &Arc<Pool>| pool.name().as_str().as_bytes()[begin..].cmp(endpoint);
-        self.pools.binary_search_by(own).map_or(0, |found| found + 1)
+        self.pools.binary_search_by(own).ok().map(|found| found + 1)
     }
 
     fn pool(&self, number: usize) -> Option<&Arc<Pool>> {
-        number.checked_sub(1).map_or(Some(&self.any), |index| self.pools.get(index))
+        match number {
+            0 | Self::UNNAMED => Some(&self.any),
+            _ => self.pools.get(number - 1),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use evenkeel_base::Reason;
 use evenkeel_config::Location;
-use evenkeel_state::{ListenerView, Pool, RouteAction};
+use evenkeel_state::{Endpoints, ListenerView, Pool, RouteAction};
 
 use super::Ask;
 use crate::reading::Choice;
@@ -42,9 +42,13 @@ impl Ask {
         };
         match action {
             RouteAction::Pool(pool) => Deed::Forward(pool),
-            RouteAction::Split(_) | RouteAction::Endpoints(_) => {
-                action.pool(self.share).map_or(Deed::Refuse(Reason::NoTarget), Deed::Forward)
-            }
+            RouteAction::Split(_) | RouteAction::Endpoints(_) => match action.pool(self.share) {
+                Some(pool) if self.share == Endpoints::UNNAMED && pool.targets.is_empty() => {
+                    Deed::Refuse(Reason::EndpointMissing)
+                }
+                Some(pool) => Deed::Forward(pool),
+                None => Deed::Refuse(Reason::NoTarget),
+            },
             RouteAction::Respond { status, body } => Deed::Respond(*status, body),
             RouteAction::Redirect { to, status } => Deed::Redirect(*status, to),
         }

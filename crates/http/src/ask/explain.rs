@@ -13,6 +13,7 @@ use evenkeel_wire::{Parsed, Progress, Scratch, parse_request};
 
 use super::decide::Routed;
 use super::{Deed, limits_of};
+use crate::answer::Dialect;
 use crate::policies::{self, Requirement, Seen};
 use crate::reading::{Reading, RequestTarget};
 
@@ -38,6 +39,8 @@ pub struct Question<'q> {
 pub struct Explained {
     /// Who answers.
     pub answer: Answer,
+    /// Whose errors the client gets.
+    pub dialect: Dialect,
     /// The index of its route; `None`: no route matches.
     pub route: Option<usize>,
     /// The routes that it does not take.
@@ -115,6 +118,7 @@ pub fn explain(question: &Question<'_>) -> Result<Explained, Reason> {
     };
     Ok(Explained {
         answer,
+        dialect: Dialect::of(ask.choice, view),
         route,
         passed_over: view.table.passed_over(&routed, route, most_routes),
         requirements: requirements.unwrap_or_default(),

@@ -188,7 +188,7 @@ impl Scene<'_> {
                     explanation.assumed.push(which);
                 }
                 let method = Method::from_bytes(request.method.as_bytes());
-                let wish = Wish { bond, method: Some(method) };
+                let wish = Wish { bond, method: Some(method), dialect: explained.dialect };
                 pool::explain(self, &pool, wish, explanation);
             }
         }
