@@ -145,7 +145,13 @@ impl<H: Host> Uplink<H> {
                     Either::Right(asked) => asked?,
                     Either::Left(reason) => return reason,
                 };
-            let landed = self.land(&node, &address).await.map(|registered| self.run(registered));
+            // Without the old tunnel, streams cannot wait for as long as a landing node may hang.
+            let landed =
+                match rt::either(self.land(&node, &address), over(&current.tunnel, &mut current.ended)).await
+                {
+                    Either::Left(landed) => landed.map(|registered| self.run(registered)),
+                    Either::Right(reason) => return reason,
+                };
             reply(asking, landed.as_ref().err().map(String::as_str)).await;
             let Ok(mut next) = landed else { continue };
             let first =

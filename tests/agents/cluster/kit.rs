@@ -5,7 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use evenkeel_api::{Agent, Node, NodeState};
-use evenkeel_testkit::{Config, Evenkeel, Launch, Origin, ReservedPort, Server, reserve_port, wait_until};
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, Launch, Origin, ReservedPort, Server, reserve_port, wait_until,
+};
 
 use crate::support::{BIN, launch, start};
 
@@ -140,6 +142,16 @@ pub(super) fn tell(node: &Evenkeel, line: &str) -> (i32, String) {
 pub(super) fn assert_told(node: &Evenkeel, line: &str, code: i32, text: &str) {
     let told = tell(node, line);
     assert!(told.0 == code && told.1.contains(text), "{line}: {told:?}");
+}
+
+/// Asks a node to move an agent, without waiting. The result stirs once the move has ended, or the node has.
+pub(super) fn begin_move(source: &Evenkeel, agent: &str, to: &str) -> Client {
+    let mut operator = Client::connect(source.admin.addr());
+    assert!(operator.send(format!(
+        "POST /api/v1/agents/{agent}/move?to={to} HTTP/1.1\r\nhost: localhost\r\n\
+         content-type: application/json\r\ncontent-length: 0\r\n\r\n"
+    )));
+    operator
 }
 
 pub(super) fn resumed(node: &Evenkeel) -> f64 {

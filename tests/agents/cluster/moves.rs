@@ -3,7 +3,9 @@
 use evenkeel_api::{Moved, NodeState};
 use evenkeel_testkit::{Client, Config, Evenkeel, Link, LinkPlan, Successor, signal, wait_until};
 
-use super::kit::{LONG, Site, agents, assert_told, resumed, tell, wait_agents, wait_healthy, wait_state};
+use super::kit::{
+    LONG, Site, agents, assert_told, begin_move, resumed, tell, wait_agents, wait_healthy, wait_state,
+};
 use super::traffic::without_loss;
 use crate::datagrams;
 use crate::kit::spawn;
@@ -84,6 +86,26 @@ fn a_landing_node_that_fails_at_any_point_costs_nothing() {
         });
         wait_agents(&first, 2, &["n1"]);
     });
+}
+
+#[test]
+fn an_agent_that_loses_its_tunnel_does_not_wait_for_a_landing_node_that_hangs() {
+    let site = Site::new();
+    let [first, second] = site.nodes();
+    let [home, way] = [1, 2].map(|number| Link::start(site.tunnels[number].addr(), LinkPlan::default()));
+    let _third = site.node(2, &format!("advertise_agents = '{way}'"));
+    wait_healthy(&second, 3);
+    let _agents = site.agents(&home, 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    way.set(|plan| plan.down.stall_after_bytes = Some(0));
+    without_loss(&site, &[&first], || {
+        let _moving = begin_move(&second, &agents(&first)[1].id, "n2");
+        wait_until("the agent to dial", LONG, || way.accepted() > 0);
+        home.cut(true);
+        wait_until("its streams to go on", LONG, || resumed(&first) >= 2.0);
+    });
+    // After the landing node's time, it would have looked for that node behind its own address.
+    assert!(!second.admin.listener("agents").connections_ended.contains_key("misdirected"));
 }
 
 #[test]
