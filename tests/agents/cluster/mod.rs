@@ -3,6 +3,7 @@
 mod commands;
 mod cuts;
 mod faults;
+mod kills;
 mod kit;
 mod membership;
 mod moves;

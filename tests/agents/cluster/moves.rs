@@ -1,7 +1,7 @@
 //! Agents change their nodes on purpose, and nobody notices.
 
 use evenkeel_api::{Moved, NodeState};
-use evenkeel_testkit::{Client, Config, Evenkeel, Link, LinkPlan, Successor, signal, wait_until};
+use evenkeel_testkit::{Client, Config, Link, LinkPlan, Successor, signal, wait_until};
 
 use super::kit::{
     LONG, Site, agents, assert_told, begin_move, resumed, tell, wait_agents, wait_healthy, wait_state,
@@ -173,85 +173,6 @@ fn an_agent_that_stops_loses_no_request_of_another_node() {
         assert!(leaving.wait_exit(LONG).success(), "{}", leaving.stderr());
         wait_agents(&first, 2, &["n1"]);
     });
-}
-
-#[test]
-fn a_node_that_is_killed_in_any_step_of_a_move_costs_nothing() {
-    // How far the landing node's bytes get, what shows that the step is reached, and who dies.
-    for (bytes, step, victim) in [
-        (0, "reserve", 2),
-        (0, "dial", 2),
-        (0, "dial", 1),
-        (110, "check", 2),
-        (110, "check", 1),
-        (u64::MAX, "retired", 2),
-        (u64::MAX, "retired", 1),
-    ] {
-        let site = Site::new();
-        let [first, second] = site.nodes();
-        let way = Link::start(site.tunnels[2].addr(), LinkPlan::default());
-        let third = site.node(2, &format!("advertise_agents = '{way}'"));
-        [&first, &second, &third].iter().for_each(|node| wait_healthy(node, 3));
-        let agent = site.agents(&site.tunnels[1], 1, 1);
-        wait_agents(&first, 2, &["n1"]);
-        way.set(|plan| plan.down.stall_after_bytes = Some(bytes));
-        let line = format!("agent move {} --to n2", agents(&first)[1].id);
-        without_loss(&site, &[&first], || {
-            if step == "reserve" {
-                third.signal(signal::SIGSTOP);
-            }
-            let moving = spawn(&format!("{line} --api {}", second.admin.addr()));
-            wait_until(step, LONG, || match step {
-                "reserve" => {
-                    second.admin.metric("evenkeel_tunnels", &["state=\"leaving\""]) > 0.0
-                        || moving.exited().is_some()
-                }
-                "dial" => way.accepted() > 0,
-                "check" => agent.admin.metric("evenkeel_agent_tunnels", &[]) == 3.0,
-                _ => moving.exited().is_some(),
-            });
-            [&first, &second, &third][victim].signal(signal::SIGKILL);
-            way.set(|plan| plan.down.stall_after_bytes = None);
-            wait_state(&first, &format!("n{victim}"), NodeState::Unreachable);
-            wait_agents(&first, 2, &[&format!("n{}", 3 - victim)]);
-        });
-    }
-}
-
-#[test]
-fn an_ingress_or_an_agent_that_is_killed_within_a_move_leaves_nothing_behind() {
-    // How far the landing node's bytes get: the agent dials, or is being checked.
-    for (bytes, kills_agent) in [(0, false), (110, false), (0, true), (110, true)] {
-        let site = Site::new();
-        let [first, second] = site.nodes();
-        let way = Link::start(site.tunnels[2].addr(), LinkPlan::default());
-        let third = site.node(2, &format!("advertise_agents = '{way}'"));
-        [&first, &second, &third].iter().for_each(|node| wait_healthy(node, 3));
-        let agent = site.agents(&site.tunnels[1], 1, 1);
-        [&first, &second].iter().for_each(|node| wait_agents(node, 2, &["n1"]));
-        way.set(|plan| plan.down.stall_after_bytes = Some(bytes));
-        let line = format!("agent move {} --to n2 --api {}", agents(&first)[1].id, second.admin.addr());
-        let kill = |victim: &Evenkeel| {
-            let moving = spawn(&line);
-            wait_until("the step", LONG, || {
-                way.accepted() > 0 && (bytes == 0 || agent.admin.metric("evenkeel_agent_tunnels", &[]) > 2.0)
-            });
-            victim.signal(signal::SIGKILL);
-            way.set(|plan| plan.down.stall_after_bytes = None);
-            wait_until("the move to end", LONG, || moving.exited().is_some());
-        };
-        if kills_agent {
-            kill(&agent);
-            wait_until("it to be forgotten", LONG, || {
-                [&first, &second, &third].iter().all(|node| agents(node).is_empty())
-            });
-        } else {
-            without_loss(&site, &[&second], || kill(&first));
-            wait_until("one tunnel for each agent", LONG, || {
-                agents(&second).iter().map(|agent| agent.nodes.len()).eq([1, 1])
-            });
-        }
-    }
 }
 
 #[test]
