@@ -1,7 +1,7 @@
 //! Agents change their nodes on purpose, and nobody notices.
 
 use evenkeel_api::{Moved, NodeState};
-use evenkeel_testkit::{Client, Config, Link, LinkPlan, Successor, signal, wait_until};
+use evenkeel_testkit::{Authority, Client, Config, Link, LinkPlan, Successor, TempDir, signal, wait_until};
 
 use super::kit::{
     LONG, Site, agents, assert_told, begin_move, resumed, tell, wait_agents, wait_healthy, wait_state,
@@ -9,7 +9,7 @@ use super::kit::{
 use super::traffic::without_loss;
 use crate::datagrams;
 use crate::kit::spawn;
-use crate::support::start;
+use crate::support::{launch, start};
 use crate::udp::{Asker, Echo};
 
 #[test]
@@ -38,6 +38,32 @@ fn a_move_and_a_drain_take_open_streams_along() {
     assert_told(&second, &format!("agent move {shop} --to n2"), 1, "does not take the agent");
     assert_told(&third, "node enable", 0, "takes agents again");
     wait_state(&first, "n2", NodeState::Active);
+}
+
+#[test]
+fn an_agent_with_tls_and_a_token_is_moved_with_its_open_streams() {
+    let (site, files, authority) = (Site::new(), TempDir::new(), Authority::new("ours"));
+    let (own, ca) = (files.path().join("own.pem"), files.write("ca.pem", &authority.pem()));
+    // Not for the address that the landing node advertises: agents expect the name that they were given.
+    authority.issue(&["localhost"]).write(&own);
+    let token = "what-agents-have-to-show";
+    let guarded = format!("tunnel.token.env = 'TOKEN'\ntls = {{ certificates = {own:?} }}\n");
+    let [first] = site.nodes();
+    let [second, third] =
+        [1, 2].map(|number| site.launch(site.config(number, "") + &guarded).env("TOKEN", token).start());
+    [&first, &second, &third].iter().for_each(|node| wait_healthy(node, 3));
+    let config = site
+        .agents_config(format!("localhost:{}", site.tunnels[1].addr().port()), 1, 1)
+        .replace("connect = 'http", &format!("token.env = 'TOKEN', ca = {ca:?}, connect = 'https"));
+    let _agents = launch(config).env("TOKEN", token).start();
+    wait_agents(&first, 2, &["n1"]);
+    without_loss(&site, &[&first], || {
+        for agent in agents(&first) {
+            assert_told(&second, &format!("agent move {} --to n2", agent.id), 0, "moved to n2");
+        }
+        wait_agents(&first, 2, &["n2"]);
+        wait_until("the WebSocket and the TCP stream to go on", LONG, || resumed(&first) >= 2.0);
+    });
 }
 
 #[test]
