@@ -1,9 +1,11 @@
-//! Agents that break the protocol lose their tunnel, with a reason; nobody else notices.
+//! Agents and nodes that break the protocol lose their tunnel or link, with a reason; nobody else notices.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use evenkeel_testkit::{Client, Evenkeel, Origin, PATIENCE, reserve_port, wait_until};
+use evenkeel_testkit::{
+    Authority, Client, Evenkeel, Origin, PATIENCE, Stream, TempDir, TlsClient, reserve_port, wait_until,
+};
 
 use crate::kit::{balancer, serving, start_agent, under_load};
 use crate::refusals::greet;
@@ -101,4 +103,34 @@ fn a_lie_within_a_resumable_stream_costs_a_reason_and_the_tunnel() {
         wait_until(name, PATIENCE, || count() > before && liar.is_finished());
         assert!(node.admin.metric("evenkeel_resumes_total", &[format!("end=\"{reason}\"").as_str()]) >= 1.0);
     }
+}
+
+#[test]
+fn a_node_that_lies_on_a_link_costs_a_reason_and_little_memory() {
+    let (port, files, authority) = (reserve_port(), TempDir::new(), Authority::new("ours"));
+    let (own, ca) = (files.path().join("own.pem"), files.write("ca.pem", &authority.pem()));
+    let issued = authority.issue(&["nodes.test"]);
+    issued.write(&own);
+    let node = start(balancer().more(format!(
+        "[cluster]\nnode = 'n0'\nbind = '{port}'\noverload = '100%'\n\
+         tls = {{ ca = {ca:?}, certificate = {own:?}, server_name = 'nodes.test' }}\n"
+    )));
+    let (liar, memory) = (TlsClient::believing(&authority).with_certificate(&issued), node.peak_rss_bytes());
+    for (name, lie, reason) in [
+        ("four gigabytes", frame(DATA, SYN, 1, u32::MAX), "window-exceeded"),
+        ("a stream of the other side", frame(WINDOW, SYN, 2, 0), "bad-stream"),
+        ("the same stream twice", frame(WINDOW, SYN, 1, 0).repeat(2), "bad-stream"),
+        ("pings", frame(PING, SYN, 0, 0).repeat(10_000), "ping-flood"),
+        ("an unknown kind", frame(9, 0, 0, 0), "bad-frame"),
+    ] {
+        let label = format!("end=\"{reason}\"");
+        let count = || node.admin.metric("evenkeel_link_ends_total", &[label.as_str()]);
+        let (before, mut stream) = (count(), Stream::connect(&port.addr().into(), PATIENCE).unwrap());
+        stream.write_all(b"EVKL1 L\n").unwrap();
+        let mut link = liar.connect(stream, "nodes.test").unwrap();
+        // The link may end before all of it is sent.
+        let _ = link.write_all(&lie).and_then(|()| link.flush());
+        wait_until(name, PATIENCE, || count() > before);
+    }
+    assert!(node.peak_rss_bytes() < memory + (20 << 20));
 }

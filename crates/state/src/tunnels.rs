@@ -81,6 +81,7 @@ pub struct Tunnels {
     /// Streams that found no other way.
     pub lost: AtomicU64,
     violations: Mutex<BTreeMap<&'static str, u64>>,
+    link_ends: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl Tunnels {
@@ -111,6 +112,18 @@ impl Tunnels {
     /// How often that has happened, by the name of the reason.
     pub fn violations(&self) -> BTreeMap<&'static str, u64> {
         self.violations.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// A link has ended, whichever node had opened it.
+    pub fn count_link_end(&self, end: Reason) {
+        *self.link_ends.lock().unwrap_or_else(PoisonError::into_inner).entry(end.as_str()).or_default() += 1;
+    }
+
+    /// How often that has happened, by the name of the reason. The usual one is always there.
+    pub fn link_ends(&self) -> BTreeMap<&'static str, u64> {
+        let mut ends = self.link_ends.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        ends.entry(Reason::ClientClosed.as_str()).or_default();
+        ends
     }
 
     /// Lists a link for as long as it exists.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use evenkeel_base::{AgentId, Destination, NodeId, Way};
+use evenkeel_base::{AgentId, Destination, NodeId, Reason, Way};
 use evenkeel_mux::{Limits, Role};
 use evenkeel_net::talk::{receive, send};
 use evenkeel_net::{
@@ -125,11 +125,13 @@ async fn drive(here: &Here, link: &Tunnel, connection: &Secured, accept: impl Fn
             rt::sleep(LOOK).await;
         }
     };
-    rt::either(
-        link.drive(&connection.stream, Framing::none(), here.buffers().buffer(), here.buffers(), accept),
-        revoked,
-    )
-    .await;
+    let driving =
+        link.drive(&connection.stream, Framing::none(), here.buffers().buffer(), here.buffers(), accept);
+    let end = match rt::either(driving, revoked).await {
+        rt::Either::Left(reason) => reason,
+        rt::Either::Right(()) => Reason::NodeUnreachable,
+    };
+    here.registry().tunnels().count_link_end(end);
 }
 
 /// Keeps the figures of a link up to date, until it has been idle for long.

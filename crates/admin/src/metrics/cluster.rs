@@ -97,6 +97,14 @@ fn work(text: &mut Text, registry: &Registry) {
         tunnels.links().iter().map(|link| u64::from(link.streams.load(Relaxed))).sum::<u64>(),
     );
     text.family(
+        "evenkeel_link_ends_total",
+        Kind::Counter,
+        "Links that other nodes have ended or lost, by the reason.",
+    );
+    for (end, count) in tunnels.link_ends() {
+        text.sample(&Labels::new().with("end", end), count);
+    }
+    text.family(
         "evenkeel_moves_total",
         Kind::Counter,
         "Attempts to move a tunnel to another node, by how they ended.",
