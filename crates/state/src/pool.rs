@@ -1,5 +1,6 @@
 //! A pool as the planes see it.
 
+use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -278,7 +279,10 @@ pub struct PoolLive {
     pub feed: FeedLive,
     /// Which of its requests the flight recorder wants.
     pub sampler: Sampler,
+    /// Only workers take this lock.
     budget: Mutex<RetryBudget>,
+    /// The budget's share, which the control side sets.
+    budget_percent: AtomicU8,
     cells: Box<[Padded<PoolCell>]>,
 }
 
@@ -300,6 +304,7 @@ impl PoolLive {
             feed: FeedLive::default(),
             sampler: Sampler::default(),
             budget: Mutex::new(RetryBudget::new(budget_percent, FREE_RETRIES_PER_SECOND)),
+            budget_percent: AtomicU8::new(budget_percent),
             cells: (0..workers).map(|_| Padded::default()).collect(),
         }
     }
@@ -355,12 +360,27 @@ impl PoolLive {
         // First tries only: retries must not increase their own budget.
         let requests = self.cells.iter().map(|cell| cell.first_tries.read()).sum();
         let mut budget = self.budget.lock().unwrap_or_else(PoisonError::into_inner);
+        budget.set_limits(self.budget_percent.load(Relaxed), FREE_RETRIES_PER_SECOND);
         budget.observe_total(requests, now);
         budget.try_retry(now)
     }
 
     pub(crate) fn set_budget(&self, percent: u8) {
-        let mut budget = self.budget.lock().unwrap_or_else(PoisonError::into_inner);
-        budget.set_limits(percent, FREE_RETRIES_PER_SECOND);
+        self.budget_percent.store(percent, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reload_changes_the_retry_budget_without_the_lock_of_the_workers() {
+        let live = PoolLive::new(1, mpsc::channel(1).0, 0);
+        live.cells[0].first_tries.add(100);
+        let held = live.budget.lock().unwrap();
+        live.set_budget(20);
+        drop(held);
+        assert_eq!((0..100).filter(|_| live.admits_retry(Duration::ZERO)).count(), 20);
     }
 }

@@ -1,7 +1,7 @@
 //! The tunnels and links of this process, as the control side sees them. Workers write the counters; the lists are not theirs.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
@@ -71,6 +71,7 @@ pub struct LinkLive {
 #[derive(Debug, Default)]
 pub struct Tunnels {
     list: ArcSwap<Vec<Arc<TunnelLive>>>,
+    /// Only the control side takes this lock.
     links: Mutex<Vec<Weak<LinkLive>>>,
     /// What all tunnels have ever carried, in both directions.
     pub bytes: AtomicU64,
@@ -80,8 +81,31 @@ pub struct Tunnels {
     pub gap_us: AtomicU64,
     /// Streams that found no other way.
     pub lost: AtomicU64,
-    violations: Mutex<BTreeMap<&'static str, u64>>,
-    link_ends: Mutex<BTreeMap<&'static str, u64>>,
+    violations: ByReason,
+    link_ends: ByReason,
+}
+
+/// A count for each reason, to which any worker may add.
+#[derive(Debug)]
+struct ByReason([AtomicU64; Reason::ALL.len()]);
+
+impl Default for ByReason {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
+}
+
+impl ByReason {
+    fn count(&self, reason: Reason) {
+        self.0[reason as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Those that have occurred, by name.
+    fn named(&self) -> BTreeMap<&'static str, u64> {
+        let counts = Reason::ALL.iter().zip(&self.0);
+        let counts = counts.map(|(reason, count)| (reason.as_str(), count.load(Relaxed)));
+        counts.filter(|(_, count)| *count > 0).collect()
+    }
 }
 
 impl Tunnels {
@@ -97,12 +121,7 @@ impl Tunnels {
 
     /// An agent has broken the protocol within a resumable stream. It loses the tunnels that it has to this process.
     pub fn expel(&self, agent: AgentId, reason: Reason) {
-        *self
-            .violations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(reason.as_str())
-            .or_default() += 1;
+        self.violations.count(reason);
         for tunnel in self.list().iter().filter(|tunnel| tunnel.agent == agent) {
             // One that is busy with another order goes after the next violation.
             let _ = tunnel.orders.try_send(Order::Expel(reason));
@@ -111,17 +130,17 @@ impl Tunnels {
 
     /// How often that has happened, by the name of the reason.
     pub fn violations(&self) -> BTreeMap<&'static str, u64> {
-        self.violations.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.violations.named()
     }
 
     /// A link has ended, whichever node had opened it.
     pub fn count_link_end(&self, end: Reason) {
-        *self.link_ends.lock().unwrap_or_else(PoisonError::into_inner).entry(end.as_str()).or_default() += 1;
+        self.link_ends.count(end);
     }
 
     /// How often that has happened, by the name of the reason. The usual one is always there.
     pub fn link_ends(&self) -> BTreeMap<&'static str, u64> {
-        let mut ends = self.link_ends.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut ends = self.link_ends.named();
         ends.entry(Reason::ClientClosed.as_str()).or_default();
         ends
     }
@@ -136,5 +155,22 @@ impl Tunnels {
     /// The links that this process has opened.
     pub fn links(&self) -> Vec<Arc<LinkLive>> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn violations_on_all_workers_are_counted_by_their_reasons() {
+        let tunnels = Tunnels::default();
+        std::thread::scope(|scope| {
+            for reason in [Reason::BadFrame, Reason::BadFrame, Reason::PingFlood] {
+                let tunnels = &tunnels;
+                scope.spawn(move || (0..1_000).for_each(|_| tunnels.expel(AgentId(7), reason)));
+            }
+        });
+        assert_eq!(tunnels.violations(), BTreeMap::from([("bad-frame", 2_000), ("ping-flood", 1_000)]));
     }
 }

@@ -2,8 +2,9 @@
 //! workers are asked for them.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use evenkeel_base::{TargetId, WorkerId};
 use tokio::sync::mpsc;
 
@@ -51,23 +52,24 @@ pub type FlowRequest = (FlowCommand, mpsc::Sender<FlowReport>);
 
 /// The flow tables of all sockets and workers.
 #[derive(Debug, Default)]
-pub struct FlowTables(Mutex<Vec<mpsc::Sender<FlowRequest>>>);
+pub struct FlowTables(ArcSwap<Vec<mpsc::Sender<FlowRequest>>>);
 
 impl FlowTables {
     /// Adds a table, until the receiver of its requests is dropped.
     pub fn register(&self) -> mpsc::Receiver<FlowRequest> {
         let (sender, requests) = mpsc::channel(PENDING);
-        let mut tables = self.lock();
-        tables.retain(|table| !table.is_closed());
-        tables.push(sender);
+        self.0.rcu(|tables| {
+            let open = tables.iter().filter(|table| !table.is_closed());
+            open.chain([&sender]).cloned().collect::<Vec<_>>()
+        });
         requests
     }
 
     /// Has one table after the other carry out a command. There is no timeout; the caller must set one.
     pub async fn ask(&self, mut command: FlowCommand) -> FlowReport {
-        let tables = self.lock().clone();
+        let tables = self.0.load_full();
         let mut sum = FlowReport::default();
-        for table in tables {
+        for table in tables.iter() {
             let (reply, mut replies) = mpsc::channel(1);
             // A table that has just gone drops the request, and has no flows.
             let _ = table.send((command.clone(), reply)).await;
@@ -79,9 +81,5 @@ impl FlowTables {
             sum.listed.extend(report.listed);
         }
         sum
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<mpsc::Sender<FlowRequest>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
