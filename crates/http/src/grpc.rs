@@ -8,6 +8,8 @@ use evenkeel_wire::{
     write_chunk_size, write_grpc_end, write_grpc_timeout,
 };
 
+use crate::frames::payload::trailer_fields;
+
 /// A request that is a gRPC call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GrpcCall {
@@ -49,12 +51,8 @@ pub(crate) fn late_end() -> Vec<u8> {
 
 /// The gRPC status in the trailers of a chunked body.
 pub(crate) fn status_in(trailers: &[u8]) -> Option<GrpcStatus> {
-    let mut lines = trailers.split(|byte| *byte == b'\n');
-    lines.find_map(|line| {
-        let colon = line.iter().position(|byte| *byte == b':')?;
-        let is_status = line[..colon].eq_ignore_ascii_case(GRPC_STATUS.as_bytes());
-        is_status.then(|| GrpcStatus::from_bytes(line[colon + 1..].trim_ascii()))
-    })
+    let status = trailer_fields(trailers).find(|(name, _)| name.eq_ignore_ascii_case(GRPC_STATUS.as_bytes()));
+    status.map(|(_, value)| GrpcStatus::from_bytes(value))
 }
 
 #[cfg(test)]
@@ -86,6 +84,7 @@ mod tests {
             ("0\r\ngrpc-message: \r\nGrpc-Status: 13\r\n\r\n", Some(GrpcStatus::Internal)),
             ("0\r\ngrpc-status:0\r\n\r\n", Some(GrpcStatus::Ok)),
             ("0\r\nx-grpc-status: 5\r\n\r\n", None),
+            ("0\r\ngrpc-message: grpc-status: 13\r\ngrpc-status:\t0 \r\n\r\n", Some(GrpcStatus::Ok)),
             ("", None),
         ] {
             assert_eq!(status_in(trailers.as_bytes()), status, "{trailers:?}");
