@@ -1,7 +1,7 @@
 //! Chooses the certificate for a client.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use rustls::SignatureScheme;
@@ -10,6 +10,9 @@ use rustls::sign::CertifiedKey;
 
 use crate::certificate::Certificate;
 
+/// By host name, best first. Those for `*.example.com` are stored under `.example.com`.
+type ByName = HashMap<String, Vec<Arc<CertifiedKey>>>;
+
 /// A listener's certificates, found by the name that a client asks for. There may be several for one name,
 /// for clients that support different types.
 #[derive(Debug, Default)]
@@ -17,8 +20,9 @@ pub struct Certificates {
     all: Vec<Certificate>,
     /// The order of preference, as indices into `all`.
     ranked: Vec<usize>,
-    /// By host name. Those for `*.example.com` are stored under `.example.com`.
-    by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
+    /// How many are valid; they come first in `ranked`.
+    valid: usize,
+    by_name: ByName,
     /// For clients that name no host, or an unknown one: they at least see whom they have reached.
     default: Vec<Arc<CertifiedKey>>,
     judged_at: Option<i64>,
@@ -27,6 +31,7 @@ pub struct Certificates {
 impl Certificates {
     /// The first certificate is also used for clients that name no host, or an unknown one. If several of the
     /// same type have the same name, one that is valid at `now` is preferred, then the one that expires last.
+    /// A valid wildcard is preferred to a certificate with the exact name that is not valid.
     pub fn new(all: Vec<Certificate>, now: Option<i64>) -> Self {
         let is_good = |one: &Certificate| now.is_none_or(|now| (one.begins()..one.ends()).contains(&now));
         let mut ranked: Vec<usize> = (0..all.len()).collect();
@@ -34,17 +39,13 @@ impl Certificates {
             let one = &all[*index];
             (!is_good(one), one.rank(), Reverse(one.ends()))
         });
-        let mut by_name: HashMap<String, Vec<_>> = HashMap::new();
-        for certificate in ranked.iter().map(|index| &all[*index]) {
-            for name in certificate.names() {
-                let name = name.strip_prefix('*').unwrap_or(name);
-                by_name.entry(name.to_owned()).or_default().push(Arc::clone(&certificate.key));
-            }
-        }
+        let valid = all.iter().filter(|one| is_good(one)).count();
+        let in_order: Vec<&Certificate> = ranked.iter().map(|index| &all[*index]).collect();
+        let by_name = index_names(&in_order[..valid], &in_order[valid..]);
         let first = all.first().and_then(|first| first.names().first());
         let default = first.and_then(|name| by_name.get(name.strip_prefix('*').unwrap_or(name)));
         let default = default.cloned().unwrap_or_default();
-        Self { all, ranked, by_name, default, judged_at: now }
+        Self { all, ranked, valid, by_name, default, judged_at: now }
     }
 
     /// The `now` that the order of preference is based on.
@@ -74,10 +75,32 @@ impl Certificates {
     }
 }
 
+/// All is decided here, so that a handshake only looks up one list.
+fn index_names(valid: &[&Certificate], invalid: &[&Certificate]) -> ByName {
+    let mut by_name = ByName::new();
+    add(&mut by_name, valid);
+    let lapsed: HashSet<&String> = invalid.iter().flat_map(|one| one.names()).collect();
+    for name in lapsed.into_iter().filter(|name| !name.starts_with('*')) {
+        let wildcards = name.find('.').and_then(|dot| by_name.get(&name[dot..])).cloned();
+        by_name.entry(name.clone()).or_default().extend(wildcards.unwrap_or_default());
+    }
+    add(&mut by_name, invalid);
+    by_name
+}
+
+fn add(by_name: &mut ByName, certificates: &[&Certificate]) {
+    for certificate in certificates {
+        for name in certificate.names() {
+            let name = name.strip_prefix('*').unwrap_or(name);
+            by_name.entry(name.to_owned()).or_default().push(Arc::clone(&certificate.key));
+        }
+    }
+}
+
 /// Equal if no client could tell them apart.
 impl PartialEq for Certificates {
     fn eq(&self, other: &Self) -> bool {
-        self.all == other.all && self.ranked == other.ranked
+        self.all == other.all && self.ranked == other.ranked && self.valid == other.valid
     }
 }
 
@@ -109,8 +132,12 @@ pub(crate) mod tests {
 
     /// Valid from the start of one year to the start of another, counted from 1970.
     fn lasting(begins: i32, ends: i32, by: &'static SignatureAlgorithm) -> Certificate {
+        lasting_for("a.test", begins, ends, by)
+    }
+
+    fn lasting_for(name: &str, begins: i32, ends: i32, by: &'static SignatureAlgorithm) -> Certificate {
         let year = |year| rcgen::date_time_ymd(1970 + year, 1, 1);
-        let mut params = CertificateParams::new(vec!["a.test".to_owned()]).unwrap();
+        let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         (params.not_before, params.not_after) = (year(begins), year(ends));
         let key = KeyPair::generate_for(by).unwrap();
         Certificate::read(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap()
@@ -133,6 +160,19 @@ pub(crate) mod tests {
             let chosen = all.choose(Some("a.test"), &schemes).unwrap();
             assert!(Arc::ptr_eq(chosen, &all.all[expected].key), "in year {now}");
         }
+    }
+
+    #[test]
+    fn an_expired_certificate_yields_to_a_valid_wildcard() {
+        const EC: &SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
+        let both = [lasting_for("*.b.test", 0, 20, EC), lasting_for("a.b.test", 5, 10, EC)];
+        let in_year = |year: i64| Certificates::new(both.to_vec(), Some(year * 31_557_600 + 10_000_000));
+        for (year, expected) in [(1, 0), (5, 1), (10, 0), (20, 1)] {
+            let all = in_year(year);
+            let chosen = all.choose(Some("a.b.test"), &[SignatureScheme::ECDSA_NISTP256_SHA256]).unwrap();
+            assert!(Arc::ptr_eq(chosen, &all.all[expected].key), "in year {year}");
+        }
+        assert_ne!(in_year(5), in_year(10), "a running process would keep its first choice");
     }
 
     fn certificate(names: &[&str], by: &'static SignatureAlgorithm) -> Certificate {
