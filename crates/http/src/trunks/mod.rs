@@ -121,8 +121,9 @@ impl TargetTrunks {
         let mut room = 0;
         let mut best: Option<&Rc<Trunk>> = None;
         for trunk in trunks.iter().filter(|trunk| trunk.serves(lease, ask)) {
-            room += trunk.room();
-            if trunk.room() > 0 && best.is_none_or(|best| best.streams() < trunk.streams()) {
+            let free = trunk.room();
+            room += free;
+            if free > 0 && best.is_none_or(|best| best.streams() < trunk.streams()) {
                 best = Some(trunk);
             }
         }
@@ -268,7 +269,7 @@ impl Drop for TrunkDial {
 }
 
 fn silent() -> DialError {
-    let what = "it accepted the connection, but did not start HTTP/2 in time";
+    let what = "it accepted the connection, but did not start HTTP/2 in time, or allows no requests";
     DialError { reason: Reason::ConnectTimeout, source: Some(io::Error::new(ErrorKind::TimedOut, what)) }
 }
 

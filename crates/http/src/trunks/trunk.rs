@@ -130,7 +130,7 @@ pub(super) struct TrunkTerms {
 
 impl Trunk {
     /// Starts HTTP/2 on a new connection to this target. Returns once the target's settings have arrived, so
-    /// that its limits are known.
+    /// that its limits are known, and once they allow a request: until then, more connections would not help.
     ///
     /// # Errors
     /// The target does not speak HTTP/2.
@@ -153,7 +153,9 @@ impl Trunk {
             match () {
                 () if is_over || is_broken || cork.watch().is_other() => Poll::Ready(false),
                 // It may already have sent a GOAWAY, too.
-                () if send.current_max_send_streams() != NO_SETTINGS => Poll::Ready(!is_closing(&mut send)),
+                () if !matches!(send.current_max_send_streams(), NO_SETTINGS | 0) => {
+                    Poll::Ready(!is_closing(&mut send))
+                }
                 () => Poll::Pending,
             }
         });
@@ -223,7 +225,8 @@ impl Trunk {
     pub(super) fn serves(&self, lease: &Lease, ask: bool) -> bool {
         let destination = lease.destination();
         let leads_there = self.peer.is_none_or(|peer| destination.addresses().contains(&peer));
-        if !leads_there || self.terms != destination.terms() || self.is_leaving() {
+        // One that allows no requests any more would keep its place, and nobody would notice if that changed.
+        if !leads_there || self.terms != destination.terms() || self.is_leaving() || self.most() == 0 {
             self.retire();
             return false;
         }

@@ -233,6 +233,49 @@ fn a_target_that_closes_each_connection_at_once_is_passed_over() {
     }
 }
 
+/// Settings with this `MAX_CONCURRENT_STREAMS`.
+fn allowing(streams: u8) -> Vec<u8> {
+    frame(SETTINGS, 0, 0, &[0, 3, 0, 0, 0, streams])
+}
+
+#[test]
+fn a_target_that_allows_no_requests_gets_one_connection_and_is_passed_over() {
+    story(THREE, async |world| {
+        let mut client = connect(world);
+        client.send(POST).await;
+        let target = world.network.accept().await.1;
+        target.write(&allowing(0)).await.unwrap();
+        accept(world).await.next().await.head(200);
+        assert_eq!(client.answer().await.verdict(), (200, ""));
+        assert_eq!((world.network.dialled(), world.now()), (vec![1, 2], secs(2)));
+    });
+}
+
+#[test]
+fn a_target_may_allow_requests_late_and_take_that_back() {
+    story(ONE, async |world| {
+        let mut client = connect(world);
+        client.send(GET).await;
+        let target = world.network.accept().await.1;
+        target.write(&allowing(0)).await.unwrap();
+        rt::sleep(secs(1)).await;
+        target.write(&allowing(100)).await.unwrap();
+        read_heads(&target, 1).await;
+        target.write(&frame(HEADERS, 5, 1, &[0x88])).await.unwrap();
+        assert_eq!(client.answer().await.status(), 200);
+        assert_eq!(world.network.dialled(), [1]);
+
+        target.write(&allowing(0)).await.unwrap();
+        settle().await;
+        client.send(GET).await;
+        accept(world).await.next().await.head(204);
+        assert_eq!(client.answer().await.status(), 204);
+        // The first connection is closed.
+        ticking(world, async { while target.read().await.is_ok_and(|came| !came.is_empty()) {} }).await;
+        assert!(world.now() < secs(5), "not only when it has been idle for long");
+    });
+}
+
 #[test]
 fn a_reset_that_shows_on_a_write_is_no_regular_close() {
     story(THREE, async |world| {
