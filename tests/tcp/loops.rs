@@ -82,3 +82,28 @@ fn a_chain_of_listeners_that_ends_is_served() {
     assert_eq!(greeting(first.addr()), "a");
     assert_eq!(proxy.admin.connections_ended("loop"), 0);
 }
+
+/// A listener whose only target is an agent in the same process, in front of this server.
+fn through_own_agent(door: impl Display, tunnels: impl Display, server: impl Display) -> Evenkeel {
+    let proxy = start(Config::tcp().bind([door]).pool("discover.agents = 'shop'").more(format!(
+        "[listener.agents]\nbind = '{tunnels}'\nprotocol = 'tunnel'\n\
+         [listener.shop]\nprotocol = 'tcp'\npool = 'shop'\nagent = {{ connect = 'http://{tunnels}', connections = 1 }}\n\
+         [pool.shop]\ntargets = ['{server}']"
+    )));
+    wait_until("the agent to be a target", PATIENCE, || !proxy.admin.targets("app").is_empty());
+    proxy
+}
+
+#[test]
+fn a_loop_through_our_own_agent_is_refused() {
+    let (door, tunnels) = (reserve_port(), reserve_port());
+    assert_refused(&through_own_agent(&door, &tunnels, &door), door.addr());
+}
+
+#[test]
+fn our_own_agent_in_front_of_a_server_is_no_loop() {
+    let (door, tunnels, server) = (reserve_port(), reserve_port(), Server::echo("a"));
+    let proxy = through_own_agent(&door, &tunnels, server.addr());
+    assert_eq!(greeting(door.addr()), "a");
+    assert_eq!(proxy.admin.connections_ended("loop"), 0);
+}

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use evenkeel_base::{BindAddr, Destination, ListenerName, Way, reached};
+use evenkeel_base::{AgentId, BindAddr, Destination, ListenerName, TargetAddr, Way, reached};
 use evenkeel_config::Protocol;
 use evenkeel_state::Worker;
 
@@ -24,14 +24,20 @@ pub(crate) struct Doors(Rc<Inner>);
 struct Inner {
     worker: Rc<Worker>,
     sockets: RefCell<HashMap<BindAddr, Rc<Accepting>>>,
-    /// Recent answers. Only targets with a port of ours need an entry, and those are few.
-    found: RefCell<HashMap<(ListenerName, SocketAddr), bool>>,
+    /// The listeners that are agents, by the numbers that they would have as our targets.
+    agents: RefCell<HashMap<AgentId, ListenerName>>,
+    /// Recent answers. Only our own agents and targets with a port of ours need an entry, and those are few.
+    found: RefCell<HashMap<(ListenerName, TargetAddr), bool>>,
 }
 
 impl Doors {
     pub(crate) fn new(worker: &Rc<Worker>) -> Self {
-        let (sockets, found) = Default::default();
-        Self(Rc::new(Inner { worker: Rc::clone(worker), sockets, found }))
+        let (sockets, agents, found) = Default::default();
+        Self(Rc::new(Inner { worker: Rc::clone(worker), sockets, agents, found }))
+    }
+
+    pub(crate) fn set_agents(&self, agents: HashMap<AgentId, ListenerName>) {
+        *self.0.agents.borrow_mut() = agents;
     }
 
     pub(crate) fn insert(&self, at: BindAddr, accepting: Rc<Accepting>) {
@@ -67,7 +73,7 @@ impl evenkeel_tcp::OwnListeners for Doors {
         match to.way() {
             Way::Addresses(addresses) => addresses.iter().any(|at| self.0.leads_back(listener, *at)),
             Way::Unix(_) => self.0.owners(to).into_iter().any(|owner| self.0.reaches(owner, listener)),
-            Way::Agent(_) => false,
+            Way::Agent(agent) => self.0.agent_leads_back(listener, *agent),
         }
     }
 }
@@ -76,12 +82,28 @@ impl Inner {
     fn leads_back(&self, listener: &ListenerName, at: SocketAddr) -> bool {
         let at = reached(at);
         let Some(door) = self.door(at) else { return false };
-        let key = (listener.clone(), at);
+        self.remembered(listener, TargetAddr::Ip(at), || {
+            let owner = self.owner(&door).filter(|_| is_ours(&door, at));
+            owner.is_some_and(|owner| self.reaches(owner, listener))
+        })
+    }
+
+    fn agent_leads_back(&self, listener: &ListenerName, agent: AgentId) -> bool {
+        let Some(owner) = self.agents.borrow().get(&agent).cloned() else { return false };
+        self.remembered(listener, TargetAddr::Agent(agent), || {
+            // A listener for tunnels forwards only when a client asks for that, so it is no part of a loop.
+            let is_tcp =
+                self.worker.view(listener).is_some_and(|view| view.config.protocol() == Protocol::Tcp);
+            is_tcp && self.reaches(owner, listener)
+        })
+    }
+
+    fn remembered(&self, listener: &ListenerName, target: TargetAddr, find: impl FnOnce() -> bool) -> bool {
+        let key = (listener.clone(), target);
         if let Some(found) = self.found.borrow().get(&key) {
             return *found;
         }
-        let owner = self.owner(&door).filter(|_| is_ours(&door, at));
-        let found = owner.is_some_and(|owner| self.reaches(owner, listener));
+        let found = find();
         self.found.borrow_mut().insert(key, found);
         found
     }
@@ -111,7 +133,7 @@ impl Inner {
     fn owners(&self, to: &Destination) -> Vec<ListenerName> {
         match to.way() {
             Way::Unix(path) => self.owner(&BindAddr::Unix(path.to_path_buf())).into_iter().collect(),
-            Way::Agent(_) => Vec::new(),
+            Way::Agent(agent) => self.agents.borrow().get(agent).cloned().into_iter().collect(),
             Way::Addresses(addresses) => {
                 let door = |at| self.door(at).filter(|door| is_ours(door, at));
                 addresses

@@ -48,6 +48,13 @@ pub(crate) struct Identity {
     arrivals: Arrivals,
 }
 
+impl Identity {
+    /// The number that this listener claims.
+    fn of(&self, listener: &ListenerName) -> AgentId {
+        AgentId(self.numbers.hash_one(listener))
+    }
+}
+
 /// The connections to other balancers that this worker keeps.
 pub(crate) struct Outposts {
     shared: Rc<Shared>,
@@ -65,6 +72,11 @@ impl Outposts {
 
     /// Connects for these listeners, and for no others. Those whose settings have changed connect anew, then leave.
     pub(crate) fn adopt(&mut self, listeners: Vec<(Rc<Known>, Arc<Agent>)>) {
+        let own = listeners.iter().flat_map(|(known, agent)| {
+            let numbers = evenkeel_tunnel::numbers_of(self.id.of(&known.name), &agent.endpoint);
+            numbers.map(|number| (number, known.name.clone()))
+        });
+        self.shared.doors.set_agents(own.collect());
         let mut before = std::mem::take(&mut self.kept);
         for (known, agent) in listeners {
             let name = known.name.clone();
@@ -87,7 +99,7 @@ impl Outposts {
         let tunnels = (self.shared.worker.id.0..agent.connections).step_by(self.workers).count();
         let Some(view) = self.shared.worker.view(&known.name).filter(|_| tunnels > 0) else { return };
         let outpost = Outpost {
-            id: AgentId(self.id.numbers.hash_one(&known.name)),
+            id: self.id.of(&known.name),
             shared: Rc::clone(&self.shared),
             known,
             live: Arc::clone(&view.live),

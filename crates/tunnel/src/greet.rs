@@ -161,6 +161,11 @@ fn weight(text: &[u8]) -> Option<Weight> {
     Weight::new(std::str::from_utf8(text).ok()?.parse().ok()?).filter(|weight| *weight != Weight::ZERO)
 }
 
+/// The numbers that an agent of ours has as a target if it claims this one: outside of a cluster, and in one.
+pub fn numbers_of(claimed: AgentId, endpoint: &PoolName) -> [AgentId; 2] {
+    [false, true].map(|is_movable| number(claimed.to_string().as_bytes(), endpoint, is_movable))
+}
+
 /// An agent's number is a hash of what it claims, so that nobody who sees the number, or who serves another endpoint, can get
 /// its requests.
 fn number(claimed: &[u8], endpoint: &PoolName, is_movable: bool) -> AgentId {

@@ -27,6 +27,7 @@ mod roll;
 mod serve;
 mod switchboard;
 
+pub use greet::numbers_of;
 pub use plane::Plane;
 pub use reach::Reach;
 pub use roll::{Roll, keep_roll};
