@@ -5,7 +5,10 @@ use std::net::{TcpListener, TcpStream};
 
 use evenkeel_api::{EffectKind, Plan};
 use evenkeel_base::SplitMix64;
-use evenkeel_testkit::{Client, Config, Evenkeel, Hang, Origin, ReservedPort, TempDir, get, reserve_port};
+use evenkeel_testkit::{
+    Authority, Client, Config, Evenkeel, Hang, Origin, PATIENCE, ReservedPort, TempDir, TlsFront, get,
+    reserve_port, wait_until,
+};
 
 use crate::support::start;
 use crate::world::tell;
@@ -260,4 +263,19 @@ fn a_plan_refuses_a_taken_address_for_sync_but_not_its_own() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     proxy.write_config(config(taken.local_addr().unwrap()));
     assert_eq!(tell(&proxy, &["plan"]).refused(1), tell(&proxy, &["reload"]).refused(1));
+}
+
+#[test]
+fn a_renewed_ca_file_of_a_feed_is_told_and_used() {
+    let list = r#"respond = { status = 200, body = '["10.0.0.1:1"]' }"#;
+    let feed = start(Config::http().routes_alone().route("path = '/**'", list));
+    let (dir, old, new) = (TempDir::new(), Authority::new("Old"), Authority::new("New"));
+    let front = TlsFront::before(feed.web(), &new.issue(&["127.0.0.1"]));
+    let ca = dir.write("ca.pem", &old.pem());
+    let proxy =
+        start(Config::http().pool(format!("discover = {{ http = 'https://{front}/', ca = {ca:?} }}")));
+    proxy.admin.wait_event("the feed to be distrusted", |event| event.reason == "discovery-failed");
+    dir.write("ca.pem", &new.pem());
+    assert_eq!(proxy.admin.reload().changes, ["pool app: discover.ca renewed"]);
+    wait_until("its target", PATIENCE, || proxy.admin.targets("app").len() == 1);
 }

@@ -183,11 +183,12 @@ impl Changes {
                 new.metrics.as_ref().map(|one| &one.collector),
             ),
         ] {
-            if let (Some(old), Some(new)) = (old, new)
-                && old.headers != new.headers
-                && old.headers_from == new.headers_from
-            {
+            let (Some(old), Some(new)) = (old, new) else { continue };
+            if old.headers != new.headers && old.headers_from == new.headers_from {
                 self.push(format!("{name}.headers changed"));
+            }
+            if let Some(line) = secrets::of_endpoint(name, &old.endpoint, &new.endpoint) {
+                self.push(line);
             }
         }
         if let (Some(old), Some(new)) = (&old.sync, &new.sync)
@@ -214,7 +215,7 @@ impl Changes {
         {
             self.push("tunnel.token changed");
         }
-        secrets::of_listener(old, new).iter().for_each(|key| self.push(format!("{key} changed")));
+        secrets::of_listener(old, new).iter().for_each(|line| self.push(line));
         self.routes(old.routes(), new.routes());
     }
 
@@ -256,7 +257,7 @@ impl Changes {
         let wanted = facts::pool(new);
         self.blocks(&facts::pool(old), &wanted, &wanted, 2);
         self.trust(old, new);
-        secrets::of_pool(old, new).for_each(|key| self.push(format!("{key} changed")));
+        secrets::of_pool(old, new).iter().for_each(|line| self.push(line));
         self.targets(&old.targets, &new.targets);
     }
 
@@ -265,13 +266,10 @@ impl Changes {
     fn trust(&mut self, old: &Pool, new: &Pool) {
         let (Some(old), Some(new)) = (&old.tls, &new.tls) else { return };
         let (before, now) = (old.client.terms(), new.client.terms());
-        if (old.verify, &old.ca) == (new.verify, &new.ca) && before.authorities != now.authorities {
-            let whose = if new.ca.is_empty() {
-                "tls: the system's authorities".to_owned()
-            } else {
-                "tls.ca".to_owned()
-            };
-            self.push(format!("{whose} renewed"));
+        if old.verify == new.verify
+            && let Some(line) = secrets::renewed("tls", (&old.ca, &old.client), (&new.ca, &new.client))
+        {
+            self.push(line);
         }
         if old.certificate == new.certificate && before.certificate != now.certificate {
             self.push("tls.certificate renewed");

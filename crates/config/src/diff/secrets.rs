@@ -1,22 +1,25 @@
-//! The keys of listeners and pools whose secrets have changed although they are stored where they were. A secret
-//! that has moved is reported as any other value is.
+//! Secrets and authorities that have changed although they are stored where they were. What has moved is reported as
+//! any other value is.
 
 use std::collections::HashMap;
 
+use evenkeel_pki::Client;
+
 use crate::checked::{
-    AffinityBy, AffinityCookie, Check, Endpoint, Jwt, JwtRule, KeyPlace, Listener, Login, Pool,
+    AffinityBy, AffinityCookie, Check, Endpoint, HealthTls, Jwt, JwtRule, KeyPlace, Listener, Login, Pool,
 };
 
 pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
-    let mut keys = Vec::new();
-    if old.jwt().zip(new.jwt()).is_some_and(|(old, new)| has_other_secret(old, new)) {
-        keys.push("jwt.secret".to_owned());
+    let mut lines = Vec::new();
+    lines.extend(old.jwt().zip(new.jwt()).and_then(|(old, new)| of_jwt(old, new)));
+    if proxy(old).zip(proxy(new)).is_some_and(|(old, new)| has_other_token(old, new)) {
+        lines.push("agent.proxy_credentials changed".to_owned());
     }
     if let (Some(old), Some(new)) = (old.tunnel(), new.tunnel()) {
         let before: HashMap<_, _> = old.tenants.iter().map(|tenant| (&tenant.id, &tenant.jwt)).collect();
         for tenant in &new.tenants {
-            if before.get(&tenant.id).is_some_and(|old| has_other_secret(old, &tenant.jwt)) {
-                keys.push(format!("tenant {}: jwt.secret", tenant.id));
+            if let Some(line) = before.get(&tenant.id).and_then(|old| of_jwt(old, &tenant.jwt)) {
+                lines.push(format!("tenant {}: {line}", tenant.id));
             }
         }
     }
@@ -28,35 +31,66 @@ pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
             && old.file == new.file
             && old.users != new.users
         {
-            keys.push(format!("route {}: basic_auth.users", route.label));
+            lines.push(format!("route {}: basic_auth.users changed", route.label));
         }
         if let (JwtRule::Own(old), JwtRule::Own(new)) = (&old.jwt, &new.jwt)
-            && has_other_secret(old, new)
+            && let Some(line) = of_jwt(old, new)
         {
-            keys.push(format!("route {}: jwt.secret", route.label));
+            lines.push(format!("route {}: {line}", route.label));
         }
     }
-    keys
+    lines
 }
 
-pub(super) fn of_pool(old: &Pool, new: &Pool) -> impl Iterator<Item = &'static str> {
+pub(super) fn of_pool(old: &Pool, new: &Pool) -> Vec<String> {
     let affinity =
         cookie(old).zip(cookie(new)).is_some_and(|(old, new)| old.from == new.from && old.keys != new.keys);
-    let token = feed(old)
-        .zip(feed(new))
-        .is_some_and(|(old, new)| old.token_from == new.token_from && old.token != new.token);
+    let feeds = feed(old).zip(feed(new));
+    let token = feeds.is_some_and(|(old, new)| has_other_token(old, new));
     let password = logins(new).any(|new| {
         logins(old).any(|old| old.password_from == new.password_from && old.password != new.password)
     });
-    [("affinity.secret", affinity), ("discover.token", token), ("health.password", password)]
-        .into_iter()
-        .filter_map(|(key, is_changed)| is_changed.then_some(key))
+    let keys = [("affinity.secret", affinity), ("discover.token", token), ("health.password", password)];
+    let changed = keys.into_iter().filter(|(_, is_changed)| *is_changed);
+    let mut lines: Vec<String> = changed.map(|(key, _)| format!("{key} changed")).collect();
+    lines.extend(feeds.and_then(|(old, new)| of_endpoint("discover", old, new)));
+    lines.extend(checks_by_tls(new).find_map(|new| {
+        checks_by_tls(old).find_map(|old| renewed("health", (&old.ca, &old.client), (&new.ca, &new.client)))
+    }));
+    lines
+}
+
+/// `table`: the one that has the key `ca`.
+pub(super) fn of_endpoint(table: &str, old: &Endpoint, new: &Endpoint) -> Option<String> {
+    let (old, new) = old.tls.as_ref().zip(new.tls.as_ref())?;
+    renewed(table, (&old.ca, &old.client), (&new.ca, &new.client))
+}
+
+/// The line for other authorities in the same files. Each side is the files, and the client that was made from them.
+pub(super) fn renewed(table: &str, old: (&[String], &Client), new: (&[String], &Client)) -> Option<String> {
+    let whose = if new.0.is_empty() { ": the system's authorities" } else { ".ca" };
+    let is_renewed = old.0 == new.0 && old.1.terms().authorities != new.1.terms().authorities;
+    is_renewed.then(|| format!("{table}{whose} renewed"))
 }
 
 /// Public keys are left out: they are followed, so a reload does not change them.
-fn has_other_secret(old: &Jwt, new: &Jwt) -> bool {
+fn of_jwt(old: &Jwt, new: &Jwt) -> Option<String> {
     let (old, new) = (&old.keys, &new.keys);
-    matches!(new.place, KeyPlace::Secret(_)) && old.place == new.place && old.keys != new.keys
+    match (&old.place, &new.place) {
+        (KeyPlace::Secret(before), KeyPlace::Secret(now)) if before == now && old.keys != new.keys => {
+            Some("jwt.secret changed".to_owned())
+        }
+        (KeyPlace::Url(before), KeyPlace::Url(now)) => of_endpoint("jwt", before, now),
+        _ => None,
+    }
+}
+
+fn has_other_token(old: &Endpoint, new: &Endpoint) -> bool {
+    old.token_from == new.token_from && old.token != new.token
+}
+
+fn proxy(listener: &Listener) -> Option<&Endpoint> {
+    listener.agent.as_ref()?.proxy.as_ref()
 }
 
 fn cookie(pool: &Pool) -> Option<&AffinityCookie> {
@@ -73,6 +107,13 @@ fn feed(pool: &Pool) -> Option<&Endpoint> {
 fn logins(pool: &Pool) -> impl Iterator<Item = &Login> {
     pool.health.iter().flat_map(|health| &health.questions).filter_map(|question| match &question.check {
         Check::Redis { login, .. } | Check::Postgres { login, .. } => Some(login),
+        _ => None,
+    })
+}
+
+fn checks_by_tls(pool: &Pool) -> impl Iterator<Item = &HealthTls> {
+    pool.health.iter().flat_map(|health| &health.questions).filter_map(|question| match &question.check {
+        Check::Tls { own } => own.as_deref(),
         _ => None,
     })
 }

@@ -246,3 +246,73 @@ fn another_list_of_capabilities_needs_a_restart() {
     let removed = ["privileges.keep CAP_NET_BIND_SERVICE removed (needs a restart)"];
     waits_for_a_restart(two, one, &removed, &removed);
 }
+
+/// Each file is named after what reads it.
+const WITH_FILES: &str = r#"
+[tracing]
+otlp = "https://10.0.0.1:4318"
+ca = "tracing"
+
+[metrics]
+otlp = "https://10.0.0.1:4318"
+ca = "metrics"
+
+[listener.web]
+bind = ":80"
+protocol = "http"
+pool = "app"
+jwt = { jwks = "https://10.0.0.2/keys", ca = "jwt" }
+
+[listener.shop]
+protocol = "tcp"
+pool = "secure"
+agent = { connect = "https://10.0.0.3", ca = "agent", proxy = "http://10.0.0.4:3128", proxy_credentials.file = "proxy" }
+
+[pool.app]
+discover = { http = "https://10.0.0.5/app", ca = "discover" }
+health = { check = "tls", ca = "health" }
+
+[pool.secure]
+targets = ["10.0.0.6:443"]
+tls = { ca = "pool" }
+"#;
+
+/// Has any file. The one with this name has another content than the rest.
+struct Renewing(&'static str);
+
+impl crate::Source for Renewing {
+    fn include(&self, _: &str) -> Result<crate::Files<'_>, String> {
+        Err("nothing".into())
+    }
+    fn env(&self, _: &str) -> Option<String> {
+        None
+    }
+    fn secret_file(&self, path: &str) -> Result<String, String> {
+        Ok(format!("user:{}", path == self.0))
+    }
+    fn authorities(&self, path: Option<&str>) -> Result<String, String> {
+        const OLD: &str = include_str!("../../tests/golden/tls/ca.pem");
+        const NEW: &str = include_str!("../../tests/golden/tls/a.pem");
+        Ok(if path == Some(self.0) { NEW } else { OLD }.to_owned())
+    }
+}
+
+#[test]
+fn a_renewed_file_is_a_change_wherever_it_is_named() {
+    let with =
+        |file| load(WITH_FILES, "x.toml", &Renewing(file)).unwrap_or_else(|problems| panic!("{problems}"));
+    let old = with("");
+    for (file, told) in [
+        ("tracing", "tracing.ca renewed"),
+        ("metrics", "metrics.ca renewed"),
+        ("jwt", "listener web: jwt.ca renewed"),
+        ("agent", "listener shop: agent has another token or other certificates"),
+        ("proxy", "listener shop: agent.proxy_credentials changed"),
+        ("discover", "pool app: discover.ca renewed"),
+        ("health", "pool app: health.ca renewed"),
+        ("pool", "pool secure: tls.ca renewed"),
+    ] {
+        let lines: Vec<_> = diff(&old, &with(file)).iter().map(ToString::to_string).collect();
+        assert_eq!(lines, [told]);
+    }
+}
