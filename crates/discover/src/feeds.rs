@@ -163,7 +163,8 @@ impl Feeds {
                 Some(same) if same.discover == *discover => same,
                 known => {
                     // The targets of another feed say nothing about how many this one should list.
-                    let is_other = known.is_some_and(|known| known.discover.feed != discover.feed);
+                    let is_other =
+                        known.is_some_and(|known| !known.discover.feed.is_same_list(&discover.feed));
                     self.follow(&pool.name, Arc::clone(discover), first, is_other)
                 }
             };

@@ -78,6 +78,11 @@ impl Feed {
         }
     }
 
+    /// Whether it is the same list, even if it is asked for with another token or other authorities.
+    pub fn is_same_list(&self, other: &Self) -> bool {
+        self == other || (self.endpoint().is_some() && self.written() == other.written())
+    }
+
     /// The server to ask, if it is one that speaks HTTP.
     pub fn endpoint(&self) -> Option<&Endpoint> {
         if let Self::Http(endpoint) | Self::Consul(endpoint) = self { Some(endpoint) } else { None }

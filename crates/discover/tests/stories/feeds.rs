@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use evenkeel_base::Reason;
-use evenkeel_config::{Files, NoSource, Source, load};
+use evenkeel_config::{Config, Files, NoSource, Source, load};
 use evenkeel_discover::{Feeds, Places};
 use evenkeel_state::{EventKind, Listing, Registry};
 use evenkeel_testkit::dns::{A, NameServer, SRV, a, srv};
@@ -46,6 +46,14 @@ impl Source for Secretive {
     }
 }
 
+fn config(discover: &str, more: &str) -> Config {
+    let text = format!(
+        "[listener.l]\nbind = \"127.0.0.1:0\"\nprotocol = \"tcp\"\npool = \"app\"\n\
+         [pool.app]\ndiscover = {{ {discover} }}\n{more}"
+    );
+    load(&text, "test", &Secretive).unwrap_or_else(|problems| panic!("{problems}"))
+}
+
 impl Followed {
     /// Returns once the feed has answered or failed.
     async fn start(dir: &Path, discover: &str) -> Self {
@@ -53,12 +61,7 @@ impl Followed {
     }
 
     async fn start_with(dir: &Path, discover: &str, more: &str) -> Self {
-        let text = format!(
-            "[listener.l]\nbind = \"127.0.0.1:0\"\nprotocol = \"tcp\"\npool = \"app\"\n\
-             [pool.app]\ndiscover = {{ {discover} }}\n{more}"
-        );
-        let config = load(&text, "test", &Secretive).unwrap_or_else(|problems| panic!("{problems}"));
-        let registry = Arc::new(Registry::new(1, config, 7));
+        let registry = Arc::new(Registry::new(1, config(discover, more), 7));
         let places = Places { folder: dir.to_owned(), state_dir: Some(dir.join("state")) };
         let mut feeds = Feeds::new(Arc::clone(&registry), places);
         feeds.start(PATIENCE).await;
@@ -275,6 +278,19 @@ async fn a_server_without_long_polls_is_asked_again_and_need_not_repeat_itself()
     app.until(&["a:2 1"]).await;
     let closed = Followed::start(dir.path(), "http = \"http://127.0.0.1:1/\"").await;
     assert_eq!(closed.fault().unwrap(), "http://127.0.0.1:1/: it cannot be reached (connect-refused)");
+}
+
+#[tokio::test]
+async fn a_new_token_does_not_lift_the_limit_on_removals() {
+    let server = serve(None, |_, header| {
+        let list = if header("authorization").is_some() { r#"["a:1"]"# } else { r#"["a:1", "a:2", "a:3"]"# };
+        ("200 OK\r\n".to_owned(), list.to_owned())
+    });
+    let (dir, feed) = (TempDir::new(), format!("http = 'http://{server}', interval = '1h'"));
+    let app = Followed::start(dir.path(), &feed).await;
+    app.registry.apply(config(&format!("{feed}, token.env = 'TOKEN'"), ""));
+    wait_for("the short list to be noticed", || app.told() == [Reason::DiscoveryHeld]).await;
+    assert_eq!(app.targets().len(), 3);
 }
 
 #[tokio::test]
