@@ -99,12 +99,13 @@ fn assert_histograms(samples: &[Sample]) {
 #[test]
 fn one_transition_has_the_same_reason_in_log_api_and_metrics() {
     let (mut a, b) = (Origin::start("a"), Origin::start("b"));
-    let proxy = start(
-        Config::http()
-            .target(&a)
-            .target(&b)
-            .pool("health = { check = 'tcp', interval = '500ms', timeout = '500ms', rise = 1, fall = 2 }"),
-    );
+    let both = Config::http().target(&a).target(&b);
+    // Probes come only at the start and when their settings change, so that none is late on a busy machine.
+    let probed = |interval: &str| {
+        let health = format!("check = 'tcp', interval = '{interval}', timeout = '1m', rise = 1, fall = 1");
+        both.clone().pool(format!("health = {{ {health} }}"))
+    };
+    let proxy = start(probed("1h"));
     let address = Some(a.to_string());
     let count = |reason: &str| {
         let reason = format!("reason=\"{reason}\"");
@@ -115,6 +116,7 @@ fn one_transition_has_the_same_reason_in_log_api_and_metrics() {
     });
     let ups = count("probe-succeeded");
     a.kill();
+    proxy.reload(probed("59m"));
     let down = proxy.admin.wait_event("the target to be down", |event| {
         (event.from, event.to) == (Some(TargetState::Up), Some(TargetState::Down))
     });
@@ -129,6 +131,7 @@ fn one_transition_has_the_same_reason_in_log_api_and_metrics() {
     assert!(row.contains(&a.to_string()) && row.contains("probe-refused"), "{row}");
 
     a.restart();
+    proxy.reload(probed("58m"));
     let up = proxy.admin.wait_event("the target to be up again", |event| {
         event.to == Some(TargetState::Up) && event.target == address && event.sequence > down.sequence
     });

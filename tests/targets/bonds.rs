@@ -23,14 +23,15 @@ fn given(answer: &Response) -> Option<String> {
 #[test]
 fn a_cookie_leads_back_to_its_server_through_drains_restarts_and_new_secrets() {
     let (mut a, b) = (Origin::start("a"), Origin::start("b"));
-    let sticky = |config: Config| {
-        config
+    // Probes come only at a start and when their settings change, so that none is late on a busy machine.
+    let sticky = |interval: &str| {
+        Config::http()
             .target(&a)
             .target(&b)
-            .pool("health = { interval = '500ms', timeout = '500ms', fall = 2, rise = 1 }")
+            .pool(format!("health = {{ interval = '{interval}', timeout = '1m', fall = 1, rise = 1 }}"))
             .pool("affinity = { by = 'cookie', secret = { env = 'SECRET' } }")
     };
-    let config = sticky(Config::http());
+    let (config, probing_anew) = (sticky("1h"), sticky("59m"));
     let secret = |text: &str| launch(config.clone()).env("SECRET", text).start();
     let mut proxy = secret("the-first-secret!");
     let first = ask(&proxy, "x: 1");
@@ -63,6 +64,7 @@ fn a_cookie_leads_back_to_its_server_through_drains_restarts_and_new_secrets() {
 
     // If the server dies, the client gets another one, and another cookie.
     a.kill();
+    proxy.reload(probing_anew);
     wait_state(&proxy, &a, TargetState::Down);
     let moved = ask(&proxy, &mine);
     assert_eq!(moved.origin(), "b");

@@ -10,10 +10,14 @@ use crate::support::start;
 #[test]
 fn a_flow_ends_with_its_answer_or_when_it_is_idle() {
     let server = Echo::start("a");
-    // The flow must not be idle for that long before a busy machine has answered.
-    for (line, reason) in [("udp.answers = 1", "finished"), ("idle_timeout = '1s'", "idle-timeout")] {
-        let proxy = start(Config::udp().target(&server).listener(line).access_log());
+    for (line, reason) in [("udp.answers = 1", "finished"), ("", "idle-timeout")] {
+        let config = Config::udp().target(&server).listener(line).access_log();
+        let proxy = start(&config);
         assert_eq!(Asker::new(proxy.web()).who(), "a");
+        if line.is_empty() {
+            // Only now, or the flow could end before a busy machine has answered.
+            proxy.reload(config.listener("idle_timeout = '100ms'"));
+        }
         wait_until("the end of the flow", PATIENCE, || proxy.admin.listener("web").open == 0);
         assert_eq!(proxy.admin.listener("web").connections_ended.get(reason), Some(&1));
         wait_until("its line in the log", PATIENCE, || !proxy.access_log().is_empty());

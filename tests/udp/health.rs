@@ -7,8 +7,8 @@ use evenkeel_testkit::{Config, Evenkeel, PATIENCE, wait_until};
 use crate::kit::{Asker, Echo};
 use crate::support::start;
 
-/// A late answer would take a good server down, or replace the reason of a bad one for good. The first probe
-/// after a start or a change does not wait for the interval.
+/// A late answer takes a good server down until the next probe. The first probe after a start or a change does not
+/// wait for the interval.
 const TIMING: &str = "interval = '1s', timeout = '1s', rise = 1, fall = 1";
 
 #[track_caller]
@@ -22,15 +22,30 @@ fn name_servers_are_asked_and_their_answers_judged() {
     let good = NameServer::good(|| vec![a(60, "192.0.2.1")]);
     let other = NameServer::good(|| vec![a(60, "192.0.2.9")]);
     let silent = NameServer::new(|_| Vec::new());
-    let targets = [good.addr, other.addr, silent.addr];
     let check = "check = 'dns', query = 'app.example', expect = { address = '192.0.2.1' }";
-    let proxy = start(Config::udp().targets(targets).pool(format!("health = {{ {check}, {TIMING} }}")));
-    wait_states(&proxy, &[TargetState::Up, TargetState::Down, TargetState::Down]);
+    let health =
+        |time: &str| format!("health = {{ {check}, interval = '{time}', timeout = '{time}', fall = 1 }}");
+    // Only the silent one has a timeout that can pass: a late answer would give the others another reason for good.
+    let config = |time: &str| {
+        let answering = Config::udp().targets([good.addr, other.addr]).pool(health(time));
+        answering.more_listener("side", "udp", "silent", "").more_pool(
+            "silent",
+            [silent.addr],
+            &health("200ms"),
+        )
+    };
+    let proxy = start(config("60s"));
+    wait_states(&proxy, &[TargetState::Up, TargetState::Down]);
+    wait_until("the silent one to be down", PATIENCE, || {
+        proxy.admin.targets("silent")[0].state == TargetState::Down
+    });
     assert!(good.count("app.example") > 0);
-    let reasons = proxy.admin.targets("app").into_iter().map(|target| target.reason.unwrap_or_default());
+    let targets = ["app", "silent"].into_iter().flat_map(|pool| proxy.admin.targets(pool));
+    let reasons = targets.map(|target| target.reason.unwrap_or_default());
     assert_eq!(reasons.collect::<Vec<_>>(), ["", "probe-body", "probe-timeout"]);
     good.change(|query| vec![query.refusal(2)]);
-    wait_states(&proxy, &[TargetState::Down; 3]);
+    proxy.reload(config("59s"));
+    wait_states(&proxy, &[TargetState::Down; 2]);
 }
 
 #[test]
