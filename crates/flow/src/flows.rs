@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use evenkeel_base::Reason;
 
-use crate::conduits::{ConduitId, Conduits, Peer, REST_NS, SHARED};
 use crate::index::Index;
+use crate::mappings::{MappingId, Mappings, Peer, REST_NS, SHARED};
 use crate::order::Order;
 use records::{Record, Records};
 
@@ -102,7 +102,7 @@ pub struct Flows<T> {
     /// By last use: those of clients who may not even exist, and the others.
     new: Order,
     proven: Order,
-    conduits: Conduits,
+    mappings: Mappings,
     terms: FlowTerms,
     seed: u64,
 }
@@ -110,8 +110,8 @@ pub struct Flows<T> {
 impl<T> Flows<T> {
     /// No flows yet. Clients must not be able to guess `seed`.
     pub fn new(terms: FlowTerms, seed: u64) -> Self {
-        let (records, index, conduits) = (Records::new(), Index::new(), Conduits::default());
-        Self { records, index, new: Order::new(), proven: Order::new(), conduits, terms, seed }
+        let (records, index, mappings) = (Records::new(), Index::new(), Mappings::default());
+        Self { records, index, new: Order::new(), proven: Order::new(), mappings, terms, seed }
     }
 
     /// The terms in force.
@@ -156,9 +156,9 @@ impl<T> Flows<T> {
     }
 
     /// The number of the flow's socket, and its target.
-    pub fn conduit(&self, flow: FlowId) -> (u32, Peer) {
-        let conduit = self.records.at(flow.0).conduit;
-        (conduit.socket, self.conduits.peer(conduit.target))
+    pub fn mapping(&self, flow: FlowId) -> (u32, Peer) {
+        let mapping = self.records.at(flow.0).mapping;
+        (mapping.socket, self.mappings.peer(mapping.target))
     }
 
     /// When the flow was last used.
@@ -178,11 +178,11 @@ impl<T> Flows<T> {
     /// target makes room, and is returned.
     pub fn begin(&mut self, key: FlowKey, to: Peer, payload: T, now: Duration) -> (FlowId, Option<Ended<T>>) {
         let now_ns = nanos(now);
-        let (conduit, replaced, _) = self.take_conduit(to, now_ns, None);
+        let (mapping, replaced, _) = self.take_mapping(to, now_ns, None);
         let flow = self.records.push(Record {
             key,
             links: crate::order::Links::ALONE,
-            conduit,
+            mapping,
             due: 0,
             questions: 0,
             began_ns: now_ns,
@@ -195,7 +195,7 @@ impl<T> Flows<T> {
             payload,
         });
         self.new.push(&mut self.records, flow);
-        self.conduits.set(conduit, flow);
+        self.mappings.set(mapping, flow);
         if self.index.has_room_for(self.len()) {
             self.index.insert(key.hash(self.seed), flow);
         } else {
@@ -207,13 +207,13 @@ impl<T> Flows<T> {
     /// Sends a flow to another target from now on. Returns the flow's new id, and a flow that had to make room.
     pub fn redirect(&mut self, flow: FlowId, to: Peer, now: Duration) -> (FlowId, Option<Ended<T>>) {
         let now_ns = nanos(now);
-        let old = self.records.at(flow.0).conduit;
-        self.conduits.release(old, flow.0, now_ns, false);
-        let (conduit, replaced, flow) = self.take_conduit(to, now_ns, Some(flow.0));
+        let old = self.records.at(flow.0).mapping;
+        self.mappings.release(old, flow.0, now_ns, false);
+        let (mapping, replaced, flow) = self.take_mapping(to, now_ns, Some(flow.0));
         let flow = flow.unwrap_or_default();
-        self.conduits.set(conduit, flow);
+        self.mappings.set(mapping, flow);
         let record = self.records.at_mut(flow);
-        (record.conduit, record.due, record.asked_ns) = (conduit, 0, 0);
+        (record.mapping, record.due, record.asked_ns) = (mapping, 0, 0);
         (FlowId(flow), replaced)
     }
 
@@ -235,9 +235,9 @@ impl<T> Flows<T> {
             record.asked_ns = now_ns.max(1);
         }
         let proves = !record.is_proven && (is_answered || record.questions >= MANY);
-        let conduit = record.conduit;
-        if conduit.socket == SHARED {
-            self.conduits.set(conduit, flow.0);
+        let mapping = record.mapping;
+        if mapping.socket == SHARED {
+            self.mappings.set(mapping, flow.0);
         }
         if proves {
             self.new.remove(&mut self.records, flow.0);
@@ -265,8 +265,8 @@ impl<T> Flows<T> {
         bytes: usize,
         now: Duration,
     ) -> Option<Answer> {
-        let Some(flow) = self.conduits.flow(&from, socket).filter(|_| socket != SHARED) else {
-            self.conduits.disturb(&from, socket);
+        let Some(flow) = self.mappings.flow(&from, socket).filter(|_| socket != SHARED) else {
+            self.mappings.disturb(&from, socket);
             return None;
         };
         let now_ns = nanos(now);
@@ -287,7 +287,7 @@ impl<T> Flows<T> {
 
     /// The flow that uses this socket towards a target, such as the one whose datagram it has refused.
     pub fn flow_at(&self, (by, socket): (Peer, u32)) -> Option<FlowId> {
-        self.conduits.flow(&by, socket).map(FlowId)
+        self.mappings.flow(&by, socket).map(FlowId)
     }
 
     /// How long the client's last datagram was, in bytes.
@@ -323,39 +323,39 @@ impl<T> Flows<T> {
 
     /// Gives up sockets that are no longer needed after a peak; called about once a second.
     pub fn settle(&mut self, now: Duration) {
-        self.conduits.settle(nanos(now));
+        self.mappings.settle(nanos(now));
     }
 
     /// How many sockets a group needs: those with higher numbers can be closed.
     pub fn sockets(&self, group: u16) -> usize {
-        self.conduits.sockets(group)
+        self.mappings.sockets(group)
     }
 
     /// All allocated memory, used or not.
     pub fn memory_bytes(&self) -> usize {
-        self.records.memory_bytes() + self.index.memory_bytes() + self.conduits.memory_bytes()
+        self.records.memory_bytes() + self.index.memory_bytes() + self.mappings.memory_bytes()
     }
 
-    /// A conduit to this target, the flow that made room for it, and the new number of the flow `whose`.
-    fn take_conduit(
+    /// A mapping to this target, the flow that made room for it, and the new number of the flow `whose`.
+    fn take_mapping(
         &mut self,
         to: Peer,
         now_ns: u64,
         mut whose: Option<u32>,
-    ) -> (ConduitId, Option<Ended<T>>, Option<u32>) {
-        let target = self.conduits.target(to);
+    ) -> (MappingId, Option<Ended<T>>, Option<u32>) {
+        let target = self.mappings.target(to);
         if self.terms.answers == Some(0) {
-            return (self.conduits.share(target), None, whose);
+            return (self.mappings.share(target), None, whose);
         }
         let most = self.terms.sockets.max(1);
-        if let Some(socket) = self.conduits.free(target, now_ns, most) {
-            return (ConduitId { target, socket }, None, whose);
+        if let Some(socket) = self.mappings.free(target, now_ns, most) {
+            return (MappingId { target, socket }, None, whose);
         }
-        if let Some(socket) = self.conduits.next_best(target, most) {
-            return (ConduitId { target, socket }, None, whose);
+        if let Some(socket) = self.mappings.next_best(target, most) {
+            return (MappingId { target, socket }, None, whose);
         }
         let spare = |flow: &u32| (self.records.at(*flow).is_proven, self.records.at(*flow).seen_ns);
-        let replaced = self.conduits.sample(target).min_by_key(spare).map(|flow| {
+        let replaced = self.mappings.sample(target).min_by_key(spare).map(|flow| {
             let (ended, moved) = self.remove(flow, Reason::FlowReplaced, now_ns);
             if whose.is_some() && whose == moved {
                 whose = Some(flow);
@@ -364,12 +364,12 @@ impl<T> Flows<T> {
         });
         // Its socket is free now.
         let socket =
-            self.conduits.next_best(target, most).or_else(|| self.conduits.free(target, now_ns, u32::MAX));
-        let conduit = match socket {
-            Some(socket) => ConduitId { target, socket },
-            None => self.conduits.share(target),
+            self.mappings.next_best(target, most).or_else(|| self.mappings.free(target, now_ns, u32::MAX));
+        let mapping = match socket {
+            Some(socket) => MappingId { target, socket },
+            None => self.mappings.share(target),
         };
-        (conduit, replaced, whose)
+        (mapping, replaced, whose)
     }
 
     /// When the flow that is quiet longest ends.
@@ -394,11 +394,11 @@ impl<T> Flows<T> {
     /// Removes a flow. The last one takes its number, and its old number is returned.
     fn remove(&mut self, flow: u32, reason: Reason, now_ns: u64) -> (Ended<T>, Option<u32>) {
         let record = self.records.at(flow);
-        let (hash, conduit, is_proven) = (record.key.hash(self.seed), record.conduit, record.is_proven);
+        let (hash, mapping, is_proven) = (record.key.hash(self.seed), record.mapping, record.is_proven);
         // A target that has been quiet for long will not answer any more.
         let is_quiet = (self.terms.answers.is_some() && record.due == 0)
             || now_ns.saturating_sub(record.seen_ns) > REST_NS;
-        self.conduits.release(conduit, flow, now_ns, is_quiet);
+        self.mappings.release(mapping, flow, now_ns, is_quiet);
         let order = if is_proven { &mut self.proven } else { &mut self.new };
         order.remove(&mut self.records, flow);
         if let Some(cell) = self.index.find(hash, |found| found == flow) {
@@ -428,11 +428,11 @@ impl<T> Flows<T> {
     /// The flow with number `from` now has number `to`.
     fn renumber(&mut self, from: u32, to: u32) {
         let record = self.records.at(to);
-        let (hash, conduit, is_proven) = (record.key.hash(self.seed), record.conduit, record.is_proven);
+        let (hash, mapping, is_proven) = (record.key.hash(self.seed), record.mapping, record.is_proven);
         if let Some(cell) = self.index.find(hash, |found| found == from) {
             self.index.renumber(cell, to);
         }
-        self.conduits.renumber(conduit, from, to);
+        self.mappings.renumber(mapping, from, to);
         let order = if is_proven { &mut self.proven } else { &mut self.new };
         order.renumber(&mut self.records, to);
     }

@@ -21,16 +21,16 @@
 //! assert_eq!(table.look_up(client, now).map(|entry| entry.target), Some(TargetId(3)));
 //! ```
 
-mod conduits;
 mod flows;
 mod index;
 mod key;
+mod mappings;
 mod order;
 mod records;
 mod table;
 
-pub use conduits::Peer;
 pub use flows::{Answer, Ended, FlowId, FlowKey, FlowTerms, Flows, Summary};
 pub use key::ClientKey;
+pub use mappings::Peer;
 pub use records::Remembered;
 pub use table::{ClientTable, Sighting};

@@ -15,7 +15,7 @@ use evenkeel_vrrp::Before;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::legacy::{CLIENTS, CONDUIT, END, FLOWS, GIVEN_UP, IDLE, Message, NOTE, PREPARED, READY, ROUTER};
+use crate::legacy::{CLIENTS, END, FLOWS, GIVEN_UP, IDLE, MAPPING, Message, NOTE, PREPARED, READY, ROUTER};
 use crate::spot::Spot;
 use crate::worker::{WorkerCommand, Workers};
 
@@ -95,7 +95,7 @@ impl Predecessor {
 
     async fn handle(&mut self, message: &str, socket: Option<OwnedFd>) -> Option<()> {
         match message.split('\n').collect::<Vec<_>>().as_slice() {
-            [CONDUIT, worker, at, number] => {
+            [MAPPING, worker, at, number] => {
                 let read = |socket| {
                     let moved = MovedSocket { socket, number: number.parse().ok()?, flows: Vec::new() };
                     Some((worker.parse().ok()?, at.parse().ok()?, moved))

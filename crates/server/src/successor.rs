@@ -13,7 +13,7 @@ use evenkeel_udp::MovedSocket;
 use tokio::sync::mpsc;
 
 use crate::legacy::{
-    CLIENTS, CONDUIT, END, FLOWS, GIVEN_UP, IDLE, Inherited, Message, NOTE, PREPARED, READY, ROUTER,
+    CLIENTS, END, FLOWS, GIVEN_UP, IDLE, Inherited, MAPPING, Message, NOTE, PREPARED, READY, ROUTER,
 };
 use crate::spot::Spot;
 
@@ -87,7 +87,7 @@ impl Successor {
     /// Sends all UDP flows.
     pub(crate) fn send_flows(&self, all: Vec<(usize, Spot, MovedSocket)>) {
         for (worker, at, MovedSocket { socket, number, flows }) in all {
-            self.send(format!("{CONDUIT}\n{worker}\n{at}\n{number}"), Some(socket));
+            self.send(format!("{MAPPING}\n{worker}\n{at}\n{number}"), Some(socket));
             for some in flows.chunks(FLOWS_AT_ONCE) {
                 self.send(format!("{FLOWS}\n{}", some.join("\n")), None);
             }

@@ -88,7 +88,7 @@ impl Agents {
         self.streams.get(&peer).is_some_and(|agent| agent.sockets.contains_key(&ends))
     }
 
-    /// Closes the streams that are over, or of whose conduits none `is_used` or was since the last call: most flows of DNS
+    /// Closes the streams that are over, or of whose mappings none `is_used` or was since the last call: most flows of DNS
     /// begin and end in between.
     pub(crate) fn settle(&mut self, now: Duration, is_used: impl Fn(Peer, u32) -> bool) {
         self.streams.retain(|peer, agent| {
@@ -97,7 +97,7 @@ impl Agents {
         });
     }
 
-    /// Queues the datagrams of a slot for a flow with this conduit.
+    /// Queues the datagrams of a slot for a flow with this mapping.
     pub(crate) fn send(
         &mut self,
         (peer, socket): (Peer, u32),

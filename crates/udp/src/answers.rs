@@ -169,7 +169,7 @@ impl Serving {
     ) {
         let client = self.client(flow);
         if self.flows.payload(flow).lease.destination().addresses().len() > 1 {
-            Attempt::new(self.flows.conduit(flow).1.address).ended(Some(reason));
+            Attempt::new(self.flows.mapping(flow).1.address).ended(Some(reason));
         }
         // A name has not failed while it has another address.
         let other_address = self.better_address(flow);

@@ -64,7 +64,7 @@ impl Serving {
     fn leave(&mut self) -> Vec<MovedSocket> {
         let (mut by_socket, now) = (BTreeMap::<_, Vec<String>>::new(), uptime());
         while let Some((flow, is_proven)) = self.flows.any() {
-            let ((number, peer), answers_due) = (self.flows.conduit(flow), self.flows.answers_due(flow));
+            let ((number, peer), answers_due) = (self.flows.mapping(flow), self.flows.answers_due(flow));
             let moved = Moved { key: self.flows.key(flow), target: peer.address, is_proven, answers_due };
             by_socket.entry((peer.group, number)).or_default().push(moved.line());
             let ended = self.flows.end(flow, Reason::HandedOver, now);

@@ -205,7 +205,7 @@ impl Serving {
 
     /// Opens the flow's socket. If there are no more descriptors or ports, the flow takes that of another.
     fn open_socket(&mut self, mut flow: FlowId, now: Duration) -> Result<FlowId, Reason> {
-        let (mut number, peer) = self.flows.conduit(flow);
+        let (mut number, peer) = self.flows.mapping(flow);
         let reason = match self.upstream.ensure((peer.group, number)).map_err(|error| error.kind()) {
             Ok(()) if self.upstream.leads_back(peer, self.door.socket.local_addr()) => {
                 self.flows.payload(flow).lease.failed(Reason::Loop);
@@ -223,7 +223,7 @@ impl Serving {
             let (moved, replaced) = self.flows.redirect(flow, peer, now);
             replaced.into_iter().for_each(|ended| self.close(ended));
             flow = moved;
-            number = self.flows.conduit(flow).0;
+            number = self.flows.mapping(flow).0;
             if self.upstream.ensure((peer.group, number)).is_ok() {
                 return Ok(flow);
             }
@@ -236,7 +236,7 @@ impl Serving {
     /// The flow, after it has moved to another target if it could not stay.
     fn stay(&mut self, flow: FlowId, client: SocketAddr, now: Duration) -> Result<FlowId, Reason> {
         let generation = self.generation();
-        let (_, peer) = self.flows.conduit(flow);
+        let (_, peer) = self.flows.mapping(flow);
         let seen = self.flows.seen(flow);
         let held = self.flows.payload_mut(flow);
         if held.judged != generation {
@@ -267,7 +267,7 @@ impl Serving {
         // Answers that are on their way would be lost.
         let waits = self.flows.waits(flow, now);
         let is_busy = !waits.is_zero() && waits < SILENCE;
-        if is_busy || leads_to(lease.destination(), self.flows.conduit(flow).1.address) {
+        if is_busy || leads_to(lease.destination(), self.flows.mapping(flow).1.address) {
             self.avoid_failed_address(flow, now)
         } else {
             self.redirect(flow, lease, now)
@@ -286,7 +286,7 @@ impl Serving {
 
     /// Another address of the flow's target, if its own has failed more recently.
     pub(crate) fn better_address(&mut self, flow: FlowId) -> Option<Peer> {
-        let current = self.flows.conduit(flow).1.address;
+        let current = self.flows.mapping(flow).1.address;
         let best = self.upstream.peer(self.flows.payload(flow).lease.destination())?;
         (best.address != current && detour::sorted(&[current, best.address])[0] != current).then_some(best)
     }
@@ -322,7 +322,7 @@ impl Serving {
     }
 
     pub(crate) fn post(&mut self, batch: &mut Batch, flow: FlowId, slot: usize, now: Duration) {
-        let (number, peer) = self.flows.conduit(flow);
+        let (number, peer) = self.flows.mapping(flow);
         let through: SocketNumber = (peer.group, number);
         let through_agent = self.upstream.is_for_agents(peer.group).then(|| self.reach_agent(flow, now));
         if self.settings.proxy_header.is_some() && !self.add_header(batch, flow, slot) {
@@ -346,7 +346,7 @@ impl Serving {
 
     /// Sees to a stream for a flow, and returns what names the flow in it.
     fn reach_agent(&mut self, flow: FlowId, now: Duration) -> Ends {
-        let ((_, peer), held) = (self.flows.conduit(flow), self.flows.payload(flow));
+        let ((_, peer), held) = (self.flows.mapping(flow), self.flows.payload(flow));
         // An agent that has left is served for as long as its stream lasts, but not waited for.
         if held.tie != Tie::Ending {
             self.agents.ensure(peer, held.lease.destination(), now);
@@ -360,7 +360,7 @@ impl Serving {
     }
 
     fn post_to_agent(&mut self, batch: &mut Batch, (flow, ends): (FlowId, Ends), slot: usize, now: Duration) {
-        let (number, peer) = self.flows.conduit(flow);
+        let (number, peer) = self.flows.mapping(flow);
         match self.agents.send((peer, number), ends, batch, slot) {
             Ok(()) => {}
             Err(reason @ (Reason::Overloaded | Reason::DatagramTooLarge)) => {

@@ -241,7 +241,7 @@ impl Serving {
             let flows = &self.flows;
             self.upstream.settle(|group| flows.sockets(group));
             self.agents.settle(now, |peer, socket| match flows.terms().answers {
-                // Such flows have no conduits of their own.
+                // Such flows have no mappings of their own.
                 Some(0) => flows.sockets(peer.group) > 0,
                 _ => flows.flow_at((peer, socket)).is_some(),
             });

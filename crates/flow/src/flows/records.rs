@@ -1,7 +1,7 @@
 //! The flows themselves, in blocks of memory that never move.
 
-use crate::conduits::ConduitId;
 use crate::flows::FlowKey;
+use crate::mappings::MappingId;
 use crate::order::{Linked, Links};
 
 /// One flow. With a payload of 64 bytes, it takes 176.
@@ -9,7 +9,7 @@ use crate::order::{Linked, Links};
 pub(super) struct Record<T> {
     pub(super) key: FlowKey,
     pub(super) links: Links,
-    pub(super) conduit: ConduitId,
+    pub(super) mapping: MappingId,
     /// How many more answers belong to the questions so far.
     pub(super) due: u32,
     pub(super) questions: u32,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{FlowId, Flows, nanos};
-use crate::conduits::Peer;
+use crate::mappings::Peer;
 
 impl<T> Flows<T> {
     /// Any flow, and whether it is proven.
@@ -19,7 +19,7 @@ impl<T> Flows<T> {
 
     /// The next flow with this target gets this socket. For a new table, with the sockets of each target in ascending order.
     pub fn reserve(&mut self, to: Peer, socket: u32, now: Duration) {
-        self.conduits.skip_to(to, socket, nanos(now));
+        self.mappings.skip_to(to, socket, nanos(now));
     }
 
     /// Gives a flow that has just begun the state that it had elsewhere.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_base::SplitMix64;
 
 use super::*;
-use crate::conduits::Peer;
+use crate::mappings::Peer;
 
 const SEEDS: u64 = 256;
 const STEPS: usize = 500;
@@ -61,7 +61,7 @@ impl World {
         };
         assert_eq!(*self.flows.payload(flow), client);
         self.flows.handle_question(flow, 1, 100, self.now);
-        let (socket, peer) = self.flows.conduit(flow);
+        let (socket, peer) = self.flows.mapping(flow);
         if self.below(5) > 0 {
             let answers = self.flows.terms().answers.unwrap_or(1 + self.below(3) as u32);
             let delay = Duration::from_millis(self.below(9_000));
@@ -113,7 +113,7 @@ impl World {
                 if let Some(flow) = self.flows.find(&key) {
                     let (flow, _) = self.flows.redirect(flow, peer, self.now);
                     assert_eq!((*self.flows.payload(flow), self.flows.find(&key)), (client, Some(flow)));
-                    assert_eq!(self.flows.conduit(flow).1, peer);
+                    assert_eq!(self.flows.mapping(flow).1, peer);
                 }
             }
             80..85 => self.flows.settle(self.now),
@@ -126,12 +126,12 @@ impl World {
         let flows = &self.flows;
         assert!(flows.len() <= MOST_FLOWS);
         assert_eq!((flows.new.len() + flows.proven.len()) as usize, flows.len());
-        let mut conduits = BTreeSet::new();
+        let mut mappings = BTreeSet::new();
         for (number, record) in flows.records.iter().enumerate() {
             let flow = FlowId(number as u32);
             assert_eq!(flows.find(&record.key), Some(flow));
-            let (socket, peer) = flows.conduit(flow);
-            assert!(conduits.insert((socket, peer)), "two flows have the same conduit");
+            let (socket, peer) = flows.mapping(flow);
+            assert!(mappings.insert((socket, peer)), "two flows have the same mapping");
             assert_eq!(flows.flow_at((peer, socket)), Some(flow));
             assert!((socket as usize) < flows.sockets(peer.group));
         }

@@ -27,7 +27,7 @@ fn a_socket_serves_one_flow_of_each_target() {
     (1..=3).for_each(|port| assert!(ask(&mut flows, port, 1, ms(0)).is_none()));
     (4..=5).for_each(|port| assert!(ask(&mut flows, port, 2, ms(0)).is_none()));
     let sockets = |ports: std::ops::RangeInclusive<u16>| -> Vec<u32> {
-        ports.map(|port| flows.conduit(flows.find(&key(port)).unwrap()).0).collect()
+        ports.map(|port| flows.mapping(flows.find(&key(port)).unwrap()).0).collect()
     };
     assert_eq!((sockets(1..=3), sockets(4..=5)), (vec![1, 2, 3], vec![1, 2]));
     assert_eq!(flows.sockets(0), 4);
@@ -65,7 +65,7 @@ fn a_socket_rests_before_another_client_gets_it() {
         let flow = flows.find(&key(1)).unwrap();
         flows.end(flow, Reason::Finished, ms(1));
         ask(&mut flows, 2, 1, ms(at));
-        flows.conduit(flows.find(&key(2)).unwrap()).0
+        flows.mapping(flows.find(&key(2)).unwrap()).0
     };
     assert_eq!([50, 51].map(|at| next(Some(1), at)), [2, 1]);
     assert_eq!([10_000, 10_001].map(|at| next(None, at)), [2, 1], "more answers might come");
@@ -80,7 +80,7 @@ fn a_late_answer_begins_the_rest_anew() {
     assert!(flows.handle_answer((peer(1), 1), 1, 50, ms(9_000)).is_none());
     for (port, at, socket) in [(2, 11_000, 2), (3, 20_000, 3), (4, 21_000, 1)] {
         ask(&mut flows, port, 1, ms(at));
-        assert_eq!(flows.conduit(flows.find(&key(port)).unwrap()).0, socket, "{at} ms");
+        assert_eq!(flows.mapping(flows.find(&key(port)).unwrap()).0, socket, "{at} ms");
     }
 }
 
@@ -112,7 +112,7 @@ fn without_a_socket_a_flow_with_the_same_target_makes_room() {
     assert_eq!((replaced.key.client().port(), replaced.reason), (1, Reason::FlowReplaced));
     let (flow, replaced) = flows.redirect(flows.find(&key(9)).unwrap(), peer(1), ms(4));
     assert_eq!(replaced.map(|ended| ended.key.client().port()), Some(2));
-    assert_eq!((flows.find(&key(9)), flows.conduit(flow).1, flows.len()), (Some(flow), peer(1), 2));
+    assert_eq!((flows.find(&key(9)), flows.mapping(flow).1, flows.len()), (Some(flow), peer(1), 2));
 }
 
 #[test]

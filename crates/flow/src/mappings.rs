@@ -28,7 +28,7 @@ pub(crate) const REST_NS: u64 = 10_000_000_000;
 /// The same after a flow whose questions were all answered: enough for a packet that the network has doubled.
 const SHORT_REST_NS: u64 = 50_000_000;
 
-/// Nobody uses the conduit, but an answer arrived: its rest begins again.
+/// Nobody uses the mapping, but an answer arrived: its rest begins again.
 const DISTURBED: u32 = u32::MAX - 1;
 /// Given up, so that its socket can be closed.
 const RETIRED: u32 = u32::MAX - 2;
@@ -38,9 +38,9 @@ const FEW: usize = 16;
 /// How many flows to compare when one must make room.
 const SAMPLE: usize = 16;
 
-/// One target's conduits.
+/// One target's mappings.
 #[derive(Debug)]
-struct TargetConduits {
+struct TargetMappings {
     peer: Peer,
     /// The flow that uses each socket.
     flows: Vec<u32>,
@@ -51,7 +51,7 @@ struct TargetConduits {
     taken: usize,
     /// How many flows use the shared socket.
     sharing: usize,
-    /// The most taken at the same time since the last [`Conduits::settle`].
+    /// The most taken at the same time since the last [`Mappings::settle`].
     peak: usize,
     /// Where the search for a flow that makes room goes on.
     hand: usize,
@@ -59,21 +59,21 @@ struct TargetConduits {
 
 /// A flow's socket and target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ConduitId {
-    /// Its place among the targets of [`Conduits`].
+pub(crate) struct MappingId {
+    /// Its place among the targets of [`Mappings`].
     pub(crate) target: u32,
     pub(crate) socket: u32,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Conduits {
-    targets: Vec<TargetConduits>,
+pub(crate) struct Mappings {
+    targets: Vec<TargetMappings>,
     by_peer: BTreeMap<Peer, u32>,
     /// The places of targets that nobody uses any more.
     vacant: Vec<u32>,
 }
 
-impl TargetConduits {
+impl TargetMappings {
     fn new(peer: Peer) -> Self {
         let (answered, unanswered) = Default::default();
         // The first socket is the shared one.
@@ -174,15 +174,15 @@ impl TargetConduits {
     }
 }
 
-impl Conduits {
+impl Mappings {
     pub(crate) fn target(&mut self, peer: Peer) -> u32 {
         if let Some(target) = self.by_peer.get(&peer) {
             return *target;
         }
         let target = self.vacant.pop().unwrap_or(self.targets.len() as u32);
         match self.targets.get_mut(target as usize) {
-            Some(vacant) => *vacant = TargetConduits::new(peer),
-            None => self.targets.push(TargetConduits::new(peer)),
+            Some(vacant) => *vacant = TargetMappings::new(peer),
+            None => self.targets.push(TargetMappings::new(peer)),
         }
         self.by_peer.insert(peer, target);
         target
@@ -224,11 +224,11 @@ impl Conduits {
         around.map(move |socket| flows[socket]).filter(|flow| *flow < RETIRED).take(SAMPLE)
     }
 
-    /// This flow uses the conduit now. For the shared socket, it is the one that is told of a refusal.
-    pub(crate) fn set(&mut self, conduit: ConduitId, flow: u32) {
-        let target = &mut self.targets[conduit.target as usize];
-        target.flows[conduit.socket as usize] = flow;
-        if conduit.socket == SHARED {
+    /// This flow uses the mapping now. For the shared socket, it is the one that is told of a refusal.
+    pub(crate) fn set(&mut self, mapping: MappingId, flow: u32) {
+        let target = &mut self.targets[mapping.target as usize];
+        target.flows[mapping.socket as usize] = flow;
+        if mapping.socket == SHARED {
             return;
         }
         target.taken += 1;
@@ -236,25 +236,25 @@ impl Conduits {
     }
 
     /// One more flow uses the shared socket.
-    pub(crate) fn share(&mut self, target: u32) -> ConduitId {
+    pub(crate) fn share(&mut self, target: u32) -> MappingId {
         self.targets[target as usize].sharing += 1;
-        ConduitId { target, socket: SHARED }
+        MappingId { target, socket: SHARED }
     }
 
     /// The flow with number `from` has this one now.
-    pub(crate) fn renumber(&mut self, conduit: ConduitId, from: u32, to: u32) {
-        let flow = &mut self.targets[conduit.target as usize].flows[conduit.socket as usize];
+    pub(crate) fn renumber(&mut self, mapping: MappingId, from: u32, to: u32) {
+        let flow = &mut self.targets[mapping.target as usize].flows[mapping.socket as usize];
         if *flow == from {
             *flow = to;
         }
     }
 
     /// The flow no longer uses it. `is_quiet`: no answer is to be expected any more.
-    pub(crate) fn release(&mut self, conduit: ConduitId, flow: u32, now_ns: u64, is_quiet: bool) {
-        let target = &mut self.targets[conduit.target as usize];
-        if conduit.socket != SHARED {
+    pub(crate) fn release(&mut self, mapping: MappingId, flow: u32, now_ns: u64, is_quiet: bool) {
+        let target = &mut self.targets[mapping.target as usize];
+        if mapping.socket != SHARED {
             target.taken -= 1;
-            target.rest(conduit.socket, now_ns + if is_quiet { SHORT_REST_NS } else { REST_NS }, is_quiet);
+            target.rest(mapping.socket, now_ns + if is_quiet { SHORT_REST_NS } else { REST_NS }, is_quiet);
             return;
         }
         target.sharing -= 1;
@@ -288,7 +288,7 @@ impl Conduits {
             let is_idle = target.is_idle(now_ns);
             target.settle(now_ns);
             if is_idle {
-                *target = TargetConduits::new(target.peer);
+                *target = TargetMappings::new(target.peer);
                 vacant.push(*number);
             }
             !is_idle
@@ -304,11 +304,11 @@ impl Conduits {
     pub(crate) fn memory_bytes(&self) -> usize {
         let entry = size_of::<(u32, u64)>();
         let resting =
-            |target: &TargetConduits| (target.answered.capacity() + target.unanswered.capacity()) * entry;
-        let of_target = |target: &TargetConduits| {
+            |target: &TargetMappings| (target.answered.capacity() + target.unanswered.capacity()) * entry;
+        let of_target = |target: &TargetMappings| {
             4 * (target.flows.capacity() + target.retired.capacity()) + resting(target)
         };
         self.targets.iter().map(of_target).sum::<usize>()
-            + self.targets.capacity() * size_of::<TargetConduits>()
+            + self.targets.capacity() * size_of::<TargetMappings>()
     }
 }
