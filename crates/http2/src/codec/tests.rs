@@ -32,7 +32,7 @@ impl Client {
         let bytes = [&FrameHead { length: payload.len(), kind, flags, stream }.to_bytes(), payload].concat();
         match self.codec.handle_frame(&bytes, Duration::ZERO, &mut FieldList::default()) {
             Ok(Some((_, Event::Request(handle, _) | Event::TooLarge(handle, _)))) => {
-                self.handles.push(handle)
+                self.handles.push(handle);
             }
             Ok(Some((_, Event::Refused))) => self.refused += 1,
             Ok(handled) => assert!(handled.is_some()),
