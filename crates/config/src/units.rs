@@ -58,7 +58,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, Complaint> {
     Ok(Duration::from_millis(total))
 }
 
-/// The shortest form that [`duration`] reads back; fractions of a millisecond are lost.
+/// The shortest form that `duration` reads back; fractions of a millisecond are lost.
 pub fn duration_text(value: Duration) -> String {
     let millis = u64::try_from(value.as_millis()).unwrap_or(u64::MAX);
     if millis == 0 {

@@ -34,7 +34,7 @@ pub struct Signal {
 pub enum Seen {
     /// Several failures in a row, with the outcome of the last one; or the result of a trial.
     Outcome(Outcome),
-    /// Its [`Fault`] has changed.
+    /// Its [`Fault`](crate::Fault) has changed.
     Fault,
     /// It has served its first client.
     Proof,
