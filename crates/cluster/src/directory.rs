@@ -102,3 +102,39 @@ pub(crate) fn node(
         usage_percent: report.usage_percent,
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use evenkeel_base::Weight;
+
+    use super::*;
+
+    /// An active node. `agents`: their numbers and endpoints.
+    pub(crate) fn node_with(id: u64, zone: &str, agents: &[(u64, &str)]) -> Node {
+        let agent = |&(agent, endpoint): &(u64, &str)| {
+            let endpoint = PoolName::new(endpoint).unwrap();
+            (AgentId(agent), Registration { endpoint, weight: Weight::ONE, tunnels: 1 })
+        };
+        Node {
+            id: NodeId(id),
+            name: format!("n{id}").parse().unwrap(),
+            address: ([127, 0, 0, 1], 7946).into(),
+            agents_address: None,
+            zone: Some(zone.to_owned()),
+            version: String::new(),
+            state: NodeState::Active,
+            since: Duration::ZERO,
+            heard: Duration::ZERO,
+            agents: Arc::new(agents.iter().map(agent).collect()),
+            share: None,
+            headroom_percent: 100,
+            usage_percent: [0; 3],
+        }
+    }
+
+    /// As node 0 in zone `a` sees them.
+    pub(crate) fn compile(compiler: &mut Compiler, others: &[Node]) -> Arc<Directory> {
+        let others = others.iter().map(|node| (node.id, node.clone())).collect();
+        compiler.compile(node_with(0, "a", &[]), others, Preference::Near(BTreeSet::new()))
+    }
+}

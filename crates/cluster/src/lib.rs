@@ -26,6 +26,7 @@ mod roster;
 mod seeds;
 #[cfg(test)]
 mod simulation;
+mod sites;
 mod start;
 mod transport;
 mod usage;

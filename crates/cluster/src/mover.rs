@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::gossip::Packet;
 use crate::moving::{carry_out, send_away};
+use crate::sites::Sites;
 use crate::transport::{Kind, Transport};
 
 /// Of the tunnels that must move, so many begin per second: this share of all, but at least this number.
@@ -160,18 +161,18 @@ impl Mover {
         if !self.is_free(tunnel) {
             return Err((Reason::AlreadyExists, format!("agent {agent} is moving already")));
         }
-        let nodes: Vec<&Node> = view.directory.others.values().collect();
+        let sites = Sites::of(&view.directory);
         let landing = match &request.to {
             Some(name) => {
-                let found = nodes.iter().position(|node| node.name == *name && node.state.is_running());
+                let found = sites.nodes.iter().position(|node| node.name == *name && node.state.is_running());
                 found.ok_or_else(|| (Reason::NotFound, format!("no other node is running as {name}")))?
             }
             None => {
-                let found = self.landing(agent, Cause::Operator, &nodes, &view.survey);
+                let found = self.landing(tunnel, Cause::Operator, &sites, &view.survey);
                 found.ok_or_else(|| (Reason::LandingRefused, "no other node takes agents now".to_owned()))?
             }
         };
-        Ok((Arc::clone(tunnel), nodes[landing]))
+        Ok((Arc::clone(tunnel), sites.nodes[landing]))
     }
 
     /// Begins the moves of this second.
@@ -189,7 +190,7 @@ impl Mover {
             rebalance.map_or(0, |settings| self.planner.plan(&view.survey, &view.own, &policy(settings)));
         let required = ((tunnels.len() as f64 * REQUIRED_RATE.0) as usize).max(REQUIRED_RATE.1);
         let mut budgets = [excess as usize, required].map(|count| count.min(MOST_PER_SECOND));
-        let nodes: Vec<&Node> = view.directory.others.values().collect();
+        let mut sites = Sites::of(&view.directory);
         let (before, after) = tunnels.split_at(self.random.below(tunnels.len() as u64) as usize);
         let mut seen = HashSet::new();
         // Agents of Piko are known again only by their endpoint, so one of each leaves at a time.
@@ -207,14 +208,15 @@ impl Mover {
             };
             let budget = &mut budgets[usize::from(cause != Cause::Balance)];
             if *budget > 0
-                && let Some(landing) = self.landing(tunnel.agent, cause, &nodes, &view.survey)
+                && let Some(landing) = self.landing(tunnel, cause, &sites, &view.survey)
             {
                 *budget -= 1;
                 if !tunnel.agent.is_movable() {
                     busy.insert(tunnel.endpoint.clone());
                 }
                 view.survey.assign(landing);
-                self.begin(tunnel, nodes[landing], cause, None);
+                sites.assign(landing, &tunnel.endpoint);
+                self.begin(tunnel, sites.nodes[landing], cause, None);
             }
         }
     }
@@ -223,17 +225,25 @@ impl Mover {
         !tunnel.is_leaving.load(Relaxed) && !self.moving.contains_key(&tunnel.agent)
     }
 
-    fn landing(&mut self, agent: AgentId, cause: Cause, nodes: &[&Node], survey: &Survey) -> Option<usize> {
+    fn landing(
+        &mut self,
+        tunnel: &TunnelLive,
+        cause: Cause,
+        sites: &Sites<'_>,
+        survey: &Survey,
+    ) -> Option<usize> {
+        let (agent, nodes) = (tunnel.agent, &sites.nodes);
+        let site = |at: usize| sites.site(at, &tunnel.endpoint);
         let works = |at: usize| {
             nodes.get(at).is_some_and(|node| !self.avoided.contains_key(&(agent, node.name.clone())))
         };
         let is_new = |at: usize| works(at) && !nodes[at].agents.contains_key(&agent);
         match cause {
-            Cause::Balance => self.planner.landing(survey, is_new, &mut self.random),
-            Cause::Redundancy => survey.any_landing(is_new, &mut self.random),
+            Cause::Balance => self.planner.landing(survey, is_new, site, &mut self.random),
+            Cause::Redundancy => survey.any_landing(is_new, site, &mut self.random),
             Cause::Drain | Cause::Operator => survey
-                .any_landing(is_new, &mut self.random)
-                .or_else(|| survey.any_landing(works, &mut self.random)),
+                .any_landing(is_new, site, &mut self.random)
+                .or_else(|| survey.any_landing(works, site, &mut self.random)),
         }
     }
 

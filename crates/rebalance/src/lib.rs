@@ -20,4 +20,4 @@ pub use grants::Grants;
 pub use headroom::Headroom;
 pub use plan::{Planner, Policy};
 pub use spill::Spill;
-pub use survey::{Intake, Load, Survey};
+pub use survey::{Intake, Load, Site, Survey};

@@ -2,7 +2,7 @@
 
 use evenkeel_base::SplitMix64;
 
-use crate::survey::{Intake, Load, Survey};
+use crate::survey::{Intake, Load, Site, Survey};
 
 /// With a smaller share, a few tunnels more or less are chance.
 const SMALLEST_SHARE: f64 = 10.0;
@@ -55,9 +55,10 @@ impl Planner {
         &self,
         survey: &Survey,
         fits: impl Fn(usize) -> bool,
+        site: impl Fn(usize) -> Site,
         random: &mut SplitMix64,
     ) -> Option<usize> {
-        survey.emptiest(if self.is_donor { &survey.below_share } else { &survey.underloaded }, fits, random)
+        survey.best(if self.is_donor { &survey.below_share } else { &survey.underloaded }, fits, site, random)
     }
 
     /// See [`Load::is_underloaded`].

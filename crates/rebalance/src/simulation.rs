@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_base::{AgentId, SplitMix64};
 
-use crate::{Grants, Headroom, Intake, Load, Planner, Policy, Survey};
+use crate::{Grants, Headroom, Intake, Load, Planner, Policy, Site, Survey};
 
 const POLICY: Policy = Policy { start: 0.2, stop: 0.05, rate: 0.005, burst: 8, min_tunnels: 50 };
 
@@ -99,7 +99,12 @@ impl World {
         node.grants.poll(now);
         node.headroom.handle_sample(node.cpu(), 0.8);
         for _ in 0..node.planner.plan(view, &node.load(now), &self.policy) {
-            let Some(to) = self.nodes[from].planner.landing(view, |to| to != from, &mut self.random) else {
+            let Some(to) = self.nodes[from].planner.landing(
+                view,
+                |to| to != from,
+                |_| Site::default(),
+                &mut self.random,
+            ) else {
                 continue;
             };
             let (agent, load) = (AgentId(self.random.next_u64()), self.nodes[to].load(now));

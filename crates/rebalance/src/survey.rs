@@ -4,6 +4,8 @@ use evenkeel_base::SplitMix64;
 
 /// How many random nodes are compared for a landing. With more, all donors would choose the same one.
 const CANDIDATES: usize = 4;
+/// They are the best sites among so many. That finds a single good one in a small cluster, and is cheap in a large one.
+const DRAWS: usize = 16;
 
 /// Which tunnels a node takes, from the most willing to the least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -53,12 +55,23 @@ impl Load {
     }
 }
 
+/// What a node is to the agent that looks for a landing.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Site {
+    /// Its endpoint has an agent there. Other nodes come first, so that a busy endpoint is served at many.
+    pub has_endpoint: bool,
+    /// It is in another zone than the agent. That decides next.
+    pub is_far: bool,
+}
+
 /// All nodes at one moment. They are known by their index.
 #[derive(Debug)]
 pub struct Survey {
     loads: Vec<Load>,
     /// Tunnels per unit of capacity.
     level: f64,
+    /// Up to this level, a node is preferred for its zone. Beyond it, the tunnel would only have to move again.
+    near_level: f64,
     /// Tunnels per node that has a share.
     pub(crate) mean: f64,
     pub(crate) underloaded: Vec<usize>,
@@ -77,7 +90,16 @@ impl Survey {
             |load: &Load| load.intake == Intake::Open && f64::from(load.tunnels) < level * load.capacity();
         let below_share: Vec<usize> = (0..loads.len()).filter(|node| has_room(&loads[*node])).collect();
         let underloaded = below_share.iter().copied().filter(|node| loads[*node].is_underloaded).collect();
-        Self { level, mean: tunnels / sharing().count().max(1) as f64, underloaded, below_share, loads }
+        // Tunnels that must move do so even if nobody has a share.
+        let near_level = if capacity > 0.0 {
+            level
+        } else {
+            let takers = loads.iter().filter(|load| load.intake.takes_any());
+            loads.iter().map(|load| f64::from(load.tunnels)).sum::<f64>()
+                / takers.map(Load::capacity).sum::<f64>()
+        };
+        let mean = tunnels / sharing().count().max(1) as f64;
+        Self { level, near_level, mean, underloaded, below_share, loads }
     }
 
     /// How many tunnels a node should have; `None` if it takes no part in rebalancing.
@@ -86,27 +108,39 @@ impl Survey {
     }
 
     /// Where a tunnel that must move should land, among the nodes that `fit`.
-    pub fn any_landing(&self, fits: impl Fn(usize) -> bool, random: &mut SplitMix64) -> Option<usize> {
+    pub fn any_landing(
+        &self,
+        fits: impl Fn(usize) -> bool,
+        site: impl Fn(usize) -> Site,
+        random: &mut SplitMix64,
+    ) -> Option<usize> {
         let intake = |node: usize| self.loads[node].intake;
         let mut nodes: Vec<_> =
             (0..self.loads.len()).filter(|node| intake(*node).takes_any() && fits(*node)).collect();
         if nodes.iter().any(|node| intake(*node) != Intake::Overloaded) {
             nodes.retain(|node| intake(*node) != Intake::Overloaded);
         }
-        self.emptiest(&nodes, |_| true, random)
+        self.best(&nodes, |_| true, site, random)
     }
 
-    /// The emptiest of a few random ones among `nodes`.
-    pub(crate) fn emptiest(
+    /// The emptiest of a few random ones among those `nodes` that are the best sites.
+    pub(crate) fn best(
         &self,
         nodes: &[usize],
         fits: impl Fn(usize) -> bool,
+        site: impl Fn(usize) -> Site,
         random: &mut SplitMix64,
     ) -> Option<usize> {
         let fullness = |node: &usize| f64::from(self.loads[*node].tunnels) / self.loads[*node].capacity();
-        let drawn =
-            (0..CANDIDATES).filter_map(|_| nodes.get(random.below(nodes.len() as u64) as usize).copied());
-        drawn.filter(|node| fits(*node)).min_by(|a, b| fullness(a).total_cmp(&fullness(b)))
+        let rank = |node: usize| {
+            let Site { has_endpoint, is_far } = site(node);
+            (has_endpoint, is_far || fullness(&node) >= self.near_level)
+        };
+        let drawn = (0..DRAWS).map_while(|_| nodes.get(random.below(nodes.len() as u64) as usize).copied());
+        let ranked: Vec<_> = drawn.filter(|node| fits(*node)).map(|node| (rank(node), node)).collect();
+        let best = ranked.iter().min()?.0;
+        let candidates = ranked.into_iter().filter(|(rank, _)| *rank == best).map(|(_, node)| node);
+        candidates.take(CANDIDATES).min_by(|a, b| fullness(a).total_cmp(&fullness(b)))
     }
 
     /// Counts a tunnel that is sent to a node, so that the next one is chosen with that in mind.
@@ -144,7 +178,37 @@ mod tests {
             load(0, 1, Intake::Overloaded),
             load(0, 1, Intake::Closed),
         ]);
-        let landings = [0, 1, 2].map(|from| survey.any_landing(|node| node >= from, &mut SplitMix64::new(1)));
+        let landings = [0, 1, 2].map(|from| {
+            survey.any_landing(|node| node >= from, |_| Site::default(), &mut SplitMix64::new(1))
+        });
         assert_eq!(landings, [Some(0), Some(1), None]);
+    }
+
+    #[test]
+    fn an_agent_lands_without_its_endpoint_first_then_in_its_zone_then_where_there_is_most_room() {
+        let survey = Survey::of([30, 20, 10, 0, 900].map(|tunnels| load(tunnels, 1, Intake::Open)).to_vec());
+        let site = |node: usize| Site { has_endpoint: node >= 2, is_far: node % 2 == 1 };
+        for (nodes, expected) in [([0, 1], 0), ([1, 2], 1), ([2, 3], 2), ([3, 4], 3)] {
+            let landing = survey.any_landing(|node| nodes.contains(&node), site, &mut SplitMix64::new(1));
+            assert_eq!(landing, Some(expected), "{nodes:?}");
+        }
+    }
+
+    #[test]
+    fn a_drain_fills_the_only_other_node_of_its_zone_first_but_does_not_flood_it() {
+        for intake in [Intake::Open, Intake::Probation] {
+            let mut loads = vec![load(100, 1, intake); 3];
+            loads.push(load(300, 1, Intake::Draining));
+            let (mut survey, mut random) = (Survey::of(loads), SplitMix64::new(1));
+            let site = |node: usize| Site { has_endpoint: true, is_far: node > 0 };
+            let mut near_after = |moves: u32| {
+                for _ in 0..moves {
+                    survey.assign(survey.any_landing(|_| true, site, &mut random).unwrap());
+                }
+                survey.loads[0].tunnels
+            };
+            assert!(near_after(100) >= 195, "{intake:?}");
+            assert!(near_after(200) <= 210, "{intake:?}");
+        }
     }
 }

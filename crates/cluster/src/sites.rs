@@ -1,0 +1,70 @@
+//! The other nodes as places to land: which endpoints they have, and whether they are near.
+
+use std::cell::OnceCell;
+use std::collections::HashSet;
+
+use evenkeel_base::PoolName;
+use evenkeel_rebalance::Site;
+use evenkeel_state::{Directory, Node};
+
+/// For the moves that begin together. Nodes are known by their index, as in the survey.
+#[derive(Debug)]
+pub(crate) struct Sites<'d> {
+    pub(crate) nodes: Vec<&'d Node>,
+    /// Agents do not say where they are, so they count as being in the zone of this node.
+    zone: Option<&'d str>,
+    /// Of each node, once it is considered: most of the time, nothing moves.
+    endpoints: Vec<OnceCell<HashSet<PoolName>>>,
+    assigned: HashSet<(usize, PoolName)>,
+}
+
+impl<'d> Sites<'d> {
+    pub(crate) fn of(directory: &'d Directory) -> Self {
+        let nodes: Vec<&Node> = directory.others.values().collect();
+        let endpoints = vec![OnceCell::new(); nodes.len()];
+        Self { nodes, zone: directory.own.zone.as_deref(), endpoints, assigned: HashSet::new() }
+    }
+
+    /// What one of `nodes` is to an agent of this endpoint.
+    pub(crate) fn site(&self, at: usize, endpoint: &PoolName) -> Site {
+        let node = self.nodes[at];
+        let endpoints = self.endpoints[at]
+            .get_or_init(|| node.agents.values().map(|agent| agent.endpoint.clone()).collect());
+        Site {
+            has_endpoint: endpoints.contains(endpoint) || self.assigned.contains(&(at, endpoint.clone())),
+            is_far: node.zone.as_deref() != self.zone,
+        }
+    }
+
+    /// Notes that an agent is sent to a node, so that the next one of its endpoint goes elsewhere.
+    pub(crate) fn assign(&mut self, at: usize, endpoint: &PoolName) {
+        self.assigned.insert((at, endpoint.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_base::SplitMix64;
+    use evenkeel_rebalance::{Intake, Load, Survey};
+
+    use super::*;
+    use crate::directory::Compiler;
+    use crate::directory::tests::{compile, node_with};
+
+    #[test]
+    fn the_agents_of_an_endpoint_land_on_many_nodes_and_near_ones_first() {
+        let others =
+            [node_with(1, "a", &[(1, "shop")]), node_with(2, "b", &[]), node_with(3, "a", &[(2, "blog")])];
+        let directory = compile(&mut Compiler::default(), &others);
+        let load =
+            |tunnels| Load { tunnels, weight: 1, headroom: 1000, intake: Intake::Open, ..Load::default() };
+        let survey = Survey::of([1, 0, 1, 50].map(load).to_vec());
+        let (mut sites, mut random) = (Sites::of(&directory), SplitMix64::new(1));
+        let shop = PoolName::new("shop").unwrap();
+        for expected in [2, 1] {
+            let landing = survey.any_landing(|at| at < 3, |at| sites.site(at, &shop), &mut random);
+            assert_eq!(landing, Some(expected));
+            sites.assign(expected, &shop);
+        }
+    }
+}
