@@ -1,5 +1,6 @@
 //! What the rest of the process is told about the cluster.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,10 @@ use crate::membership::Member;
 
 /// How many other nodes an agent is told of.
 const FALLBACKS: usize = 8;
+/// Routing knows headroom in steps of so many percent, because each change makes a snapshot at every node.
+const STEP_PERCENT: u8 = 20;
+/// A node keeps its step until its headroom is so far from it. That is more than half a step, so that wavering changes nothing.
+const LEEWAY_PERCENT: u8 = 15;
 
 /// Which agents are preferred as targets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +29,13 @@ pub(crate) enum Preference {
 
 /// Makes directories. Going through all agents takes a while, and is done only if something about them has changed.
 #[derive(Debug, Default)]
-pub(crate) struct Compiler(Option<(Arc<Directory>, Preference)>);
+pub(crate) struct Compiler {
+    last: Option<(Arc<Directory>, Preference)>,
+    steps: Steps,
+}
+
+/// The headroom of each other node that routing goes by, in percent.
+type Steps = BTreeMap<NodeId, u8>;
 
 impl Compiler {
     pub(crate) fn compile(
@@ -36,30 +47,52 @@ impl Compiler {
         let is_same = |(a, b): (&Node, &Node)| {
             (a.id, a.state, &a.zone, &a.agents) == (b.id, b.state, &b.zone, &b.agents)
         };
-        let unchanged = self.0.take().filter(|(last, preferred)| {
+        let steps: Steps = others
+            .iter()
+            .map(|(id, node)| (*id, step(node.headroom_percent, self.steps.get(id).copied())))
+            .collect();
+        let unchanged = self.last.take().filter(|(last, preferred)| {
             (preferred, &last.own.zone, last.others.len()) == (&preference, &own.zone, others.len())
+                && steps == self.steps
                 && last.others.values().zip(others.values()).all(is_same)
         });
         // Each node begins after its own number, so that they do not all choose the same ones.
         let mut ranked: Vec<&Node> = others.values().filter(|node| node.state.is_running()).collect();
         ranked.sort_by_key(|node| {
-            (node.state != NodeState::Active, node.zone != own.zone, node.id.0.wrapping_sub(own.id.0))
+            let headroom = Reverse(steps.get(&node.id).copied());
+            (
+                node.state != NodeState::Active,
+                node.zone != own.zone,
+                headroom,
+                node.id.0.wrapping_sub(own.id.0),
+            )
         });
         let agents = unchanged.map_or_else(
-            || Arc::new(agents(&own, &ranked, &preference)),
+            || Arc::new(agents(&own, &ranked, &steps, &preference)),
             |(last, _)| Arc::clone(&last.agents),
         );
         let staying = ranked.iter().filter(|node| node.state != NodeState::Draining);
         let fallbacks = staying.filter_map(|node| node.agents_address.clone()).take(FALLBACKS).collect();
         let directory = Arc::new(Directory { own, others, agents, fallbacks });
-        self.0 = Some((Arc::clone(&directory), preference));
+        *self = Self { last: Some((Arc::clone(&directory), preference)), steps };
         directory
     }
 }
 
-fn agents(own: &Node, ranked: &[&Node], preference: &Preference) -> HashMap<AgentId, RemoteAgent> {
+fn step(percent: u8, before: Option<u8>) -> u8 {
+    let nearest = (percent.clamp(STEP_PERCENT, 100) + STEP_PERCENT / 2) / STEP_PERCENT * STEP_PERCENT;
+    before.filter(|before| before.abs_diff(percent) < LEEWAY_PERCENT).unwrap_or(nearest)
+}
+
+fn agents(
+    own: &Node,
+    ranked: &[&Node],
+    steps: &Steps,
+    preference: &Preference,
+) -> HashMap<AgentId, RemoteAgent> {
     let mut all = HashMap::new();
     for node in ranked {
+        let headroom_tenths = steps.get(&node.id).map_or(10, |percent| percent / 10);
         for (id, Registration { endpoint, weight, .. }) in node.agents.iter() {
             let priority = match preference {
                 Preference::Near(busy) if !busy.contains(endpoint) => 1 + u16::from(node.zone != own.zone),
@@ -70,6 +103,7 @@ fn agents(own: &Node, ranked: &[&Node], preference: &Preference) -> HashMap<Agen
                 weight: *weight,
                 nodes: Vec::new(),
                 priority,
+                headroom_tenths,
             });
             agent.nodes.push(node.id);
             agent.priority = agent.priority.min(priority);
@@ -136,5 +170,33 @@ pub(crate) mod tests {
     pub(crate) fn compile(compiler: &mut Compiler, others: &[Node]) -> Arc<Directory> {
         let others = others.iter().map(|node| (node.id, node.clone())).collect();
         compiler.compile(node_with(0, "a", &[]), others, Preference::Near(BTreeSet::new()))
+    }
+
+    /// Agent 1 is at node 1, which has so much headroom; agent 2 is there and at node 2; agent 3 there and in another zone.
+    fn with_headroom(compiler: &mut Compiler, headroom_percent: u8) -> Arc<Directory> {
+        let first = Node { headroom_percent, ..node_with(1, "a", &[(1, "shop"), (2, "shop"), (3, "shop")]) };
+        compile(compiler, &[first, node_with(2, "a", &[(2, "shop")]), node_with(3, "b", &[(3, "shop")])])
+    }
+
+    #[test]
+    fn requests_favour_the_nodes_with_more_headroom_within_a_zone() {
+        let mut compiler = Compiler::default();
+        for (percent, expected) in [(100, [(1, 10), (1, 10), (1, 10)]), (43, [(1, 4), (2, 10), (1, 4)])] {
+            let directory = with_headroom(&mut compiler, percent);
+            let agents = [1, 2, 3].map(|agent| &directory.agents[&AgentId(agent)]);
+            assert_eq!(agents.map(|agent| (agent.nodes[0].0, agent.headroom_tenths)), expected);
+            assert!(agents.iter().all(|agent| (agent.priority, agent.weight) == (1, Weight::ONE)));
+        }
+    }
+
+    #[test]
+    fn headroom_that_wavers_makes_no_new_snapshot() {
+        let mut compiler = Compiler::default();
+        let mut last = with_headroom(&mut compiler, 100);
+        let changes = [93, 86, 80, 91, 86, 94, 69, 71, 96, 100].map(|percent| {
+            let before = std::mem::replace(&mut last, with_headroom(&mut compiler, percent));
+            (!Arc::ptr_eq(&before.agents, &last.agents)).then_some(percent)
+        });
+        assert_eq!(changes.into_iter().flatten().collect::<Vec<_>>(), [80, 96]);
     }
 }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use evenkeel_base::{IdMap, ListenerName, PoolName, Reason, SplitMix64, TargetAddr, TargetId};
+use evenkeel_base::{AgentId, IdMap, ListenerName, PoolName, Reason, SplitMix64, TargetAddr, TargetId};
 use evenkeel_config::edit::{Duty, TargetEdit};
 use evenkeel_config::{Change, Config, Tls};
 use evenkeel_health::{Outcome, PoolHealth, SlowStart, State, Transition};
@@ -78,6 +78,8 @@ pub(crate) enum Command<'c> {
     Discovered { pool: &'c str, targets: Vec<evenkeel_config::Target> },
     /// These are all agents of some endpoints now.
     Registered(Vec<(PoolName, Vec<evenkeel_config::Target>)>),
+    /// These are all agents that are reached through a node with little headroom, and how many tenths of their weights count.
+    Headroom(HashMap<AgentId, u8>),
     /// Agents of these endpoints are about to connect: requests wait for them.
     Expect(&'c [PoolName]),
     /// Outcomes of probes or traffic, for targets of one pool.
@@ -173,6 +175,8 @@ pub(crate) struct Ledger {
     listeners: HashMap<ListenerName, Arc<ListenerLive>>,
     /// The agents of each endpoint.
     agents: HashMap<PoolName, Vec<evenkeel_config::Target>>,
+    /// See [`Command::Headroom`].
+    headroom: HashMap<AgentId, u8>,
     addresses: HashMap<Arc<str>, Arc<[IpAddr]>>,
     /// Names whose addresses are no longer confirmed.
     stale: HashMap<Arc<str>, Stale>,
@@ -248,6 +252,7 @@ impl Ledger {
             pools: HashMap::new(),
             listeners: HashMap::new(),
             agents: HashMap::new(),
+            headroom: HashMap::new(),
             addresses: HashMap::new(),
             stale: HashMap::new(),
             compiled: HashMap::new(),
@@ -312,6 +317,7 @@ impl Ledger {
             Command::Edit { pool, address, edit } => self.edit(pool, address, edit, now)?,
             Command::Discovered { pool, targets } => self.discovered(pool, targets, now),
             Command::Registered(endpoints) => self.registered(endpoints, now),
+            Command::Headroom(tenths) => self.adopt_headroom(tenths),
             Command::Expect(endpoints) => self.expect_agents(endpoints, now),
             Command::Judge { pool, outcomes } => self.judge(pool, outcomes, now),
             Command::Prove { pool } => {

@@ -107,6 +107,8 @@ pub struct RemoteAgent {
     pub nodes: Vec<NodeId>,
     /// Its priority as a target, unless it is connected to this node, too.
     pub priority: u16,
+    /// How much of its weight counts likewise: the headroom of the best of its nodes, from 2 to 10.
+    pub headroom_tenths: u8,
 }
 
 /// The cluster at one moment.

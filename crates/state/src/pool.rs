@@ -51,7 +51,7 @@ pub struct Pool {
     pub targets: Vec<Arc<Target>>,
     /// The same members in the same order, reduced to what every request needs.
     pub(crate) seats: Box<[Seat]>,
-    /// Their weights, as slow start reduces them.
+    /// Their weights, as slow start and the headroom of other nodes reduce them.
     pub(crate) weights: Box<[u16]>,
     /// Each member's slot, if the pool has affinity.
     pub(crate) slots: IdMap<TargetId, Slot>,

@@ -4,12 +4,13 @@
 //! resolved name) enters here, passes through the [ledger](crate::ledger), and results in one new snapshot
 //! and one event per change. Only the control side calls it; the planes never wait for its lock.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel_auth::jwt::Keys;
-use evenkeel_base::{PoolName, Reason, TargetAddr, TargetId};
+use evenkeel_base::{AgentId, PoolName, Reason, TargetAddr, TargetId};
 use evenkeel_config::edit::TargetEdit;
 use evenkeel_config::{Change, Config, Expiry};
 use evenkeel_health::Outcome;
@@ -212,6 +213,12 @@ impl Registry {
     /// Sets the agents of some endpoints. Those that they no longer have get nothing new.
     pub fn registered(&self, endpoints: Vec<(PoolName, Vec<evenkeel_config::Target>)>) {
         let _ = self.change(Command::Registered(endpoints), Origin::Operator);
+    }
+
+    /// Sets how many tenths of their weights count for agents that are reached through a node with little headroom. For all
+    /// others, the whole weight counts.
+    pub fn set_headroom(&self, tenths: HashMap<AgentId, u8>) {
+        let _ = self.change(Command::Headroom(tenths), Origin::Witness);
     }
 
     /// Records that the answer of a pool's feed was adopted, or why not. News is reported once.

@@ -93,6 +93,7 @@ type Endpoints = HashMap<PoolName, BTreeMap<AgentId, (u16, Weight)>>;
 /// Tells the registry who serves each endpoint, until dropped.
 pub async fn keep_roll(registry: Arc<Registry>, mut changes: Changes) {
     let (mut tunnels, mut told, mut batch) = (HashMap::new(), Endpoints::new(), Vec::new());
+    let mut told_headroom = HashMap::new();
     loop {
         let news =
             rt::either(changes.0.recv_many(&mut batch, CHANGES), registry.nodes().agents_changed()).await;
@@ -121,6 +122,11 @@ pub async fn keep_roll(registry: Arc<Registry>, mut changes: Changes) {
             registry.registered(news);
         }
         told = now;
+        let tenths = headroom(&registry);
+        if tenths != told_headroom {
+            told_headroom.clone_from(&tenths);
+            registry.set_headroom(tenths);
+        }
         // This tells those who wait.
         batch.clear();
         // With many agents this takes a while, and gossip, probes and the API need the same thread.
@@ -137,6 +143,17 @@ fn endpoints(registry: &Registry) -> Endpoints {
         endpoints.entry(tunnel.endpoint.clone()).or_default().insert(tunnel.agent, (0, tunnel.weight));
     }
     endpoints
+}
+
+/// The agents that can only be reached through another node which has little headroom, and how much that is.
+fn headroom(registry: &Registry) -> HashMap<AgentId, u8> {
+    let Some(directory) = registry.nodes().directory() else { return HashMap::new() };
+    let all = directory.agents.iter().map(|(id, agent)| (*id, agent.headroom_tenths));
+    let mut reduced: HashMap<AgentId, u8> = all.filter(|(_, tenths)| *tenths < 10).collect();
+    for tunnel in registry.tunnels().list().iter() {
+        reduced.remove(&tunnel.agent);
+    }
+    reduced
 }
 
 fn target((agent, (priority, weight)): (&AgentId, &(u16, Weight))) -> Target {

@@ -1,10 +1,12 @@
 //! Pools whose targets are agents, which come and go as they please. Each endpoint of theirs can have a pool of its own,
 //! with the settings of a pool for any endpoint.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_base::PoolName;
+use evenkeel_balance::HashKey;
+use evenkeel_base::{AgentId, PoolName, TargetAddr};
 use evenkeel_config::{Discover, Feed, Pool, Target};
 
 use super::{Ledger, PoolState};
@@ -39,6 +41,19 @@ impl Ledger {
             }
         }
         self.enlist(now);
+    }
+
+    /// Has those pools built again in which the share of an agent changes.
+    pub(super) fn adopt_headroom(&mut self, tenths: HashMap<AgentId, u8>) {
+        for state in self.pools.values_mut().filter(|state| minds_headroom(&state.config)) {
+            let differs = |target: &Target| {
+                headroom_of(&tenths, &target.address) != headroom_of(&self.headroom, &target.address)
+            };
+            if state.found.listed.iter().any(differs) {
+                (state.is_dated, self.is_changed) = (true, true);
+            }
+        }
+        self.headroom = tenths;
     }
 
     /// Brings the pools of endpoints in line with a new configuration. `old`: the pools that it does not name.
@@ -136,6 +151,19 @@ impl Ledger {
     }
 }
 
+/// Whether headroom reduces the weights in this pool. A hash would send clients elsewhere, and a custom algorithm may be one.
+pub(super) fn minds_headroom(pool: &Pool) -> bool {
+    endpoint_of(pool).is_some() && pool.algorithm.key() == HashKey::None && pool.custom_algorithm.is_none()
+}
+
+/// How many tenths of a target's weight count.
+pub(super) fn headroom_of(tenths: &HashMap<AgentId, u8>, address: &TargetAddr) -> u8 {
+    match address {
+        TargetAddr::Agent(agent) => tenths.get(agent).copied().unwrap_or(10),
+        _ => 10,
+    }
+}
+
 /// The endpoint whose agents are the targets of this pool.
 fn endpoint_of(pool: &Pool) -> Option<&PoolName> {
     match &pool.discover.as_ref()?.feed {
@@ -212,6 +240,22 @@ mod tests {
         let standing: Vec<_> =
             snapshot.pools["shop"].targets.iter().map(|target| target.standing().reason()).collect();
         assert_eq!(standing, [None, Some(Reason::Delisted)]);
+    }
+
+    #[test]
+    fn agents_behind_a_node_with_little_headroom_get_less_but_no_hashed_client_moves() {
+        let mut ledger = ledger(&format!("{ALL}{SHOP}algorithm = \"maglev\"\n"));
+        let before = register(&mut ledger, "shop", &[1, 2], SECOND);
+        let mut set = |tenths: &[(AgentId, u8)]| {
+            let command = Command::Headroom(tenths.iter().copied().collect());
+            ledger.handle(command, Origin::Operator, SECOND).unwrap().snapshot
+        };
+        assert!(set(&[(AgentId(9), 2)]).is_none(), "it is in no pool");
+        let after = set(&[(AgentId(2), 4)]).unwrap();
+        assert_eq!(*after.pools["all:shop"].weights, [10, 4]);
+        assert_eq!(after.pools["all:shop"].targets[1].weight, Weight::ONE, "as the operator has set it");
+        assert!(Arc::ptr_eq(&before.pools["shop"], &after.pools["shop"]));
+        assert_eq!(*set(&[]).unwrap().pools["all:shop"].weights, [1, 1]);
     }
 
     #[test]

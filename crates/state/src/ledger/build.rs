@@ -8,11 +8,11 @@ use std::time::Duration;
 use evenkeel_balance::{
     Algorithm, Candidate, Slot, Table, build, build_custom, hash_bytes, hash_target, reduced_weights,
 };
-use evenkeel_base::{Destination, IdMap, PoolName, Reason, TargetAddr, Way, Weight};
+use evenkeel_base::{AgentId, Destination, IdMap, PoolName, Reason, TargetAddr, Way, Weight};
 use evenkeel_config::{Action, AffinityBy, Eligible, PoolProtocol, Service, SourceAddr};
 use evenkeel_health::State;
 
-use super::agents::Vacant;
+use super::agents::{Vacant, headroom_of, minds_headroom};
 use super::{Compiled, KnownTarget, Ledger, PoolState};
 use crate::plan::{Endpoints, RouteAction, RoutePlan, Split};
 use crate::pool::{FailOpen, Pool, Seat, TIERS};
@@ -44,8 +44,10 @@ impl Ledger {
             let built = match (state.built.take(), std::mem::take(&mut state.is_dated)) {
                 (Some(built), false) => built,
                 // Whoever waits keeps his turn: he is rung for when the version is another one.
-                (Some(built), true) => Arc::new(build_pool(state, whereabouts, built.version)),
-                (None, _) => Arc::new(build_pool(state, whereabouts, generation)),
+                (Some(built), true) => {
+                    Arc::new(build_pool(state, whereabouts, &self.headroom, built.version))
+                }
+                (None, _) => Arc::new(build_pool(state, whereabouts, &self.headroom, generation)),
             };
             state.built = Some(Arc::clone(&built));
             pools.insert(name.clone(), built);
@@ -149,7 +151,12 @@ fn build_listener(
     }
 }
 
-fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabouts, version: u64) -> Pool {
+fn build_pool(
+    state: &PoolState,
+    whereabouts: impl Fn(&TargetAddr) -> Whereabouts,
+    headroom: &HashMap<AgentId, u8>,
+    version: u64,
+) -> Pool {
     let listed = state.found.with(&state.config);
     let mut targets: Vec<Arc<Target>> = Vec::with_capacity(listed.len() + 1);
     for (config, listing) in listed {
@@ -172,14 +179,14 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
         };
         targets.push(Arc::new(build_target(state, &config, (member, State::Up), whereabouts(address), None)));
     }
-    let shares = |target: &Arc<Target>| (target.weight.as_u16(), state.slow_start.tenths(target.id));
-    let weights = reduced_weights(&targets.iter().map(shares).collect::<Vec<_>>());
+    let weights = weights_of(state, &targets, minds_headroom(&state.config).then_some(headroom));
     let fail_open = FailOpen::of(&state.config, &targets);
     let tiers = build_tiers(&state.config, fail_open, &targets, &weights);
     let is_about_to_serve = tiers.iter().all(Table::is_empty)
         && targets.iter().any(|target| target.awaits_probe && target.standing() == Standing::Unknown);
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
     let by_number = matches!(by, Some(AffinityBy::Header(_))).then(|| {
+        let weights = weights_of(state, &targets, None);
         let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
         build(Algorithm::Rendezvous, &candidates)
     });
@@ -206,6 +213,19 @@ fn build_pool(state: &PoolState, whereabouts: impl Fn(&TargetAddr) -> Whereabout
             || state.config.breaker.is_some()
             || state.config.judges_speed(),
     }
+}
+
+/// The weights of targets, as slow start reduces them, and `headroom` if that counts.
+fn weights_of(
+    state: &PoolState,
+    targets: &[Arc<Target>],
+    headroom: Option<&HashMap<AgentId, u8>>,
+) -> Vec<u16> {
+    let share = |target: &Arc<Target>| {
+        let room = headroom.map_or(10, |tenths| headroom_of(tenths, &target.address));
+        (target.weight.as_u16(), (state.slow_start.tenths(target.id) * room.min(10)).div_ceil(10))
+    };
+    reduced_weights(&targets.iter().map(share).collect::<Vec<_>>())
 }
 
 /// The shortest streak of failures that matters to anybody.
