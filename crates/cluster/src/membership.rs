@@ -57,6 +57,7 @@ pub(crate) struct Report {
     pub(crate) weight: u16,
     pub(crate) headroom: u16,
     pub(crate) is_underloaded: bool,
+    pub(crate) spare: Option<u16>,
 }
 
 /// The stages of a node's life.
@@ -94,7 +95,7 @@ impl Report {
             NodeState::Overloaded => Intake::Overloaded,
             NodeState::Active => Intake::Open,
         };
-        let Self { tunnels, weight, headroom, is_underloaded, .. } = *self;
-        Load { tunnels, weight, headroom, intake, is_underloaded }
+        let Self { tunnels, weight, headroom, is_underloaded, spare, .. } = *self;
+        Load { tunnels, weight, headroom, intake, is_underloaded, spare }
     }
 }

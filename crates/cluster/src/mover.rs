@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_base::{AgentId, NodeName, PoolName, Reason, SplitMix64};
 use evenkeel_config::Rebalance;
-use evenkeel_rebalance::{Grants, Intake, Load, Planner, Policy, Survey};
+use evenkeel_rebalance::{Grants, Intake, Load, Planner, Policy, REST, Survey};
 use evenkeel_state::{Directory, EventKind, Fault, MoveRequest, Node, Registry, Retired, TunnelLive, uptime};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -22,32 +22,39 @@ use crate::transport::{Kind, Transport};
 const REQUIRED_RATE: (f64, usize) = (0.05, 20);
 /// The most moves that begin per second; their messages must fit the transport's queues.
 const MOST_PER_SECOND: usize = 128;
-/// An agent that came to even out loads is not sent on for that within this time.
-const REST: Duration = Duration::from_secs(30 * 60);
 /// An agent is not sent to a node within this time after that has failed.
 const AVOIDED: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Message {
-    Reserve { agent: u64, is_required: bool },
+    Reserve { agent: u64, is_required: bool, cost: Option<f64> },
     Answer { agent: u64, is_granted: bool },
     Failed { agent: u64 },
 }
 
 /// Why a tunnel moves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 enum Cause {
-    Balance,
+    /// With the agent's [`cost`](Load::cost).
+    Balance(f64),
     Redundancy,
     Drain,
     Operator,
 }
 
 impl Cause {
+    /// `None`: the move is required, whatever it costs.
+    fn cost(self) -> Option<f64> {
+        match self {
+            Self::Balance(cost) => Some(cost),
+            _ => None,
+        }
+    }
+
     fn as_str(self) -> &'static str {
         match self {
-            Self::Balance => "to even out loads",
+            Self::Balance(_) => "to even out loads",
             Self::Redundancy => "to be on another node, too",
             Self::Drain => "because this node drains",
             Self::Operator => "as an operator asked",
@@ -61,6 +68,8 @@ pub(crate) struct View {
     pub(crate) directory: Arc<Directory>,
     pub(crate) survey: Survey,
     pub(crate) own: Load,
+    /// This node's average usage of its scarcest resource.
+    pub(crate) pressure: f64,
 }
 
 type Requester = oneshot::Sender<Result<(NodeName, Retired), Fault>>;
@@ -109,10 +118,12 @@ impl Mover {
     /// Another node asks for a place, or answers.
     pub(crate) fn handle_message(&mut self, (from, message): Packet, view: &mut View) {
         match serde_json::from_slice(&message) {
-            Ok(Message::Reserve { agent, is_required }) => {
+            Ok(Message::Reserve { agent, is_required, cost }) => {
+                // Earlier versions name no cost.
+                let cost = (!is_required).then_some(cost.unwrap_or_default().max(0.0));
                 let is_wanted = is_required || !view.directory.own.agents.contains_key(&AgentId(agent));
-                let is_granted = is_wanted
-                    && self.grants.grant(AgentId(agent), is_required, &view.survey, &view.own, uptime());
+                let is_granted =
+                    is_wanted && self.grants.grant(AgentId(agent), cost, &view.survey, &view.own, uptime());
                 view.own.tunnels += u32::from(is_granted);
                 self.registry.nodes().grants[usize::from(is_granted)].fetch_add(1, Relaxed);
                 self.send(from, &Message::Answer { agent, is_granted });
@@ -193,6 +204,7 @@ impl Mover {
         let mut sites = Sites::of(&view.directory);
         let (before, after) = tunnels.split_at(self.random.below(tunnels.len() as u64) as usize);
         let mut seen = HashSet::new();
+        let all_streams: u64 = tunnels.iter().map(|tunnel| u64::from(tunnel.streams.load(Relaxed))).sum();
         // Agents of Piko are known again only by their endpoint, so one of each leaves at a time.
         let leaving = tunnels.iter().filter(|tunnel| !tunnel.agent.is_movable() && !self.is_free(tunnel));
         let mut busy: HashSet<PoolName> =
@@ -204,9 +216,9 @@ impl Mover {
                 () if view.own.intake == Intake::Draining => Cause::Drain,
                 () if tunnel.agent.is_movable() && !seen.insert(tunnel.agent) => Cause::Redundancy,
                 () if self.resting.contains_key(&tunnel.agent) => continue,
-                () => Cause::Balance,
+                () => Cause::Balance(view.own.cost(view.pressure, tunnel.streams.load(Relaxed), all_streams)),
             };
-            let budget = &mut budgets[usize::from(cause != Cause::Balance)];
+            let budget = &mut budgets[usize::from(cause.cost().is_none())];
             if *budget > 0
                 && let Some(landing) = self.landing(tunnel, cause, &sites, &view.survey)
             {
@@ -239,7 +251,7 @@ impl Mover {
         };
         let is_new = |at: usize| works(at) && !nodes[at].agents.contains_key(&agent);
         match cause {
-            Cause::Balance => self.planner.landing(survey, is_new, site, &mut self.random),
+            Cause::Balance(cost) => self.planner.landing(survey, cost, is_new, site, &mut self.random),
             Cause::Redundancy => survey.any_landing(is_new, site, &mut self.random),
             Cause::Drain | Cause::Operator => survey
                 .any_landing(is_new, site, &mut self.random)
@@ -252,9 +264,10 @@ impl Mover {
         tunnel.is_leaving.store(true, Relaxed);
         self.moving.insert(agent, Some(answer));
         if agent.is_movable() {
+            let cost = cause.cost();
             self.send(
                 landing.address,
-                &Message::Reserve { agent: agent.0, is_required: cause != Cause::Balance },
+                &Message::Reserve { agent: agent.0, is_required: cost.is_none(), cost },
             );
         }
         let (registry, tunnel, landing) = (Arc::clone(&self.registry), Arc::clone(tunnel), landing.clone());

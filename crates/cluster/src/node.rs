@@ -164,7 +164,7 @@ impl<M: Membership> Local<M> {
             preference,
         );
         self.registry.nodes().publish(Arc::clone(&directory));
-        View { directory, survey, own }
+        View { directory, survey, own, pressure: self.headroom.pressure() }
     }
 
     /// The address of another node that serves under the name of this one.
@@ -225,7 +225,7 @@ impl<M: Membership> Local<M> {
 
     fn measure(&mut self, settings: &Cluster) {
         let usage = self.usage.sample(&self.registry, settings.bandwidth_mbit);
-        self.headroom.handle_sample(usage.into_iter().fold(0.0, f64::max), settings.overload.fraction());
+        self.headroom.handle_sample(usage, settings.overload.fraction());
         // In steps of 5, so that a calm node has nothing to tell.
         self.usage_percent = usage.map(|usage| (usage * 20.0).round() as u8 * 5);
         let now = uptime();
@@ -259,6 +259,7 @@ impl<M: Membership> Local<M> {
             weight: settings.weight,
             headroom: self.headroom.thousandths(),
             is_underloaded: self.mover.planner.is_underloaded(),
+            spare: self.headroom.spare(settings.overload.fraction()),
         }
     }
 

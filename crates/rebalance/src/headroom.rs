@@ -6,6 +6,10 @@ const PERIOD: u32 = 10;
 /// A peak that is shorter than so many samples moves nothing.
 const PATIENCE: u32 = 30;
 const LEAST: f64 = 0.2;
+/// An overload ends below this part of the limit, and no agent is taken that would lift a node above it.
+const CALM: f64 = 0.94;
+/// Other nodes hear of spare resources in steps of so many thousandths, so that a calm node has nothing to tell.
+const SPARE_STEP: u16 = 10;
 
 /// How much of a node's weight counts.
 #[derive(Debug)]
@@ -23,10 +27,11 @@ impl Default for Headroom {
 }
 
 impl Headroom {
-    /// Takes the usage of the scarcest resource, once per second. Both it and `limit` are from 0 to 1.
-    pub fn handle_sample(&mut self, usage: f64, limit: f64) {
+    /// Takes the usage of CPU, memory and network, once per second; the scarcest counts. They and `limit` are from 0 to 1.
+    pub fn handle_sample(&mut self, usage: [f64; 3], limit: f64) {
+        let usage = usage.into_iter().fold(0.0, f64::max);
         self.pressure += (usage.min(1.0) - self.pressure) / f64::from(PERIOD);
-        let threshold = if self.is_overloaded() { limit * 0.94 } else { limit };
+        let threshold = if self.is_overloaded() { limit * CALM } else { limit };
         let is_over = limit < 1.0 && self.pressure > threshold;
         self.overloaded_samples = if is_over { self.overloaded_samples.saturating_add(1) } else { 0 };
         self.samples = (self.samples + 1) % PERIOD;
@@ -40,6 +45,17 @@ impl Headroom {
     /// From 200 to 1000.
     pub fn thousandths(&self) -> u16 {
         (self.factor * 1000.0).round() as u16
+    }
+
+    /// The average usage of the scarcest resource, from 0 to 1.
+    pub fn pressure(&self) -> f64 {
+        self.pressure
+    }
+
+    /// See [`Load::spare`](crate::Load::spare).
+    pub fn spare(&self, limit: f64) -> Option<u16> {
+        let thousandths = ((limit * CALM - self.pressure) * 1000.0) as u16;
+        (limit < 1.0).then_some(thousandths / SPARE_STEP * SPARE_STEP)
     }
 
     /// Whether the average usage is above the limit.
@@ -56,7 +72,7 @@ mod tests {
     fn only_a_lasting_shortage_lowers_the_share_and_it_comes_back() {
         let mut headroom = Headroom::default();
         let mut after = |seconds, usage| {
-            (0..seconds).for_each(|_| headroom.handle_sample(usage, 0.8));
+            (0..seconds).for_each(|_| headroom.handle_sample([usage, 0.0, 0.0], 0.8));
             (headroom.is_overloaded(), headroom.thousandths())
         };
         assert_eq!(after(10, 1.0), (false, 1000));

@@ -18,6 +18,6 @@ mod survey;
 
 pub use grants::Grants;
 pub use headroom::Headroom;
-pub use plan::{Planner, Policy};
+pub use plan::{Planner, Policy, REST};
 pub use spill::Spill;
 pub use survey::{Intake, Load, Site, Survey};

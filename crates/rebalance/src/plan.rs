@@ -1,9 +1,13 @@
 //! Whether a node gives tunnels away, how many, and to whom.
 
+use std::time::Duration;
+
 use evenkeel_base::SplitMix64;
 
 use crate::survey::{Intake, Load, Site, Survey};
 
+/// An agent that came to even out loads is not sent on for that within this time.
+pub const REST: Duration = Duration::from_secs(30 * 60);
 /// With a smaller share, a few tunnels more or less are chance.
 const SMALLEST_SHARE: f64 = 10.0;
 
@@ -50,14 +54,17 @@ impl Planner {
         (count as u32).min(own.tunnels.saturating_sub(policy.min_tunnels))
     }
 
-    /// Whom to ask to take one of them, among the nodes that `fit`.
+    /// Whom to ask to take one of them, among the nodes that `fit` and can bear its [`cost`](Load::cost). So a node that is hot from
+    /// one heavy agent finds no landing for that one, and gives the light ones.
     pub fn landing(
         &self,
         survey: &Survey,
+        cost: f64,
         fits: impl Fn(usize) -> bool,
         site: impl Fn(usize) -> Site,
         random: &mut SplitMix64,
     ) -> Option<usize> {
+        let fits = |node: usize| survey.can_bear(node, cost) && fits(node);
         survey.best(if self.is_donor { &survey.below_share } else { &survey.underloaded }, fits, site, random)
     }
 

@@ -43,11 +43,30 @@ pub struct Load {
     pub intake: Intake,
     /// It is far below its share, and asks everybody for tunnels.
     pub is_underloaded: bool,
+    /// How much more of its scarcest resource it can use without coming near overload, in thousandths; `None`: it has no limit.
+    pub spare: Option<u16>,
 }
 
 impl Load {
+    /// What one of this node's agents costs: the usage that it causes, from 0 to 1, at a node of weight 1. `pressure` is the
+    /// node's usage, and the agent has so many `streams`, of `all_streams` in all its tunnels. Even an idle tunnel costs something.
+    pub fn cost(&self, pressure: f64, streams: u32, all_streams: u64) -> f64 {
+        let part = (f64::from(streams) + 1.0) / (all_streams as f64 + f64::from(self.tunnels)).max(1.0);
+        pressure * part.min(1.0) * f64::from(self.weight)
+    }
+
+    /// Whether the node stays clear of overload with agents of this [`cost`](Self::cost).
+    pub(crate) fn can_bear(&self, cost: f64) -> bool {
+        self.spare.is_none_or(|spare| cost * 1000.0 < f64::from(spare) * f64::from(self.weight))
+    }
+
     fn capacity(&self) -> f64 {
         f64::from(self.weight) * f64::from(self.headroom) / 1000.0
+    }
+
+    /// Whether one more tunnel brings it nearer to this share. Those who ask judge as it does, or they would ask in vain.
+    pub(crate) fn has_room(&self, share: f64) -> bool {
+        f64::from(self.tunnels) + 0.5 < share
     }
 
     fn has_share(&self) -> bool {
@@ -86,8 +105,9 @@ impl Survey {
         let sharing = || loads.iter().filter(|load| load.has_share());
         let capacity: f64 = sharing().map(Load::capacity).sum();
         let level = if capacity > 0.0 { tunnels / capacity } else { 0.0 };
-        let has_room =
-            |load: &Load| load.intake == Intake::Open && f64::from(load.tunnels) < level * load.capacity();
+        let has_room = |load: &Load| {
+            load.intake == Intake::Open && load.can_bear(0.0) && load.has_room(level * load.capacity())
+        };
         let below_share: Vec<usize> = (0..loads.len()).filter(|node| has_room(&loads[*node])).collect();
         let underloaded = below_share.iter().copied().filter(|node| loads[*node].is_underloaded).collect();
         // Tunnels that must move do so even if nobody has a share.
@@ -105,6 +125,11 @@ impl Survey {
     /// How many tunnels a node should have; `None` if it takes no part in rebalancing.
     pub fn share(&self, load: &Load) -> Option<f64> {
         load.has_share().then(|| self.level * load.capacity())
+    }
+
+    /// See [`Load::can_bear`].
+    pub(crate) fn can_bear(&self, node: usize, cost: f64) -> bool {
+        self.loads[node].can_bear(cost)
     }
 
     /// Where a tunnel that must move should land, among the nodes that `fit`.
@@ -156,7 +181,7 @@ mod tests {
     use super::*;
 
     fn load(tunnels: u32, weight: u16, intake: Intake) -> Load {
-        Load { tunnels, weight, headroom: 1000, intake, is_underloaded: false }
+        Load { tunnels, weight, headroom: 1000, intake, ..Load::default() }
     }
 
     #[test]
@@ -169,6 +194,16 @@ mod tests {
         ];
         let survey = Survey::of(loads.to_vec());
         assert_eq!(loads.map(|load| survey.share(&load)), [Some(10.0), Some(30.0), None, None]);
+    }
+
+    #[test]
+    fn an_agent_costs_its_part_of_the_streams_and_a_larger_node_bears_more() {
+        let giver = load(10, 1, Intake::Overloaded);
+        let [idle, busy] = [0, 90].map(|streams| giver.cost(0.9, streams, 90));
+        let taker = |weight, spare| Load { spare, ..load(0, weight, Intake::Open) };
+        let takers = [taker(1, Some(0)), taker(1, Some(500)), taker(2, Some(500)), taker(1, None)];
+        assert_eq!(takers.map(|load| load.can_bear(idle)), [false, true, true, true]);
+        assert_eq!(takers.map(|load| load.can_bear(busy)), [false, false, true, true]);
     }
 
     #[test]
