@@ -86,9 +86,25 @@ pub(crate) fn keep_waker(kept: &mut Option<Waker>, cx: &Context<'_>) {
     }
 }
 
-/// The future's output, or `None` after this time.
-pub async fn timeout<F: Future>(duration: Duration, future: F) -> Option<F::Output> {
-    tokio::time::timeout(duration, future).await.ok()
+/// The future's output, or `None` after this time from now.
+pub fn timeout<F: Future>(duration: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
+    Timed { future: tokio::time::timeout(duration, future) }
+}
+
+pin_project_lite::pin_project! {
+    /// An `async fn` would store the future twice, as its argument and as what it awaits.
+    struct Timed<F> {
+        #[pin]
+        future: tokio::time::Timeout<F>,
+    }
+}
+
+impl<F: Future> Future for Timed<F> {
+    type Output = Option<F::Output>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.project().future.poll(cx).map(Result::ok)
+    }
 }
 
 /// Which of two futures was ready first.
@@ -101,15 +117,31 @@ pub enum Either<A, B> {
 }
 
 /// Waits for the first of two futures; on a tie, `a` wins.
-pub async fn either<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Output> {
-    let (mut a, mut b) = (std::pin::pin!(a), std::pin::pin!(b));
-    std::future::poll_fn(|cx| {
-        if let Poll::Ready(left) = a.as_mut().poll(cx) {
+pub fn either<A: Future, B: Future>(a: A, b: B) -> impl Future<Output = Either<A::Output, B::Output>> {
+    Race { b, a }
+}
+
+pin_project_lite::pin_project! {
+    /// An `async fn` would store both futures twice, and that doubles again wherever one race is part of another. Like local
+    /// variables, they are dropped in reverse order.
+    struct Race<A, B> {
+        #[pin]
+        b: B,
+        #[pin]
+        a: A,
+    }
+}
+
+impl<A: Future, B: Future> Future for Race<A, B> {
+    type Output = Either<A::Output, B::Output>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let both = self.project();
+        if let Poll::Ready(left) = both.a.poll(cx) {
             return Poll::Ready(Either::Left(left));
         }
-        b.as_mut().poll(cx).map(Either::Right)
-    })
-    .await
+        both.b.poll(cx).map(Either::Right)
+    }
 }
 
 /// Wakes tasks of one worker.
@@ -188,6 +220,17 @@ impl Deadline {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_that_waits_for_several_things_takes_their_memory_only_once() {
+        run_worker(async {
+            let large = || std::future::ready([0_u8; 4096]);
+            let waiting = either(large(), timeout(FAR, either(large(), large())));
+            assert!(size_of_val(&waiting) < 4 * 4096, "{}", size_of_val(&waiting));
+            assert!(matches!(waiting.await, Either::Left(_)));
+        })
+        .unwrap();
+    }
 
     #[test]
     fn a_deadline_moves_both_ways() {
