@@ -9,6 +9,7 @@
 //! The protocol: <https://github.com/hashicorp/yamux/blob/master/spec.md>. Peers are Go's yamux, as agents of Piko use it, and
 //! this crate.
 
+mod chain;
 mod frame;
 mod limits;
 mod mux;

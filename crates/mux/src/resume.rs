@@ -6,10 +6,9 @@
 //!
 //! A frame is one byte for its kind and a number of eight bytes, big-endian; see `docs/agent-protocol.md`.
 
-use std::collections::VecDeque;
-
 use evenkeel_base::Reason;
 
+use crate::chain::Chain;
 use crate::mux::Read;
 
 /// The most bytes that are kept for the peer, and so the most that wait for our reader.
@@ -44,12 +43,12 @@ enum Close {
 #[derive(Debug, Default)]
 pub struct Resume {
     /// What the peer has not acknowledged, from the offset `acknowledged` on.
-    kept: VecDeque<u8>,
+    kept: Chain,
     acknowledged: u64,
     is_finished: bool,
     closed: Option<Close>,
     /// What our reader has not taken, from the offset `taken` on.
-    received: VecDeque<u8>,
+    received: Chain,
     taken: u64,
     has_end: bool,
     peer_closed: Option<Close>,
@@ -80,7 +79,7 @@ impl Resume {
             return Err(Reason::StreamReset);
         }
         let taken = bytes.len().min(WINDOW - self.kept.len());
-        self.kept.extend(&bytes[..taken]);
+        self.kept.append(&bytes[..taken]);
         Ok(taken)
     }
 
@@ -96,10 +95,12 @@ impl Resume {
                 None => Ok(Read::Empty),
             };
         }
-        let first = self.received.as_slices().0;
-        let count = first.len().min(space.len());
-        space[..count].copy_from_slice(&first[..count]);
-        discard(&mut self.received, count);
+        let mut count = 0;
+        for slice in self.received.slices(0, space.len()) {
+            space[count..count + slice.len()].copy_from_slice(slice);
+            count += slice.len();
+        }
+        self.received.discard(count);
         self.taken += count as u64;
         Ok(Read::Bytes(count))
     }
@@ -143,7 +144,7 @@ impl Resume {
             if carrier.payload > 0 {
                 (piece, bytes) = bytes.split_at(bytes.len().min(carrier.payload as usize));
                 let repeated = (known - carrier.arriving).min(piece.len() as u64);
-                self.received.extend(&piece[repeated as usize..]);
+                self.received.append(&piece[repeated as usize..]);
                 carrier.arriving += piece.len() as u64;
                 carrier.payload -= piece.len() as u64;
                 continue;
@@ -169,7 +170,7 @@ impl Resume {
             DATA => self.carrier.payload = number,
             OFFSET if number <= known => self.carrier.arriving = number,
             ACK if (self.acknowledged..=self.written()).contains(&number) => {
-                discard(&mut self.kept, (number - self.acknowledged) as usize);
+                self.kept.discard((number - self.acknowledged) as usize);
                 self.acknowledged = number;
             }
             END if number == known => self.has_end = true,
@@ -211,12 +212,11 @@ impl Resume {
             frame(out, OFFSET, carrier.sent);
         }
         if carrier.sent < written {
-            let (at, (first, second)) = ((carrier.sent - self.acknowledged) as usize, self.kept.as_slices());
-            let next = if at < first.len() { &first[at..] } else { &second[at - first.len()..] };
-            let next = &next[..next.len().min(MOST_PAYLOAD)];
-            frame(out, DATA, next.len() as u64);
-            out.extend_from_slice(next);
-            carrier.sent += next.len() as u64;
+            let at = (carrier.sent - self.acknowledged) as usize;
+            let count = (self.kept.len() - at).min(MOST_PAYLOAD);
+            frame(out, DATA, count as u64);
+            self.kept.slices(at, count).for_each(|slice| out.extend_from_slice(slice));
+            carrier.sent += count as u64;
         }
         if carrier.sent == written {
             if self.is_finished && !std::mem::replace(&mut carrier.has_sent_end, true) {
@@ -252,15 +252,6 @@ impl Resume {
 fn frame(out: &mut Vec<u8>, kind: u8, number: u64) {
     out.push(kind);
     out.extend_from_slice(&number.to_be_bytes());
-}
-
-/// Removes the first bytes. An idle stream holds no memory.
-fn discard(bytes: &mut VecDeque<u8>, count: usize) {
-    if count == bytes.len() {
-        *bytes = VecDeque::new();
-    } else {
-        bytes.drain(..count);
-    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,106 @@
+//! A queue of bytes whose memory follows its content.
+//!
+//! A single ring would copy everything whenever it grows, and keep the memory of a whole window for its last few bytes.
+
+use std::collections::VecDeque;
+
+/// Most heads, and small answers, fit into one piece of this size.
+const SMALLEST_PIECE: usize = 512;
+/// As much as is usually written or read at once.
+const LARGEST_PIECE: usize = 32 * 1024;
+
+/// Bytes in pieces, of which all but the last are full. Without bytes, it holds no memory.
+#[derive(Debug, Default)]
+pub(crate) struct Chain {
+    pieces: VecDeque<Vec<u8>>,
+    /// How much of the first piece was discarded.
+    skipped: usize,
+    len: usize,
+}
+
+impl Chain {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub(crate) fn append(&mut self, mut bytes: &[u8]) {
+        self.len += bytes.len();
+        if let Some(last) = self.pieces.back_mut() {
+            bytes = fill(last, bytes);
+        }
+        while !bytes.is_empty() {
+            // Pieces grow with the content, so that there are few of them however small the writes are.
+            let mut piece = Vec::with_capacity(self.len.clamp(SMALLEST_PIECE, LARGEST_PIECE));
+            bytes = fill(&mut piece, bytes);
+            self.pieces.push_back(piece);
+        }
+    }
+
+    /// The `count` bytes from the position `at` on, in order; fewer if there are no more.
+    pub(crate) fn slices(&self, at: usize, mut count: usize) -> impl Iterator<Item = &[u8]> {
+        let mut before = self.skipped + at;
+        self.pieces.iter().filter_map(move |piece| {
+            let rest = &piece[before.min(piece.len())..];
+            let slice = &rest[..count.min(rest.len())];
+            before = before.saturating_sub(piece.len());
+            count -= slice.len();
+            (!slice.is_empty()).then_some(slice)
+        })
+    }
+
+    /// Removes the first bytes; there must be so many.
+    pub(crate) fn discard(&mut self, count: usize) {
+        if count == self.len {
+            *self = Self::default();
+            return;
+        }
+        self.len -= count;
+        self.skipped += count;
+        while let Some(length) = self.pieces.front().map(Vec::len).filter(|length| *length <= self.skipped) {
+            self.skipped -= length;
+            self.pieces.pop_front();
+        }
+    }
+}
+
+/// Appends what fits without growing, and returns the rest.
+fn fill<'b>(piece: &mut Vec<u8>, bytes: &'b [u8]) -> &'b [u8] {
+    let (fitting, rest) = bytes.split_at(bytes.len().min(piece.capacity() - piece.len()));
+    piece.extend_from_slice(fitting);
+    rest
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_base::SplitMix64;
+
+    use super::*;
+
+    #[test]
+    fn a_stream_that_pauses_after_a_large_transfer_keeps_little_more_than_its_bytes() {
+        let text: Vec<u8> = (0..1_000_000_usize).map(|at| (at % 251) as u8).collect();
+        for most in [700, 20_000, 200_000] {
+            let (mut random, mut chain) = (SplitMix64::new(7), Chain::default());
+            let mut below = |limit: usize| random.below(1_000_000) as usize % limit;
+            let (mut start, mut end) = (0_usize, 0_usize);
+            while end + most < text.len() {
+                let added = below(most);
+                chain.append(&text[end..end + added]);
+                end += added;
+                let (at, count) = (below(chain.len() + 1), below(most));
+                let found = chain.slices(at, count).collect::<Vec<_>>().concat();
+                assert!(found == text[start + at..end.min(start + at + count)]);
+                chain.discard(at);
+                start += at;
+                let held: usize = chain.pieces.iter().map(Vec::capacity).sum();
+                assert!(chain.len() == end - start && held <= chain.len() + 2 * LARGEST_PIECE);
+            }
+            chain.discard(end - start);
+            assert!(chain.is_empty() && chain.pieces.capacity() == 0);
+        }
+    }
+}
