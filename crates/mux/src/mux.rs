@@ -207,6 +207,22 @@ impl Mux {
     /// # Errors
     /// If the stream or the tunnel has broken, once everything has been read that came before.
     pub fn read(&mut self, id: StreamId, space: &mut [u8]) -> Result<Read, Reason> {
+        self.read_with(id, space.len(), |first, second| {
+            space[..first.len()].copy_from_slice(first);
+            space[first.len()..][..second.len()].copy_from_slice(second);
+        })
+    }
+
+    /// Like [`read`](Self::read), but shows `take` at most so many bytes where they are, in two parts.
+    ///
+    /// # Errors
+    /// Like `read`.
+    pub fn read_with(
+        &mut self,
+        id: StreamId,
+        most: usize,
+        take: impl FnOnce(&[u8], &[u8]),
+    ) -> Result<Read, Reason> {
         let stream = self.streams.get_mut(&id.0).ok_or(Reason::Internal)?;
         let is_new = stream.touch();
         if stream.received.is_empty() {
@@ -223,11 +239,10 @@ impl Mux {
                 }
             };
         }
-        let taken = space.len().min(stream.received.len());
+        let taken = most.min(stream.received.len());
         let (first, second) = stream.received.as_slices();
         let from_first = taken.min(first.len());
-        space[..from_first].copy_from_slice(&first[..from_first]);
-        space[from_first..taken].copy_from_slice(&second[..taken - from_first]);
+        take(&first[..from_first], &second[..taken - from_first]);
         stream.received.drain(..taken);
         self.received_bytes -= taken;
         if stream.received.is_empty() {
@@ -236,8 +251,9 @@ impl Mux {
         if self.fault.is_some() {
             return Ok(Read::Bytes(taken));
         }
-        let most = if self.is_thrifty { Limits::MIN_WINDOW } else { self.limits.window(self.received_bytes) };
-        if let Some(length) = stream.owe(taken, most) {
+        let window =
+            if self.is_thrifty { Limits::MIN_WINDOW } else { self.limits.window(self.received_bytes) };
+        if let Some(length) = stream.owe(taken, window) {
             Frame { kind: Kind::Window, flags: 0, stream: id.0, length }.write(&mut self.control);
         }
         if is_new {

@@ -195,6 +195,11 @@ impl Resume {
 
     /// Appends the next frames for the carrier, with at most 32 KiB of data.
     pub fn flush(&mut self, out: &mut Vec<u8>) {
+        self.flush_with(out, Vec::extend_from_slice);
+    }
+
+    /// Like [`flush`](Self::flush), but it is `append` that adds data to `out`. It may instead send the beginning of both.
+    pub fn flush_with(&mut self, out: &mut Vec<u8>, mut append: impl FnMut(&mut Vec<u8>, &[u8])) {
         if !self.has_output() {
             return;
         }
@@ -215,7 +220,7 @@ impl Resume {
             let at = (carrier.sent - self.acknowledged) as usize;
             let count = (self.kept.len() - at).min(MOST_PAYLOAD);
             frame(out, DATA, count as u64);
-            self.kept.slices(at, count).for_each(|slice| out.extend_from_slice(slice));
+            self.kept.slices(at, count).for_each(|slice| append(out, slice));
             carrier.sent += count as u64;
         }
         if carrier.sent == written {

@@ -24,6 +24,8 @@ pub const STREAM: u8 = b'S';
 pub const OFFERED: Duration = Duration::from_secs(20);
 /// How long an agent remembers a stream without a carrier. Longer than [`OFFERED`], so that it never serves one twice.
 pub const REMEMBERED: Duration = Duration::from_secs(40);
+/// So much data is worth a write of its own, which saves copying it behind its header.
+const LARGE_BYTES: usize = 4096;
 
 /// What follows [`STREAM`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,17 +151,17 @@ impl Resumable {
             }
             // The peer sends no more than our reader has room for, so reading never has to pause.
             let mut has_ended = false;
-            while !has_ended && let Poll::Ready(read) = carrier.poll_read(cx, &mut incoming) {
+            while !has_ended {
+                let mut fed: Result<(), Reason> = Ok(());
+                let mut feed = |bytes: &[u8]| fed = fed.and_then(|()| state.resume.feed(bytes));
+                let Poll::Ready(read) = carrier.poll_show(cx, &mut incoming, &mut feed) else { break };
                 has_ended = !matches!(read, Ok(1..));
-                let fed = state.resume.feed(incoming.filled());
-                incoming.consume(usize::MAX);
                 state.wake(READER..=WATCHER);
                 if let Err(reason) = fed {
                     state.resume.abandon();
                     return Poll::Ready(Parted::Violated(reason));
                 }
             }
-            incoming.rest();
             match poll_send(cx, &mut state.resume, &mut outgoing, carrier, buffers) {
                 Poll::Ready(_) if state.resume.is_done() => {
                     carrier.reset_on_drop(false);
@@ -201,7 +203,8 @@ fn poll_send(
     while outgoing.as_ref().is_some_and(|rest| !rest.is_empty()) || resume.has_output() {
         let frames = outgoing.get_or_insert_with(|| buffers.text());
         if frames.is_empty() {
-            resume.flush(frames);
+            resume.flush_with(frames, |frames, data| send_or_append(cx, carrier, frames, data));
+            continue;
         }
         let sent = std::task::ready!(carrier.poll_write(cx, &[IoSlice::new(frames)]))?;
         frames.drain(..sent);
@@ -209,6 +212,19 @@ fn poll_send(
     // Most streams are idle most of the time.
     *outgoing = None;
     Poll::Ready(Ok(()))
+}
+
+/// Lets `data` follow `frames`. What the carrier does not take at once stays there; if it has failed, the next write says so.
+fn send_or_append(cx: &mut Context<'_>, carrier: &Stream, frames: &mut Vec<u8>, mut data: &[u8]) {
+    if data.len() >= LARGE_BYTES {
+        let written = carrier.poll_write(cx, &[IoSlice::new(frames), IoSlice::new(data)]);
+        if let Poll::Ready(Ok(sent)) = written {
+            let of_frames = sent.min(frames.len());
+            frames.drain(..of_frames);
+            data = &data[sent - of_frames..];
+        }
+    }
+    frames.extend_from_slice(data);
 }
 
 #[derive(Debug)]
@@ -290,5 +306,67 @@ impl Drop for User {
             state.is_released = true;
             state.wake([KEEPER]);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_mux::{Limits, Role};
+
+    use super::*;
+    use crate::conduit::Conduit;
+    use crate::framing::Framing;
+    use crate::tunnel::Tunnel;
+
+    /// What arrives of `text` if it is sent over the first carrier, and received from the second.
+    async fn pass(text: &[u8], (near, far): (Stream, Stream), buffers: &Buffers) -> Vec<u8> {
+        let (sender, receiver) = (Resumable::default(), Resumable::default());
+        let (writer, reader) = (sender.stream(), receiver.stream());
+        let (mut unsent, mut space, mut read) = (text.to_vec(), buffers.buffer(), Vec::new());
+        let carrying =
+            rt::either(sender.carry(&near, 0, None, buffers), receiver.carry(&far, 0, None, buffers));
+        let using = poll_fn(|cx| {
+            let _ = writer.poll_send(cx, &mut unsent);
+            while let Poll::Ready(Ok(1..)) = reader.poll_read(cx, &mut space) {
+                read.extend_from_slice(space.filled());
+                space.consume(usize::MAX);
+            }
+            if read.len() < text.len() { Poll::Pending } else { Poll::Ready(()) }
+        });
+        rt::either(carrying, using).await;
+        read
+    }
+
+    #[test]
+    fn a_large_body_arrives_unchanged_over_carriers_that_take_only_parts_of_frames() {
+        rt::run_worker(async {
+            let text: Vec<u8> = (0..1_000_000_usize).map(|at| (at % 251) as u8).collect();
+            let buffers = Buffers::default();
+            let pair = || {
+                let (one, other) = Conduit::pair();
+                (Stream::carried(Box::new(one)), Stream::carried(Box::new(other)))
+            };
+            assert!(pass(&text, pair(), &buffers).await == text, "between workers");
+
+            let (one, other) = pair();
+            let node = Tunnel::new(Role::Server, Limits::default());
+            let agent = Tunnel::new(Role::Client, Limits { accepted: 1, ..Limits::default() });
+            let (arrive, mut arrived) = rt::mpsc::channel::<Stream>(1);
+            let accept = |stream: Stream| arrive.try_send(stream).unwrap();
+            let driving = rt::either(
+                node.drive(&one, Framing::none(), buffers.buffer(), &buffers, drop),
+                agent.drive(&other, Framing::none(), buffers.buffer(), &buffers, accept),
+            );
+            let passing = async {
+                let near = node.open().unwrap();
+                // The peer learns of a stream once somebody waits for it.
+                let _ = near.poll_read(&mut Context::from_waker(Waker::noop()), &mut buffers.buffer());
+                let far = arrived.recv().await.unwrap();
+                pass(&text, (near, far), &buffers).await
+            };
+            let passed = rt::either(driving, passing).await;
+            assert!(matches!(passed, rt::Either::Right(read) if read == text), "through a tunnel");
+        })
+        .unwrap();
     }
 }

@@ -107,6 +107,24 @@ impl Stream {
         count(&self.received, polled)
     }
 
+    /// Like [`Stream::poll_read`], for a reader that takes everything. `space` must be empty, and stays so.
+    pub(crate) fn poll_show(
+        &self,
+        cx: &mut Context<'_>,
+        space: &mut Buffer,
+        take: &mut dyn FnMut(&[u8]),
+    ) -> Poll<io::Result<usize>> {
+        if let Layer::Plain(Transport::Carried(carried)) = &self.layer
+            && let Some(polled) = carried.poll_show(cx, take)
+        {
+            return count(&self.received, polled);
+        }
+        let polled = self.poll_read(cx, space);
+        take(space.filled());
+        space.consume(usize::MAX);
+        polled
+    }
+
     /// Writes from the slices, in order, and returns how many bytes were taken. Call [`Stream::poll_flush`]
     /// when there is nothing more to write.
     #[inline]

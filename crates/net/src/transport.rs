@@ -20,6 +20,14 @@ pub(crate) enum Transport {
 pub trait Carried: fmt::Debug {
     /// Reads into `space`; `Ok(0)`: the end.
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>>;
+    /// Reads by showing `take` the bytes where they are, which saves a copy; `None` if it cannot.
+    fn poll_show(
+        &self,
+        _cx: &mut Context<'_>,
+        _take: &mut dyn FnMut(&[u8]),
+    ) -> Option<Poll<io::Result<usize>>> {
+        None
+    }
     /// Takes bytes from the slices, in order. They may be held back until [`Carried::poll_flush`].
     fn poll_write(&self, cx: &mut Context<'_>, bytes: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>>;
     /// Ensures that everything taken is on its way.

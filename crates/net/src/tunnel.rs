@@ -179,10 +179,11 @@ impl Tunnel {
                 outgoing.shrink_to(IDLE_BYTES);
             }
             loop {
-                let now = self.0.begun.elapsed();
-                let next = self.0.mux.borrow_mut().poll(now);
+                let now = Instant::now();
+                let age = now - self.0.begun;
+                let next = self.0.mux.borrow_mut().poll(age);
                 match next {
-                    Ok(next) => due.set(next.saturating_sub(now)),
+                    Ok(next) => due.set_from(now, next.saturating_sub(age)),
                     Err(reason) => return Poll::Ready(reason),
                 }
                 // A ping may have to be sent.
@@ -293,11 +294,9 @@ impl TunnelStream {
             self.tunnel.wake_driver();
         }
     }
-}
 
-impl Carried for TunnelStream {
-    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let read = self.tunnel.mux.borrow_mut().read(self.id, space);
+    /// What a read means for its reader.
+    fn after_read(&self, cx: &Context<'_>, read: Result<Read, Reason>) -> Poll<io::Result<usize>> {
         // The peer may be owed a larger window, or learn only now that there is a stream.
         self.push();
         match read {
@@ -308,6 +307,25 @@ impl Carried for TunnelStream {
             Err(_) if self.tunnel.mux.borrow().unread(self.id) => Poll::Ready(Ok(0)),
             Err(_) => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
         }
+    }
+}
+
+impl Carried for TunnelStream {
+    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        let read = self.tunnel.mux.borrow_mut().read(self.id, space);
+        self.after_read(cx, read)
+    }
+
+    fn poll_show(
+        &self,
+        cx: &mut Context<'_>,
+        take: &mut dyn FnMut(&[u8]),
+    ) -> Option<Poll<io::Result<usize>>> {
+        let read = self.tunnel.mux.borrow_mut().read_with(self.id, usize::MAX, |first, second| {
+            take(first);
+            take(second);
+        });
+        Some(self.after_read(cx, read))
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
