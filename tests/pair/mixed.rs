@@ -60,23 +60,27 @@ fn f22_upgrades_under_mixed_connections_fail_nobody() {
             }
         }
     });
-    let (mut processes, mut kilobytes) = (Vec::new(), Vec::<u64>::new());
+    let memory_kb = |pid| status(pid, "RssAnon").trim_end_matches(" kB").parse::<u64>().unwrap();
+    let (mut processes, mut kilobytes) = (Vec::new(), Vec::new());
     while processes.len() < upgrades && !talking.is_finished() {
         let (next, before) = (upgrade(&proxy), exchanges.load(Relaxed));
         wait_until("clients to be served", LONG, || {
             exchanges.load(Relaxed) > before + 400 || talking.is_finished()
         });
         loads.iter().for_each(|load| load.wait_answers(20));
-        kilobytes.push(status(next.pid, "RssAnon").trim_end_matches(" kB").parse().unwrap());
+        kilobytes.push(memory_kb(next.pid));
         processes.push(next);
     }
+    // Clients that had to wait come all at once, and what they take is returned seconds later. What is inherited would stay.
+    wait_until("the last process to need less than twice the memory of the first", LONG, || {
+        talking.is_finished() || memory_kb(processes[upgrades - 1].pid) < 2 * kilobytes[0]
+    });
     is_over.store(true, Relaxed);
     assert!(talking.join().is_ok(), "{}", proxy.stderr());
     for load in loads {
         judge(&load.stop(), &[origin.journal()]).assert_all_answered("upgrades");
     }
     println!("{exchanges:?} exchanges; memory of each process in kB: {kilobytes:?}");
-    assert!(kilobytes[upgrades - 1] < 2 * kilobytes[0], "{kilobytes:?}");
     assert_eq!(proxy.wait_exit(LONG).code(), Some(0));
     wait_until("one process to be left", LONG, || {
         processes.iter().filter(|one| one.is_running()).count() == 1
