@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -211,18 +211,15 @@ struct Reader {
 
 impl Reader {
     fn start(pipe: &File) -> Self {
-        let mut pipe = pipe.try_clone().unwrap();
+        let mut pipe = BufReader::with_capacity(64 << 10, pipe.try_clone().unwrap());
         let lines = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&lines);
         let thread = std::thread::spawn(move || {
-            let mut piece = vec![0; 64 << 10];
-            loop {
-                let read = pipe.read(&mut piece).unwrap();
-                let ends = piece[..read].iter().filter(|byte| **byte == b'\n').count();
-                count.fetch_add(ends as u64, SeqCst);
-                if piece[..read].contains(&0) {
-                    return;
-                }
+            // The standard library searches: unoptimised code would need seconds for 32 MiB.
+            let mut line = Vec::new();
+            while pipe.read_until(b'\n', &mut line).is_ok() && !line.ends_with(b"\0\n") {
+                count.fetch_add(1, SeqCst);
+                line.clear();
             }
         });
         Self { lines, thread }
@@ -234,7 +231,7 @@ impl Reader {
 
     /// Ends the reader with a NUL, since a pipe that is held open for both directions has no end.
     fn stop(self, pipe: &mut File) {
-        pipe.write_all(b"\0").unwrap();
+        pipe.write_all(b"\0\n").unwrap();
         self.thread.join().unwrap();
     }
 }
