@@ -34,7 +34,7 @@ fn an_agent_whose_server_fails_its_probes_gets_no_request_and_comes_back() {
 fn requests_wait_for_the_first_probe_of_a_new_agent() {
     let lines = "health = { check = 'http', path = '/healthz', interval = '1m', timeout = '1m' }\n\
                  limits.queue_timeout = '1m'";
-    for (health, status) in [(500, 503), (200, 200)] {
+    for (health, status) in [(500, 502), (200, 200)] {
         let (server, balancer) = (Origin::start("a"), start(balancer().pool(lines)));
         server.set(|b| (b.health, b.hang) = (health, Some(Hang::Read)));
         let _agent = start(agent(port(&balancer), "http", &server));
@@ -44,7 +44,7 @@ fn requests_wait_for_the_first_probe_of_a_new_agent() {
         wait_until("the request to wait", PATIENCE, || balancer.admin.pool("app:shop").waiting == 1);
         server.set(|b| b.hang = None);
         assert_eq!(client.answer("GET").status, status);
-        assert_eq!(server.journal().is_empty(), status == 503);
+        assert_eq!(server.journal().is_empty(), status == 502);
     }
 }
 
