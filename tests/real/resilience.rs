@@ -109,8 +109,11 @@ fn a_server_that_is_far_slower_than_the_others_is_ejected() {
     let origins = ["a", "b", "c"].map(Origin::start);
     let passive = "passive = { slow_factor = 3, min_requests = 3, window = '1m', eject_for = '1m' }";
     let proxy = listening(Config::http().targets(&origins).pool(passive));
-    origins[1].set(|behaviour| behaviour.delay_head = std::time::Duration::from_millis(500));
-    wait_until("the ejection", PATIENCE, || {
+    // The others take their time, too: beside a millisecond, any stall of the machine would make an outlier.
+    for (origin, ms) in origins.iter().zip([250, 2_500, 250]) {
+        origin.set(|behaviour| behaviour.delay_head = std::time::Duration::from_millis(ms));
+    }
+    wait_until("the ejection", 6 * PATIENCE, || {
         assert_eq!(get(&proxy).status, 200);
         proxy.admin.target("app", &origins[1]).state == TargetState::Ejected
     });

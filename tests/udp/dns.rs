@@ -34,7 +34,10 @@ fn dig_gets_all_answers_while_a_server_dies() {
     wait_until("a few questions", PATIENCE, || dies.asked().len() > 20);
     drop(dies);
     let output = asking.join().unwrap();
-    let answers = addresses(&output);
+    // A question that the server had received when it died is lost, and dig says that it asks again.
+    let (notices, answers): (Vec<_>, Vec<_>) =
+        addresses(&output).into_iter().partition(|line| line.starts_with(";;"));
+    assert!(notices.len() <= 1, "{notices:?}");
     assert_eq!(answers.len(), 300, "{answers:?}");
     assert!(answers.iter().all(|answer| ["192.0.2.1", "192.0.2.2"].contains(answer)), "{answers:?}");
     assert!(lives.asked().len() >= 140);
