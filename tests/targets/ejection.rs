@@ -88,7 +88,10 @@ fn a_server_that_is_far_slower_than_the_others_is_ejected() {
     let origins = ["a", "b", "c"].map(Origin::start);
     let passive = "slow_factor = 3, min_requests = 5, window = '1m', eject_for = '1m'";
     let proxy = start(Config::http().targets(&origins).pool(format!("passive = {{ {passive} }}")));
-    origins[1].set(|o| o.delay_head = ms(500));
+    // The others take their time, too: beside a millisecond, any stall of the machine would make an outlier.
+    for (origin, delay) in origins.iter().zip([70, 700, 70]) {
+        origin.set(|o| o.delay_head = ms(delay));
+    }
     let load = load(&proxy);
     let seen = wait_state(&proxy, &origins[1], TargetState::Ejected);
     assert_eq!(seen.reason.as_deref(), Some("slow-answers"));
