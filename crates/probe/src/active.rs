@@ -10,18 +10,19 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use crate::ask::ask;
-use crate::roster::Roster;
+use crate::roster::{Probed, Roster};
 
 /// The most concurrent probes, each with a file descriptor and some 20 KiB. That is enough to probe 10,000
-/// targets a second if each takes 25 ms, and uses few descriptors compared with the planes.
+/// targets a second if each takes 25 ms, and uses few descriptors compared with the planes. Agents have as many
+/// again.
 pub const MAX_PROBES: usize = 256;
 
 /// Probes until dropped.
-pub(crate) async fn probe(registry: &Registry, random: SplitMix64, courier: Courier) {
+pub(crate) async fn probe(registry: &Registry, whom: Probed, random: SplitMix64, courier: Courier) {
     let mut prober = Prober {
         registry,
         courier,
-        roster: Roster::new(random),
+        roster: Roster::new(whom, random),
         probes: JoinSet::new(),
         under_way: HashMap::new(),
     };
@@ -90,10 +91,9 @@ impl Prober<'_> {
         // Look for the task, because a cancelled probe's target may already have a new one.
         let Some(target) = self.target_of(task) else { return };
         let Some(probe) = self.under_way.remove(&target) else { return };
+        let Some(outcome) = outcome else { return self.roster.give_up(target, Instant::now()) };
         self.roster.finish(target, Instant::now());
-        if let Some(outcome) = outcome {
-            self.registry.handle(probe.pool.as_str(), &[(target, outcome)]);
-        }
+        self.registry.handle(probe.pool.as_str(), &[(target, outcome)]);
     }
 
     fn target_of(&self, task: Id) -> Option<TargetId> {

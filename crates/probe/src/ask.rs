@@ -19,8 +19,7 @@ use crate::http2::Http2;
 use crate::patience::patiently;
 use crate::{custom, datagram, exec, grpc, mysql, postgres, redis, smtp};
 
-/// How often to repeat a probe that failed while this thread was stalled, or that found no way to an agent, before
-/// giving up without an outcome.
+/// How often to repeat a probe that failed while this thread was stalled, before giving up without an outcome.
 const REPEATS: u32 = 3;
 
 /// Probes a target, again if we were stalled meanwhile. `None` if nothing can be said about the target.
@@ -28,7 +27,7 @@ pub(crate) async fn ask(assignment: &Assignment, courier: &Courier) -> Option<Ou
     let mut may_have_moved = assignment.is_agent();
     for _ in 0..=REPEATS {
         // Before the time runs: the search for an agent says nothing about its server.
-        let Some(streams) = open_streams(assignment, courier).await else { continue };
+        let streams = open_streams(assignment, courier).await?;
         let waited = patiently(assignment.health.timeout, ask_once(assignment, streams)).await;
         let (reason, what) = match waited.output.unwrap_or_else(|| Err(Reason::ProbeTimeout.into())) {
             // If we were stalled, a healthy target looks just like this.

@@ -39,11 +39,13 @@ pub use exec::run_program;
 pub use passive::SAMPLE_EVERY;
 pub use roster::RECOVERY_INTERVAL;
 
+use roster::Probed;
+
 /// Probes, observes and does the upkeep until dropped, which also cancels everything it started.
 ///
 /// * In a pool with `health`, every target is probed, except emergency targets, disabled ones, and names
 ///   without an address. A new target is probed within 100 ms ([`evenkeel_health::FIRST_PROBE_WITHIN`]), then
-///   every `interval` ± 10 %. At most [`MAX_PROBES`] run at the same time; others wait.
+///   every `interval` ± 10 %. At most [`MAX_PROBES`] run at the same time, and as many for agents; others wait.
 /// * While a pool has no available target, those that are down are probed every [`RECOVERY_INTERVAL`], if
 ///   their own interval is longer. With `rise` up to 3, the first one to recover then serves in less than a
 ///   second (F16).
@@ -56,7 +58,8 @@ pub use roster::RECOVERY_INTERVAL;
 /// planes' signals can be taken only once.
 pub async fn run(registry: Arc<Registry>, seed: u64, courier: Courier) {
     tokio::join!(
-        active::probe(&registry, SplitMix64::new(seed), courier),
+        active::probe(&registry, Probed::Others, SplitMix64::new(seed), courier.clone()),
+        active::probe(&registry, Probed::Agents, SplitMix64::new(!seed), courier),
         passive::take_signals(&registry),
         passive::sample(&registry),
         upkeep::poll(&registry),

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_base::{PoolName, SplitMix64, TargetId};
+use evenkeel_base::{PoolName, SplitMix64, TargetAddr, TargetId};
 use evenkeel_health::{State, first_probe_delay, probe_delay};
 use evenkeel_state::{Pool, Snapshot};
 use tokio::time::Instant;
@@ -16,9 +16,17 @@ use crate::assignment::Assignment;
 /// a second (F16).
 pub const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Whom a roster is for. Agents have their own, because their probes can take so long that they would hold up all others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Probed {
+    Agents,
+    Others,
+}
+
 /// Schedules the probes of targets.
 #[derive(Debug)]
 pub(crate) struct Roster {
+    whom: Probed,
     pools: HashMap<PoolName, Seen>,
     targets: HashMap<TargetId, ProbedTarget>,
     due: BTreeSet<(Instant, TargetId)>,
@@ -54,8 +62,8 @@ impl ProbedTarget {
 }
 
 impl Roster {
-    pub(crate) fn new(random: SplitMix64) -> Self {
-        Self { pools: HashMap::new(), targets: HashMap::new(), due: BTreeSet::new(), random }
+    pub(crate) fn new(whom: Probed, random: SplitMix64) -> Self {
+        Self { whom, pools: HashMap::new(), targets: HashMap::new(), due: BTreeSet::new(), random }
     }
 
     /// Updates the roster to a snapshot. Targets that are not affected keep their schedule. Returns those
@@ -101,10 +109,21 @@ impl Roster {
         self.schedule(id, now.max(began + delay));
     }
 
+    /// A probe has ended without an outcome. An agent is asked again soon, since a new one gets no traffic until it has passed.
+    pub(crate) fn give_up(&mut self, id: TargetId, now: Instant) {
+        match (self.whom, self.targets.get(&id)) {
+            (Probed::Agents, Some(entry)) => self.schedule(id, now + entry.interval().min(RECOVERY_INTERVAL)),
+            _ => self.finish(id, now),
+        }
+    }
+
     fn update_pool(&mut self, pool: &Arc<Pool>, now: Instant, stopped: &mut Vec<TargetId>) {
         let is_empty = pool.available() == 0;
         let mut probed = Vec::new();
-        for target in &pool.targets {
+        let of_agents = self.whom == Probed::Agents;
+        for target in
+            pool.targets.iter().filter(|one| matches!(one.address, TargetAddr::Agent(_)) == of_agents)
+        {
             let Some(assignment) = Assignment::of(pool, target) else { continue };
             probed.push(target.id);
             let urgent = is_empty && matches!(target.health, State::Down { .. });

@@ -1,6 +1,7 @@
 use super::*;
 use std::net::IpAddr;
 
+use evenkeel_base::{AgentId, Weight};
 use evenkeel_config::{NoSource, load};
 use evenkeel_health::Outcome;
 use evenkeel_state::{Duty, Registry, TargetEdit};
@@ -23,7 +24,7 @@ fn health(interval: &str) -> String {
 }
 
 fn roster(registry: &Registry, now: Instant) -> Roster {
-    let mut roster = Roster::new(SplitMix64::new(1));
+    let mut roster = Roster::new(Probed::Others, SplitMix64::new(1));
     assert!(roster.update(&registry.snapshot(), now).is_empty());
     roster
 }
@@ -171,4 +172,25 @@ fn while_nobody_serves_those_that_are_down_are_asked_four_times_a_second() {
     roster.finish(one, now + 500 * MS);
     roster.finish(two, now + 500 * MS);
     assert!(roster.start(now + 20_000 * MS).is_none(), "one is back, and the interval is the pool's again");
+}
+
+#[test]
+fn agents_hold_up_no_other_target_and_are_asked_again_soon_if_there_was_no_way() {
+    let registry =
+        registry(&format!("targets = [\"10.0.0.1:1\"]\ndiscover.agents = \"shop\"\n{}", health("1m")));
+    let address = TargetAddr::Agent(AgentId(1));
+    let agent = evenkeel_config::Target { address, weight: Weight::ONE, priority: 0, max_connections: None };
+    registry.registered(vec![(PoolName::new("shop").unwrap(), vec![agent])]);
+    let begin = Instant::now();
+    let now = begin + 100 * MS;
+    for (whom, is_agent, pause) in
+        [(Probed::Others, false, 54_000..=66_000), (Probed::Agents, true, 250..=250)]
+    {
+        let mut roster = Roster::new(whom, SplitMix64::new(1));
+        roster.update(&registry.snapshot(), begin);
+        let asked = roster.start(now).unwrap();
+        assert_eq!((asked.is_agent(), roster.next_due()), (is_agent, None));
+        roster.give_up(asked.target, now);
+        assert!(pause.contains(&(roster.next_due().unwrap() - now).as_millis()), "{whom:?}");
+    }
 }
