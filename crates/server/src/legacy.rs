@@ -42,7 +42,8 @@ pub(crate) const NOTE: &str = "note\n";
 /// Followed by a batch of a client table, which is no text.
 pub(crate) const CLIENTS: &[u8] = b"clients\n";
 /// A socket towards targets; followed by the worker, the listener's address and the socket's number.
-pub(crate) const MAPPING: &str = "mapping";
+/// The word is the one that earlier versions send and expect.
+pub(crate) const MAPPING: &str = "outlet";
 /// Followed by flows of the last such socket.
 pub(crate) const FLOWS: &str = "flows";
 /// A connection; followed by the worker and the listener.
