@@ -217,7 +217,7 @@ impl Reader {
         let thread = std::thread::spawn(move || {
             // The standard library searches: unoptimised code would need seconds for 32 MiB.
             let mut line = Vec::new();
-            while pipe.read_until(b'\n', &mut line).is_ok() && !line.ends_with(b"\0\n") {
+            while pipe.read_until(b'\n', &mut line).unwrap() > 0 && !line.ends_with(b"\0\n") {
                 count.fetch_add(1, SeqCst);
                 line.clear();
             }

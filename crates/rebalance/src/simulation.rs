@@ -213,7 +213,7 @@ impl World {
 
 #[test]
 fn three_nodes_are_added_to_three() {
-    for seed in 0..64 {
+    for seed in 0..128 {
         // The second takes 140 seconds, unless chance puts a sound node on probation.
         for (burst, even, settled) in [(8, 65, 102), (1, 170, 190)] {
             let mut world = World::new(seed, &[(3, 1000), (3, 0)]);

@@ -1,4 +1,4 @@
-//! Everybody who takes part in a move is killed in each of its steps. By default, only in one or two of them.
+//! Everybody who takes part in a move is killed in each of its steps. By default, only in some of them.
 //!
 //! ```text
 //! clients ──▶ ingress n0 ──▶ source n1 ◀══ agent ══ way ══▶ landing node n2
@@ -19,7 +19,7 @@ use crate::support::start;
 
 #[test]
 fn a_source_that_is_killed_in_any_step_of_a_move_costs_nothing() {
-    in_each_step(&[Step::Dial, Step::Retire], |scene, step| {
+    in_each_step(&[Step::Dial, Step::Check, Step::Retire, Step::Done], |scene, step| {
         without_loss(&scene.site, &[&scene.ingress], || {
             scene.kill_in(step, &scene.source, &scene.agent, &scene.shop());
             wait_state(&scene.ingress, "n1", NodeState::Unreachable);
@@ -31,7 +31,7 @@ fn a_source_that_is_killed_in_any_step_of_a_move_costs_nothing() {
 
 #[test]
 fn a_landing_node_that_is_killed_in_any_step_of_a_move_costs_nothing() {
-    in_each_step(&[Step::Check, Step::Confirm], |scene, step| {
+    in_each_step(&[Step::Reserve, Step::Dial, Step::Check, Step::Confirm, Step::Done], |scene, step| {
         without_loss(&scene.site, &[&scene.ingress], || {
             scene.kill_in(step, &scene.landing, &scene.agent, &scene.shop());
             wait_state(&scene.ingress, "n2", NodeState::Unreachable);
@@ -43,7 +43,7 @@ fn a_landing_node_that_is_killed_in_any_step_of_a_move_costs_nothing() {
 
 #[test]
 fn an_ingress_that_is_killed_in_any_step_of_a_move_takes_only_its_own_clients_along() {
-    in_each_step(&[Step::Reserve], |scene, step| {
+    in_each_step(&[Step::Reserve, Step::Dial, Step::Check], |scene, step| {
         let mut own = Client::connect(scene.ingress.listener_addr("raw")).patient_for(LONG);
         assert_eq!(own.wire().bytes(5).unwrap(), b"echo\n");
         without_loss(&scene.site, &[&scene.source], || {
@@ -60,7 +60,7 @@ fn an_agent_that_is_killed_in_any_step_of_its_move_resets_its_own_streams_and_no
         call.stream.set_read_timeout(None);
         let _ = call.stream.write_all(b"mine\n").and_then(|()| io::copy(&mut call.stream, &mut io::sink()));
     });
-    in_each_step(&[Step::Retire], |scene, step| {
+    in_each_step(&[Step::Dial, Step::Check, Step::Retire], |scene, step| {
         let (ingress, siblings) = (&scene.ingress, agents(&scene.ingress));
         // The doomed one comes later, so all these clients are its siblings'.
         without_loss(&scene.site, &[ingress], || {
