@@ -94,7 +94,7 @@ impl Handshake<'_> {
 
     fn request(&self, key: Option<&[u8]>) -> Vec<u8> {
         let (remote, mut out) = (self.remote, Vec::new());
-        write_request_line(&mut out, "GET", &format!("{}{}", self.path, remote.endpoint));
+        write_request_line(&mut out, "GET", format!("{}{}", self.path, remote.endpoint));
         write_field(
             &mut out,
             "host",

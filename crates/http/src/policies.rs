@@ -23,7 +23,10 @@ use evenkeel_base::Reason;
 use evenkeel_config::ClientBy;
 use evenkeel_net::{Buffers, Lent};
 use evenkeel_policy::filter::Filtering;
-use evenkeel_policy::{Accepted, Preflight, Values, Variable, add_security_headers, edit_fields};
+use evenkeel_policy::{
+    Accepted, Cors, Preflight, Values, Variable, add_fields, add_security_headers, edit_fields,
+    may_have_field,
+};
 use evenkeel_state::{Bearer, Check, Endpoints, Needs, Parts, Place, RouteAction};
 use evenkeel_wire::{FieldKind, Forwarding, Kinds, Method, RequestHead, cookie, write_ip};
 
@@ -144,12 +147,10 @@ impl<'r> Seen<'r> {
         let is_usable =
             |id: &&[u8]| (1..=MAX_ID_BYTES).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic);
         let draw = || {
-            let [low, high] = [(); 2].map(|()| u128::from(self.reading.worker.random()));
-            let bits = high << 64 | low;
-            // In this form, the compiler makes all digits at once.
+            let [low, high] = [(); 2].map(|()| self.reading.worker.random());
             let mut id = [0; 32];
-            id.copy_from_slice([bits, bits >> 4].map(u128::to_le_bytes).as_flattened());
-            id.map(|byte| (byte & 15) + if byte & 15 < 10 { b'0' } else { b'a' - 10 })
+            id.copy_from_slice([low, low >> 4, high, high >> 4].map(hex_digits).as_flattened());
+            id
         };
         match self.id.get() {
             Some(drawn) => drawn,
@@ -163,6 +164,14 @@ impl<'r> Seen<'r> {
     }
 }
 
+/// The low half of each byte as a hexadecimal digit, all eight at once.
+fn hex_digits(bits: u64) -> [u8; 8] {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let values = bits & (15 * ONES);
+    let letters = (values + 6 * ONES) >> 4 & ONES;
+    (values + u64::from(b'0') * ONES + letters * u64::from(b'a' - b'0' - 10)).to_le_bytes()
+}
+
 /// A longer id is replaced: it would be repeated in every log on the way.
 const MAX_ID_BYTES: usize = 128;
 
@@ -174,7 +183,7 @@ pub(crate) fn prepare(parts: &Parts, seen: &Seen<'_>, policed: &mut Policed) -> 
         policies.response.write(lines, seen);
         if let Some(cors) = policies.cors.on() {
             let preflight = preflight(seen.request);
-            cors.write(text_of(seen.request, "origin"), preflight, lines);
+            cors.write(seen.request.fields.find("origin"), preflight, lines);
             // Browsers ask without credentials: this comes before whatever asks for them.
             policed.answered = preflight.map(|_| 204);
         }
@@ -271,11 +280,10 @@ pub(crate) fn edit_request(parts: &Parts, seen: &Seen<'_>, policed: &Policed, he
         // Only the URL is rewritten.
         return;
     }
-    edit_fields(head, &[], |line| {
+    if drops(parts, |name| may_have_field(head, name)) {
         // Clients choose the spelling.
-        let is_it = |name: &str| line.is_read_as(name);
-        rules.drops(is_it) || parts.telling.iter().any(|name| is_it(name))
-    });
+        edit_fields(head, &[], |line| drops(parts, |name| line.is_read_as(name)));
+    }
     rules.write(head, seen);
     if let Some(passwords) = &parts.passwords
         && let Some(header) = &passwords.config.user_header
@@ -287,15 +295,21 @@ pub(crate) fn edit_request(parts: &Parts, seen: &Seen<'_>, policed: &Policed, he
     }
 }
 
+/// Whether one of the names that a target must not get from the client `is_it`.
+fn drops(parts: &Parts, is_it: impl Fn(&str) -> bool) -> bool {
+    parts.policies.request.drops(&is_it) || parts.telling.iter().any(|name| is_it(name))
+}
+
 /// Edits the head of an answer, which a body may follow.
 pub(crate) fn edit_answer(parts: &Parts, lines: &[u8], is_secure: bool, head: &mut Vec<u8>) {
     let policies = &parts.policies;
     let has_cors = policies.cors.on().is_some();
-    if !lines.is_empty() || !policies.response.is_empty() || has_cors {
+    if policies.response.drops(|name| may_have_field(head, name)) || (has_cors && Cors::may_replace(head)) {
         edit_fields(head, lines, |line| {
-            policies.response.drops(|name| line.is_named(name))
-                || (has_cors && line.begins_with("access-control-"))
+            policies.response.drops(|name| line.is_named(name)) || (has_cors && Cors::replaces(line))
         });
+    } else if !lines.is_empty() {
+        add_fields(head, lines);
     }
     if policies.security_headers == Some(true) {
         add_security_headers(head, is_secure);

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use evenkeel_base::ContentCoding;
 
-use crate::headers::{edit_fields, fields};
+use crate::headers::{add_fields, edit_fields, fields};
 
 /// Which answers are compressed, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Fate {
             lines.extend_from_slice(b"vary: accept-encoding\r\n");
         }
         if self == Self::Plain {
-            return edit_fields(head, &lines, |_| false);
+            return add_fields(head, &lines);
         }
         // A strong tag would promise the same bytes as without compression (RFC 9110 §8.8.1).
         let tag = fields(head).find(|(name, _)| name.eq_ignore_ascii_case(b"etag")).map(|(_, value)| value);

@@ -4,7 +4,11 @@ use std::fmt;
 use std::io::Write as _;
 use std::str::FromStr;
 
-use crate::headers::write_line;
+use crate::FieldLine;
+use crate::headers::{has_line, write_line};
+
+/// How the names of all its headers begin.
+const PREFIX: &str = "access-control-";
 
 /// Which other sites may do what.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,18 +70,16 @@ impl fmt::Display for Origin {
 }
 
 impl Origin {
-    fn is(&self, origin: &str) -> bool {
-        match &self.below {
-            None => origin == &*self.written || origin.eq_ignore_ascii_case(&self.written),
-            Some((scheme, parent)) => {
-                let Some((begin, rest)) = origin.split_at_checked(scheme.len()) else { return false };
-                let Some((host, end)) = rest.split_at_checked(rest.len().saturating_sub(parent.len())) else {
-                    return false;
-                };
-                let is_below = begin.eq_ignore_ascii_case(scheme) && end.eq_ignore_ascii_case(parent);
-                is_below && !host.is_empty() && !host.contains(['/', '@', ':'])
-            }
-        }
+    fn is(&self, origin: &[u8]) -> bool {
+        let written = self.written.as_bytes();
+        let Some((scheme, parent)) = &self.below else {
+            return origin == written || origin.eq_ignore_ascii_case(written);
+        };
+        let Some((begin, rest)) = origin.split_at_checked(scheme.len()) else { return false };
+        let (host, end) = rest.split_at(rest.len().saturating_sub(parent.len()));
+        let is_below =
+            begin.eq_ignore_ascii_case(scheme.as_bytes()) && end.eq_ignore_ascii_case(parent.as_bytes());
+        is_below && !host.is_empty() && !host.iter().any(|byte| b"/@:".contains(byte))
     }
 }
 
@@ -91,15 +93,29 @@ pub struct Preflight<'r> {
 }
 
 impl Cors {
+    /// Whether this line of a target's answer gives way to ours.
+    #[inline]
+    pub fn replaces(line: FieldLine<'_>) -> bool {
+        line.begins_with(PREFIX)
+    }
+
+    /// Whether `head` may have such a line. No is certain.
+    #[inline]
+    pub fn may_replace(head: &[u8]) -> bool {
+        has_line(head, b'a', PREFIX.len() - 1, b'-')
+    }
+
     /// Appends the header lines for an answer to a request from `origin`, if any.
-    pub fn write(&self, origin: Option<&str>, preflight: Option<Preflight<'_>>, out: &mut Vec<u8>) {
+    pub fn write(&self, origin: Option<&[u8]>, preflight: Option<Preflight<'_>>, out: &mut Vec<u8>) {
         let is_same_for_all = self.origins.is_empty() && !self.credentials;
         if !is_same_for_all {
             out.extend_from_slice(b"vary: origin\r\n");
         }
-        let is_allowed = |from: &&str| self.origins.is_empty() || self.origins.iter().any(|one| one.is(from));
+        let is_allowed =
+            |from: &&[u8]| self.origins.is_empty() || self.origins.iter().any(|one| one.is(from));
         let Some(origin) = origin.filter(is_allowed) else { return };
-        write_list(out, "access-control-allow-origin", &[], if is_same_for_all { "*" } else { origin });
+        let allowed = if is_same_for_all { b"*" } else { origin };
+        write_line(out, "access-control-allow-origin", |out| out.extend_from_slice(allowed));
         if self.credentials {
             out.extend_from_slice(b"access-control-allow-credentials: true\r\n");
         }
@@ -114,6 +130,7 @@ impl Cors {
 }
 
 /// A list, or what was asked for if everything is allowed. Without either there is no line.
+#[inline]
 fn write_list(out: &mut Vec<u8>, name: &str, allowed: &[Box<str>], asked: &str) {
     if allowed.is_empty() && asked.is_empty() {
         return;
@@ -144,7 +161,7 @@ mod tests {
 
     fn told(cors: &Cors, origin: &str, preflight: Option<Preflight<'_>>) -> String {
         let mut out = Vec::new();
-        cors.write(Some(origin).filter(|origin| !origin.is_empty()), preflight, &mut out);
+        cors.write(Some(origin.as_bytes()).filter(|origin| !origin.is_empty()), preflight, &mut out);
         String::from_utf8(out).unwrap().replace("access-control-", "").replace("\r\n", "; ")
     }
 

@@ -46,14 +46,16 @@ impl HeaderRules {
     }
 
     /// Appends the lines that are set and added. A field whose value comes out empty is left out.
+    #[inline]
     pub fn write(&self, out: &mut Vec<u8>, values: &impl Values) {
-        for (name, value) in self.set.iter().chain(&self.add) {
-            write_line(out, name, |out| value.write(values, out));
+        for rules in [&self.set, &self.add] {
+            rules.iter().for_each(|(name, value)| write_line(out, name, |out| value.write(values, out)));
         }
     }
 }
 
 /// Appends a field line, unless what `value` appends is blank.
+#[inline]
 pub(crate) fn write_line(out: &mut Vec<u8>, name: &str, value: impl FnOnce(&mut Vec<u8>)) {
     let line = out.len();
     out.extend_from_slice(name.as_bytes());
@@ -69,6 +71,7 @@ pub(crate) fn write_line(out: &mut Vec<u8>, name: &str, value: impl FnOnce(&mut 
 }
 
 /// Makes sure that the value from `begin` on cannot end its line, and trims it.
+#[cold]
 fn tidy_value(out: &mut Vec<u8>, begin: usize) {
     out[begin..].iter_mut().for_each(|byte| *byte = if byte.is_ascii_control() { b' ' } else { *byte });
     out.truncate(begin + out[begin..].trim_ascii_end().len());
@@ -89,6 +92,55 @@ pub(crate) fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 pub fn edit_fields(head: &mut Vec<u8>, lines: &[u8], is_dropped: impl FnMut(FieldLine<'_>) -> bool) {
     let gap = drop_fields(head, is_dropped);
     replace(head, gap, lines);
+}
+
+/// Inserts `lines` behind the last field line of `head`, as [`edit_fields`] does if it drops nothing.
+pub fn add_fields(head: &mut Vec<u8>, lines: &[u8]) {
+    let end = fields_end(head);
+    replace(head, end..end, lines);
+}
+
+fn fields_end(head: &mut [u8]) -> usize {
+    match head.strip_suffix(b"\r\n") {
+        Some(lines) if lines.ends_with(b"\n") && !has_line(lines, b'\r', 1, b'\n') => lines.len(),
+        _ => drop_fields(head, |_| false).end,
+    }
+}
+
+/// Whether `head` may have a field of this name, in any spelling that [`FieldLine`] knows. No is certain, and the usual
+/// answer; it takes a fraction of the time of [`edit_fields`].
+#[inline]
+pub fn may_have_field(head: &[u8], name: &str) -> bool {
+    match name.as_bytes() {
+        [first, ..] if first.is_ascii_alphanumeric() => has_line(head, *first, name.len(), b':'),
+        _ => true,
+    }
+}
+
+/// Whether a line other than the first begins with `first`, in any case, and has `byte` at the position `at`.
+pub(crate) fn has_line(text: &[u8], first: u8, at: usize, byte: u8) -> bool {
+    // No branch depends on the text, so that the compiler looks at a whole block at once.
+    const BLOCK: usize = 32;
+    let is_hit =
+        |end: u8, begin: u8, mark: u8| (end == b'\n') & (begin | 0x20 == first | 0x20) & (mark == byte);
+    let Some(marks) = text.get(1 + at..) else { return false };
+    let (ends, begins) = (&text[..marks.len()], &text[1..=marks.len()]);
+    let (Some(last_ends), Some(last_begins), Some(last_marks)) =
+        (ends.last_chunk(), begins.last_chunk(), marks.last_chunk())
+    else {
+        return ends.iter().zip(begins).zip(marks).any(|((end, begin), mark)| is_hit(*end, *begin, *mark));
+    };
+    let mut hits = [0_u8; BLOCK];
+    let mut look = |ends: &[u8; BLOCK], begins: &[u8; BLOCK], marks: &[u8; BLOCK]| {
+        for lane in 0..BLOCK {
+            hits[lane] |= u8::from(is_hit(ends[lane], begins[lane], marks[lane]));
+        }
+    };
+    let [ends, begins, marks] = [ends, begins, marks].map(|bytes| bytes.as_chunks().0);
+    ends.iter().zip(begins).zip(marks).for_each(|((ends, begins), marks)| look(ends, begins, marks));
+    // The last block overlaps the one before it.
+    look(last_ends, last_begins, last_marks);
+    hits != [0; BLOCK]
 }
 
 /// Moves the lines that stay together. Returns the gap between the last one and what follows the fields.
@@ -116,6 +168,7 @@ fn line_length(text: &[u8]) -> usize {
 }
 
 /// Like `Vec::splice`, which copies byte by byte.
+#[inline]
 fn replace(text: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
     // Usually nothing but the blank line has to move.
     if let rest @ ([] | [b'\r', b'\n']) = &text[old.end..] {
@@ -147,13 +200,18 @@ pub fn add_security_headers(head: &mut Vec<u8>, is_secure: bool) {
         b"strict-transport-security: max-age=31536000\r\n",
     ];
     let mut missing = [true, true, true, is_secure];
-    let note = |line: FieldLine<'_>| {
-        if let Some(at) = NAMES.iter().position(|name| line.is_named(name)) {
-            missing[at] = false;
-        }
-        false
-    };
-    let mut end = drop_fields(head, note).end;
+    let mut end =
+        if NAMES.iter().zip(missing).any(|(name, is_wanted)| is_wanted && may_have_field(head, name)) {
+            let note = |line: FieldLine<'_>| {
+                if let Some(at) = NAMES.iter().position(|name| line.is_named(name)) {
+                    missing[at] = false;
+                }
+                false
+            };
+            drop_fields(head, note).end
+        } else {
+            fields_end(head)
+        };
     for (line, _) in LINES.iter().zip(missing).filter(|(_, is_missing)| *is_missing) {
         replace(head, end..end, line);
         end += line.len();
@@ -228,6 +286,23 @@ mod tests {
                 edit_fields(&mut out, &lines, |line| rules.drops(|name| line.is_named(name)));
                 let expected = format!("GET / HTTP/1.1\r\n{expected}{end}");
                 assert_eq!(String::from_utf8(out).unwrap(), expected, "{rules:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_quick_look_misses_no_field_wherever_it_is() {
+        for (name, spelling) in [("x-a", "X-A"), ("x-request-id", "x_Request.ID"), ("_a", "-a"), ("1", "1")] {
+            for (before, after) in (0..100).flat_map(|before| [0, 1, 40].map(|after| (before, after))) {
+                let (before, after) = ("/".repeat(before), "v".repeat(after));
+                let head = format!("GET {before}\r\n{spelling}:{after}\r\n");
+                assert!(may_have_field(head.as_bytes(), name), "{head}");
+                assert!(!may_have_field(head.as_bytes(), "x-other"), "{head}");
+                for end in ["", "\r\n", "\r\n\r\n", "\r\nbody\r\n\r\n", "\r\na: b\r\n"] {
+                    let mut added = format!("{head}{end}").into_bytes();
+                    add_fields(&mut added, b"b: 2\r\n");
+                    assert_eq!(added, format!("{head}b: 2\r\n{end}").as_bytes());
+                }
             }
         }
     }

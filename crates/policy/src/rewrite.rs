@@ -44,9 +44,9 @@ impl Rewrite {
     /// Appends the new path. It may still contain what is not canonical: the caller must check it as if a client had sent it.
     pub fn write_path(&self, path: &str, values: &impl Values, out: &mut Vec<u8>) {
         let path = self.strip_prefix.as_ref().map_or(path, |prefix| without_prefix(path, prefix)).as_bytes();
-        out.extend_from_slice(
-            self.add_prefix.as_deref().unwrap_or_default().trim_end_matches('/').as_bytes(),
-        );
+        if let Some(prefix) = &self.add_prefix {
+            out.extend_from_slice(prefix.trim_end_matches('/').as_bytes());
+        }
         let begin = out.len();
         if let Some((regex, to)) = &self.regex
             && let Some(groups) = regex.groups(path)
@@ -56,10 +56,7 @@ impl Rewrite {
             to.write(&Grouped { values, text: path, groups }, out);
             out.extend_from_slice(&path[whole.end..]);
             // Existing escapes stay.
-            escape(out, begin, |byte| {
-                byte.is_ascii_graphic()
-                    && !matches!(byte, b'"' | b'#' | b'<' | b'>' | b'?' | b'\\' | b'^' | b'`' | b'{'..=b'}')
-            });
+            escape(out, begin, |byte| IN_PATHS[usize::from(byte)]);
         } else {
             out.extend_from_slice(path);
         }
@@ -70,6 +67,17 @@ impl Rewrite {
         }
     }
 }
+
+/// The bytes that a path may have unescaped.
+const IN_PATHS: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], b'!');
+    while byte <= b'~' {
+        table[byte as usize] =
+            !matches!(byte, b'"' | b'#' | b'<' | b'>' | b'?' | b'\\' | b'^' | b'`' | b'{'..=b'}');
+        byte += 1;
+    }
+    table
+};
 
 /// A request with the groups of another regular expression.
 struct Grouped<'v, V> {
@@ -134,7 +142,9 @@ impl QueryRules {
 
 /// Writes everything from `begin` on as `%XX` that is not fine.
 fn escape(text: &mut Vec<u8>, begin: usize, is_fine: impl Fn(u8) -> bool) {
-    let Some(first) = (begin..text.len()).find(|at| !is_fine(text[*at])) else { return };
+    let Some(first) = text[begin..].iter().position(|byte| !is_fine(*byte)).map(|at| begin + at) else {
+        return;
+    };
     let (end, digit) = (text.len(), |value: u8| b"0123456789ABCDEF"[usize::from(value)]);
     for at in first..end {
         match text[at] {

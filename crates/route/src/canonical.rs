@@ -24,20 +24,27 @@ pub fn canonical_path(path: &str) -> Result<Cow<'_, str>, Reason> {
     if bytes.first() != Some(&b'/') {
         return if path == "*" { Ok(Cow::Borrowed(path)) } else { Err(Reason::BadTarget) };
     }
+    if is_plain_path(bytes) {
+        return Ok(Cow::Borrowed(path));
+    }
+    let canonical = rewrite(bytes)?;
+    Ok(if canonical == path { Cow::Borrowed(path) } else { Cow::Owned(canonical) })
+}
+
+/// Whether a path has neither an escape, nor a segment or parameter that begins with a dot, nor a byte that is refused or must be
+/// escaped. Most have not; such a path is canonical, and no target finds a dot segment in it.
+#[inline]
+pub fn is_plain_path(path: &[u8]) -> bool {
     let mut before = b'/';
-    for &byte in bytes {
-        let plain = match CLASS[usize::from(byte)] {
+    path.iter().all(|&byte| {
+        let is_plain = match CLASS[usize::from(byte)] {
             Class::Plain => true,
             Class::Dot => before != b'/' && before != b';',
             _ => false,
         };
-        if !plain {
-            let canonical = rewrite(bytes)?;
-            return Ok(if canonical == path { Cow::Borrowed(path) } else { Cow::Owned(canonical) });
-        }
         before = byte;
-    }
-    Ok(Cow::Borrowed(path))
+        is_plain
+    })
 }
 
 /// Whether a path has `.` or `..` segments, encoded or not, so that its canonical form names another path.

@@ -202,7 +202,15 @@ impl<'b> Fields<'b> {
     /// The values of all fields named `name`, ignoring case, in order.
     pub fn find_all<'n>(&self, name: &'n str) -> impl Iterator<Item = &'b [u8]> + use<'b, 'n> {
         let buf = self.buf;
-        let named = move |entry: &&FieldSpan| entry.name(buf).eq_ignore_ascii_case(name.as_bytes());
+        // Quicker than comparing the slices, whose code is made for longer ones.
+        let named = move |entry: &&FieldSpan| {
+            entry.name_end.wrapping_sub(entry.name_at) as usize == name.len()
+                && entry
+                    .name(buf)
+                    .iter()
+                    .zip(name.as_bytes())
+                    .all(|(own, other)| own == other || own.eq_ignore_ascii_case(other))
+        };
         self.entries.iter().filter(named).map(move |entry| entry.value(buf))
     }
 }

@@ -22,11 +22,12 @@ pub fn write_response_head(out: &mut Vec<u8>, status: u16, reason: &[u8], fields
 
 /// Writes `METHOD SP TARGET SP HTTP/1.1 CRLF`. Both parts must come from a parsed head, or be as strict.
 #[inline]
-pub fn write_request_line(out: &mut Vec<u8>, method: &str, target: &str) {
+pub fn write_request_line(out: &mut Vec<u8>, method: &str, target: impl AsRef<[u8]>) {
+    let target = target.as_ref();
     out.reserve(method.len() + target.len() + 12);
     out.extend_from_slice(method.as_bytes());
     out.push(b' ');
-    out.extend_from_slice(target.as_bytes());
+    out.extend_from_slice(target);
     out.extend_from_slice(b" HTTP/1.1\r\n");
 }
 

@@ -99,6 +99,6 @@ fn write_target_line(out: &mut Vec<u8>, request: &RequestHead<'_>, target: &Requ
         write_request_line(out, request.method_text, request.target);
     } else {
         let (mark, query) = target.query.map_or(("", ""), |query| ("?", query));
-        write_request_line(out, request.method_text, &format!("{path}{mark}{query}"));
+        write_request_line(out, request.method_text, format!("{path}{mark}{query}"));
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use evenkeel_base::Reason;
 use evenkeel_net::Lent;
 use evenkeel_policy::Rewrite;
-use evenkeel_route::{canonical_path, may_climb};
+use evenkeel_route::{canonical_path, is_plain_path, may_climb};
 
 use super::Seen;
 
@@ -25,7 +25,9 @@ impl Rewritten {
             path if path == "*" || rules.keeps_path() => text.extend_from_slice(path.as_bytes()),
             path => {
                 rules.write_path(path, seen, &mut text);
-                make_canonical(&mut text, path)?;
+                if !is_plain_path(&text) || !text.starts_with(b"/") {
+                    make_canonical(&mut text, path)?;
+                }
             }
         }
         rules.query.write(seen.target.query, seen, &mut text);
@@ -41,9 +43,8 @@ impl Rewritten {
     }
 
     /// Path and query.
-    pub(crate) fn target(&self) -> &str {
-        // It consists of texts and escapes.
-        str::from_utf8(&self.text[..self.target_end]).unwrap_or_default()
+    pub(crate) fn target(&self) -> &[u8] {
+        &self.text[..self.target_end]
     }
 
     pub(crate) fn host(&self) -> Option<&[u8]> {

@@ -3,7 +3,9 @@
 use std::sync::LazyLock;
 
 use evenkeel_base::Regex;
-use evenkeel_policy::{HeaderRules, QueryRules, Rewrite, Template, Values, Variable, edit_fields};
+use evenkeel_policy::{
+    HeaderRules, QueryRules, Rewrite, Template, Values, Variable, add_fields, edit_fields, may_have_field,
+};
 
 static REGEX: LazyLock<Regex> = LazyLock::new(|| Regex::anywhere("/(a)(?<name>b)?").unwrap());
 
@@ -33,6 +35,16 @@ pub(crate) fn template(data: &[u8]) {
     let (first, kept, body) =
         (&b"PUT / HTTP/1.1\r\n"[..], &b"a-long-name: x\r\n"[..], &b"\r\nx: body\r\n"[..]);
     let mut head = [first, &line, kept, b"X: forged\r\n", body].concat();
+    assert!(may_have_field(&head, "x"));
+    // Whatever a head and its body are made of, the quick ways find what the slow one finds.
+    let (mut quick, mut slow, mut has_it) = (data.to_vec(), data.to_vec(), false);
+    add_fields(&mut quick, &line);
+    edit_fields(&mut slow, &line, |line| {
+        has_it |= line.is_read_as("x-a");
+        false
+    });
+    assert!(may_have_field(data, "x-a") || !has_it);
+    assert_eq!(quick, slow);
     edit_fields(&mut head, &line, |line| rules.drops(|name| line.is_named(name)));
     assert_eq!(head, [first, kept, &line, body].concat());
 
