@@ -28,6 +28,42 @@ fn requests_reach_a_server_behind_an_agent() {
 }
 
 #[test]
+fn requests_that_can_be_repeated_share_streams_which_are_not_kept_for_long() {
+    let (server, balancer) = (Origin::start("a"), start(balancer()));
+    let agent = start_agent(&balancer, "http", "app:shop", server.addr());
+    let target = || balancer.admin.targets("app:shop").remove(0);
+    wait_until("a stream to serve several requests", PATIENCE, || {
+        let mut shopper = Shopper::new(&balancer);
+        (0..10).for_each(|_| assert_eq!(shopper.ask("GET", "/", b"").0, 200));
+        target().reused > 0
+    });
+    let (mut shopper, before) = (Shopper::new(&balancer), target().connects);
+    for _ in 0..10 {
+        assert_eq!(shopper.ask("POST", "/", b"x").0, 200);
+    }
+    assert_eq!(target().connects, before + 10, "a POST must not meet the agent's close");
+    assert_eq!(shopper.ask("GET", "/", b"").0, 200);
+    wait_until("all streams to be closed", PATIENCE, || agent.admin.connections().is_empty());
+}
+
+#[test]
+fn a_connection_that_a_client_has_authenticated_stays_its_own_through_an_agent() {
+    let (server, balancer) = (Origin::start("a"), start(balancer()));
+    let _agent = start_agent(&balancer, "http", "app:shop", server.addr());
+    let ask = |client: &mut Client, field: &str| {
+        client.send(format!("GET / HTTP/1.1\r\nhost: shop.test\r\n{field}\r\n"));
+        assert_eq!(client.answer("GET").status, 200);
+        server.journal().last().unwrap().connection
+    };
+    let (mut first, mut second) = (Client::connect(balancer.web()), Client::connect(balancer.web()));
+    let bound = ask(&mut first, "authorization: NTLM TlRMTVNTUAAB\r\n");
+    for _ in 0..3 {
+        assert_ne!(ask(&mut second, ""), bound, "answered as somebody else");
+        assert_eq!(ask(&mut first, ""), bound, "the first client has to say who it is again");
+    }
+}
+
+#[test]
 fn connections_reach_a_server_behind_an_agent() {
     let server = Origin::start("a");
     let balancer = start(Config::tcp().pool("discover = { agents = 'shop' }").more(listener("")));

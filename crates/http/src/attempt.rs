@@ -280,7 +280,7 @@ impl<'a> Attempt<'a> {
         let never_arrived =
             ended && self.upload.broken().is_none() && stream.is_unread_since(self.sent_before);
         let is_unread = nothing_came && (nothing_went || never_arrived);
-        let is_stale = nothing_came && self.target.reused;
+        let is_stale = nothing_came && self.target.reused && !stream.is_lost();
         let failure = if is_stale { Failure::Stale } else { Failure::from(reason) };
         Trouble::Target { reason, failure, is_unread }
     }

@@ -1,13 +1,14 @@
 //! This worker's idle connections to targets.
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_base::{IdMap, TargetId};
-use evenkeel_net::rt::Instant;
+use evenkeel_net::rt::{self, Instant};
 use evenkeel_state::Lease;
 
-use crate::upstream::Upstream;
+use crate::upstream::{STREAM_REUSE, Upstream};
 
 /// Servers close connections that have been idle for some seconds; hardly any does so earlier.
 const RECENT: Duration = Duration::from_secs(1);
@@ -70,5 +71,32 @@ impl IdlePool {
             idle.retain(|idle| now < idle.expires && !idle.upstream.stream().is_stale(false));
         }
         by_target.retain(|_, idle| !idle.is_empty());
+    }
+}
+
+/// Streams through tunnels between two requests. Only requests that can be repeated use them: an agent may close one at any
+/// moment, whereas it never takes a new one without saying so.
+#[derive(Debug, Default)]
+pub(crate) struct IdleStreams(Rc<IdlePool>);
+
+impl IdleStreams {
+    /// See [`IdlePool::take`].
+    pub(crate) fn take(&self, lease: &Lease, care: Care) -> Option<Upstream> {
+        if care == Care::Little { self.0.take(lease, care) } else { None }
+    }
+
+    /// Keeps a stream for the rest of its time, if its request could have used such a one: otherwise they would pile up.
+    pub(crate) fn put(&self, lease: &Lease, upstream: Upstream, care: Care, now: Instant) {
+        let Some(until) = upstream.until.filter(|until| care == Care::Little && now < *until) else { return };
+        self.0.put(lease.id(), upstream, lease.pool().config.max_idle, until);
+        if Rc::strong_count(&self.0) == 1 {
+            let pool = Rc::clone(&self.0);
+            drop(rt::spawn_local(async move {
+                while !pool.by_target.borrow().is_empty() {
+                    rt::sleep(STREAM_REUSE / 2).await;
+                    pool.reap(Instant::now());
+                }
+            }));
+        }
     }
 }

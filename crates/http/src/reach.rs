@@ -31,7 +31,8 @@ impl Shared {
         needs: Needs,
     ) -> Result<Option<Upstream>, Reason> {
         if !needs.fresh
-            && let Some(upstream) = self.idle.take(lease, needs.care)
+            && let Some(upstream) =
+                self.idle.take(lease, needs.care).or_else(|| self.streams.take(lease, needs.care))
         {
             return Ok(Some(upstream));
         }

@@ -12,7 +12,7 @@ use evenkeel_net::{Buffers, Dial, Shelf};
 use evenkeel_wire::{Scratch, WrittenField, write_field};
 
 use crate::coded::Coders;
-use crate::idle::IdlePool;
+use crate::idle::{IdlePool, IdleStreams};
 use crate::own::OwnPool;
 use crate::promises::Promises;
 use crate::trunks::Trunks;
@@ -29,6 +29,7 @@ pub(crate) struct Shared {
     /// Connects to targets.
     pub(crate) dial: Rc<dyn Dial>,
     pub(crate) idle: IdlePool,
+    pub(crate) streams: IdleStreams,
     /// Idle connections that serve only one client.
     pub(crate) own: OwnPool,
     /// HTTP/2 connections to targets.
@@ -62,6 +63,7 @@ impl Shared {
             trunks: Trunks::new(Rc::clone(&dial), buffers.clone()),
             buffers,
             dial,
+            streams: IdleStreams::default(),
             idle: IdlePool::default(),
             own: OwnPool::default(),
             scratch: RefCell::new(Scratch::new()),

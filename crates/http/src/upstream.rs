@@ -1,12 +1,18 @@
 //! The target's side of an exchange.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use evenkeel_base::TargetAddr;
+use evenkeel_net::rt::Instant;
 use evenkeel_net::{Buffer, Stream};
 use evenkeel_state::{Lease, Meter};
 
 use crate::transfer::{Inlet, Outlet};
+
+/// For so long after it was opened, a stream through a tunnel gets further requests. On a busy tunnel that saves most of the work
+/// for streams; and it is so short that they follow the best way to their agent, hold up no move, and still measure its load.
+pub(crate) const STREAM_REUSE: Duration = Duration::from_millis(100);
 
 /// A connection to a target, new or reused.
 #[derive(Debug)]
@@ -23,17 +29,20 @@ pub(crate) struct Upstream {
     /// The peer's address, if the target is configured by name, since the name may resolve to another address
     /// by now. Boxed, so that other idle connections need fewer cache lines.
     peer: Option<Box<SocketAddr>>,
+    /// For a stream through a tunnel: until when it may be reused.
+    pub(crate) until: Option<Instant>,
 }
 
 impl Upstream {
     /// A new connection.
     pub(crate) fn new(stream: Stream, lease: &Lease) -> Self {
-        // Until it is `answered`. Such a stream serves one request only.
+        // Until it is `answered`.
         stream.reset_on_drop_if_tunnelled();
+        let until = stream.is_tunnelled().then(|| Instant::now() + STREAM_REUSE);
         let by_name = matches!(lease.target().address, TargetAddr::Name { .. });
         let peer = by_name.then(|| stream.peer_addr()).flatten().map(Box::new);
         let terms = lease.destination().terms();
-        Self { stream, meter: Meter::default(), reused: false, fit: false, terms, peer }
+        Self { stream, meter: Meter::default(), reused: false, fit: false, terms, peer, until }
     }
 
     /// Prepares the connection for another request, if it suits this lease. `ask`: ask the kernel, not just
@@ -42,6 +51,9 @@ impl Upstream {
         (self.reused, self.fit) = (true, false);
         self.is_usable(lease, ask).then(|| {
             lease.cell().reused.add(1);
+            if self.until.is_some() {
+                self.stream.reset_on_drop(true);
+            }
             self
         })
     }

@@ -239,6 +239,16 @@ impl Resume {
         self.peer_closed.is_some() && self.carrier.has_sent_close
     }
 
+    /// Whether there is something to read, or an end.
+    pub fn is_readable(&self) -> bool {
+        !self.received.is_empty() || self.has_end || self.peer_closed.is_some()
+    }
+
+    /// Whether the user has let go in the ordinary way, and the peer has taken all that it wrote.
+    pub fn is_delivered(&self) -> bool {
+        self.closed == Some(Close::Orderly) && self.kept.is_empty()
+    }
+
     /// Whether the peer has reset the stream, or it was abandoned.
     pub fn is_broken(&self) -> bool {
         self.peer_closed == Some(Close::Reset)

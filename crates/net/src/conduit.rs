@@ -153,9 +153,8 @@ impl Carried for Conduit {
         self.with(|ours, theirs| if theirs.is_broken { Poll::Ready(()) } else { ours.wait(cx, WATCHER) })
     }
 
-    /// Always: what is behind it is made for one use.
     fn is_stale(&self) -> bool {
-        true
+        self.with(|_, theirs| theirs.has_ended || !theirs.bytes.is_empty())
     }
 
     fn reset_on_drop(&self, resets: bool) {

@@ -79,6 +79,8 @@ struct State {
     attempt: Option<u32>,
     /// Its user has let go.
     is_released: bool,
+    /// No other carrier was found.
+    is_lost: bool,
     waiting: [Option<Waker>; 5],
 }
 
@@ -114,11 +116,17 @@ impl Resumable {
         .await;
     }
 
+    /// Whether its user has let go, and nothing that it wrote is missing at the other end.
+    pub fn is_delivered(&self) -> bool {
+        self.lock().resume.is_delivered()
+    }
+
     /// Breaks the stream, unless it has had another carrier since this attempt. Returns whether it did.
     pub fn abandon(&self, attempt: u32) -> bool {
         let mut state = self.lock();
         let is_last = state.attempt <= Some(attempt);
         if is_last {
+            state.is_lost = true;
             state.resume.abandon();
             state.wake(READER..=WATCHER);
         }
@@ -277,9 +285,12 @@ impl Carried for User {
         self.with(|state| if state.resume.is_broken() { Poll::Ready(()) } else { state.wait(WATCHER, cx) })
     }
 
-    /// Always: each request gets a stream of its own.
     fn is_stale(&self) -> bool {
-        true
+        self.end.lock().resume.is_readable()
+    }
+
+    fn is_lost(&self) -> bool {
+        self.end.lock().is_lost
     }
 
     fn reset_on_drop(&self, resets: bool) {

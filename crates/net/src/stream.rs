@@ -250,6 +250,11 @@ impl Stream {
         }
     }
 
+    /// Whether it has broken because its agent was looked for in vain. Another stream would fare no better.
+    pub fn is_lost(&self) -> bool {
+        matches!(self.transport(), Transport::Carried(carried) if carried.is_lost())
+    }
+
     /// Whether it leads through a tunnel, between a balancer and an agent.
     #[inline]
     pub fn is_tunnelled(&self) -> bool {

@@ -38,6 +38,10 @@ pub trait Carried: fmt::Debug {
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()>;
     /// Whether it has ended, or received unexpected data.
     fn is_stale(&self) -> bool;
+    /// See [`Stream::is_lost`](crate::Stream::is_lost).
+    fn is_lost(&self) -> bool {
+        false
+    }
     /// Whether dropping it resets the stream instead of closing it.
     fn reset_on_drop(&self, resets: bool);
     /// Whether it leads through a tunnel; see [`Stream::reset_on_drop_if_tunnelled`](crate::Stream::reset_on_drop_if_tunnelled).

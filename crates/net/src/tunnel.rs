@@ -362,10 +362,8 @@ impl Carried for TunnelStream {
         if is_broken { Poll::Ready(()) } else { self.tunnel.wait(self.id, WATCHER, cx) }
     }
 
-    /// Always: each request gets a stream of its own, which costs nothing, and cannot be closed by the peer just when it
-    /// is used again.
     fn is_stale(&self) -> bool {
-        true
+        self.tunnel.mux.borrow().is_stale(self.id)
     }
 
     fn reset_on_drop(&self, resets: bool) {

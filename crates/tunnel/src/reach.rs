@@ -182,7 +182,8 @@ impl Reach {
             let (patience, searched) = (RESUMPTION.saturating_sub(lost.elapsed()), rt::Instant::now());
             let found = Box::pin(self.search(agent, patience)).await.ok().filter(|_| !patience.is_zero());
             let Some(next) = found else {
-                here.registry().tunnels().lost.fetch_add(1, Relaxed);
+                // Nobody misses a stream that was waiting for another request.
+                here.registry().tunnels().lost.fetch_add(u64::from(!end.is_delivered()), Relaxed);
                 end.abandon(opening.attempt);
                 return;
             };
