@@ -78,6 +78,16 @@ fn a_target_that_requires_http_1_gets_it_and_no_request_is_lost() {
 }
 
 #[test]
+fn a_reload_that_demands_http_2_ends_the_use_of_http_1() {
+    let behind = Server::start(|call| prefers_http1(call.stream));
+    let (proxy, front, _dir) = before(&behind);
+    assert_eq!(Client::connect(proxy.web()).get("/").text(), "http/1");
+    proxy.reload(std::fs::read_to_string(proxy.config_path()).unwrap().replace("'auto'", "'http2'"));
+    assert_ne!(Client::connect(proxy.web()).get("/").status, 200);
+    assert_eq!(spoken(&front).last().unwrap(), "h2");
+}
+
+#[test]
 fn an_upgrade_goes_over_http_1_to_targets_that_prefer_http_2() {
     let behind = Server::start(|call| prefers_http1(call.stream));
     let (proxy, front, _dir) = before(&behind);

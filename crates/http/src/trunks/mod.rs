@@ -75,7 +75,7 @@ impl Trunks {
     /// The target could not be reached, or has no room.
     pub(crate) async fn reach(&self, lease: &Lease, ask: bool) -> Result<Option<Upstream>, Reason> {
         let trunks = Rc::clone(self.by_target.borrow_mut().entry(lease.id()).or_default());
-        if trunks.common.http1_until.get().is_some() && lease.pool().config.protocol == PoolProtocol::Auto {
+        if trunks.common.prefers_http1(lease) {
             return Ok(None);
         }
         match trunks.stream(self, lease, ask) {
@@ -145,7 +145,7 @@ impl TargetTrunks {
             if let Some(stream) = self.stream(all, lease, ask) {
                 return Ok(Some(stream));
             }
-            if self.common.http1_until.get().is_some() {
+            if self.common.prefers_http1(lease) {
                 return Ok(self.http1.take().map(|stream| Upstream::new(stream, lease)));
             }
             if self.wasted() >= MOST_WASTED {
@@ -193,7 +193,7 @@ impl TargetTrunks {
 
     /// Closes what is idle or dead. Returns whether anything is left.
     fn tend(&self, now: Instant) -> bool {
-        if self.common.http1_until.get().is_some_and(|until| now >= until) {
+        if self.common.http1_until.get().is_some_and(|(until, _)| now >= until) {
             self.common.http1_until.set(None);
         }
         let mut trunks = self.trunks.borrow_mut();
@@ -246,7 +246,7 @@ impl TrunkDial {
         let (common, target) = (&self.common, &*self.target);
         let stream = reach(&*self.dial, &target.destination, target.peer.as_deref(), &common.buffers).await?;
         if self.may_be_http1 && !speaks_http2(&stream) {
-            self.into.common.use_http1();
+            self.into.common.use_http1(target.destination.terms());
             *self.into.http1.borrow_mut() = Some(stream);
             return Ok(());
         }

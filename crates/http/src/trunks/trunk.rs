@@ -59,14 +59,19 @@ pub(super) struct TrunkCommon {
 pub(super) struct TargetCommon {
     /// Notified when there is room for a request, and when a dial has ended.
     pub(super) changed: rt::Notify,
-    /// The target prefers HTTP/1; remembered until then.
-    pub(super) http1_until: Cell<Option<Instant>>,
+    /// The target prefers HTTP/1; remembered until then, with the terms of the connection on which it said so.
+    pub(super) http1_until: Cell<Option<(Instant, u64)>>,
 }
 
 impl TargetCommon {
     /// Uses HTTP/1 from now on, and for a while.
-    pub(super) fn use_http1(&self) {
-        self.http1_until.set(Some(Instant::now() + CHOICE_TTL));
+    pub(super) fn use_http1(&self, terms: u64) {
+        self.http1_until.set(Some((Instant::now() + CHOICE_TTL, terms)));
+    }
+
+    /// A choice counts only under the settings that allowed it: a reload may have demanded HTTP/2 since.
+    pub(super) fn prefers_http1(&self, lease: &Lease) -> bool {
+        self.http1_until.get().is_some_and(|(_, terms)| terms == lease.destination().terms())
     }
 }
 
@@ -247,7 +252,7 @@ impl Trunk {
     /// The target insists on HTTP/1 (`HTTP_1_1_REQUIRED`). Returns whether its pool allows that.
     pub(super) fn use_http1(&self) -> bool {
         if self.may_be_http1 {
-            self.of_target.use_http1();
+            self.of_target.use_http1(self.terms);
             self.retire();
         }
         self.may_be_http1
