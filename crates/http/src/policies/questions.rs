@@ -96,10 +96,13 @@ fn alike(auth: &ForwardAuth, cache: &AuthCache, seen: &Seen<'_>) -> Option<Lent<
     add(&mut out, &client);
     let identity = seen.reading.secured.and_then(|secured| secured.identity.as_ref());
     add(&mut out, identity.map(String::as_bytes).unwrap_or_default());
+    // A permit must not outlive the settings that it was remembered under.
+    add(&mut out, &cache.ttl.as_nanos().to_le_bytes());
     let mut is_known = false;
     for name in &cache.by {
         let values = || seen.request.fields.find_all(name);
         is_known |= values().next().is_some();
+        add(&mut out, name.as_bytes());
         add(&mut out, &values().count().to_le_bytes());
         values().for_each(|value| add(&mut out, value));
     }

@@ -1,17 +1,21 @@
 //! A service is asked whether requests may pass.
 
-use crate::kit::{GET, OK, Peer, accept, connect, pattern, secs, story};
+use crate::kit::{GET, OK, Peer, accept, config, connect, pattern, secs, story};
 use crate::memory::{Answers, World, settle};
 use crate::trunks;
 
 /// A route that asks the service at port 9; `more`: further settings of `forward_auth`.
 fn asking(more: &str, run: impl AsyncFnOnce(&World)) {
+    story(&with_service(more), run);
+}
+
+fn with_service(more: &str) -> String {
     let auth = format!(
         "forward_auth = {{ pool = 'auth', path = '/verify?x=1', copy_headers = ['x-user', 'x-groups']{more} }}"
     );
     let route =
         format!("[[listener.front.route]]\npool = 'app'\n{auth}\n[pool.auth]\ntargets = ['10.0.0.1:9']");
-    story(&format!("targets = ['10.0.0.1:1']\n{route}"), run);
+    format!("targets = ['10.0.0.1:1']\n{route}")
 }
 
 const YES: &str = "HTTP/1.1 200 OK\r\nX-User: anna\r\nx-other: 1\r\ncontent-length: 2\r\n\r\nok";
@@ -58,6 +62,29 @@ fn the_service_sees_the_request_and_the_target_what_the_service_says_of_its_user
         assert_eq!(client.answer().await.field("set-cookie"), None);
         assert_eq!(world.network.dialled(), [9, 1]);
     });
+}
+
+#[test]
+fn a_permit_does_not_outlive_a_reload_that_changes_the_cache() {
+    for changed in [", cache = { ttl = '1s', by = 'x-a' }", ", cache = { ttl = '1h', by = 'x-b' }"] {
+        asking(", cache = { ttl = '1h', by = 'x-a' }", async |world| {
+            let get = "GET / HTTP/1.1\r\nhost: a\r\nx-a: 1\r\nx-b: 1\r\n\r\n";
+            let mut client = connect(world);
+            client.send(get).await;
+            let mut service = accept(world).await;
+            service.request().await;
+            service.send(YES).await;
+            let mut target = accept(world).await;
+            target.request().await;
+            target.send(OK).await;
+            assert_eq!(client.answer().await.status(), 200);
+            world.reload(&config(&with_service(changed)));
+            client.send(get).await;
+            service.request().await;
+            service.send(NO).await;
+            assert_eq!(client.answer().await.status(), 401);
+        });
+    }
 }
 
 #[test]
