@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::Resolver;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::listing;
 use super::site::{Answer, Names};
@@ -20,7 +20,8 @@ pub(super) struct Addresses {
     known: Known,
     /// The other address family, if it takes longer than the first.
     late: Option<Late>,
-    due: Option<Instant>,
+    /// When to ask again, and the settings of the last time.
+    due: Option<(Instant, Resolver)>,
 }
 
 impl Addresses {
@@ -29,23 +30,24 @@ impl Addresses {
     }
 
     pub(super) async fn next(&mut self) -> Answer {
-        let settings = self.names.settings();
         if let Some(late) = self.late.take() {
+            let settings = self.names.settings();
             let answer = late.await;
-            if let (Some(due), Some(ttl)) = (&mut self.due, answer.ttl()) {
+            if let (Some((due, _)), Some(ttl)) = (&mut self.due, answer.ttl()) {
                 *due = (*due).min(Instant::now() + again(&settings, ttl));
             }
             self.learn(answer, &settings);
             return Ok(self.listed(&settings));
         }
-        if let Some(due) = self.due.take() {
-            sleep_until(due).await;
+        if let Some((due, settings)) = self.due.take() {
+            self.names.wait(due, &settings).await;
         }
+        let settings = self.names.settings();
         let asked = self.names.dns().await?.ask(Arc::clone(&self.host), Wanted::Both).await;
         let (ttl, trouble) = (asked.answer.ttl(), asked.answer.trouble());
         self.learn(asked.answer, &settings);
         let ttl = ttl.ok_or_else(|| format!("{} does not resolve: {trouble}", self.host))?;
-        self.due = Some(Instant::now() + again(&settings, ttl));
+        self.due = Some((Instant::now() + again(&settings, ttl), settings.clone()));
         self.late = asked.late.map(|(_, late)| late);
         Ok(self.listed(&settings))
     }
@@ -63,7 +65,8 @@ impl Addresses {
 pub(super) struct Services {
     names: Names,
     name: Arc<str>,
-    due: Option<Instant>,
+    /// When to ask again, and the settings of the last time.
+    due: Option<(Instant, Resolver)>,
 }
 
 impl Services {
@@ -72,13 +75,14 @@ impl Services {
     }
 
     pub(super) async fn next(&mut self) -> Answer {
-        if let Some(due) = self.due.take() {
-            sleep_until(due).await;
+        if let Some((due, settings)) = self.due.take() {
+            self.names.wait(due, &settings).await;
         }
+        let settings = self.names.settings();
         let found = self.names.dns().await?.services(&self.name).await;
         let (records, ttl): (_, Duration) =
             found.map_err(|why| format!("{} does not resolve: {why}", self.name))?;
-        self.due = Some(Instant::now() + again(&self.names.settings(), ttl));
+        self.due = Some((Instant::now() + again(&settings, ttl), settings));
         Ok(listing::of_services(&records))
     }
 }

@@ -6,6 +6,7 @@ use evenkeel_base::{Destination, TargetAddr, Way};
 use evenkeel_config::{Endpoint, Resolver, Target};
 use evenkeel_state::Registry;
 use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
 
 use super::web::{CONNECT, Server};
 use crate::ask::{Dns, Wanted};
@@ -28,6 +29,14 @@ impl Names {
 
     pub(super) fn settings(&self) -> Resolver {
         self.registry.snapshot().config.resolver.clone()
+    }
+
+    /// Waits until a look-up is due, or a reload has changed the `settings` of the last one.
+    pub(super) async fn wait(&self, due: Instant, settings: &Resolver) {
+        let mut changes = self.registry.subscribe();
+        let is_same = || self.registry.snapshot().config.resolver == *settings;
+        let changed = async { while is_same() && changes.changed().await.is_ok() {} };
+        let _ = timeout_at(due, changed).await;
     }
 
     pub(super) async fn dns(&self) -> Result<Arc<Dns>, String> {

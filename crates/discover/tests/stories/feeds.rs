@@ -193,6 +193,29 @@ async fn names_list_addresses_and_services() {
     services.until(&["c.test.:80 1"]).await;
 }
 
+#[tokio::test]
+async fn a_feed_asks_another_name_server_at_once() {
+    let servers = [("10.0.0.1", "a.test:80"), ("10.0.0.2", "b.test:80")].map(|(ip, host)| {
+        NameServer::new(move |query| match query.record_type {
+            A => vec![query.reply(&[a(3600, ip)])],
+            SRV => vec![query.reply(&[srv(3600, (0, 1), host)])],
+            _ => vec![query.refusal(0)],
+        })
+    });
+    let [old, new] = [0, 1]
+        .map(|n| format!("[resolver]\nnameservers = '{}'\nmin_ttl = '1h'\nmax_ttl = '1h'", servers[n].addr));
+    for (feed, before, after) in [
+        ("dns = 'app.test:80'", "10.0.0.1:80 1", "10.0.0.2:80 1"),
+        ("dns = '_web._tcp.test'", "a.test.:80 1", "b.test.:80 1"),
+    ] {
+        let dir = TempDir::new();
+        let app = Followed::start_with(dir.path(), feed, &old).await;
+        app.until(&[before]).await;
+        app.registry.apply(config(feed, &new));
+        app.until(&[after]).await;
+    }
+}
+
 /// A document with a version, for which clients may wait.
 #[derive(Default)]
 struct Document {
