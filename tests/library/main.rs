@@ -3,6 +3,7 @@
 
 mod bugs;
 mod examples;
+mod keys;
 mod kit;
 
 use evenkeel::prelude::*;

@@ -2,11 +2,15 @@
 //! that needs a restart, and the active value is still shown. The keys come from the schema, so that a new
 //! one fails here until its effect is added.
 
+mod apart;
+mod asides;
 mod elsewhere;
 mod headers;
+mod secured;
 mod seen;
 mod telemetry;
 mod tokens;
+mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +20,7 @@ use std::time::Duration;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Origin, PATIENCE, ReservedPort, Response, Stream, may_join_networks,
+    Client, Config, Evenkeel, Origin, PATIENCE, ReservedPort, Response, Server, Stream, may_join_networks,
     reserve_port, wait_until,
 };
 use serde_json::Value;
@@ -65,17 +69,30 @@ struct Around {
     b: Origin,
     c: Origin,
     slow: Origin,
+    /// Answers with 500.
+    broken: Origin,
+    /// Answers with text, and a long head.
+    wordy: Origin,
+    /// Ends lines with bare line feeds.
+    sloppy: Server,
+    tls: secured::Secured,
     nobody: ReservedPort,
     nameserver: UdpSocket,
 }
 
 impl Around {
     fn start() -> Self {
-        let [a, b, c, slow] = ["a", "b", "c", "slow"].map(Origin::start);
+        let [a, b, c, slow, broken, wordy] = ["a", "b", "c", "slow", "broken", "wordy"].map(Origin::start);
+        broken.set(|behaviour| behaviour.status = 500);
+        let headers =
+            vec![("content-type".into(), "text/plain".into()), ("x-long".into(), "x".repeat(2_000))];
+        wordy.set(|behaviour| behaviour.headers = headers);
+        let sloppy = Server::answering("HTTP/1.1 200 OK\ncontent-length: 0\n\n");
+        let tls = secured::Secured::before(&c);
         slow.set(|behaviour| behaviour.delay_head = 2 * QUIET);
         let nameserver = UdpSocket::bind("127.0.0.1:0").unwrap();
         nameserver.set_nonblocking(true).unwrap();
-        Self { a, b, c, slow, nobody: reserve_port(), nameserver }
+        Self { a, b, c, slow, broken, wordy, sloppy, tls, nobody: reserve_port(), nameserver }
     }
 
     /// What all configurations have besides these listeners and targets.
@@ -121,9 +138,12 @@ impl Around {
         let table = key.rsplit_once('.').map_or("", |(table, _)| table);
         match table.split('.').next().unwrap_or_default() {
             "listener" => self.listener(key.strip_prefix("listener.NAME.")?),
-            "pool" => self.pool(key.strip_prefix("pool.NAME.")?),
-            "sync" => Some(self.sync(key)),
-            "privileges" => Some(self.privileges(key)),
+            "pool" => {
+                let key = key.strip_prefix("pool.NAME.")?;
+                self.verdict(key).or_else(|| self.pool(key))
+            }
+            "sync" => self.sync(key),
+            "privileges" => self.privileges(key),
             "vrrp" => self.vrrp(key.strip_prefix("vrrp.NAME.")?),
             "tracing" | "metrics" => self.telemetry(key),
             _ => self.process(key),
@@ -200,8 +220,6 @@ impl Around {
     #[expect(clippy::too_many_lines, reason = "a line or two for each key")]
     fn listener(&self, key: &str) -> Option<Trial> {
         let web = |line: &str| self.base().listener(line);
-        let secure = |more: &str| web(&format!("tls = {{ certificates = '{CERTIFICATE}', {more} }}"));
-        let ca = |more: &str| format!("client_ca = '{CERTIFICATES}/ca.crt'{more}");
         let routed = |action: &str| self.base().route("path = '/r'", action);
         let rewritten = |how: &str, to: &'static str| {
             let after = routed(&format!("pool = 'other'\nrewrite = {{ {how} }}"));
@@ -244,25 +262,14 @@ impl Around {
                 let by_header = web("rate_limit = { rate = '1/h', key = 'header:x-canary' }");
                 from(by_address, by_header, |world| world.ask(FITTING).status == 200)
             }
-            key if key.starts_with("dns.") => self.zones(key),
-            key if key.starts_with("tunnel.") || key == "route.endpoint" => self.tunnel(key),
+            key if key.starts_with("dns.") => self.zones(key)?,
+            key if key.starts_with("tunnel.") || key == "route.endpoint" => self.tunnel(key)?,
             key if key.contains("jwt") => self.jwt(key)?,
-            key if key.starts_with("agent.") => self.agent(key),
+            key if key.starts_with("agent.") => self.agent(key)?,
             key if headers::is_about(key) => self.headers(key)?,
-            key if key.contains("compress") => {
-                let setting = match key.rsplit('.').next().unwrap_or_default() {
-                    "algorithms" => "{ algorithms = ['gzip'] }",
-                    "min_bytes" => "{ min_bytes = '9KiB' }",
-                    "types" => "{ types = ['text/css'] }",
-                    _ => "true",
-                };
-                let line = format!("compress = {setting}");
-                self.told(if key.starts_with("route") {
-                    routed(&format!("pool = 'other'\n{line}"))
-                } else {
-                    web(&line)
-                })
-            }
+            key if key.contains("compress") => self.compress(key)?,
+            key if key.starts_with("tls.") => self.tls_of_listener(key)?,
+            key if asides::is_about(key) => self.aside(key)?,
             "backlog" => self.told(web("backlog = 100")),
             "defer_accept" => self.told(web("defer_accept = true")),
             "idle_timeout" => {
@@ -271,27 +278,6 @@ impl Around {
                 self.seen(after, |world| ends_soon(Client::idle(world.proxy.listener_addr("db"))))
             }
             "abort_on_close" => self.told(web("abort_on_close = true")),
-            "tls.certificates" => {
-                let is_told = |world: &World| world.get("/").verdict().1 == "plain-http-on-tls";
-                self.seen(web(&format!("tls.certificates = '{CERTIFICATE}'")), is_told)
-            }
-            "tls.certificates.cert" | "tls.certificates.key" => {
-                let entry = format!("[{{ cert = '{CERTIFICATE}', key = '{CERTIFICATE}' }}]");
-                self.told(web(&format!("tls.certificates = {entry}")))
-            }
-            "tls.alpn" => self
-                .told(web(&format!("tls = {{ certificates = '{CERTIFICATE}', alpn = ['h2', 'http/1.1'] }}"))),
-            "tls.certificates.directory" => {
-                self.told(web(&format!("tls.certificates = {{ directory = '{CERTIFICATES}' }}")))
-            }
-            "tls.ciphers" => self.told(secure("ciphers = ['TLS_AES_128_GCM_SHA256']")),
-            "tls.max_handshakes" => self.told(secure("max_handshakes = 9")),
-            "tls.client_ca" => self.told(secure(&ca(""))),
-            "tls.client_certificate" => self.told(secure(&ca(", client_certificate = 'optional'"))),
-            "tls.client_crl" => self.told(secure(&ca(&format!(", client_crl = '{CERTIFICATES}/../ca.crl'")))),
-            "tls.forward_client_cert" => self.told(secure(&ca(", forward_client_cert = true"))),
-            "tls.min_version" => self.told(secure("min_version = '1.3'")),
-            "tls.timeout" => self.told(secure("timeout = '5s'")),
             "http.max_head_bytes" => self.seen(web("http.max_head_bytes = '1KiB'"), |world| {
                 world.ask(&format!("GET / HTTP/1.1\r\nhost: a\r\nx: {}\r\n\r\n", "x".repeat(2_000))).status
                     == 431
@@ -386,19 +372,6 @@ impl Around {
                     world.get("/r").header("www-authenticate").is_some_and(|asked| asked.contains("\"x\""))
                 })
             }
-            key if key.starts_with("route.forward_auth.") => {
-                let auth = "forward_auth = { pool = 'other', path = '/a', timeout = '1s', copy_headers = 'x-a', \
-                            cache = { ttl = '1s', by = 'x-b' } }";
-                self.told(routed(&format!("respond = {{ status = 200 }}\n{auth}")))
-            }
-            key if key.starts_with("route.external.") => {
-                let external =
-                    "{ pool = 'other', path = '/a', timeout = '2s', body_bytes = 7, on_error = 'pass' }";
-                self.told(routed(&format!("respond = {{ status = 200 }}\nexternal = {external}")))
-            }
-            key if key.starts_with("route.mirror.") => {
-                self.told(routed("pool = 'app'\nmirror = { pool = 'other', percent = 50 }"))
-            }
             "route.max_requests" => self.told(routed("respond = { status = 200 }\nmax_requests = 5")),
             "route.max_body_bytes" => self
                 .seen(routed("respond = { status = 200 }\nmax_body_bytes = 1"), |world| {
@@ -432,7 +405,10 @@ impl Around {
             "route.rewrite.regex.to" => rewritten("regex = { match = 'r$', to = 'y' }", "/y"),
             "route.rewrite.query.set" => rewritten("query = { set = { a = 'b' } }", "/r?a=b"),
             "route.rewrite.query.remove" => {
-                self.told(routed("pool = 'app'\nrewrite = { query = { remove = 'a' } }"))
+                self.seen(routed("pool = 'app'\nrewrite = { query = { remove = 'gone' } }"), |world| {
+                    world.get("/r?gone=1&stays=1");
+                    world.was_asked(|asked| asked.path == "/r?stays=1")
+                })
             }
             "route.rewrite.host" => {
                 let after = routed("pool = 'other'\nrewrite = { host = 'z.example' }");
@@ -461,7 +437,6 @@ impl Around {
         let breaker = |with: &str| pool(&format!("breaker = {{ {with} }}"));
         let probed = |with: &str| pool(&format!("health = {{ check = 'http', {with} }}"));
         let often = |with: &str| probed(&format!("interval = '500ms', timeout = '500ms', {with}"));
-        let tls = |with: &str| pool(&format!("tls = {{ verify = false, {with} }}"));
         let limited = |limits: &str| pool(&format!("limits = {{ {limits} }}"));
         Some(match key {
             "algorithm" => only(Config::http().targets([&self.a, &self.b]).pool("algorithm = 'first'"), "a"),
@@ -472,7 +447,10 @@ impl Around {
                 only(Config::http().target_with(&self.a, "priority = 1").target(&self.b), "b")
             }
             "targets.max_connections" => {
-                self.told(self.of(Config::http().target_with(&self.a, "max_connections = 9").target(&self.b)))
+                let with = |most: &str| {
+                    self.of(Config::http().target_with(&self.a, most)).pool("limits.pending = 0")
+                };
+                from(with("max_connections = 99"), with("max_connections = 1"), World::is_crowded)
             }
             "emergency" => {
                 let down = self.of(Config::http().target(&self.nobody)).pool("health = true");
@@ -493,24 +471,13 @@ impl Around {
                 self.seen(pool(&format!("keep_alive_timeout = {SOON}")), World::keeps_no_connection)
             }
             "max_idle" => self.seen(pool("max_idle = 0"), World::keeps_no_connection),
-            "max_head_bytes" => self.told(pool("max_head_bytes = '8KiB'")),
-            "max_headers" => self.told(pool("max_headers = 50")),
-            "lenient" => self.told(pool("lenient = true")),
             "tls" => {
                 let quick = pool("connect_timeout = '100ms'");
                 let secured = quick.clone().pool(format!("tls = {{ ca = '{CERTIFICATE}' }}"));
                 from(quick, secured, |world| world.get("/").status == 504)
             }
-            "tls.verify" => self.told(pool("tls = { verify = false }")),
-            "tls.ca" => self.told(pool(&format!("tls = {{ ca = '{CERTIFICATE}' }}"))),
-            "tls.server_name" => self.told(tls("server_name = 'a.test'")),
-            "tls.certificate" | "tls.key" => {
-                self.told(tls(&format!("certificate = '{CERTIFICATE}', key = '{CERTIFICATE}'")))
-            }
-            "tls.min_version" => self.told(tls("min_version = '1.3'")),
-            "tls.alpn" => self.told(tls("alpn = 'http/1.1'")),
+            key if key.starts_with("tls.") => self.tls_of_pool(key)?,
             "health.tls" => self.told(probed("tls = false")),
-            "fail_open" => self.told(pool("fail_open = true")),
             "fail_open_below_percent" => self.told(pool("fail_open = true\nfail_open_below_percent = 50")),
             "affinity" => self.seen(pool("affinity = true"), |world| {
                 world.get("/");
@@ -617,27 +584,24 @@ impl Around {
             "health.expect.body" => {
                 from(often("path = '/'"), often("expect = { body = 'no such words' }"), World::is_all_down)
             }
-            "health.interval" => self.told(probed("interval = '9s'")),
-            "health.timeout" => self.told(probed("timeout = '2s'")),
+            "health.interval" => {
+                let every =
+                    |time: &str| probed(&format!("path = '/often', timeout = '100ms', interval = '{time}'"));
+                from(every("1m"), every("100ms"), |world| {
+                    world.around.a.journal().entries().iter().filter(|probe| probe.path == "/often").count()
+                        > 3
+                })
+            }
             "health.rise" => self.told(probed("rise = 9")),
             "health.fall" => self.told(probed("fall = 9")),
-            "passive" => self.told(pool("passive = false")),
-            "passive.connect_errors" => self.told(pool("passive = { connect_errors = 9 }")),
-            "passive.http_5xx_percent" => self.told(pool("passive = { http_5xx_percent = 9 }")),
             "passive.slow_factor" => self.told(pool("passive = { slow_factor = 9 }")),
             "passive.grpc_status" => self.told(pool("passive = { grpc_status = 'INTERNAL' }")),
-            "passive.min_requests" => self.told(pool("passive = { min_requests = 9 }")),
             "passive.window" => self.told(pool("passive = { window = '9s' }")),
             "passive.eject_for" => self.told(pool("passive = { eject_for = '9s' }")),
             "passive.max_eject_for" => self.told(pool("passive = { max_eject_for = '9m' }")),
-            "passive.max_ejected_percent" => self.told(pool("passive = { max_ejected_percent = 9 }")),
             "slow_start" => self.told(pool("slow_start = '30s'")),
-            "breaker" => self.told(pool("breaker = true")),
-            "breaker.error_percent" => self.told(breaker("error_percent = 9")),
-            "breaker.failures_in_a_row" => self.told(breaker("failures_in_a_row = 9")),
             "breaker.slow_after" => self.told(breaker("slow_after = '9s'")),
             "breaker.slow_percent" => self.told(breaker("slow_percent = 9")),
-            "breaker.min_requests" => self.told(breaker("min_requests = 9")),
             "breaker.window" => self.told(breaker("window = '9s'")),
             "breaker.open_for" => self.told(breaker("open_for = '9s'")),
             "breaker.max_open_for" => self.told(breaker("max_open_for = '9m'")),
@@ -648,7 +612,6 @@ impl Around {
             "retry.on" => {
                 from(retried("attempts = 1"), retried("on = 'stale'"), |world| world.get("/").status != 200)
             }
-            "retry.non_idempotent" => self.told(pool("retry = { non_idempotent = true }")),
             "retry.body_bytes" => self.told(pool("retry = { body_bytes = '1KiB' }")),
             "retry.backoff" => self.told(pool("retry = { backoff = '1s' }")),
             "retry.hedge" => self.told(pool("retry = { hedge = true }")),
@@ -689,7 +652,6 @@ fn keys(table: &Value, place: &str, found: &mut BTreeMap<String, Value>) {
     for (name, key) in table["properties"].as_object().unwrap() {
         let place = if place.is_empty() { name.clone() } else { format!("{place}.{name}") };
         let has_keys = |value: &&Value| value["properties"].is_object();
-        let any = |value: &'static str, of: &Value| of[value].as_array().cloned().unwrap_or_default();
         let named = &key["additionalProperties"];
         if has_keys(&key) {
             keys(key, &place, found);
@@ -699,11 +661,18 @@ fn keys(table: &Value, place: &str, found: &mut BTreeMap<String, Value>) {
             keys(&key["items"], &place, found);
         } else if key["enum"].as_array().is_none_or(|words| words.len() > 1) {
             // A key may accept a plain value as well as a table.
-            let forms = [any("anyOf", key), any("anyOf", &key["items"])].concat();
-            forms.iter().filter(has_keys).for_each(|table| keys(table, &place, found));
+            tables(key).into_iter().for_each(|table| keys(table, &place, found));
             found.insert(place, key.clone());
         }
     }
+}
+
+/// The tables among the forms of a value, however deeply alternatives and lists are nested.
+fn tables(value: &Value) -> Vec<&Value> {
+    if value["properties"].is_object() {
+        return vec![value];
+    }
+    value["anyOf"].as_array().into_iter().flatten().chain(value.get("items")).flat_map(tables).collect()
 }
 
 #[test]
@@ -712,19 +681,13 @@ fn every_key_takes_effect_or_is_said_to_need_a_restart() {
     let mut found = BTreeMap::new();
     keys(&schema, "", &mut found);
     assert!(found.len() > 80, "{found:?}");
-    // They need an interface of their own, which `tests/real/dsr` has.
-    found.retain(|key, _| !key.starts_with("listener.NAME.dsr."));
-    // They need a process that was started as a node: see `tests/agents/cluster/membership.rs`.
-    found.retain(|key, _| !key.starts_with("cluster."));
-    if !may_join_networks() {
-        // Refused, as `tests/process/start.rs` shows.
-        found.retain(|key, _| !key.starts_with("vrrp."));
-    }
-    // This program has no extensions; `tests/library` has.
-    found.retain(|key, _| !key.ends_with(".filters") && !key.ends_with(".discover.custom"));
     let world = World::start();
     let mut failed = Vec::new();
     for (key, described) in &found {
+        if let Some(walk) = apart::Walk::of(key) {
+            failed.extend(walk.lacks(key));
+            continue;
+        }
         let Some(trial) = world.around.trial(key) else {
             failed.push(format!("{key}: nobody says here what a reload does to it"));
             continue;
@@ -733,6 +696,10 @@ fn every_key_takes_effect_or_is_said_to_need_a_restart() {
         let needs_restart = matches!(trial.effect, Effect::Restart);
         if described["anyOf"].is_null() && manual.contains("only after a restart") != needs_restart {
             failed.push(format!("{key}: the manual says {manual:?}"));
+        }
+        if key.starts_with("vrrp.") && !may_join_networks() {
+            // Refused, as `tests/process/start.rs` shows.
+            continue;
         }
         // Test all keys; each failure has been printed where it happened.
         if catch_unwind(AssertUnwindSafe(|| world.run(key, &trial))).is_err() {

@@ -115,23 +115,6 @@ fn the_key_is_replaced_under_load_and_the_old_one_is_then_worthless() {
 }
 
 #[test]
-fn every_key_is_reloaded_or_said_to_need_a_restart() {
-    let site = Site::new();
-    let node = site.node(0, "");
-    let live = "zone = 'b'\nweight = 2\nprefer_near = false\nbandwidth = 9\nrequire_join = true\nadvertise_agents = 'lb.test:1'\n\
-                rebalance = { start = '30%', stop = '1%', shed_rate = '1%', burst = 1, min_tunnels = 1, warm_up = '0s' }";
-    let plan = node.reload(site.config(0, &format!("{live}\n{}", site.join())));
-    assert!(plan.changes.len() == 13 && !plan.changes.concat().contains("restart"), "{plan:?}");
-    wait_until("them to take effect", LONG, || {
-        let own = nodes(&node).remove(0);
-        (own.zone.as_deref(), own.agents_address.as_deref(), own.share)
-            == (Some("b"), Some("lb.test:1"), Some(0))
-    });
-    let plan = node.reload(site.config(1, &format!("{live}\nadvertise = '192.0.2.1:1'")));
-    assert_eq!(plan.changes.concat().matches("needs a restart").count(), 3, "{plan:?}");
-}
-
-#[test]
 fn nodes_with_certificates_change_their_authority_under_load() {
     let (site, files, [old, new]) = (Site::new(), TempDir::new(), ["old", "new"].map(Authority::new));
     let config = |number: usize, name: &str, issuer: &Authority, trusted: &[&Authority]| {

@@ -3,6 +3,7 @@
 mod commands;
 mod cuts;
 mod faults;
+mod keys;
 mod kills;
 mod kit;
 mod membership;

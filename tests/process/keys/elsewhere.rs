@@ -31,32 +31,32 @@ impl Around {
     }
 
     /// `tests/pair` shows effects.
-    pub(super) fn sync(&self, key: &str) -> Trial {
+    pub(super) fn sync(&self, key: &str) -> Option<Trial> {
         let table = "[sync]\nbind = '127.0.0.1:0'\npeers = '127.0.0.1:1'\nsecret = { env = 'COOKIE_SECRET' }";
         let before = match key {
             "sync.bind" => table.replace("1:0", "2:0"),
             "sync.peers" => table.replace("1:1", "1:2"),
-            _ => table.replace("env = 'COOKIE_SECRET'", "file = '{dir}/cookie-secret'"),
+            "sync.secret.env" | "sync.secret.file" => {
+                table.replace("env = 'COOKIE_SECRET'", "file = '{dir}/cookie-secret'")
+            }
+            _ => return None,
         };
-        Trial { before: self.base().more(before), after: self.base().more(table), effect: Effect::Told }
+        Some(Trial { before: self.base().more(before), after: self.base().more(table), effect: Effect::Told })
     }
 
     /// `tests/pair` shows effects.
-    pub(super) fn privileges(&self, key: &str) -> Trial {
+    pub(super) fn privileges(&self, key: &str) -> Option<Trial> {
         let value = match key {
             "privileges.keep" => "'CAP_NET_RAW'",
             "privileges.seccomp" => "true",
-            _ => "'other'",
+            "privileges.user" | "privileges.group" | "privileges.chroot" => "'other'",
+            _ => return None,
         };
-        Trial {
-            before: self.base(),
-            after: self.base().top(format!("{key} = {value}")),
-            effect: Effect::Restart,
-        }
+        Some(self.restart(self.base().top(format!("{key} = {value}"))))
     }
 
     /// Nobody listens at the other balancer; `tests/agents` shows effects.
-    pub(super) fn agent(&self, key: &str) -> Trial {
+    pub(super) fn agent(&self, key: &str) -> Option<Trial> {
         let of = |lines: &str| {
             let listener = "[listener.more]\nprotocol = 'http'\npool = 'app'\n[listener.more.agent]";
             self.base().more(format!("{listener}\n{lines}"))
@@ -72,33 +72,38 @@ impl Around {
             }
             "agent.tenant" => format!("{connect}\ntenant = 'acme'"),
             "agent.weight" => format!("{connect}\nweight = 2"),
-            key if key.starts_with("agent.proxy") => {
+            "agent.proxy_credentials.file" => {
+                format!("{connect}\nproxy = 'http://127.0.0.1:1'\nproxy_credentials.file = '{{dir}}/token'")
+            }
+            "agent.proxy" | "agent.proxy_credentials.env" => {
                 format!("{connect}\nproxy = 'http://127.0.0.1:1'\nproxy_credentials.env = 'TOKEN'")
             }
             "agent.connections" => format!("{connect}\nconnections = 1"),
             "agent.token.env" => format!("{connect}\ntoken = {{ env = 'TOKEN' }}"),
-            _ => format!("{connect}\ntoken = {{ file = '{{dir}}/token' }}"),
+            "agent.token.file" => format!("{connect}\ntoken = {{ file = '{{dir}}/token' }}"),
+            _ => return None,
         };
-        Trial { before: of(connect), after: of(&after), effect: Effect::Told }
+        Some(Trial { before: of(connect), after: of(&after), effect: Effect::Told })
     }
 
-    pub(super) fn zones(&self, key: &str) -> Trial {
+    pub(super) fn zones(&self, key: &str) -> Option<Trial> {
         let value = match key {
             "dns.zones" => "['a', 'c']",
             "dns.names" => "{ a = 'other' }",
             "dns.ttl" => "'7s'",
             "dns.on_all_down" => "'servfail'",
             "dns.max_answers" | "dns.responses_per_second" => "7",
-            _ => "'a'",
+            "dns.nameservers" | "dns.https" | "dns.alpn" => "'a'",
+            _ => return None,
         };
         let head = "[listener.ns]\nbind = '127.0.0.1:0'\nprotocol = 'dns'\n";
         let lines = [head, "dns.zones = 'a'\n", "dns.nameservers = 'b'\n", "dns.names = { a = 'app' }\n"];
         let others: String = lines.into_iter().filter(|line| !line.starts_with(&format!("{key} "))).collect();
         let after = self.base().more(format!("{others}{key} = {value}"));
-        Trial { before: self.base().more(lines.concat()), after, effect: Effect::Told }
+        Some(Trial { before: self.base().more(lines.concat()), after, effect: Effect::Told })
     }
 
-    pub(super) fn tunnel(&self, key: &str) -> Trial {
+    pub(super) fn tunnel(&self, key: &str) -> Option<Trial> {
         let tenant = "tunnel.tenant = [{ id = 'a', endpoints = 'a', jwt.jwks = 'http://127.0.0.1:1/' }]";
         let lines = match key {
             "route.endpoint" => {
@@ -109,11 +114,14 @@ impl Around {
             "tunnel.agents" | "tunnel.forward" => "tunnel = { agents = false, forward = true }",
             "tunnel.max_per_address" => "tunnel.max_per_address = 1",
             "tunnel.require_endpoints" => &format!("{tenant}\ntunnel.require_endpoints = true"),
-            _ => tenant,
+            "tunnel.tenant.id" | "tunnel.tenant.endpoints" => tenant,
+            // The same table as that of a listener, whose keys have trials of their own.
+            key if key.starts_with("tunnel.tenant.jwt.") => tenant,
+            _ => return None,
         };
         let of = |lines: &str| format!("[listener.more]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'\n{lines}");
         let after = of(lines);
         let (before, after) = (self.base().more(of("")), self.base().more(after));
-        Trial { before, after, effect: Effect::Told }
+        Some(Trial { before, after, effect: Effect::Told })
     }
 }

@@ -19,7 +19,20 @@ impl Around {
         let key = key.trim_start_matches("route.");
         let seen =
             |value: &str, seen: fn(&World) -> bool| from(with(""), with(&format!("{key} = {value}")), seen);
-        let told = |value: &str| self.told(with(&format!("{key} = {value}")));
+        let allows =
+            |others: &str, value: &str, method: &'static str, header: &'static str, part: &'static str| {
+                from(with(others), with(&format!("{others}\n{key} = {value}")), move |world| {
+                    let asks =
+                        if method == "OPTIONS" { "access-control-request-method: GET\r\n" } else { "" };
+                    let head =
+                        format!("{method} /r HTTP/1.1\r\nhost: a\r\norigin: https://a.test\r\n{asks}\r\n");
+                    world
+                        .ask(&head)
+                        .header(&format!("access-control-{header}"))
+                        .is_some_and(|said| said.contains(part))
+                })
+            };
+        let site = "cors.origins = 'https://a.test'";
         Some(match key {
             "headers.request.set" | "headers.request.add" => {
                 seen("{ x-tea = '1' }", |world| world.other_gets("x-tea") == Some("1".into()))
@@ -40,12 +53,36 @@ impl Around {
                 let answer = world.ask("GET /r HTTP/1.1\r\nhost: a\r\norigin: https://a.test\r\n\r\n");
                 answer.header("access-control-allow-origin") == Some("*")
             }),
-            "cors.origins" => told("'https://a.test'"),
-            "cors.methods" => told("'PUT'"),
-            "cors.headers" | "cors.expose" => told("'x-a'"),
-            "cors.credentials" => told("true\ncors.origins = 'https://a.test'"),
-            "cors.max_age" => told("'1h'"),
+            "cors.origins" => allows("", "'https://a.test'", "GET", "allow-origin", "a.test"),
+            "cors.methods" => allows(site, "['GET', 'PURGE']", "OPTIONS", "allow-methods", "PURGE"),
+            "cors.headers" => allows(site, "'x-a'", "OPTIONS", "allow-headers", "x-a"),
+            "cors.expose" => allows(site, "'x-a'", "GET", "expose-headers", "x-a"),
+            "cors.credentials" => allows(site, "true", "GET", "allow-credentials", "true"),
+            "cors.max_age" => allows(site, "'77s'", "OPTIONS", "max-age", "77"),
             _ => return None,
         })
+    }
+
+    pub(super) fn compress(&self, key: &str) -> Option<Trial> {
+        let with = |value: &str| {
+            let (base, line) =
+                (self.base().more_pool("wordy", [&self.wordy], ""), format!("compress = {value}"));
+            match key.starts_with("route.") {
+                true => base.route("path = '/r'", format!("pool = 'wordy'\n{line}")),
+                false => base.listener(line).route("path = '/r'", "pool = 'wordy'"),
+            }
+        };
+        // With each of these values, the answer stays as it is.
+        let before = match key.trim_start_matches("route.") {
+            "compress" => "false",
+            "compress.algorithms" => "{ algorithms = ['br'] }",
+            "compress.min_bytes" => "{ min_bytes = '9KiB' }",
+            "compress.types" => "{ types = ['text/css'] }",
+            _ => return None,
+        };
+        Some(from(with(before), with("true"), |world| {
+            let get = "GET /r HTTP/1.1\r\nhost: a\r\naccept-encoding: gzip\r\nx-answer-bytes: 2000\r\n\r\n";
+            world.ask(get).header("content-encoding") == Some("gzip")
+        }))
     }
 }

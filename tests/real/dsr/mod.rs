@@ -12,6 +12,7 @@ macro_rules! lan {
 }
 
 mod forwarding;
+mod keys;
 mod lan;
 mod pools;
 mod processes;

@@ -1,0 +1,132 @@
+//! The keys of TLS, towards clients and towards targets. What is made of them is kept from one connection to the next.
+
+use std::io::{Read, Write};
+
+use evenkeel_testkit::{Authority, Client, Origin, PATIENCE, Stream, TempDir, TlsClient, TlsFront, get};
+
+use super::{Around, CERTIFICATE, CERTIFICATES, SOON, Trial, World, ends_soon, from};
+
+const HOSTS: &[&str] = &["127.0.0.1", "a.test"];
+
+/// An authority of our own, and targets with its certificates.
+pub(super) struct Secured {
+    authority: Authority,
+    /// `ca.crt`, `own/one.pem` and `own/one.key`.
+    files: TempDir,
+    front: TlsFront,
+    demanding: TlsFront,
+}
+
+impl Secured {
+    pub(super) fn before(behind: &Origin) -> Self {
+        let (authority, files) = (Authority::new("Ours"), TempDir::new());
+        let (issued, folder) = (authority.issue(HOSTS), files.path().join("own"));
+        files.write("ca.crt", &authority.pem());
+        std::fs::create_dir(&folder).unwrap();
+        issued.write_apart(&folder, "one");
+        Self {
+            front: TlsFront::speaking(behind.addr().clone(), &issued, &["http/1.1"]),
+            demanding: TlsFront::demanding(behind.addr().clone(), &issued, &authority),
+            authority,
+            files,
+        }
+    }
+
+    fn client(&self) -> TlsClient {
+        TlsClient::believing(&self.authority).without_tickets()
+    }
+}
+
+impl World {
+    /// The number of the cipher suite, if this client gets a good answer.
+    fn serves(&self, client: &TlsClient) -> Option<u16> {
+        let stream = Stream::connect(&self.proxy.web().into(), PATIENCE).ok()?;
+        let mut stream = client.connect(stream, "a.test").ok()?;
+        let mut begun = [0; 12];
+        stream.write_all(get("/").as_bytes()).and_then(|()| stream.read_exact(&mut begun)).ok()?;
+        let suite = stream.conn.negotiated_cipher_suite()?.suite();
+        (begun == *b"HTTP/1.1 200").then_some(u16::from(suite))
+    }
+}
+
+impl Around {
+    pub(super) fn tls_of_listener(&self, key: &str) -> Option<Trial> {
+        let web = |keys: &str| self.base().listener(self.tls.files.fill_in(&format!("tls = {{ {keys} }}")));
+        let own = "certificates = [{ cert = '{dir}/own/one.pem', key = '{dir}/own/one.key' }]";
+        let with = |more: &str| web(&format!("{own}, {more}"));
+        let (stranger, ours) =
+            (web(&format!("certificates = '{CERTIFICATE}'")), "client_ca = '{dir}/ca.crt'");
+        let other_ca = format!("client_ca = '{CERTIFICATES}/ca.crt'");
+        let (anybody, known) = (self.tls.client(), self.tls.authority.issue(&["client.test"]));
+        let known = anybody.clone().with_certificate(&known);
+        let served = |client: TlsClient| move |world: &World| world.serves(&client).is_some();
+        Some(match key {
+            "tls.certificates" => {
+                self.seen(stranger, |world| world.get("/").verdict().1 == "plain-http-on-tls")
+            }
+            "tls.certificates.cert" | "tls.certificates.key" => from(stranger, web(own), served(anybody)),
+            "tls.certificates.directory" => {
+                from(stranger, web("certificates = { directory = '{dir}/own' }"), served(anybody))
+            }
+            "tls.alpn" => {
+                let client = anybody.speaking("h2");
+                from(with("alpn = ['http/1.1']"), with("alpn = ['h2', 'http/1.1']"), move |world| {
+                    let stream = Stream::connect(&world.proxy.web().into(), PATIENCE).unwrap();
+                    client.connect(stream, "a.test").is_ok_and(|stream| stream.conn.alpn_protocol().is_some())
+                })
+            }
+            "tls.ciphers" => {
+                let [before, after] = ["TLS_AES_256_GCM_SHA384", "TLS_AES_128_GCM_SHA256"]
+                    .map(|cipher| with(&format!("ciphers = ['{cipher}']")));
+                from(before, after, move |world| world.serves(&anybody) == Some(0x1301))
+            }
+            "tls.client_ca" => from(with(&other_ca), with(ours), served(known)),
+            "tls.client_certificate" => {
+                from(with(ours), with(&format!("{ours}, client_certificate = 'optional'")), served(anybody))
+            }
+            "tls.forward_client_cert" => {
+                from(with(ours), with(&format!("{ours}, forward_client_cert = true")), move |world| {
+                    world.serves(&known).is_some()
+                        && world.was_asked(|asked| asked.header("client-cert").is_some())
+                })
+            }
+            "tls.timeout" => from(web(own), with(&format!("timeout = {SOON}")), |world| {
+                ends_soon(Client::connect(world.proxy.web()))
+            }),
+            "tls.client_crl" => {
+                self.told(with(&format!("{other_ca}, client_crl = '{CERTIFICATES}/../ca.crl'")))
+            }
+            "tls.max_handshakes" => self.told(with("max_handshakes = 9")),
+            "tls.min_version" => self.told(with("min_version = '1.3'")),
+            _ => return None,
+        })
+    }
+
+    pub(super) fn tls_of_pool(&self, key: &str) -> Option<Trial> {
+        let (ours, others) = ("ca = '{dir}/ca.crt'", format!("ca = '{CERTIFICATES}/ca.crt'"));
+        let lines = |keys: [&str; 2]| keys.map(|keys| self.tls.files.fill_in(&format!("tls = {{ {keys} }}")));
+        let served = |front: &TlsFront, keys: [&str; 2]| {
+            self.in_own_pool(key, &[front], lines(keys), |world, _| world.get("/r").status == 200)
+        };
+        let Secured { front, demanding, .. } = &self.tls;
+        Some(match key {
+            "tls.verify" => served(front, [&others, "verify = false"]),
+            "tls.ca" => served(front, [&others, ours]),
+            "tls.server_name" => {
+                let [wrong, right] =
+                    ["b.test", "a.test"].map(|name| format!("{ours}, server_name = '{name}'"));
+                served(front, [&wrong, &right])
+            }
+            "tls.certificate" | "tls.key" => {
+                let own = "certificate = '{dir}/own/one.pem', key = '{dir}/own/one.key'";
+                served(demanding, [ours, &format!("{ours}, {own}")])
+            }
+            "tls.alpn" => {
+                let [wrong, right] = ["other", "http/1.1"].map(|name| format!("{ours}, alpn = '{name}'"));
+                served(front, [&wrong, &right])
+            }
+            "tls.min_version" => self.told(self.base().pool("tls = { verify = false, min_version = '1.3' }")),
+            _ => return None,
+        })
+    }
+}
