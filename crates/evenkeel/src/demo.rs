@@ -107,15 +107,19 @@ fn free_or_any(port: u16) -> SocketAddr {
     bound.and_then(|listener| listener.local_addr()).unwrap_or(wanted)
 }
 
+/// Why an address does not have the expected port, if it has another.
+fn other_port(wanted: u16, got: SocketAddr) -> Option<String> {
+    (wanted != got.port()).then(|| format!("Port {wanted} is in use, so this is {}.", got.port()))
+}
+
 fn print_hints(program: &str, doors: &DemoAddresses, servers: &[Server]) {
     let DemoAddresses { web, secure, admin } = doors;
     let names: Vec<String> =
         servers.iter().map(|server| format!("{} on {}", server.name, server.at)).collect();
     say(&format!("Three small servers: {}.", names.join(", ")));
     for (wanted, got) in [(WEB_PORT, web), (SECURE_PORT, secure), (ADMIN_PORT, admin)] {
-        let got = got.port();
-        if wanted != got {
-            say(&format!("Port {wanted} is in use, so this is {got}."));
+        if let Some(hint) = other_port(wanted, *got) {
+            say(&hint);
         }
     }
     let api = if admin.port() == ADMIN_PORT { String::new() } else { format!(" --api http://{admin}") };
@@ -200,6 +204,16 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_port_that_is_in_use_is_named_with_the_one_that_replaces_it() {
+        let holder = TcpListener::bind(SocketAddr::from((LOOPBACK, 0))).unwrap();
+        let taken = holder.local_addr().unwrap().port();
+        let got = free_or_any(taken);
+        let expected = format!("Port {taken} is in use, so this is {}.", got.port());
+        assert_eq!(other_port(taken, got), Some(expected));
+        assert_eq!(other_port(got.port(), got), None);
+    }
 
     #[test]
     fn the_program_can_be_pasted_wherever_it_lies() {
