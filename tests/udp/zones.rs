@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use evenkeel_api::{TargetState, drain_path};
 use evenkeel_testkit::{ALGORITHMS, Client, Config, Evenkeel, Origin, PATIENCE, command, need, wait_until};
@@ -87,6 +87,36 @@ fn every_kind_of_question_is_answered_over_udp_and_tcp() {
             .iter()
             .any(|line| line["record"] == "AAAA" && line["target"] == "[2001:db8::]:8443")
     });
+}
+
+#[test]
+fn log_metrics_and_status_agree_on_the_bytes_of_queries() {
+    let proxy = serve(UNLIMITED, &format!("{TWO}\n[access_log]\npath = '{{dir}}/access.log'"));
+    let client = Asker::new(proxy.web());
+    client.send(QUERY);
+    let over_udp = (QUERY.len() as u64, client.hear().len() as u64);
+
+    let mut stream = TcpStream::connect(proxy.web()).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let framed = [&[0, QUERY.len() as u8], QUERY].concat();
+    stream.write_all(&framed.repeat(2)).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    let over_tcp = (framed.len() as u64, stream.read_to_end(&mut Vec::new()).unwrap() as u64 / 2);
+
+    wait_until("the lines", PATIENCE, || proxy.access_log().len() == 3);
+    let mut logged = Vec::new();
+    for line in proxy.access_log() {
+        logged.push((line["bytes_in"].as_u64().unwrap(), line["bytes_out"].as_u64().unwrap()));
+    }
+    logged.sort_unstable();
+    assert_eq!(logged, [over_udp, over_tcp, over_tcp]);
+    let all = (over_udp.0 + 2 * over_tcp.0, over_udp.1 + 2 * over_tcp.1);
+    wait_until("the same in the status", PATIENCE, || {
+        let listener = proxy.admin.listener("web");
+        (listener.bytes_in, listener.bytes_out) == all
+    });
+    let metric = |way: &str| proxy.admin.metric(&format!("evenkeel_listener_bytes_{way}_total"), &[]) as u64;
+    assert_eq!((metric("in"), metric("out")), all);
 }
 
 #[test]

@@ -9,14 +9,13 @@ use evenkeel_net::rt::{self, Either};
 use evenkeel_net::{Buffer, DrainSignal, Stream};
 use evenkeel_state::Admitted;
 
-use crate::exchange::answer_message;
+use crate::exchange::{LENGTH_BYTES, answer_message};
 use crate::query::MAX_QUERY_BYTES;
 
 /// How long a client has for its next whole query, and to take an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it still has for its first one once the listener drains.
 const LAST_CALL: Duration = Duration::from_secs(1);
-const LENGTH_BYTES: usize = 2;
 
 /// Answers the queries of one connection.
 pub async fn serve(mut admitted: Admitted, client: Stream, mut buffer: Buffer, drain: DrainSignal) {

@@ -12,28 +12,40 @@ use ipnet::IpNet;
 use crate::query::Reply;
 use crate::zone::{self, Targets};
 
+/// Over TCP, each message follows its length.
+pub(crate) const LENGTH_BYTES: usize = 2;
+
 /// The answer to a datagram, if it gets one.
 pub fn answer_datagram(visit: &Visit, query: &[u8]) -> Option<Vec<u8>> {
     let mut reply = begin(visit, query)?;
     if is_within_limit(visit) {
-        look_up(visit, &mut reply)?;
-    } else {
-        // Not logged: a flood must not fill a disk.
-        count(visit, Reason::RateLimited);
-        if visit.worker.random().is_multiple_of(2) {
-            return None;
-        }
-        // No larger than the query. A real client comes back over TCP, where addresses cannot be forged.
-        reply.message.metadata.truncation = true;
+        let sizes = Sizes { query_bytes: query.len(), most_bytes: reply.udp_bytes, framing_bytes: 0 };
+        return look_up(visit, &mut reply, sizes);
     }
+    // Not logged: a flood must not fill a disk.
+    count(visit, Reason::RateLimited);
+    if visit.worker.random().is_multiple_of(2) {
+        return None;
+    }
+    // No larger than the query. A real client comes back over TCP, where addresses cannot be forged.
+    reply.message.metadata.truncation = true;
     reply.write(reply.udp_bytes)
 }
 
 /// The answer to a message that came over TCP, if it gets one.
 pub(crate) fn answer_message(visit: &Visit, query: &[u8]) -> Option<Vec<u8>> {
     let mut reply = begin(visit, query)?;
-    look_up(visit, &mut reply)?;
-    reply.write(u16::MAX)
+    let sizes = Sizes { query_bytes: query.len(), most_bytes: u16::MAX, framing_bytes: LENGTH_BYTES };
+    look_up(visit, &mut reply, sizes)
+}
+
+/// How large a query is, and how large its answer may be.
+#[derive(Clone, Copy)]
+struct Sizes {
+    query_bytes: usize,
+    most_bytes: u16,
+    /// What the transport adds to each of them. Metrics count it, so the log does, too.
+    framing_bytes: usize,
 }
 
 fn begin(visit: &Visit, query: &[u8]) -> Option<Reply> {
@@ -51,8 +63,8 @@ fn is_within_limit(visit: &Visit) -> bool {
     net.is_none_or(|net| limiter.take(limiter.keys().of_address(net.network()), uptime()).is_ok())
 }
 
-/// `None` if the listener has no zones.
-fn look_up(visit: &Visit, reply: &mut Reply) -> Option<()> {
+/// The answer, counted and logged. `None` if the listener has no zones, or the answer cannot be written.
+fn look_up(visit: &Visit, reply: &mut Reply, sizes: Sizes) -> Option<Vec<u8>> {
     let (config, zones) = visit.view.config.dns().zip(visit.view.zones.as_ref())?;
     // With a prefix of 0, the client wants to stay unknown.
     let subnet = reply.subnet.filter(|net| net.prefix_len() > 0);
@@ -64,6 +76,7 @@ fn look_up(visit: &Visit, reply: &mut Reply) -> Option<()> {
     }
     reply.is_for_subnet = pools.first.and(pools.name).is_some_and(|name| zones.minds_client(name));
     count(visit, reply.reason());
+    let answer = reply.write(sizes.most_bytes);
     visit.worker.log.line(&visit.view.live, |out, format| {
         let asked = reply.message.queries.first();
         let mut line = visit.line(out, format, "dns");
@@ -76,10 +89,13 @@ fn look_up(visit: &Visit, reply: &mut Reply) -> Option<()> {
         ] {
             line.maybe_bytes(key, value.as_deref().map(str::as_bytes));
         }
+        let framed = |bytes: usize| (sizes.framing_bytes + bytes) as u64;
+        line.number("bytes_in", framed(sizes.query_bytes));
+        line.number("bytes_out", answer.as_ref().map_or(0, |answer| framed(answer.len())));
         line.text("end", reply.reason().as_str());
         line.end();
     });
-    Some(())
+    answer
 }
 
 fn count(visit: &Visit, reason: Reason) {
