@@ -62,6 +62,15 @@ fn datagrams_that_arrive_joined_each_get_their_header() {
 }
 
 #[test]
+fn a_listener_behind_a_proxy_counts_the_same_bytes_as_its_flows() {
+    let server = Echo::start("a");
+    let proxy = start(Config::udp().target(&server).listener(REQUIRES));
+    assert_eq!(echoed(&Asker::new(proxy.web()), &from(1, "who?")), b"a");
+    let (listener, flows) = (proxy.admin.listener("web"), proxy.admin.connections());
+    assert_eq!((listener.bytes_in, flows[0].bytes_in), (4, 4));
+}
+
+#[test]
 fn the_clients_of_a_proxy_have_flows_of_their_own() {
     let (a, b) = (Echo::start("a"), Echo::start("b"));
     let config = Config::udp().targets([&a, &b]).listener(REQUIRES).listener("deny = '192.0.2.66'");

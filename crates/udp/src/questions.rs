@@ -53,12 +53,7 @@ impl Serving {
         }
         let now = evenkeel_state::uptime();
         for slot in 0..count {
-            let arrived = batch.arrived(slot);
-            if let Some(cell) = self.cell() {
-                cell.requests.add(u64::from(arrived.datagrams()));
-                cell.bytes_in.add(arrived.len as u64);
-            }
-            if arrived.segment > 0 && self.settings.splits {
+            if batch.arrived(slot).segment > 0 && self.settings.splits {
                 batch.one_by_one(slot, |batch| {
                     self.take(batch, slot, now);
                     self.send_questions(batch, now);
@@ -72,9 +67,16 @@ impl Serving {
     }
 
     fn take(&mut self, batch: &mut Batch, slot: usize, now: Duration) {
-        match self.flow_of(batch, slot, now) {
+        let flow = self.flow_of(batch, slot, now);
+        // Only now, without a PROXY header, as its flow counts it.
+        let arrived = batch.arrived(slot);
+        if let Some(cell) = self.cell() {
+            cell.requests.add(u64::from(arrived.datagrams()));
+            cell.bytes_in.add(arrived.len as u64);
+        }
+        match flow {
             Ok(flow) => self.forward(batch, flow, slot, now),
-            Err(reason) => self.drop_datagrams(reason, batch.arrived(slot).datagrams()),
+            Err(reason) => self.drop_datagrams(reason, arrived.datagrams()),
         }
     }
 
