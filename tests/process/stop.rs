@@ -207,6 +207,20 @@ fn an_idle_process_ends_at_once() {
 }
 
 #[test]
+fn a_stopping_process_says_how_many_connections_are_open() {
+    let origin = Origin::start("a");
+    for (open, expected) in [(1, "stopping: 1 connection open"), (3, "stopping: 3 connections open")] {
+        let proxy = start(with_grace("20s", &origin));
+        drop(Client::idle(proxy.web()));
+        let _clients: Vec<Client> = (0..open).map(|_| Client::idle(proxy.web())).collect();
+        wait_until("the closed one to be gone", PATIENCE, || proxy.admin.connections().len() == open);
+        proxy.signal(signal::SIGTERM);
+        let line = proxy.wait_stderr("stopping: ", PATIENCE).unwrap_or_default();
+        assert!(line.contains(expected), "{}", proxy.stderr());
+    }
+}
+
+#[test]
 fn idle_connections_alone_are_not_cut_work() {
     let origin = Origin::start("a");
     let proxy = start(with_grace("500ms", &origin));
