@@ -118,6 +118,20 @@ pub(crate) fn verdict<B>(answer: &Response<B>) -> (u16, &str) {
     (answer.status().as_u16(), field(answer, "x-evenkeel-reason"))
 }
 
+/// With `Upgrade`, the answer would be malformed (RFC 9113 §8.2.2).
+#[test]
+fn a_426_comes_without_the_fields_that_http_2_forbids() {
+    story(&h2c(ONE), async |world| {
+        let mut client = connect(world).await;
+        let answer = client.ask("GET", "/");
+        let mut target = accept(world).await;
+        target.request().await;
+        target.send("HTTP/1.1 426 X\r\nconnection: upgrade\r\nupgrade: a\r\ncontent-length: 0\r\n\r\n").await;
+        let answer = answer.await.unwrap();
+        assert_eq!((verdict(&answer), field(&answer, "upgrade")), ((426, ""), ""));
+    });
+}
+
 #[test]
 fn a_request_goes_to_its_target_in_http_1_and_its_answer_comes_back() {
     story(&h2c(ONE), async |world| {

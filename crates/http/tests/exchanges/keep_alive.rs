@@ -146,3 +146,22 @@ fn switched_protocols_pass_both_ways_until_each_side_has_ended() {
         assert!(client.rest(&mut rest).await == Over::Closed && rest == b"hello and goodbye", "{rest:?}");
     });
 }
+
+/// `Upgrade` is for one hop, but a 426 means nothing without it (RFC 9110 §15.5.22).
+#[test]
+fn a_426_tells_the_client_which_protocols_are_required() {
+    for (status, upgrade, connection) in
+        [(426, Some("TLS/1.3, websocket"), Some("upgrade")), (200, None, None)]
+    {
+        for listed in ["connection: upgrade\r\n", ""] {
+            story(ONE, async |world| {
+                let (mut client, target) = ask(world, GET).await;
+                let fields = format!("{listed}upgrade: TLS/1.3, websocket\r\ncontent-length: 0\r\n");
+                target.send(format!("HTTP/1.1 {status} X\r\n{fields}\r\n")).await;
+                let answer = client.answer().await;
+                assert_eq!(answer.status(), status);
+                assert_eq!((answer.field("upgrade"), answer.field("connection")), (upgrade, connection));
+            });
+        }
+    }
+}
