@@ -3,15 +3,18 @@
 use evenkeel_api::{RecordedRequest, Slow};
 use evenkeel_server::words::latency;
 
-use crate::screen::harmless;
+use crate::table::Look;
+
+/// Where a line goes on that is too long: further right than the details of a request.
+const INDENT: usize = 13;
 
 /// Both lists, with their headings.
-pub(crate) fn page(slow: &Slow) -> String {
+pub(crate) fn page(slow: &Slow, look: Look) -> String {
     let list = |requests: &[RecordedRequest]| -> String {
         if requests.is_empty() {
             return "  none\n".to_owned();
         }
-        requests.iter().flat_map(lines).map(|line| harmless(&line) + "\n").collect()
+        requests.iter().flat_map(lines).map(|line| look.hanging(&line, INDENT)).collect()
     };
     format!("Slowest:\n{}\nFailed, the newest first:\n{}", list(&slow.slowest), list(&slow.failed))
 }

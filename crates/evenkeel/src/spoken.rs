@@ -6,19 +6,18 @@ use std::collections::BTreeMap;
 use evenkeel_api::{Listener, ListenerTls, TokenKeys, Uplinks};
 use evenkeel_server::words::count;
 
-use crate::screen::harmless;
+use crate::table::Look;
 
 /// Some lines for each listener where there is something to tell.
-pub(crate) fn lines(listeners: &[Listener]) -> String {
+pub(crate) fn lines(listeners: &[Listener], look: Look) -> String {
     let mut text = String::new();
     for listener in listeners {
         let tls = listener.tls.iter().flat_map(tls);
         for line in tls.chain(http2(listener)).chain(listener.keys.iter().map(keys)) {
-            text.push_str(&harmless(&format!("{}: {line}", listener.name)));
-            text.push('\n');
+            text.push_str(&look.wrapped(&format!("{}: {line}", listener.name)));
         }
     }
-    text += &agents(listeners);
+    text += &agents(listeners, look);
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
@@ -49,22 +48,18 @@ fn keys(keys: &TokenKeys) -> String {
 }
 
 /// The keys for tokens that cannot be read.
-pub(crate) fn broken_keys(listeners: &[Listener]) -> String {
+pub(crate) fn broken_keys(listeners: &[Listener], look: Look) -> String {
     let all = listeners.iter().flat_map(|listener| listener.keys.iter().map(move |keys| (listener, keys)));
     let broken = all.filter(|(_, keys)| keys.fault.is_some());
-    broken.map(|(listener, of)| harmless(&format!("{}: {}", listener.name, keys(of))) + "\n").collect()
+    broken.map(|(listener, of)| look.wrapped(&format!("{}: {}", listener.name, keys(of)))).collect()
 }
 
 /// How those listeners are connected that are agents.
-pub(crate) fn agents(listeners: &[Listener]) -> String {
+pub(crate) fn agents(listeners: &[Listener], look: Look) -> String {
     let line = |listener: &Listener| {
         let Uplinks { connect, endpoint, tunnels, wanted } = listener.agent.as_ref()?;
-        Some(
-            harmless(&format!(
-                "{}: agent for {endpoint} at {connect}, {tunnels} of {wanted} tunnels",
-                listener.name
-            )) + "\n",
-        )
+        let state = format!("agent for {endpoint} at {connect}, {tunnels} of {wanted} tunnels");
+        Some(look.wrapped(&format!("{}: {state}", listener.name)))
     };
     listeners.iter().filter_map(line).collect()
 }
@@ -125,7 +120,8 @@ mod tests {
             tls: None,
             keys: Vec::new(),
         };
-        assert_eq!(lines(std::slice::from_ref(&plain)), "");
+        let look = Look { width: 80, is_colored: false, is_terminal: false };
+        assert_eq!(lines(std::slice::from_ref(&plain), look), "");
         let web = Listener { name: "web".into(), http2: 3, streams: 2, tls: Some(tls), ..plain };
         let expected = "
 web: TLS 1.2 or newer, 0.4 handshakes/s, 0.02 % of the workers' time
@@ -135,6 +131,6 @@ web: TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 (1)
 web: TLS failures: tls-failed (2)
 web: HTTP/2 on 3 of 5 connections, 2 streams open
 ";
-        assert_eq!(lines(&[web]), expected);
+        assert_eq!(lines(&[web], look), expected);
     }
 }

@@ -1,10 +1,11 @@
 //! Tables for people: without lines, numbers aligned to the right, amounts with units. Problems are coloured.
 //! If there is not enough space for all columns, the least useful ones are left out; `--json` has everything.
 //! Long texts are shortened only on a terminal, since what a program reads or somebody mails must be
-//! complete.
+//! complete. Without one, sentences and lists go on in the next line.
 
 pub(crate) mod cluster;
 mod routes;
+mod wrap;
 
 use std::io;
 
@@ -59,14 +60,16 @@ struct Column {
     spare: u8,
     /// Whole sentences, which are shortened before any column is left out.
     is_elastic: bool,
+    /// Goes on in the next line if it does not fit, without a terminal. At most one column of a table.
+    wraps: bool,
 }
 
 const fn text(heading: &'static str) -> Column {
-    Column { heading, is_number: false, spare: 0, is_elastic: false }
+    Column { heading, is_number: false, spare: 0, is_elastic: false, wraps: false }
 }
 
 const fn number(heading: &'static str) -> Column {
-    Column { heading, is_number: true, spare: 0, is_elastic: false }
+    Column { heading, is_number: true, spare: 0, is_elastic: false, wraps: false }
 }
 
 impl Column {
@@ -75,7 +78,11 @@ impl Column {
     }
 
     const fn elastic(self) -> Self {
-        Self { is_elastic: true, ..self }
+        Self { is_elastic: true, wraps: true, ..self }
+    }
+
+    const fn wrapping(self) -> Self {
+        Self { wraps: true, ..self }
     }
 }
 
@@ -172,28 +179,27 @@ pub(crate) fn pools(pools: &[Pool], look: Look) -> String {
     render(look, columns, pools.iter().map(row))
 }
 
-/// Where the targets of pools are discovered, one line each, and what is wrong with that.
-pub(crate) fn feeds(pools: &[Pool]) -> String {
+/// Where the targets of pools are discovered, a sentence each, and what is wrong with that.
+pub(crate) fn feeds(pools: &[Pool], look: Look) -> String {
     let lines: String =
-        pools.iter().filter_map(|pool| Some(feed_line(&pool.name, pool.discovery.as_ref()?))).collect();
+        pools.iter().filter_map(|pool| Some(feed_line(&pool.name, pool.discovery.as_ref()?, look))).collect();
     if lines.is_empty() { lines } else { format!("\n{lines}") }
 }
 
-fn feed_line(pool: &str, feed: &evenkeel_api::Discovery) -> String {
+fn feed_line(pool: &str, feed: &evenkeel_api::Discovery, look: Look) -> String {
     let state = match (&feed.fault, &feed.adopted) {
         (Some(fault), _) => fault.as_str(),
         // Agents come by themselves: nobody is asked for them.
         (None, None) if !feed.source.starts_with("agents ") => "not answered yet",
         (None, _) => "up to date",
     };
-    let (count, source) = (plural(feed.targets, "target"), harmless(&feed.source));
-    format!("{}: {count} from {source}: {}\n", harmless(pool), harmless(state))
+    look.wrapped(&format!("{pool}: {} from {}: {state}", plural(feed.targets, "target"), feed.source))
 }
 
 /// What is wrong with targets, if that does not fit into a column; empty if nothing is wrong.
-pub(crate) fn faults(targets: &[Target]) -> String {
+pub(crate) fn faults(targets: &[Target], look: Look) -> String {
     let told = targets.iter().filter_map(|target| Some((target, target.fault.as_deref()?)));
-    told.map(|(target, fault)| harmless(&format!("{} in {}: {fault}", target.address, target.pool)) + "\n")
+    told.map(|(target, fault)| look.wrapped(&format!("{} in {}: {fault}", target.address, target.pool)))
         .collect()
 }
 
@@ -393,6 +399,13 @@ fn render<const N: usize>(
         shorten(&mut widths, columns, is_shown, look.width);
         all.iter_mut()
             .for_each(|cells| cells.iter_mut().zip(widths).for_each(|(cell, width)| cut(cell, width)));
+    } else if let Some(column) = columns.iter().position(|column| column.wraps) {
+        let excess = taken(&widths, is_shown).saturating_sub(usize::from(look.width));
+        let room = widths[column].saturating_sub(excess).max(ELASTIC);
+        for (style, cells) in std::mem::take(&mut styles).into_iter().zip(std::mem::take(&mut all)) {
+            all.extend(wrap::rows(cells, column, room));
+            styles.resize(all.len(), style);
+        }
     }
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
@@ -476,6 +489,7 @@ mod tests {
             feed_line(
                 "app",
                 &evenkeel_api::Discovery { source: source.into(), targets: 1, adopted: None, fault: None },
+                WIDE,
             )
         };
         assert_eq!(line("agents shop"), "app: 1 target from agents shop: up to date\n");
@@ -556,9 +570,20 @@ app   unix:/run/b.sock (emergency)  down   probe-refused       1          0     
     fn what_is_wrong_in_words_has_a_line_of_its_own() {
         let fault = Some("its certificate expired on 2026-01-31\n\u{1b}[2J".into());
         let bad = Target { fault, ..target("10.0.0.1:443", TargetState::Down) };
-        let told = faults(&[target("10.0.0.2:443", TargetState::Up), bad]);
+        let told = faults(&[target("10.0.0.2:443", TargetState::Up), bad], WIDE);
         assert!(told.starts_with("10.0.0.1:443 in app: its certificate expired on 2026-01-31"), "{told}");
         assert_eq!((told.matches('\n').count(), told.contains('\u{1b}')), (1, false));
+    }
+
+    #[test]
+    fn the_fault_of_a_target_fits_80_columns() {
+        let fault = Some("its certificate is for other.example.com and www.example.com, not for shop".into());
+        let bad = Target { fault, ..target("10.0.0.1:443", TargetState::Down) };
+        let expected = "\
+10.0.0.1:443 in app: its certificate is for other.example.com and
+  www.example.com, not for shop
+";
+        assert_eq!(faults(&[bad], Look { width: 80, ..WIDE }), expected);
     }
 
     #[test]

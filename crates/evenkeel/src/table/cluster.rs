@@ -50,7 +50,7 @@ pub(crate) fn agents(agents: &[Agent], look: Look) -> String {
     let columns = [
         text("AGENT"),
         text("ENDPOINT"),
-        text("NODES"),
+        text("NODES").wrapping(),
         number("HERE"),
         number("STREAMS").spare(3),
         number("AGE").spare(2),
@@ -71,7 +71,7 @@ pub(crate) fn agents(agents: &[Agent], look: Look) -> String {
 }
 
 pub(crate) fn endpoints(endpoints: &[Endpoint], look: Look) -> String {
-    let columns = [text("ENDPOINT"), number("AGENTS"), number("HERE"), text("NODES")];
+    let columns = [text("ENDPOINT"), number("AGENTS"), number("HERE"), text("NODES").wrapping()];
     let row = |one: &Endpoint| {
         (PLAIN, [one.name.clone(), one.agents.to_string(), one.local_agents.to_string(), some_of(&one.nodes)])
     };

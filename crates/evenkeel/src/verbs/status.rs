@@ -116,7 +116,9 @@ fn page(client: &mut Client, subject: Option<View>, asked: &cli::Status, look: L
     match view {
         View::Pools => {
             let pools = pools(client, asked)?;
-            Ok(shown(asked, &pools, look, |pools, look| table::pools(pools, look) + &table::feeds(pools)))
+            Ok(shown(asked, &pools, look, |pools, look| {
+                table::pools(pools, look) + &table::feeds(pools, look)
+            }))
         }
         View::Targets => {
             let pools = pools(client, asked)?;
@@ -124,20 +126,20 @@ fn page(client: &mut Client, subject: Option<View>, asked: &cli::Status, look: L
             let states: Vec<_> = asked.states.iter().flat_map(|word| target_states(word)).collect();
             targets.retain(|target| states.is_empty() || states.contains(&target.state));
             Ok(shown(asked, &targets, look, |targets, look| {
-                table::targets(targets, look) + &table::faults(targets)
+                table::targets(targets, look) + &table::faults(targets, look)
             }))
         }
         View::Slow => {
             pools(client, asked)?;
             let requests = client.read(&slow_path(asked.pool.as_ref().map(PoolName::as_str)))?;
-            Ok(if asked.json { json(asked, &requests) } else { slow::page(&requests) })
+            Ok(if asked.json { json(asked, &requests) } else { slow::page(&requests, look) })
         }
         View::Listeners => {
             pools(client, asked)?;
             let mut listeners: Vec<Listener> = client.read(&format!("{PREFIX}/listeners"))?;
             listeners.retain(|listener| is_asked(asked, listener.pool.as_deref()));
             Ok(shown(asked, &listeners, look, |listeners, look| {
-                table::listeners(listeners, look) + &spoken::lines(listeners)
+                table::listeners(listeners, look) + &spoken::lines(listeners, look)
             }))
         }
         View::Routes => {
@@ -234,16 +236,16 @@ fn glance(client: &mut Client, asked: &cli::Status, look: Look) -> Result<String
     let mut text = summary(&status);
     text.push('\n');
     text.push_str(&table::listeners(&listeners, look));
-    text.push_str(&spoken::broken_keys(&listeners));
-    text.push_str(&spoken::agents(&listeners));
+    text.push_str(&spoken::broken_keys(&listeners, look));
+    text.push_str(&spoken::agents(&listeners, look));
     text.push('\n');
     text.push_str(&table::pools(&pools, look));
-    text.push_str(&table::feeds(&pools));
+    text.push_str(&table::feeds(&pools, look));
     for (heading, targets) in [("Not up", not_up), ("Up, but no name server confirms the addresses", up)] {
         if !targets.is_empty() {
             text.push_str(&format!("\n{heading}:\n"));
             text.push_str(&table::targets(&targets, look));
-            text.push_str(&table::faults(&targets));
+            text.push_str(&table::faults(&targets, look));
         }
     }
     let mut certificates: Vec<Certificate> = client.read(&format!("{PREFIX}/certificates"))?;
