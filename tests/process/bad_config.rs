@@ -2,10 +2,15 @@
 //! active.
 
 use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use evenkeel_api::{Event, EventKind};
-use evenkeel_testkit::{Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, TempDir, judge, wait_until};
+use evenkeel_testkit::{
+    Admin, Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, Response, TempDir, judge, signal, wait_until,
+};
 
 use crate::support::{launch, start};
 use crate::world::{tell, verb, wait_served};
@@ -346,4 +351,56 @@ fn f25_what_is_beyond_a_limit_is_refused_in_time_and_the_old_one_serves() {
     let refusals: Vec<&Event> = events.iter().filter(|event| event.adopted == Some(false)).collect();
     assert_eq!(refusals.len(), 5);
     assert!(refusals.iter().all(|refusal| refusal.reason == "bad-config"), "{refusals:?}");
+}
+
+/// Has the API check a configuration, without adopting it.
+fn dry_run(admin: &Admin, text: &str) -> Response {
+    let fields = [("host", "localhost"), ("content-type", "application/toml")];
+    admin.ask_with("PUT", "/api/v1/config?dry_run=true", &fields, text.as_bytes())
+}
+
+#[test]
+fn an_include_that_is_a_pipe_freezes_neither_the_api_nor_the_stop() {
+    let origin = Origin::start("a");
+    let proxy = start(Config::http().target(&origin));
+    let pipe = proxy.dir().join("pipe.toml");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let text = Config::http().target(&origin).top(format!("include = {pipe:?}")).to_string();
+    let answer = dry_run(&proxy.admin, &text);
+    assert!(answer.verdict() == (422, "bad-config") && answer.text().contains("it is a pipe"), "{answer:?}");
+    assert_eq!(proxy.admin.ask("GET", "/health", "").status, 200);
+    proxy.signal(signal::SIGTERM);
+    assert_eq!(proxy.wait_exit(PATIENCE).code(), Some(0), "{}", proxy.stderr());
+}
+
+/// The folders in `/proc` of the threads that are checking a configuration.
+fn checkers(proxy: &Evenkeel) -> Vec<PathBuf> {
+    let threads = fs::read_dir(format!("/proc/{}/task", proxy.pid())).unwrap().flatten();
+    let checks = |thread: &PathBuf| fs::read(thread.join("comm")).is_ok_and(|name| name == b"watch-files\n");
+    threads.map(|thread| thread.path()).filter(checks).collect()
+}
+
+/// Nothing can hold a check up, since it waits for no file. So checks are repeated until one has outlasted a whole call.
+#[test]
+fn the_api_answers_while_it_checks_a_configuration() {
+    let origin = Origin::start("a");
+    let proxy = start(Config::http().target(&origin));
+    let (admin, others) = (&proxy.admin, checkers(&proxy));
+    // Invalid, so that nothing follows the check.
+    let text = large(&origin, 1, 1, 500).route("path = '/last'", "pool = 'absent'").to_string();
+    let outlasts_a_call = |checker: &PathBuf| {
+        !others.contains(checker) && admin.ask("GET", "/health", "").status == 200 && checker.exists()
+    };
+    wait_until("an answer during a check", 3 * PATIENCE, || {
+        thread::scope(|scope| {
+            let check = scope.spawn(|| assert_eq!(dry_run(admin, &text).verdict(), (422, "bad-config")));
+            while !check.is_finished() {
+                if checkers(&proxy).iter().any(outlasts_a_call) {
+                    return true;
+                }
+                thread::sleep(Duration::from_millis(2));
+            }
+            false
+        })
+    });
 }
