@@ -1,71 +1,105 @@
-//! F04: a server that hangs, for instance after SIGSTOP.
+//! F04: a server that hangs, for instance after SIGSTOP. Clients ask in rounds, so that what fails follows
+//! from the order of events. When exactly it fails is tested in `crates/http/tests/exchanges/deadlines.rs`.
 
 use std::time::Duration;
 
 use evenkeel_api::TargetState;
-use evenkeel_testkit::{Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
+use evenkeel_testkit::{
+    ClientJournal, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, judge, wait_until,
+};
 
 use crate::kit::{ms, wait_state};
 use crate::support::start;
 
-/// Long enough for the healthy servers on a busy machine, and shorter than the two probes that find a hang.
-const RESPONSE_TIMEOUT: Duration = ms(800);
-/// The default of `passive.connect_errors`.
-const EJECTS: usize = 3;
+/// Longer than a busy machine stalls, so that only a server that hangs runs into it.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Likewise: six probes take three seconds.
+const PROBES: &str =
+    "health = { check = 'http', path = '/healthz', interval = '500ms', timeout = '500ms', fall = 6 }";
+const CONNECTIONS: usize = 8;
 
-fn start_impatient(origins: &[&Origin]) -> Evenkeel {
+/// `a` gets every request while it is available. Returns the journal of the first ones, which earn the budget
+/// for retries.
+fn start_impatient(a: &Origin, b: &Origin, eject_for: &str) -> (Evenkeel, ClientJournal) {
     let config = Config::http()
-        .targets(origins)
-        .pool(
-            "health = { check = 'http', path = '/healthz', interval = '500ms', timeout = '500ms', fall = 2 }",
-        )
-        .pool("passive = { eject_for = '1500ms', max_eject_for = '1500ms' }")
+        .targets([a, b])
+        .pool("algorithm = 'first'")
+        .pool(PROBES)
+        .pool(format!("passive = {{ eject_for = '{eject_for}', max_eject_for = '{eject_for}' }}"))
         .listener(format!("timeouts.response = '{}ms'", RESPONSE_TIMEOUT.as_millis()));
-    start(config)
+    let proxy = start(config);
+    for origin in [a, b] {
+        wait_state(&proxy, origin, TargetState::Up);
+    }
+    let first = load(&proxy, &["GET", "POST"], Some(400)).finish();
+    (proxy, first)
 }
 
-fn load(proxy: &Evenkeel, methods: Vec<&'static str>) -> Load {
-    let plan = LoadPlan { connections: 8, methods, body_bytes: 300, pause: ms(5), ..LoadPlan::default() };
-    let load = Load::start(proxy.web(), plan);
-    load.wait_answers(400);
-    load
+fn load(proxy: &Evenkeel, methods: &[&'static str], requests: Option<usize>) -> Load {
+    let plan = LoadPlan {
+        connections: CONNECTIONS,
+        methods: methods.to_vec(),
+        body_bytes: 300,
+        pause: ms(5),
+        requests: requests.map(|requests| requests as u64),
+        ..LoadPlan::default()
+    };
+    Load::start(proxy.web(), plan)
+}
+
+/// One request on each connection, all of which have reached this server, which does not answer them.
+fn caught(proxy: &Evenkeel, hanging: &Origin, method: &'static str) -> Load {
+    let before = hanging.journal().len();
+    let round = load(proxy, &[method], Some(CONNECTIONS));
+    hanging.wait_requests(before + CONNECTIONS);
+    round
 }
 
 #[test]
 fn f04_a_hanging_server_is_marked_down_and_nothing_is_lost() {
-    let (a, b, c) = (Origin::start("a"), Origin::start("b"), Origin::start("c"));
-    let proxy = start_impatient(&[&a, &b, &c]);
-    let load = load(&proxy, vec!["GET", "POST"]);
+    let (a, b) = (Origin::start("a"), Origin::start("b"));
+    let (proxy, first) = start_impatient(&a, &b, "1500ms");
+    // Its probes hang only once the requests have arrived, so that they cannot take it out before.
+    a.set(|o| o.delay_head = Duration::from_secs(3_600));
+    let [gets, posts] = ["GET", "POST"].map(|method| caught(&proxy, &a, method));
     a.set(|o| o.hang = Some(Hang::Read));
+    let round = gets.finish().merge(posts.finish());
     let down = wait_state(&proxy, &a, TargetState::Down);
     assert_eq!(down.reason.as_deref(), Some("probe-timeout"));
-    load.wait_answers(300);
-    a.set(|o| o.hang = None);
+
+    let (after, before) = (load(&proxy, &["GET", "POST"], None), a.journal().len());
+    after.wait_answers(300);
+    assert_eq!(proxy.admin.target("app", &a).in_flight, 0, "nobody is sent there any more");
+    a.behave();
     wait_state(&proxy, &a, TargetState::Up);
-    let before = a.journal().len();
     wait_until("the server to be used again", PATIENCE, || a.journal().len() > before + 20);
-    let verdict = judge(&load.stop(), &[a.journal(), b.journal(), c.journal()]);
+
+    let journals = [a.journal(), b.journal()];
+    judge(&first.merge(after.stop()), &journals).assert_all_answered("F04, before and after");
+    let verdict = judge(&round, &journals);
     verdict.assert_none_lost("F04");
-    // Each connection meets the hanging server once; those whose failures eject it may meet it again before
-    // that takes effect.
-    assert!(verdict.reported_5xx <= 8 + EJECTS, "more POSTs than that were given up: {verdict}");
-    // These requests waited for the response timeout; with a longer wait than the load's own timeout they
-    // would be lost.
-    let slowest = verdict.latency(100.0);
-    assert!(slowest >= RESPONSE_TIMEOUT, "the slowest answer took {slowest:?}");
+    assert_eq!(
+        (verdict.answered_2xx, verdict.reported_5xx),
+        (CONNECTIONS, CONNECTIONS),
+        "each GET is answered by the other server, and each POST is given up: {verdict}"
+    );
+    // With a longer wait than the load's own timeout, they would have been lost.
+    let quickest = round.records.iter().map(|record| record.latency).min().unwrap();
+    assert!(quickest + ms(5) >= RESPONSE_TIMEOUT, "one was given up after {quickest:?}");
 }
 
 #[test]
 fn f04_a_server_that_reads_and_never_answers_is_ejected_and_nothing_is_lost() {
-    let (a, b, c) = (Origin::start("a"), Origin::start("b"), Origin::start("c"));
-    let proxy = start_impatient(&[&a, &b, &c]);
-    let load = load(&proxy, vec!["GET"]);
+    let (a, b) = (Origin::start("a"), Origin::start("b"));
+    let (proxy, first) = start_impatient(&a, &b, "5m");
     // Its probes still succeed.
     a.set(|o| o.hang = Some(Hang::Answer));
+    let round = caught(&proxy, &a, "GET").finish();
     let ejected = wait_state(&proxy, &a, TargetState::Ejected);
     assert_eq!(ejected.reason.as_deref(), Some("broken-answers"));
-    load.wait_answers(200);
-    a.set(|o| o.hang = None);
-    let verdict = judge(&load.stop(), &[a.journal(), b.journal(), c.journal()]);
+    let before = a.journal().len();
+    let after = load(&proxy, &["GET", "POST"], Some(200)).finish();
+    assert_eq!(a.journal().len(), before, "nobody is sent there any more");
+    let verdict = judge(&first.merge(round).merge(after), &[a.journal(), b.journal()]);
     verdict.assert_all_answered("F04, answers hang");
 }
