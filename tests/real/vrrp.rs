@@ -14,6 +14,13 @@ use crate::support::launch;
 /// The address that moves.
 const ADDRESS: &str = "10.9.0.100";
 
+/// Between advertisements, in stories that only wait for outcomes: a stall of the machine may move the address
+/// there and back.
+const QUICK: &str = "200ms";
+/// In stories that count take-overs or rule them out: a stall of two seconds moves nothing. The exact times are
+/// tested in `crates/vrrp/src/election/tests.rs`.
+const STEADY: &str = "1s";
+
 /// Hosts on one switch.
 struct Lan {
     /// First, so that they end before it.
@@ -49,10 +56,18 @@ impl Lan {
 
     /// Starts a balancer that answers with this name.
     fn start(&self, host: usize, name: &str, vrrp: &str) -> Evenkeel {
-        self.start_advertising("200ms", host, name, vrrp)
+        self.start_advertising(QUICK, host, name, vrrp)
     }
 
-    /// The same, with this interval between its advertisements.
+    /// Starts a steady one that is alone so far, and lets it take the address without the long wait for others.
+    fn start_first(&self, host: usize, name: &str, vrrp: &str) -> Evenkeel {
+        let first = self.start(host, name, vrrp);
+        wait_role(&first, "active", "peer-silent");
+        first.reload(std::fs::read_to_string(first.config_path()).unwrap().replace(QUICK, STEADY));
+        first
+    }
+
+    /// Starts one with this interval between its advertisements.
     fn start_advertising(&self, interval: &str, host: usize, name: &str, vrrp: &str) -> Evenkeel {
         let config = format!(
             "[listener.web]\nbind = '{ADDRESS}:80'\nprotocol = 'http'\n\
@@ -63,17 +78,36 @@ impl Lan {
         launch(config).env("EVENKEEL_FAILPOINTS", "1").wrap(&self.hosts[host].wrap()).start()
     }
 
-    /// Who answers a client on the last host.
-    fn answers(&self) -> String {
+    /// Who answers a client on the last host within so many seconds.
+    fn answers(&self, seconds: &str) -> String {
         let client = self.hosts.last().unwrap();
         let url = format!("http://{ADDRESS}/");
-        let said = client.command("curl").args(["-s", "-m", "1", &url]).output().unwrap();
+        let said = client.command("curl").args(["-s", "-m", seconds, &url]).output().unwrap();
         String::from_utf8(said.stdout).unwrap()
     }
 
     #[track_caller]
     fn wait_answer(&self, name: &str) {
-        wait_until(&format!("an answer of {name}"), PATIENCE, || self.answers() == name);
+        wait_until(&format!("an answer of {name}"), PATIENCE, || self.answers("1") == name);
+    }
+
+    /// Waits until so many more advertisements have reached this host. Nothing else is sent to a group here.
+    #[track_caller]
+    fn wait_adverts(&self, host: usize, more: u64) {
+        let received = || {
+            let said = self.hosts[host].command("cat").arg("/proc/net/netstat").output().unwrap();
+            let counts = String::from_utf8(said.stdout).unwrap();
+            let mut lines = counts.lines().filter(|line| line.starts_with("IpExt:"));
+            let (names, values) = (lines.next().unwrap(), lines.next().unwrap());
+            let at = names.split(' ').position(|name| name == "InMcastPkts").unwrap();
+            values.split(' ').nth(at).unwrap().parse::<u64>().unwrap()
+        };
+        let all = received() + more;
+        wait_until("advertisements", 2 * PATIENCE, || {
+            // Each look starts a process.
+            std::thread::sleep(std::time::Duration::from_millis(100));
+            received() >= all
+        });
     }
 
     fn has_address(&self, host: usize) -> bool {
@@ -119,6 +153,12 @@ fn wait_role(proxy: &Evenkeel, role: &str, reason: &str) {
     });
 }
 
+/// Waits until it has heard a machine with this priority.
+#[track_caller]
+fn wait_heard(proxy: &Evenkeel, priority: u8) {
+    wait_until("the other to be heard", PATIENCE, || router(proxy).peer_priority == Some(priority));
+}
+
 #[test]
 fn f31_an_address_moves_to_the_machine_that_works() {
     need!("curl");
@@ -126,8 +166,9 @@ fn f31_an_address_moves_to_the_machine_that_works() {
         Ok(lan) => lan,
         Err(why) => skip!("no network namespaces: {why}"),
     };
-    let a = lan.start(0, "a", "priority = 200");
-    let b = lan.start(1, "b", "priority = 100");
+    let a = lan.start_first(0, "a", "priority = 200");
+    let b = lan.start_advertising(STEADY, 1, "b", "priority = 100");
+    wait_heard(&b, 200);
     lan.wait_answer("a");
     assert_eq!((router(&a).role.as_str(), router(&b).role.as_str()), ("active", "backup"));
     assert!(!lan.has_address(1), "one machine has it");
@@ -139,7 +180,7 @@ fn f31_an_address_moves_to_the_machine_that_works() {
     wait_until("the dead machine to lose the address", PATIENCE, || !lan.has_address(0));
 
     // It returns and takes the address back, until it is told to leave it.
-    let a = lan.start(0, "a", "priority = 200");
+    let a = lan.start_advertising(STEADY, 0, "a", "priority = 200");
     wait_role(&b, "backup", "peer-preferred");
     lan.wait_answer("a");
     assert_eq!(a.admin.change("POST", "/api/v1/vrrp/web/give-up", "").status, 202);
@@ -161,9 +202,8 @@ fn f32_after_a_split_one_machine_has_the_address() {
         Ok(lan) => lan,
         Err(why) => skip!("no network namespaces: {why}"),
     };
-    let a = lan.start(0, "a", "priority = 200");
-    let b = lan.start(1, "b", "priority = 100");
-    wait_role(&a, "active", "peer-silent");
+    let a = lan.start_first(0, "a", "priority = 200");
+    let b = lan.start_advertising(STEADY, 1, "b", "priority = 100");
     lan.wait_answer("a");
     lan.plug(0, "down");
     wait_role(&b, "active", "peer-silent");
@@ -183,14 +223,16 @@ fn an_upgrade_does_not_move_the_address() {
         Ok(lan) => lan,
         Err(why) => skip!("no network namespaces: {why}"),
     };
-    let a = lan.start(0, "a", "priority = 200");
-    let b = lan.start(1, "b", "priority = 100");
-    wait_role(&a, "active", "peer-silent");
+    let a = lan.start_first(0, "a", "priority = 200");
+    let b = lan.start_advertising(STEADY, 1, "b", "priority = 100");
+    wait_heard(&b, 200);
     a.signal(signal::SIGUSR2);
     let _successor = Successor::wait(&a.admin, a.pid());
     wait_role(&a, "active", "peer-silent");
     assert_eq!(a.wait_exit(PATIENCE).code(), Some(0));
-    assert_eq!((lan.answers().as_str(), router(&b).takeovers), ("a", 0));
+    // The successor goes on advertising.
+    lan.wait_adverts(1, 2);
+    assert_eq!((lan.answers("10").as_str(), router(&b).takeovers), ("a", 0));
 }
 
 #[test]
@@ -206,7 +248,10 @@ fn a_machine_without_targets_leaves_the_address_to_one_that_has_some() {
     let b = lan.start(1, "b", "priority = 100");
     lan.wait_answer("b");
     wait_role(&b, "active", "peer-silent");
-    assert_eq!((router(&a).role.as_str(), router(&a).priority), ("backup", 1));
+    wait_until("the unfit one to stand back", PATIENCE, || {
+        let seen = router(&a);
+        (seen.role.as_str(), seen.priority) == ("backup", 1)
+    });
     // If nobody else is there, an answer is better than none.
     b.signal(signal::SIGKILL);
     lan.wait_answer("a");
@@ -221,12 +266,12 @@ fn keepalived_and_evenkeel_agree_on_who_is_active() {
         Err(why) => skip!("no network namespaces: {why}"),
     };
     let dir = TempDir::new();
-    let peer = keepalived(&lan.hosts[1], &dir, &format!("{ADDRESS}/24"), "version 3\n advert_int 0.2");
+    let peer = keepalived(&lan.hosts[1], &dir, &format!("{ADDRESS}/24"), "version 3\n advert_int 1");
     wait_until("keepalived to be active", PATIENCE, || lan.has_address(1));
 
     // One with a lower priority waits; with a higher one, it takes over.
-    let mut a = lan.start(0, "a", "priority = 100");
-    wait_until("keepalived to be heard", PATIENCE, || router(&a).peer_priority == Some(150));
+    let mut a = lan.start_advertising(STEADY, 0, "a", "priority = 100");
+    wait_heard(&a, 150);
     assert_eq!((router(&a).role.as_str(), lan.has_address(0)), ("backup", false));
     drop(a);
     a = lan.start(0, "a", "priority = 200");
@@ -236,8 +281,8 @@ fn keepalived_and_evenkeel_agree_on_who_is_active() {
     // Each notices the other's end.
     a.signal(signal::SIGTERM);
     wait_until("keepalived to take over", PATIENCE, || lan.has_address(1));
-    let a = lan.start(0, "a", "priority = 100");
-    wait_until("keepalived to be heard", PATIENCE, || router(&a).peer_priority == Some(150));
+    let a = lan.start_advertising(STEADY, 0, "a", "priority = 100");
+    wait_heard(&a, 150);
     peer.signal(signal::SIGTERM);
     lan.wait_answer("a");
     assert_eq!(router(&a).ignored, 0, "{:?}", router(&a).last_ignored);

@@ -35,7 +35,7 @@ fn machine(lan: &Lan, host: usize, name: &str, priority: u8) -> Evenkeel {
          [listener.web]\nbind = '{ADDRESS}:81'\nprotocol = 'http'\npool = 'app'\n\
          [pool.app]\ntargets = ['10.9.0.3:1', '10.9.0.3:2', '10.9.0.3:3']\nalgorithm = 'random'\naffinity = {{ by = 'client-ip' }}\n\
          [sync]\nbind = ':9910'\npeers = ['10.9.0.1:9910', '10.9.0.2:9910']\nsecret = {{ env = 'SECRET' }}\n\
-         [vrrp.web]\ninterface = 'eth0'\nrouter_id = 7\naddresses = '{ADDRESS}/24'\nadvertise_interval = '300ms'\n\
+         [vrrp.web]\ninterface = 'eth0'\nrouter_id = 7\naddresses = '{ADDRESS}/24'\nadvertise_interval = '{STEADY}'\n\
          priority = {priority}\npools = 'app'\nmin_available_percent = 100\n"
     );
     launch(config).env("SECRET", &"s".repeat(32)).wrap(&lan.hosts[host].wrap()).start()
@@ -63,9 +63,10 @@ fn take_over(what: &str, fail: impl FnOnce(&Lan, &Evenkeel)) {
             .output();
         String::from_utf8(said.unwrap().stdout).unwrap()
     };
-    let a = machine(&lan, 0, "a", 250);
+    // With the highest priority, it does not wait for others.
+    let a = machine(&lan, 0, "a", 255);
     wait_role(&a, "active", "peer-silent");
-    let b = machine(&lan, 1, "b", 200);
+    let b = machine(&lan, 1, "b", 100);
     let before: String = clients.iter().map(ask).collect();
     wait_until("the clients to be shared", PATIENCE, || b.admin.clients().len() == clients.len());
     let mut client = outside.command("python3");
@@ -107,14 +108,12 @@ fn clients_keep_their_targets_if_the_machine_has_too_few() {
 #[test]
 fn without_preemption_or_after_giving_up_a_machine_leaves_the_address_where_it_is() {
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
-    // Whoever is stalled for three intervals is rightly taken for dead.
-    let b = lan.start_advertising("500ms", 1, "b", "priority = 100");
-    wait_role(&b, "active", "peer-silent");
-    let a = lan.start_advertising("500ms", 0, "a", "priority = 200\npreempt = false");
+    let b = lan.start_first(1, "b", "priority = 100");
+    let a = lan.start_advertising(STEADY, 0, "a", "priority = 200\npreempt = false");
     let stays = || {
-        wait_until("the other to be heard", PATIENCE, || router(&a).peer_priority == Some(100));
-        // By now its timer runs, with which it would take over after 1.6 s.
-        std::thread::sleep(std::time::Duration::from_millis(2200));
+        wait_heard(&a, 100);
+        // By now its timer runs, with which it would take over before the fourth.
+        lan.wait_adverts(0, 4);
         assert_eq!((router(&a).takeovers, router(&a).peer_priority), (0, Some(100)));
     };
     stays();
