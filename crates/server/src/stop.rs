@@ -1,5 +1,6 @@
 //! How a balancer stops: connections finish, or are cut when the time is up.
 
+use std::future::Future;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -42,11 +43,10 @@ pub(crate) async fn drain(
             let _ = worker.join();
         }
     });
-    let ending = tokio::select! {
-        _ = &mut joined => return Ending::Finished,
-        () = tokio::time::sleep(grace) => Ending::GraceOver,
-        _ = again => Ending::CutShort,
-    };
+    let ending = first_of(&mut joined, grace, again).await;
+    if ending == Ending::Finished {
+        return ending;
+    }
     let ending = if ending == Ending::GraceOver && !has_work(balancer) { Ending::Finished } else { ending };
     if ending != Ending::Finished {
         let left = plural(balancer.registry.connections().len(), "remaining connection");
@@ -57,6 +57,15 @@ pub(crate) async fn drain(
     // All that workers still have to do is drop their tasks.
     let _ = tokio::time::timeout(Duration::from_secs(1), joined).await;
     ending
+}
+
+/// Waits until the connections have finished, the grace time is over, or a stop is asked for again.
+async fn first_of(finished: impl Future, grace: Duration, again: impl Future) -> Ending {
+    tokio::select! {
+        _ = finished => Ending::Finished,
+        () = tokio::time::sleep(grace) => Ending::GraceOver,
+        _ = again => Ending::CutShort,
+    }
 }
 
 /// Waits for a second request to stop; the first has just arrived.
@@ -75,4 +84,26 @@ fn has_work(balancer: &Balancer) -> bool {
     // Connections may still use a pool that the configuration no longer has.
     balancer.registry.connections().list().iter().any(|connection| connection.target.is_some())
         || pools.any(|pool| pool.live.waiting() > 0 || pool.targets.iter().any(|t| t.live.in_flight() > 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_takes_the_grace_time_unless_something_ends_it_sooner() {
+        let secs = Duration::from_secs;
+        for (finished, again, ending, took) in [
+            (0, 99, Ending::Finished, 0),
+            (29, 99, Ending::Finished, 29),
+            (99, 99, Ending::GraceOver, 30),
+            (99, 1, Ending::CutShort, 1),
+        ] {
+            let begun = tokio::time::Instant::now();
+            let ended = first_of(sleep(secs(finished)), secs(30), sleep(secs(again))).await;
+            assert_eq!((ended, begun.elapsed()), (ending, secs(took)));
+        }
+    }
 }

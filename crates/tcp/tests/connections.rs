@@ -207,3 +207,15 @@ fn a_hello_that_never_ends_is_given_ten_seconds() {
         assert_eq!(world.now(), secs(10));
     });
 }
+
+#[test]
+fn a_full_queue_refuses_at_once() {
+    story(&format!("{NARROW}\nlimits = {{ pending = 1 }}"), async |world| {
+        let _first = world.connect();
+        let _target = accept(world).await;
+        let _waiting = world.connect();
+        settle().await;
+        assert!(rest(&world.connect()).await.is_err());
+        assert_eq!((world.waiting(), world.now()), (1, secs(0)));
+    });
+}

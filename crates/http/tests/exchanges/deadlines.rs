@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
+use evenkeel_base::Reason;
+use evenkeel_health::Outcome;
 use tokio::join;
 use tokio::time::sleep;
 
-use crate::kit::{GET, NARROW, OK, ONE, Over, accept, ask, connect, pattern, secs, story};
-use crate::memory::Answers::Never;
+use crate::kit::{GET, NARROW, OK, ONE, Over, THREE, accept, ask, connect, pattern, secs, story};
+use crate::memory::Answers::{Never, Refuses};
+use crate::memory::settle;
+
+const POST: &str = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 4\r\n\r\nbody";
 
 #[test]
 fn header_counts_from_accept_to_the_first_byte_and_from_there_to_the_last() {
@@ -170,5 +175,147 @@ fn who_was_refused_is_listened_to_for_two_more_seconds() {
         assert_eq!(client.over().await, Over::Closed);
         world.over().await;
         assert_eq!(world.now(), secs(2));
+    });
+}
+
+#[test]
+fn who_was_refused_gains_no_time_by_talking_on() {
+    story(ONE, async |world| {
+        let mut client = connect(world);
+        client.send("no HTTP\r\n\r\n").await;
+        assert_eq!(client.answer().await.status(), 400);
+        for _ in 0..6 {
+            sleep(Duration::from_millis(300)).await;
+            client.send("x").await;
+        }
+        world.over().await;
+        assert_eq!(world.now(), secs(2));
+    });
+}
+
+#[test]
+fn header_counts_anew_for_a_head_that_comes_with_the_end_of_a_body() {
+    story(ONE, async |world| {
+        let mut client = connect(world);
+        client.send("POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n").await;
+        sleep(secs(20)).await;
+        client.send("0\r\n\r\nGET /next HT").await;
+        let mut target = accept(world).await;
+        target.request().await;
+        target.send(OK).await;
+        assert_eq!(client.answer().await.status(), 200);
+        assert_eq!((client.answer().await.verdict(), world.now()), ((408, "header-timeout"), secs(30)));
+    });
+}
+
+#[test]
+fn body_counts_wherever_a_body_stalls() {
+    let chunks = "5;ext\r\nhello\r\n0\r\nx-sum: 1\r\n";
+    for end in 0..=chunks.len() {
+        story(ONE, async |world| {
+            let (mut client, part) = (connect(world), &chunks[..end]);
+            client
+                .send(format!("POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n{part}"))
+                .await;
+            let refusal = client.answer().await;
+            assert_eq!((refusal.verdict(), world.now()), ((408, "body-timeout"), secs(30)), "{part:?}");
+        });
+    }
+}
+
+#[test]
+fn keep_alive_is_the_same_whatever_came_before() {
+    for request in [
+        "HEAD / HTTP/1.1\r\nhost: a\r\n\r\n",
+        POST,
+        "PUT / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
+        "GET / HTTP/1.0\r\nhost: a\r\nconnection: keep-alive\r\n\r\n",
+    ] {
+        story(ONE, async |world| {
+            let (mut client, target) = ask(world, request).await;
+            target.send("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
+            assert_eq!(client.answer().await.status(), 200);
+            assert_eq!((client.over().await, world.now()), (Over::Closed, secs(75)), "{request:?}");
+        });
+    }
+}
+
+#[test]
+fn each_target_that_hangs_costs_one_response_timeout() {
+    story(THREE, async |world| {
+        let (mut client, _first) = ask(world, GET).await;
+        let mut others = Vec::new();
+        for (port, seconds) in [(2, 30), (3, 60)] {
+            let (dialled, target) = world.network.accept().await;
+            assert_eq!((dialled, world.now()), (port, secs(seconds)));
+            others.push(target);
+        }
+        assert_eq!((client.answer().await.verdict(), world.now()), ((504, "request-timeout"), secs(90)));
+    });
+}
+
+#[test]
+fn a_target_that_hangs_costs_three_posts_of_a_client_and_no_more() {
+    story("algorithm = 'first'\ntargets = ['10.0.0.1:1', '10.0.0.1:2']", async |world| {
+        let mut signals = world.registry.take_signals().unwrap();
+        for seconds in [30, 60, 90] {
+            let (mut client, _target) = ask(world, POST).await;
+            let refusal = client.answer().await;
+            assert_eq!((refusal.verdict(), world.now()), ((504, "request-timeout"), secs(seconds)));
+            while let Ok(signal) = signals.try_recv() {
+                world.registry.heard(&signal);
+            }
+            world.registry.settle();
+        }
+        let (mut client, target) = ask(world, POST).await;
+        target.send(OK).await;
+        assert_eq!((client.answer().await.status(), world.now()), (200, secs(90)));
+        assert_eq!(world.network.dialled(), [1, 1, 1, 2]);
+    });
+}
+
+#[test]
+fn the_next_target_is_dialled_at_once_after_a_refusal_and_after_connect_timeout_otherwise() {
+    for (answers, seconds) in [(Refuses, 0), (Never, 2)] {
+        story(THREE, async |world| {
+            world.network.answers(1, answers);
+            let (mut client, target) = ask(world, POST).await;
+            target.send(OK).await;
+            assert_eq!((client.answer().await.status(), world.now()), (200, secs(seconds)), "{answers:?}");
+        });
+    }
+}
+
+#[test]
+fn nobody_waits_if_all_targets_are_dead() {
+    story(&format!("{ONE}\nhealth = {{ check = 'tcp' }}"), async |world| {
+        world.network.answers(1, Refuses);
+        let mut client = connect(world);
+        client.send(GET).await;
+        assert_eq!((client.answer().await.verdict(), world.now()), ((503, "connect-refused"), secs(0)));
+        let target = world.registry.snapshot().pools["app"].targets[0].id;
+        world.registry.handle("app", &[(target, Outcome::ProbeFailed(Reason::ProbeRefused))]);
+        world.registry.settle();
+        let mut client = connect(world);
+        client.send(GET).await;
+        assert_eq!((client.answer().await.verdict(), world.now()), ((503, "no-target"), secs(0)));
+    });
+}
+
+#[test]
+fn nobody_waits_for_a_slow_reader_or_a_slow_sender() {
+    story(ONE, async |world| {
+        let (_reader, source) = ask(world, GET).await;
+        source.send("HTTP/1.1 200 OK\r\ncontent-length: 100000000\r\n\r\n").await;
+        // Until every buffer on the way is full.
+        while source.end.put(&[b'x'; 4096]) > 0 {
+            settle().await;
+        }
+        let sender = connect(world);
+        sender.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 100000000\r\n\r\nhalf").await;
+        let _sink = accept(world).await;
+        let (mut client, target) = ask(world, GET).await;
+        target.send(OK).await;
+        assert_eq!((client.answer().await.status(), world.now()), (200, secs(0)));
     });
 }

@@ -194,3 +194,28 @@ fn agents_hold_up_no_other_target_and_are_asked_again_soon_if_there_was_no_way()
         assert!(pause.contains(&(roster.next_due().unwrap() - now).as_millis()), "{whom:?}");
     }
 }
+
+#[test]
+fn the_only_target_is_up_two_quarters_of_a_second_after_its_return() {
+    let registry = registry("targets = [\"10.0.0.1:1\"]\nhealth = { interval = \"1h\" }");
+    let mut roster = roster(&registry, Instant::now());
+    let one = id(&registry, "10.0.0.1:1");
+    let mut probe = |outcome: Outcome| {
+        let at = roster.next_due().unwrap();
+        assert_eq!(due(&mut roster, at), [one]);
+        roster.finish(one, at);
+        registry.handle("p", &[(one, outcome)]);
+        registry.settle();
+        roster.update(&registry.snapshot(), at);
+        (at, registry.snapshot().pools["p"].available())
+    };
+    let down = Outcome::ProbeFailed(evenkeel_base::Reason::ProbeRefused);
+    probe(down);
+    // At the worst moment: just after a probe.
+    let (back, _) = probe(down);
+    assert_eq!(probe(Outcome::ProbeOk).1, 0, "it takes two");
+    let (found, available) = probe(Outcome::ProbeOk);
+    assert_eq!(available, 1);
+    // Each pause varies by a tenth.
+    assert!((450 * MS..=550 * MS).contains(&(found - back)), "{:?}", found - back);
+}
