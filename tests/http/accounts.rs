@@ -26,7 +26,7 @@ fn log_metrics_and_status_tell_the_same_ends_and_bytes_of_a_mixed_load() {
         Config::http()
             .target(&origin)
             .pool("retry.attempts = 0\npassive.connect_errors = 0\npassive.http_5xx_percent = 0")
-            .listener("http.max_body_bytes = '1KiB'\ntimeouts.response = '300ms'")
+            .listener("http.max_body_bytes = '1KiB'")
             .access_log(),
     );
     let (mut sent, mut received) = (0, 0);

@@ -64,8 +64,8 @@ fn everybody_sees_the_client_and_not_the_proxy() {
 #[test]
 fn who_is_not_properly_introduced_is_refused_by_name() {
     let origin = Origin::start("a");
-    let require = format!("{TRUSTING}'require'\ntimeouts.header = '300ms'");
-    let accept = format!("{TRUSTING}'accept'\ntimeouts.header = '300ms'");
+    let require = format!("{TRUSTING}'require'\ntimeouts.header = '3s'");
+    let accept = format!("{TRUSTING}'accept'\ntimeouts.header = '3s'");
     let [require, accept] =
         [require, accept].map(|lines| start(Config::http().target(&origin).listener(lines)));
     let lying = [&binary([192, 0, 2, 7], b"")[..14], &[0, 3, 1, 2, 3]].concat();
@@ -96,9 +96,12 @@ fn who_is_not_properly_introduced_is_refused_by_name() {
             assert_eq!(status == 200, expected.is_empty(), "{what}");
         }
     }
-    for proxy in [&require, &accept] {
+    let stalling = [&require, &accept].map(|proxy| {
         let mut slow = Client::connect(proxy.web());
         slow.send("PROXY TCP4 192.0.2.7");
+        (proxy, slow)
+    });
+    for (proxy, mut slow) in stalling {
         let answer = slow.answer("GET");
         assert_eq!(answer.header("x-evenkeel-reason"), Some("proxy-header-timeout"));
         assert_eq!(proxy.admin.connections_ended("proxy-header-timeout"), 1);
@@ -171,7 +174,7 @@ fn a_targets_connection_serves_only_the_client_that_it_was_introduced_with() {
 #[test]
 fn a_health_check_introduces_itself() {
     let target = introduced_to();
-    let health = "send_proxy_protocol = 'v1'\nhealth = { check = 'http', interval = '100ms', timeout = '100ms', \
+    let health = "send_proxy_protocol = 'v1'\nhealth = { check = 'http', interval = '1s', timeout = '1s', \
                   expect = { body = 'PROXY TCP4 127.0.0.1 127.0.0.1 ' } }";
     let proxy = start(Config::http().target(&target).pool(health));
     wait_until("the target to be up", PATIENCE, || {

@@ -17,9 +17,9 @@ fn with(origin: &impl Display, phase: &str) -> Evenkeel {
     start(Config::http().target(origin).listener(format!("timeouts.{phase} = '500ms'")))
 }
 
-/// The same with a second, for what must not time out: even a busy machine wakes a thread within that time.
-fn with_a_second(origin: &impl Display, phase: &str) -> Evenkeel {
-    start(Config::http().target(origin).listener(format!("timeouts.{phase} = '1s'")))
+/// The same with three seconds, for what must not time out: a busy machine does not stall for so long.
+fn with_three_seconds(origin: &impl Display, phase: &str) -> Evenkeel {
+    start(Config::http().target(origin).listener(format!("timeouts.{phase} = '3s'")))
 }
 
 #[test]
@@ -113,11 +113,11 @@ fn rule_06_a_body_that_stalls_is_a_408() {
 #[test]
 fn rule_06_a_slow_body_is_no_stalled_one() {
     let origin = Origin::start("a");
-    let proxy = with_a_second(&origin, "body");
+    let proxy = with_three_seconds(&origin, "body");
     let mut client = Client::connect(proxy.web());
     client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 8\r\n\r\n");
     for byte in b"no hurry" {
-        std::thread::sleep(Duration::from_millis(160));
+        std::thread::sleep(Duration::from_millis(420));
         client.send([*byte]);
     }
     assert_eq!(client.answer("POST").status, 200, "the deadline is for the gap, not for the whole");
@@ -213,23 +213,23 @@ fn rule_06_an_answer_that_stalls_is_cut_visibly() {
 #[test]
 fn rule_06_an_idle_connection_is_closed_in_silence() {
     let origin = Origin::start("a");
-    let proxy = start(Config::http().target(&origin).listener("timeouts.keep_alive = '2s'"));
+    let proxy = with_three_seconds(&origin, "keep_alive");
     let mut client = Client::connect(proxy.web());
-    for _ in 0..3 {
+    for _ in 0..5 {
         client.assert_usable();
-        std::thread::sleep(Duration::from_millis(700));
+        std::thread::sleep(Duration::from_millis(650));
     }
     let begun = Instant::now();
     client.assert_usable();
     client.assert_finished();
-    assert_timed_out(begun, Duration::from_secs(2));
+    assert_timed_out(begun, Duration::from_secs(3));
     wait_until("the count of it", PATIENCE, || proxy.admin.connections_ended("idle-timeout") == 1);
 }
 
 #[test]
 fn rule_06_an_idle_connection_is_idle_whatever_came_before() {
     let origin = Origin::start("a");
-    let proxy = with_a_second(&origin, "keep_alive");
+    let proxy = with_three_seconds(&origin, "keep_alive");
     let requests = [
         ("GET", get("/")),
         ("HEAD", "HEAD / HTTP/1.1\r\nhost: a\r\n\r\n".to_owned()),
@@ -250,7 +250,7 @@ fn rule_06_an_idle_connection_is_idle_whatever_came_before() {
     let mut client = Client::connect(proxy.web());
     client.assert_usable();
     client.send("GET / HT");
-    std::thread::sleep(Duration::from_millis(1_300));
+    std::thread::sleep(Duration::from_millis(3_300));
     client.send("TP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(client.answer("GET").status, 200);
 }

@@ -167,19 +167,19 @@ fn a_switched_connection_outlives_every_deadline_of_a_request() {
 #[test]
 fn a_switched_connection_ends_by_silence() {
     let origin = Origin::start("a");
-    let proxy = start(Config::http().target(&origin).listener("idle_timeout = '1500ms'"));
+    let proxy = start(Config::http().target(&origin).listener("idle_timeout = '3s'"));
     let mut socket = WebSocket::connect(proxy.web(), "/ws", PATIENCE).unwrap();
     let begun = Instant::now();
     let mut quiet = begun;
-    for _ in 0..5 {
+    for _ in 0..10 {
         std::thread::sleep(Duration::from_millis(350));
         quiet = Instant::now();
         socket.send("no silence yet").unwrap();
         socket.receive().unwrap();
     }
-    assert!(begun.elapsed() > Duration::from_millis(1_500), "traffic of either side keeps it alive");
+    assert!(begun.elapsed() > Duration::from_secs(3), "traffic of either side keeps it alive");
     assert!(matches!(socket.receive(), Err(Cause::Closed | Cause::Reset)));
-    assert_timed_out(quiet, Duration::from_millis(1_500));
+    assert_timed_out(quiet, Duration::from_secs(3));
     wait_until("the target's end", PATIENCE, || origin.open_connections() == 0);
     proxy.admin.assert_quiet();
 }

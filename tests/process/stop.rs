@@ -135,7 +135,7 @@ fn f29_when_the_grace_time_is_over_what_is_left_is_cut_and_the_code_says_so() {
 #[test]
 fn f29_a_websocket_lives_until_the_grace_time_is_over() {
     let origin = Origin::start("a");
-    let proxy = start(with_grace("1s", &origin));
+    let proxy = start(with_grace("3s", &origin));
     let mut socket = WebSocket::connect(proxy.web(), "/", PATIENCE).unwrap();
     terminate(&proxy);
     socket.send("still there?").unwrap();

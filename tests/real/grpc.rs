@@ -189,7 +189,7 @@ fn a_refusal_has_a_grpc_status_and_message() {
 fn a_server_that_reports_not_serving_is_down() {
     let servers = Servers::start(&python!(), 1);
     let health = |service: &str| {
-        let lines = "interval = '500ms', timeout = '500ms', rise = 1, fall = 1";
+        let lines = "interval = '1s', timeout = '1s', rise = 1, fall = 1";
         format!("health = {{ check = 'grpc', service = '{service}', {lines} }}")
     };
     let config = Config::http().targets(&servers.addresses).pool(health("test.Echo"));

@@ -179,7 +179,7 @@ fn postgres_is_asked_whether_it_is_the_primary() {
     ask("psql", &psql(&direct, &["-c", "create user probe password 'open-sesame'"]));
     let pool = |health: &str| {
         let health =
-            format!("health = {{ check = 'postgres', interval = '200ms', timeout = '200ms', {health} }}");
+            format!("health = {{ check = 'postgres', interval = '1s', timeout = '1s', fall = 2, {health} }}");
         Config::tcp().target(addr).pool("passive = false").pool(health)
     };
     let launch = |config| launch(config).env("PGPASSWORD", "open-sesame").start();

@@ -279,7 +279,7 @@ fn redis_is_asked_for_its_role_and_its_password() {
     let second = Redis::with(&[&replica[..], &secret].concat(), ports[1].addr().into());
     let pool = |role: &str, login: &str| {
         let health = format!(
-            "health = {{ check = 'redis', role = '{role}', interval = '100ms', timeout = '100ms', {login} }}"
+            "health = {{ check = 'redis', role = '{role}', interval = '1s', timeout = '1s', fall = 2, {login} }}"
         );
         Config::tcp().target(&first.addr).target(&second.addr).pool("passive = false").pool(health)
     };

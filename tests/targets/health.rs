@@ -14,7 +14,7 @@ fn probed(origin: &Origin, check: &str) -> Evenkeel {
 /// With a timeout that suffices for an origin on a busy machine: a late answer would replace the expected
 /// reason.
 fn http_probed(origin: &Origin, expect: &str) -> Evenkeel {
-    let timing = "interval = '500ms', timeout = '500ms', fall = 1, rise = 1";
+    let timing = "interval = '1s', timeout = '1s', fall = 1, rise = 1";
     let health = format!("health = {{ check = 'http', path = '/healthz', {timing}, expect = {expect} }}");
     start(Config::http().target(origin).pool(health))
 }

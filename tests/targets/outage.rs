@@ -145,7 +145,7 @@ fn a_tcp_target_that_nobody_ever_reached_is_failing() {
 #[test]
 fn f17_when_all_probes_fail_and_servers_work_fail_open_serves() {
     let (a, b) = (Origin::start("a"), Origin::start("b"));
-    let config = probed("interval = '500ms', timeout = '500ms', fall = 1").pool("fail_open = true");
+    let config = probed("interval = '1s', timeout = '1s', fall = 1").pool("fail_open = true");
     let proxy = start(config.target(&a).target(&b));
     let plan =
         LoadPlan { connections: 6, methods: vec!["GET", "POST"], body_bytes: 50, ..LoadPlan::default() };

@@ -145,7 +145,7 @@ fn a_probe_of_tls_finds_who_does_not_prove_himself_to_clients() {
     let (trust, origin) = (Trust::new(), Origin::start("a"));
     let good = trust.known.issue(&["app.test"]);
     let front = TlsFront::before(origin.addr(), &good);
-    let lines = "interval = '500ms', timeout = '500ms', rise = 1, fall = 1, host = 'app.test'";
+    let lines = "interval = '1s', timeout = '1s', rise = 1, fall = 1, host = 'app.test'";
     let ca = trust.path("ca.pem").display().to_string();
     let health = format!("health = {{ check = 'tls', ca = '{ca}', {lines} }}");
     let proxy = start(Config::tcp().target(&front).pool(health));
@@ -168,8 +168,9 @@ fn who_speaks_no_tls_is_told_apart_from_who_says_nothing() {
         let _ = call.stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
     });
     let silent = Server::start(|mut call| drop(std::io::copy(&mut call.stream, &mut std::io::sink())));
-    let lines = "tls.verify = false\npassive = false\nconnect_timeout = '300ms'";
-    let config = Config::http().target(&plain).pool(lines).more_pool("silent", [&silent], lines);
+    let lines = |timeout: &str| format!("tls.verify = false\npassive = false\nconnect_timeout = '{timeout}'");
+    let config =
+        Config::http().target(&plain).pool(lines("10s")).more_pool("silent", [&silent], &lines("300ms"));
     let proxy = start(config.route("path = '/silent'", "pool = 'silent'"));
     let refused = |path| Client::connect(proxy.web()).get(path);
     assert_eq!(refused("/").verdict(), (502, "tls-handshake-failed"));
@@ -276,9 +277,8 @@ fn probes_find_a_certificate_that_has_ended_and_the_new_one() {
     let (good, bad) = (trust.known.issue(HERE), trust.known.issue_with(HERE, ended()));
     for check in ["tcp", "http"] {
         let front = TlsFront::before(origin.addr(), &good);
-        let health = format!(
-            "health = {{ check = '{check}', interval = '200ms', timeout = '200ms', fall = 1, rise = 1 }}"
-        );
+        let health =
+            format!("health = {{ check = '{check}', interval = '1s', timeout = '1s', fall = 1, rise = 1 }}");
         let proxy = start(trust.pool(Config::http().target(&front).pool(health)));
         wait_state(&proxy, &front, TargetState::Up);
         assert_eq!(get(proxy.web()).status, 200);

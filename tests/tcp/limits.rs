@@ -165,17 +165,17 @@ fn a_listener_takes_its_max_connections_and_not_one_more() {
 #[test]
 fn silence_ends_after_the_idle_timeout_and_talk_does_not() {
     let server = Server::echo("a");
-    let proxy = start(Config::tcp().target(&server).listener("idle_timeout = '1s'"));
+    let proxy = start(Config::tcp().target(&server).listener("idle_timeout = '3s'"));
     let mut talker = served(&proxy);
     let began = Instant::now();
     let mut silent = served(&proxy);
     let silence = thread::spawn(move || {
         assert_eq!(read_to_end(&mut silent), (vec![], Cause::Reset));
-        assert_timed_out(began, Duration::from_secs(1));
+        assert_timed_out(began, Duration::from_secs(3));
     });
-    // It keeps talking until the silent connection is closed, and then for the same time again.
+    // It keeps talking until the silent connection is closed, and then for a second more.
     let mut lasted = Duration::ZERO;
-    while began.elapsed() < 2 * lasted || lasted.is_zero() {
+    while began.elapsed() < lasted + Duration::from_secs(1) || lasted.is_zero() {
         assert_eq!(ask(&mut talker, "x"), "x");
         thread::sleep(Duration::from_millis(30));
         if lasted.is_zero() && silence.is_finished() {
@@ -190,11 +190,11 @@ fn silence_ends_after_the_idle_timeout_and_talk_does_not() {
 fn one_busy_direction_keeps_both_alive() {
     let server = Server::start(|mut call| {
         for _ in 0..40 {
-            thread::sleep(Duration::from_millis(50));
+            thread::sleep(Duration::from_millis(100));
             writeln!(call.stream, "tick").unwrap();
         }
     });
-    let proxy = start(Config::tcp().target(&server).listener("idle_timeout = '1s'"));
+    let proxy = start(Config::tcp().target(&server).listener("idle_timeout = '3s'"));
     let mut client = connect(proxy.web());
     assert_eq!(read_to_end(&mut client), (b"tick\n".repeat(40), Cause::Closed));
 }

@@ -195,5 +195,5 @@ fn stalling() -> Way {
 }
 
 fn impatient(target: impl Display) -> Config {
-    Config::tcp().target(target).listener("idle_timeout = '300ms'")
+    Config::tcp().target(target).listener("idle_timeout = '3s'")
 }
