@@ -85,6 +85,26 @@ fn an_agent_whose_server_is_down_loses_no_post_and_is_ejected() {
 }
 
 #[test]
+fn an_agent_whose_server_is_down_loses_no_post_over_http2_and_is_ejected() {
+    let (server, closed) = (Origin::start("a"), reserve_port());
+    let balancer = start(balancer().pool("protocol = 'http2'"));
+    let _agents =
+        [server.to_string(), closed.to_string()].map(|behind| start_http2_agent(&balancer, &behind));
+    wait_until("it to be ejected", 3 * PATIENCE, || {
+        assert_eq!(Shopper::new(&balancer).ask("POST", "/", &[b'x'; 3000]).0, 200);
+        has_ejected_one(&balancer, "app:shop")
+    });
+}
+
+/// Like [`start_agent`], for a pool that speaks HTTP/2.
+fn start_http2_agent(balancer: &Evenkeel, server: &str) -> Evenkeel {
+    let before = serving(balancer, "app:shop");
+    let agent = start(agent(port(balancer), "http", server).replace("agent =", "http.h2c = true\nagent ="));
+    wait_until("the agent is a target", PATIENCE, || serving(balancer, "app:shop") > before);
+    agent
+}
+
+#[test]
 fn an_agent_whose_server_is_down_loses_no_connection_and_is_ejected() {
     let (server, closed) = (Origin::start("a"), reserve_port());
     let balancer = start(Config::tcp().pool("discover = { agents = 'shop' }").more(listener("")));

@@ -261,6 +261,11 @@ impl Stream {
         matches!(self.transport(), Transport::Carried(carried) if carried.is_tunnelled())
     }
 
+    /// Whether the other end of a tunnel has let go of it unused. Ask once reading has ended or failed.
+    pub fn is_refused(&self) -> bool {
+        matches!(self.transport(), Transport::Carried(carried) if carried.is_refused())
+    }
+
     /// A stream through a tunnel is open before the agent has reached its server. This is ready once there is something to read,
     /// or an end, and says whether the agent has let go of the stream unused. It reads nothing.
     pub fn poll_refused(&self, cx: &mut Context<'_>) -> Poll<bool> {

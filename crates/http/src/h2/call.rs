@@ -84,6 +84,10 @@ impl Carried for Call {
     /// Nothing: an incomplete answer always resets the stream.
     fn reset_on_drop(&self, _: bool) {}
 
+    fn is_tunnelled(&self) -> bool {
+        self.framed.stream.is_tunnelled()
+    }
+
     fn arrived(&self) -> Option<u64> {
         None
     }

@@ -235,6 +235,10 @@ impl Carried for Branch {
     /// Does nothing: an incomplete request or answer is always cancelled.
     fn reset_on_drop(&self, _: bool) {}
 
+    fn is_tunnelled(&self) -> bool {
+        self.trunk.stream().is_tunnelled()
+    }
+
     /// 0 if the target cannot have processed the request; otherwise that is unknown.
     fn arrived(&self) -> Option<u64> {
         let is_unread = self.is_unread.get() || self.trunk.stream().is_unread_since(self.mark);

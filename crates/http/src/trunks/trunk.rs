@@ -431,6 +431,10 @@ impl Inspect for Greeting {
 /// Why the target cannot be used, in words.
 fn not_spoken(cork: &Cork<Greeting>) -> DialError {
     const CLOSED: &str = "it closed the connection at the start of HTTP/2";
+    if cork.stream().is_refused() {
+        // An agent has not reached its server.
+        return Reason::ConnectRefused.into();
+    }
     let (reason, what) = match (cork.stream().fault(), cork.watch().kind.get()) {
         (Some(fault), _) => (Reason::TlsBroken, fault),
         (None, Some(Greeting::SETTINGS)) => (Reason::ConnectFailed, CLOSED.to_owned()),
