@@ -96,6 +96,19 @@ fn an_agent_whose_server_is_down_loses_no_post_over_http2_and_is_ejected() {
     });
 }
 
+#[test]
+fn requests_one_after_the_other_share_a_connection_of_http2_to_an_agent() {
+    let server = Origin::start("a");
+    let balancer = start(balancer().workers(1).pool("protocol = 'http2'"));
+    let _agent = start_http2_agent(&balancer, &server.to_string());
+    let mut shopper = Shopper::new(&balancer);
+    // More than there may be connections to one target.
+    for _ in 0..70 {
+        assert_eq!(shopper.ask("GET", "/", b"").0, 200);
+    }
+    assert!(balancer.admin.targets("app:shop")[0].connects < 10);
+}
+
 /// Like [`start_agent`], for a pool that speaks HTTP/2.
 fn start_http2_agent(balancer: &Evenkeel, server: &str) -> Evenkeel {
     let before = serving(balancer, "app:shop");
