@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use evenkeel_api::TargetState;
 use evenkeel_testkit::{
     Client, Evenkeel, Origin, PATIENCE, Peer, Ready, Response, have, reserve_port, skip, wait_until,
 };
@@ -45,6 +46,20 @@ fn requests_reach_their_services_and_take_turns() {
     assert_eq!(answers, ["one POST /x 700\n", "one POST /x 700\n", "two POST /x 700\n", "two POST /x 700\n"]);
     assert_eq!(shopper.ask("GET", "/?size=2000000", b"").1.len(), 2_000_000, "more than a window");
     assert_eq!(shopper.ask("PUT", "/", &vec![b'x'; 1_000_000]).0, 200);
+}
+
+#[test]
+fn one_whose_server_is_down_loses_no_get_and_is_ejected_but_no_post_is_repeated() {
+    if !have("python3") {
+        skip!("python3 is not installed");
+    }
+    let balancer = start(balancer());
+    let _agents = ["one", "serverless"].map(|name| start_piko(&balancer, name));
+    wait_until("a POST to fail", 3 * PATIENCE, || Shopper::new(&balancer).ask("POST", "/", b"x").0 == 502);
+    wait_until("it to be ejected", 3 * PATIENCE, || {
+        assert_eq!(Shopper::new(&balancer).ask("GET", "/", b"").0, 200);
+        balancer.admin.targets("app:shop").iter().any(|target| target.state == TargetState::Ejected)
+    });
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 piko_agent.py URL-PORT ENDPOINT NAME [TOKEN]
 Prints `registered`, the status and body of a refusal, or how the connection ended. After a GoAway it connects again, after a
-close it exits, as they do.
+close it exits, as they do. With the name `serverless`, it cannot reach its server.
 """
 
 import base64
@@ -74,7 +74,11 @@ class Stream:
             text = f"{name} {method} {path} {length}\n".encode()
             if "size=" in path:
                 text = b"x" * int(path.split("size=")[1])
-            self.unsent += b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(text) + text
+            status = b"200 OK"
+            if name == "serverless":
+                status = b"502 Bad Gateway\r\nContent-Type: application/json\r\nX-Content-Type-Options: nosniff"
+                text = b'{"error":"upstream unreachable"}\n'
+            self.unsent += b"HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n" % (status, len(text)) + text
 
 
 class Agent:

@@ -147,6 +147,11 @@ impl<'a> Attempt<'a> {
             if let Some(reason) = reply.unsent.filter(|_| self.target.stream().is_tunnelled()) {
                 return Err(Trouble::Target { reason, failure: Failure::Dial, is_unread: true });
             }
+            if reply.is_unreached && self.target.stream().is_tunnelled() {
+                // Piko says the same if its server has read the request, and then broke off.
+                let reason = Reason::TargetFailed;
+                return Err(Trouble::Target { reason, failure: Failure::Broken, is_unread: false });
+            }
             if reply.status >= 200 || reply.upgrade {
                 return Ok(reply);
             }

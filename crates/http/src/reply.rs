@@ -31,6 +31,8 @@ pub(crate) struct Reply {
     pub(crate) is_final: bool,
     /// Why no server has seen the request, if the answer says so; see [`UNSENT`].
     pub(crate) unsent: Option<Reason>,
+    /// It looks like the answer of an agent of Piko that has got none from its server; see [`is_unreached`].
+    pub(crate) is_unreached: bool,
     /// The status of a gRPC call, if the head has it already.
     pub(crate) grpc_status: Option<GrpcStatus>,
     /// The head for the client.
@@ -125,6 +127,7 @@ impl Expecting {
             close: false,
             is_final: response.status >= 400 && response.fields.find(TRIES).is_some(),
             unsent: None,
+            is_unreached: response.status == 502 && is_unreached(&response, buffer.filled()),
             grpc_status: None,
             head: shared.buffers.text(),
         };
@@ -169,6 +172,18 @@ fn unsent_reason(told: &[u8]) -> Reason {
         .into_iter()
         .find(|reason| reason.as_str().as_bytes() == told)
         .unwrap_or(Reason::ConnectFailed)
+}
+
+/// Whether a 502 is Piko's "upstream unreachable", as far as it was `received`. Its body is not awaited, since that would hold up
+/// answers of servers. Our own errors in Piko's words have a reason.
+#[cold]
+fn is_unreached(response: &ResponseHead<'_>, received: &[u8]) -> bool {
+    const BODY: &[u8; 33] = b"{\"error\":\"upstream unreachable\"}\n";
+    let fields = &response.fields;
+    fields.find("content-length").is_some_and(|length| length == b"33")
+        && fields.find("content-type").is_some_and(|kind| kind.starts_with(b"application/json"))
+        && fields.find("x-evenkeel-reason").is_none()
+        && received.get(response.head_len..).is_some_and(|body| BODY.starts_with(body))
 }
 
 fn is_accepted(response: &ResponseHead<'_>, accept: &Accept) -> bool {
