@@ -4,6 +4,7 @@ use evenkeel_api::TargetState::{Down, Unknown, Up};
 use evenkeel_testkit::{Client, Config, Hang, Origin, PATIENCE, get, wait_until};
 
 use crate::kit::{PROBED, Shopper, agent, balancer, listener, port, start_agent, wait_target};
+use crate::refusals::greet;
 use crate::support::start;
 
 #[test]
@@ -60,6 +61,25 @@ fn a_tcp_check_finds_the_port_behind_an_agent_closed_and_open_again() {
     server.restart();
     wait_target(&balancer, "app", Up);
     assert_eq!(Client::connect(balancer.web()).get("/").status, 200);
+}
+
+#[test]
+fn probes_do_not_take_an_agent_down_because_its_tunnel_is_full() {
+    let config = || Config::tcp().pool("discover.agents = 'shop'").more(listener(""));
+    let (clock, balancer) = (Origin::start("a"), start(config()));
+    let mut busy = Client::connect(balancer.listener_addr("agents"));
+    busy.send(greet("/piko/v1/upstream/shop", "").replace("websocket", "evenkeel-tunnel/1"));
+    assert_eq!(busy.answer("GET").status, 101);
+    wait_target(&balancer, "app", Unknown);
+    // A tunnel takes no more than these until the agent acknowledges one.
+    let _clients: Vec<_> = (0..256).map(|_| Client::connect(balancer.web())).collect();
+    wait_until("the tunnel to be full", 3 * PATIENCE, || balancer.admin.pool("app").in_flight == 256);
+    let health =
+        "health = { check = 'http', path = '/healthz', interval = '200ms', timeout = '200ms', fall = 1 }";
+    balancer.reload(config().target(&clock).pool(health));
+    wait_until("several rounds of probes", 3 * PATIENCE, || clock.journal().health_checks() >= 5);
+    let mut downs = balancer.admin.events().into_iter().filter(|event| event.to == Some(Down));
+    assert!(!downs.any(|event| event.target.is_some_and(|target| target.starts_with("agent:"))));
 }
 
 #[test]

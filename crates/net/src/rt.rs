@@ -148,6 +148,8 @@ impl<A: Future, B: Future> Future for Race<A, B> {
 pub type Notify = tokio::sync::Notify;
 /// Bounded channels into and out of a worker.
 pub use tokio::sync::mpsc;
+/// Channels for a single message.
+pub use tokio::sync::oneshot;
 
 /// The addresses of a host, as the system resolves it.
 ///

@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use evenkeel_base::{AgentId, Reason, WorkerId};
+use evenkeel_net::rt::oneshot;
 use evenkeel_net::{Broken, Buffers, Conduit, Denial, Direction, Patience, Stream, Tunnel, Turns, relay, rt};
 use evenkeel_state::{Directory, Registry};
 
@@ -51,11 +52,17 @@ impl Here {
     }
 
     /// Connects an agent with somebody who wants to reach it from another worker.
-    pub(crate) fn transfer(&self, agent: AgentId, conduit: Conduit) {
+    pub(crate) fn transfer(&self, agent: AgentId, conduit: Conduit, opened: Option<oneshot::Sender<()>>) {
         let denial = conduit.denial();
         let wanted = Stream::carried(Box::new(conduit));
         match self.open(agent) {
-            Ok(stream) => drop(rt::spawn_local(join(self.0.buffers.clone(), wanted, denial, stream))),
+            Ok(stream) => {
+                if let Some(opened) = opened {
+                    // Whoever asked may have stopped waiting.
+                    let _ = opened.send(());
+                }
+                drop(rt::spawn_local(join(self.0.buffers.clone(), wanted, denial, stream)));
+            }
             Err(_) => denial.deny(),
         }
     }
@@ -111,7 +118,19 @@ impl Here {
     pub(crate) fn open_in_process(&self, agent: AgentId) -> Result<Stream, Reason> {
         // A connection to another worker may still have room.
         self.open(agent)
-            .or_else(|_| self.0.board.open(agent).map(|conduit| Stream::carried(Box::new(conduit))))
+            .or_else(|_| self.0.board.open(agent, None).map(|conduit| Stream::carried(Box::new(conduit))))
+    }
+
+    /// Like [`Here::open_in_process`], but waits until the other worker has found room in its tunnel. Otherwise a tunnel that is
+    /// full looks like an agent without a server.
+    pub(crate) async fn open_confirmed(&self, agent: AgentId) -> Result<Stream, Reason> {
+        if let Ok(stream) = self.open(agent) {
+            return Ok(stream);
+        }
+        let (opened, told) = oneshot::channel();
+        let conduit = self.0.board.open(agent, Some(opened))?;
+        told.await.map_err(|_| Reason::TunnelFull)?;
+        Ok(Stream::carried(Box::new(conduit)))
     }
 
     /// A stream to an agent that is connected to this worker.

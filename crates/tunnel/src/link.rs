@@ -28,7 +28,7 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How often a link is looked at.
 const LOOK: Duration = Duration::from_millis(250);
 const STREAMS: u32 = 65_536;
-/// The agent is there.
+/// The agent is there, and its tunnel has room.
 const FOUND: [u8; 1] = *b"+";
 
 /// The links that one worker has opened. Cloning it refers to the same.
@@ -163,7 +163,7 @@ async fn watch(here: &Here, node: &Node, link: &Tunnel, connection: &Stream) {
 async fn forward(here: Here, wanted: Stream) {
     let buffers = here.buffers();
     let Some(number) = receive(&wanted, &mut buffers.buffer()).await else { return };
-    let Ok(agent) = here.open_in_process(AgentId(u64::from_be_bytes(number))) else { return };
+    let Ok(agent) = here.open_confirmed(AgentId(u64::from_be_bytes(number))).await else { return };
     if send(&wanted, &FOUND).await {
         join(&wanted, &agent, buffers).await;
     }

@@ -55,7 +55,7 @@ impl Plane {
     pub async fn transfer(self, mut transfers: Handoffs) {
         while let Some(transfer) = transfers.0.recv().await {
             match transfer {
-                Handoff::Stream(agent, conduit) => self.0.transfer(agent, conduit),
+                Handoff::Stream(agent, conduit, opened) => self.0.transfer(agent, conduit, opened),
                 Handoff::Errand(errand) => drop(rt::spawn_local(self.reach().run_errand(*errand))),
                 Handoff::Link(socket, permit) => {
                     drop(rt::spawn_local(link::accept(self.0.clone(), socket, permit)));

@@ -39,8 +39,9 @@ pub struct Reach {
     links: Links,
     /// When each node has last been too slow.
     slow: Rc<RefCell<HashMap<NodeId, rt::Instant>>>,
-    /// Whether a worker that stops waits for its streams.
-    is_tracked: bool,
+    /// It dials for the control side. A worker that stops does not wait for such streams: probes go on meanwhile, so there might
+    /// never be a moment without one.
+    is_errand: bool,
 }
 
 impl Dial for Reach {
@@ -59,14 +60,13 @@ impl Dial for Reach {
 
 impl Reach {
     pub(crate) fn new(here: Here) -> Self {
-        Self { here, links: Links::default(), slow: Rc::default(), is_tracked: true }
+        Self { here, links: Links::default(), slow: Rc::default(), is_errand: false }
     }
 
     /// Dials for the control side, by the same ways as for clients, and relays until that has let go.
     pub(crate) async fn run_errand(mut self, errand: Errand) {
         let Errand { to, conduit, found } = errand;
-        // Probes go on while the process stops, so there might never be a moment without one.
-        self.is_tracked = false;
+        self.is_errand = true;
         let relaying = async {
             let Ok(stream) = self.dial(&to).await else { return };
             // Whoever asked may have stopped waiting.
@@ -96,10 +96,10 @@ impl Reach {
         }
         let end = Resumable::default();
         let keeping = self.clone().keep(agent, end.clone(), carrier);
-        if self.is_tracked {
-            self.here.track(keeping);
-        } else {
+        if self.is_errand {
             drop(rt::spawn_local(keeping));
+        } else {
+            self.here.track(keeping);
         }
         Ok(end.stream())
     }
@@ -108,7 +108,12 @@ impl Reach {
     async fn search(&self, agent: AgentId, patience: Duration) -> Result<Stream, Reason> {
         let begun = rt::Instant::now();
         loop {
-            let reason = match self.here.open_in_process(agent) {
+            // A client goes to another agent if a tunnel is full, but a probe would take that for a verdict.
+            let opened = match self.is_errand {
+                true => self.here.open_confirmed(agent).await,
+                false => self.here.open_in_process(agent),
+            };
+            let reason = match opened {
                 Ok(stream) => return Ok(stream),
                 Err(reason) => reason,
             };

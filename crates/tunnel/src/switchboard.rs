@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_base::{AgentId, Reason, WorkerId};
-use evenkeel_net::rt::mpsc;
+use evenkeel_net::rt::{mpsc, oneshot};
 use evenkeel_net::{Conduit, Errand};
 
 use crate::admission::Admission;
@@ -16,8 +16,9 @@ const TRANSFERS: usize = 4096;
 
 /// What a worker is given.
 pub(crate) enum Handoff {
-    /// Somebody on another worker wants a stream to this agent, and has the other end of the conduit.
-    Stream(AgentId, Conduit),
+    /// Somebody on another worker wants a stream to this agent, and has the other end of the conduit. It may want to
+    /// hear that the stream is open.
+    Stream(AgentId, Conduit, Option<oneshot::Sender<()>>),
     /// Another node opens a link; the second part is to be held until its handshake is over.
     Link(TcpStream, Box<dyn Send>),
     /// The control side wants a stream to an agent, wherever that is.
@@ -79,8 +80,12 @@ impl Switchboard {
         AgentRecord { board: self.clone(), agent, worker }
     }
 
-    /// A stream to an agent that is connected to another worker.
-    pub(crate) fn open(&self, agent: AgentId) -> Result<Conduit, Reason> {
+    /// A stream to an agent that is connected to another worker. That tells `opened` if its tunnel has taken the stream.
+    pub(crate) fn open(
+        &self,
+        agent: AgentId,
+        opened: Option<oneshot::Sender<()>>,
+    ) -> Result<Conduit, Reason> {
         // Those who ask take turns over the agent's connections.
         let next = self.with(|agents| {
             let workers = agents.get_mut(&agent)?;
@@ -90,7 +95,7 @@ impl Switchboard {
         let worker = next.ok_or(Reason::AgentGone)?;
         let (ours, theirs) = Conduit::pair();
         let line = self.lines.get(usize::from(worker.0)).ok_or(Reason::AgentGone)?;
-        line.try_send(Handoff::Stream(agent, theirs)).map_err(|_| Reason::Overloaded)?;
+        line.try_send(Handoff::Stream(agent, theirs, opened)).map_err(|_| Reason::Overloaded)?;
         Ok(ours)
     }
 
@@ -130,20 +135,20 @@ mod tests {
     fn the_connections_of_an_agent_take_turns_until_they_are_gone() {
         let (board, mut transfers) = Switchboard::new(2);
         let agent = AgentId(7);
-        assert_eq!(board.open(agent).err(), Some(Reason::AgentGone));
+        assert_eq!(board.open(agent, None).err(), Some(Reason::AgentGone));
         let entries = [0, 1].map(|worker| board.enter(agent, WorkerId(worker)));
-        let conduits: Vec<_> = (0..4).map(|_| board.open(agent).unwrap()).collect();
+        let conduits: Vec<_> = (0..4).map(|_| board.open(agent, None).unwrap()).collect();
         for received in &mut transfers {
             assert!((0..2).all(|_| {
-                received.0.try_recv().is_ok_and(|got| matches!(got, Handoff::Stream(id, _) if id == agent))
+                received.0.try_recv().is_ok_and(|got| matches!(got, Handoff::Stream(id, ..) if id == agent))
             }));
             assert!(received.0.try_recv().is_err());
         }
         let [first, second] = entries;
         drop((conduits, first));
-        assert!(board.open(agent).is_ok() && transfers[1].0.try_recv().is_ok());
+        assert!(board.open(agent, None).is_ok() && transfers[1].0.try_recv().is_ok());
         drop(second);
-        assert_eq!(board.open(agent).err(), Some(Reason::AgentGone));
+        assert_eq!(board.open(agent, None).err(), Some(Reason::AgentGone));
         assert!(board.with(|agents| agents.is_empty()));
     }
 }
