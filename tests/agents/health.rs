@@ -1,7 +1,7 @@
 //! Agents are probed and limited like any other target.
 
 use evenkeel_api::TargetState::{Down, Unknown, Up};
-use evenkeel_testkit::{Client, Config, Hang, Origin, PATIENCE, get, wait_until};
+use evenkeel_testkit::{Client, Config, Hang, Origin, PATIENCE, get, signal, wait_until};
 
 use crate::kit::{PROBED, Shopper, agent, balancer, listener, port, start_agent, wait_target};
 use crate::refusals::greet;
@@ -61,6 +61,18 @@ fn a_tcp_check_finds_the_port_behind_an_agent_closed_and_open_again() {
     server.restart();
     wait_target(&balancer, "app", Up);
     assert_eq!(Client::connect(balancer.web()).get("/").status, 200);
+}
+
+#[test]
+fn a_tcp_check_finds_a_frozen_agent_down() {
+    let lines = "health = { check = 'tcp', interval = '2s', timeout = '2s', rise = 1, fall = 1 }";
+    let (server, balancer) = (Origin::start("a"), start(balancer().workers(2).pool(lines)));
+    let frozen = start(agent(port(&balancer), "tcp", &server));
+    wait_target(&balancer, "app:shop", Up);
+    frozen.signal(signal::SIGSTOP);
+    assert_eq!(wait_target(&balancer, "app:shop", Down).reason.as_deref(), Some("probe-timeout"));
+    frozen.signal(signal::SIGCONT);
+    wait_target(&balancer, "app:shop", Up);
 }
 
 #[test]

@@ -51,6 +51,8 @@ pub struct Resume {
     received: Chain,
     taken: u64,
     has_end: bool,
+    /// Our reader was told of the end.
+    has_read_end: bool,
     peer_closed: Option<Close>,
     carrier: Carrier,
 }
@@ -89,6 +91,7 @@ impl Resume {
     /// If the stream broke off, once everything has been read that came before.
     pub fn read(&mut self, space: &mut [u8]) -> Result<Read, Reason> {
         if self.received.is_empty() {
+            self.has_read_end = self.has_end;
             return match self.peer_closed {
                 _ if self.has_end || self.is_unread() => Ok(Read::End),
                 Some(_) => Err(Reason::StreamReset),
@@ -112,8 +115,8 @@ impl Resume {
 
     /// The user lets go. What it has written still arrives, followed by the end or, if it `resets`, by an error.
     pub fn close(&mut self, resets: bool) {
-        // Who has passed on the end of a server's empty answer has not refused the stream.
-        let is_untouched = self.taken == 0 && self.written() == 0 && !self.is_finished;
+        // Who has passed on the end of a server's empty answer has not refused the stream, nor has who read an empty request.
+        let is_untouched = self.taken == 0 && self.written() == 0 && !self.is_finished && !self.has_read_end;
         self.is_finished |= !resets;
         self.closed = Some(match resets {
             _ if is_untouched => Close::Untouched,

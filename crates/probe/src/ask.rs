@@ -3,13 +3,14 @@
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use evenkeel_base::Reason;
 use evenkeel_config::{Check, PoolProtocol, Question};
 use evenkeel_health::Outcome;
 use evenkeel_net::{Courier, DialError, Relayed, Socket, connect, secure};
 use evenkeel_state::Fault as Found;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::assignment::{Assignment, Call};
@@ -140,12 +141,11 @@ async fn ask_agent(
     assignment: &Assignment,
     question: &Question,
     call: &Call,
-    mut stream: Relayed,
+    stream: Relayed,
 ) -> Result<(), Fault> {
     if matches!(question.check, Check::Tcp) && call.peer.is_none() {
-        // An agent does not say that it has reached its server, but ends the stream if it has not.
-        let first = timeout(assignment.health.timeout / 2, stream.read_u8()).await;
-        return if matches!(first, Ok(Err(_))) { Err(Reason::ProbeRefused.into()) } else { Ok(()) };
+        let is_open = is_port_open(stream, assignment.health.timeout / 2).await;
+        return if is_open { Ok(()) } else { Err(Reason::ProbeRefused.into()) };
     }
     let answer = ask_over(assignment, question, call, stream.clone()).await;
     if answer.is_err() && stream.is_refused() {
@@ -154,6 +154,18 @@ async fn ask_agent(
         return Err(Reason::ProbeRefused.into());
     }
     answer
+}
+
+/// Whether the server behind an agent takes connections; pending for as long as that is not known. An agent has no word for
+/// that, but it passes on what the server does: its first byte, or its close in reply to ours. That works over every way to it.
+async fn is_port_open(mut stream: Relayed, patience: Duration) -> bool {
+    // Agents of Piko refuse with an ordinary close, which can only be told from the server's while we have not closed.
+    if let Ok(first) = timeout(patience, stream.read_u8()).await {
+        return first.is_ok();
+    }
+    // If it fails, so does reading.
+    let _ = stream.shutdown().await;
+    stream.read_u8().await.is_ok() || !stream.is_refused()
 }
 
 /// Asks over a new connection, with TLS if the call has it.

@@ -193,7 +193,7 @@ pub(crate) async fn join(buffers: Buffers, wanted: Stream, denial: Denial, strea
         }
     })
     .await;
-    if first.is_empty() && stream.is_unread_since(0) {
+    if first.is_empty() && stream.is_refused() {
         return denial.deny();
     }
     let down = Direction::new(&buffers, first, None, true);

@@ -97,6 +97,24 @@ fn an_empty_answer_is_no_refusal() {
 }
 
 #[test]
+fn who_has_read_the_end_of_an_empty_request_has_not_refused_it() {
+    for reads in [false, true] {
+        let (mut ours, mut theirs) = (Resume::default(), Resume::default());
+        let (mut asked, mut answered) = (Vec::new(), Vec::new());
+        ours.finish();
+        ours.flush(&mut asked);
+        theirs.feed(&asked).unwrap();
+        if reads {
+            assert_eq!(theirs.read(&mut [0; 9]), Ok(Read::End));
+        }
+        theirs.close(false);
+        theirs.flush(&mut answered);
+        ours.feed(&answered).unwrap();
+        assert_eq!(ours.is_unread(), !reads);
+    }
+}
+
+#[test]
 fn lies_are_named() {
     for (kind, number, reason) in [
         (DATA, WINDOW as u64 + 1, Reason::WindowExceeded),
