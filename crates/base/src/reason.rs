@@ -160,6 +160,7 @@ reasons! {
     LandingRefused "landing-refused" "No node has agreed to take an agent.";
     LandingUnreachable "landing-unreachable" "An agent could not connect to the node that it should move to.";
     LandingUnhealthy "landing-unhealthy" "The node that an agent should move to has not confirmed that it reaches the agent.";
+    AgentTooHeavy "agent-too-heavy" "An agent stays at an overloaded node, because it would overload any other one.";
     TunnelLost "tunnel-lost" "The tunnel to an agent broke, or its other end fell silent.";
     TunnelRetired "tunnel-retired" "The agent takes nothing new on this tunnel.";
     TunnelFull "tunnel-full" "The tunnel to an agent has as many streams as it may carry.";

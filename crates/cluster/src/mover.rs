@@ -89,6 +89,8 @@ pub(crate) struct Mover {
     /// Until when.
     resting: HashMap<AgentId, Duration>,
     avoided: HashMap<(AgentId, NodeName), Duration>,
+    /// When an agent was last reported as too heavy.
+    told_heavy: Option<Duration>,
 }
 
 impl Mover {
@@ -105,6 +107,7 @@ impl Mover {
             stuck,
             resting,
             avoided,
+            told_heavy: None,
         }
     }
 
@@ -205,6 +208,9 @@ impl Mover {
         let (before, after) = tunnels.split_at(self.random.below(tunnels.len() as u64) as usize);
         let mut seen = HashSet::new();
         let all_streams: u64 = tunnels.iter().map(|tunnel| u64::from(tunnel.streams.load(Relaxed))).sum();
+        if rebalance.is_some() && view.own.intake == Intake::Overloaded {
+            self.tell_of_heaviest(view, &tunnels, all_streams, now);
+        }
         // Agents of Piko are known again only by their endpoint, so one of each leaves at a time.
         let leaving = tunnels.iter().filter(|tunnel| !tunnel.agent.is_movable() && !self.is_free(tunnel));
         let mut busy: HashSet<PoolName> =
@@ -230,6 +236,26 @@ impl Mover {
                 sites.assign(landing, &tunnel.endpoint);
                 self.begin(tunnel, sites.nodes[landing], cause, None);
             }
+        }
+    }
+
+    /// Says so if the busiest tunnel of this overloaded node cannot leave. Only an operator can help that, so it is rarely repeated.
+    fn tell_of_heaviest(
+        &mut self,
+        view: &View,
+        tunnels: &[Arc<TunnelLive>],
+        all_streams: u64,
+        now: Duration,
+    ) {
+        let heaviest = tunnels.iter().map(|tunnel| (tunnel.streams.load(Relaxed), tunnel.agent.0)).max();
+        let Some((streams @ 1.., agent)) = heaviest else { return };
+        let is_due = self.told_heavy.is_none_or(|told| now >= told + REST);
+        if is_due && view.survey.is_too_heavy(view.own.cost(view.pressure, streams, all_streams)) {
+            self.told_heavy = Some(now);
+            let (node, agent) = (view.directory.own.name.to_string(), AgentId(agent));
+            let what =
+                format!("no other node has room for agent {agent}, with {streams} of {all_streams} streams");
+            self.registry.events().emit(EventKind::Node { node, what }, Reason::AgentTooHeavy);
         }
     }
 

@@ -132,6 +132,13 @@ impl Survey {
         self.loads[node].can_bear(cost)
     }
 
+    /// Whether no node can bear an agent of this [`cost`](Load::cost), although some could take lighter ones.
+    pub fn is_too_heavy(&self, cost: f64) -> bool {
+        let is_borne =
+            |cost| self.loads.iter().any(|load| load.intake == Intake::Open && load.can_bear(cost));
+        is_borne(0.0) && !is_borne(cost)
+    }
+
     /// Where a tunnel that must move should land, among the nodes that `fit`.
     pub fn any_landing(
         &self,
@@ -204,6 +211,18 @@ mod tests {
         let takers = [taker(1, Some(0)), taker(1, Some(500)), taker(2, Some(500)), taker(1, None)];
         assert_eq!(takers.map(|load| load.can_bear(idle)), [false, true, true, true]);
         assert_eq!(takers.map(|load| load.can_bear(busy)), [false, false, true, true]);
+    }
+
+    #[test]
+    fn an_agent_is_too_heavy_if_others_have_room_but_not_for_it() {
+        let is_too_heavy = |spare, intake| {
+            let other = Load { spare, ..load(0, 1, intake) };
+            Survey::of(vec![other, load(10, 1, Intake::Overloaded)]).is_too_heavy(0.8)
+        };
+        assert!(is_too_heavy(Some(500), Intake::Open));
+        assert!(!is_too_heavy(Some(900), Intake::Open) && !is_too_heavy(None, Intake::Open));
+        assert!(!is_too_heavy(Some(0), Intake::Open), "all are busy");
+        assert!(!is_too_heavy(Some(500), Intake::Closed), "nobody takes any");
     }
 
     #[test]
