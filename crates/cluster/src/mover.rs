@@ -28,7 +28,8 @@ const AVOIDED: Duration = Duration::from_secs(60);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Message {
-    Reserve { agent: u64, is_required: bool, cost: Option<f64> },
+    // Without a cost, the move is required.
+    Reserve { agent: u64, cost: Option<f64> },
     Answer { agent: u64, is_granted: bool },
     Failed { agent: u64 },
 }
@@ -121,10 +122,9 @@ impl Mover {
     /// Another node asks for a place, or answers.
     pub(crate) fn handle_message(&mut self, (from, message): Packet, view: &mut View) {
         match serde_json::from_slice(&message) {
-            Ok(Message::Reserve { agent, is_required, cost }) => {
-                // Earlier versions name no cost.
-                let cost = (!is_required).then_some(cost.unwrap_or_default().max(0.0));
-                let is_wanted = is_required || !view.directory.own.agents.contains_key(&AgentId(agent));
+            Ok(Message::Reserve { agent, cost }) => {
+                let cost = cost.map(|cost| cost.max(0.0));
+                let is_wanted = cost.is_none() || !view.directory.own.agents.contains_key(&AgentId(agent));
                 let is_granted =
                     is_wanted && self.grants.grant(AgentId(agent), cost, &view.survey, &view.own, uptime());
                 view.own.tunnels += u32::from(is_granted);
@@ -290,11 +290,7 @@ impl Mover {
         tunnel.is_leaving.store(true, Relaxed);
         self.moving.insert(agent, Some(answer));
         if agent.is_movable() {
-            let cost = cause.cost();
-            self.send(
-                landing.address,
-                &Message::Reserve { agent: agent.0, is_required: cost.is_none(), cost },
-            );
+            self.send(landing.address, &Message::Reserve { agent: agent.0, cost: cause.cost() });
         }
         let (registry, tunnel, landing) = (Arc::clone(&self.registry), Arc::clone(tunnel), landing.clone());
         self.tasks.spawn(async move {
