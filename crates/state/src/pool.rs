@@ -189,7 +189,7 @@ impl Target {
     pub(crate) fn tier(&self, fail_open: FailOpen) -> Option<usize> {
         match self.standing() {
             Standing::Available | Standing::Unknown | Standing::Failing(_) if self.is_nowhere() => None,
-            Standing::Unknown if self.awaits_probe => None,
+            Standing::Unknown if self.awaits_probe() => None,
             Standing::Available | Standing::Unknown if self.emergency => Some(2),
             // Trials are ordinary requests. Once they are used up, the target is passed over.
             Standing::Available | Standing::HalfOpen(_) => Some(0),
@@ -245,7 +245,7 @@ impl Pool {
     pub(crate) fn available_slots(&self) -> impl Iterator<Item = Slot> {
         let may_serve = |target: &Target| match target.standing() {
             Standing::Available | Standing::Failing(_) => true,
-            Standing::Unknown => !target.is_nowhere() && !target.awaits_probe,
+            Standing::Unknown => !target.is_nowhere() && !target.awaits_probe(),
             _ => false,
         };
         let members = self.targets.iter().enumerate();

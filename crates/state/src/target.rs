@@ -137,11 +137,8 @@ pub struct Target {
     /// Who lists it.
     pub listing: Listing,
     /// It is probed, and was added to a pool that was already serving, so it gets traffic only after passing a probe.
-    /// Targets that a pool starts with get traffic until a probe fails.
+    /// So does every new agent. Other targets that a pool starts with get traffic until a probe fails.
     pub(crate) joined: bool,
-    /// It is an agent that has yet to get its first probe, and gets no traffic before: that it has connected says nothing
-    /// about its server.
-    pub(crate) awaits_probe: bool,
     /// It has served a probe or a client.
     pub(crate) is_proved: bool,
     /// Its verdict by probes and traffic.
@@ -162,6 +159,15 @@ impl Target {
     /// Whether it is a name without addresses.
     pub(crate) fn is_nowhere(&self) -> bool {
         matches!(self.address, TargetAddr::Name { .. }) && self.resolved().is_empty()
+    }
+
+    /// Whether it is an agent that has yet to get its first probe. Unlike others that have joined, it is not even the last
+    /// resort: that it has connected says nothing about its server.
+    pub(crate) fn awaits_probe(&self) -> bool {
+        self.joined
+            && !self.is_proved
+            && self.health == State::Unknown
+            && matches!(self.address, TargetAddr::Agent(_))
     }
 
     /// Whether it may be chosen, and why not.
@@ -200,7 +206,7 @@ impl Target {
             self.standing(),
             Standing::Available | Standing::Unknown | Standing::Failing(_) | Standing::Draining
         ) && !self.is_nowhere()
-            && !self.awaits_probe
+            && !self.awaits_probe()
     }
 }
 

@@ -183,7 +183,7 @@ fn build_pool(
     let fail_open = FailOpen::of(&state.config, &targets);
     let tiers = build_tiers(&state.config, fail_open, &targets, &weights);
     let is_about_to_serve = tiers.iter().all(Table::is_empty)
-        && targets.iter().any(|target| target.awaits_probe && target.standing() == Standing::Unknown);
+        && targets.iter().any(|target| target.awaits_probe() && target.standing() == Standing::Unknown);
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
     let by_number = matches!(by, Some(AffinityBy::Header(_))).then(|| {
         let weights = weights_of(state, &targets, None);
@@ -267,6 +267,8 @@ fn build_target(
     if pool.config.protocol != PoolProtocol::Http1 {
         destination = destination.agreeing(pool.config.protocol as u64);
     }
+    let is_proved = member.live.is_proved();
+    let is_new_agent = matches!(config.address, TargetAddr::Agent(_)) && !is_proved;
     Target {
         id: member.id,
         address: config.address.clone(),
@@ -279,12 +281,8 @@ fn build_target(
         max_connections: config.max_connections,
         duty: member.duty,
         listing: listing.unwrap_or(Listing::Config),
-        joined: member.joined && pool.config.health.is_some(),
-        awaits_probe: matches!(config.address, TargetAddr::Agent(_))
-            && pool.config.health.is_some()
-            && health == State::Unknown
-            && !member.live.is_proved(),
-        is_proved: member.live.is_proved(),
+        joined: (member.joined || is_new_agent) && pool.config.health.is_some(),
+        is_proved,
         health,
         emergency: listing.is_none(),
         live: Arc::clone(&member.live),
