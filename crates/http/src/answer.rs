@@ -16,7 +16,7 @@ macro_rules! statuses {
     ($($status:literal: $($reason:ident)+;)+) => {
         /// The status for each reason (RFC 9110 §15). Every reason must be listed, so that a new one cannot
         /// be forgotten.
-        pub const fn status_of(reason: Reason) -> u16 {
+        pub(crate) const fn status_of(reason: Reason) -> u16 {
             match reason { $($(Reason::$reason)|+ => $status,)+ }
         }
     };

@@ -51,7 +51,7 @@ mod transfer;
 mod trunks;
 mod upstream;
 
-pub use answer::{Dialect, status_of};
+pub use answer::Dialect;
 pub use ask::explain::{Answer, Explained, Question, explain};
 pub use plane::Plane;
 pub use policies::Requirement;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use evenkeel_api::{Explain, ExplainedRoute, Explanation, MissedRoute, Outcome, Requirement};
 use evenkeel_base::{BindAddr, ClientAddr, ListenerName, Reason, TargetAddr, WorkerId};
 use evenkeel_config::{AccessList, Config, Service, conditions_text};
-use evenkeel_http::{Answer, Question, status_of};
+use evenkeel_http::{Answer, Dialect, Question};
 use evenkeel_route::{PassedOver, When};
 use evenkeel_state::{ListenerView, LogBatch, Pool, Registry, RouteAction, Secured, Worker};
 use evenkeel_wire::Method;
@@ -80,7 +80,7 @@ pub(crate) fn explain_with(
     if question.from.is_empty() {
         explanation.assumed.push("the client is 127.0.0.1".to_owned());
     }
-    let scene = Scene { worker: &worker, view: &view, client };
+    let scene = Scene { worker: &worker, view: &view, client, dialect: Dialect::Ours };
     if scene.admits(&mut explanation) {
         match &asked {
             Asked::Http(request) => scene.http(request, &question.alpn, &mut explanation),
@@ -121,6 +121,8 @@ struct Scene<'s> {
     worker: &'s Worker,
     view: &'s ListenerView,
     client: ClientAddr,
+    /// Whose errors the client gets. That depends on its route.
+    dialect: Dialect,
 }
 
 impl Scene<'_> {
@@ -167,8 +169,9 @@ impl Scene<'_> {
         });
         explanation.requirements.extend(requirements);
         explanation.answer_headers = heads::lines(&explained.response);
+        let routed = Scene { dialect: explained.dialect, ..*self };
         match explained.answer {
-            Answer::Refusal(reason) => self.refuse(reason, explanation),
+            Answer::Refusal(reason) => routed.refuse(reason, explanation),
             Answer::Own(status, to) => {
                 explanation.outcome = Outcome::Respond;
                 explanation.status = Some(status);
@@ -188,8 +191,7 @@ impl Scene<'_> {
                     explanation.assumed.push(which);
                 }
                 let method = Method::from_bytes(request.method.as_bytes());
-                let wish = Wish { bond, method: Some(method), dialect: explained.dialect };
-                pool::explain(self, &pool, wish, explanation);
+                pool::explain(&routed, &pool, Wish { bond, method: Some(method) }, explanation);
             }
         }
     }
@@ -227,7 +229,7 @@ impl Scene<'_> {
     fn refuse(&self, reason: Reason, explanation: &mut Explanation) {
         let is_http = matches!(self.view.config.service, Service::Http(_));
         explanation.outcome = Outcome::Refuse;
-        explanation.status = is_http.then(|| status_of(reason));
+        explanation.status = is_http.then(|| self.dialect.status(reason));
         explanation.reason = Some(reason.as_str().to_owned());
         explanation.summary = reason.meaning().trim_end_matches('.').to_owned();
     }

@@ -6,7 +6,6 @@ use std::time::Instant;
 use evenkeel_api::{Candidate, ExplainedPool, Explanation, Outcome, Setting};
 use evenkeel_balance::Algorithm;
 use evenkeel_config::{Retry, Service, duration_text};
-use evenkeel_http::Dialect;
 use evenkeel_state::{
     Bond, ChosenBy, Failure, Outlook, Pool, RetryDecision, Search, Sent, Standing, Target, decide,
 };
@@ -23,7 +22,6 @@ pub(super) struct Wish {
     /// See [`evenkeel_state::Search::heed`].
     pub(super) bond: Option<Bond>,
     pub(super) method: Option<Method>,
-    pub(super) dialect: Dialect,
 }
 
 pub(super) fn explain(scene: &Scene<'_>, pool: &Arc<Pool>, wish: Wish, explanation: &mut Explanation) {
@@ -45,7 +43,6 @@ pub(super) fn explain(scene: &Scene<'_>, pool: &Arc<Pool>, wish: Wish, explanati
         }
         Outlook::Nobody(reason) => {
             scene.refuse(*reason, explanation);
-            explanation.status = explanation.status.and(Some(wish.dialect.status(*reason)));
             (None, explanation.summary.clone())
         }
     };
