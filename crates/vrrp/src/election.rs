@@ -142,9 +142,10 @@ impl Election {
         self.due = now;
     }
 
-    /// Uses new settings, and stays what it is.
-    pub(crate) fn adopt(&mut self, terms: Terms, is_fit: bool) {
-        (self.terms, self.is_fit) = (terms, is_fit);
+    /// Uses new settings, and stays what it is, unless they make it unfit.
+    pub(crate) fn adopt(&mut self, terms: Terms, is_fit: bool, now: Duration) -> Step {
+        self.terms = terms;
+        self.judge(is_fit, now)
     }
 
     /// Whether this node can serve clients.
@@ -166,6 +167,10 @@ impl Election {
     }
 
     fn resign(&mut self, why: Reason, advertise: Option<u8>, now: Duration) -> Step {
+        if advertise.is_some() {
+            // The others take their time from what this node has told them.
+            self.theirs = self.theirs.max(self.terms.interval);
+        }
         self.role = Role::Backup;
         self.wait(now);
         Step { advertise, change: Some((Role::Backup, why)) }

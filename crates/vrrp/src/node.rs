@@ -153,8 +153,7 @@ impl Node {
                     if changed.is_err() {
                         return Err(Leaving::Removed);
                     }
-                    self.adopt(attachment, election)?;
-                    Step::default()
+                    self.adopt(attachment, election)?
                 }
                 _ = extend.tick() => {
                     if election.role() == Role::Active {
@@ -224,7 +223,7 @@ impl Node {
     }
 
     /// Uses new settings without detaching, if possible.
-    fn adopt(&mut self, attachment: &mut Attachment, election: &mut Election) -> Result<(), Leaving> {
+    fn adopt(&mut self, attachment: &mut Attachment, election: &mut Election) -> Result<Step, Leaving> {
         let new = Arc::clone(&self.configs.borrow_and_update());
         let old = std::mem::replace(&mut self.router, Arc::clone(&new));
         let place = |router: &VirtualRouter| {
@@ -242,12 +241,12 @@ impl Node {
             return Err(Leaving::Moved);
         }
         attachment.adopt(&new);
-        election.adopt(self.terms(), self.is_fit());
+        let step = election.adopt(self.terms(), self.is_fit(), uptime());
         if election.role() == Role::Active {
             attachment.hold(&new.addresses)?;
             attachment.announce();
         }
-        Ok(())
+        Ok(step)
     }
 
     fn terms(&self) -> Terms {

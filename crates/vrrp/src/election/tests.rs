@@ -72,6 +72,23 @@ fn an_unfit_node_leaves_the_addresses_to_others_but_not_to_nobody() {
 }
 
 #[test]
+fn a_reload_that_makes_the_active_node_unfit_hands_over_at_once() {
+    let (mut node, now) = active();
+    assert_eq!(node.adopt(TERMS, true, now), Step::default());
+    assert_eq!(node.adopt(TERMS, false, now).advertise, Some(LEAVES));
+}
+
+#[test]
+fn who_gives_up_after_a_reload_to_a_longer_interval_leaves_the_backup_its_time() {
+    let slow = Terms { interval: 10 * SECOND, ..TERMS };
+    let ((mut node, now), mut backup) = (active(), Election::new(slow, true, Duration::ZERO));
+    node.adopt(slow, true, now);
+    node.give_up(now);
+    backup.hear(heard(LEAVES), now);
+    assert!(backup.due() < node.due(), "it would take the addresses back");
+}
+
+#[test]
 fn who_gave_up_on_request_does_not_come_back_while_another_works() {
     let (mut node, now) = active();
     assert_eq!(node.give_up(now).change, Some((Role::Backup, Reason::GivenUp)));
