@@ -235,9 +235,8 @@ impl Trunk {
             self.retire();
             return false;
         }
-        // A busy one is read by its driver alone. So is one in a tunnel, which always claims to be readable.
-        let stream = self.stream();
-        self.streams.get() > 0 || self.is_new() || stream.is_tunnelled() || !stream.is_readable(ask)
+        // A busy one is read by its driver alone.
+        self.streams.get() > 0 || self.is_new() || !self.stream().is_readable(ask)
     }
 
     /// Whether the target has sent a GOAWAY.
