@@ -28,6 +28,22 @@ fn a_connection_that_a_client_has_authenticated_is_its_own_and_ends_with_it() {
 }
 
 #[test]
+fn so_is_one_that_a_policy_has_authenticated_for_it() {
+    let origin = Origin::start("a");
+    let rule = "headers.request.set.authorization = '{header:x-ticket}'";
+    let proxy = start(Config::http().workers(1).target(&origin).listener(rule));
+    let ask = |client: &mut Client, field: &str| {
+        client.send(format!("GET / HTTP/1.1\r\nhost: a\r\n{field}\r\n"));
+        assert_eq!(client.answer("GET").status, 200);
+        origin.journal().last().unwrap().connection
+    };
+    let (mut first, mut second) = (Client::connect(proxy.web()), Client::connect(proxy.web()));
+    let bound = ask(&mut first, "x-ticket: Negotiate YIIB\r\n");
+    assert_ne!(ask(&mut second, ""), bound, "answered as somebody else");
+    assert_eq!(ask(&mut first, ""), bound);
+}
+
+#[test]
 fn a_request_that_comes_back_is_refused_at_once() {
     let proxy = start(Config::http());
     proxy.admin.add("app", &proxy.web());

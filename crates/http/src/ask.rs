@@ -14,6 +14,7 @@ use std::ops::Range;
 use evenkeel_base::Reason;
 use evenkeel_config::{HttpSettings, LineFormat, LogField, LogFields};
 use evenkeel_net::{Buffer, Lent};
+use evenkeel_policy::{fields, may_have_field};
 use evenkeel_state::{Bond, Pool};
 use evenkeel_wire::websocket::{self, Accept};
 use evenkeel_wire::{
@@ -157,7 +158,11 @@ impl Reading<'_> {
             upgrade: request.upgrade.is_some(),
             accept: if self.is_stream { accept_of(&request) } else { None },
             expects: request.expect_continue,
-            binding: if request.kinds.has(FieldKind::Authorization) { binding(&request) } else { None },
+            binding: if request.kinds.has(FieldKind::Authorization) {
+                binding(request.fields.values(FieldKind::Authorization))
+            } else {
+                None
+            },
             html: request.fields.get(FieldKind::Accept).is_some_and(prefers_html),
             grpc: GrpcCall::of(&request),
             choice,
@@ -187,7 +192,18 @@ pub(crate) enum Binding {
     Handshake,
 }
 
-fn binding(request: &RequestHead<'_>) -> Option<Binding> {
+impl Ask {
+    /// Credentials that a rule, a filter or another service has added tie a connection to the client as its own do.
+    pub(crate) fn heed_added_credentials(&mut self) {
+        const NAME: &str = "authorization";
+        if let Some(head) = self.outgoing.as_ref().filter(|head| may_have_field(head, NAME)) {
+            let credentials = fields(head).filter(|(name, _)| name.eq_ignore_ascii_case(NAME.as_bytes()));
+            self.binding = self.binding.max(binding(credentials.map(|(_, value)| value)));
+        }
+    }
+}
+
+fn binding<'c>(credentials: impl Iterator<Item = &'c [u8]>) -> Option<Binding> {
     /// `NTLMSSP`, as far as it fills groups of Base64.
     const NTLM_TOKEN: &[u8] = b"TlRMTVNT";
     let of = |credentials: &[u8]| {
@@ -198,7 +214,7 @@ fn binding(request: &RequestHead<'_>) -> Option<Binding> {
         Some(if is_ntlm { Binding::Handshake } else { Binding::Remembered })
     };
     // There should be one. Of several, a target may believe any.
-    request.fields.values(FieldKind::Authorization).filter_map(of).max()
+    credentials.filter_map(of).max()
 }
 
 fn accept_of(request: &RequestHead<'_>) -> Option<Accept> {

@@ -124,6 +124,9 @@ impl Exchange<'_> {
             {
                 return next;
             }
+            if parts.adds_headers() {
+                self.ask.heed_added_credentials();
+            }
         }
         match self.ask.deed(view) {
             Deed::Forward(pool) => self.forward(pool).await,

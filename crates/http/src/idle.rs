@@ -82,12 +82,14 @@ pub(crate) struct IdleStreams(Rc<IdlePool>);
 impl IdleStreams {
     /// See [`IdlePool::take`].
     pub(crate) fn take(&self, lease: &Lease, care: Care) -> Option<Upstream> {
-        if care == Care::Little { self.0.take(lease, care) } else { None }
+        if may_share(lease, care) { self.0.take(lease, care) } else { None }
     }
 
     /// Keeps a stream for the rest of its time, if its request could have used such a one: otherwise they would pile up.
     pub(crate) fn put(&self, lease: &Lease, upstream: Upstream, care: Care, now: Instant) {
-        let Some(until) = upstream.until.filter(|until| care == Care::Little && now < *until) else { return };
+        let Some(until) = upstream.until.filter(|until| may_share(lease, care) && now < *until) else {
+            return;
+        };
         self.0.put(lease.id(), upstream, lease.pool().config.max_idle, until);
         if Rc::strong_count(&self.0) == 1 {
             let pool = Rc::clone(&self.0);
@@ -99,4 +101,8 @@ impl IdleStreams {
             }));
         }
     }
+}
+
+fn may_share(lease: &Lease, care: Care) -> bool {
+    care == Care::Little && lease.pool().config.retry.on_stale
 }

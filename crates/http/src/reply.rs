@@ -174,8 +174,8 @@ fn unsent_reason(told: &[u8]) -> Reason {
         .unwrap_or(Reason::ConnectFailed)
 }
 
-/// Whether a 502 is Piko's "upstream unreachable", as far as it was `received`. Its body is not awaited, since that would hold up
-/// answers of servers. Our own errors in Piko's words have a reason.
+/// Whether a 502 is Piko's "upstream unreachable". Piko writes head and body at once, so a body that was not `received` with its
+/// head is not awaited. Our own errors in Piko's words have a reason.
 #[cold]
 fn is_unreached(response: &ResponseHead<'_>, received: &[u8]) -> bool {
     const BODY: &[u8; 33] = b"{\"error\":\"upstream unreachable\"}\n";
@@ -183,7 +183,7 @@ fn is_unreached(response: &ResponseHead<'_>, received: &[u8]) -> bool {
     fields.find("content-length").is_some_and(|length| length == b"33")
         && fields.find("content-type").is_some_and(|kind| kind.starts_with(b"application/json"))
         && fields.find("x-evenkeel-reason").is_none()
-        && received.get(response.head_len..).is_some_and(|body| BODY.starts_with(body))
+        && received.get(response.head_len..) == Some(BODY)
 }
 
 fn is_accepted(response: &ResponseHead<'_>, accept: &Accept) -> bool {

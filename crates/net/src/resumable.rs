@@ -79,6 +79,8 @@ struct State {
     attempt: Option<u32>,
     /// Its user has let go.
     is_released: bool,
+    /// Its carrier has ended, and no other one has taken over yet.
+    is_orphaned: bool,
     /// No other carrier was found.
     is_lost: bool,
     waiting: [Option<Waker>; 5],
@@ -175,9 +177,11 @@ impl Resumable {
                     carrier.reset_on_drop(false);
                     Poll::Ready(Parted::Done)
                 }
-                Poll::Ready(Err(_)) => Poll::Ready(Parted::Lost),
-                _ if has_ended => Poll::Ready(Parted::Lost),
-                _ => state.wait(CARRIER, cx),
+                Poll::Ready(Ok(())) | Poll::Pending if !has_ended => state.wait(CARRIER, cx),
+                _ => {
+                    state.is_orphaned = true;
+                    Poll::Ready(Parted::Lost)
+                }
             }
         })
         .await
@@ -188,7 +192,7 @@ impl Resumable {
         let mut state = self.lock();
         let is_later = state.attempt < Some(attempt);
         if is_later {
-            state.attempt = Some(attempt);
+            (state.attempt, state.is_orphaned) = (Some(attempt), false);
             state.resume.attach();
             state.wake([CARRIER]);
         }
@@ -286,7 +290,8 @@ impl Carried for User {
     }
 
     fn is_stale(&self) -> bool {
-        self.end.lock().resume.is_readable()
+        let state = self.end.lock();
+        state.is_orphaned || state.resume.is_readable()
     }
 
     fn is_lost(&self) -> bool {

@@ -78,8 +78,8 @@ fn tidy_value(out: &mut Vec<u8>, begin: usize) {
     out.drain(begin..out.len() - out[begin..].trim_ascii_start().len());
 }
 
-/// The fields of a complete head.
-pub(crate) fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+/// The names and values of the fields of a complete head.
+pub fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let lines = head.split(|byte| *byte == b'\n').skip(1).take_while(|line| !matches!(*line, [] | [b'\r']));
     lines.filter_map(|line| {
         let colon = line.iter().position(|byte| *byte == b':')?;

@@ -187,6 +187,12 @@ pub struct Parts {
 }
 
 impl Parts {
+    /// Whether targets may get headers that neither the client nor forwarding has written.
+    #[inline]
+    pub fn adds_headers(&self) -> bool {
+        self.needs.has(Needs::ASIDE) || !self.policies.request.is_empty() || !self.telling.is_empty()
+    }
+
     /// Compiles the policies of a route; `None` if it has none. `telling`: headers that tell targets who the client is,
     /// if only on other routes.
     pub(crate) fn compile(
