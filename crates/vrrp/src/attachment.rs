@@ -90,7 +90,9 @@ impl Attachment {
         let version = if router.version == 2 { Version::V2 } else { Version::V3 };
         let peers = if router.unicast_peers.is_empty() { vec![group] } else { router.unicast_peers.clone() };
         let advert = advert(router, version);
-        let (covered, held) = (Covered::Message, Vec::new());
+        // Until a peer has shown its way. Others go on advertising when they get a wrong checksum, so that we learn;
+        // keepalived falls silent, and keeps the addresses.
+        let (covered, held) = (Covered::Addresses, Vec::new());
         let frames = interface.frames().map_err(|error| Fault::of(&format!("Ethernet on {name}"), &error))?;
         let is_virtual = router.virtual_mac;
         let interface =
