@@ -36,15 +36,18 @@ pub fn canonical_path(path: &str) -> Result<Cow<'_, str>, Reason> {
 #[inline]
 pub fn is_plain_path(path: &[u8]) -> bool {
     let mut before = b'/';
-    path.iter().all(|&byte| {
+    for &byte in path {
         let is_plain = match CLASS[usize::from(byte)] {
             Class::Plain => true,
             Class::Dot => before != b'/' && before != b';',
             _ => false,
         };
+        if !is_plain {
+            return false;
+        }
         before = byte;
-        is_plain
-    })
+    }
+    true
 }
 
 /// Whether a path has `.` or `..` segments, encoded or not, so that its canonical form names another path.

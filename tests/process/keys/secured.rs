@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 
-use evenkeel_testkit::{Authority, Client, Origin, PATIENCE, Stream, TempDir, TlsClient, TlsFront, get};
+use evenkeel_testkit::{Authority, Client, Origin, PATIENCE, Stream, TempDir, TlsClient, TlsFront};
 
 use super::{Around, CERTIFICATE, CERTIFICATES, SOON, Trial, World, ends_soon, from};
 
@@ -43,7 +43,11 @@ impl World {
         let stream = Stream::connect(&self.proxy.web().into(), PATIENCE).ok()?;
         let mut stream = client.connect(stream, "a.test").ok()?;
         let mut begun = [0; 12];
-        stream.write_all(get("/").as_bytes()).and_then(|()| stream.read_exact(&mut begun)).ok()?;
+        // Where clients are verified, the host must be that of the handshake.
+        stream
+            .write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\n\r\n")
+            .and_then(|()| stream.read_exact(&mut begun))
+            .ok()?;
         let suite = stream.conn.negotiated_cipher_suite()?.suite();
         (begun == *b"HTTP/1.1 200").then_some(u16::from(suite))
     }
