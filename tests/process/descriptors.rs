@@ -160,6 +160,11 @@ fn f35_a_target_that_cannot_be_dialled_for_want_of_a_descriptor_is_an_explicit_5
         assert_eq!(answer.verdict(), (503, "overloaded"), "{answer:?}");
     }
     clients.truncate(3);
+    // Those in the kernel's queue take all descriptors once more, for a moment.
+    wait_until("the others to have come and gone", PATIENCE, || {
+        let web = proxy.admin.listener("web");
+        web.accepted == 2 * LIMIT as u64 && web.open == 3
+    });
     wait_until("descriptors to be free", PATIENCE, || used(&proxy) < LIMIT - KEPT - 10);
     assert_eq!(clients[0].get("/").status, 200);
     let seen = proxy.admin.target("app", &a);
