@@ -308,3 +308,28 @@ fn who_leaves_while_its_password_is_verified_is_not_waited_for() {
     assert_eq!(String::from_utf8_lossy(&client.rest().0), "", "there is no verdict");
     assert!(origin.journal().is_empty());
 }
+
+#[test]
+fn an_open_connection_follows_abort_on_close_after_a_reload() {
+    let origin = Origin::start("a");
+    let config = |aborts: bool| Config::http().target(&origin).listener(format!("abort_on_close = {aborts}"));
+    let proxy = start(config(false));
+    for aborts in [true, false] {
+        let mut client = Client::idle(proxy.web());
+        proxy.reload(config(aborts));
+        origin.set(|b| b.hang = Some(Hang::Answer));
+        let path = format!("/aborts-{aborts}");
+        client.send(get(&path));
+        client.finish();
+        if aborts {
+            // The target never answers, so only the half-close can end it.
+            client.assert_closed();
+            origin.behave();
+        } else {
+            let has_arrived = || origin.journal().entries().iter().any(|asked| asked.path == path);
+            wait_until("the request", PATIENCE, has_arrived);
+            origin.behave();
+            assert_eq!(client.answer("GET").status, 200);
+        }
+    }
+}

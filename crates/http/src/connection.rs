@@ -225,7 +225,9 @@ impl Connection {
     /// Serves one request. Returns what becomes of the connection, and why the request ended. `begin`: see
     /// [`Exchange`].
     async fn request(&mut self, begin: (u64, u64)) -> Result<(Next, Reason), Stop> {
-        self.admitted.renew();
+        if self.admitted.renew() {
+            self.client.aborts = self.admitted.view.config.abort_on_close;
+        }
         let mut ask = self.read().await?;
         // If a reload removed the listener or changed its protocol, this is the connection's last request.
         ask.keep_alive &= !self.admitted.view.is_superseded();

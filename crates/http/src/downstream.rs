@@ -24,7 +24,7 @@ pub(crate) struct Downstream {
     /// The client has half-closed: it sends nothing more.
     ended: bool,
     /// Treat a half-close as a disconnect.
-    aborts: bool,
+    pub(crate) aborts: bool,
     /// Part of the current answer may have reached the client.
     pub(crate) answering: bool,
     /// Which stream of an HTTP/2 connection this is; 0 for HTTP/1.

@@ -249,10 +249,10 @@ impl Admitted {
         self.view.live.cell(self.worker.id)
     }
 
-    /// Updates the view to the listener's current configuration.
+    /// Updates the view to the listener's current configuration. Returns whether it may have changed.
     #[inline]
-    pub fn renew(&mut self) {
-        self.worker.renew(&mut self.view);
+    pub fn renew(&mut self) -> bool {
+        self.worker.renew(&mut self.view)
     }
 
     /// This client's [`Visit`], for when it is refused after all.

@@ -225,15 +225,18 @@ impl Worker {
 
     /// Updates an outdated view. If the listener was removed or changed its protocol, its connections keep
     /// the last one.
+    /// Returns whether it may have changed.
     #[inline]
-    pub fn renew(&self, view: &mut View) {
-        if view.generation != self.published.generation() {
+    pub fn renew(&self, view: &mut View) -> bool {
+        let is_dated = view.generation != self.published.generation();
+        if is_dated {
             let name = view.config.name.clone();
             match self.view(&name) {
                 Some(newer) if newer.config.protocol() == view.config.protocol() => *view = newer,
                 _ => (view.generation, view.superseded) = (self.generation.get(), true),
             }
         }
+        is_dated
     }
 
     /// Whether memory is nearly exhausted, so that new work must be refused.
