@@ -17,8 +17,8 @@ pub(crate) struct Known {
     pub(crate) name: ListenerName,
     /// Tells its connections to finish.
     pub(crate) connections: Drain,
-    /// The TLS settings last used, and the server made from them.
-    tls: RefCell<Option<Secure>>,
+    /// The protocol and the TLS settings last used, and the server made from both.
+    tls: RefCell<Option<(Protocol, Secure)>>,
 }
 
 /// A listener's TLS settings, and the server made from them.
@@ -35,12 +35,16 @@ impl Known {
     /// certificate.
     pub(crate) fn secure(&self, view: &ListenerView, tickets: &Tickets) -> Result<Option<Secure>, Reason> {
         let Some(tls) = &view.config.tls else { return Ok(None) };
-        if let Some(known) = self.tls.borrow().as_ref().filter(|(known, _)| Arc::ptr_eq(known, tls)) {
+        let protocol = view.config.protocol();
+        if let Some((made_for, known)) = self.tls.borrow().as_ref()
+            && *made_for == protocol
+            && Arc::ptr_eq(&known.0, tls)
+        {
             return Ok(Some(known.clone()));
         }
         let ciphers: Vec<u16> = tls.ciphers.iter().map(|cipher| cipher.code()).collect();
         let mut protocols: Vec<&str> = tls.alpn.iter().map(String::as_str).collect();
-        if view.config.protocol() == Protocol::Http && protocols.contains(&"http/1.1") {
+        if protocol == Protocol::Http && protocols.contains(&"http/1.1") {
             // A client that offers nothing else would be refused.
             protocols.push("http/1.0");
         }
@@ -58,7 +62,8 @@ impl Known {
         let server = TlsServer::new(offer, tickets);
         // Fails only if the system provides no random numbers.
         let secure = (Arc::clone(tls), server.map_err(|_| Reason::Internal)?);
-        Ok(Some(self.tls.borrow_mut().insert(secure).clone()))
+        *self.tls.borrow_mut() = Some((protocol, secure.clone()));
+        Ok(Some(secure))
     }
 }
 

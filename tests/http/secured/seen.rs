@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use evenkeel_testkit::{Authority, Config, Hang, Origin, PATIENCE, Stream, TempDir, wait_until};
+use evenkeel_testkit::{Authority, Config, Hang, Origin, PATIENCE, Stream, TempDir, TlsClient, wait_until};
 
 use super::Person;
 use crate::support::start;
@@ -88,4 +88,26 @@ fn streams_that_never_become_requests_are_counted() {
     drop(client);
     proxy.admin.assert_quiet();
     assert_eq!(proxy.admin.requests_ended("stream-refused"), 1);
+}
+
+#[test]
+fn http_1_0_is_offered_or_not_once_a_reload_has_changed_only_the_protocol() {
+    let (authority, files, origin) = (Authority::new("Test Authority"), TempDir::new(), Origin::start("a"));
+    let file = files.path().join("a.pem");
+    authority.issue(&["a.test"]).write(&file);
+    let tls = format!("tls = {{ certificates = '{}', alpn = ['http/1.1'] }}", file.display());
+    // One worker, so that every handshake meets what the one before has left.
+    let with = |config: Config| config.workers(1).target(&origin).listener(&tls);
+    let proxy = start(with(Config::tcp()));
+    let client = TlsClient::believing(&authority).speaking("http/1.0").without_tickets();
+    let is_taken = || {
+        let stream = Stream::connect(&proxy.web().into(), PATIENCE).unwrap();
+        stream.set_read_timeout(Some(PATIENCE));
+        client.connect(stream, "a.test").is_ok()
+    };
+    assert!(!is_taken());
+    proxy.reload(with(Config::http()));
+    assert!(is_taken());
+    proxy.reload(with(Config::tcp()));
+    assert!(!is_taken());
 }
