@@ -254,8 +254,8 @@ impl Answered {
         self.target.count(lease);
         let Self { target, answer, reply } = self;
         let is_fit = reply.target_keep_alive && reply.framing != Framing::UntilClose && answer.is_empty();
-        if is_fit && target.until.is_none() {
-            shared.idle.put(lease.id(), target, config.max_idle, Instant::now() + config.keep_alive_timeout);
+        if is_fit {
+            shared.keep(lease, target, None, Care::Some, Instant::now());
         }
         Ok(reply)
     }

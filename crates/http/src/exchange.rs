@@ -393,18 +393,8 @@ impl Exchange<'_> {
         target.count(lease);
         if target.fit && self.is_bound() {
             *self.bound = Some(Box::new(Bound { target: lease.id(), upstream: Some(target) }));
-        } else if target.fit && target.until.is_some() {
-            if !lease.destination().shows_clients() {
-                self.shared.streams.put(lease, target, self.care(lease), self.ended);
-            }
         } else if target.fit {
-            let config = &lease.pool().config;
-            let until = self.ended + config.keep_alive_timeout;
-            if lease.destination().shows_clients() {
-                self.shared.own.put(self.admitted, lease, target, until);
-            } else {
-                self.shared.idle.put(lease.id(), target, config.max_idle, until);
-            }
+            self.shared.keep(lease, target, Some(self.admitted), self.care(lease), self.ended);
         }
     }
 

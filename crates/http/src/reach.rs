@@ -1,8 +1,9 @@
-//! Gets a connection to a target: an idle one, a new one, or a stream of one that is shared.
+//! Gets a connection to a target: an idle one, a new one, or a stream of one that is shared. Keeps it afterwards.
 
 use evenkeel_base::Reason;
 use evenkeel_config::PoolProtocol;
-use evenkeel_net::{DialError, Stream, reach, rt};
+use evenkeel_net::rt::{self, Instant};
+use evenkeel_net::{DialError, Stream, reach};
 use evenkeel_state::{Admitted, Fault, Lease};
 
 use crate::downstream::Downstream;
@@ -62,6 +63,30 @@ impl Shared {
         let to = admitted.way_to(lease, || client.stream().local_addr());
         let dialling = reach(&*self.dial, &to, lease.target().peer.as_deref(), &self.buffers);
         dialled(dialling, lease, client).await
+    }
+
+    /// Keeps a connection that is fit for another request, in the pool where such a request looks for it. `client`: whom it
+    /// has served, unless the request was our own. `care`: what that request needed.
+    #[inline]
+    pub(crate) fn keep(
+        &self,
+        lease: &Lease,
+        target: Upstream,
+        client: Option<&Admitted>,
+        care: Care,
+        now: Instant,
+    ) {
+        let config = &lease.pool().config;
+        let shown = client.filter(|_| lease.destination().shows_clients());
+        match (target.stream().is_tunnelled(), shown) {
+            (false, None) => {
+                self.idle.put(lease.id(), target, config.max_idle, now + config.keep_alive_timeout);
+            }
+            (false, Some(client)) => self.own.put(client, lease, target, now + config.keep_alive_timeout),
+            (true, None) => self.streams.put(lease, target, care, now),
+            // It may serve nobody else, and streams are not kept for single clients.
+            (true, Some(_)) => {}
+        }
     }
 
     /// A stream of an HTTP/2 connection, or a connection of its own if the target or the request prefers

@@ -51,9 +51,7 @@ impl Upstream {
         (self.reused, self.fit) = (true, false);
         self.is_usable(lease, ask).then(|| {
             lease.cell().reused.add(1);
-            if self.until.is_some() {
-                self.stream.reset_on_drop(true);
-            }
+            self.stream.reset_on_drop_if_tunnelled();
             self
         })
     }

@@ -81,7 +81,7 @@ struct State {
     is_released: bool,
     /// Its carrier has ended, and no other one has taken over yet.
     is_orphaned: bool,
-    /// No other carrier was found.
+    /// No other carrier was found in time. This stays, while carriers may still come and end to tell the peer.
     is_lost: bool,
     waiting: [Option<Waker>; 5],
 }

@@ -271,7 +271,7 @@ impl Stream {
     pub fn poll_refused(&self, cx: &mut Context<'_>) -> Poll<bool> {
         match &self.layer {
             Layer::Plain(Transport::Carried(carried)) if carried.is_tunnelled() => {
-                carried.poll_read(cx, &mut []).map(|_| carried.is_refused())
+                carried.poll_read(cx, &mut []).map(|_| self.is_refused())
             }
             _ => Poll::Ready(false),
         }
