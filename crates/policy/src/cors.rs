@@ -113,7 +113,8 @@ impl Cors {
         }
         let is_allowed =
             |from: &&[u8]| self.origins.is_empty() || self.origins.iter().any(|one| one.is(from));
-        let Some(origin) = origin.filter(is_allowed) else { return };
+        // Browsers write other hosts in Punycode.
+        let Some(origin) = origin.filter(|origin| origin.is_ascii()).filter(is_allowed) else { return };
         let allowed = if is_same_for_all { b"*" } else { origin };
         write_line(out, "access-control-allow-origin", |out| out.extend_from_slice(allowed));
         if self.credentials {
@@ -188,6 +189,7 @@ mod tests {
             (&some, "", None, "vary: origin; "),
             (&some, "https://evil.example", ask, "vary: origin; "),
             (&some, "http://app.example", None, "vary: origin; "),
+            (&some, "https://é.b.example", None, "vary: origin; "),
             (&some, "https://b.example", None, "vary: origin; "),
             (&some, "https://evil.example/.b.example", None, "vary: origin; "),
             (
