@@ -10,6 +10,7 @@ use evenkeel_base::{Reason, TargetId};
 use evenkeel_config::PoolProtocol;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{Buffer, Direction, DrainSignal, Lent, Patience, relay};
+use evenkeel_policy::split_off_body;
 use evenkeel_state::{
     Admitted, Bond, Check, FailedTry, Failure, Fault, HeldPool, Lease, Pool, RetryDecision, Search, Sent,
     Target, View,
@@ -124,7 +125,7 @@ impl Exchange<'_> {
             {
                 return next;
             }
-            if parts.adds_headers() {
+            if parts.may_add_credentials {
                 self.ask.heed_added_credentials();
             }
         }
@@ -567,7 +568,7 @@ impl Exchange<'_> {
         self.gone(reason)
     }
 
-    /// Lets the route's policies edit an answer, whoever has given it.
+    /// Lets the route's policies edit the head of an answer, whoever has given it.
     #[inline]
     fn edit_answer(&self, head: &mut Vec<u8>) {
         if let Some(lines) = &self.ask.policed.lines
@@ -632,7 +633,12 @@ impl Exchange<'_> {
         self.course.reason.get_or_insert(Reason::RouteResponse);
         let mut out = self.shared.buffers.text();
         write(&mut out, self.manner(close));
-        self.edit_answer(&mut out);
+        if self.ask.policed.lines.is_some() {
+            let mut body = self.shared.buffers.text();
+            split_off_body(&mut out, &mut body);
+            self.edit_answer(&mut out);
+            out.extend_from_slice(&body);
+        }
         match self.client.send(&out, self.view.http.settings.write_timeout).await {
             Err(reason) => self.gone(reason),
             Ok(()) if close => Next::Linger,

@@ -300,7 +300,7 @@ fn drops(parts: &Parts, is_it: impl Fn(&str) -> bool) -> bool {
     parts.policies.request.drops(&is_it) || parts.telling.iter().any(|name| is_it(name))
 }
 
-/// Edits the head of an answer, which a body may follow.
+/// Edits the head of an answer. No body may follow it.
 pub(crate) fn edit_answer(parts: &Parts, lines: &[u8], is_secure: bool, head: &mut Vec<u8>) {
     let policies = &parts.policies;
     let has_cors = policies.cors.on().is_some();

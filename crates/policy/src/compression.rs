@@ -103,7 +103,7 @@ const FIXED: [&[u8]; 6] =
     [b"content-encoding", b"content-range", b"content-md5", b"digest", b"content-digest", b"repr-digest"];
 
 impl Fate {
-    /// Lets the head of an answer tell its fate. Its framing is the caller's business.
+    /// Lets the head of an answer tell its fate. Its framing is the caller's business, and no body may follow it.
     pub fn tell(self, head: &mut Vec<u8>) {
         if self == Self::Same {
             return;

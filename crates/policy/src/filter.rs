@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use crate::headers::{fields, write_line};
-use crate::{FieldNameError, HeaderRules, add_fields, edit_fields};
+use crate::{FieldNameError, HeaderRules, edit_fields};
 
 /// Looks at the head of each request, and changes it, answers it, or arranges to change the head of its answer.
 ///
@@ -55,7 +55,7 @@ impl Headers<'_> {
     pub fn add(&mut self, name: &HeaderName, value: impl AsRef<[u8]>) {
         let mut line = Vec::new();
         write_line(&mut line, &name.0, |out| out.extend_from_slice(value.as_ref()));
-        add_fields(self.0, &line);
+        edit_fields(self.0, &line, |_| false);
     }
 
     /// Removes all fields with this name, also if they have `_` for `-`, which many programs read alike.

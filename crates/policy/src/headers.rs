@@ -62,9 +62,10 @@ pub(crate) fn write_line(out: &mut Vec<u8>, name: &str, value: impl FnOnce(&mut 
     out.extend_from_slice(b": ");
     let begin = out.len();
     value(out);
-    // Without a branch for each byte, since the answer is almost always yes.
-    let is_plain = out[begin..].iter().fold(true, |so_far, byte| so_far & byte.is_ascii_graphic());
-    if !is_plain {
+    let value = &out[begin..];
+    // Without a branch for each byte, since the answer is almost always no.
+    let has_control = value.iter().fold(false, |so_far, byte| so_far | byte.is_ascii_control());
+    if has_control || value.starts_with(b" ") || value.ends_with(b" ") {
         tidy_value(out, begin);
     }
     if out.len() == begin { out.truncate(line) } else { out.extend_from_slice(b"\r\n") }
@@ -94,17 +95,18 @@ pub fn edit_fields(head: &mut Vec<u8>, lines: &[u8], is_dropped: impl FnMut(Fiel
     replace(head, gap, lines);
 }
 
-/// Inserts `lines` behind the last field line of `head`, as [`edit_fields`] does if it drops nothing.
+/// Inserts `lines` behind the last field line of `head`, without reading it: nothing may follow its blank line.
+#[inline]
 pub fn add_fields(head: &mut Vec<u8>, lines: &[u8]) {
-    let end = fields_end(head);
+    let end = if head.ends_with(b"\n\r\n") { head.len() - 2 } else { head.len() };
     replace(head, end..end, lines);
 }
 
-fn fields_end(head: &mut [u8]) -> usize {
-    match head.strip_suffix(b"\r\n") {
-        Some(lines) if lines.ends_with(b"\n") && !has_line(lines, b'\r', 1, b'\n') => lines.len(),
-        _ => drop_fields(head, |_| false).end,
-    }
+/// Moves what follows the blank line of `message` to the end of `body`.
+pub fn split_off_body(message: &mut Vec<u8>, body: &mut Vec<u8>) {
+    let end = message.len().min(drop_fields(message, |_| false).end + 2);
+    body.extend_from_slice(&message[end..]);
+    message.truncate(end);
 }
 
 /// Whether `head` may have a field of this name, in any spelling that [`FieldLine`] knows. No is certain, and the usual
@@ -200,18 +202,13 @@ pub fn add_security_headers(head: &mut Vec<u8>, is_secure: bool) {
         b"strict-transport-security: max-age=31536000\r\n",
     ];
     let mut missing = [true, true, true, is_secure];
-    let mut end =
-        if NAMES.iter().zip(missing).any(|(name, is_wanted)| is_wanted && may_have_field(head, name)) {
-            let note = |line: FieldLine<'_>| {
-                if let Some(at) = NAMES.iter().position(|name| line.is_named(name)) {
-                    missing[at] = false;
-                }
-                false
-            };
-            drop_fields(head, note).end
-        } else {
-            fields_end(head)
-        };
+    let note = |line: FieldLine<'_>| {
+        if let Some(at) = NAMES.iter().position(|name| line.is_named(name)) {
+            missing[at] = false;
+        }
+        false
+    };
+    let mut end = drop_fields(head, note).end;
     for (line, _) in LINES.iter().zip(missing).filter(|(_, is_missing)| *is_missing) {
         replace(head, end..end, line);
         end += line.len();
@@ -278,6 +275,7 @@ mod tests {
                 rules(&[("x-a", "{tls_version}")], &[("x-c", " a\tb\r\nevil: 1 ")], &[]),
                 "Host: a\r\nx-b: 2\r\nx-c: a b  evil: 1\r\n",
             ),
+            (rules(&[("x-a", " a b"), ("x-b", "c "), ("host", " ")], &[], &[]), "x-a: a b\r\nx-b: c\r\n"),
         ] {
             for end in ["", "\r\n", "\r\nx-a: in the body\r\n\r\n"] {
                 let mut out = format!("{head}{end}").into_bytes();
@@ -300,7 +298,10 @@ mod tests {
                 assert!(!may_have_field(head.as_bytes(), "x-other"), "{head}");
                 for end in ["", "\r\n", "\r\n\r\n", "\r\nbody\r\n\r\n", "\r\na: b\r\n"] {
                     let mut added = format!("{head}{end}").into_bytes();
+                    let mut body = Vec::new();
+                    split_off_body(&mut added, &mut body);
                     add_fields(&mut added, b"b: 2\r\n");
+                    added.extend(body);
                     assert_eq!(added, format!("{head}b: 2\r\n{end}").as_bytes());
                 }
             }

@@ -184,15 +184,11 @@ pub struct Parts {
     pub tokens: Option<Arc<Tokens>>,
     /// Headers that tell targets who the client is, in lower case. Clients must not send them.
     pub telling: Vec<Box<str>>,
+    /// Targets may get an `Authorization` that the client has not sent.
+    pub may_add_credentials: bool,
 }
 
 impl Parts {
-    /// Whether targets may get headers that neither the client nor forwarding has written.
-    #[inline]
-    pub fn adds_headers(&self) -> bool {
-        self.needs.has(Needs::ASIDE) || !self.policies.request.is_empty() || !self.telling.is_empty()
-    }
-
     /// Compiles the policies of a route; `None` if it has none. `telling`: headers that tell targets who the client is,
     /// if only on other routes.
     pub(crate) fn compile(
@@ -217,9 +213,21 @@ impl Parts {
             .with(Needs::ANSWER, !policies.response.is_empty() || tells_browsers)
             .with(Needs::ASIDE, !policies.asides.is_empty() || !policies.filters.is_empty())
             .with(Needs::BODY, policies.compress.on().is_some());
+        let written = policies.request.set.iter().chain(&policies.request.add).map(|(name, _)| name);
+        let may_add_credentials =
+            needs.has(Needs::ASIDE) || written.chain(&telling).any(|name| &**name == "authorization");
         (!needs.is_empty()).then(|| {
             let telling = telling.into_iter().collect();
-            Arc::new(Self { needs, policies, rate_limits, places, passwords, tokens, telling })
+            Arc::new(Self {
+                needs,
+                policies,
+                rate_limits,
+                places,
+                passwords,
+                tokens,
+                telling,
+                may_add_credentials,
+            })
         })
     }
 }

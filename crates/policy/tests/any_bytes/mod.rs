@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use evenkeel_base::Regex;
 use evenkeel_policy::{
     HeaderRules, QueryRules, Rewrite, Template, Values, Variable, add_fields, edit_fields, may_have_field,
+    split_off_body,
 };
 
 static REGEX: LazyLock<Regex> = LazyLock::new(|| Regex::anywhere("/(a)(?<name>b)?").unwrap());
@@ -38,7 +39,10 @@ pub(crate) fn template(data: &[u8]) {
     assert!(may_have_field(&head, "x"));
     // Whatever a head and its body are made of, the quick ways find what the slow one finds.
     let (mut quick, mut slow, mut has_it) = (data.to_vec(), data.to_vec(), false);
+    let mut rest = Vec::new();
+    split_off_body(&mut quick, &mut rest);
     add_fields(&mut quick, &line);
+    quick.extend(rest);
     edit_fields(&mut slow, &line, |line| {
         has_it |= line.is_read_as("x-a");
         false
