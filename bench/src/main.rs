@@ -70,6 +70,11 @@ fn measure(options: &Options) -> Result<()> {
         rows.retain(|row| place(row).is_some());
         rows.sort_by_key(place);
     }
+    for row in rows.iter_mut().filter(|row| options.paired && row.run == Run::ClosedLoop) {
+        row.run = Run::Paired;
+        // They are about other figures.
+        row.aims.clear();
+    }
     let peers = peers::find(&options.only, &options.extra)?;
     peers.iter().for_each(|peer| println!("{:<10} {}", peer.name, peer.version));
     let mut failed = Vec::new();
