@@ -40,7 +40,7 @@ fn a_login_service_decides_who_may_pass_and_tells_targets_who_it_is() {
         assert_eq!((answer.header("set-cookie"), answer.header("x-origin")), (Some("a=b"), Some("login")));
     }
     assert_eq!(both(&proxy, "/else", &[]).map(|answer| answer.status), [200; 2], "other routes ask nobody");
-    assert_eq!(proxy.admin.requests_ended("auth-refused"), 2);
+    wait_until("both to be counted", PATIENCE, || proxy.admin.requests_ended("auth-refused") == 2);
     login.kill();
     for answer in both(&proxy, "/app/x", &[]) {
         assert_eq!((answer.status, answer.header("x-evenkeel-reason")), (503, Some("auth-failed")));
@@ -67,7 +67,9 @@ fn another_pool_gets_copies_and_clients_notice_nothing() {
         assert_eq!((answer.status, answer.header("x-origin")), (200, Some("app")));
     }
     assert_eq!(both(&proxy, "/else", &[]).map(|answer| answer.status), [200; 2]);
-    shadow.wait_requests(2);
+    wait_until("both copies with their bodies", PATIENCE, || {
+        shadow.journal().entries().iter().filter(|copy| copy.complete).count() >= 2
+    });
     for (copy, seen) in shadow.journal().take().iter().zip(app.journal().take()) {
         assert_eq!((&copy.method, &copy.path, copy.body_hash), (&seen.method, &seen.path, seen.body_hash));
         assert_eq!((copy.header("host"), copy.header("x-evenkeel-mirror")), (seen.header("host"), Some("1")));
@@ -104,5 +106,5 @@ fn the_filter_of_the_examples_checks_orders() {
         assert_eq!((answer.status, answer.body().trim()), (422, "That is too many."));
     }
     assert_eq!(both(&proxy, "/orders", &[]).map(|answer| answer.status), [200; 2]);
-    assert_eq!(proxy.admin.requests_ended("filter-answered"), 2);
+    wait_until("both to be counted", PATIENCE, || proxy.admin.requests_ended("filter-answered") == 2);
 }

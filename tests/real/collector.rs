@@ -144,7 +144,8 @@ fn a_request_is_a_span_between_those_of_its_client_and_its_target() {
     wait_until("three lines", PATIENCE, || proxy.access_log().len() == 3);
     let logged: Vec<_> = proxy.access_log().iter().map(|line| line["trace_id"].clone()).collect();
     assert_eq!(logged, [TRACE, TRACE, &begun[3..35]]);
-    assert_eq!(proxy.admin.metric("evenkeel_spans_exported_total", &[]) as u64, 2);
+    let exported = || proxy.admin.metric("evenkeel_spans_exported_total", &[]) as u64;
+    wait_until("both spans to be counted", PATIENCE, || exported() == 2);
 }
 
 #[test]

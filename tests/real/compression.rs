@@ -1,6 +1,6 @@
 //! Answers that curl decompresses, over HTTP/1.1 and HTTP/2, from targets of either.
 
-use evenkeel_testkit::{Config, Server, need};
+use evenkeel_testkit::{Config, PATIENCE, Server, need, wait_until};
 
 use crate::policies::{both, listening};
 
@@ -53,6 +53,6 @@ fn clients_get_answers_in_the_coding_that_they_prefer() {
     let bytes = |name: &str| {
         far.admin.metric(&format!("evenkeel_compression_bytes_{name}_total"), &["listener=\"web\""])
     };
-    assert_eq!(bytes("in"), 10.0 * page.len() as f64);
+    wait_until("ten pages to be counted", PATIENCE, || bytes("in") == 10.0 * page.len() as f64);
     assert!((10.0..bytes("in") / 4.0).contains(&bytes("out")), "{}", bytes("out"));
 }

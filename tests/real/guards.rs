@@ -73,7 +73,7 @@ fn a_greedy_client_gets_its_budget_and_a_polite_one_notices_nothing() {
         [200, 200],
         "other routes have no limit"
     );
-    assert!(proxy.admin.requests_ended("rate-limited") > 20);
+    wait_until("the refusals to be counted", PATIENCE, || proxy.admin.requests_ended("rate-limited") > 20);
 
     // What was used stays used, also with another budget.
     proxy.reload(limited(&origin, 10));

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
 
+use evenkeel_api::TargetState;
 use evenkeel_testkit::{
     Config, Evenkeel, PATIENCE, Peer, Ready, TempDir, need, raw_exchange, signal, wait_until,
 };
@@ -91,6 +91,7 @@ fn one_line_balances_two_python_servers_and_survives_one() {
     assert_eq!(failed.into_inner(), 0);
     assert_eq!((0..4).map(|_| page(web).unwrap()).collect::<Vec<_>>(), ["two"; 4]);
 
+    wait_until("the ejection", PATIENCE, || status(&proxy, &["targets"]).contains("ejected"));
     let all = status(&proxy, &["targets"]);
     let row = |addr: &str| {
         all.lines().find(|line| line.contains(addr)).unwrap_or_else(|| panic!("no {addr} in\n{all}"))
@@ -110,14 +111,15 @@ fn a_probed_python_server_is_shown_down_and_up_again() {
             "health = { check = 'http', path = '/index.html', interval = '500ms', timeout = '500ms' }",
         ));
     let unhealthy = || status(&proxy, &["targets", "--status", "unhealthy", "--json"]);
-    wait_until("both to be up", PATIENCE, || !unhealthy().contains(&one.addr.to_string()));
+    let are_up = || proxy.admin.targets("app").iter().all(|target| target.state == TargetState::Up);
+    wait_until("both to be up", PATIENCE, are_up);
     one.peer.signal(signal::SIGSTOP);
     wait_until("the stopped one to be down", PATIENCE, || unhealthy().contains(&one.addr.to_string()));
     assert!(unhealthy().contains("probe-timeout"), "{}", unhealthy());
     assert_eq!((0..4).map(|_| page(proxy.web()).unwrap()).collect::<Vec<_>>(), ["two"; 4]);
     one.peer.signal(signal::SIGCONT);
     wait_until("it to be up again", PATIENCE, || !unhealthy().contains(&one.addr.to_string()));
-    thread::sleep(Duration::from_millis(100));
+    wait_until("both to be up again", PATIENCE, are_up);
     let names: Vec<String> = (0..4).map(|_| page(proxy.web()).unwrap()).collect();
     assert!(names.contains(&"one".to_owned()) && names.contains(&"two".to_owned()), "{names:?}");
 }

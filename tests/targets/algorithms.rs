@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Instant;
 
 use evenkeel_api::EditTarget;
 use evenkeel_testkit::{ALGORITHMS, Client, Config, Evenkeel, Load, LoadPlan, Origin, OriginJournal, judge};
 
-use crate::kit::{get, ms, wait_idle};
+use crate::kit::{get, ms};
 use crate::support::start;
 
 /// A configuration with this algorithm, to which targets are added.
@@ -195,11 +196,11 @@ fn the_algorithm_changes_live() {
         proxy.reload(by(algorithm).targets(&origins));
         assert_eq!(proxy.admin.pool("app").algorithm, algorithm);
     }
-    // Requests from before the last change have ended.
-    origins[1..].iter().for_each(|origin| wait_idle(&proxy, origin));
-    let before = [1, 2].map(|n: usize| origins[n].journal().len());
+    let changed = Instant::now();
     load.wait_answers(100);
-    assert_eq!([1, 2].map(|n: usize| origins[n].journal().len()), before, "the last one was `first`");
-    let journals = origins.each_ref().map(Origin::journal);
-    judge(&load.stop(), &journals).assert_all_answered("algorithms, live");
+    let mut client = load.stop();
+    judge(&client, &origins.each_ref().map(Origin::journal)).assert_all_answered("algorithms, live");
+    // Requests from before the last change may reach their targets at any later time.
+    client.records.retain(|record| record.at > changed);
+    assert_eq!(client.answers_of("a"), client.records.len(), "the last one was `first`");
 }

@@ -88,11 +88,13 @@ fn a_feed_that_fails_is_shown_and_its_targets_stay() {
     let proxy = start(followed().top("state_dir = '{dir}/state'"));
     let feed = || proxy.admin.pool("app").discovery.unwrap();
     assert_eq!((feed().source.as_str(), feed().targets), ("file targets.toml", 0));
+    wait_until("the first look at the list", PATIENCE, || feed().fault.is_some());
     assert!(feed().fault.unwrap().contains("targets.toml: no such file"), "{:?}", feed());
     assert_eq!(proxy.admin.metric("evenkeel_pool_discovery_up", &["pool=\"app\""]), 0.0);
     let origins = ["a", "b"].map(Origin::start);
     list(&proxy, &origins);
     wait_until("the list to be read", PATIENCE, || feed().fault.is_none());
+    wait_listed(&proxy, &origins);
     assert_eq!((feed().targets, get(proxy.web()).status), (2, 200));
     assert!(feed().adopted.is_some());
     assert_eq!(proxy.admin.metric("evenkeel_pool_discovery_up", &["pool=\"app\""]), 1.0);

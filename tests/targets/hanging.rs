@@ -8,7 +8,7 @@ use evenkeel_testkit::{
     ClientJournal, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, judge, wait_until,
 };
 
-use crate::kit::{ms, wait_state};
+use crate::kit::{ms, wait_idle, wait_state};
 use crate::support::start;
 
 /// Longer than a busy machine stalls, so that only a server that hangs runs into it.
@@ -66,6 +66,7 @@ fn f04_a_hanging_server_is_marked_down_and_nothing_is_lost() {
     let round = gets.finish().merge(posts.finish());
     let down = wait_state(&proxy, &a, TargetState::Down);
     assert_eq!(down.reason.as_deref(), Some("probe-timeout"));
+    wait_idle(&proxy, &a);
 
     let (after, before) = (load(&proxy, &["GET", "POST"], None), a.journal().len());
     after.wait_answers(300);

@@ -1,5 +1,6 @@
 //! Shared by these tests: single requests, and the state and settings of a target. The pool is always `app`.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use evenkeel_api::{Duty, EditTarget, Event, EventKind, Target, TargetState};
@@ -29,13 +30,18 @@ pub(crate) fn assert_refused(response: &Response, status: u16, reason: &str) {
     assert_eq!((response.verdict(), response.origin()), ((status, reason), "-"), "{response:?}");
 }
 
-/// Waits until the target is in this state, and returns its status.
+/// Waits until the target is in this state, and returns its status of that moment: the state may soon pass.
 #[track_caller]
 pub(crate) fn wait_state(proxy: &Evenkeel, target: &(impl ToString + ?Sized), state: TargetState) -> Target {
     let address = target.to_string();
-    let now = || proxy.admin.target("app", &address);
-    wait_until(&format!("target {address} to be {state}"), PATIENCE, || now().state == state);
-    now()
+    let seen = Cell::new(None);
+    wait_until(&format!("target {address} to be {state}"), PATIENCE, || {
+        let now = proxy.admin.target("app", &address);
+        let is_reached = now.state == state;
+        seen.set(Some(now));
+        is_reached
+    });
+    seen.into_inner().unwrap()
 }
 
 /// Waits until no request is in progress at this target.

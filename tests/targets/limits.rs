@@ -136,7 +136,7 @@ fn nobody_waits_for_longer_than_the_queue_timeout() {
     a.set(|o| o.hang = None);
     assert_eq!(first[0].answer("GET").origin(), "a", "the first one was not disturbed");
     assert_eq!(get(proxy.web()).origin(), "a");
-    assert_eq!(proxy.admin.requests_ended("queue-timeout"), 3);
+    wait_until("three to be counted", PATIENCE, || proxy.admin.requests_ended("queue-timeout") == 3);
 }
 
 /// Time in the queue counts neither for the target's deadline nor for its latency.

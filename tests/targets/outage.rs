@@ -21,14 +21,21 @@ fn probed(keys: &str) -> Config {
 fn f16_with_all_servers_down_refusals_are_immediate() {
     let (mut a, mut b) = (Origin::start("a"), Origin::start("b"));
     // With this timeout, a request that did wait would never be answered in time.
-    let config = probed("fall = 1").pool("limits = { pending = 5, queue_timeout = '1h' }");
-    let proxy = start(config.target(&a).target(&b));
+    let limits = "limits = { pending = 5, queue_timeout = '1h' }";
+    // Probes come only at the start and when their settings change, so that they cannot notice too early.
+    let [config, probing_anew] = ["1h", "59m"].map(|interval| {
+        probed(&format!("interval = '{interval}', timeout = '1m', fall = 1")).pool(limits).targets([&a, &b])
+    });
+    let proxy = start(config);
+    wait_state(&proxy, &a, TargetState::Up);
+    wait_state(&proxy, &b, TargetState::Up);
     let web = proxy.web();
     assert_eq!(get(web).status, 200);
     a.kill();
     b.kill();
     // Before the probes notice, and after.
     assert_refused(&get(web), 503, "connect-refused");
+    proxy.reload(probing_anew);
     wait_state(&proxy, &a, TargetState::Down);
     wait_state(&proxy, &b, TargetState::Down);
     assert_refused(&get(web), 503, "no-target");

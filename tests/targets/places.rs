@@ -41,6 +41,8 @@ fn churn(proxy: &Evenkeel, origins: [&Origin; 2]) {
     }
     assert!(load.answered() > 100, "some must have been served, too");
     drop(load);
+    // Requests of clients that have gone may still be on their way to a target.
+    wait_until("all clients to have left", PATIENCE, || proxy.admin.listener("web").open == 0);
 }
 
 /// Checks that the whole capacity is available: exactly this many requests reach the origins at once.

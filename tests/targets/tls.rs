@@ -228,16 +228,17 @@ fn what_was_agreed_on_under_other_terms_serves_no_more_after_a_reload() {
         let plan = proxy.reload(config(name));
         assert!(!plan.needs_restart, "{plan:?}");
         load.wait_answers(200);
-        let after = front.handshakes();
-        let asked: Vec<_> = after[before..]
-            .iter()
-            .map(|handshake| handshake.server_name.clone().unwrap_or_default())
-            .collect();
-        assert!(asked.iter().any(|asked| asked == name), "{name:?}: {asked:?}");
+        let renewed = || {
+            let since = front.handshakes().split_off(before);
+            since.iter().filter(|agreed| agreed.server_name.as_deref().unwrap_or_default() == name).count()
+        };
+        // The last of them may come long after the others; after it, no further one is needed.
+        wait_until(&format!("a connection to {name:?} for each client"), PATIENCE, || renewed() >= 4);
+        let after = renewed();
         // Reloading the same again changes nothing, and no connection is closed.
         assert!(proxy.admin.reload().changes.is_empty());
         load.wait_answers(100);
-        assert_eq!(front.handshakes().len(), after.len(), "{name:?}");
+        assert_eq!(renewed(), after, "{name:?}");
     }
     // Other certificates in a file of the same name are a change.
     let other = Authority::new("Other");

@@ -44,7 +44,7 @@ fn metrics_count_each_question_and_no_answer() {
         [web.requests, web.accepted, web.open, web.bytes_in, web.bytes_out] == [51, 5, 5, 5000, 0]
             && [target.requests, target.in_flight, target.bytes_to, target.bytes_from] == [5, 5, 5000, 0]
     });
-    assert_eq!(proxy.admin.requests_ended("address-denied"), 1);
+    wait_until("the reason", PATIENCE, || proxy.admin.requests_ended("address-denied") == 1);
     assert_eq!(proxy.admin.metric("evenkeel_target_bytes_to_total", &["pool=\"app\""]), 5000.0);
 }
 

@@ -136,7 +136,7 @@ fn what_cannot_work_is_refused_and_disturbs_nothing() {
     }
     proxy.reload("[listener.web]\nbind = ':80'\nprotocol = 'tcp'\npool = 'app'\n[pool.app]\ntargets = ['10.0.0.10:9000']");
     wait_until("the program to be taken off", PATIENCE, || lan.xdp().is_none());
-    assert_eq!(proxy.admin.target("app", "10.0.0.10:9000").in_flight, 0);
+    wait_until("no flow to count", PATIENCE, || proxy.admin.target("app", "10.0.0.10:9000").in_flight == 0);
     proxy.reload(config);
     lan.wait_for(0);
 }

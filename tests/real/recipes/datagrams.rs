@@ -115,6 +115,7 @@ fn a_media_stream_comes_from_the_server_of_its_control_connection() {
     let _servers = SERVERS.map(|host| site.serve(host, 7777, &format!("iperf3 -s -B {host} -p 7777")));
     let proxy = site.balance("media", &[]);
     site.run("iperf3 -c 10.0.0.10 -p 7777 --udp --reverse --length 1200 --bitrate 2M --bytes 120000");
-    let targets = proxy.admin.targets("media");
-    assert!(targets[0].bytes_from >= 120_000 && targets[1].bytes_to == 0, "{targets:?}");
+    // The end of the control connection may overtake the last datagrams.
+    wait_until("the whole stream", PATIENCE, || proxy.admin.targets("media")[0].bytes_from >= 120_000);
+    assert_eq!(proxy.admin.targets("media")[1].bytes_to, 0);
 }
