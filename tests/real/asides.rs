@@ -85,7 +85,7 @@ fn the_filter_of_the_examples_checks_orders() {
     let filter = Peer::start("python3", &[script, "0"], &Ready::Says("filtering on port".to_owned()));
     let port: u16 = filter.stdout().split_whitespace().last().unwrap().parse().unwrap();
     let app = Origin::start("app");
-    let route = "pool = 'app'\nexternal = { pool = 'filter', body_bytes = 100 }";
+    let route = "pool = 'app'\nexternal = { pool = 'filter', body_bytes = 100, timeout = '10s' }";
     let proxy = listening(
         Config::http()
             .target(&app)

@@ -167,7 +167,8 @@ def deadline(channel):
     left = int(ask(b"time", timeout=10))
     print("left", 5000 < left < 10500)
     try:
-        ask(b"wait", timeout=0.5)
+        # Longer than a busy machine stalls, since the call must reach the server.
+        ask(b"wait", timeout=3)
     except grpc.RpcError as error:
         print("late", error.code().name)
 

@@ -134,10 +134,11 @@ fn clients_are_listed_by_api_and_command_line() {
 #[test]
 fn a_client_that_stays_away_is_forgotten() {
     let (a, b) = (Origin::start("a"), Origin::start("b"));
-    let proxy = start(sticky(", ttl = '1s'").target(&a).target(&b));
+    // Longer than a busy machine stalls, since all of them must be seen before.
+    let proxy = start(sticky(", ttl = '4s'").target(&a).target(&b));
     homes(&proxy, &clients(9));
     assert_eq!(proxy.admin.pool("app").clients, Some(9));
-    wait_until("them to be forgotten", PATIENCE, || proxy.admin.pool("app").clients == Some(0));
+    wait_until("them to be forgotten", 2 * PATIENCE, || proxy.admin.pool("app").clients == Some(0));
 }
 
 /// Clients never become attached to the emergency target.

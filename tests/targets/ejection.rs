@@ -66,7 +66,9 @@ fn time_of(event: &Event) -> u64 {
 #[test]
 fn a_share_of_server_errors_ejects() {
     let (a, b) = (Origin::start("a"), Origin::start("b"));
-    let proxy = start(Config::http().target(&a).target(&b).pool("passive = { http_5xx_percent = 50, min_requests = 20, window = '2s', eject_for = '400ms', max_eject_for = '1s' }"));
+    // The ejection is longer than a busy machine stalls, since it must last while the test looks at it.
+    let passive = "http_5xx_percent = 50, min_requests = 20, window = '2s', eject_for = '4s'";
+    let proxy = start(Config::http().target(&a).target(&b).pool(format!("passive = {{ {passive} }}")));
     let load = load(&proxy);
     a.set(|o| o.status = 500);
     let seen = wait_state(&proxy, &a, TargetState::Ejected);

@@ -144,15 +144,15 @@ fn nobody_waits_for_longer_than_the_queue_timeout() {
 fn who_has_waited_still_has_all_of_the_response_timeout() {
     let a = Origin::start("a");
     a.set(|o| o.delay_head = ms(200));
-    let proxy = start(limited(&[(&a, 1)]).workers(1).listener("timeouts.response = '1s'"));
+    let proxy = start(limited(&[(&a, 1)]).workers(1).listener("timeouts.response = '3s'"));
     // The last request waits in the queue for longer than that.
-    let clients = ask(proxy.web(), 8);
+    let clients = ask(proxy.web(), 20);
     for mut client in clients {
         assert_eq!(client.answer("GET").status, 200);
     }
     let latency = proxy.admin.target("app", &a).latency;
-    // With the time in the queue it would be 900 ms.
-    assert!(latency.count == 8 && latency.mean_us < 600_000, "{latency:?}");
+    // With the time in the queue it would be 2.1 s.
+    assert!(latency.count == 20 && latency.mean_us < 600_000, "{latency:?}");
 }
 
 #[test]
@@ -241,14 +241,19 @@ fn a_full_listener_resets_tcp_clients() {
 #[test]
 fn a_tcp_client_waits_for_a_place_or_is_reset() {
     let a = Origin::start("a");
-    let proxy = start(Config::tcp().target(&a).pool("limits = { connections = 1, queue_timeout = '300ms' }"));
-    let web = proxy.web();
-    let mut first = Client::connect(web);
-    assert_eq!(first.get("/").status, 200);
-    let asked = Instant::now();
+    let start_full = |queue_timeout: &str| {
+        let limits = format!("limits = {{ connections = 1, queue_timeout = '{queue_timeout}' }}");
+        let proxy = start(Config::tcp().target(&a).pool(limits));
+        let mut first = Client::connect(proxy.web());
+        assert_eq!(first.get("/").status, 200);
+        (proxy, first)
+    };
+    let (impatient, _first) = start_full("300ms");
+    let (web, asked) = (impatient.web(), Instant::now());
     assert_eq!(Client::connect(web).end(), Cause::Reset);
     assert!(asked.elapsed() >= ms(300), "{:?}", asked.elapsed());
-    let mut waiting = ask(web, 1);
+    let (proxy, first) = start_full("1h");
+    let mut waiting = ask(proxy.web(), 1);
     wait_until("it to wait", PATIENCE, || proxy.admin.pool("app").waiting == 1);
     drop(first);
     assert_eq!(waiting[0].answer("GET").status, 200);

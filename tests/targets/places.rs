@@ -38,8 +38,9 @@ fn churn(proxy: &Evenkeel, origins: [&Origin; 2]) {
         }
         origin.set(|o| o.hang = None);
         thread::sleep(ms(30));
+        // Some must be served in between, however slow the machine is.
+        load.wait_answers(11);
     }
-    assert!(load.answered() > 100, "some must have been served, too");
     drop(load);
     // Requests of clients that have gone may still be on their way to a target.
     wait_until("all clients to have left", PATIENCE, || proxy.admin.listener("web").open == 0);

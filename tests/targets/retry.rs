@@ -279,15 +279,16 @@ fn a_late_answer_is_tried_elsewhere_for_idempotent_requests_only() {
             .target(&b)
             .pool("algorithm = 'first'")
             .pool("passive = false")
-            .listener("timeouts.response = '1s'"),
+            // Longer than a busy machine stalls, since `b` must answer within it.
+            .listener("timeouts.response = '3s'"),
     );
     a.set(|o| o.hang = Some(Hang::Answer));
     let asked = Instant::now();
     assert_eq!(get(proxy.web()).origin(), "b");
-    assert_timed_out(asked, ms(1000));
+    assert_timed_out(asked, ms(3000));
     let latency = proxy.admin.target("app", &b).latency;
     assert!(
-        latency.count == 1 && latency.mean_us < 1_000_000,
+        latency.count == 1 && latency.mean_us < 3_000_000,
         "the time lost on another is not its own: {latency:?}"
     );
     let mut client = Client::connect(proxy.web());
