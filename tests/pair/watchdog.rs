@@ -30,14 +30,14 @@ fn a_stalled_worker_is_named_with_its_stack_and_the_others_serve_its_clients() {
         LoadPlan { connections: 4, keep_alive: false, requests: Some(200), rate: 400, ..LoadPlan::default() };
     judge(&Load::run(proxy.web(), plan), &[origin.journal()]).assert_all_answered("a stalled worker");
     assert!(proxy.wait_stderr("failpoint", LONG).is_some(), "{}", proxy.stderr());
-    assert!(proxy.stderr().contains("is stalled; the others accept"), "{}", proxy.stderr());
+    assert!(proxy.wait_stderr("is stalled; the others accept", PATIENCE).is_some(), "{}", proxy.stderr());
     assert_eq!(manager.so_far(), [""; 0], "systemd's watchdog is not fed");
 
     fs::remove_file(proxy.dir().join("stall")).unwrap();
     assert_eq!(culprit.answer("GET").status, 200);
     manager.wait_for("WATCHDOG=1");
     assert!(proxy.wait_stderr("works again", PATIENCE).is_some());
-    assert_eq!(stalled(), 0.0);
+    wait_until("no worker to be stalled", PATIENCE, || stalled() == 0.0);
 }
 
 #[test]

@@ -36,8 +36,11 @@ fn what_sends_no_answers_needs_one_socket() {
     let clients: Vec<_> = (0..50).map(|_| Asker::new(proxy.web())).collect();
     clients.iter().for_each(|client| client.send(b"<13>a line of a log"));
     wait_until("all lines", PATIENCE, || server.heard() == 50);
-    let listener = proxy.admin.listener("web");
-    assert_eq!((listener.open, listener.sockets), (50, 1));
+    // Sockets are counted after the datagrams have left.
+    wait_until("50 flows with one socket", PATIENCE, || {
+        let listener = proxy.admin.listener("web");
+        (listener.open, listener.sockets) == (50, 1)
+    });
     // The server answers all the same.
     wait_until("its answers to be dropped", PATIENCE, || {
         proxy.admin.listener("web").requests_ended.get("unexpected-answer") == Some(&50)

@@ -220,7 +220,7 @@ async fn f42_a_thousand_answers_in_one_packet_do_no_harm() {
     let world = World::new(server.addr, "timeout = \"200ms\"", &["huge.test", "app.test"]);
     asked_twice_more(&server, &["huge.test"]).await;
     world.until("app.test", &["10.0.0.1"]).await;
-    assert_eq!(standing(&world.registry, "huge.test"), Standing::Unresolved);
+    wait_for("it is no address", || standing(&world.registry, "huge.test") == Standing::Unresolved).await;
 }
 
 #[tokio::test]
@@ -302,7 +302,7 @@ async fn f42_garbage_over_tcp_is_survived() {
     world.until("good.test", &["10.0.0.1"]).await;
     asked_twice_more(&server, &hosts[..3]).await;
     for host in &hosts[..3] {
-        assert_eq!(standing(&world.registry, host), Standing::Unresolved, "{host}");
+        wait_for("garbage is no address", || standing(&world.registry, host) == Standing::Unresolved).await;
     }
     server.change(|query| vec![query.reply(&[a(60, "10.0.0.2")])]);
     for host in hosts {

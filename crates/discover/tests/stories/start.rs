@@ -58,6 +58,8 @@ async fn what_was_found_at_the_start_is_not_asked_for_twice() {
     let registry = registry(server.addr, settings, &["app.test", "late.test"]);
     let mut discovery = Discovery::new(Arc::clone(&registry));
     discovery.resolve_once(Duration::from_secs(20)).await;
+    // The first answer is enough for a start.
+    wait_for("both families are asked for", || server.count("app.test") >= 2).await;
     let (app, late) = (server.count("app.test"), server.count("late.test"));
     let discovery = tokio::spawn(discovery.run());
     wait_for("the one without an answer is asked for again", || server.count("late.test") > late).await;

@@ -1,6 +1,7 @@
 //! Changes while probes are running.
 
-use std::net::IpAddr;
+use std::io::Read;
+use std::net::{IpAddr, Shutdown, TcpStream};
 use std::sync::atomic::Ordering::SeqCst;
 
 use evenkeel_base::{Reason, Weight};
@@ -35,6 +36,10 @@ async fn targets_come_and_go_while_others_are_probed() {
     }
     world.registry.remove_target("p", &target(&second.addr).address).unwrap();
     some_probes_of(&first).await;
+    // Once this has been served, the probes that were in the kernel's queue are counted, too.
+    let mut last = TcpStream::connect(second.addr).unwrap();
+    last.shutdown(Shutdown::Write).unwrap();
+    last.read_to_end(&mut Vec::new()).unwrap();
     let before = second.accepted.load(SeqCst);
     some_probes_of(&first).await;
     assert_eq!(second.accepted.load(SeqCst), before, "a removed target is left alone");

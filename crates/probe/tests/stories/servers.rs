@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use evenkeel_base::Reason;
 
 use crate::origin::Origin;
-use crate::world::World;
+use crate::world::{World, wait_for};
 
 /// The first state of a target with these health checks, why, and what the target said.
 async fn judged(addr: SocketAddr, health: &str) -> (&'static str, Reason, String) {
@@ -58,6 +58,8 @@ async fn redis_must_have_loaded_its_data() {
 async fn smtp_is_left_politely() {
     let (origin, heard) = lines("220-mail.test\r\n220 ready\r\n", &["221 bye\r\n"]);
     assert_eq!(judged(origin.addr, "{ check = \"smtp\", TIMES }").await, up());
+    // The probe waits only briefly for the server's farewell.
+    wait_for("the server to hear it", || !heard.lock().unwrap().is_empty()).await;
     assert_eq!(*heard.lock().unwrap(), ["QUIT"]);
     let busy = lines("421 too busy\r\n", &[]).0;
     let said = "it greets: 421 too busy".to_owned();

@@ -109,8 +109,9 @@ fn a_hang_holds_the_request_and_lets_it_go() {
         origin.set(|b| b.hang = Some(hang));
         let load = Load::start(origin.addr(), LoadPlan { timeout: SHORT, ..plan() });
         assert_eq!(load.finish().count(|o| *o == RequestEnd::TimedOut), 1, "{hang:?}");
+        origin.wait_requests(seen);
+        wait_until("its execution", PATIENCE, || !executed || origin.journal().last().unwrap().executed());
         assert_eq!(origin.journal().len(), seen, "{hang:?}");
-        assert!(!executed || origin.journal().last().unwrap().executed());
         let held = Load::start(origin.addr(), plan());
         origin.set(|b| b.hang = None);
         assert_eq!(held.finish().count(|o| *o == answered(200, false)), 1, "{hang:?}");
