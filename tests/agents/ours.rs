@@ -159,6 +159,7 @@ fn an_agent_that_stops_loses_no_request() {
             let before = std::mem::replace(&mut agent, next);
             before.signal(signal::SIGTERM);
             assert!(before.wait_exit(PATIENCE).success());
+            server.wait_requests(server.journal().len() + 10);
         }
     });
     assert!(asked > 20, "{asked}");

@@ -13,7 +13,7 @@ fn dig(port: u16, count: usize) -> Output {
     let names = (0..count).map(|n| format!("n{n}.example"));
     let mut dig = command("dig");
     // dig shares ports with others: at our address, it would now and then pick the listener's, and ask itself.
-    dig.args(["-b", "127.0.0.2", "@127.0.0.1", "-p", &port, "+short", "+tries=3", "+time=2"]).args(names);
+    dig.args(["-b", "127.0.0.2", "@127.0.0.1", "-p", &port, "+short", "+tries=3", "+time=10"]).args(names);
     dig.output().unwrap()
 }
 

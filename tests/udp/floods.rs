@@ -16,10 +16,13 @@ fn a_flood_of_ports_replaces_only_flows_of_its_own_kind() {
     let names: Vec<String> = friends.iter().map(Asker::who).collect();
     // Whoever speaks again after an answer is known to exist.
     assert!(friends.iter().zip(&names).all(|(friend, name)| friend.who() == *name));
-    for _ in 0..2_000 {
-        Asker::from(&quiet_address().replace("127.0.", "127.15."), proxy.web()).send(b"junk");
+    // Each wave would displace the friends, but overflows no buffer of the kernel, however late it is read.
+    for _ in 0..20 {
+        for _ in 0..100 {
+            Asker::from(&quiet_address().replace("127.0.", "127.15."), proxy.web()).send(b"junk");
+        }
+        assert!(friends.iter().zip(&names).all(|(friend, name)| friend.who() == *name));
     }
-    assert!(friends.iter().zip(&names).all(|(friend, name)| friend.who() == *name));
     let listener = proxy.admin.listener("web");
     assert!(listener.open <= 100, "{listener:?}");
     assert!(listener.sockets <= 200, "{listener:?}");

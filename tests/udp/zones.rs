@@ -140,7 +140,7 @@ fn dead_and_drained_targets_leave_the_answers() {
     need!("dig");
     let [a, b, c] = [1, 2, 3].map(|host| Echo::at(([127, 0, 0, host], 0).into(), "x"));
     let health =
-        "health = { check = 'udp', send = 'hi', expect.body = 'hi', interval = '500ms', timeout = '500ms' }";
+        "health = { check = 'udp', send = 'hi', expect.body = 'hi', interval = '1s', timeout = '1s' }";
     let (at, pool) = (quiet_address(), format!("targets = ['{a}', '{b}', '{c}']\n{health}"));
     let proxy = start(config(&at, "", &pool));
     let wait = |target: usize, state| {

@@ -59,10 +59,16 @@ fn refused_by_name(query: &Query) -> Vec<Vec<u8>> {
 
 #[tokio::test]
 async fn f42_a_bad_answer_never_replaces_a_good_one() {
-    let hosts =
-        ["nxdomain.test", "servfail.test", "refused.test", "empty.test", "blocked.test", "silent.test"];
+    // A denial that came too late would count as silence, which is another reason, and so a change.
+    tokio::join!(
+        assert_kept(["nxdomain.test", "empty.test", "blocked.test"], "timeout = \"10s\""),
+        assert_kept(["servfail.test", "refused.test", "silent.test"], "timeout = \"100ms\""),
+    );
+}
+
+async fn assert_kept(hosts: [&str; 3], settings: &str) {
     let server = NameServer::good(|| vec![a(1, "10.0.0.1"), aaaa(1, "2001:db8::1")]);
-    let world = World::new(server.addr, "timeout = \"100ms\"", &hosts);
+    let world = World::new(server.addr, settings, &hosts);
     for host in hosts {
         world.until(host, &["10.0.0.1", "2001:db8::1"]).await;
     }
@@ -88,7 +94,7 @@ async fn f42_a_name_that_never_resolved_blocks_nobody() {
         _ => refused_by_name(query),
     });
     let hosts = ["silent.test", "nxdomain.test", "blocked.test", "good.test"];
-    let world = World::new(server.addr, "timeout = \"5s\"", &hosts);
+    let world = World::new(server.addr, "timeout = \"60s\"", &hosts);
     world.until("good.test", &["10.0.0.1"]).await;
     wait_for("a name that does not exist is unresolved", || {
         standing(&world.registry, "nxdomain.test") == Standing::Unresolved
@@ -162,10 +168,11 @@ async fn f42_a_ttl_of_zero_does_not_mean_all_the_time() {
     world.until("app.test", &["10.0.0.1"]).await;
     let (began, before) = (Instant::now(), server.count("app.test"));
     tokio::time::sleep(Duration::from_secs(1)).await;
+    wait_for("it is asked for again", || server.count("app.test") >= before + 2).await;
     let count = server.count("app.test") - before;
     // A and AAAA every 100 ms; allow twice that, in case a busy machine makes us ask again.
     let most = 4 * (began.elapsed().as_millis() as usize / 100 + 1);
-    assert!((2..=most).contains(&count), "{count} of {most}");
+    assert!(count <= most, "{count} of {most}");
 }
 
 #[tokio::test]

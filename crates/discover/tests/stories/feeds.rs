@@ -14,7 +14,7 @@ use evenkeel_testkit::dns::{A, NameServer, SRV, a, srv};
 use evenkeel_testkit::{Addr, Server, TempDir};
 use tokio::task::JoinHandle;
 
-use crate::world::wait_for;
+use crate::world::{spawn_publishing, wait_for};
 
 /// Longer than anything here takes, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -65,7 +65,7 @@ impl Followed {
         let places = Places { folder: dir.to_owned(), state_dir: Some(dir.join("state")) };
         let mut feeds = Feeds::new(Arc::clone(&registry), places);
         feeds.start(PATIENCE).await;
-        Self { registry, feeds: tokio::spawn(feeds.run()) }
+        Self { feeds: spawn_publishing(&registry, feeds.run()), registry }
     }
 
     /// The discovered targets with their weights.

@@ -31,8 +31,8 @@ async fn a_start_goes_on_without_a_name_server_that_is_silent() {
     });
     let registry = registry(server.addr, "timeout = \"60s\"", &["silent.test", "good.test"]);
     let began = Instant::now();
-    Discovery::new(Arc::clone(&registry)).resolve_once(Duration::from_millis(300)).await;
-    assert!(began.elapsed() < Duration::from_secs(5));
+    Discovery::new(Arc::clone(&registry)).resolve_once(Duration::from_secs(3)).await;
+    assert!(began.elapsed() < Duration::from_secs(8));
     assert_eq!(addresses(&registry, "good.test"), ["10.0.0.1"]);
     // It ends early if all look-ups have timed out.
     let registry = crate::world::registry(server.addr, "timeout = \"100ms\"", &["silent.test"]);

@@ -23,7 +23,7 @@ impl World {
     /// Resolves these names with this name server. Each is the target of its own pool.
     pub(crate) fn new(server: SocketAddr, settings: &str, hosts: &[&str]) -> Self {
         let registry = registry(server, settings, hosts);
-        let discovery = tokio::spawn(Discovery::new(Arc::clone(&registry)).run());
+        let discovery = spawn_publishing(&registry, Discovery::new(Arc::clone(&registry)).run());
         Self { registry, discovery }
     }
 
@@ -44,6 +44,20 @@ impl Drop for World {
     }
 }
 
+/// Runs `work`, and publishes the changes that the registry puts off when publishing was slow, as a balancer's upkeep does.
+pub(crate) fn spawn_publishing(
+    registry: &Arc<Registry>,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    let registry = Arc::clone(registry);
+    tokio::spawn(async move {
+        let mut work = std::pin::pin!(work);
+        while timeout(Duration::from_millis(20), work.as_mut()).await.is_err() {
+            registry.poll();
+        }
+    })
+}
+
 pub(crate) fn registry(server: SocketAddr, settings: &str, hosts: &[&str]) -> Arc<Registry> {
     Arc::new(Registry::new(1, config(server, settings, hosts), 7))
 }
@@ -56,7 +70,7 @@ pub(crate) fn config(server: SocketAddr, settings: &str, hosts: &[&str]) -> Conf
         true => String::new(),
         false => format!("{name} = \"{value}\"\n"),
     };
-    let presets = [("timeout", "500ms"), ("min_ttl", "50ms"), ("max_ttl", "50ms")];
+    let presets = [("timeout", "5s"), ("min_ttl", "50ms"), ("max_ttl", "50ms")];
     let presets: String = presets.map(|(name, value)| preset(name, value)).concat();
     write!(text, "[resolver]\nnameservers = [\"{server}\"]\n{presets}{settings}\n").unwrap();
     for host in hosts {

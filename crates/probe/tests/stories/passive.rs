@@ -71,13 +71,14 @@ async fn of_thousands_of_targets_each_one_is_looked_at() {
     let all: Vec<_> = (0..6_000).map(|n| format!("\"{}\"", address(n))).collect();
     let passive = "[pool.POOL.passive]\nmin_requests = 10\nhttp_5xx_percent = 50";
     let mut world = World::new(&[("p", format!("targets = [{}]\n{passive}", all.join(", ")))]);
-    // Wait for the first sample of all targets (three turns, and one to be sure), since what happens before
-    // does not count.
-    tokio::time::sleep(evenkeel_probe::SAMPLE_EVERY * 4).await;
     for bad in [0, 2_501, 5_999] {
-        let snapshot = world.registry.snapshot();
-        let live = &snapshot.pools["p"].targets[bad].live;
-        live.cell(WorkerId(0)).answers[4].add(20);
+        // It fails again and again, since what happens before its first sample does not count.
+        wait_for("its ejection", || {
+            let target = world.target("p", bad);
+            target.live.cell(WorkerId(0)).answers[4].add(20);
+            matches!(target.standing(), Standing::Ejected(_))
+        })
+        .await;
         assert_eq!(world.until("p", "ejected").await, (address(bad), Reason::ErrorShare));
     }
 }

@@ -102,7 +102,7 @@ fn a_stopped_origin_refuses_and_an_unanswering_one_times_out() {
         timeout: Duration::from_millis(100),
         ..LoadPlan::default()
     };
-    let refused = Load::run(port.addr(), quick(3));
+    let refused = Load::run(port.addr(), LoadPlan { requests: Some(3), ..LoadPlan::default() });
     assert_eq!(refused.count(|o| *o == RequestEnd::ConnectRefused), 3);
     assert_eq!(judge(&refused, &[]).refused, 3);
     let origin = Origin::start("a");

@@ -157,10 +157,14 @@ fn an_announced_or_silent_close_is_told_apart() {
 #[test]
 fn an_idle_connection_is_closed_in_time() {
     let origin = Origin::start("a");
-    origin.set(|b| b.idle_close = Some(SHORT));
+    origin.set(|b| b.hang = Some(Hang::Answer));
     let mut client = Client::connect(origin.addr());
+    client.ask("GET", "first", b"");
+    origin.wait_requests(1);
     let begun = Instant::now();
-    client.assert_usable();
+    // Only now, or a busy machine could let the time pass before the request.
+    origin.set(|b| (b.hang, b.idle_close) = (None, Some(SHORT)));
+    assert_eq!(client.answer("GET").status, 200);
     client.assert_finished();
     assert_timed_out(begun, SHORT);
 }

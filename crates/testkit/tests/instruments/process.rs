@@ -170,7 +170,7 @@ fn a_start_that_fails_tells_how() {
     let failed = Launch::new(&bin, "x").try_start().unwrap_err();
     assert_eq!(failed.status.and_then(|status| status.code()), Some(78));
     assert!(failed.to_string().contains("no such key"));
-    let (started, timeout) = (Instant::now(), Duration::from_millis(300));
+    let (started, timeout) = (Instant::now(), Duration::from_secs(3));
     let bin = stand_in(&dir, "echo $FLAVOUR >&2; exec sleep 1000");
     let launch = Launch::new(&bin, "x").wrap(&["env", "FLAVOUR=vanilla"]).timeout(timeout);
     let late = launch.try_start().unwrap_err();

@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 use std::thread;
 use std::time::Duration;
 
-use evenkeel_testkit::{Fate, Fates, UdpLink, UdpPlan};
+use evenkeel_testkit::{Fate, Fates, PATIENCE, UdpLink, UdpPlan};
 
 fn plan() -> UdpPlan {
     UdpPlan {
@@ -44,7 +44,9 @@ fn fates_follow_from_the_seed() {
 /// Which numbers from 0 to 99 arrive if sent one way through the link.
 fn through(plan: UdpPlan) -> Vec<u8> {
     let server = UdpSocket::bind("127.0.0.1:0").unwrap();
-    server.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    let copies = |fate: &Fate| if fate.dropped { 0 } else { 1 + usize::from(fate.duplicated) };
+    let due: usize = fates(plan.seed, &plan).iter().take(100).map(copies).sum();
     let link = UdpLink::start(server.local_addr().unwrap(), plan);
     let client = UdpSocket::bind("127.0.0.1:0").unwrap();
     let addr = link.addr();
@@ -53,6 +55,10 @@ fn through(plan: UdpPlan) -> Vec<u8> {
     let mut byte = [0];
     while server.recv(&mut byte).is_ok() {
         received.push(byte[0]);
+        if received.len() == due {
+            // Whatever still comes is too much.
+            server.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        }
     }
     sender.join().unwrap();
     received
