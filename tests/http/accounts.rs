@@ -119,7 +119,10 @@ fn a_client_that_is_turned_away_has_its_line_and_its_bytes() {
     {
         let proxy = start(Config::http().target(&origin).listener(listener).access_log());
         let _first = Client::connect(proxy.web());
-        wait_until("the first to come", PATIENCE, || proxy.admin.listener("web").accepted >= 1);
+        // It counts as accepted before it has its place, which the second could take at another worker.
+        wait_until("the first to be let in or turned away", PATIENCE, || {
+            proxy.admin.listener("web").open == 1 || proxy.admin.connections_ended(reason) == 1
+        });
         let (answer, _) = Client::connect(proxy.web()).rest();
         wait_until("its line", PATIENCE, || logged(&proxy).contains_key(reason));
         let line = proxy.access_log().into_iter().find(|line| line["status"] == status).unwrap();

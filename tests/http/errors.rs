@@ -36,10 +36,11 @@ fn assert_told(proxy: &Evenkeel, answer: &Response, status: u16, reason: &str) {
     assert_eq!(answer.header("retry-after").is_some(), status == 503, "{reason}");
     assert_eq!(answer.header("allow").is_some(), status == 405, "{reason}");
     // A request is counted when its answer has been sent, which may be a moment after the client has it.
-    wait_until(&format!("the count of {reason}"), PATIENCE, || proxy.admin.requests_ended(reason) >= 1);
     let label = format!("reason=\"{reason}\"");
-    let metric = proxy.admin.metric(METRIC, &["listener=\"web\"", &label]);
-    assert_eq!(metric, proxy.admin.requests_ended(reason) as f64, "{reason} in {METRIC}");
+    wait_until(&format!("the same count of {reason} in the API and in {METRIC}"), PATIENCE, || {
+        let count = proxy.admin.requests_ended(reason);
+        count >= 1 && proxy.admin.metric(METRIC, &["listener=\"web\"", &label]) == count as f64
+    });
     wait_until(&format!("{reason} in the access log"), PATIENCE, || !logged(proxy, reason).is_empty());
     assert_eq!(logged(proxy, reason)[0]["status"], status, "{reason}");
 }

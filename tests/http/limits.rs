@@ -143,12 +143,12 @@ fn bodies_up_to_their_limit_pass_in_both_framings() {
     }
     proxy.admin.assert_quiet();
     // A declared length is refused before any byte of the request is forwarded.
-    let before = origin.journal().len();
     let mut client = Client::connect(proxy.web());
-    client.send("POST / HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 1001\r\n\r\n");
+    client.send("POST /declared HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 1001\r\n\r\n");
     assert_eq!(client.answer("POST").verdict(), (413, "body-too-large"));
-    assert_eq!(origin.journal().len(), before);
+    // By its path, since the origin may only now read the head of an earlier one that was broken off.
     let entries = origin.journal().entries();
+    assert!(entries.iter().all(|entry| entry.path != "/declared"));
     assert!(entries.iter().all(|entry| entry.body_bytes <= 1000), "more than the limit was forwarded");
 }
 

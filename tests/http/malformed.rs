@@ -75,7 +75,7 @@ fn what_is_refused_is_counted_by_its_reason() {
         let mut client = Client::connect(proxy.web());
         client.send(bytes);
         client.answer("GET");
-        assert_eq!(proxy.admin.requests_ended(reason.as_str()), before + 1, "{what}");
+        wait_until(what, PATIENCE, || proxy.admin.requests_ended(reason.as_str()) == before + 1);
     }
 }
 

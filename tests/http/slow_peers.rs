@@ -4,7 +4,8 @@ use std::io::Read as _;
 use std::time::{Duration, Instant};
 
 use evenkeel_testkit::{
-    AnswerStyle, Client, ClientJournal, Config, Evenkeel, Hang, Load, LoadPlan, Origin, hash, judge,
+    AnswerStyle, Client, ClientJournal, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, hash,
+    judge, wait_until,
 };
 
 use crate::support::start;
@@ -63,7 +64,9 @@ fn f49_slow_readers_cost_no_memory_and_nobody_waits_for_them() {
     }
     bystanders(&proxy, &origin, 300);
     // All of them were served while every slow request was in progress: nobody waited for one.
-    assert_eq!(proxy.admin.pool("app").in_flight, slow.len() as u64);
+    wait_until("only the slow to be left", PATIENCE, || {
+        proxy.admin.pool("app").in_flight == slow.len() as u64
+    });
     drop(slow);
     proxy.admin.assert_quiet();
 }
@@ -91,7 +94,9 @@ fn f50_slow_senders_cost_no_memory_and_nobody_waits_for_them() {
     }
     bystanders(&proxy, &origin, 300);
     // All of them were served while every slow request was in progress: nobody waited for one.
-    assert_eq!(proxy.admin.pool("app").in_flight, slow.len() as u64);
+    wait_until("only the slow to be left", PATIENCE, || {
+        proxy.admin.pool("app").in_flight == slow.len() as u64
+    });
     drop(slow);
     proxy.admin.assert_quiet();
 }

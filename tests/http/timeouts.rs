@@ -188,6 +188,7 @@ fn rule_06_dripping_an_answers_head_does_not_extend_its_deadline() {
     let begun = Instant::now();
     let answer = Client::connect(proxy.web()).get("/");
     assert_eq!(answer.verdict(), (504, "request-timeout"));
+    wait_until("the target to notice", PATIENCE, || target.accepted() > 0);
     // Half a second per attempt.
     let tries = target.accepted() as u32;
     assert!((1..=3).contains(&tries), "{tries} tries");

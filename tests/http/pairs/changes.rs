@@ -1,6 +1,6 @@
 //! Requests in progress survive what operators do, and the death of a target.
 
-use evenkeel_testkit::signal;
+use evenkeel_testkit::{signal, wait_until};
 
 use super::*;
 
@@ -67,6 +67,6 @@ fn a_connection_that_an_operator_closes_ends_on_both_sides() {
         let id = pair.proxy.admin.connections().remove(0).id;
         pair.proxy.admin.change("DELETE", &format!("/api/v1/connections/{id}"), "");
         assert_eq!(target.aborted().await, pair.back.cut(Reason::CANCEL));
-        assert!(pair.proxy.admin.connections().is_empty());
+        wait_until("it to leave the list", PATIENCE, || pair.proxy.admin.connections().is_empty());
     });
 }

@@ -5,7 +5,6 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::thread;
-use std::time::Duration;
 
 use evenkeel_testkit::{Authority, Config, Evenkeel, Origin, PATIENCE, TempDir, TlsClient, wait_until};
 
@@ -202,9 +201,8 @@ fn an_idle_connection_takes_little_memory() {
     let before = stand.proxy.rss_bytes();
     let idle: Vec<Talk> = (0..MANY).map(served).collect();
     // Workers release their spare buffers a few times per second.
-    thread::sleep(Duration::from_secs(1));
-    let each = stand.proxy.rss_bytes().saturating_sub(before) / MANY;
-    println!("{each} bytes for each idle connection");
-    assert!(each < 16 << 10, "{each} bytes for each idle connection");
+    let each = || stand.proxy.rss_bytes().saturating_sub(before) / MANY;
+    println!("{} bytes for each idle connection at first", each());
+    wait_until("less than 16 KiB for each idle connection", PATIENCE, || each() < 16 << 10);
     drop((first, idle));
 }
