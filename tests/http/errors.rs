@@ -1,21 +1,21 @@
 //! The answers of our own: one status and one reason each, which are the same for the client and in the log,
 //! the API and the metrics.
 
+use std::time::Duration;
+
 use evenkeel_testkit::{
     AfterScript, AnswerStyle, Client, Config, Cut, Evenkeel, Hang, Origin, PATIENCE, Response, get,
     reserve_port, wait_until,
 };
 use serde_json::Value;
 
+use crate::late::{before, repeat_if_late};
 use crate::support::{launch, start};
 
-/// A listener with tight limits and short timeouts, and an access log.
-fn strict(config: Config) -> Evenkeel {
+/// A listener with tight limits, and an access log.
+fn strict(config: Config) -> Config {
     let limits = "max_head_bytes = '1KiB', max_headers = 10, max_target_bytes = 64, max_body_bytes = 10";
-    let strict = config
-        .listener(format!("http = {{ {limits} }}"))
-        .listener("timeouts = { header = '200ms', body = '200ms', response = '1s' }");
-    start(strict.access_log())
+    config.listener(format!("http = {{ {limits} }}")).access_log()
 }
 
 /// The lines of the access log with this reason as their `end`.
@@ -50,7 +50,9 @@ const METRIC: &str = "evenkeel_requests_ended_total";
 #[test]
 fn what_clients_do_wrong_has_a_stable_answer() {
     let origin = Origin::start("a");
-    let proxy = strict(Config::http().target(&origin));
+    let config = strict(Config::http().target(&origin));
+    // The only body that is waited for never ends.
+    let proxy = start(config.clone().listener("timeouts.body = '200ms'"));
     let post = "POST / HTTP/1.1\r\nhost: a\r\n";
     let cases = [
         (get("/%zz"), 400, "bad-target"),
@@ -62,7 +64,6 @@ fn what_clients_do_wrong_has_a_stable_answer() {
             "conflicting-framing",
         ),
         ("TRACE / HTTP/1.1\r\nhost: a\r\n\r\n".into(), 405, "method-refused"),
-        ("GET / HTTP/1.1\r\nhost:".into(), 408, "header-timeout"),
         (format!("{post}content-length: 5\r\n\r\nhalf"), 408, "body-timeout"),
         (format!("{post}content-length: 11\r\n\r\n"), 413, "body-too-large"),
         (get(&format!("/{}", "x".repeat(64))), 414, "target-too-long"),
@@ -71,21 +72,33 @@ fn what_clients_do_wrong_has_a_stable_answer() {
         (format!("{post}{}\r\n", "x: a\r\n".repeat(10)), 431, "too-many-headers"),
         ("GET / HTTP/2.0\r\n\r\n".into(), 505, "bad-version"),
     ];
-    for (request, status, reason) in cases {
+    let ask = |request: &str| {
         let mut client = Client::connect(proxy.web());
-        client.send(&request);
+        client.send(request);
+        client
+    };
+    let assert_refused = |mut client: Client, status: u16, reason: &str| {
         let answer = client.answer("GET");
         assert_told(&proxy, &answer, status, reason);
         assert!(answer.closes(), "{reason}");
         client.assert_closed();
+    };
+    for (request, status, reason) in cases {
+        assert_refused(ask(&request), status, reason);
     }
+    proxy.reload(config.listener("timeouts.header = '200ms'"));
+    repeat_if_late(|| {
+        let client = before(Duration::from_millis(200), || ask("GET / HTTP/1.1\r\nhost:"));
+        assert_refused(client, 408, "header-timeout");
+    });
     assert_eq!(origin.journal().entries().iter().filter(|entry| entry.complete).count(), 0);
 }
 
 #[test]
 fn what_targets_do_wrong_has_a_stable_answer() {
     let origin = Origin::start("a");
-    let proxy = strict(Config::http().target(&origin).pool("retry.attempts = 0"));
+    let config = strict(Config::http().target(&origin).pool("retry.attempts = 0"));
+    let proxy = start(&config);
     let mut client = Client::connect(proxy.web());
     let script = |bytes: &[u8]| AnswerStyle::Script(bytes.to_vec(), AfterScript::Close);
     origin.once(|b| b.answer = script(b"garbage\r\n\r\n"));
@@ -95,8 +108,10 @@ fn what_targets_do_wrong_has_a_stable_answer() {
     origin.once(|b| b.cut = Some(Cut { after_bytes: 10, reset: true }));
     assert_told(&proxy, &client.get("/"), 502, "target-reset");
     origin.set(|b| b.hang = Some(Hang::Answer));
+    proxy.reload(config.clone().listener("timeouts.response = '200ms'"));
     assert_told(&proxy, &client.get("/"), 504, "request-timeout");
     origin.behave();
+    proxy.reload(config);
     // None of this was the client's fault, so its connection stays open.
     client.assert_usable();
 }
@@ -110,7 +125,7 @@ fn what_is_missing_has_a_stable_answer() {
         (Config::http().target(&nobody).pool("limits = { connections = 1, pending = 0 }"), "connect-refused"),
     ];
     for (config, reason) in cases {
-        let proxy = strict(config);
+        let proxy = start(strict(config));
         let mut client = Client::connect(proxy.web());
         for _ in 0..2 {
             let answer = client.get("/");
@@ -129,10 +144,10 @@ fn what_is_full_has_a_stable_answer() {
     ] {
         let proxy = start(Config::http().target(&origin).pool(limits).access_log());
         origin.set(|b| b.hang = Some(Hang::Answer));
-        let before = origin.journal().len();
+        let seen = origin.journal().len();
         let mut first = Client::connect(proxy.web());
         first.send(get("/first"));
-        origin.wait_requests(before + 1);
+        origin.wait_requests(seen + 1);
         assert_told(&proxy, &Client::connect(proxy.web()).get("/second"), 503, reason);
         origin.set(|b| b.hang = None);
         assert_eq!(first.answer("GET").status, 200);

@@ -2,9 +2,13 @@
 //! in number.
 
 use std::io::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use evenkeel_testkit::{AfterScript, AnswerStyle, Client, Config, Early, OnExpect, Origin, Server};
+use evenkeel_testkit::{
+    AfterScript, AnswerStyle, Client, Config, Early, OnExpect, Origin, PATIENCE, Server, wait_until,
+};
 
 use crate::support::start;
 
@@ -117,16 +121,23 @@ fn f15_early_hints_reach_those_who_know_them() {
 
 #[test]
 fn f15_interim_answers_come_as_they_are_sent() {
-    let origin = Origin::start("a");
-    origin.once(|b| {
-        b.interim = vec![103];
-        b.delay_head = Duration::from_millis(1_000);
+    // The final answer exists only once the client has the interim one.
+    let has_hint = Arc::new(AtomicBool::new(false));
+    let may_answer = Arc::clone(&has_hint);
+    let target = Server::start(move |call| {
+        let mut wire = call.wire();
+        while wire.head().is_ok() {
+            let _ = wire.stream().write_all(b"HTTP/1.1 103 Hint\r\nlink: </x>\r\n\r\n");
+            wait_until("the client to have the hint", PATIENCE, || may_answer.load(Ordering::SeqCst));
+            let _ = wire.stream().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n");
+        }
     });
-    let proxy = start(Config::http().target(&origin));
+    let proxy = start(Config::http().target(&target));
     let mut client = Client::connect(proxy.web());
     client.send("GET / HTTP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(client.wire().head().unwrap().word(1), "103");
     client.assert_silent(Duration::from_millis(100));
+    has_hint.store(true, Ordering::SeqCst);
     assert_eq!(client.answer("GET").status, 200);
 }
 

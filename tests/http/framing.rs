@@ -2,12 +2,14 @@
 //! connection stays open exactly where it may.
 
 use std::io::Write as _;
+use std::time::Duration;
 
 use evenkeel_testkit::{
     AfterScript, AnswerStyle, Client, Config, Evenkeel, Link, LinkPlan, Load, LoadPlan, Origin, Response,
     Server, Way, hash, judge,
 };
 
+use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 const SIZES: [usize; 5] = [0, 1, 16 * 1024, 16 * 1024 + 1, 1 << 20];
@@ -211,29 +213,38 @@ fn large_bodies_do_not_swallow_what_follows() {
 /// other.
 #[test]
 fn both_directions_flow_at_once() {
-    let target = Server::start(|call| {
-        let mut wire = call.wire();
-        if wire.head().is_err() {
-            return;
+    repeat_if_late(|| {
+        let target = Server::start(|call| {
+            let mut wire = call.wire();
+            if wire.head().is_err() {
+                return;
+            }
+            let _ = wire.stream().write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n");
+            while let Ok(bytes) = wire.some() {
+                let _ = wire.stream().write_all(&bytes);
+            }
+        });
+        let proxy =
+            start(Config::http().target(&target).listener("timeouts = { response = '2s', body = '2s' }"));
+        let (mut client, timeout) = (Client::connect(proxy.web()), Duration::from_secs(2));
+        before(timeout, || {
+            client.send("POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n");
+            assert_eq!(client.wire().head().unwrap().word(1), "200");
+        });
+        for n in 0..24 {
+            let chunk = format!("8\r\nping {n:03}\r\n");
+            before(timeout, || {
+                client.send(&chunk);
+                assert_eq!(client.wire().bytes(chunk.len()).unwrap(), chunk.as_bytes());
+                std::thread::sleep(Duration::from_millis(100));
+            });
         }
-        let _ = wire.stream().write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n");
-        while let Ok(bytes) = wire.some() {
-            let _ = wire.stream().write_all(&bytes);
-        }
+        before(timeout, || {
+            client.send("0\r\n\r\n");
+            assert_eq!(client.wire().bytes(5).unwrap(), b"0\r\n\r\n");
+        });
+        client.assert_closed();
     });
-    let proxy = start(Config::http().target(&target).listener("timeouts = { response = '2s', body = '2s' }"));
-    let mut client = Client::connect(proxy.web());
-    client.send("POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n");
-    assert_eq!(client.wire().head().unwrap().word(1), "200");
-    for n in 0..24 {
-        let chunk = format!("8\r\nping {n:03}\r\n");
-        client.send(&chunk);
-        assert_eq!(client.wire().bytes(chunk.len()).unwrap(), chunk.as_bytes());
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-    client.send("0\r\n\r\n");
-    assert_eq!(client.wire().bytes(5).unwrap(), b"0\r\n\r\n");
-    client.assert_closed();
 }
 
 #[test]

@@ -35,12 +35,7 @@ fn f13_garbage_is_a_502() {
                     }
                 }
             });
-            let proxy = start(
-                Config::http()
-                    .target(&target)
-                    .pool("retry.attempts = 0")
-                    .listener("timeouts.response = '2s'"),
-            );
+            let proxy = start(Config::http().target(&target).pool("retry.attempts = 0"));
             let answer = Client::connect(proxy.web()).get("/");
             assert_eq!(
                 answer.status,

@@ -2,12 +2,14 @@
 
 use std::io::{Read, Write};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use evenkeel_testkit::{
     Authority, Client, Config, Origin, PATIENCE, Server, Stream, TempDir, TlsClient, get, read_response,
     wait_until,
 };
 
+use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 /// Believes the host that this test runs on.
@@ -64,10 +66,8 @@ fn everybody_sees_the_client_and_not_the_proxy() {
 #[test]
 fn who_is_not_properly_introduced_is_refused_by_name() {
     let origin = Origin::start("a");
-    let require = format!("{TRUSTING}'require'\ntimeouts.header = '3s'");
-    let accept = format!("{TRUSTING}'accept'\ntimeouts.header = '3s'");
-    let [require, accept] =
-        [require, accept].map(|lines| start(Config::http().target(&origin).listener(lines)));
+    let config = |mode: &str| Config::http().target(&origin).listener(format!("{TRUSTING}'{mode}'"));
+    let [require, accept] = ["require", "accept"].map(|mode| start(config(mode)));
     let lying = [&binary([192, 0, 2, 7], b"")[..14], &[0, 3, 1, 2, 3]].concat();
     let local = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\x02ab";
     let stranger: IpAddr = "127.0.0.9".parse().unwrap();
@@ -96,15 +96,18 @@ fn who_is_not_properly_introduced_is_refused_by_name() {
             assert_eq!(status == 200, expected.is_empty(), "{what}");
         }
     }
-    let stalling = [&require, &accept].map(|proxy| {
-        let mut slow = Client::connect(proxy.web());
-        slow.send("PROXY TCP4 192.0.2.7");
-        (proxy, slow)
-    });
-    for (proxy, mut slow) in stalling {
-        let answer = slow.answer("GET");
-        assert_eq!(answer.header("x-evenkeel-reason"), Some("proxy-header-timeout"));
-        assert_eq!(proxy.admin.connections_ended("proxy-header-timeout"), 1);
+    for mode in ["require", "accept"] {
+        repeat_if_late(|| {
+            let proxy = start(config(mode).listener("timeouts.header = '1s'"));
+            let mut slow = before(Duration::from_secs(1), || {
+                let mut slow = Client::connect(proxy.web());
+                slow.send("PROXY TCP4 192.0.2.7");
+                slow
+            });
+            let answer = slow.answer("GET");
+            assert_eq!(answer.header("x-evenkeel-reason"), Some("proxy-header-timeout"));
+            assert_eq!(proxy.admin.connections_ended("proxy-header-timeout"), 1);
+        });
     }
 }
 

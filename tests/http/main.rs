@@ -18,6 +18,7 @@ mod framing;
 mod hardening;
 mod hostile_targets;
 mod introduced;
+mod late;
 mod limits;
 mod malformed;
 mod odd;

@@ -15,7 +15,8 @@ const BIG: u64 = 100 * MIB;
 
 /// One worker, so that slow clients and others share it.
 fn one_worker(origin: &Origin) -> Evenkeel {
-    let proxy = start(Config::http().target(origin).workers(1));
+    let patient = "timeouts = { body = '1h', write = '1h' }";
+    let proxy = start(Config::http().target(origin).workers(1).listener(patient));
     // The first requests allocate what the worker keeps.
     bystanders(&proxy, origin, 200);
     proxy

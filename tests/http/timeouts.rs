@@ -8,71 +8,87 @@ use evenkeel_testkit::{
     Client, Config, Evenkeel, Hang, Origin, PATIENCE, Server, assert_timed_out, get, wait_until,
 };
 
+use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 const HALF_A_SECOND: Duration = Duration::from_millis(500);
+const THREE_SECONDS: Duration = Duration::from_secs(3);
 
 /// A proxy that has a short deadline only for this phase.
 fn with(origin: &impl Display, phase: &str) -> Evenkeel {
     start(Config::http().target(origin).listener(format!("timeouts.{phase} = '500ms'")))
 }
 
-/// The same with three seconds, for what must not time out: a busy machine does not stall for so long.
+/// The same with three seconds, for what must not time out.
 fn with_three_seconds(origin: &impl Display, phase: &str) -> Evenkeel {
     start(Config::http().target(origin).listener(format!("timeouts.{phase} = '3s'")))
 }
 
+/// A client whose first bytes have to arrive before a short deadline for heads.
+fn beginning(proxy: &Evenkeel, bytes: &str) -> Client {
+    let web = proxy.web();
+    before(HALF_A_SECOND, || {
+        let mut client = Client::connect(web);
+        client.send(bytes);
+        client
+    })
+}
+
 #[test]
 fn rule_06_a_head_that_does_not_arrive_is_a_408() {
-    let origin = Origin::start("a");
-    let proxy = with(&origin, "header");
-    let whole = "GET / HTTP/1.1\r\nhost: a.example\r\nx-more: and more\r\n\r\n";
-    let slow = [1, 3, 14, 16, 20, whole.len() - 1].map(|part| {
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let proxy = with(&origin, "header");
+        let whole = "GET / HTTP/1.1\r\nhost: a.example\r\nx-more: and more\r\n\r\n";
+        let slow = [1, 3, 14, 16, 20, whole.len() - 1].map(|part| {
+            let begun = Instant::now();
+            (beginning(&proxy, &whole[..part]), begun, part)
+        });
+        for (mut client, begun, part) in slow {
+            let refusal = client.answer("GET");
+            assert_timed_out(begun, HALF_A_SECOND);
+            assert_eq!(refusal.verdict(), (408, "header-timeout"), "{part} bytes");
+            assert!(refusal.closes());
+            client.assert_closed();
+        }
+        // A client that has sent nothing gets no answer: there was no request.
         let begun = Instant::now();
-        let mut client = Client::connect(proxy.web());
-        client.send(&whole[..part]);
-        (client, begun, part)
-    });
-    for (mut client, begun, part) in slow {
-        let refusal = client.answer("GET");
+        Client::connect(proxy.web()).assert_finished();
         assert_timed_out(begun, HALF_A_SECOND);
-        assert_eq!(refusal.verdict(), (408, "header-timeout"), "{part} bytes");
-        assert!(refusal.closes());
-        client.assert_closed();
-    }
-    // A client that has sent nothing gets no answer: there was no request.
-    let begun = Instant::now();
-    Client::connect(proxy.web()).assert_finished();
-    assert_timed_out(begun, HALF_A_SECOND);
-    assert!(origin.journal().is_empty());
-    proxy.admin.assert_quiet();
+        assert!(origin.journal().is_empty());
+        proxy.admin.assert_quiet();
+    });
 }
 
 #[test]
 fn rule_06_dripping_a_head_does_not_extend_its_deadline() {
-    let origin = Origin::start("a");
-    let proxy = with(&origin, "header");
-    let head = get("/").replace("\r\n\r\n", &format!("\r\nx-drip: {}\r\n\r\n", "x".repeat(400)));
-    for before in ["", "a whole request first"] {
-        let begun = Instant::now();
-        let mut client = Client::connect(proxy.web());
-        if !before.is_empty() {
-            client.assert_usable();
-        }
-        // The whole of it would take twenty seconds.
-        let mut stream = client.wire().stream().try_clone().unwrap();
-        let drip = head.clone();
-        std::thread::spawn(move || {
-            for byte in drip.bytes() {
-                if stream.write_all(&[byte]).is_err() {
-                    return;
-                }
-                std::thread::sleep(Duration::from_millis(50));
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let proxy = with(&origin, "header");
+        let head = get("/").replace("\r\n\r\n", &format!("\r\nx-drip: {}\r\n\r\n", "x".repeat(400)));
+        for first in [String::new(), get("/")] {
+            let begun = Instant::now();
+            let mut client = beginning(&proxy, if first.is_empty() { &head[..1] } else { &first[..] });
+            if !first.is_empty() {
+                let answer = client.answer("GET");
+                assert!(answer.status == 200 && !answer.closes(), "{answer:?}");
+                client.send(&head[..1]);
             }
-        });
-        assert_eq!(client.answer("GET").verdict(), (408, "header-timeout"), "{before}");
-        assert_timed_out(begun, HALF_A_SECOND);
-    }
+            // The whole of it would take twenty seconds.
+            let mut stream = client.wire().stream().try_clone().unwrap();
+            let drip = head[1..].to_owned();
+            std::thread::spawn(move || {
+                for byte in drip.bytes() {
+                    if stream.write_all(&[byte]).is_err() {
+                        return;
+                    }
+                    std::thread::sleep(Duration::from_millis(50));
+                }
+            });
+            assert_eq!(client.answer("GET").verdict(), (408, "header-timeout"), "after {first:?}");
+            assert_timed_out(begun, HALF_A_SECOND);
+        }
+    });
 }
 
 #[test]
@@ -112,58 +128,68 @@ fn rule_06_a_body_that_stalls_is_a_408() {
 
 #[test]
 fn rule_06_a_slow_body_is_no_stalled_one() {
-    let origin = Origin::start("a");
-    let proxy = with_three_seconds(&origin, "body");
-    let mut client = Client::connect(proxy.web());
-    client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 8\r\n\r\n");
-    for byte in b"no hurry" {
-        std::thread::sleep(Duration::from_millis(420));
-        client.send([*byte]);
-    }
-    assert_eq!(client.answer("POST").status, 200, "the deadline is for the gap, not for the whole");
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let proxy = with_three_seconds(&origin, "body");
+        let mut client = Client::connect(proxy.web());
+        before(THREE_SECONDS, || client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 8\r\n\r\n"));
+        for byte in b"no hurry" {
+            before(THREE_SECONDS, || {
+                std::thread::sleep(Duration::from_millis(420));
+                client.send([*byte]);
+            });
+        }
+        assert_eq!(client.answer("POST").status, 200, "the deadline is for the gap, not for the whole");
+    });
 }
 
 #[test]
 fn rule_06_each_head_has_its_own_deadline_and_no_other_phase_has_it() {
-    let origin = Origin::start("a");
-    let proxy = with(&origin, "header");
-    let mut client = Client::connect(proxy.web());
-    for (framing, body) in [
-        ("content-length: 12", "twelve bytes".to_owned()),
-        ("transfer-encoding: chunked", "c;drip\r\ntwelve bytes\r\n0\r\nx: y\r\n\r\n".to_owned()),
-    ] {
-        client.send(format!("POST / HTTP/1.1\r\nhost: a\r\n{framing}\r\n\r\n"));
-        for byte in body.bytes() {
-            std::thread::sleep(Duration::from_millis(60));
-            client.send([byte]);
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let proxy = with(&origin, "header");
+        let mut client = before(HALF_A_SECOND, || Client::idle(proxy.web()));
+        for (framing, body) in [
+            ("content-length: 12", "twelve bytes".to_owned()),
+            ("transfer-encoding: chunked", "c;drip\r\ntwelve bytes\r\n0\r\nx: y\r\n\r\n".to_owned()),
+        ] {
+            client.send(format!("POST / HTTP/1.1\r\nhost: a\r\n{framing}\r\n\r\n"));
+            for byte in body.bytes() {
+                std::thread::sleep(Duration::from_millis(60));
+                client.send([byte]);
+            }
+            assert_eq!(client.answer("POST").status, 200, "{framing}: a body is no head");
         }
-        assert_eq!(client.answer("POST").status, 200, "{framing}: a body is no head");
-    }
-    // Neither the time for the body nor the bytes of its last chunk count for the next head.
-    for pause in [0, 700] {
-        let mut client = Client::connect(proxy.web());
-        client.send("POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n");
-        std::thread::sleep(Duration::from_millis(pause));
-        let begun = Instant::now();
-        client.send("0\r\n\r\nGET /next HT");
-        assert_eq!(client.answer("POST").status, 200);
-        assert_eq!(client.answer("GET").verdict(), (408, "header-timeout"), "after {pause} ms");
-        assert_timed_out(begun, HALF_A_SECOND);
-    }
+        // Neither the time for the body nor the bytes of its last chunk count for the next head.
+        for pause in [0, 700] {
+            let mut client = beginning(
+                &proxy,
+                "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n",
+            );
+            std::thread::sleep(Duration::from_millis(pause));
+            let begun = Instant::now();
+            client.send("0\r\n\r\nGET /next HT");
+            assert_eq!(client.answer("POST").status, 200);
+            assert_eq!(client.answer("GET").verdict(), (408, "header-timeout"), "after {pause} ms");
+            assert_timed_out(begun, HALF_A_SECOND);
+        }
+    });
 }
 
 #[test]
 fn rule_06_a_target_that_does_not_answer_is_a_504() {
     let origin = Origin::start("a");
-    let proxy =
-        start(Config::http().target(&origin).pool("retry.attempts = 0").listener("timeouts.response = '1s'"));
+    let patient = Config::http().target(&origin).pool("retry.attempts = 0");
+    let proxy = start(&patient);
     let mut client = Client::connect(proxy.web());
     for hang in [Hang::Answer, Hang::Read] {
+        proxy.reload(patient.clone().listener("timeouts.response = '1s'"));
         origin.set(|b| b.hang = Some(hang));
         let begun = Instant::now();
         assert_eq!(client.get("/late").verdict(), (504, "request-timeout"), "{hang:?}");
         assert_timed_out(begun, Duration::from_secs(1));
         origin.set(|b| b.hang = None);
+        proxy.reload(&patient);
         client.assert_usable();
     }
     drop(client);
@@ -197,63 +223,78 @@ fn rule_06_dripping_an_answers_head_does_not_extend_its_deadline() {
 
 #[test]
 fn rule_06_an_answer_that_stalls_is_cut_visibly() {
-    let origin = Origin::start("a");
-    origin.set(|b| b.delay_body = Duration::from_secs(5));
-    let proxy = with(&origin, "response");
-    for version in ["1.1", "1.0"] {
-        let mut client = Client::connect(proxy.web());
-        let begun = Instant::now();
-        client.send(format!("GET / HTTP/{version}\r\nhost: a\r\nx-answer-bytes: 100000\r\n\r\n"));
-        let error = client.try_answer("GET").expect_err("half an answer");
-        assert_timed_out(begun, HALF_A_SECOND);
-        assert_eq!(error.status, Some(200));
-    }
-    proxy.admin.assert_quiet();
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        origin.set(|b| b.delay_body = Duration::from_secs(60));
+        let proxy = with(&origin, "response");
+        for version in ["1.1", "1.0"] {
+            let mut client = Client::connect(proxy.web());
+            let begun = Instant::now();
+            // The head of the answer has the same deadline.
+            before(HALF_A_SECOND, || {
+                client.send(format!("GET / HTTP/{version}\r\nhost: a\r\nx-answer-bytes: 100000\r\n\r\n"));
+                assert!(client.wire().stirs_within(PATIENCE));
+            });
+            let error = client.try_answer("GET").expect_err("half an answer");
+            assert_timed_out(begun, HALF_A_SECOND);
+            assert_eq!(error.status, Some(200));
+        }
+        proxy.admin.assert_quiet();
+    });
 }
 
 #[test]
 fn rule_06_an_idle_connection_is_closed_in_silence() {
-    let origin = Origin::start("a");
-    let proxy = with_three_seconds(&origin, "keep_alive");
-    let mut client = Client::connect(proxy.web());
-    for _ in 0..5 {
-        client.assert_usable();
-        std::thread::sleep(Duration::from_millis(650));
-    }
-    let begun = Instant::now();
-    client.assert_usable();
-    client.assert_finished();
-    assert_timed_out(begun, Duration::from_secs(3));
-    wait_until("the count of it", PATIENCE, || proxy.admin.connections_ended("idle-timeout") == 1);
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let proxy = with_three_seconds(&origin, "keep_alive");
+        let mut client = Client::connect(proxy.web());
+        for _ in 0..5 {
+            before(THREE_SECONDS, || {
+                client.assert_usable();
+                std::thread::sleep(Duration::from_millis(650));
+            });
+        }
+        let begun = Instant::now();
+        before(THREE_SECONDS, || client.assert_usable());
+        client.assert_finished();
+        assert_timed_out(begun, THREE_SECONDS);
+        wait_until("the count of it", PATIENCE, || proxy.admin.connections_ended("idle-timeout") == 1);
+    });
 }
 
 #[test]
 fn rule_06_an_idle_connection_is_idle_whatever_came_before() {
-    let origin = Origin::start("a");
-    let proxy = with_three_seconds(&origin, "keep_alive");
-    let requests = [
-        ("GET", get("/")),
-        ("HEAD", "HEAD / HTTP/1.1\r\nhost: a\r\n\r\n".to_owned()),
-        ("POST", "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi".to_owned()),
-        (
-            "PUT",
-            "PUT / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n".to_owned(),
-        ),
-        ("GET", "GET / HTTP/1.0\r\nhost: a\r\nconnection: keep-alive\r\n\r\n".to_owned()),
-    ];
-    let mut clients: Vec<Client> = requests.iter().map(|_| Client::connect(proxy.web())).collect();
-    for (client, (method, request)) in clients.iter_mut().zip(&requests) {
-        client.send(request);
-        assert_eq!(client.answer(method).status, 200);
-    }
-    clients.iter_mut().for_each(Client::assert_finished);
-    // The head of the next request has the deadline for heads, not the one for idle connections.
-    let mut client = Client::connect(proxy.web());
-    client.assert_usable();
-    client.send("GET / HT");
-    std::thread::sleep(Duration::from_millis(3_300));
-    client.send("TP/1.1\r\nhost: a\r\n\r\n");
-    assert_eq!(client.answer("GET").status, 200);
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let proxy = with_three_seconds(&origin, "keep_alive");
+        let requests = [
+            ("GET", get("/")),
+            ("HEAD", "HEAD / HTTP/1.1\r\nhost: a\r\n\r\n".to_owned()),
+            ("POST", "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi".to_owned()),
+            (
+                "PUT",
+                "PUT / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"
+                    .to_owned(),
+            ),
+            ("GET", "GET / HTTP/1.0\r\nhost: a\r\nconnection: keep-alive\r\n\r\n".to_owned()),
+        ];
+        let mut clients: Vec<Client> = requests.iter().map(|_| Client::connect(proxy.web())).collect();
+        for (client, (method, request)) in clients.iter_mut().zip(&requests) {
+            client.send(request);
+            assert_eq!(client.answer(method).status, 200);
+        }
+        clients.iter_mut().for_each(Client::assert_finished);
+        // The head of the next request has the deadline for heads, not the one for idle connections.
+        let mut client = Client::connect(proxy.web());
+        before(THREE_SECONDS, || {
+            client.assert_usable();
+            client.send("GET / HT");
+        });
+        std::thread::sleep(Duration::from_millis(3_300));
+        client.send("TP/1.1\r\nhost: a\r\n\r\n");
+        assert_eq!(client.answer("GET").status, 200);
+    });
 }
 
 #[test]

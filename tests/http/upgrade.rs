@@ -8,6 +8,7 @@ use evenkeel_testkit::{
     Cause, Client, Config, Origin, PATIENCE, Server, WebSocket, assert_timed_out, wait_until,
 };
 
+use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 const ASKING: &str =
@@ -153,33 +154,43 @@ fn an_upgrade_is_only_what_connection_says_it_is() {
 
 #[test]
 fn a_switched_connection_outlives_every_deadline_of_a_request() {
-    let origin = Origin::start("a");
-    let deadlines = "header = '1s', body = '1s', response = '1s', write = '1s', keep_alive = '1s'";
-    let proxy = start(Config::http().target(&origin).listener(format!("timeouts = {{ {deadlines} }}")));
-    let mut socket = WebSocket::connect(proxy.web(), "/ws", PATIENCE).unwrap();
-    for turn in 0..2 {
-        std::thread::sleep(Duration::from_millis(1_500));
-        socket.send("still here?").unwrap();
-        assert_eq!(socket.receive().as_deref(), Ok("still here?"), "turn {turn}");
-    }
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let deadlines = "header = '1s', body = '1s', response = '1s', write = '1s', keep_alive = '1s'";
+        let proxy = start(Config::http().target(&origin).listener(format!("timeouts = {{ {deadlines} }}")));
+        let mut socket =
+            before(Duration::from_secs(1), || WebSocket::connect(proxy.web(), "/ws", PATIENCE).unwrap());
+        for turn in 0..2 {
+            std::thread::sleep(Duration::from_millis(1_500));
+            socket.renew_timeout(PATIENCE);
+            socket.send("still here?").unwrap();
+            assert_eq!(socket.receive().as_deref(), Ok("still here?"), "turn {turn}");
+        }
+    });
 }
 
 #[test]
 fn a_switched_connection_ends_by_silence() {
-    let origin = Origin::start("a");
-    let proxy = start(Config::http().target(&origin).listener("idle_timeout = '3s'"));
-    let mut socket = WebSocket::connect(proxy.web(), "/ws", PATIENCE).unwrap();
-    let begun = Instant::now();
-    let mut quiet = begun;
-    for _ in 0..10 {
-        std::thread::sleep(Duration::from_millis(350));
-        quiet = Instant::now();
-        socket.send("no silence yet").unwrap();
-        socket.receive().unwrap();
-    }
-    assert!(begun.elapsed() > Duration::from_secs(3), "traffic of either side keeps it alive");
-    assert!(matches!(socket.receive(), Err(Cause::Closed | Cause::Reset)));
-    assert_timed_out(quiet, Duration::from_secs(3));
-    wait_until("the target's end", PATIENCE, || origin.open_connections() == 0);
-    proxy.admin.assert_quiet();
+    repeat_if_late(|| {
+        let origin = Origin::start("a");
+        let proxy = start(Config::http().target(&origin).listener("idle_timeout = '3s'"));
+        let timeout = Duration::from_secs(3);
+        let mut socket = before(timeout, || WebSocket::connect(proxy.web(), "/ws", PATIENCE).unwrap());
+        let begun = Instant::now();
+        let mut quiet = begun;
+        for _ in 0..10 {
+            before(timeout, || {
+                std::thread::sleep(Duration::from_millis(350));
+                quiet = Instant::now();
+                socket.send("no silence yet").unwrap();
+                socket.receive().unwrap();
+            });
+            socket.renew_timeout(PATIENCE);
+        }
+        assert!(begun.elapsed() > timeout, "traffic of either side keeps it alive");
+        assert!(matches!(socket.receive(), Err(Cause::Closed | Cause::Reset)));
+        assert_timed_out(quiet, timeout);
+        wait_until("the target's end", PATIENCE, || origin.open_connections() == 0);
+        proxy.admin.assert_quiet();
+    });
 }

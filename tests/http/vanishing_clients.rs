@@ -9,6 +9,7 @@ use evenkeel_testkit::{
     AnswerStyle, Client, Config, Evenkeel, Hang, Origin, PATIENCE, TempDir, get, wait_until,
 };
 
+use crate::late::{Hurry, repeat_if_late};
 use crate::support::start;
 
 /// The state of a request when its client disappears.
@@ -295,18 +296,22 @@ fn rule_09_who_closes_a_unix_socket_leaves_the_queue() {
 
 #[test]
 fn who_leaves_while_its_password_is_verified_is_not_waited_for() {
-    let (origin, dir) = (Origin::start("a"), TempDir::new());
-    // This hash takes seconds, and the test ends long before.
-    let users = dir.write("users", "anna:$2y$15$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n");
-    let auth = format!("pool = 'app'\nbasic_auth.users = '{}'", users.display());
-    let config = Config::http().target(&origin).listener("abort_on_close = true");
-    let proxy = start(config.route("path = '/staff'", auth));
-    let mut client = Client::connect(proxy.web());
-    client.send("GET /staff HTTP/1.1\r\nhost: a\r\nauthorization: Basic YW5uYTpzZWNyZXQ=\r\n\r\n");
-    // Unlike a reset, this cannot overtake the request.
-    client.finish();
-    assert_eq!(String::from_utf8_lossy(&client.rest().0), "", "there is no verdict");
-    assert!(origin.journal().is_empty());
+    repeat_if_late(|| {
+        let (origin, dir) = (Origin::start("a"), TempDir::new());
+        // This hash takes seconds, and the test ends long before.
+        let users = dir.write("users", "anna:$2y$15$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n");
+        let auth = format!("pool = 'app'\nbasic_auth.users = '{}'", users.display());
+        let config = Config::http().target(&origin).listener("abort_on_close = true");
+        let proxy = start(config.route("path = '/staff'", auth));
+        let mut client = Client::connect(proxy.web());
+        let hurry = Hurry::within(Duration::from_millis(500));
+        client.send("GET /staff HTTP/1.1\r\nhost: a\r\nauthorization: Basic YW5uYTpzZWNyZXQ=\r\n\r\n");
+        // Unlike a reset, this cannot overtake the request.
+        client.finish();
+        drop(hurry);
+        assert_eq!(String::from_utf8_lossy(&client.rest().0), "", "there is no verdict");
+        assert!(origin.journal().is_empty());
+    });
 }
 
 #[test]

@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsConnector;
 
+use crate::late::repeat_if_late;
 use crate::support::start;
 use peer::{Body, Cut, EMPTY, Fields, Io, Peer};
 
@@ -106,6 +107,8 @@ impl Pair {
         let protocol = if back == Version::Http1 { "http1" } else { "http2" };
         let config = Config::http().workers(1).targets([&first.address, &second.address]).listener(listener);
         let config = config.pool(format!("protocol = '{protocol}'\nalgorithm = 'first'\npassive = false"));
+        // The handshakes of TLS and HTTP/2 are answered by the test, not by the kernel.
+        let config = config.pool("connect_timeout = '10s'");
         let config = if let Some(authority) = tls {
             files.write("ca.pem", &authority.pem());
             authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
@@ -185,18 +188,21 @@ fn for_all_pairs(listener: &str, story: impl AsyncFn(&mut Pair) + Copy) {
     for tls in [None, Some(&authority)] {
         for (front, back) in [(Http1, Http1), (Http1, Http2), (Http2, Http1), (Http2, Http2)] {
             println!("{front:?} to {back:?}, TLS: {}", tls.is_some());
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let mut pair = runtime.block_on(Pair::start(front, back, tls, listener));
-            let told = runtime.block_on(async { tokio::time::timeout(6 * PATIENCE, story(&mut pair)).await });
-            drop(runtime);
-            told.expect("the story is stuck");
-            assert!(
-                pair.first.requests.is_empty() && pair.second.requests.is_empty(),
-                "one request too many"
-            );
-            if pair.proxy.exited().is_none() {
-                pair.proxy.admin.assert_quiet();
-            }
+            repeat_if_late(|| {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+                let mut pair = runtime.block_on(Pair::start(front, back, tls, listener));
+                let told =
+                    runtime.block_on(async { tokio::time::timeout(6 * PATIENCE, story(&mut pair)).await });
+                drop(runtime);
+                told.expect("the story is stuck");
+                assert!(
+                    pair.first.requests.is_empty() && pair.second.requests.is_empty(),
+                    "one request too many"
+                );
+                if pair.proxy.exited().is_none() {
+                    pair.proxy.admin.assert_quiet();
+                }
+            });
         }
     }
 }
