@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use evenkeel_testkit::{
-    Client, Config, Cut, Evenkeel, Load, LoadPlan, Origin, PATIENCE, TempDir, WebSocket, get, judge,
+    Client, Config, Cut, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, TempDir, WebSocket, get, judge,
     reserve_port, signal, wait_until,
 };
 use serde_json::Value;
@@ -227,7 +227,14 @@ fn every_request_has_its_line() {
     let (a, b) = (Origin::start("a"), Origin::start("b"));
     let proxy = start(Config::http().target(&a).target(&b).access_log());
     let plan = LoadPlan { connections: 4, requests: Some(3_000), ..LoadPlan::default() };
-    let client = Load::run(proxy.web(), plan);
+    // The four share the requests, so none is answered before each has taken some.
+    for origin in [&a, &b] {
+        origin.set(|behaviour| behaviour.hang = Some(Hang::Answer));
+    }
+    let load = Load::start(proxy.web(), plan);
+    wait_until("all four to connect", PATIENCE, || proxy.admin.listener("web").open == 4);
+    [&a, &b].into_iter().for_each(Origin::behave);
+    let client = load.finish();
     judge(&client, &[a.journal(), b.journal()]).assert_all_answered("the access log is on");
     let lines = log(&proxy, 3_000);
     assert_eq!(lines.len(), 3_000);

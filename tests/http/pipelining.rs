@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_testkit::{Client, Config, Load, LoadPlan, Origin, judge};
+use evenkeel_testkit::{Client, Config, Hang, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
 
 use crate::support::start;
 
@@ -112,7 +112,14 @@ fn pipelined_load_loses_nothing() {
         methods: vec!["GET", "HEAD", "GET"],
         ..LoadPlan::default()
     };
-    let client = Load::run(proxy.web(), plan);
+    // The four share the requests, so none is answered before each has taken some.
+    for origin in [&a, &b] {
+        origin.set(|behaviour| behaviour.hang = Some(Hang::Answer));
+    }
+    let load = Load::start(proxy.web(), plan);
+    wait_until("all four to connect", PATIENCE, || proxy.admin.listener("web").open == 4);
+    [&a, &b].into_iter().for_each(Origin::behave);
+    let client = load.finish();
     judge(&client, &[a.journal(), b.journal()]).assert_all_answered("pipelining 16 deep");
     assert_eq!(client.connections(), 4);
 }
