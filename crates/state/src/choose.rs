@@ -70,6 +70,11 @@ impl Tried {
         (self.len, self.again) = (0, true);
     }
 
+    /// The same targets, in another version of their pool.
+    pub(crate) fn renumber(&mut self, new: impl Fn(Slot) -> Slot) {
+        self.slots[..usize::from(self.len)].iter_mut().for_each(|slot| *slot = new(Slot(*slot)).0);
+    }
+
     /// Whether this slot was tried.
     pub fn contains(&self, slot: Slot) -> bool {
         self.slots[..usize::from(self.len)].contains(&slot.0)

@@ -219,6 +219,21 @@ impl Pool {
         matches!(target.standing(), Standing::Down(_)) && target.tier(self.fail_open) == Some(0)
     }
 
+    /// Whether a newer version has been published.
+    #[inline]
+    pub(crate) fn is_outdated(&self) -> bool {
+        // `>`, not `!=`: this version may have been looked up before it was announced.
+        self.live.version.load(SeqCst) > self.version
+    }
+
+    /// Where a target is that had the slot `before` in some version of this pool. If it is gone: a slot that nobody has.
+    pub(crate) fn slot_of(&self, id: TargetId, before: Slot) -> Slot {
+        if self.targets.get(before.0 as usize).is_some_and(|target| target.id == id) {
+            return before;
+        }
+        Slot(self.targets.iter().position(|target| target.id == id).map_or(u32::MAX, |index| index as u32))
+    }
+
     /// The most concurrent leases over all targets now; `None`: no limit.
     pub fn limit(&self) -> Option<u32> {
         let most = self.config.limits.connections;

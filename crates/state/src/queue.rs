@@ -109,8 +109,7 @@ impl Queued {
             let mut freed = std::pin::pin!(freed);
             // Enlist before looking, so that a place freed from now on is not missed.
             freed.as_mut().enable();
-            // `>`, not `!=`: this version may have been looked up before it was announced.
-            if live.version.load(SeqCst) > self.pool.version {
+            if self.pool.is_outdated() {
                 return Ok(None);
             }
             match self.pool.choose(caller, tried) {

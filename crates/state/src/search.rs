@@ -78,8 +78,9 @@ impl Search {
     /// The right to use a second target while the first one is still busy, if there is one below its limit, and the
     /// retry budget allows it. If both fail, the search goes on with a third.
     pub fn second(&mut self, worker: &Worker, first: &Lease, now: Instant) -> Option<Lease> {
+        self.follow(worker);
         let mut tried = self.tried;
-        tried.add(first.slot());
+        tried.add(self.pool.slot_of(first.id(), first.slot()));
         let is_free = self.pool.live.waiting() == 0 && self.has_others(&tried);
         if !is_free || !self.pool.live.admits_retry(uptime()) {
             return None;
@@ -92,6 +93,31 @@ impl Search {
             }
             _ => None,
         }
+    }
+
+    /// Goes on in the pool as it is now. Time may have passed since it was chosen, with a slow head, a check of credentials or
+    /// a failed try, and a target that has been drained meanwhile must not get the client.
+    #[inline]
+    fn follow(&mut self, worker: &Worker) {
+        if self.pool.is_outdated() {
+            self.follow_change(worker);
+        }
+    }
+
+    #[cold]
+    fn follow_change(&mut self, worker: &Worker) {
+        // A pool that has been removed serves those who have been routed to it.
+        let Some(now) = worker.pool(self.pool.name()) else { return };
+        if self.has_other_agents(worker) {
+            self.forget_tries();
+        }
+        let id = |slot: Slot| self.pool.targets.get(slot.0 as usize).map(|target| target.id);
+        self.tried.renumber(|slot| id(slot).map_or(slot, |id| now.slot_of(id, slot)));
+        self.pool = now;
+    }
+
+    fn forget_tries(&mut self) {
+        (self.tried, self.last, self.failed) = (Tried::default(), None, 0);
     }
 
     /// Whether an available target is untried. Counting them would not tell: a client's own target is tried even if it is
@@ -135,6 +161,7 @@ impl Search {
         if std::mem::take(&mut self.pauses) && Box::pin(self.pause(worker, &sleep, &mut gone)).await {
             return Ok(None);
         }
+        self.follow(worker);
         loop {
             let caller = self.caller(worker, now);
             let turn = self.pool.lease(&caller, &self.tried);
@@ -152,7 +179,7 @@ impl Search {
                 }
             }
             self.pool = worker.pool(self.pool.name()).ok_or(Reason::NoTarget)?;
-            (self.tried, self.last, self.failed) = (Tried::default(), None, 0);
+            self.forget_tries();
         }
     }
 
@@ -171,6 +198,7 @@ impl Search {
     /// # Errors
     /// Why there is no lease.
     pub fn now(&mut self, worker: &Worker, now: Instant) -> Result<Lease, Reason> {
+        self.follow(worker);
         match self
             .pool
             .lease(&self.caller(worker, now), &self.tried)
@@ -253,7 +281,7 @@ impl Search {
         }
         if next == RetryDecision::Elsewhere {
             self.failed = failed;
-            self.tried.add(lease.slot());
+            self.tried.add(self.pool.slot_of(lease.id(), lease.slot()));
             // Who answers can be asked again a little later, unless somebody else may do better. So can who has closed a
             // connection without reading the request, as servers do while they reload.
             let may_serve = is_answered || (sent.is_unread && failure == Failure::Broken);

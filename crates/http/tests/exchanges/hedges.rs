@@ -113,6 +113,18 @@ fn if_both_fail_a_third_is_asked() {
 }
 
 #[test]
+fn a_target_that_has_been_removed_is_not_asked_as_the_second() {
+    hedged(async |world| {
+        let client = connect(world);
+        client.send(GET).await;
+        let _first = accept(world).await;
+        world.reload(&config("targets = ['10.0.0.1:4', '10.0.0.1:1']\nretry = { hedge = true }"));
+        accept(world).await.request().await;
+        assert_eq!(world.network.dialled(), [1, 4]);
+    });
+}
+
+#[test]
 fn a_reload_that_removes_both_lets_them_finish() {
     hedged(async |world| {
         let (mut client, mut first, second) = both(world).await;

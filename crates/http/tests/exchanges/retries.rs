@@ -1,6 +1,6 @@
 //! Which targets are asked, how often, and what the client gets in the end.
 
-use crate::kit::{GET, OK, ONE, Peer, THREE, accept, ask, connect, story};
+use crate::kit::{GET, OK, ONE, Peer, THREE, accept, ask, config, connect, story};
 use crate::memory::Answers::{Never, Refuses, Slams};
 use crate::memory::{World, settle};
 
@@ -53,6 +53,32 @@ fn a_target_that_cannot_be_reached_costs_nobody_anything() {
             assert_eq!(world.network.dialled(), dialled, "{request:?} {answers:?}");
         });
     }
+}
+
+#[test]
+fn a_target_that_is_drained_while_a_head_arrives_does_not_get_the_request() {
+    story(ONE, async |world| {
+        let (mut client, (begin, rest)) = (connect(world), GET.split_at(16));
+        client.send(begin).await;
+        settle().await;
+        world.reload(&config("targets = [{ address = '10.0.0.1:1', weight = 0 }, '10.0.0.1:2']"));
+        client.send(rest).await;
+        assert_eq!(answered(world, &mut client, &[]).await.0, 200);
+        assert_eq!(world.network.dialled(), [2]);
+    });
+}
+
+#[test]
+fn a_retry_goes_neither_to_a_target_that_has_been_removed_nor_to_the_one_that_failed() {
+    story("targets = ['10.0.0.1:1', '10.0.0.1:2']\nalgorithm = 'round-robin'", async |world| {
+        let (mut client, first) = ask(world, GET).await;
+        // The one that fails gets another place in the list, and would be preferred.
+        let failing = "{ address = '10.0.0.1:1', weight = 1000 }";
+        world.reload(&config(&format!("targets = ['10.0.0.1:3', {failing}]\nalgorithm = 'round-robin'")));
+        drop(first);
+        assert_eq!(answered(world, &mut client, &[]).await.0, 200);
+        assert_eq!(world.network.dialled(), [1, 3]);
+    });
 }
 
 #[test]
