@@ -53,8 +53,8 @@ impl Limits {
     }
 
     /// The largest window while so much waits for readers.
-    pub(crate) fn window(&self, received_bytes: usize) -> u32 {
-        if received_bytes > self.received_bytes { Self::MIN_WINDOW } else { Self::WINDOW }
+    pub(crate) fn window(&self, received_bytes: usize, is_thrifty: bool) -> u32 {
+        if is_thrifty || received_bytes > self.received_bytes { Self::MIN_WINDOW } else { Self::WINDOW }
     }
 }
 

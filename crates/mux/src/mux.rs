@@ -9,7 +9,7 @@ use crate::frame::{ACK, Frame, Kind, Partial, RST, SYN};
 use crate::limits::{Limits, Role};
 use crate::pulse::{Beat, Pulse};
 use crate::spares::Spares;
-use crate::stream::{End, Opening, Stream};
+use crate::stream::{End, MAX_UNSENT, Opening, Stream};
 
 mod inbound;
 mod outbound;
@@ -197,7 +197,7 @@ impl Mux {
         }
         stream.credit -= taken as u32;
         self.queued_bytes += taken;
-        self.spares.append(&mut stream.unsent, &bytes[..taken]);
+        self.spares.append(&mut stream.unsent, &bytes[..taken], MAX_UNSENT);
         self.give_turn(id.0);
         Ok(taken)
     }
@@ -251,8 +251,7 @@ impl Mux {
         if self.fault.is_some() {
             return Ok(Read::Bytes(taken));
         }
-        let window =
-            if self.is_thrifty { Limits::MIN_WINDOW } else { self.limits.window(self.received_bytes) };
+        let window = self.limits.window(self.received_bytes, self.is_thrifty);
         if let Some(length) = stream.owe(taken, window) {
             Frame { kind: Kind::Window, flags: 0, stream: id.0, length }.write(&mut self.control);
         }

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 
 /// How much memory may wait for its next use, in bytes.
 const MOST_BYTES: usize = 512 * 1024;
+/// More than this in one buffer belongs to a large transfer, which is likely to fill it.
+const LARGE_BYTES: usize = 32 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
@@ -12,13 +14,18 @@ pub(crate) struct Spares {
 }
 
 impl Spares {
-    /// Appends to a buffer, which gets memory if it has none.
-    pub(crate) fn append(&mut self, buffer: &mut VecDeque<u8>, bytes: &[u8]) {
+    /// Appends to a buffer, which gets memory if it has none. `expected`: how much a large transfer would leave in it.
+    pub(crate) fn append(&mut self, buffer: &mut VecDeque<u8>, bytes: &[u8], expected: usize) {
         if buffer.capacity() == 0
             && let Some(spare) = self.buffers.pop()
         {
             self.bytes -= spare.capacity();
             *buffer = spare;
+        }
+        let needed = buffer.len() + bytes.len();
+        if needed > buffer.capacity().max(LARGE_BYTES) && needed <= expected {
+            // In one step: doubling would copy each of its bytes once more.
+            buffer.reserve_exact(expected - buffer.len());
         }
         buffer.extend(bytes);
     }
@@ -36,5 +43,29 @@ impl Spares {
     /// Returns all memory.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many bytes growth has moved once so many frames are in a buffer, and its size.
+    fn moved_and_held(frames: usize, expected: usize) -> (usize, usize) {
+        let (mut spares, mut buffer, mut moved) = (Spares::default(), VecDeque::<u8>::new(), 0);
+        for _ in 0..frames {
+            let (len, capacity) = (buffer.len(), buffer.capacity());
+            spares.append(&mut buffer, &[0; 10_000], expected);
+            moved += if buffer.capacity() == capacity { 0 } else { len };
+        }
+        (moved, buffer.capacity())
+    }
+
+    #[test]
+    fn a_large_download_is_not_copied_again_while_it_waits_for_its_reader() {
+        let (moved, held) = moved_and_held(26, 260_000);
+        assert!(moved <= 100_000 && held == 260_000, "{moved} {held}");
+        assert!(moved_and_held(3, 260_000).1 <= 60_000, "a small one");
+        assert!(moved_and_held(6, 16_000).1 <= 120_000, "memory is scarce");
     }
 }

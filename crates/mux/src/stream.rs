@@ -10,7 +10,7 @@ use crate::limits::Limits;
 /// The most payload of one frame, so that a large transfer delays others only briefly.
 const MAX_PAYLOAD: usize = 16 * 1024;
 /// The most bytes that wait for their turn.
-const MAX_UNSENT: usize = 64 * 1024;
+pub(crate) const MAX_UNSENT: usize = 64 * 1024;
 
 /// How far the opening of a stream has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -139,7 +139,8 @@ impl Mux {
             && stream.theirs == End::None
         {
             self.received_bytes += taken;
-            self.spares.append(&mut stream.received, &bytes[..taken]);
+            let window = self.limits.window(self.received_bytes, self.is_thrifty);
+            self.spares.append(&mut stream.received, &bytes[..taken], window as usize);
             stream.wake_reader(frame.stream, &mut self.events);
         }
         self.payload = (missing > 0).then_some((frame, missing));
