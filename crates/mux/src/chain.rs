@@ -2,25 +2,25 @@
 //!
 //! A single ring would copy everything whenever it grows, and keep the memory of a whole window for its last few bytes.
 
-use std::collections::VecDeque;
-
 /// Most heads, and small answers, fit into one piece of this size.
 const SMALLEST_PIECE: usize = 512;
 /// As much as is usually written or read at once.
 const LARGEST_PIECE: usize = 32 * 1024;
 
-/// Bytes in pieces, of which all but the last are full. Without bytes, it holds no memory.
+/// Bytes in pieces, at most a window of them. Without bytes, it holds no memory.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
-    pieces: VecDeque<Vec<u8>>,
-    /// How much of the first piece was discarded.
-    skipped: usize,
-    len: usize,
+    full: Vec<Vec<u8>>,
+    /// Apart from the others, so that a small message needs no list.
+    last: Vec<u8>,
+    /// How much of the first piece was discarded. The numbers are narrow because every idle stream has them.
+    skipped: u32,
+    len: u32,
 }
 
 impl Chain {
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.len as usize
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -28,22 +28,23 @@ impl Chain {
     }
 
     pub(crate) fn append(&mut self, mut bytes: &[u8]) {
-        self.len += bytes.len();
-        if let Some(last) = self.pieces.back_mut() {
-            bytes = fill(last, bytes);
-        }
+        self.len += bytes.len() as u32;
+        bytes = fill(&mut self.last, bytes);
         while !bytes.is_empty() {
             // Pieces grow with the content, so that there are few of them however small the writes are.
-            let mut piece = Vec::with_capacity(self.len.clamp(SMALLEST_PIECE, LARGEST_PIECE));
+            let mut piece = Vec::with_capacity(self.len().clamp(SMALLEST_PIECE, LARGEST_PIECE));
             bytes = fill(&mut piece, bytes);
-            self.pieces.push_back(piece);
+            let before = std::mem::replace(&mut self.last, piece);
+            if !before.is_empty() {
+                self.full.push(before);
+            }
         }
     }
 
     /// The `count` bytes from the position `at` on, in order; fewer if there are no more.
     pub(crate) fn slices(&self, at: usize, mut count: usize) -> impl Iterator<Item = &[u8]> {
-        let mut before = self.skipped + at;
-        self.pieces.iter().filter_map(move |piece| {
+        let mut before = self.skipped as usize + at;
+        self.pieces().filter_map(move |piece| {
             let rest = &piece[before.min(piece.len())..];
             let slice = &rest[..count.min(rest.len())];
             before = before.saturating_sub(piece.len());
@@ -54,16 +55,19 @@ impl Chain {
 
     /// Removes the first bytes; there must be so many.
     pub(crate) fn discard(&mut self, count: usize) {
-        if count == self.len {
+        if count == self.len() {
             *self = Self::default();
             return;
         }
-        self.len -= count;
-        self.skipped += count;
-        while let Some(length) = self.pieces.front().map(Vec::len).filter(|length| *length <= self.skipped) {
-            self.skipped -= length;
-            self.pieces.pop_front();
+        self.len -= count as u32;
+        self.skipped += count as u32;
+        while self.full.first().is_some_and(|first| first.len() <= self.skipped as usize) {
+            self.skipped -= self.full.remove(0).len() as u32;
         }
+    }
+
+    fn pieces(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.full.iter().chain(std::iter::once(&self.last))
     }
 }
 
@@ -96,11 +100,21 @@ mod tests {
                 assert!(found == text[start + at..end.min(start + at + count)]);
                 chain.discard(at);
                 start += at;
-                let held: usize = chain.pieces.iter().map(Vec::capacity).sum();
+                let held: usize = chain.pieces().map(Vec::capacity).sum();
                 assert!(chain.len() == end - start && held <= chain.len() + 2 * LARGEST_PIECE);
             }
             chain.discard(end - start);
-            assert!(chain.is_empty() && chain.pieces.capacity() == 0);
+            assert!(chain.is_empty() && chain.full.capacity() + chain.last.capacity() == 0);
         }
+    }
+
+    #[test]
+    fn a_small_request_in_a_cluster_is_kept_in_a_single_allocation() {
+        let mut chain = Chain::default();
+        chain.append(b"head");
+        chain.append(b"body");
+        chain.discard(2);
+        assert_eq!(chain.slices(0, 9).collect::<Vec<_>>().concat(), b"adbody");
+        assert_eq!(chain.full.capacity(), 0);
     }
 }
