@@ -34,10 +34,10 @@ fn the_demo_serves_and_says_what_to_try() {
     seen.truncate(3);
     seen.sort();
     assert_eq!(seen, ["hello from blue", "hello from green", "hello from red"]);
-    let said = demo.stdout();
-    for word in ["status targets", "target drain", "/metrics", "Ctrl-C"] {
-        assert!(said.contains(word), "{word:?} is missing in {said}");
+    for word in ["status targets", "target drain", "/metrics", "kill ", "Ctrl-C"] {
+        assert!(demo.wait_stdout(word, PATIENCE).is_some(), "{word:?} is missing in {}", demo.stdout());
     }
+    let said = demo.stdout();
     assert!(demo.stderr().contains("web on"), "{}", demo.stderr());
     let requests = api.metric("evenkeel_listener_requests_total", &[]);
     assert!(requests >= 6.0, "{requests}");

@@ -44,6 +44,16 @@ fn wait_until_exhausted(proxy: &Evenkeel) {
     });
 }
 
+/// Waits until the listener has accepted so many clients, of which so many are left. Those that have left while
+/// they were in the kernel's queue take all descriptors once more, for a moment.
+#[track_caller]
+fn wait_until_gone(proxy: &Evenkeel, accepted: u64, open: u64) {
+    wait_until("the others to have come and gone", PATIENCE, || {
+        let web = proxy.admin.listener("web");
+        web.accepted == accepted && web.open == open
+    });
+}
+
 /// Opens connections without sending anything; the kernel accepts them whether we do or not.
 fn flood(addr: &Addr, connections: usize) -> Vec<Stream> {
     (0..connections).map(|_| Stream::connect(addr, PATIENCE).unwrap()).collect()
@@ -79,6 +89,7 @@ fn f35_without_descriptors_nothing_spins_and_what_stands_goes_on() {
     assert_eq!(used(&proxy), LIMIT - KEPT);
 
     drop(flood);
+    wait_until_gone(&proxy, 302, 2);
     let plan = LoadPlan { connections: 4, requests: Some(200), ..LoadPlan::default() };
     judge(&Load::run(&web, plan), &[origin.journal()]).assert_all_answered("F35 after");
     let refused = proxy.admin.metric("evenkeel_accept_errors_total", &[r#"listener="web""#]);
@@ -138,6 +149,7 @@ fn f35_accepting_resumes_when_some_connections_end() {
     let mut late = flood.split_off(190);
     drop(flood);
     let asked = Instant::now();
+    wait_until_gone(&proxy, 200, 10);
     let mut client = Client::connect(&web);
     assert_eq!(client.get("/").status, 200);
     println!("F35: accepted again after {:?}", asked.elapsed());
@@ -160,11 +172,7 @@ fn f35_a_target_that_cannot_be_dialled_for_want_of_a_descriptor_is_an_explicit_5
         assert_eq!(answer.verdict(), (503, "overloaded"), "{answer:?}");
     }
     clients.truncate(3);
-    // Those in the kernel's queue take all descriptors once more, for a moment.
-    wait_until("the others to have come and gone", PATIENCE, || {
-        let web = proxy.admin.listener("web");
-        web.accepted == 2 * LIMIT as u64 && web.open == 3
-    });
+    wait_until_gone(&proxy, 2 * LIMIT as u64, 3);
     wait_until("descriptors to be free", PATIENCE, || used(&proxy) < LIMIT - KEPT - 10);
     assert_eq!(clients[0].get("/").status, 200);
     let seen = proxy.admin.target("app", &a);

@@ -32,6 +32,7 @@ fn the_running_process_says_who_gets_the_next_request_and_takes_nothing_for_it()
     let url = format!("http://{}/few/x", proxy.web());
     let mut client = Client::connect(proxy.web());
     for left in (1..=5).rev() {
+        wait_until("the last request to have ended", PATIENCE, || proxy.admin.pool("app").in_flight == 0);
         let told = [0; 2].map(|_| explained(&proxy, &["GET", &url]));
         assert_eq!(told[0], told[1], "a question changes nothing");
         let [Explanation { pool, requirements, routes_before, .. }, _] = told;

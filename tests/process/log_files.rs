@@ -73,6 +73,7 @@ fn logrotate_costs_no_line_and_tears_none() {
         wait_until("a line for each request", PATIENCE, || lines(proxy.dir(), "access.log").len() >= asked);
         let access = lines(proxy.dir(), "access.log");
         assert_eq!(access.len(), asked, "{signal}");
+        wait_until("a line for each change", PATIENCE, || lines(proxy.dir(), "audit.log").len() > ROTATIONS);
         let audit = lines(proxy.dir(), "audit.log");
         assert_eq!(audit.len(), ROTATIONS + 1, "{signal}: {audit:?}");
         for line in access.iter().chain(&audit) {
@@ -242,7 +243,9 @@ fn a_log_that_cannot_be_opened_anew_goes_on_in_the_old_file() {
         make("rm -rf \"$1\"", &path);
     }
     proxy.signal(signal::SIGUSR1);
-    wait_until("a new file", PATIENCE, || path.exists());
+    // The file exists a moment before it is written to.
+    wait_until("a new file", PATIENCE, || proxy.stderr().matches("reopened (SIGUSR1)").count() > BAD.len());
+    assert!(path.exists());
     assert_eq!(client.get("/").status, 200);
     wait_until("a line in it", PATIENCE, || lines(proxy.dir(), "access.log").len() == 1);
     assert_eq!(lines(proxy.dir(), "old.log").len(), BAD.len());

@@ -34,13 +34,16 @@ fn f34_a_panic_costs_one_request_and_nothing_else() {
     assert_eq!(client.connections(), 4);
     judge(&client, &[a.journal(), b.journal()]).assert_all_answered("F34");
     assert_eq!(proxy.admin.metric("evenkeel_panics_total", &[r#"listener="web""#]), PANICS as f64);
-    assert_eq!(proxy.admin.requests_ended("internal") as usize, PANICS);
+    wait_until("every one to be counted", PATIENCE, || {
+        proxy.admin.requests_ended("internal") == PANICS as u64
+    });
     assert_eq!(proxy.admin.status().panics, PANICS as u64);
     // Nothing is kept for connections that are gone, including those of the load as soon as their end has
     // been noticed.
     wait_until("the end of all others", PATIENCE, || proxy.admin.status().connections == 2);
-    let flights = proxy.admin.metric("evenkeel_target_in_flight", &[]);
-    assert_eq!(flights, 1.0, "the WebSocket alone is in flight");
+    wait_until("the WebSocket alone to be in flight", PATIENCE, || {
+        proxy.admin.metric("evenkeel_target_in_flight", &[]) == 1.0
+    });
     assert!(proxy.exited().is_none());
 }
 

@@ -58,6 +58,9 @@ fn closing(close: impl Fn(&Evenkeel, &str)) {
             assert_eq!(ask(client, "x"), "x");
         }
     }
+    wait_until("all bytes to be counted", PATIENCE, || {
+        proxy.admin.connections().iter().map(|one| one.bytes_in).sum::<u64>() == 2 + 4
+    });
     let second = proxy.admin.connections().into_iter().find(|one| one.bytes_in == 2).unwrap();
     close(&proxy, &second.id);
     // A reset, so that neither side can take what it has for the whole.
@@ -100,7 +103,9 @@ fn a_connection_that_waits_or_dials_can_be_closed() {
     let deaf = BlackHole::new();
     let proxy = start(Config::tcp().target(&deaf).pool("connect_timeout = '1h'"));
     let mut client = connect(proxy.web());
-    wait_until("the connection", PATIENCE, || proxy.admin.connections().len() == 1);
+    wait_until("the dial", PATIENCE, || {
+        proxy.admin.pool("app").in_flight == 1 && proxy.admin.connections().len() == 1
+    });
     let one = &proxy.admin.connections()[0];
     assert_eq!((&one.target, one.bytes_in), (&None, 0));
     assert_eq!(proxy.admin.ask("DELETE", &connection_path(&one.id), "").status, 204);

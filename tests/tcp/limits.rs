@@ -31,6 +31,15 @@ fn refused(proxy: &Evenkeel) {
     assert_eq!(fate_of_a_client(proxy.web()), (vec![], Cause::Reset));
 }
 
+/// Waits until only so many connections hold a place. One that ends is no longer in flight a moment before its
+/// places are free, but it is open until then.
+#[track_caller]
+fn wait_until_left(proxy: &Evenkeel, count: u64) {
+    wait_until("a free place", PATIENCE, || {
+        proxy.admin.listener("web").open == count && proxy.admin.pool("app").in_flight == count
+    });
+}
+
 #[test]
 fn a_target_takes_its_max_connections_and_not_one_more() {
     let (a, b) = (Server::echo("a"), Server::echo("b"));
@@ -45,10 +54,10 @@ fn a_target_takes_its_max_connections_and_not_one_more() {
     for turn in 0..20 {
         assert_eq!(ask(&mut clients[turn % 6], "still there"), "still there");
         drop(clients.remove(turn % 6));
-        wait_until("a free place", PATIENCE, || proxy.admin.pool("app").in_flight == 5);
+        wait_until_left(&proxy, 5);
         clients.push(served(&proxy));
     }
-    assert_eq!((a.open(), b.open()), (3, 3));
+    wait_until("three at each server", PATIENCE, || (a.open(), b.open()) == (3, 3));
 }
 
 #[test]
@@ -139,10 +148,10 @@ fn a_pool_has_a_limit_over_all_its_targets() {
     let mut clients: Vec<Stream> = (0..3).map(|_| served(&proxy)).collect();
     refused(&proxy);
     clients.pop();
-    wait_until("a free place", PATIENCE, || proxy.admin.pool("app").in_flight == 2);
+    wait_until_left(&proxy, 2);
     clients.push(served(&proxy));
     refused(&proxy);
-    assert_eq!(a.open() + b.open(), 3);
+    wait_until("three at the servers", PATIENCE, || a.open() + b.open() == 3);
 }
 
 #[test]
@@ -245,7 +254,8 @@ fn no_place_is_lost_however_a_connection_ends() {
     });
     wait_until("everyone to have left", PATIENCE, || {
         let seen = proxy.admin.listener("web");
-        seen.accepted == 400 && seen.open == 0
+        // The last one is accepted a moment before it is open.
+        seen.accepted == 400 && seen.open == 0 && seen.connections_ended.values().sum::<u64>() >= 400
     });
     assert_eq!((proxy.admin.pool("app").in_flight, proxy.admin.pool("app").waiting), (0, 0));
     let reasons = proxy.admin.listener("web").connections_ended;

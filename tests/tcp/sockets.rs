@@ -82,11 +82,12 @@ fn both_sides_are_kept_alive() {
     let mut client = connect(web);
     assert_eq!(line(&mut client), "a");
     // Our sockets have the listener's port as the local one, or the target's port as the remote one.
-    let accepted = ss(&format!("-Htno state established sport = :{}", web.port()));
-    let dialled = ss(&format!("-Htno state established dport = :{}", target.port()));
-    for (what, sockets) in [("accepted", accepted), ("dialled", dialled)] {
-        assert_eq!(sockets.len(), 1, "{what}: {sockets:?}");
-        assert!(sockets[0].contains("timer:(keepalive,"), "{what}: {sockets:?}");
+    for ours in [format!("sport = :{}", web.port()), format!("dport = :{}", target.port())] {
+        // While bytes are unacknowledged, another timer is shown.
+        wait_until(&format!("one socket with {ours} that is kept alive"), PATIENCE, || {
+            let sockets = ss(&format!("-Htno state established {ours}"));
+            sockets.len() == 1 && sockets[0].contains("timer:(keepalive,")
+        });
     }
 }
 
