@@ -514,5 +514,5 @@ fn hostile_json_costs_no_time() {
     // A client that never finishes its request does not block the others.
     let mut slow = Client::connect(proxy.admin.addr());
     assert!(slow.send("POST /api/v1/reload HTTP/1.1\r\nhost: a\r\ncontent-length: 99\r\n\r\n"));
-    assert!(proxy.admin.status().uptime_s < 60);
+    assert_eq!(proxy.admin.status().pid, proxy.pid());
 }

@@ -2,6 +2,7 @@
 //! active.
 
 use std::fs;
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
@@ -192,7 +193,11 @@ fn f24_a_file_that_is_rewritten_in_place_never_takes_the_routes_away() {
         let text = whole(n);
         let adopted = |written: &str| {
             let (before, _) = last_config_event(&proxy);
-            fs::write(proxy.config_path(), written).unwrap();
+            // Emptying it first would be a change of its own, with a verdict if we were slow to go on.
+            let mut file = fs::File::options().write(true).open(proxy.config_path()).unwrap();
+            file.write_all(written.as_bytes()).unwrap();
+            file.set_len(written.len() as u64).unwrap();
+            drop(file);
             next_verdict(&proxy, before)
         };
         // A slow writer: nothing yet, a part, the whole. The part ends within a word.

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, TempDir, WebSocket, command, judge, need,
@@ -106,12 +106,13 @@ fn f41_a_clock_that_jumps_by_an_hour_ends_nothing() {
     let config = Config::http().target(&a).target(&b).access_log().pool("affinity.ttl = '10m'");
     let probed = "health = { check = 'http', path = '/healthz', interval = '500ms', timeout = '500ms' }";
     let launch = launch(config.pool(probed)).env("LD_PRELOAD", &library);
+    let begun = Instant::now();
     let proxy = launch.env("EVENKEEL_TEST_CLOCK", clock.to_str().unwrap()).start();
     let web = proxy.web();
     wait_until("both targets to be found up", PATIENCE, || proxy.admin.events().len() == 2);
     let told = proxy.admin.events().len();
     let mut idle = Client::idle(web);
-    let mut socket = WebSocket::connect(web, "/", Duration::from_secs(30)).unwrap();
+    let mut socket = WebSocket::connect(web, "/", Duration::from_secs(600)).unwrap();
     let plan = LoadPlan { connections: 4, pause: Duration::from_millis(1), ..LoadPlan::default() };
     let load = Load::start(web, plan);
     for hours in [0_i64, 1, -1, 1, 0] {
@@ -137,7 +138,7 @@ fn f41_a_clock_that_jumps_by_an_hour_ends_nothing() {
         assert_eq!(proxy.admin.requests_ended(reason), 0, "{reason}");
         assert_eq!(proxy.admin.connections_ended(reason), 0, "{reason}");
     }
-    assert!(proxy.admin.status().uptime_s < 60, "the uptime jumped");
+    assert!(proxy.admin.status().uptime_s <= begun.elapsed().as_secs() + 1, "the uptime jumped");
     // One client, remembered all the time.
     assert!(tell(&proxy, &["status", "clients"]).fine().contains("127.0.0.1"));
 }

@@ -62,7 +62,12 @@ fn the_demo_serves_and_says_what_to_try() {
         assert!(greeting.starts_with("hello from") && !greeting.contains(name), "{greeting}");
     }
     assert!(demo.wait_stderr("→ down", PATIENCE).is_some(), "{}", demo.stderr());
-    assert!(demo.wait_stdout(&format!("{name} is running again"), PATIENCE).is_some(), "{}", demo.stdout());
+    // It stays away for ten seconds.
+    assert!(
+        demo.wait_stdout(&format!("{name} is running again"), 3 * PATIENCE).is_some(),
+        "{}",
+        demo.stdout()
+    );
     wait_until("it to have its share again", PATIENCE, || {
         Client::connect(web).get("/").text().contains(name)
     });

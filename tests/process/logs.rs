@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use evenkeel_testkit::dns::NameServer;
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Hang, Judgement, Load, LoadPlan, Origin, PATIENCE, TempDir, assert_timed_out,
-    get, judge, signal, skip, wait_until,
+    Client, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, TempDir, assert_timed_out, get, judge,
+    signal, skip, wait_until,
 };
 
 use crate::support::{launch, start};
@@ -82,9 +82,16 @@ fn logging(config: &Config, path: impl Display) -> Config {
     config.clone().more(format!("[access_log]\npath = '{path}'"))
 }
 
-/// Compares low percentiles: waiting for the log would delay every request, waiting for a core that other
-/// tests use only some.
-fn assert_costs_no_time(what: &str, with: &Judgement, without: &Judgement) {
+/// Checks that every request of this load is answered, and as quickly as by a process without a log. Both
+/// are asked at the same time, so that a busy machine slows them alike. Compares low percentiles: waiting for
+/// the log would delay every request, waiting for a core that other tests use only some.
+fn assert_costs_no_time(what: &str, proxy: &Evenkeel, origin: &Origin, plan: LoadPlan) {
+    let plain = start(Config::http().target(origin));
+    let beside = Load::start(plain.web(), LoadPlan { requests: None, ..plan.clone() });
+    beside.wait_answers(1);
+    let (with, without) = (Load::run(proxy.web(), plan), beside.stop());
+    let [with, without] = [with, without].map(|client| judge(&client, &[origin.journal()]));
+    with.assert_all_answered(what);
     println!("F40: p99 {:?} with {what}, {:?} without a log", with.latency(99.0), without.latency(99.0));
     let (with, without) = (with.latency(25.0), without.latency(25.0));
     assert!(
@@ -104,14 +111,10 @@ fn f40_a_full_disk_costs_lines_and_no_time() {
     }
     let origin = Origin::start("a");
     let config = Config::http().target(&origin);
-    let plain = start(&config);
     let proxy = launch(logging(&config, "{dir}/log/access.log")).wrap(&TINY_DISK).start();
     let pause = Duration::from_millis(2);
     let plan = LoadPlan { connections: 4, pause, requests: Some(2_000), ..LoadPlan::default() };
-    let without = judge(&Load::run(plain.web(), plan.clone()), &[origin.journal()]);
-    let with = judge(&Load::run(proxy.web(), plan), &[origin.journal()]);
-    with.assert_all_answered("F40 full disk");
-    assert_costs_no_time("a full disk", &with, &without);
+    assert_costs_no_time("a full disk", &proxy, &origin, plan);
 
     let log = format!("/proc/{}/root{}/log/access.log", proxy.pid(), proxy.dir().display());
     let lines = || fs::read(&log).unwrap().iter().filter(|byte| **byte == b'\n').count() as u64;
@@ -135,17 +138,12 @@ fn f40_a_reader_that_stalls_costs_lines_and_no_time() {
     let origin = Origin::start("a");
     let mut blocked = Blocked::new();
     let config = Config::http().target(&origin);
-    let plain = start(&config);
     let proxy = blocked.start(&config);
     blocked.fill();
     // Long lines soon fill the queue in front of the writer, which is 32 MiB.
     let path = format!("/{}", "x".repeat(7_000));
     let plan = LoadPlan { connections: 4, path, requests: Some(7_000), ..LoadPlan::default() };
-    let without = LoadPlan { requests: Some(1_000), ..plan.clone() };
-    let without = judge(&Load::run(plain.web(), without), &[origin.journal()]);
-    let with = judge(&Load::run(proxy.web(), plan), &[origin.journal()]);
-    with.assert_all_answered("F40 stalled reader");
-    assert_costs_no_time("a stalled reader", &with, &without);
+    assert_costs_no_time("a stalled reader", &proxy, &origin, plan);
     assert!(dropped(&proxy) > 0, "nothing was dropped: the queue has no limit?");
 
     // The reader resumes: the queued lines arrive complete, and all others were counted.

@@ -13,7 +13,8 @@ fn f34_a_panic_costs_one_request_and_nothing_else() {
     let proxy = launch(Config::http().target(&a).target(&b)).env("EVENKEEL_FAILPOINTS", "1").start();
     let web = proxy.web();
     let mut neighbour = Client::idle(web);
-    let mut socket = WebSocket::connect(web, "/", PATIENCE).unwrap();
+    // This limits the whole life of the connection.
+    let mut socket = WebSocket::connect(web, "/", 60 * PATIENCE).unwrap();
     let methods = vec!["GET", "POST"];
     let load = Load::start(web, LoadPlan { connections: 4, methods, body_bytes: 99, ..LoadPlan::default() });
     load.wait_answers(100);

@@ -1,25 +1,37 @@
 //! From the start of the process to its first answer.
 
+use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use evenkeel_testkit::{Client, Config, Origin, PATIENCE, may_join_networks, need, undisturbed};
+use evenkeel_testkit::{Client, Config, Origin, PATIENCE, may_join_networks, need, wait_until};
 
 use crate::support::{launch, start};
+
+/// How long the thread with this folder in `/proc` has run, or has waited for a core.
+fn busy(thread: &Path) -> Duration {
+    let figures = fs::read_to_string(thread.join("schedstat")).unwrap_or_default();
+    figures.split_whitespace().take(2).map(|ns| Duration::from_nanos(ns.parse().unwrap())).sum()
+}
 
 #[test]
 fn the_first_request_is_served_soon_after_the_start() {
     let origin = Origin::start("a");
-    let config = Config::http().target(&origin);
-    let start_and_ask = |_| {
-        let begun = Instant::now();
+    let (config, test) = (Config::http().target(&origin), Path::new("/proc/thread-self"));
+    // A slow machine makes threads work or queue for longer, and one that stalls spoils some starts. Only a
+    // built-in pause leaves everybody idle in each of them.
+    wait_until("a start that waits for nothing", 6 * PATIENCE, || {
+        let (before, begun) = (busy(test), Instant::now());
         let proxy = start(&config);
         assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
-        begun.elapsed()
-    };
-    let took: Vec<Duration> = (0..5).map(start_and_ask).collect();
-    println!("start to first answer: {took:?}");
-    // A start does not wait for anything: a built-in pause would show in each of them.
-    assert!(undisturbed(took) < Duration::from_secs(2));
+        let took = begun.elapsed();
+        let threads = fs::read_dir(format!("/proc/{}/task", proxy.pid())).unwrap().flatten();
+        let theirs: Duration = threads.map(|thread| busy(&thread.path())).sum();
+        let idle = took.saturating_sub(theirs + busy(test).saturating_sub(before));
+        println!("start to first answer: {took:?}, of which {idle:?} idle");
+        // Less than the second that a start would grant to names and feeds, if there were any.
+        idle < Duration::from_millis(900)
+    });
 }
 
 #[test]

@@ -135,21 +135,23 @@ fn f29_when_the_grace_time_is_over_what_is_left_is_cut_and_the_code_says_so() {
 #[test]
 fn f29_a_websocket_lives_until_the_grace_time_is_over() {
     let origin = Origin::start("a");
-    let proxy = start(with_grace("3s", &origin));
-    let mut socket = WebSocket::connect(proxy.web(), "/", PATIENCE).unwrap();
-    terminate(&proxy);
-    socket.send("still there?").unwrap();
-    assert_eq!(socket.receive().unwrap(), "still there?");
+    let proxy = start(with_grace("1s", &origin));
+    let mut socket = WebSocket::connect(proxy.web(), "/", 6 * PATIENCE).unwrap();
+    let asked = Instant::now();
+    proxy.signal(signal::SIGTERM);
     assert_eq!(proxy.wait_exit(PATIENCE).code(), GRACE_OVER, "{}", proxy.stderr());
+    assert!(asked.elapsed() >= Duration::from_secs(1), "it was cut early");
     assert!(matches!(socket.receive(), Err(Cause::Closed | Cause::Reset)));
 }
 
 #[test]
 fn f29_a_websocket_that_ends_in_time_lets_the_process_end_well() {
     let origin = Origin::start("a");
-    let proxy = start(with_grace("20s", &origin));
-    let socket = WebSocket::connect(proxy.web(), "/", PATIENCE).unwrap();
+    let proxy = start(with_grace("1h", &origin));
+    let mut socket = WebSocket::connect(proxy.web(), "/", 6 * PATIENCE).unwrap();
     terminate(&proxy);
+    socket.send("still there?").unwrap();
+    assert_eq!(socket.receive().unwrap(), "still there?");
     socket.close().unwrap();
     assert_eq!(proxy.wait_exit(PATIENCE).code(), WELL, "{}", proxy.stderr());
 }
@@ -179,30 +181,46 @@ fn a_second_signal_stops_at_once_with_a_code_of_its_own() {
 
 #[test]
 fn a_signal_that_comes_twice_at_once_cuts_nothing() {
-    let origin = Origin::start("a");
-    origin.set(|behaviour| behaviour.hang = Some(Hang::Answer));
-    let proxy = start(with_grace("1h", &origin));
-    let mut client = Client::connect(proxy.web());
-    client.send(get("/"));
-    origin.wait_requests(1);
-    proxy.signal(signal::SIGTERM);
-    terminate(&proxy);
-    proxy.signal(signal::SIGINT);
-    origin.behave();
-    assert_eq!(client.answer("GET").status, 200);
-    drop(client);
-    assert_eq!(proxy.wait_exit(PATIENCE).code(), WELL, "{}", proxy.stderr());
+    wait_until("a run in which the signals come within half a second", 6 * PATIENCE, || {
+        let origin = Origin::start("a");
+        origin.set(|behaviour| behaviour.hang = Some(Hang::Answer));
+        let proxy = start(with_grace("1h", &origin));
+        let mut client = Client::connect(proxy.web());
+        client.send(get("/"));
+        origin.wait_requests(1);
+        let asked = Instant::now();
+        proxy.signal(signal::SIGTERM);
+        assert!(proxy.wait_stderr("stopping: ", PATIENCE).is_some(), "{}", proxy.stderr());
+        proxy.signal(signal::SIGTERM);
+        proxy.signal(signal::SIGINT);
+        origin.behave();
+        let status = client.try_answer("GET").ok().map(|answer| answer.status);
+        drop(client);
+        let code = proxy.wait_exit(PATIENCE).code();
+        // On a busy machine, they may really have arrived as two wishes.
+        if code == STOPPED && asked.elapsed() >= Duration::from_millis(500) {
+            return false;
+        }
+        assert_eq!((status, code), (Some(200), WELL), "{}", proxy.stderr());
+        true
+    });
 }
 
 #[test]
 fn an_idle_process_ends_at_once() {
     let origin = Origin::start("a");
     for config in [Config::http(), Config::tcp()] {
-        let proxy = start(config.target(&origin).top("grace = '1h'"));
-        proxy.signal(signal::SIGTERM);
-        // Less than the five seconds that clients have for one more request: there are no clients.
-        assert_eq!(proxy.wait_exit(Duration::from_secs(4)).code(), WELL, "{}", proxy.stderr());
-        assert!(!proxy.dir().join("admin.sock").exists(), "the admin socket is left behind");
+        let config = config.target(&origin).top("grace = '1h'");
+        // The five seconds that clients have for one more request would show in every run, a busy machine
+        // only in some.
+        wait_until("an end that waits for no client", 3 * PATIENCE, || {
+            let proxy = start(&config);
+            let asked = Instant::now();
+            proxy.signal(signal::SIGTERM);
+            assert_eq!(proxy.wait_exit(PATIENCE).code(), WELL, "{}", proxy.stderr());
+            assert!(!proxy.dir().join("admin.sock").exists(), "the admin socket is left behind");
+            asked.elapsed() < Duration::from_secs(4)
+        });
     }
 }
 

@@ -50,14 +50,18 @@ fn f06_a_dial_without_an_answer_goes_to_the_next_target() {
     let proxy = start(config.pool("connect_timeout = '150ms'"));
     let addr = proxy.web();
     let tries = || proxy.admin.target("app", &deaf).connect_errors;
-    let took = times_of_those_that_tried(tries, 6, || assert_eq!(line(&mut connect(addr)), "live"));
-    let (tries, quickest) = (tries(), *took.iter().min().unwrap());
+    let served = || assert_eq!(line(&mut connect(addr)), "live");
+    let took = times_of_those_that_tried(tries, 6, served);
+    let (tried, quickest) = (tries(), *took.iter().min().unwrap());
     println!(
-        "failover: 6 connections, 0 failed, {tries} tries at the deaf target, the quickest took {quickest:?}"
+        "failover: 6 connections, 0 failed, {tried} tries at the deaf target, the quickest took {quickest:?}"
     );
-    assert!(tries >= 3 && tries == took.len() as u64, "the deaf one was tried {tries} times");
-    // By default, it would be two seconds.
-    assert!(quickest >= Duration::from_millis(150) && quickest < Duration::from_millis(1900), "{took:?}");
+    assert!(tried >= 3 && tried == took.len() as u64, "the deaf one was tried {tried} times");
+    assert!(quickest >= Duration::from_millis(150), "{took:?}");
+    // By default, each would take two seconds. A busy machine delays only some.
+    wait_until("a dial to be given up sooner than by default", PATIENCE, || {
+        times_of_those_that_tried(tries, 1, served).iter().any(|took| *took < Duration::from_millis(1900))
+    });
 }
 
 #[test]

@@ -15,11 +15,14 @@ const ROUNDS: usize = 21;
 /// The promise of F11.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
-/// A delay of our own would show in every round, a busy machine only in some.
-fn assert_at_once(what: &str, took: Vec<Duration>) {
-    assert_eq!(took.len(), ROUNDS);
-    println!("half-close: {what}: {took:?}");
-    assert!(undisturbed(took) < AT_ONCE, "{what} took longer than {AT_ONCE:?}");
+/// A delay of our own would show in every round, a busy machine only in some, and only for a while.
+#[track_caller]
+fn assert_at_once(what: &str, round: impl Fn() -> Duration) {
+    wait_until(&format!("{what} to take less than {AT_ONCE:?}"), 3 * PATIENCE, || {
+        let took: Vec<Duration> = (0..ROUNDS).map(|_| round()).collect();
+        println!("half-close: {what}: {took:?}");
+        undisturbed(took) < AT_ONCE
+    });
 }
 
 fn wait_closed(proxy: &Evenkeel) {
@@ -68,7 +71,7 @@ fn f11_the_end_of_the_client_is_passed_on_within_100_ms() {
         let _ = call.stream.write_all(b"x");
     });
     let proxy = start(Config::tcp().target(&server));
-    let took = (0..ROUNDS).map(|_| {
+    let round = || {
         let mut client = connect(proxy.web());
         client.write_all(b"all I have to say").unwrap();
         let finished = Instant::now();
@@ -77,8 +80,8 @@ fn f11_the_end_of_the_client_is_passed_on_within_100_ms() {
         assert_eq!(end, Cause::Closed);
         assert_eq!(read_to_end(&mut client), (b"x".to_vec(), Cause::Closed));
         at.saturating_duration_since(finished)
-    });
-    assert_at_once("client to server", took.collect());
+    };
+    assert_at_once("client to server", round);
     wait_closed(&proxy);
 }
 
@@ -93,7 +96,7 @@ fn f11_the_end_of_the_server_is_passed_on_within_100_ms_and_the_client_may_go_on
         let _ = tell.send((finished, received));
     });
     let proxy = start(Config::tcp().target(&server));
-    let took = (0..ROUNDS).map(|_| {
+    let round = || {
         let mut client = connect(proxy.web());
         let (came, end) = read_to_end(&mut client);
         let at = Instant::now();
@@ -104,10 +107,10 @@ fn f11_the_end_of_the_server_is_passed_on_within_100_ms_and_the_client_may_go_on
         let (finished, received) = at_server.recv_timeout(PATIENCE).unwrap();
         assert_eq!(received, Ok(()));
         at.saturating_duration_since(finished)
-    });
-    assert_at_once("server to client", took.collect());
+    };
+    assert_at_once("server to client", round);
     wait_closed(&proxy);
-    assert_eq!(proxy.admin.connections_ended("target-closed"), ROUNDS as u64);
+    assert_eq!(proxy.admin.connections_ended("target-closed"), server.accepted());
 }
 
 #[test]
@@ -121,13 +124,13 @@ fn f11_the_end_of_a_spliced_flow_is_passed_on_within_100_ms() {
         call.stream.shutdown(Shutdown::Both);
     });
     let proxy = start(Config::tcp().target(&server));
-    let took = (0..ROUNDS).map(|_| {
+    let round = || {
         let mut client = connect(proxy.web());
         assert_eq!(receive_all(&mut client, 3, bytes), Ok(()));
         let at = Instant::now();
         at.saturating_duration_since(finished_at.recv_timeout(PATIENCE).unwrap())
-    });
-    assert_at_once("a spliced flow", took.collect());
+    };
+    assert_at_once("a spliced flow", round);
     wait_closed(&proxy);
 }
 

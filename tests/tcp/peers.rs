@@ -2,12 +2,12 @@
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use evenkeel_base::SplitMix64;
 use evenkeel_testkit::{Addr, Cause, Stream};
 
-/// Longer than anything here takes, even a gigabyte, so that a hang fails the test instead of blocking it.
+/// Longer than any single wait here, so that a hang fails the test instead of blocking it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Connects; every wait ends after [`PATIENCE`].
@@ -23,8 +23,9 @@ pub(crate) fn connect_from(source: Ipv4Addr, to: SocketAddr) -> io::Result<Strea
 }
 
 fn patient(stream: io::Result<Stream>) -> io::Result<Stream> {
-    let mut stream = stream?;
-    stream.set_deadline(Some(Instant::now() + PATIENCE));
+    let stream = stream?;
+    stream.set_read_timeout(Some(PATIENCE));
+    stream.set_write_timeout(Some(PATIENCE));
     Ok(stream)
 }
 

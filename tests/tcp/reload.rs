@@ -23,8 +23,6 @@ impl Traffic {
     /// Talks on one connection until told to stop; every message must be echoed.
     fn talk(&self, web: SocketAddr) -> Result<(), String> {
         let mut flow = connect(web);
-        flow.set_deadline(None);
-        flow.set_read_timeout(Some(PATIENCE));
         let fail = |error: std::io::Error| format!("round {}: {error}", self.rounds.load(Ordering::Relaxed));
         try_line(&mut flow).map_err(fail)?;
         let mut back = [0; 3000];
@@ -154,22 +152,32 @@ fn f27_a_target_that_is_removed_keeps_its_flows() {
 #[test]
 fn a_listener_that_is_removed_lets_its_flows_go_on_for_the_grace_time() {
     let server = Server::echo("a");
-    let without = Config::tcp().target(&server).top("grace = '2s'");
-    let proxy = start(without.clone().more_listener("old", "tcp", "app", ""));
-    let old = proxy.listener_addr("old");
-    let (mut short, mut long) = (connect(old), connect(old));
-    assert_eq!((line(&mut short), line(&mut long)), ("a".into(), "a".into()));
-    let removed = Instant::now();
-    proxy.reload(&without);
-    wait_until("the door to be closed", PATIENCE, || {
-        Stream::connect(&old.into(), Duration::from_secs(1)).is_err()
-    });
+    // Two flows of a listener that is removed, and a moment before its removal.
+    let orphans = |grace: &str| {
+        let without = Config::tcp().target(&server).top(format!("grace = '{grace}'"));
+        let proxy = start(without.clone().more_listener("old", "tcp", "app", ""));
+        let old = proxy.listener_addr("old");
+        let flows = [(); 2].map(|()| {
+            let mut flow = connect(old);
+            assert_eq!(line(&mut flow), "a");
+            flow
+        });
+        let removed = Instant::now();
+        proxy.reload(&without);
+        wait_until("the door to be closed", PATIENCE, || Stream::connect(&old.into(), PATIENCE).is_err());
+        (proxy, flows, removed)
+    };
+    let (_patient, [mut short, mut long], _) = orphans("1h");
     assert_eq!(ask(&mut short, "still here"), "still here");
     drop(short);
     assert_eq!(ask(&mut long, "still here"), "still here");
-    // It is cut then, which must not look like a normal end.
-    assert_eq!(read_to_end(&mut long), (vec![], Cause::Reset));
-    assert!(removed.elapsed() >= Duration::from_secs(2));
+    drop(long);
+    let (_impatient, flows, removed) = orphans("2s");
+    for mut flow in flows {
+        // It is cut then, which must not look like a normal end.
+        assert_eq!(read_to_end(&mut flow), (vec![], Cause::Reset));
+        assert!(removed.elapsed() >= Duration::from_secs(2));
+    }
     wait_until("the server to be free", PATIENCE, || server.open() == 0);
 }
 

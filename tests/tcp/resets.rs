@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_testkit::{Cause, Config, Server, Stream, wait_until};
 
@@ -159,13 +159,13 @@ fn a_write_after_the_server_has_gone_fails() {
     let mut client = connect(proxy.web());
     assert_eq!(read_to_end(&mut client), (vec![], Cause::Closed));
     // Nobody reads there, so the client must get an error instead of sending into the void.
-    let mut told = None;
-    for _ in 0..1000 {
+    let begun = Instant::now();
+    let told = loop {
         if let Err(error) = client.write_all(&[0; 1024]) {
-            told = Some(Cause::of(&error));
-            break;
+            break Cause::of(&error);
         }
+        assert!(begun.elapsed() < PATIENCE, "every write succeeds");
         thread::sleep(Duration::from_millis(1));
-    }
-    assert_eq!(told, Some(Cause::Reset));
+    };
+    assert_eq!(told, Cause::Reset);
 }

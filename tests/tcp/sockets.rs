@@ -3,11 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::mpsc::channel;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use evenkeel_testkit::{
-    Addr, Config, Load, LoadPlan, Origin, Server, Stream, command, judge, need, wait_until,
+    Addr, Config, Load, LoadPlan, Origin, Server, Stream, command, judge, need, skip, wait_until,
 };
 
 use crate::peers::{PATIENCE, ask, connect, connect_from, line, try_line};
@@ -36,33 +34,16 @@ fn a_source_that_cannot_reach_a_target_is_refused_at_the_start() {
 fn small_writes_in_a_row_are_not_held_back() {
     // Without TCP_NODELAY on our side, the second small write waits for the peer's delayed acknowledgement,
     // 40 ms.
-    let server = Server::start(|mut call| {
-        let mut two = [0; 2];
-        while call.stream.read_exact(&mut two[..1]).is_ok() {
-            // Half of the answer is written separately, too.
-            if call.stream.read_exact(&mut two[1..]).is_err() || call.stream.write_all(&two[..1]).is_err() {
-                return;
-            }
-            thread::sleep(Duration::from_millis(2));
-            let _ = call.stream.write_all(&two[1..]);
-        }
-    });
+    let server = Server::echo("a");
     let proxy = start(Config::tcp().target(&server));
     let mut client = connect(proxy.web());
-    let took: Vec<Duration> = (0..60)
-        .map(|_| {
-            let started = Instant::now();
-            client.write_all(b"a").unwrap();
-            thread::sleep(Duration::from_millis(2));
-            client.write_all(b"b").unwrap();
-            client.read_exact(&mut [0; 2]).unwrap();
-            started.elapsed()
-        })
-        .collect();
-    println!("sockets: two small writes each way: {took:?}");
-    // The kernel's own timer: if one round was quicker, none had to wait for it.
-    let quickest = took.iter().min().unwrap();
-    assert!(*quickest < Duration::from_millis(40), "small writes wait for acknowledgements");
+    assert_eq!(line(&mut client), "a");
+    let sockets = match proxy.tcp_connections() {
+        Ok(sockets) => sockets,
+        Err(error) => skip!("the sockets of another process cannot be read: {error}"),
+    };
+    let nodelay: Vec<bool> = sockets.iter().map(|socket| socket.nodelay().unwrap()).collect();
+    assert_eq!(nodelay, [true, true], "towards the client and the target: {sockets:?}");
 }
 
 /// The output of `ss`, one line per socket.

@@ -73,8 +73,13 @@ async fn asked_again(balancer: Arc<Balancer>, mut asked: Asked) {
     let first = Instant::now();
     while {
         asked.wait(&balancer).await;
-        first.elapsed() < ONE_WISH
+        is_same_wish(first, Instant::now())
     } {}
+}
+
+/// Whether a request to stop only repeats the first one.
+fn is_same_wish(first: Instant, now: Instant) -> bool {
+    now.duration_since(first) < ONE_WISH
 }
 
 /// Whether anything is in progress, not just idle clients.
@@ -91,6 +96,18 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+
+    #[test]
+    fn signals_within_half_a_second_are_one_wish() {
+        let first = Instant::now();
+        for (after_ms, is_same) in [(0, true), (499, true), (500, false), (60_000, false)] {
+            assert_eq!(
+                is_same_wish(first, first + Duration::from_millis(after_ms)),
+                is_same,
+                "{after_ms} ms"
+            );
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_stop_takes_the_grace_time_unless_something_ends_it_sooner() {

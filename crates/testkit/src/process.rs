@@ -3,12 +3,16 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 /// How much output to keep per stream. The rest is read and dropped, so that the process never blocks.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
@@ -133,6 +137,24 @@ impl Running {
         let links = fs::read_dir(format!("/proc/{}/fd", self.pid)).into_iter().flatten().flatten();
         let lead = |link: fs::DirEntry| fs::read_link(link.path()).ok();
         links.filter_map(lead).map(|to| to.to_string_lossy().into_owned()).collect()
+    }
+
+    /// Copies of its TCP connections, whose options can be read. An error if we may not debug it
+    /// (`pidfd_getfd(2)`).
+    pub fn tcp_connections(&self) -> std::io::Result<Vec<TcpStream>> {
+        let process = pidfd_open(Pid::from_child(&self.child.lock().unwrap()), PidfdFlags::empty())?;
+        let mut connections = Vec::new();
+        for link in fs::read_dir(format!("/proc/{}/fd", self.pid))?.flatten() {
+            let number = link.file_name().to_string_lossy().parse::<i32>().unwrap();
+            match pidfd_getfd(&process, number, PidfdGetfdFlags::empty()) {
+                Ok(copy) => connections.push(TcpStream::from(copy)),
+                // It was closed in the meantime.
+                Err(Errno::BADF) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        connections.retain(|copy| copy.peer_addr().is_ok() && copy.nodelay().is_ok());
+        Ok(connections)
     }
 
     /// The ids of all its running processes, including descendants that outlived the first.
