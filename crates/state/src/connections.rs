@@ -6,7 +6,7 @@ mod flows;
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -59,6 +59,8 @@ pub struct ConnectionCell {
     pub(crate) meter: Meter,
     /// The target that serves it, or served it last; see [`IDLE`].
     target: AtomicU32,
+    /// An operator has closed it, maybe before its task could be told. Swapping `close` orders the accesses.
+    is_closed: AtomicBool,
     /// Boxed again, since only a single word can be swapped without a lock.
     close: AtomicCell<Option<Box<Close>>>,
 }
@@ -91,7 +93,16 @@ impl ConnectionCell {
 
     /// Sets how another thread can end the connection. The last call counts: after a TLS handshake, another task takes over.
     pub fn on_close(&self, close: impl FnOnce() + Send + 'static) {
-        self.close.store(Some(Box::new(Close(Box::new(close)))));
+        drop(self.close.swap(Some(Box::new(Close(Box::new(close))))));
+        if self.is_closed.load(Relaxed) {
+            self.end_task();
+        }
+    }
+
+    fn end_task(&self) {
+        if let Some(close) = self.close.take() {
+            close.0();
+        }
     }
 }
 
@@ -162,6 +173,7 @@ impl Connections {
             requests: Counter::default(),
             meter: Meter::default(),
             target: AtomicU32::new(0),
+            is_closed: AtomicBool::new(false),
             close: AtomicCell::new(None),
         });
         lock(&self.workers[usize::from(worker.0)]).insert(count, Arc::clone(&cell));
@@ -182,9 +194,8 @@ impl Connections {
     pub fn close(&self, id: ConnectionId) -> bool {
         let Some(table) = self.workers.get(usize::from(id.worker)) else { return false };
         let Some(cell) = lock(table).get(&id.count).cloned() else { return false };
-        if let Some(close) = cell.close.take() {
-            close.0();
-        }
+        cell.is_closed.store(true, Relaxed);
+        cell.end_task();
         true
     }
 
@@ -276,5 +287,15 @@ mod tests {
         drop(guard);
         assert!(!all.close(id));
         assert_eq!(all.len(), 0);
+    }
+
+    #[test]
+    fn a_connection_that_is_closed_before_its_task_has_begun_ends() {
+        let all = Arc::new(Connections::new(1));
+        let guard = all.enter(WorkerId(0), ClientAddr::Unix, None, &ListenerName::new("web").unwrap());
+        assert!(all.close(guard.id()));
+        let (close, closed) = std::sync::mpsc::channel();
+        guard.on_close(move || close.send(()).unwrap());
+        assert!(closed.try_recv().is_ok());
     }
 }
