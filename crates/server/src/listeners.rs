@@ -198,9 +198,9 @@ impl Listeners {
         bound
     }
 
-    /// Makes every worker send its access log to this writer.
+    /// Makes every worker send its access log to this writer, and waits for that: requests after a reload belong into the new log.
     pub(crate) async fn log_to(&self, writer: Option<LogWriter>) {
-        self.tell_all(|| WorkerCommand::Log(writer.clone())).await;
+        self.ask_all(|reply| WorkerCommand::Log(writer.clone(), reply)).await;
     }
 
     /// A copy of each socket, for a process that takes over.
@@ -241,7 +241,7 @@ impl Listeners {
     /// has not answered, if any.
     async fn ask_all<T>(
         &self,
-        command: fn(Reply<T>) -> WorkerCommand,
+        command: impl Fn(Reply<T>) -> WorkerCommand,
     ) -> (Vec<(usize, Spot, T)>, Option<usize>) {
         let (mut asked, mut all) = (Vec::new(), Vec::new());
         for worker in &self.workers {

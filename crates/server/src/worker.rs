@@ -52,8 +52,8 @@ pub(crate) enum WorkerCommand {
     },
     /// The configuration has changed: connect to other balancers for these listeners, and for no others.
     Connect(Vec<ListenerName>),
-    /// Use another access log, or none.
-    Log(Option<LogWriter>),
+    /// Use another access log, or none; then answer with nothing.
+    Log(Option<LogWriter>, Reply<()>),
     /// Answer with a copy of each listening socket, for a process that takes over.
     Share(Reply<OwnedFd>),
     /// Receive no more datagrams, and answer with the flows.
@@ -184,7 +184,10 @@ async fn work(
             WorkerCommand::Close { at } => serving.close(&at),
             WorkerCommand::Remove { name } => serving.remove(&name),
             WorkerCommand::Connect(names) => serving.connect(&names),
-            WorkerCommand::Log(writer) => shared.worker.log.switch(writer),
+            WorkerCommand::Log(writer, reply) => {
+                shared.worker.log.switch(writer);
+                drop(reply.send(Vec::new()));
+            }
             WorkerCommand::Share(reply) => drop(reply.send(serving.share())),
             WorkerCommand::LeaveFlows(reply) => drop(reply.send(serving.leave_flows().await)),
             WorkerCommand::ResumeFlows(at, moved) => {
