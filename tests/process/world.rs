@@ -60,8 +60,6 @@ pub(crate) fn verb_with(args: &[&str], env: &[(&str, &str)]) -> Said {
     let running = Running::spawn(command).unwrap();
     let code = running.wait_exit(VERB).code();
     // Neither stream contains a NUL, so this waits for the end of both.
-    running.wait_stdout("\0", PATIENCE);
-    running.wait_stderr("\0", PATIENCE);
     Said { code, stdout: running.stdout(), stderr: running.stderr() }
 }
 

@@ -237,10 +237,8 @@ impl Launch {
         let evenkeel = Evenkeel { running, admin, dir };
         let deadline = Instant::now() + self.timeout;
         while !evenkeel.admin.try_ask("GET", "/ready", "").is_ok_and(|answer| answer.status == 200) {
-            let status = evenkeel.exited();
+            let status = evenkeel.exited().map(|_| evenkeel.wait_exit(PATIENCE));
             if status.is_some() || Instant::now() >= deadline {
-                // Its last output may not have been read yet.
-                evenkeel.wait_stderr("\0", Duration::from_millis(200));
                 return Err(Failed { status, stdout: evenkeel.stdout(), stderr: evenkeel.stderr() });
             }
             thread::sleep(Duration::from_millis(3));

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
+use crate::wait::PATIENCE;
+
 /// How much output to keep per stream. The rest is read and dropped, so that the process never blocks.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
 /// An environment variable that marks every descendant, so that those that outlive the first process are also
@@ -66,12 +68,17 @@ impl Running {
         self.child.lock().unwrap().try_wait().unwrap()
     }
 
-    /// Waits until it ends by itself; panics after `timeout`.
+    /// Waits until it ends by itself, and its last output has been read; panics after `timeout`.
     #[track_caller]
     pub fn wait_exit(&self, timeout: Duration) -> ExitStatus {
         let deadline = Instant::now() + timeout;
         loop {
             if let Some(status) = self.exited() {
+                // A successor keeps the pipes open.
+                if self.family().is_empty() {
+                    self.stdout.wait_for_end();
+                    self.stderr.wait_for_end();
+                }
                 return status;
             }
             assert!(
@@ -252,6 +259,10 @@ impl Output {
             mine.grown.notify_all();
         });
         output
+    }
+
+    fn wait_for_end(&self) {
+        drop(self.grown.wait_timeout_while(self.text.lock().unwrap(), PATIENCE, |text| !text.1).unwrap());
     }
 
     fn wait(&self, wanted: &str, timeout: Duration) -> Option<String> {
