@@ -159,9 +159,7 @@ impl Exchange<'_> {
         if worker.is_short_of_memory() {
             return self.refuse(Reason::Overloaded).await;
         }
-        if self.ask.binding == Some(Binding::Handshake)
-            && (self.client.number > 0 || pool.config.protocol == PoolProtocol::Http2)
-        {
+        if self.needs_downgrade(pool) {
             return self.refuse(Reason::DowngradeRequired).await;
         }
         let mut search = Search::new(worker.hold(pool), self.admitted.live.client);
@@ -189,6 +187,11 @@ impl Exchange<'_> {
                 Ok(None) => return self.given_up().await,
                 Err(reason) => return self.refuse(reason).await,
             };
+            // A reload may have changed the pool's protocol meanwhile.
+            if self.needs_downgrade(lease.pool()) {
+                drop(lease);
+                return self.refuse(Reason::DowngradeRequired).await;
+            }
             self.admitted.live.set_target(Some(lease.id()));
             if self.ask.text.is_some() {
                 self.course.target = Some(Arc::clone(lease.target()));
@@ -199,6 +202,12 @@ impl Exchange<'_> {
                 return next;
             }
         }
+    }
+
+    /// Whether the request's authentication needs a connection of its own on a side where there is none.
+    fn needs_downgrade(&self, pool: &Pool) -> bool {
+        self.ask.binding == Some(Binding::Handshake)
+            && (self.client.number > 0 || pool.config.protocol == PoolProtocol::Http2)
     }
 
     /// Asks one target, over an idle connection if there is one. If that turns out stale, a new one silently

@@ -37,6 +37,8 @@ pub struct Search {
     failed: u8,
     /// Pause before the next try.
     pauses: bool,
+    /// Those who were tried may be asked again, unless somebody else can be.
+    may_repeat: bool,
 }
 
 impl Search {
@@ -53,6 +55,7 @@ impl Search {
             repeats: None,
             failed: 0,
             pauses: false,
+            may_repeat: false,
         }
     }
 
@@ -82,7 +85,7 @@ impl Search {
         let mut tried = self.tried;
         tried.add(self.pool.slot_of(first.id(), first.slot()));
         let is_free = self.pool.live.waiting() == 0 && self.has_others(&tried);
-        if !is_free || !self.pool.live.admits_retry(uptime()) {
+        if !self.pool.config.retry.hedge || !is_free || !self.pool.live.admits_retry(uptime()) {
             return None;
         }
         match self.pool.lease(&Caller { wanted: None, known_as: None, ..self.caller(worker, now) }, &tried) {
@@ -102,13 +105,16 @@ impl Search {
         if self.pool.is_outdated() {
             self.follow_change(worker);
         }
+        if std::mem::take(&mut self.may_repeat) && !self.has_others(&self.tried) {
+            self.tried.begin_again();
+        }
     }
 
     #[cold]
     fn follow_change(&mut self, worker: &Worker) {
         // A pool that has been removed serves those who have been routed to it.
         let Some(now) = worker.pool(self.pool.name()) else { return };
-        if self.has_other_agents(worker) {
+        if self.has_other_agents(worker) && !self.has_others(&self.tried) {
             self.forget_tries();
         }
         let id = |slot: Slot| self.pool.targets.get(slot.0 as usize).map(|target| target.id);
@@ -284,10 +290,7 @@ impl Search {
             self.tried.add(self.pool.slot_of(lease.id(), lease.slot()));
             // Who answers can be asked again a little later, unless somebody else may do better. So can who has closed a
             // connection without reading the request, as servers do while they reload.
-            let may_serve = is_answered || (sent.is_unread && failure == Failure::Broken);
-            if may_serve && !self.has_others(&self.tried) {
-                self.tried.begin_again();
-            }
+            self.may_repeat = is_answered || (sent.is_unread && failure == Failure::Broken);
             self.pauses = is_answered && !retry.backoff.is_zero();
             self.last = Some(reason);
             self.repeats = Some(Arc::clone(lease.live()));

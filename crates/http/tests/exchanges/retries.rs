@@ -82,6 +82,32 @@ fn a_retry_goes_neither_to_a_target_that_has_been_removed_nor_to_the_one_that_fa
 }
 
 #[test]
+fn who_has_answered_is_asked_again_if_the_others_have_been_removed_meanwhile() {
+    let pool = |targets| format!("algorithm = 'first'\ntargets = [{targets}]\nretry = {{ on = ['503'] }}");
+    story(&pool("'10.0.0.1:1', '10.0.0.1:2'"), async |world| {
+        let (mut client, first) = ask(world, GET).await;
+        world.reload(&config(&pool("'10.0.0.1:1'")));
+        first.send(BUSY).await;
+        drop(first);
+        assert_eq!(answered(world, &mut client, &[]).await.0, 200);
+        assert_eq!(world.network.dialled(), [1, 1]);
+    });
+}
+
+#[test]
+fn a_handshake_is_not_sent_over_a_shared_connection_after_a_reload() {
+    story(ONE, async |world| {
+        let mut client = connect(world);
+        client.send("GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM TlRMTVNTUAAB\r\n").await;
+        settle().await;
+        world.reload(&config(&format!("{ONE}\nprotocol = 'http2'")));
+        client.send("\r\n").await;
+        assert_eq!(client.answer().await.verdict().1, "downgrade-required");
+        assert!(world.network.dialled().is_empty());
+    });
+}
+
+#[test]
 fn what_may_have_been_done_is_not_done_again() {
     let on_busy = "retry = { on = ['connect', 'stale', 'failure', '503'] }";
     for (retry, request, answers, dialled, verdict) in [
