@@ -26,8 +26,9 @@ fn the_first_request_is_served_soon_after_the_start() {
         assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
         let took = begun.elapsed();
         let threads = fs::read_dir(format!("/proc/{}/task", proxy.pid())).unwrap().flatten();
-        let theirs: Duration = threads.map(|thread| busy(&thread.path())).sum();
-        let idle = took.saturating_sub(theirs + busy(test).saturating_sub(before));
+        let busiest = threads.map(|thread| busy(&thread.path())).max().unwrap();
+        let idle = took.saturating_sub(busiest.max(busy(test).saturating_sub(before)));
+        assert!(proxy.cpu_seconds() < 2.0, "a start with one target has little to do");
         println!("start to first answer: {took:?}, of which {idle:?} idle");
         // Less than the second that a start would grant to names and feeds, if there were any.
         idle < Duration::from_millis(900)

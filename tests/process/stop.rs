@@ -247,8 +247,6 @@ fn idle_connections_alone_are_not_cut_work() {
     proxy.signal(signal::SIGTERM);
     // The client sent no further request, so nothing was lost.
     assert_eq!(proxy.wait_exit(PATIENCE).code(), WELL, "{}", proxy.stderr());
-    // There is no NUL, so this waits for the last line.
-    proxy.wait_stderr("\0", PATIENCE);
     assert_eq!(complaints(&proxy), [""; 0], "nothing was cut, so there is nothing to complain about");
     idle.assert_closed();
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use evenkeel_testkit::{Evenkeel, PATIENCE, Running};
+use evenkeel_testkit::{Evenkeel, Running};
 
 use crate::support::BIN;
 
@@ -59,7 +59,6 @@ pub(crate) fn verb_with(args: &[&str], env: &[(&str, &str)]) -> Said {
     command.envs(env.iter().copied());
     let running = Running::spawn(command).unwrap();
     let code = running.wait_exit(VERB).code();
-    // Neither stream contains a NUL, so this waits for the end of both.
     Said { code, stdout: running.stdout(), stderr: running.stderr() }
 }
 

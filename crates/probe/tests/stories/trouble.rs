@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_base::Reason;
 use evenkeel_state::{EventKind, Standing};
@@ -18,20 +18,24 @@ use crate::world::{World, http_each, probed_by_http, wait_for};
 /// silent connections. None of this is counted.
 #[tokio::test]
 async fn f37_probes_that_nobody_listened_to_are_not_counted() {
-    // On a busy machine the target itself may be too late, but not every time.
     for _ in 0..5 {
-        if stays_up_through_stalls().await {
+        let was_late = Arc::new(AtomicBool::new(false));
+        if stays_up_through_stalls(Arc::clone(&was_late)).await {
             return;
         }
+        // On a busy machine the target itself may be too late, and the story has then shown nothing.
+        assert!(was_late.load(SeqCst), "the target went down, although it answered in time");
     }
     panic!("the target went down every time");
 }
 
-async fn stays_up_through_stalls() -> bool {
-    let answer = |mut stream: TcpStream| {
+async fn stays_up_through_stalls(was_late: Arc<AtomicBool>) -> bool {
+    let answer = move |mut stream: TcpStream| {
         read_head(&mut stream);
+        let asked = Instant::now();
         sleep(Duration::from_millis(30));
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n");
+        was_late.fetch_or(asked.elapsed() > Duration::from_millis(45), SeqCst);
     };
     // Two addresses, of which the first never answers, so that half of each probe's time is spent there. What
     // remains needs this thread several times.
