@@ -32,6 +32,10 @@ pub(crate) fn requirements(parts: &Parts, seen: &Seen<'_>, policed: &Policed) ->
         let state = format!("{taken} of {most} in progress");
         all.push(Requirement { key: "max_requests", is_met: taken < most, state });
     }
+    if policed.answered.is_some() {
+        // A browser's preflight request needs no credentials, and no service or filter sees it.
+        return all;
+    }
     if let Some(passwords) = &parts.passwords {
         let user = basic::user(passwords, seen);
         let state = match &user {

@@ -96,6 +96,17 @@ fn a_path_alone_is_not_refused_for_its_missing_host() {
 }
 
 #[test]
+fn a_preflight_request_is_not_said_to_need_a_login() {
+    let route = "[[listener.web.route]]\npool = 'app'\ncors = true\nforward_auth = { pool = 'app' }";
+    let config = load_text(&format!("{CONFIG}{route}"), Path::new("test")).unwrap();
+    let headers = vec!["origin: https://b".into(), "access-control-request-method: PUT".into()];
+    let question = Explain { request: "OPTIONS http://a:8080/".into(), headers, ..Explain::default() };
+    let told = super::explain(config, &question).unwrap();
+    assert_eq!(told.status, Some(204));
+    assert!(told.requirements.iter().all(|one| one.key == "access"), "{told:?}");
+}
+
+#[test]
 fn copies_and_compression_are_told() {
     let request = "GET http://api.example:8080/v1/x";
     let told = explain(request, "");
