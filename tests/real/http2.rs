@@ -54,6 +54,23 @@ fn curl_gets_what_it_asks_for() {
 }
 
 #[test]
+fn targets_are_told_the_version_of_tls_and_the_name_in_the_handshake() {
+    need!("curl");
+    let (origin, files) = (Origin::start("a"), TempDir::new());
+    let tls = format!("tls = {{ certificates = '{}', {OFFERED} }}", issue(files.path()));
+    let rule = "headers.request.set.x-tls = '{scheme} {tls_version} {tls_server_name}'";
+    let proxy = start(Config::http().target(&origin).listener(tls).listener(rule));
+    let way = format!("::{}", proxy.web());
+    for version in ["--http1.1", "--http2"] {
+        for newest in ["1.2", "1.3"] {
+            ask("curl", &["-sSk", version, "--tls-max", newest, "--connect-to", &way, "https://a.test/"]);
+            let seen = origin.journal().last().unwrap();
+            assert_eq!(seen.header("x-tls"), Some(&*format!("https {newest} a.test")), "{version}");
+        }
+    }
+}
+
+#[test]
 fn curl_sends_and_gets_megabytes() {
     need!("curl");
     let sent = bytes(5_000_000);

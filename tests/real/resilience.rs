@@ -3,7 +3,7 @@
 use std::thread;
 
 use evenkeel_api::{Duty, EditTarget, TargetState};
-use evenkeel_testkit::{Config, Cut, Evenkeel, Hang, Origin, PATIENCE, need, wait_until};
+use evenkeel_testkit::{Config, Cut, Evenkeel, Hang, Origin, PATIENCE, hash, need, wait_until};
 
 use crate::policies::{Answer, HTTP2, listening, over};
 
@@ -18,6 +18,20 @@ fn share(proxy: &Evenkeel, origin: &Origin, requests: usize, args: &[&str]) -> u
 
 fn order(proxy: &Evenkeel, origin: &Origin, duty: Duty) {
     proxy.admin.edit("app", origin, &EditTarget { state: Some(duty), ..EditTarget::default() });
+}
+
+#[test]
+fn an_upload_is_sent_again_whole_unless_it_is_larger_than_what_is_kept() {
+    need!("curl");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    let pool = "algorithm = 'first'\npassive = false\nretry = { on = ['503'], body_bytes = '64KiB' }";
+    let proxy = listening(Config::http().targets([&a, &b]).pool(pool));
+    a.set(|origin| origin.status = 503);
+    let put = |body: &str| over(HTTP2, &proxy, "/", &["-X", "PUT", "-d", body]).status;
+    let kept = "0123456789".repeat(6_000);
+    assert_eq!((put(&kept), put(&"0123456789".repeat(7_000))), (200, 503));
+    let repeated: Vec<_> = b.journal().take().iter().map(|seen| seen.body_hash).collect();
+    assert_eq!(repeated, [hash(kept.as_bytes())]);
 }
 
 #[test]
