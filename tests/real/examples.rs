@@ -68,6 +68,9 @@ fn routes_canary_and_rewriting() {
     let routes = Example::start("routes", &[]);
     assert_eq!(routes.statuses("/x/../%69nternal/a"), [403; 2]);
     routes.assert_header("/", "host: www.old-name.example", "location", Some("https://example.com/"));
+    let api = "host: api.example.com";
+    routes.assert_header("/v1/a?canary=1", api, "x-origin", Some("10.0.1.9:8080"));
+    assert_eq!(routes.ask("/v1/a.bak", api).map(|answer| answer.status), [404; 2]);
     Example::start("canary", &[]).assert_header(
         "/",
         "cookie: version=canary",
@@ -77,6 +80,8 @@ fn routes_canary_and_rewriting() {
     let rewriting = Example::start("rewriting", &[]);
     rewriting.ask("/u/7", ANY);
     assert!(rewriting.origins.values().all(|origin| origin.journal().last().unwrap().path == "/app/users/7"));
+    rewriting.ask("/v1/a?debug=1&b=2", ANY);
+    assert!(rewriting.origins.values().all(|origin| origin.journal().last().unwrap().path == "/a?b=2"));
 }
 
 #[test]
@@ -147,6 +152,17 @@ fn overloaded_servers() {
         let mut client = Client::connect(example.proxy.web());
         (0..20).for_each(|_| drop(client.get("/")));
         example.ask("/", ANY).iter().all(|answer| answer.header("x-evenkeel-reason") == Some("breaker-open"))
+    });
+}
+
+#[test]
+fn limits_and_queue() {
+    need!("curl");
+    let example = Example::start("limits-and-queue", &[("[listener.web.http]\n", "http.")]);
+    example.origins[FIRST].set(|origin| origin.status = 503);
+    wait_until("a request to be repeated", PATIENCE, || {
+        assert_eq!(example.statuses("/"), [200; 2]);
+        !example.origins[FIRST].journal().is_empty()
     });
 }
 

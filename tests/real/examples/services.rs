@@ -102,6 +102,29 @@ fn registries_list_targets_that_outlast_them_and_a_restart() {
     }
 }
 
+/// A server that says this to everybody, and listens until they leave.
+fn saying(script: &'static [u8]) -> Server {
+    Server::start(move |mut call| {
+        let _ = call.stream.write_all(script);
+        let _ = io::copy(&mut call.stream, &mut io::sink());
+    })
+}
+
+#[test]
+fn a_redis_that_loads_its_data_is_down() {
+    let (loading, ready) = (saying(b"-LOADING Redis is loading the dataset\r\n"), saying(b"+PONG\r\n"));
+    let targets = format!("'{loading}', '{ready}'");
+    let replaced = [
+        ("127.0.0.1:6379", ":6379"),
+        ("\"10.0.0.1:6379\", \"10.0.0.2:6379\"", targets.as_str()),
+        ("500ms", "1s"),
+    ];
+    let example = Example::start("redis", &replaced);
+    wait_until("both verdicts", 3 * PATIENCE, || {
+        example.proxy.admin.targets("redis").iter().map(|target| target.state).eq([Down, Up])
+    });
+}
+
 #[test]
 fn greetings_and_a_program_decide_who_is_up() {
     need!("curl");
@@ -113,10 +136,7 @@ fn greetings_and_a_program_decide_who_is_up() {
         ("10.0.2.2:25", b"421 Too busy\r\n"),
     ];
     let servers = scripts.map(|(address, script)| {
-        let server = Server::start(move |mut call| {
-            let _ = call.stream.write_all(script);
-            let _ = io::copy(&mut call.stream, &mut io::sink());
-        });
+        let server = saying(script);
         (format!("\"{address}\""), format!("'{server}'"), server)
     });
     let mut replaced = vec![("\"5s\"", "'1s', fall = 1, rise = 1"), ("/run/maintenance", "{dir}")];
