@@ -4,7 +4,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use evenkeel_api::TargetState;
+use evenkeel_api::{Duty, EditTarget, TargetState};
+use evenkeel_balance::Algorithm;
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Hang, Link, LinkPlan, Origin, PATIENCE, Server, reserve_port, signal,
     wait_until,
@@ -214,6 +215,32 @@ fn a_route_names_the_endpoint_and_agents_share_it_by_their_weights() {
     });
     assert_eq!((0..40).filter(|_| client.get("/cart").origin() == "b").count(), 30);
     assert_eq!(client.get("/").verdict(), (502, "no-target"));
+}
+
+#[test]
+fn every_algorithm_reaches_each_agent_and_avoids_a_drained_one() {
+    let config = |algorithm: &str| {
+        Config::http().pool(format!("discover.agents = 'shop'\nalgorithm = '{algorithm}'")).more(listener(""))
+    };
+    let (servers, balancer) = (["a", "b"].map(Origin::start), start(config("first")));
+    let _agents = servers.each_ref().map(|server| start_agent(&balancer, "http", "app", server));
+    let targets = balancer.admin.targets("app");
+    let set = |at: usize, duty| {
+        let edit = EditTarget { state: Some(duty), ..EditTarget::default() };
+        balancer.admin.edit("app", &targets[at].address, &edit);
+    };
+    for algorithm in Algorithm::ALL.iter().map(|one| one.as_str()) {
+        balancer.reload(config(algorithm));
+        assert_eq!(balancer.admin.pool("app").algorithm, algorithm);
+        let mut origins = [0, 1].map(|at| {
+            set(at, Duty::Draining);
+            let answer = Client::connect(balancer.web()).get("/");
+            set(at, Duty::Enabled);
+            answer.origin().to_owned()
+        });
+        origins.sort();
+        assert_eq!(origins, ["a", "b"], "{algorithm}");
+    }
 }
 
 #[test]

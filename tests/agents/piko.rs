@@ -4,10 +4,10 @@ use std::process::Command;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    Client, Evenkeel, Origin, PATIENCE, Peer, Ready, Response, have, reserve_port, skip, wait_until,
+    Client, Config, Evenkeel, Origin, PATIENCE, Peer, Ready, Response, have, reserve_port, skip, wait_until,
 };
 
-use crate::kit::{Shopper, balancer, port, serving, start_agent, under_load};
+use crate::kit::{Shopper, balancer, listener, port, serving, start_agent, under_load};
 use crate::support::start;
 
 const LISTENER_NAME: &str = "[listener.agents]\n";
@@ -46,6 +46,19 @@ fn requests_reach_their_services_and_take_turns() {
     assert_eq!(answers, ["one POST /x 700\n", "one POST /x 700\n", "two POST /x 700\n", "two POST /x 700\n"]);
     assert_eq!(shopper.ask("GET", "/?size=2000000", b"").1.len(), 2_000_000, "more than a window");
     assert_eq!(shopper.ask("PUT", "/", &vec![b'x'; 1_000_000]).0, 200);
+}
+
+#[test]
+fn connections_of_a_tcp_listener_reach_one() {
+    if !have("python3") {
+        skip!("python3 is not installed");
+    }
+    let balancer = start(Config::tcp().pool("discover.agents = 'shop'").more(listener("")));
+    let _agent = spawn_piko(port(&balancer), "one");
+    wait_until("the agent is a target", PATIENCE, || serving(&balancer, "app") == 1);
+    let mut client = Client::connect(balancer.web());
+    assert_eq!(client.get("/x").text(), "one GET /x 0\n");
+    assert_eq!(client.get("/?size=2000000").body.len(), 2_000_000, "more than a window");
 }
 
 #[test]
