@@ -176,3 +176,23 @@ pub struct Uplinks {
 
 /// The request header that names the node of a cluster that should answer.
 pub const NODE_HEADER: &str = "evenkeel-node";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_state_is_a_filter_and_all_but_active_and_left_are_problems() {
+        let problems = NodeState::filter("problem").unwrap();
+        for word in NodeState::WORDS {
+            let state: NodeState = word.parse().unwrap();
+            assert!(NodeState::FILTERS.contains(word), "{word}");
+            assert_eq!(NodeState::filter(word), Ok(vec![state]));
+            assert_eq!(
+                problems.contains(&state),
+                !matches!(state, NodeState::Active | NodeState::Left),
+                "{word}"
+            );
+        }
+    }
+}

@@ -99,3 +99,18 @@ impl Report {
         Load { tunnels, weight, headroom, intake, is_underloaded, spare }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_joining_is_shown_as_such_and_takes_no_agents() {
+        let agents_address = Some("lb.test:8001".to_owned());
+        let joining = Report { agents_address, has_share: true, ..Report::default() };
+        assert_eq!(joining.state(), NodeState::Joining);
+        assert_eq!(joining.load(joining.state()).intake, Intake::Closed);
+        let active = Report { phase: Phase::Active, ..joining };
+        assert_eq!(active.load(active.state()).intake, Intake::Open);
+    }
+}

@@ -47,6 +47,10 @@ fn the_demo_moves_agents_and_no_request_fails() {
     let line =
         demo.wait_stdout("moved from", LONG).unwrap_or_else(|| panic!("{}{}", demo.stdout(), demo.stderr()));
     assert!(line.contains(" requests, 0 failed") && !line.starts_with('0'), "{line}");
+    let said = demo.stdout();
+    for hint in ["node3 is process", "status nodes", "--watch", "kill -9", "add a node"] {
+        assert!(said.contains(hint), "{hint}: {said}");
+    }
 }
 
 #[test]

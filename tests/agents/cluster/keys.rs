@@ -85,3 +85,15 @@ fn every_key_is_reloaded_or_said_to_need_a_restart() {
         assert_reloaded(&node, key, (&before, &before.replace(old, new)), false);
     }
 }
+
+#[test]
+fn the_policy_of_rebalancing_is_changed_through_the_api() {
+    let site = Site::new();
+    let node = site.node(0, "rebalance.warm_up = '1h'");
+    assert_eq!(nodes(&node)[0].share, None);
+    let text = node.admin.config().replace("warm_up = \"1h\"", "warm_up = '0s'");
+    let fields = [("host", "localhost"), ("content-type", "application/toml")];
+    let answer = node.admin.ask_with("PUT", "/api/v1/config", &fields, text.as_bytes());
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    wait_until("it to have a share", LONG, || nodes(&node)[0].share == Some(0));
+}

@@ -1,7 +1,9 @@
 //! Agents change their nodes on purpose, and nobody notices.
 
 use evenkeel_api::{Moved, NodeState};
-use evenkeel_testkit::{Authority, Client, Config, Link, LinkPlan, Successor, TempDir, signal, wait_until};
+use evenkeel_testkit::{
+    Authority, Client, Config, Evenkeel, Link, LinkPlan, Successor, TempDir, signal, wait_until,
+};
 
 use super::kit::{
     LONG, Site, agents, assert_told, begin_move, resumed, tell, wait_agents, wait_healthy, wait_state,
@@ -31,9 +33,18 @@ fn a_move_and_a_drain_take_open_streams_along() {
         assert_told(&third, "node drain --wait", 0, "it has no agents");
         wait_agents(&first, 2, &["n1"]);
         third.admin.wait_event("a move", |event| {
-            event.reason == "moved" && event.lines[0].contains("because this node drains")
+            event.reason == "moved" && event.lines[0].contains("because this node drains; streams: ")
         });
     });
+    let metrics: [(&Evenkeel, &str, &[&str]); 4] = [
+        (&first, "evenkeel_agents", &["endpoint=\"shop\""]),
+        (&second, "evenkeel_tunnel_bytes_total", &[]),
+        (&second, "evenkeel_moves_total", &["end=\"moved\""]),
+        (&third, "evenkeel_grants_total", &["answer=\"granted\""]),
+    ];
+    for (node, name, labels) in metrics {
+        wait_until(name, LONG, || node.admin.metric(name, labels) > 0.0);
+    }
     assert_eq!(third.admin.ask("GET", "/ready", "").status, 503);
     assert_told(&second, &format!("agent move {shop} --to n2"), 1, "does not take the agent");
     assert_told(&third, "node enable", 0, "takes agents again");
