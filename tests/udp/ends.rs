@@ -48,6 +48,22 @@ fn what_sends_no_answers_needs_one_socket() {
 }
 
 #[test]
+fn an_open_flow_gets_its_answers_once_a_reload_expects_them() {
+    let server = Echo::start("a");
+    for line in ["", "udp.flow = 'none'"] {
+        let config = Config::udp().target(&server).listener(line);
+        let proxy = start(config.clone().listener("udp.answers = 0"));
+        let client = Asker::new(proxy.web());
+        client.send(b"unanswered");
+        wait_until("the answer to be dropped", PATIENCE, || {
+            proxy.admin.listener("web").requests_ended.get("unexpected-answer") == Some(&1)
+        });
+        proxy.reload(&config);
+        assert_eq!(client.who(), "a", "{line}");
+    }
+}
+
+#[test]
 fn a_reload_keeps_flows_even_with_another_name() {
     let (a, b) = (Echo::start("a"), Echo::start("b"));
     let address = quiet_address();

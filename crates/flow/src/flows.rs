@@ -161,6 +161,11 @@ impl<T> Flows<T> {
         (mapping.socket, self.mappings.peer(mapping.target))
     }
 
+    /// Whether a flow is on the shared socket, where answers reach nobody, although the terms now expect some.
+    pub fn lacks_socket(&self, flow: FlowId) -> bool {
+        self.records.at(flow.0).mapping.socket == SHARED && self.terms.answers != Some(0)
+    }
+
     /// When the flow was last used.
     pub fn seen(&self, flow: FlowId) -> Duration {
         Duration::from_nanos(self.records.at(flow.0).seen_ns)

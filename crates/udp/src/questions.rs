@@ -106,18 +106,29 @@ impl Serving {
             self.admit(sender.client(), client)?;
             let lease = self.choose(client, None)?;
             let key = sender.branch(branch ^ lease.id().0);
-            return match self.flows.find(&key) {
+            return match self.find_flow(&key, now)? {
                 Some(flow) => self.follow(flow, lease, now),
                 None => self.begin(key, lease, now),
             };
         }
         let key = sender.branch(branch);
-        if let Some(flow) = self.flows.find(&key) {
+        if let Some(flow) = self.find_flow(&key, now)? {
             return self.stay(flow, client, now);
         }
         self.admit(sender.client(), client)?;
         let lease = self.choose(client, None)?;
         self.begin(key, lease, now)
+    }
+
+    /// The flow with this key. One that began under `answers = 0` gets a socket of its own once answers are expected.
+    fn find_flow(&mut self, key: &FlowKey, now: Duration) -> Result<Option<FlowId>, Reason> {
+        match self.flows.find(key) {
+            Some(flow) if self.flows.lacks_socket(flow) => {
+                let (_, peer) = self.flows.mapping(flow);
+                self.readdress(flow, peer, now).map(Some)
+            }
+            found => Ok(found),
+        }
     }
 
     /// Whether a client may begin a flow; `from` is the client, or its proxy.
