@@ -84,11 +84,10 @@ impl Attachment {
             let kind = if is_ipv4 { "IPv4 address of its own" } else { "link-local IPv6 address" };
             return Err(Fault(format!("interface {name} has no {kind}")));
         };
-        let group = if is_ipv4 { GROUP_V4.into() } else { GROUP_V6.into() };
-        let neighbours = Neighbours::open(&interface, PROTOCOL, own, group, CHECKSUM_AT)
+        let neighbours = Neighbours::open(&interface, PROTOCOL, own, group(own), CHECKSUM_AT)
             .map_err(|error| Fault::of(&format!("VRRP on {name}"), &error))?;
         let version = if router.version == 2 { Version::V2 } else { Version::V3 };
-        let peers = if router.unicast_peers.is_empty() { vec![group] } else { router.unicast_peers.clone() };
+        let peers = peers(router, own);
         let advert = advert(router, version);
         // Until a peer has shown its way. Others go on advertising when they get a wrong checksum, so that we learn;
         // keepalived falls silent, and keeps the addresses.
@@ -121,6 +120,7 @@ impl Attachment {
     /// Uses new settings, except for those that need another attachment.
     pub(crate) fn adopt(&mut self, router: &VirtualRouter) {
         self.advert = Advert { priority: self.advert.priority, ..advert(router, self.version) };
+        self.peers = peers(router, self.own);
     }
 
     pub(crate) fn advertise(&mut self, priority: u8) -> Result<(), Fault> {
@@ -211,6 +211,14 @@ impl Drop for Attachment {
             let _ = self.interface.remove();
         }
     }
+}
+
+fn group(own: IpAddr) -> IpAddr {
+    if own.is_ipv4() { GROUP_V4.into() } else { GROUP_V6.into() }
+}
+
+fn peers(router: &VirtualRouter, own: IpAddr) -> Vec<IpAddr> {
+    if router.unicast_peers.is_empty() { vec![group(own)] } else { router.unicast_peers.clone() }
 }
 
 fn advert(router: &VirtualRouter, version: Version) -> Advert {

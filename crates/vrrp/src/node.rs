@@ -228,14 +228,7 @@ impl Node {
         let old = std::mem::replace(&mut self.router, Arc::clone(&new));
         let place = |router: &VirtualRouter| {
             let is_ipv4 = router.addresses.iter().any(|(address, _)| address.is_ipv4());
-            (
-                router.interface.clone(),
-                router.router_id,
-                is_ipv4,
-                router.version,
-                router.virtual_mac,
-                router.unicast_peers.clone(),
-            )
+            (router.interface.clone(), router.router_id, is_ipv4, router.version, router.virtual_mac)
         };
         if place(&old) != place(&new) {
             return Err(Leaving::Moved);

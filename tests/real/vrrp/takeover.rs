@@ -127,6 +127,17 @@ fn without_preemption_or_after_giving_up_a_machine_leaves_the_address_where_it_i
 }
 
 #[test]
+fn a_reload_that_adds_a_peer_does_not_drop_the_address() {
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    let a = lan.start_first(0, "a", "priority = 200\nunicast_peers = ['10.9.0.3']");
+    let before = std::fs::read_to_string(a.config_path()).unwrap();
+    a.reload(before.replace("'10.9.0.3'", "'10.9.0.3', '10.9.0.2'"));
+    let b = lan.start_advertising(STEADY, 1, "b", "priority = 100\nunicast_peers = '10.9.0.1'");
+    wait_heard(&b, 200);
+    assert_eq!(router(&a).takeovers, 1);
+}
+
+#[test]
 fn after_a_partition_between_the_two_the_winner_tells_the_neighbours() {
     need!("curl");
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
