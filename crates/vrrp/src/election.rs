@@ -89,6 +89,11 @@ impl Election {
         self.role
     }
 
+    /// Whether it has given the addresses up on request, and not had them since.
+    pub(crate) fn is_content(&self) -> bool {
+        self.is_content
+    }
+
     /// When to call [`Election::poll`].
     pub(crate) fn due(&self) -> Duration {
         self.due

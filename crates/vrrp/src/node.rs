@@ -34,6 +34,8 @@ pub(crate) struct Node {
     checked: watch::Sender<Option<String>>,
     /// For `on_change`.
     roles: watch::Sender<RouterRole>,
+    /// An operator's wish to leave the addresses to others, kept from one attachment to the next.
+    is_content: bool,
 }
 
 /// How a virtual router stood in the process before, unless that was an ordinary backup.
@@ -65,7 +67,7 @@ impl Node {
         let router = Arc::clone(&configs.borrow_and_update());
         let live = registry.routers().add(&router.name, router.priority);
         let (checked, roles) = (watch::Sender::new(None), watch::Sender::new(RouterRole::Backup));
-        Self { registry, name: router.name.clone(), configs, router, live, checked, roles }
+        Self { registry, name: router.name.clone(), configs, router, live, checked, roles, is_content: false }
     }
 
     /// Takes part until the virtual router is no longer configured.
@@ -118,7 +120,12 @@ impl Node {
             // A process that was killed has left its virtual MAC address up.
             attachment.leave();
         }
+        if self.is_content {
+            // As a backup, it has nothing to carry out.
+            election.give_up(uptime());
+        }
         let Err(leaving) = self.take_part(&mut attachment, &mut election).await;
+        self.is_content = election.is_content();
         leaving
     }
 

@@ -138,6 +138,21 @@ fn a_reload_that_adds_a_peer_does_not_drop_the_address() {
 }
 
 #[test]
+fn a_machine_that_has_given_up_does_not_take_the_address_back_after_a_reload() {
+    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+    let a = lan.start_first(0, "a", "priority = 200");
+    let b = lan.start_advertising(STEADY, 1, "b", "priority = 100");
+    wait_heard(&b, 200);
+    a.admin.change("POST", "/api/v1/vrrp/web/give-up", "");
+    wait_role(&b, "active", "peer-silent");
+    let before = std::fs::read_to_string(a.config_path()).unwrap();
+    a.reload(before.replace("priority = 200", "priority = 200\nvirtual_mac = true"));
+    // It would take over before the fifth.
+    lan.wait_adverts(0, 5);
+    assert_eq!(router(&a).takeovers, 1);
+}
+
+#[test]
 fn after_a_partition_between_the_two_the_winner_tells_the_neighbours() {
     need!("curl");
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
