@@ -7,6 +7,7 @@ import { usePolled } from "../live";
 import { Charts } from "../parts/charts";
 import { Confirm } from "../parts/confirm";
 import { Reason, StateMark } from "../parts/reason";
+import { Save } from "../parts/save";
 import { type Column, type Order, Table } from "../parts/table";
 import type { Change, Overview, Target } from "../types";
 import { SlowRequests } from "./slow";
@@ -135,14 +136,5 @@ function AddDialog({ pool, hasFile, onClose }: { pool: string; hasFile: boolean;
       </label>
       {hasFile && <Save value={save} set={setSave} />}
     </Confirm>
-  );
-}
-
-export function Save({ value, set }: { value: boolean; set: (value: boolean) => void }) {
-  return (
-    <label class="check">
-      <input type="checkbox" checked={value} onInput={(event) => set(event.currentTarget.checked)} />
-      Also change the configuration file
-    </label>
   );
 }

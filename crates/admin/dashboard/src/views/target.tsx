@@ -5,8 +5,8 @@ import { closeAll, type Deed, disable, drain, enable, remove, weigh } from "../d
 import { usePolled } from "../live";
 import { Confirm } from "../parts/confirm";
 import { Reason, StateMark } from "../parts/reason";
+import { Save } from "../parts/save";
 import type { Target } from "../types";
-import { Save } from "./pool";
 
 type Choice = "drain" | "enable" | "disable" | "weight" | "close" | "remove";
 
