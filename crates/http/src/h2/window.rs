@@ -35,7 +35,7 @@ pub(super) struct Window {
     promised: u32,
     /// It needs more than it got.
     is_short: bool,
-    share: Share,
+    promise: PromiseState,
     pace: Pace,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Window {
 ///
 /// `InUse` ◀──uploads──▶ `Offered` ──others need it──▶ `Recalled`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Share {
+enum PromiseState {
     InUse,
     Offered,
     Recalled,
@@ -76,7 +76,7 @@ impl Window {
             bodies: Rc::default(),
             promised: 0,
             is_short: false,
-            share: Share::InUse,
+            promise: PromiseState::InUse,
             pace: Pace::Unknown,
         }
     }
@@ -124,22 +124,22 @@ impl Window {
     /// that changes.
     pub(super) fn is_recalled(&mut self, waker: &Waker) -> bool {
         let is_unused = self.promised > 0 && self.bodies.count.get() == 0;
-        let still_offered = match (self.share, is_unused) {
-            (Share::InUse, true) => {
+        let still_offered = match (self.promise, is_unused) {
+            (PromiseState::InUse, true) => {
                 self.promises.offer(self.number, self.promised, waker);
                 true
             }
-            (Share::Offered, true) => self.promises.is_offered(self.number, waker),
-            (Share::Offered, false) => self.promises.withdraw(self.number),
-            (Share::InUse, false) => true,
-            (Share::Recalled, _) => false,
+            (PromiseState::Offered, true) => self.promises.is_offered(self.number, waker),
+            (PromiseState::Offered, false) => self.promises.withdraw(self.number),
+            (PromiseState::InUse, false) => true,
+            (PromiseState::Recalled, _) => false,
         };
-        self.share = match () {
-            () if !still_offered => Share::Recalled,
-            () if is_unused => Share::Offered,
-            () => Share::InUse,
+        self.promise = match () {
+            () if !still_offered => PromiseState::Recalled,
+            () if is_unused => PromiseState::Offered,
+            () => PromiseState::InUse,
         };
-        self.share == Share::Recalled
+        self.promise == PromiseState::Recalled
     }
 }
 
