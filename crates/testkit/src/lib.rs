@@ -72,7 +72,7 @@ pub use origin::{
     AfterScript, AnswerStyle, Behaviour, Cut, Early, Hang, JournalEntry, OnExpect, Origin, OriginJournal,
 };
 pub use peer::{Nginx, Peer, Ready};
-pub use ports::{BlackHole, ReservedPort, free_udp_port, reserve_port};
+pub use ports::{BlackHole, ReservedPort, reserve_port};
 pub use process::Running;
 pub use programs::{command, have, missing, program, python_with, report_skip};
 pub use server::{Call, Server};

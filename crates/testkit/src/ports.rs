@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
@@ -35,11 +35,6 @@ pub fn reserve_port() -> ReservedPort {
     // Without IPv6, only the second works.
     let hold = everywhere.into_iter().find_map(|address| bound((address, 0).into()).ok()).unwrap();
     ReservedPort { addr: (Ipv4Addr::LOCALHOST, addr_of(&hold).port()).into(), _hold: hold }
-}
-
-/// A UDP port of 127.0.0.1 that was free just now. Another process may take it first, so prefer port 0.
-pub fn free_udp_port() -> SocketAddr {
-    UdpSocket::bind(any_port()).unwrap().local_addr().unwrap()
 }
 
 /// An address that neither accepts nor refuses connections: its accept queue is full, so the kernel drops
