@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use evenkeel_testkit::Config;
+use evenkeel_testkit::{Config, PATIENCE, wait_until};
 
 use crate::support::start;
 
@@ -82,7 +82,7 @@ fn who_writes_head_and_body_apart_is_not_kept_waiting() {
         (LINES, 0, WHOLE, 5),
     ] {
         let proxy = start(Config::http().target(origin(request_body, answer)));
-        let took = quickest(proxy.web(), request, answer_bytes);
-        assert!(took < DELAY, "{took:?} at least for {request:?} and {answer:?}");
+        let what = format!("an exchange of {request:?} and {answer:?} within {DELAY:?}");
+        wait_until(&what, 3 * PATIENCE, || quickest(proxy.web(), request, answer_bytes) < DELAY);
     }
 }

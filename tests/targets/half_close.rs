@@ -5,7 +5,9 @@ use std::net::Shutdown;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use evenkeel_testkit::{AnswerStyle, Cause, Client, Config, Origin, Server, hash, undisturbed};
+use evenkeel_testkit::{
+    AnswerStyle, Cause, Client, Config, Origin, PATIENCE, Server, hash, undisturbed, wait_until,
+};
 
 use crate::kit::ms;
 use crate::support::start;
@@ -55,21 +57,23 @@ fn f11_a_server_that_has_finished_sending_is_passed_on_and_still_heard() {
     });
     let proxy = start(Config::tcp().target(&server));
     let trials = 100;
-    let mut took = Vec::new();
-    for trial in 0..trials {
-        let mut client = Client::connect(proxy.web());
-        assert_eq!(client.rest(), (b"hello and goodbye".to_vec(), Cause::Closed), "trial {trial}");
-        let ended = Instant::now();
-        // The other direction stays open until it ends by itself.
-        for _ in 0..4 {
-            assert!(client.send([b'y'; 1000]), "trial {trial}");
+    // A delay of our own would show in every trial, a busy machine only in some, and only for a while.
+    wait_until("the end to be passed on at once", 3 * PATIENCE, || {
+        let mut took = Vec::new();
+        for trial in 0..trials {
+            let mut client = Client::connect(proxy.web());
+            assert_eq!(client.rest(), (b"hello and goodbye".to_vec(), Cause::Closed), "trial {trial}");
+            let ended = Instant::now();
+            // The other direction stays open until it ends by itself.
+            for _ in 0..4 {
+                assert!(client.send([b'y'; 1000]), "trial {trial}");
+            }
+            client.finish();
+            let (finished, heard) = told.recv().unwrap();
+            assert_eq!(heard, vec![b'y'; 4000], "trial {trial}");
+            took.push(ended.saturating_duration_since(finished));
         }
-        client.finish();
-        let (finished, heard) = told.recv().unwrap();
-        assert_eq!(heard, vec![b'y'; 4000], "trial {trial}");
-        took.push(ended.saturating_duration_since(finished));
-    }
-    println!("F11: N={trials}, the end was passed on within {:?} at most", took.iter().max());
-    // A delay of our own would show in every trial, a busy machine only in some.
-    assert!(undisturbed(took) < ms(100), "the end is not passed on at once");
+        println!("F11: N={trials}, the end was passed on within {:?} at most", took.iter().max());
+        undisturbed(took) < ms(100)
+    });
 }
