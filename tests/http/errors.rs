@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use evenkeel_testkit::late::{before, repeat_if_late};
 use evenkeel_testkit::{
     AfterScript, AnswerStyle, Client, Config, Cut, Evenkeel, Hang, Origin, PATIENCE, Response, get,
     reserve_port, wait_until,
 };
 use serde_json::Value;
 
-use crate::late::{before, repeat_if_late};
 use crate::support::{launch, start};
 
 /// A listener with tight limits, and an access log.

@@ -4,12 +4,12 @@
 use std::io::Write as _;
 use std::time::Duration;
 
+use evenkeel_testkit::late::{before, repeat_if_late};
 use evenkeel_testkit::{
     AfterScript, AnswerStyle, Client, Config, Evenkeel, Link, LinkPlan, Load, LoadPlan, Origin, Response,
     Server, Way, hash, judge,
 };
 
-use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 const SIZES: [usize; 5] = [0, 1, 16 * 1024, 16 * 1024 + 1, 1 << 20];

@@ -4,12 +4,12 @@ use std::io::{Read, Write};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use evenkeel_testkit::late::{before, repeat_if_late};
 use evenkeel_testkit::{
     Authority, Client, Config, Origin, PATIENCE, Server, Stream, TempDir, TlsClient, get, read_response,
     wait_until,
 };
 
-use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 /// Believes the host that this test runs on.

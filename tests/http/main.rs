@@ -18,7 +18,6 @@ mod framing;
 mod hardening;
 mod hostile_targets;
 mod introduced;
-mod late;
 mod limits;
 mod malformed;
 mod odd;

@@ -4,11 +4,11 @@ use std::fmt::Display;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use evenkeel_testkit::late::{before, repeat_if_late};
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Hang, Origin, PATIENCE, Server, assert_timed_out, get, wait_until,
 };
 
-use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 const HALF_A_SECOND: Duration = Duration::from_millis(500);

@@ -4,11 +4,11 @@ use std::io::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use evenkeel_testkit::late::{before, repeat_if_late};
 use evenkeel_testkit::{
     Cause, Client, Config, Origin, PATIENCE, Server, WebSocket, assert_timed_out, wait_until,
 };
 
-use crate::late::{before, repeat_if_late};
 use crate::support::start;
 
 const ASKING: &str =

@@ -5,11 +5,11 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use evenkeel_api::connection_path;
+use evenkeel_testkit::late::{Hurry, repeat_if_late};
 use evenkeel_testkit::{
     AnswerStyle, Client, Config, Evenkeel, Hang, Origin, PATIENCE, TempDir, get, wait_until,
 };
 
-use crate::late::{Hurry, repeat_if_late};
 use crate::support::start;
 
 /// The state of a request when its client disappears.

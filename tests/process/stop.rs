@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
 
+use evenkeel_testkit::late::{Hurry, repeat_if_late};
 use evenkeel_testkit::{
     Cause, Client, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, RequestEnd, Response, Stream,
     TempDir, WebSocket, assert_timed_out, get, judge, signal, wait_until,
@@ -181,14 +182,15 @@ fn a_second_signal_stops_at_once_with_a_code_of_its_own() {
 
 #[test]
 fn a_signal_that_comes_twice_at_once_cuts_nothing() {
-    wait_until("a run in which the signals come within half a second", 6 * PATIENCE, || {
+    repeat_if_late(|| {
         let origin = Origin::start("a");
         origin.set(|behaviour| behaviour.hang = Some(Hang::Answer));
         let proxy = start(with_grace("1h", &origin));
         let mut client = Client::connect(proxy.web());
         client.send(get("/"));
         origin.wait_requests(1);
-        let asked = Instant::now();
+        // On a busy machine, they may really arrive as two wishes.
+        let hurry = Hurry::within(Duration::from_millis(500));
         proxy.signal(signal::SIGTERM);
         assert!(proxy.wait_stderr("stopping: ", PATIENCE).is_some(), "{}", proxy.stderr());
         proxy.signal(signal::SIGTERM);
@@ -197,12 +199,8 @@ fn a_signal_that_comes_twice_at_once_cuts_nothing() {
         let status = client.try_answer("GET").ok().map(|answer| answer.status);
         drop(client);
         let code = proxy.wait_exit(PATIENCE).code();
-        // On a busy machine, they may really have arrived as two wishes.
-        if code == STOPPED && asked.elapsed() >= Duration::from_millis(500) {
-            return false;
-        }
+        drop(hurry);
         assert_eq!((status, code), (Some(200), WELL), "{}", proxy.stderr());
-        true
     });
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use evenkeel_api::drain_path;
+use evenkeel_testkit::late::{before, repeat_if_late};
 use evenkeel_testkit::{Addr, Config, Evenkeel, Server, wait_until};
 
 use crate::peers::{PATIENCE, connect_from, line};
@@ -82,29 +83,20 @@ fn with_fail_back_a_client_returns_to_its_first_target() {
 fn a_client_is_forgotten_after_the_ttl_and_no_sooner() {
     let (a, b) = (Server::echo("a"), Server::echo("b"));
     let ttl = Duration::from_secs(2);
-    wait_until("a run in which the machine delayed no visit beyond the ttl", 3 * PATIENCE, || {
+    repeat_if_late(|| {
         let proxy = start(Config::tcp().target(&a).target(&b).pool("affinity.ttl = '2s'"));
-        let (mut names, mut times) = (String::new(), vec![Instant::now()]);
         // Each visit renews the entry.
-        for _ in 0..9 {
+        let visit = || {
             std::thread::sleep(Duration::from_millis(300));
-            names += &server_of(&proxy, 1);
-            times.push(Instant::now());
-        }
-        let known = proxy.admin.clients().len();
-        times.push(Instant::now());
-        // From before one visit until after the next.
-        if times.windows(3).any(|times| times[2] - times[0] >= ttl) {
-            return false;
-        }
+            server_of(&proxy, 1)
+        };
+        let names: String = (0..9).map(|_| before(ttl, visit)).collect();
+        let known = before(ttl, || proxy.admin.clients().len());
         assert_eq!((names.as_str(), known), ("aaaaaaaaa", 1));
         std::thread::sleep(Duration::from_millis(2100));
-        // Forgotten, it is placed by round robin.
-        let back = Instant::now();
-        assert_eq!(server_of(&proxy, 1), "b");
-        let (next, is_late) = (server_of(&proxy, 1), back.elapsed() >= ttl);
-        assert!(next == "b" || is_late, "it is not remembered anew");
-        !is_late
+        let (back, next) = before(ttl, || (server_of(&proxy, 1), server_of(&proxy, 1)));
+        assert_eq!(back, "b", "forgotten, it is placed by round robin");
+        assert_eq!(next, "b", "it is not remembered anew");
     });
 }
 

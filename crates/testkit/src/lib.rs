@@ -37,6 +37,7 @@ mod corruption;
 pub mod dns;
 mod evenkeel;
 mod judge;
+pub mod late;
 mod link;
 mod listener;
 mod load;

@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
+use evenkeel_testkit::late::Hurry;
+
 use super::*;
-use crate::late::Hurry;
 
 /// Lets the target begin an answer that it does not complete.
 async fn half_an_answer(client: &mut Peer, target: &mut Peer, body: Body) {

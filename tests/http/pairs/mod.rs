@@ -10,6 +10,7 @@ mod peer;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use evenkeel_testkit::late::repeat_if_late;
 use evenkeel_testkit::{
     Authority, Config, Evenkeel, PATIENCE, ReservedPort, TempDir, TlsClient, TlsFront, reserve_port,
 };
@@ -20,7 +21,6 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsConnector;
 
-use crate::late::repeat_if_late;
 use crate::support::start;
 use peer::{Body, Cut, EMPTY, Fields, Io, Peer};
 
