@@ -146,13 +146,15 @@ fn who_has_waited_still_has_all_of_the_response_timeout() {
     a.set(|o| o.delay_head = ms(200));
     let proxy = start(limited(&[(&a, 1)]).workers(1).listener("timeouts.response = '3s'"));
     // The last request waits in the queue for longer than that.
+    let asked = Instant::now();
     let clients = ask(proxy.web(), 20);
     for mut client in clients {
         assert_eq!(client.answer("GET").status, 200);
     }
     let latency = proxy.admin.target("app", &a).latency;
-    // With the time in the queue it would be 2.1 s.
-    assert!(latency.count == 20 && latency.mean_us < 600_000, "{latency:?}");
+    // One was served at a time, so their latencies add up to the whole at most; with the queue, to ten times that.
+    let (sum_us, whole) = (u128::from(latency.mean_us * latency.count), asked.elapsed());
+    assert!(latency.count == 20 && sum_us < 2 * whole.as_micros(), "{latency:?} in {whole:?}");
 }
 
 #[test]

@@ -287,8 +287,10 @@ fn a_late_answer_is_tried_elsewhere_for_idempotent_requests_only() {
     assert_eq!(get(proxy.web()).origin(), "b");
     assert_timed_out(asked, ms(3000));
     let latency = proxy.admin.target("app", &b).latency;
+    // Three seconds of the whole were spent on `a`; a little less by a coarse clock.
+    let rest = asked.elapsed().saturating_sub(ms(2900));
     assert!(
-        latency.count == 1 && latency.mean_us < 3_000_000,
+        latency.count == 1 && u128::from(latency.mean_us) < rest.as_micros(),
         "the time lost on another is not its own: {latency:?}"
     );
     let mut client = Client::connect(proxy.web());

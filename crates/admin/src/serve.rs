@@ -68,6 +68,20 @@ pub async fn serve(
     room: usize,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
+    let shutdown = async {
+        shutdown.await;
+        LAST_ANSWERS
+    };
+    serve_until(listening, router, room, shutdown).await
+}
+
+/// As [`serve()`], but `shutdown` tells how long answers in progress may take.
+pub(crate) async fn serve_until(
+    listening: Vec<Listening>,
+    router: Router,
+    room: usize,
+    shutdown: impl Future<Output = Duration>,
+) -> io::Result<()> {
     let (stop, stopped) = watch::channel(false);
     let shared = Shared { router, stopped };
     let mut doors = Vec::new();
@@ -85,11 +99,11 @@ pub async fn serve(
         tasks.spawn(accept(door, shared.clone(), Permits::new(room)));
     }
     drop(shared);
-    shutdown.await;
+    let last_answers = shutdown.await;
     stop.send_replace(true);
     let ended = async { while tasks.join_next().await.is_some() {} };
     // Dropping the set cuts whatever is left.
-    let _ = tokio::time::timeout(LAST_ANSWERS, ended).await;
+    let _ = tokio::time::timeout(last_answers, ended).await;
     Ok(())
 }
 

@@ -190,8 +190,7 @@ fn a_stop_ends_the_stream() {
     let mut follower = Follower::new(&stage, "/api/v1/events", &[]);
     emit(&stage, 1);
     assert_eq!(follower.ids(1), [1]);
-    let took = stage.stop();
-    assert!(took < crate::serve::LAST_ANSWERS, "it was waited for: {took:?}");
+    stage.assert_stops_without_waiting();
     assert_eq!(follower.next(), None);
 }
 

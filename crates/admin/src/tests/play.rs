@@ -17,9 +17,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use super::contract;
+use crate::serve::{LAST_ANSWERS, serve_until};
 use crate::{
     Access, Api, AuditEntry, AuditLog, Control, Facts, Listening, Refusal, Reload, RoutePlace, SavedEdit,
-    serve,
 };
 
 pub(super) const CONFIG: &str = r#"
@@ -194,7 +194,7 @@ pub(super) struct Stage {
     pub(super) address: SocketAddr,
     pub(super) access: Access,
     paper: Arc<Paper>,
-    stop: Option<oneshot::Sender<()>>,
+    stop: Option<oneshot::Sender<Duration>>,
     server: Option<JoinHandle<()>>,
 }
 
@@ -234,8 +234,8 @@ impl Stage {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let router = Api::new(parts.0, parts.1, parts.2, parts.3).router();
-                let stopped = async { drop(stopped.await) };
-                serve(listening, router, 256, stopped).await.unwrap();
+                let stopped = async { stopped.await.unwrap_or(LAST_ANSWERS) };
+                serve_until(listening, router, 256, stopped).await.unwrap();
             });
         });
         Self { registry, process, address, access, paper, stop: Some(stop), server: Some(server) }
@@ -305,6 +305,14 @@ impl Stage {
             server.join().unwrap();
         }
         begun.elapsed()
+    }
+
+    /// Stops the server, and fails if a connection holds that up: it would be waited for as long as tests wait.
+    pub(super) fn assert_stops_without_waiting(&mut self) {
+        let begun = std::time::Instant::now();
+        self.stop.take().unwrap().send(SOON).unwrap();
+        self.stop();
+        assert!(begun.elapsed() < SOON, "a connection was waited for");
     }
 }
 

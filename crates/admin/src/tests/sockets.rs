@@ -53,8 +53,7 @@ fn connections_are_kept_and_idle_ones_do_not_hold_up_a_stop() {
             seen.extend_from_slice(&bytes[..read]);
         }
     }
-    let took = stage.stop();
-    assert!(took < LAST_ANSWERS, "it was waited for: {took:?}");
+    stage.assert_stops_without_waiting();
     assert_eq!(stream.read(&mut [0; 16]).unwrap(), 0);
     assert!(TcpStream::connect(stage.address).is_err());
 }

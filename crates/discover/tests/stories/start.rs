@@ -1,11 +1,12 @@
 //! At start-up, names are awaited, but not forever.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use evenkeel_discover::Discovery;
 
 use crate::world::{addresses, registry, wait_for};
+use evenkeel_testkit::PATIENCE;
 use evenkeel_testkit::dns::{NameServer, a};
 
 #[tokio::test]
@@ -30,9 +31,10 @@ async fn a_start_goes_on_without_a_name_server_that_is_silent() {
         _ => vec![],
     });
     let registry = registry(server.addr, "timeout = \"60s\"", &["silent.test", "good.test"]);
-    let began = Instant::now();
-    Discovery::new(Arc::clone(&registry)).resolve_once(Duration::from_secs(3)).await;
-    assert!(began.elapsed() < Duration::from_secs(8));
+    let mut discovery = Discovery::new(Arc::clone(&registry));
+    // Of two timers, the shorter one ends first on any machine.
+    let start = tokio::time::timeout(PATIENCE, discovery.resolve_once(Duration::from_secs(3))).await;
+    assert!(start.is_ok(), "the silent one was waited for");
     assert_eq!(addresses(&registry, "good.test"), ["10.0.0.1"]);
     // It ends early if all look-ups have timed out.
     let registry = crate::world::registry(server.addr, "timeout = \"100ms\"", &["silent.test"]);
