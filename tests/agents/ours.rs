@@ -278,7 +278,7 @@ fn cookies_limits_and_the_algorithm_of_a_pool_apply_to_agents() {
 fn an_agent_withdraws_while_its_server_is_down() {
     let (at, balancer) = (reserve_port(), start(balancer()));
     let probed = agent(port(&balancer), "tcp", &at)
-        + "health = { check = 'tcp', interval = '200ms', timeout = '200ms' }";
+        + "health = { check = 'tcp', interval = '1s', timeout = '1s', fall = 2 }";
     let agent = start(probed);
     let has = |tunnels: u32| agent.admin.listener("shop").agent.unwrap().tunnels == tunnels;
     assert!(agent.wait_stderr("no target is up; the agent withdraws", PATIENCE).is_some());

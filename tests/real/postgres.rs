@@ -144,7 +144,7 @@ fn postgres_connections_find_the_second_server_when_the_first_dies() {
             .target(second.addr)
             .pool("algorithm = 'first'")
             .pool("passive = { eject_for = '200ms', max_eject_for = '200ms' }")
-            .pool("health = { check = 'tcp', interval = '200ms', timeout = '200ms' }"),
+            .pool("health = { check = 'tcp', interval = '1s', timeout = '1s', fall = 2 }"),
     );
     let web = proxy.web().port().to_string();
     let who = || ask("psql", &psql(&web, &["-c", "show cluster_name"]));

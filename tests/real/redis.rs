@@ -245,7 +245,7 @@ fn redis_clients_find_the_other_server_when_one_dies_and_returns() {
             .target(&first.addr)
             .target(&second.addr)
             .pool("algorithm = 'first'")
-            .pool("health = { check = 'tcp', interval = '100ms', timeout = '100ms' }")
+            .pool("health = { check = 'tcp', interval = '1s', timeout = '1s', fall = 2 }")
             .pool("passive = { eject_for = '100ms', max_eject_for = '100ms' }"),
     );
     let addr = proxy.web();

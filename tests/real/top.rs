@@ -71,7 +71,8 @@ fn an_operator_finds_what_is_wrong_and_acts_on_a_small_and_on_a_large_screen() {
     for size in [["80", "24"], ["200", "60"]] {
         let [a, mut b] = ["a", "b"].map(Origin::start);
         let config = Config::http().targets([&a, &b]).route("path = '/shop'", "pool = 'app'");
-        let proxy = start(config.pool("health = { check = 'tcp', interval = '500ms', timeout = '500ms' }"));
+        let proxy =
+            start(config.pool("health = { check = 'tcp', interval = '1s', timeout = '1s', fall = 2 }"));
         let top = Terminal::open(&proxy, size);
         top.see(&["2 of 2 targets up", "POOL UP REQ/S FAIL/S P50 P99 BUSY WAITING >app 2 of 2"]);
         b.kill();

@@ -146,7 +146,7 @@ fn a_client_that_stays_away_is_forgotten() {
 fn clients_of_the_emergency_target_go_back() {
     let (mut a, e) = (Origin::start("a"), Origin::start("e"));
     let config = sticky("").target(&a).pool(format!("emergency = '{e}'"));
-    let proxy = start(config.pool("health = { interval = '200ms', timeout = '200ms', fall = 2 }"));
+    let proxy = start(config.pool("health = { interval = '1s', timeout = '1s', fall = 2 }"));
     let clients = clients(5);
     a.kill();
     wait_state(&proxy, &a, TargetState::Down);

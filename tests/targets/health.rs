@@ -6,8 +6,9 @@ use evenkeel_testkit::{Addr, Config, Evenkeel, Hang, Origin, PATIENCE, Server, w
 use crate::kit::{assert_refused, get, target_events, wait_probes, wait_state};
 use crate::support::start;
 
-fn probed(origin: &Origin, check: &str) -> Evenkeel {
-    let health = format!("health = {{ interval = '200ms', timeout = '200ms', {check} }}");
+/// A probe may take no longer than the interval, so only stories that count many of them make it short.
+fn probed(origin: &Origin, every: &str, check: &str) -> Evenkeel {
+    let health = format!("health = {{ interval = '{every}', timeout = '{every}', {check} }}");
     start(Config::http().target(origin).pool(health))
 }
 
@@ -33,7 +34,7 @@ fn wait_down(proxy: &Evenkeel, origin: &Origin, reason: &str) {
 #[test]
 fn a_tcp_probe_finds_a_closed_port_and_its_return() {
     let mut a = Origin::start("a");
-    let proxy = probed(&a, "check = 'tcp'");
+    let proxy = probed(&a, "1s", "check = 'tcp', fall = 2");
     wait_verdict(&proxy, &a);
     a.stop();
     wait_down(&proxy, &a, "probe-refused");
@@ -89,7 +90,7 @@ fn another_port_can_be_asked() {
     let (a, mut page) = (Origin::start("a"), Origin::start("page"));
     let Addr::Tcp(addr) = page.addr().clone() else { unreachable!() };
     let check = format!("check = 'http', path = '/healthz', fall = 2, port = {}", addr.port());
-    let proxy = probed(&a, &check);
+    let proxy = probed(&a, "1s", &check);
     wait_verdict(&proxy, &a);
     page.stop();
     wait_down(&proxy, &a, "probe-refused");
@@ -103,7 +104,7 @@ fn another_port_can_be_asked() {
 fn it_takes_fall_failures_and_rise_successes_in_a_row() {
     let a = Origin::start("a");
     let check = "check = 'http', path = '/healthz', fall = 4, rise = 3";
-    let proxy = probed(&a, check);
+    let proxy = probed(&a, "200ms", check);
     wait_verdict(&proxy, &a);
     // There are never more in a row than it should take. They are repeated in case an answer is late.
     for (statuses, state) in [
@@ -123,7 +124,7 @@ fn it_takes_fall_failures_and_rise_successes_in_a_row() {
 fn failures_with_successes_between_them_do_not_add_up() {
     let a = Origin::start("a");
     let check = "check = 'http', path = '/healthz', fall = 3, rise = 1";
-    let proxy = probed(&a, check);
+    let proxy = probed(&a, "200ms", check);
     wait_verdict(&proxy, &a);
     let falls =
         || target_events(&proxy, &a).iter().filter(|event| event.to == Some(TargetState::Down)).count();
@@ -165,7 +166,7 @@ fn one_verdict_one_reason_in_api_events_metrics_and_log() {
 fn the_emergency_target_serves_when_nothing_else_does_and_no_longer() {
     let (mut a, mut b, e) = (Origin::start("a"), Origin::start("b"), Origin::start("e"));
     let config = Config::http().target(&a).target(&b).pool(format!("emergency = '{e}'"));
-    let proxy = start(config.pool("health = { interval = '200ms', timeout = '200ms', fall = 2 }"));
+    let proxy = start(config.pool("health = { interval = '1s', timeout = '1s', fall = 2 }"));
     let web = proxy.web();
     let answers = || (0..6).map(|_| get(web).origin().to_owned()).collect::<Vec<_>>();
     assert!(!answers().contains(&"e".to_owned()));

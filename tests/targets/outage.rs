@@ -185,7 +185,7 @@ fn f17_when_all_probes_fail_and_servers_work_fail_open_serves() {
 fn f17_without_fail_open_a_pool_whose_probes_fail_refuses() {
     let a = Origin::start("a");
     a.set(|o| o.health = 500);
-    let proxy = start(probed("interval = '100ms', timeout = '100ms', fall = 1").target(&a));
+    let proxy = start(probed("interval = '1s', timeout = '1s', fall = 1").target(&a));
     wait_state(&proxy, &a, TargetState::Down);
     assert_refused(&get(proxy.web()), 503, "no-target");
     assert!(a.journal().is_empty());
