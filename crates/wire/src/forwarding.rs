@@ -196,7 +196,9 @@ pub fn write_ip(out: &mut Vec<u8>, ip: IpAddr) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Limits, Parsed, Progress, Scratch, end_head, parse_request, write_request_head};
+    use crate::{
+        Limits, Parsed, Progress, Scratch, end_head, parse_request, write_fields, write_request_line,
+    };
 
     /// What is forwarded of a request with `fields`, except `Host`.
     fn told(fields: &str, forwarding: &Forwarding<'_>) -> Vec<String> {
@@ -206,7 +208,8 @@ mod tests {
         let mut out = Vec::new();
         match parse_request(bytes.as_bytes(), &limits, &mut progress, &mut scratch) {
             Ok(Parsed::Complete(head)) => {
-                write_request_head(&mut out, head.method_text, head.target, &head.fields, forwarding.skip());
+                write_request_line(&mut out, head.method_text, head.target);
+                write_fields(&mut out, &head.fields, forwarding.skip());
                 forwarded(&mut out, &head.fields, forwarding);
                 end_head(&mut out);
             }

@@ -6,13 +6,6 @@ use crate::{Fields, Kinds};
 /// The end of a chunked body without trailers.
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
-/// Writes the request line, then the fields as [`write_fields`] does. The caller adds further fields and
-/// calls [`end_head`].
-pub fn write_request_head(out: &mut Vec<u8>, method: &str, target: &str, fields: &Fields<'_>, skip: Kinds) {
-    write_request_line(out, method, target);
-    write_fields(out, fields, skip);
-}
-
 /// Writes the status line, then the fields as [`write_fields`] does. The caller adds further fields and calls
 /// [`end_head`].
 pub fn write_response_head(out: &mut Vec<u8>, status: u16, reason: &[u8], fields: &Fields<'_>, skip: Kinds) {

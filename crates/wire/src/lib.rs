@@ -45,7 +45,7 @@ pub use grpc::{
 pub use head::{Limits, Parsed, Progress};
 pub use head_out::{
     LAST_CHUNK, end_head, write_chunk_size, write_chunked, write_content_length, write_field, write_fields,
-    write_request_head, write_request_line, write_response_head, write_status_line,
+    write_request_line, write_response_head, write_status_line,
 };
 pub use ja4::{Ja4, ja4};
 pub use mend::{Mended, mend};

@@ -472,13 +472,8 @@ fn cost_of_a_head() {
         let forwarding = crate::Forwarding { client, proto: "http", host: head.host, trust: false, mark: "" };
         let written = best(&mut || {
             out.clear();
-            crate::write_request_head(
-                &mut out,
-                head.method_text,
-                head.target,
-                &head.fields,
-                forwarding.skip(),
-            );
+            crate::write_request_line(&mut out, head.method_text, head.target);
+            crate::write_fields(&mut out, &head.fields, forwarding.skip());
             crate::forwarded(&mut out, &head.fields, &forwarding);
             crate::end_head(&mut out);
             std::hint::black_box(&out);

@@ -13,8 +13,8 @@ use evenkeel_wire::{
     Asked, ChunkDecoder, ChunkLimits, Coming, FieldKind, Fields, Framing, Hello, Kinds, LAST_CHUNK, Limits,
     MAX_HEADERS, MAX_PROXY_HEADER_BYTES, Method, Opening, Parsed, Progress, Pseudo, RequestHead,
     ResponseHead, Scratch, Version, end_head, parse_request, parse_response, peek_hello, read_proxy_header,
-    transcribe, write_chunk_size, write_chunked, write_field, write_proxy_header, write_request_head,
-    write_response_head,
+    transcribe, write_chunk_size, write_chunked, write_field, write_fields, write_proxy_header,
+    write_request_line, write_response_head,
 };
 
 /// Small, so that short inputs can reach them.
@@ -243,13 +243,8 @@ fn origin_form(target: &str) -> String {
 
 fn written_request(head: &RequestHead<'_>) -> Vec<u8> {
     let mut out = Vec::new();
-    write_request_head(
-        &mut out,
-        head.method_text,
-        &origin_form(head.target),
-        &head.fields,
-        Kinds::NONE.with(FieldKind::Host),
-    );
+    write_request_line(&mut out, head.method_text, origin_form(head.target));
+    write_fields(&mut out, &head.fields, Kinds::NONE.with(FieldKind::Host));
     write_field(&mut out, "host", if head.host.is_empty() { b"none" } else { head.host.as_bytes() });
     if head.framing == Framing::Chunked {
         write_chunked(&mut out);
