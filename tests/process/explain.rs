@@ -79,3 +79,12 @@ fn a_file_is_enough_to_explain_a_request() {
     assert!(verb(&["explain", "GET", "http://a/"]).refused(2).contains("FILE METHOD URL"));
     assert!(verb(&["explain", "/nowhere.toml", "GET", "/"]).refused(78).contains("no such file"));
 }
+
+#[test]
+fn an_ambiguous_path_is_not_blamed_on_the_standard_alone() {
+    let folder = evenkeel_testkit::TempDir::new();
+    let config = Config::http().bind([":80"]).target("b:2").route("path = '/j/**'", "respond.status = 403");
+    let file = folder.write("c.toml", &config.to_string());
+    let told = verb(&["explain", file.to_str().unwrap(), "GET", "http://a.example/j%2Fx"]).fine();
+    assert!(told.contains("servers may read in different ways"), "{told}");
+}

@@ -70,7 +70,7 @@ reasons! {
     FrameFlood "frame-flood" "The client sent too many HTTP/2 frames without effect, such as those of unknown types, or an agent on its tunnel.";
     ResetFlood "reset-flood" "The client cancelled HTTP/2 requests, or caused us to reset them, faster than any user would.";
     BadMethod "bad-method" "The method is not a token, or is too long.";
-    BadTarget "bad-target" "The request target has a form or a character that RFC 9112 forbids.";
+    BadTarget "bad-target" "The request target has a form or a character that RFC 9112 forbids, or a path that is invalid or that servers may read in different ways.";
     BadVersion "bad-version" "The protocol version is not HTTP/1.0 or HTTP/1.1.";
     BadHeaderName "bad-header-name" "A field name is empty or has an invalid character.";
     BadHeaderValue "bad-header-value" "A field value has a control character.";
