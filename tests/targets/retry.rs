@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    AfterScript, AnswerStyle, Behaviour, Client, Config, Cut, Hang, Load, LoadPlan, Origin, PATIENCE,
-    RequestEnd, Rules, assert_timed_out, hash, judge, judge_by, reserve_port, wait_until,
+    AfterScript, AnswerStyle, Behaviour, Client, Config, Cut, Evenkeel, Hang, Load, LoadPlan, Origin,
+    PATIENCE, RequestEnd, Rules, assert_timed_out, hash, judge, judge_by, reserve_port, wait_until,
 };
 
 use crate::kit::{assert_refused, get, ms, wait_told};
@@ -125,6 +125,27 @@ fn retries_for_statuses_add_a_fifth_at_most() {
     amplification("retry budget, 503", on_503(20), |origin| origin.set(|o| o.status = 503));
 }
 
+/// Sends at least `requests` to `first`, all of which fail. `last` must make at most 1.2 times as many tries;
+/// returns how many.
+///
+/// The three retries that each second allows in any case are an advance, which its first 15 requests pay
+/// back. If the load happens to end before that, it goes on a little. No larger budget would pass that way.
+fn assert_a_fifth_more(name: &str, first: &Evenkeel, last: &Evenkeel, requests: u64) -> u64 {
+    let (mut sent, mut tries) = (0, 0);
+    for more in [requests].into_iter().chain([50; 20]) {
+        Load::run(first.web(), LoadPlan { connections: 32, requests: Some(more), ..LoadPlan::default() });
+        sent += more;
+        tries = last.admin.targets("app").iter().map(|target| target.requests).sum::<u64>();
+        if tries * 10 <= sent * 12 {
+            break;
+        }
+    }
+    println!("{name}: N={sent} requests, {tries} tries");
+    assert!(tries * 10 <= sent * 12, "{name}: {tries} tries for {sent} requests");
+    assert!(tries * 10 > sent * 11, "{name}: the budget was hardly used: {tries} for {sent}");
+    tries
+}
+
 /// Two balancers in a row, both of which retry: only the one next to the servers does.
 #[test]
 fn f20_retries_of_two_in_a_row_do_not_multiply() {
@@ -141,14 +162,9 @@ fn f20_retries_of_two_in_a_row_do_not_multiply() {
         let inner = start(two_doors.targets(&origins));
         let outer = start(eager().targets(inner.listener_addrs("web")));
         origins.iter().for_each(|origin| origin.set(overload));
-        let began = Instant::now();
-        Load::run(outer.web(), LoadPlan { connections: 32, requests: Some(1000), ..LoadPlan::default() });
-        // Three retries per second are always allowed.
-        let most = 1200 + 3 * (began.elapsed().as_secs() + 2);
-        let tries: u64 = inner.admin.targets("app").iter().map(|target| target.requests).sum();
+        let tries = assert_a_fifth_more(&format!("two in a row, case {case}"), &outer, &inner, 1000);
         let reached: u64 = origins.iter().map(|origin| origin.journal().len() as u64).sum();
-        println!("two in a row, case {case}: N=1000 requests, {tries} tries, {reached} at the servers");
-        assert!((1101..=most).contains(&tries) && reached <= tries, "case {case}: {tries}, {reached}");
+        assert!(reached <= tries, "case {case}: {tries}, {reached}");
     }
 }
 

@@ -152,6 +152,24 @@ mod tests {
         assert!((59_000..=60_000).contains(&sent), "{sent}");
     }
 
+    /// F20: from 15 requests per second on, a fifth of them covers the minimum.
+    #[test]
+    fn the_minimum_adds_nothing_to_a_storm() {
+        for per_second in [15, 20, 100, 1000] {
+            let mut budget = RetryBudget::new(20, 3);
+            let (mut requests, mut retries) = (0, 0);
+            for second in 0..30 {
+                let now = Duration::from_secs(second);
+                for _ in 0..per_second {
+                    budget.on_request(now);
+                    requests += 1;
+                    retries += granted(&mut budget, now, 2);
+                }
+                assert!(retries * 5 <= requests, "{per_second}/s, second {second}: {retries} for {requests}");
+            }
+        }
+    }
+
     proptest! {
         #[test]
         fn amplification_is_bounded_from_the_start_to_any_moment(
