@@ -8,8 +8,8 @@ use std::thread;
 use std::time::Instant;
 
 use evenkeel_testkit::{
-    Cause, Client, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, RequestEnd, Server, Stream,
-    Wire, assert_timed_out, wait_until,
+    BlackHole, Cause, Client, Config, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, RequestEnd, Server,
+    Stream, Wire, assert_timed_out, wait_until,
 };
 
 use crate::kit::{ask, assert_refused, get, ms};
@@ -173,6 +173,28 @@ fn a_full_queue_refuses_at_once() {
             assert_eq!(client.answer("GET").origin(), "a", "who waited is served");
         }
     }
+}
+
+#[test]
+fn f19_servers_with_full_accept_queues_get_no_more_than_their_limit() {
+    let (holes, a) = ([BlackHole::new(), BlackHole::new()], Origin::start("a"));
+    let config =
+        Config::http().pool("connect_timeout = '1h'\nlimits = { pending = 3, queue_timeout = '1h' }");
+    let proxy =
+        start(holes.iter().fold(config, |config, hole| config.target_with(hole, "max_connections = 2")));
+    let tries = || holes.each_ref().map(|hole| proxy.admin.target("app", hole).requests);
+    let _dialling = ask(proxy.web(), 4);
+    wait_until("all places to be taken", PATIENCE, || tries() == [2, 2]);
+    let waiting = ask(proxy.web(), 3);
+    wait_until("the queue to fill", PATIENCE, || proxy.admin.pool("app").waiting == 3);
+    for _ in 0..20 {
+        assert_refused(&get(proxy.web()), 503, "queue-full");
+    }
+    proxy.admin.add("app", &a);
+    for mut client in waiting {
+        assert_eq!(client.answer("GET").origin(), "a", "who waited is served when help comes");
+    }
+    assert_eq!(tries(), [2, 2]);
 }
 
 #[test]

@@ -146,6 +146,18 @@ fn assert_a_fifth_more(name: &str, first: &Evenkeel, last: &Evenkeel, requests: 
     tries
 }
 
+/// As after `SIGSTOP`, while the kernel still takes connections.
+#[test]
+fn f19_servers_that_have_stopped_get_a_fifth_more_at_most() {
+    let origins = ["a", "b", "c"].map(Origin::start);
+    for origin in &origins {
+        origin.set(|o| o.hang = Some(Hang::Read));
+    }
+    let config = Config::http().targets(&origins).pool("passive = false\nconnect_timeout = '1h'");
+    let proxy = start(config.listener("timeouts.response = '50ms'"));
+    assert_a_fifth_more("F19", &proxy, &proxy, 200);
+}
+
 /// Two balancers in a row, both of which retry: only the one next to the servers does.
 #[test]
 fn f20_retries_of_two_in_a_row_do_not_multiply() {
