@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel_api::{Duty, TargetState};
 use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response};
 
-use crate::kit::{order, wait_state};
+use crate::kit::{order, over_http2, wait_state};
 use crate::support::{launch, start};
 
 /// One request over its own connection, with this header.
@@ -92,6 +92,26 @@ fn a_cookie_of_an_old_secret_is_renewed_and_outlasts_its_removal() {
 }
 
 #[test]
+fn over_http2_a_cookie_outlasts_restarts_and_a_new_secret() {
+    let origins = ["a", "b"].map(Origin::start);
+    let config = Config::http().targets(&origins).listener("http.h2c = true");
+    let config = config.pool("affinity = { by = 'cookie', secret = { env = 'SECRET' } }");
+    // Each visit is to a new process. It asks twice, since taking turns would be right once.
+    let visit = |secret: &str, cookie: &str| {
+        let proxy = launch(config.clone()).env("SECRET", secret).start();
+        let front = over_http2(&proxy);
+        let answers = [0; 2].map(|_| ask(&front, &format!("cookie: {cookie}")));
+        (answers.each_ref().map(|answer| answer.origin().to_owned()), given(&answers[0]))
+    };
+    let ([home, _], old) = visit("the-first-secret!", "theme=dark");
+    let (at_home, old) = ([home.clone(), home], old.unwrap());
+    assert_eq!(visit("the-first-secret!", &old), (at_home.clone(), None));
+    let (served, new) = visit("a-second-secret-follows the-first-secret!", &old);
+    assert_eq!(served, at_home);
+    assert_eq!(visit("a-second-secret-follows", &new.expect("a new cookie")), (at_home, None));
+}
+
+#[test]
 fn a_header_leads_to_the_same_server_also_after_a_restart() {
     let origins = ["a", "b", "c"].map(Origin::start);
     let config = Config::http().targets(&origins).pool("affinity = { by = 'header:X-Tenant' }");
@@ -112,7 +132,11 @@ fn a_header_leads_to_the_same_server_also_after_a_restart() {
     let others: Vec<_> = (0..4).map(|_| ask(&proxy, "x: 1").origin().to_owned()).collect();
     assert!(others[0] != others[1] && others[..2] == others[2..], "{others:?}");
     drop(proxy);
-    assert_eq!(homes(&start(config)), first);
+    let proxy = start(config.clone());
+    assert_eq!(homes(&proxy), first);
+    drop(proxy);
+    let proxy = start(config.listener("http.h2c = true"));
+    assert_eq!(homes(&over_http2(&proxy)), first);
 }
 
 #[test]

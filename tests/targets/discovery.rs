@@ -4,7 +4,7 @@ use std::fs;
 
 use evenkeel_testkit::{Client, Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
 
-use crate::kit::{get, ms};
+use crate::kit::{get, ms, over_http2};
 use crate::support::start;
 
 /// Replaces the list `targets.toml` beside the configuration.
@@ -34,6 +34,18 @@ fn a_feed_that_fails_from_the_start_is_logged() {
 
 #[test]
 fn ten_targets_are_replaced_one_by_one_and_no_request_fails() {
+    let proxy = start(followed());
+    replace_ten(&proxy, &proxy);
+}
+
+#[test]
+fn ten_targets_are_replaced_one_by_one_and_no_request_over_http2_fails() {
+    let proxy = start(followed().listener("http.h2c = true"));
+    replace_ten(&proxy, &over_http2(&proxy));
+}
+
+/// Replaces all targets of `proxy`, while clients keep asking `front`.
+fn replace_ten(proxy: &Evenkeel, front: &Evenkeel) {
     let begin = |n: usize| {
         let origin = Origin::start(&format!("o{n}"));
         // Slow enough that each has requests in progress when it leaves.
@@ -41,21 +53,20 @@ fn ten_targets_are_replaced_one_by_one_and_no_request_fails() {
         origin
     };
     let mut origins: Vec<Origin> = (0..10).map(begin).collect();
-    let proxy = start(followed());
-    list(&proxy, &origins);
-    wait_listed(&proxy, &origins);
+    list(proxy, &origins);
+    wait_listed(proxy, &origins);
     let methods = vec!["GET", "POST"];
     let load = Load::start(
-        proxy.web(),
+        front.web(),
         LoadPlan { connections: 8, methods, body_bytes: 800, ..LoadPlan::default() },
     );
     let mut gone = Vec::new();
     for n in 0..10 {
         load.wait_answers(20);
         let mut old = std::mem::replace(&mut origins[n], begin(10 + n));
-        list(&proxy, &origins);
+        list(proxy, &origins);
         // It is listed until its last request is answered.
-        wait_listed(&proxy, &origins);
+        wait_listed(proxy, &origins);
         old.kill();
         gone.push(old);
     }

@@ -4,7 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use evenkeel_api::{Duty, EditTarget, Event, EventKind, Target, TargetState};
-use evenkeel_testkit::{Addr, Client, Evenkeel, Origin, PATIENCE, Response, wait_until};
+use evenkeel_testkit::{Addr, Client, Config, Evenkeel, Origin, PATIENCE, Response, wait_until};
+
+use crate::support::start;
 
 /// One GET over its own connection.
 #[track_caller]
@@ -22,6 +24,14 @@ pub(crate) fn ask(addr: impl Into<Addr>, clients: usize) -> Vec<Client> {
         client
     };
     (0..clients).map(ask_one).collect()
+}
+
+/// A second balancer that passes requests on to `proxy` over HTTP/2, which needs `http.h2c`. It repeats
+/// nothing, so it hides no failure.
+#[track_caller]
+pub(crate) fn over_http2(proxy: &Evenkeel) -> Evenkeel {
+    let config = Config::http().workers(1).target(proxy.web()).pool("protocol = 'http2'\npassive = false");
+    start(config.pool("connect_timeout = '10s'\nretry = { attempts = 0, on = [] }"))
 }
 
 /// Panics with the whole answer unless it is our own refusal with this status and reason.
