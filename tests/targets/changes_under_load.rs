@@ -13,8 +13,7 @@ fn config(targets: &[&Origin], prefix: &str) -> Config {
     Config::http()
         .targets(targets)
         .pool("passive = false")
-        // While one of three fails, a third of all requests needs a retry.
-        .pool("retry = { on = ['connect', 'stale', 'failure', '503'], budget_percent = 50 }")
+        .pool("retry = { on = ['connect', 'stale', 'failure', '503'] }")
         .pool("breaker = { window = '1s', min_requests = 5, open_for = '200ms', max_open_for = '400ms' }")
         .route(
             "path = '/api/**'",
@@ -47,6 +46,8 @@ fn targets_weights_rewrites_and_a_breaker_change_and_no_request_fails() {
     proxy.reload(config(&[&b, &c, &d], "/v2"));
     d.wait_requests(100);
 
+    // The default budget repeats a fifth of all requests. With an eighth, it lasts however late the breaker is.
+    weigh(&proxy, &c, 6);
     b.set(|origin| origin.status = 503);
     let has_opened = || target_events(&proxy, &b).iter().any(|event| event.to == Some(TargetState::Open));
     wait_until("the breaker to open", PATIENCE, has_opened);
