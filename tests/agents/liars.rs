@@ -4,12 +4,16 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use evenkeel_testkit::{
-    Authority, Client, Evenkeel, Origin, PATIENCE, Stream, TempDir, TlsClient, reserve_port, wait_until,
+    Authority, Client, Evenkeel, Origin, PATIENCE, ReservedPort, Stream, TempDir, TlsClient, reserve_port,
+    wait_until,
 };
 
 use crate::kit::{balancer, serving, start_agent, under_load};
 use crate::refusals::greet;
 use crate::support::{launch, start};
+
+#[path = "../../crates/cluster/tests/forged/mod.rs"]
+mod forged;
 
 const DATA: u8 = 0;
 const WINDOW: u8 = 1;
@@ -105,17 +109,29 @@ fn a_lie_within_a_resumable_stream_costs_a_reason_and_the_tunnel() {
     }
 }
 
+/// A node with further lines of `[cluster]`.
+fn certified_node(name: &str, port: &ReservedPort, files: &TempDir, lines: &str) -> Evenkeel {
+    let (own, ca) = (files.path().join("own.pem"), files.path().join("ca.pem"));
+    start(balancer().more(format!(
+        "[cluster]\nnode = '{name}'\nbind = '{port}'\noverload = '100%'\n{lines}\n\
+         tls = {{ ca = {ca:?}, certificate = {own:?}, server_name = 'nodes.test' }}\n"
+    )))
+}
+
+/// The files that such nodes need, and a client that they take for a node.
+fn credentials() -> (TempDir, TlsClient) {
+    let (files, authority) = (TempDir::new(), Authority::new("ours"));
+    files.write("ca.pem", &authority.pem());
+    let issued = authority.issue(&["nodes.test"]);
+    issued.write(&files.path().join("own.pem"));
+    (files, TlsClient::believing(&authority).with_certificate(&issued))
+}
+
 #[test]
 fn a_node_that_lies_on_a_link_costs_a_reason_and_little_memory() {
-    let (port, files, authority) = (reserve_port(), TempDir::new(), Authority::new("ours"));
-    let (own, ca) = (files.path().join("own.pem"), files.write("ca.pem", &authority.pem()));
-    let issued = authority.issue(&["nodes.test"]);
-    issued.write(&own);
-    let node = start(balancer().more(format!(
-        "[cluster]\nnode = 'n0'\nbind = '{port}'\noverload = '100%'\n\
-         tls = {{ ca = {ca:?}, certificate = {own:?}, server_name = 'nodes.test' }}\n"
-    )));
-    let (liar, memory) = (TlsClient::believing(&authority).with_certificate(&issued), node.peak_rss_bytes());
+    let (port, (files, liar)) = (reserve_port(), credentials());
+    let node = certified_node("n0", &port, &files, "");
+    let memory = node.peak_rss_bytes();
     for (name, lie, reason) in [
         ("four gigabytes", frame(DATA, SYN, 1, u32::MAX), "window-exceeded"),
         ("a stream of the other side", frame(WINDOW, SYN, 2, 0), "bad-stream"),
@@ -133,4 +149,26 @@ fn a_node_that_lies_on_a_link_costs_a_reason_and_little_memory() {
         wait_until(name, PATIENCE, || count() > before);
     }
     assert!(node.peak_rss_bytes() < memory + (20 << 20));
+}
+
+#[test]
+fn forged_gossip_costs_a_reason_and_little_memory_and_cuts_no_node_off() {
+    let ([port, other], (files, liar)) = ([(); 2].map(|()| reserve_port()), credentials());
+    let node = certified_node("n0", &port, &files, "");
+    let memory = node.peak_rss_bytes();
+    for (name, lie) in forged::lies() {
+        let count = || node.admin.metric("evenkeel_gossip_refused_total", &[]);
+        let (before, mut stream) = (count(), Stream::connect(&port.addr().into(), PATIENCE).unwrap());
+        stream.write_all(b"EVKL1 G\n").unwrap();
+        let mut gossip = liar.connect(stream, "nodes.test").unwrap();
+        gossip.write_all(&[&(lie.len() as u32).to_be_bytes()[..], &[0], &lie[..]].concat()).unwrap();
+        gossip.flush().unwrap();
+        wait_until(name, PATIENCE, || count() > before);
+    }
+    assert!(node.peak_rss_bytes() < memory + (40 << 20));
+    node.admin.wait_event("the complaint", |event| event.reason == "bad-frame");
+    let _second = certified_node("n1", &other, &files, &format!("join = '{port}'"));
+    let healthy = || node.admin.read::<Vec<evenkeel_api::Node>>("/api/v1/nodes?status=healthy").len();
+    wait_until("both to be healthy", 6 * PATIENCE, || healthy() == 2);
+    assert!(node.admin.metric("evenkeel_gossip_restarts_total", &[]) < 1.0);
 }

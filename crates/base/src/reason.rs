@@ -59,7 +59,7 @@ reasons! {
     ClientCertificateRefused "client-certificate-refused" "The client's certificate is not accepted: its issuer is not trusted, or it is revoked or out of date.";
     HandshakeFlood "handshake-flood" "There were too many TLS handshakes, and this one had waited longest for its client.";
     Misdirected "misdirected" "The request is for another host than the TLS handshake of its connection.";
-    BadFrame "bad-frame" "The client violated the HTTP/2 protocol, or an agent that of its tunnel, in a way that affects the whole connection.";
+    BadFrame "bad-frame" "The client violated the HTTP/2 protocol, or an agent that of its tunnel, in a way that affects the whole connection; or a node sent gossip that breaks the protocol.";
     PingFlood "ping-flood" "The client sent far too many HTTP/2 pings, or an agent on its tunnel.";
     SettingsFlood "settings-flood" "The client changed its HTTP/2 settings far too often.";
     PriorityFlood "priority-flood" "The client sent far more HTTP/2 priorities than requests.";

@@ -30,5 +30,6 @@ mod sites;
 mod start;
 mod transport;
 mod usage;
+mod vetting;
 
 pub use start::{Cluster, Surroundings};

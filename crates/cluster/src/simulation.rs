@@ -11,7 +11,7 @@ use evenkeel_state::{NodeState, Registration};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::gossip::{Gossip, Packet};
+use crate::gossip::{Gossip, Incident, Packet};
 use crate::membership::{Identity, Membership, Phase, Report};
 use crate::node::LOOK;
 use crate::roster::Roster;
@@ -76,7 +76,8 @@ impl World {
         let id = NodeId(network.lock().unwrap().random.next_u64());
         let identity = Identity { id, name: format!("n{port}").parse().unwrap(), address: address(port) };
         let send = move |(to, message): Packet| network.lock().unwrap().pass(port, to.port(), message);
-        let mut gossip = Gossip::start(&identity, send, received).await.unwrap();
+        let complain = |incident: Incident| panic!("all are honest, but: {incident:?}");
+        let mut gossip = Gossip::start(&identity, send, received, complain).await.unwrap();
         gossip.tell(&active(), &Arc::default()).await;
         self.nodes.insert(port, (gossip, Roster::default()));
     }

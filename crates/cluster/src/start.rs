@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::gossip::{Gossip, Packet};
+use crate::gossip::{Gossip, Incident, Packet};
 use crate::membership::{Identity, Phase};
 use crate::mover::View;
 use crate::node::{Inputs, LOOK, Local};
@@ -84,7 +84,10 @@ impl Cluster {
         let transport = Transport::new(Arc::clone(&registry), [to_gossip, to_mover]);
         let sender = Arc::clone(&transport);
         let send = move |(to, message): Packet| sender.send(to, Kind::Gossip, &message);
-        let gossip = Gossip::start(&identity, send, for_gossip).await.map_err(|error| error.to_string())?;
+        let teller = Arc::clone(&transport);
+        let complain = move |incident: Incident| teller.complain(address, incident);
+        let gossip =
+            Gossip::start(&identity, send, for_gossip, complain).await.map_err(|error| error.to_string())?;
 
         let (phase, addresses, mut tasks) =
             (watch::Sender::new(Phase::Joining), watch::Sender::new(addresses), JoinSet::new());

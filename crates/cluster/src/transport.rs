@@ -23,7 +23,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream, rustls};
 
 use crate::admission::{Admission, Permit};
 use crate::calls;
-use crate::gossip::Packet;
+use crate::gossip::{Incident, Packet};
 
 /// For connecting and the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(10);
 /// How long it counts that an address has refused a connection.
 const REFUSAL: Duration = Duration::from_secs(1);
-/// How often it is reported that a node has another key.
+/// How often it is reported that a node has another key, and the like.
 const COMPLAINT: Duration = Duration::from_secs(60);
 /// The pause after a connection could not be accepted, or has broken.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -95,6 +95,31 @@ impl Transport {
     /// Whether nobody listened at this address a moment ago.
     pub(crate) fn refuses(&self, address: SocketAddr) -> bool {
         self.peers().refused.get(&address).is_some_and(|at| at.elapsed() < REFUSAL)
+    }
+
+    /// Counts what has happened to the gossip of the node at `own`, and reports it now and then.
+    pub(crate) fn complain(&self, own: SocketAddr, incident: Incident) {
+        let nodes = self.registry.nodes();
+        let (count, node, what, reason) = match incident {
+            // Each connection of a node has another port.
+            Incident::Refused(from, reason) => (
+                &nodes.refused_gossip,
+                SocketAddr::new(from.ip(), 0),
+                "its gossip breaks the protocol, and was dropped",
+                reason,
+            ),
+            Incident::Restarted => (
+                &nodes.gossip_restarts,
+                own,
+                "gossip has failed here, and was started again",
+                Reason::Internal,
+            ),
+        };
+        count.fetch_add(1, Relaxed);
+        if !note(&mut self.peers().complained, node, COMPLAINT) {
+            let kind = EventKind::Node { node: node.ip().to_string(), what: what.to_owned() };
+            self.registry.events().emit(kind, reason);
+        }
     }
 
     /// Accepts other nodes. Their connections for gossip end when this is dropped.

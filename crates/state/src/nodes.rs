@@ -180,6 +180,10 @@ pub struct Nodes {
     pub grants: [AtomicU64; 2],
     /// Connections to the cluster's port that did not prove to have the key.
     pub strangers: AtomicU64,
+    /// Messages of gossip that broke the protocol.
+    pub refused_gossip: AtomicU64,
+    /// How often gossip has failed, and was started again.
+    pub gossip_restarts: AtomicU64,
 }
 
 impl Nodes {

@@ -28,8 +28,8 @@ pub(super) const GRANTED: &[(&str, &str)] = &[
     ("dsr", "aya ipnet libc tokio"),
     ("http", "bytes data-encoding h2 http httpdate"),
     ("dns", "hickory-proto ipnet"),
-    // The transport of chitchat is a trait with `anyhow` and `async-trait`.
-    ("cluster", "anyhow async-trait chitchat serde serde_json tokio tokio-rustls"),
+    // The transport of chitchat is a trait with `anyhow` and `async-trait`; its messages are packed with `zstd`.
+    ("cluster", "anyhow async-trait chitchat serde serde_json tokio tokio-rustls zstd"),
     ("probe", "bytes fallible-iterator h2 hickory-resolver http postgres-protocol rustix tokio"),
     ("discover", "hickory-resolver http-body-util hyper hyper-util serde_json tokio"),
     ("agent", "data-encoding"),

@@ -138,4 +138,12 @@ fn work(text: &mut Text, registry: &Registry) {
         "Connections to the cluster's port that did not prove to have the key.",
     );
     text.sample(&Labels::new(), registry.nodes().strangers.load(Relaxed));
+    text.family(
+        "evenkeel_gossip_refused_total",
+        Kind::Counter,
+        "Messages of gossip that broke the protocol.",
+    );
+    text.sample(&Labels::new(), registry.nodes().refused_gossip.load(Relaxed));
+    text.family("evenkeel_gossip_restarts_total", Kind::Counter, "How often gossip was started again.");
+    text.sample(&Labels::new(), registry.nodes().gossip_restarts.load(Relaxed));
 }
