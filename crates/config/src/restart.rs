@@ -36,12 +36,14 @@ fn with_certificates(old: &Config, listener: &Arc<Listener>) -> Arc<Listener> {
     Arc::new(Listener { tls: Some(kept), ..Listener::clone(listener) })
 }
 
-/// A node keeps its name and its address.
+/// A node keeps its name, its address, and the terms on which it has started.
 fn cluster(old: &Cluster, new: &Cluster) -> Arc<Cluster> {
     Arc::new(Cluster {
         node: old.node.clone(),
         bind: old.bind.clone(),
         advertise: old.advertise,
+        // Without `join`, it would make the configuration that is shown invalid.
+        require_join: old.require_join && !new.join.is_empty(),
         ..new.clone()
     })
 }

@@ -60,13 +60,14 @@ fn every_key_is_reloaded_or_said_to_need_a_restart() {
         ("cluster.key.env", base.replace("'KEY'", "'NEW'"), false),
         ("cluster.key.file", base.replace(SECRET, "key.file = '{dir}/key'"), false),
         ("cluster.overload", base.replace("100%", "99%"), false),
-        ("cluster.require_join", site.config(0, &format!("require_join = true\n{}", site.join())), false),
         ("cluster.node", base.replace("'n0'", "'n1'"), true),
         ("cluster.bind", base.replace(&own, &other), true),
         ("cluster.advertise", site.config(0, "advertise = '192.0.2.1:1'"), true),
     ] {
         assert_reloaded(&node, key, (&base, &after), needs_restart);
     }
+    let joins = |line: &str| site.config(0, &format!("{line}\n{}", site.join()));
+    assert_reloaded(&node, "cluster.require_join", (&joins(""), &joins("require_join = true")), true);
 
     let (files, authority) = (TempDir::new(), Authority::new("Ours"));
     let issued = authority.issue(&["a.test", "b.test"]);

@@ -21,7 +21,7 @@ table! {
     /// and again. Without a port, that of `bind`.
     join: List = one_or_list(&Kind::Form { what: "an address such as \"10.0.0.1\" or \"nodes.example.com:7946\"" }, MAX_ENTRIES);
     /// Do not become ready without another node, and exit if none is found within a minute after the start.
-    require_join: bool = flag(false);
+    require_join: bool = flag(false).needs_restart();
     /// The name of this node, unique in the cluster. Without this key, the host name.
     node: Text = text("a name such as \"lb1\"", 64).needs_restart();
     /// Where other nodes connect, by TCP.
