@@ -2,10 +2,11 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use evenkeel_base::{ListenerName, Reason, WorkerId};
+use evenkeel_base::{ListenerName, WorkerId};
 use evenkeel_net::Handover;
 use evenkeel_state::{Registry, RouterRole, uptime};
 use evenkeel_sync::Tables;
@@ -114,10 +115,9 @@ impl Successor {
 
     fn send_roles(&self) {
         for (name, live) in self.registry.routers().list() {
-            let status = live.status();
-            if status.role == RouterRole::Active {
+            if live.status().role == RouterRole::Active {
                 self.send(format!("{ROUTER}\n{name}"), None);
-            } else if status.reason == Some(Reason::GivenUp) {
+            } else if live.has_given_up.load(Relaxed) {
                 self.send(format!("{GIVEN_UP}\n{name}"), None);
             }
         }

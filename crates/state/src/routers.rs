@@ -60,6 +60,8 @@ pub struct RouterLive {
     status: Mutex<RouterStatus>,
     /// Notified to make this machine give the addresses up.
     pub give_up: Notify,
+    /// It has given them up on request, and not had them since. Unlike the reason in its status, this outlasts a fault.
+    pub has_given_up: AtomicBool,
     /// Another process on this machine goes on with the addresses.
     pub is_left: AtomicBool,
 }
@@ -102,6 +104,7 @@ impl Routers {
         let live = Arc::new(RouterLive {
             status: Mutex::new(status),
             give_up: Notify::new(),
+            has_given_up: AtomicBool::new(false),
             is_left: AtomicBool::new(false),
         });
         self.lock().insert(name.clone(), Arc::clone(&live));

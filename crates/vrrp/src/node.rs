@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use evenkeel_base::{Reason, RouterName};
@@ -34,8 +35,6 @@ pub(crate) struct Node {
     checked: watch::Sender<Option<String>>,
     /// For `on_change`.
     roles: watch::Sender<RouterRole>,
-    /// An operator's wish to leave the addresses to others, kept from one attachment to the next.
-    is_content: bool,
 }
 
 /// How a virtual router stood in the process before, unless that was an ordinary backup.
@@ -67,7 +66,7 @@ impl Node {
         let router = Arc::clone(&configs.borrow_and_update());
         let live = registry.routers().add(&router.name, router.priority);
         let (checked, roles) = (watch::Sender::new(None), watch::Sender::new(RouterRole::Backup));
-        Self { registry, name: router.name.clone(), configs, router, live, checked, roles, is_content: false }
+        Self { registry, name: router.name.clone(), configs, router, live, checked, roles }
     }
 
     /// Takes part until the virtual router is no longer configured.
@@ -75,7 +74,7 @@ impl Node {
         let is_active = before == Some(Before::Active);
         if before == Some(Before::GivenUp) {
             self.live.update(|status| status.reason = Some(Reason::GivenUp));
-            self.live.give_up.notify_one();
+            self.live.has_given_up.store(true, Relaxed);
         }
         if !is_active && !self.router.check.is_empty() {
             self.checked.send_replace(Some("check: no result yet".to_owned()));
@@ -120,12 +119,11 @@ impl Node {
             // A process that was killed has left its virtual MAC address up.
             attachment.leave();
         }
-        if self.is_content {
+        if self.live.has_given_up.load(Relaxed) {
             // As a backup, it has nothing to carry out.
             election.give_up(uptime());
         }
         let Err(leaving) = self.take_part(&mut attachment, &mut election).await;
-        self.is_content = election.is_content();
         leaving
     }
 
@@ -173,7 +171,7 @@ impl Node {
                     Step::default()
                 }
             };
-            if live.is_left.load(std::sync::atomic::Ordering::Relaxed) {
+            if live.is_left.load(Relaxed) {
                 // The process that has taken over decides now.
                 return Err(Leaving::Removed);
             }
@@ -186,6 +184,8 @@ impl Node {
 
     fn carry_out(&self, step: &Step, attachment: &mut Attachment, election: &Election) -> Result<(), Fault> {
         self.live.update(|status| status.priority = election.priority());
+        // For the next attachment and the next process, and before anything here can fail.
+        self.live.has_given_up.store(election.is_content(), Relaxed);
         if step.change.is_some_and(|(role, _)| role == Role::Active) {
             // First, since others stop waiting once they are told.
             attachment.hold(&self.router.addresses)?;

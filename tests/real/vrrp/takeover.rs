@@ -153,6 +153,28 @@ fn a_machine_that_has_given_up_does_not_take_the_address_back_after_a_reload() {
 }
 
 #[test]
+fn a_machine_that_has_given_up_does_not_take_the_address_back_after_a_fault_and_an_upgrade() {
+    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+    let a = lan.start_first(0, "a", "priority = 200");
+    let b = lan.start_advertising(STEADY, 1, "b", "priority = 100");
+    wait_heard(&b, 200);
+    a.admin.change("POST", "/api/v1/vrrp/web/give-up", "");
+    wait_role(&b, "active", "peer-silent");
+    // An interface that is gone is a fault that begins and ends when the test says so.
+    let before = std::fs::read_to_string(a.config_path()).unwrap();
+    a.reload(before.replace("eth0", "none0"));
+    wait_role(&a, "faulty", "internal");
+    a.reload(&before);
+    wait_role(&a, "backup", "recovered");
+    a.signal(signal::SIGUSR2);
+    let _successor = Successor::wait(&a.admin, a.pid());
+    wait_heard(&a, 100);
+    // By now its timer runs, with which it would take over before the fourth.
+    lan.wait_adverts(0, 4);
+    assert_eq!(router(&a).takeovers, 0);
+}
+
+#[test]
 fn after_a_partition_between_the_two_the_winner_tells_the_neighbours() {
     need!("curl");
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
