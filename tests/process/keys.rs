@@ -4,12 +4,14 @@
 
 mod apart;
 mod asides;
+mod datagrams;
 mod elsewhere;
 mod headers;
 mod secured;
 mod seen;
 mod telemetry;
 mod tokens;
+mod tuning;
 mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +22,8 @@ use std::time::Duration;
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Origin, PATIENCE, ReservedPort, Response, Server, Stream, may_join_networks,
-    reserve_port, wait_until,
+    Client, Config, Evenkeel, Origin, PATIENCE, ReservedPort, Response, Server, Stream, command, have,
+    may_join_networks, reserve_port, wait_until,
 };
 use serde_json::Value;
 
@@ -140,7 +142,7 @@ impl Around {
             "listener" => self.listener(key.strip_prefix("listener.NAME.")?),
             "pool" => {
                 let key = key.strip_prefix("pool.NAME.")?;
-                self.verdict(key).or_else(|| self.pool(key))
+                self.verdict(key).or_else(|| self.tuning(key)).or_else(|| self.pool(key))
             }
             "sync" => self.sync(key),
             "privileges" => self.privileges(key),
@@ -207,12 +209,20 @@ impl Around {
             "access_log.headers" => self.seen(self.base().more("headers = ['x-canary']"), |world| {
                 world.logged("access.log").contains("header_x_canary")
             }),
-            "log.level" => self.told(self.base().more("[log]\nlevel = 'warn'")),
+            "log.level" => from(self.base().more("[log]\nlevel = 'warn'"), self.base(), |world| {
+                let before = world.proxy.stderr().matches("info: ").count();
+                world.proxy.admin.reload();
+                std::thread::sleep(QUIET);
+                world.proxy.stderr().matches("info: ").count() > before
+            }),
             "log.format" => self.seen(self.base().more("[log]\nformat = 'json'"), |world| {
                 world.proxy.admin.reload();
                 world.proxy.stderr().lines().last().is_some_and(|line| line.starts_with('{'))
             }),
-            "log.time" => self.told(self.base().more("[log]\ntime = 'never'")),
+            "log.time" => self.seen(self.base().more("[log]\ntime = 'never'"), |world| {
+                world.proxy.admin.reload();
+                world.proxy.stderr().lines().last().is_some_and(|line| line.starts_with("info: "))
+            }),
             _ => return None,
         })
     }
@@ -270,6 +280,13 @@ impl Around {
             key if key.contains("compress") => self.compress(key)?,
             key if key.starts_with("tls.") => self.tls_of_listener(key)?,
             key if asides::is_about(key) => self.aside(key)?,
+            "backlog" if have("ss") => self.seen(web("backlog = 100"), |world| {
+                world.sockets("listening").split_whitespace().nth(1) == Some("100")
+            }),
+            "defer_accept" if have("ss") => self.seen(web("defer_accept = true"), |world| {
+                let _silent = Client::connect(world.proxy.web());
+                !world.sockets("syn-recv").is_empty()
+            }),
             "backlog" => self.told(web("backlog = 100")),
             "defer_accept" => self.told(web("defer_accept = true")),
             "idle_timeout" => {
@@ -319,22 +336,11 @@ impl Around {
                 let after = slow.clone().listener(format!("timeouts.response = {SOON}"));
                 from(slow, after, |world| world.get("/").status == 504)
             }
-            "timeouts.write" => self.told(web("timeouts.write = '5s'")),
+            "timeouts.write" => self.write_timeout(),
             "timeouts.keep_alive" => self.seen(web(&format!("timeouts.keep_alive = {SOON}")), |world| {
                 ends_soon(Client::idle(world.proxy.web()))
             }),
-            "udp.flow" | "udp.answers" | "udp.on_down" | "udp.proxy_header" | "udp.trusted_header"
-            | "udp.max_sockets" => {
-                let value = match key {
-                    "udp.flow" => "'none'",
-                    "udp.on_down" => "'keep'",
-                    "udp.proxy_header" | "udp.trusted_header" => "'every'",
-                    _ => "7",
-                };
-                let udp = |line: &str| self.base().more_listener("datagrams", "udp", "app", line);
-                let after = udp(&format!("{key} = {value}"));
-                Trial { before: udp(""), after, effect: Effect::Told }
-            }
+            key if key.starts_with("udp.") => self.flows(key)?,
             "route.pool" => self.seen(routed("pool = 'other'"), |world| world.get("/r").origin() == "c"),
             "route.respond.status" => {
                 let (before, after) = ("respond = { status = 418 }", "respond = { status = 451 }");
@@ -372,7 +378,13 @@ impl Around {
                     world.get("/r").header("www-authenticate").is_some_and(|asked| asked.contains("\"x\""))
                 })
             }
-            "route.max_requests" => self.told(routed("respond = { status = 200 }\nmax_requests = 5")),
+            "route.max_requests" => {
+                let most = |count: u8| routed(&format!("pool = 'slow'\nmax_requests = {count}"));
+                from(most(99), most(1), |world| {
+                    let _other = world.begins(&evenkeel_testkit::get("/r"));
+                    world.get("/r").verdict().1 == "route-full"
+                })
+            }
             "route.max_body_bytes" => self
                 .seen(routed("respond = { status = 200 }\nmax_body_bytes = 1"), |world| {
                     world.ask("POST /r HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi").status == 413
@@ -398,7 +410,14 @@ impl Around {
             "route.split" => {
                 self.seen(routed("split = { app = 0, other = 1 }"), |world| world.get("/r").origin() == "c")
             }
-            "route.split_by" => self.told(routed("split = { app = 1, other = 1 }\nsplit_by = 'client-ip'")),
+            "route.split_by" => {
+                let split = |by: &str| routed(&format!("split = {{ app = 1, other = 1 }}\n{by}"));
+                from(split(""), split("split_by = 'client-ip'"), |world| {
+                    let is_other = || world.get("/r").origin() == "c";
+                    let first = is_other();
+                    (0..8).all(|_| is_other() == first)
+                })
+            }
             "route.rewrite.strip_prefix" => rewritten("strip_prefix = '/r'", "/"),
             "route.rewrite.add_prefix" => rewritten("add_prefix = '/x'", "/x/r"),
             "route.rewrite.regex.match" => rewritten("regex = { match = 'r$', to = 'z' }", "/z"),
@@ -461,7 +480,6 @@ impl Around {
                 // The targets speak HTTP/1.
                 world.get("/").verdict().1 == "protocol-mismatch"
             }),
-            "source" => self.told(pool("source = '127.0.0.9'")),
             "send_proxy_protocol" => self.seen(pool("send_proxy_protocol = 'v1'"), |world| {
                 // The targets do not expect it.
                 world.get("/").status != 200
@@ -492,14 +510,6 @@ impl Around {
                     world.get("/").header("set-cookie").is_some_and(|cookie| cookie.starts_with("home="))
                 })
             }
-            "affinity.secret.env" => {
-                self.told(pool("affinity = { by = 'cookie', secret = { env = 'COOKIE_SECRET' } }"))
-            }
-            "affinity.secret.file" => {
-                self.told(pool("affinity = { by = 'cookie', secret = { file = '{dir}/cookie-secret' } }"))
-            }
-            "affinity.table_size" => self.told(pool("affinity = { table_size = 5 }")),
-            "affinity.ttl" => self.told(pool("affinity = { ttl = '5m' }")),
             "affinity.fail_back" => self.told(pool("affinity = { fail_back = true }")),
             "health" => {
                 self.seen(pool("health = '/one'"), |world| world.was_asked(|probe| probe.path == "/one"))
@@ -598,13 +608,10 @@ impl Around {
             "passive.grpc_status" => self.told(pool("passive = { grpc_status = 'INTERNAL' }")),
             "passive.window" => self.told(pool("passive = { window = '9s' }")),
             "passive.eject_for" => self.told(pool("passive = { eject_for = '9s' }")),
-            "passive.max_eject_for" => self.told(pool("passive = { max_eject_for = '9m' }")),
             "slow_start" => self.told(pool("slow_start = '30s'")),
-            "breaker.slow_after" => self.told(breaker("slow_after = '9s'")),
             "breaker.slow_percent" => self.told(breaker("slow_percent = 9")),
             "breaker.window" => self.told(breaker("window = '9s'")),
             "breaker.open_for" => self.told(breaker("open_for = '9s'")),
-            "breaker.max_open_for" => self.told(breaker("max_open_for = '9m'")),
             "breaker.trials" => self.told(breaker("trials = 9")),
             "retry.attempts" => {
                 from(retried("attempts = 1"), retried("attempts = 0"), |world| world.get("/").status != 200)
@@ -612,10 +619,7 @@ impl Around {
             "retry.on" => {
                 from(retried("attempts = 1"), retried("on = 'stale'"), |world| world.get("/").status != 200)
             }
-            "retry.body_bytes" => self.told(pool("retry = { body_bytes = '1KiB' }")),
-            "retry.backoff" => self.told(pool("retry = { backoff = '1s' }")),
             "retry.hedge" => self.told(pool("retry = { hedge = true }")),
-            "retry.budget_percent" => self.told(pool("retry = { budget_percent = 9 }")),
             "limits.connections" => {
                 from(limited("pending = 0"), limited("connections = 1, pending = 0"), World::is_crowded)
             }

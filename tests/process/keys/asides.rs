@@ -68,7 +68,10 @@ impl Around {
                 from(other("cache = { by = 'x-b' }"), other("cache = { by = 'cookie' }"), World::remembers)
             }
             ("forward_auth", "cache.ttl") => self.told(other("cache = { ttl = '1s' }")),
-            ("external", "timeout") => self.told(other("timeout = '2s'")),
+            ("external", "timeout") => {
+                let within = |time: &str| with(&format!("pool = 'slow', timeout = {time}"));
+                from(within("'5s'"), within(SOON), |world| world.get("/r").verdict().1 == "filter-failed")
+            }
             ("external", "body_bytes") => from(plain, other("body_bytes = 7"), |world| {
                 world.makes_ask(|asked| asked.header("content-length") == Some("2"))
             }),

@@ -86,23 +86,6 @@ impl Around {
         Some(Trial { before: of(connect), after: of(&after), effect: Effect::Told })
     }
 
-    pub(super) fn zones(&self, key: &str) -> Option<Trial> {
-        let value = match key {
-            "dns.zones" => "['a', 'c']",
-            "dns.names" => "{ a = 'other' }",
-            "dns.ttl" => "'7s'",
-            "dns.on_all_down" => "'servfail'",
-            "dns.max_answers" | "dns.responses_per_second" => "7",
-            "dns.nameservers" | "dns.https" | "dns.alpn" => "'a'",
-            _ => return None,
-        };
-        let head = "[listener.ns]\nbind = '127.0.0.1:0'\nprotocol = 'dns'\n";
-        let lines = [head, "dns.zones = 'a'\n", "dns.nameservers = 'b'\n", "dns.names = { a = 'app' }\n"];
-        let others: String = lines.into_iter().filter(|line| !line.starts_with(&format!("{key} "))).collect();
-        let after = self.base().more(format!("{others}{key} = {value}"));
-        Some(Trial { before: self.base().more(lines.concat()), after, effect: Effect::Told })
-    }
-
     pub(super) fn tunnel(&self, key: &str) -> Option<Trial> {
         let tenant = "tunnel.tenant = [{ id = 'a', endpoints = 'a', jwt.jwks = 'http://127.0.0.1:1/' }]";
         let lines = match key {

@@ -58,6 +58,13 @@ impl World {
         self.proxy.admin.ask_with("GET", path, &[("host", "localhost")], b"").status
     }
 
+    /// What `ss` says of the sockets of the listener `web` that are in this state.
+    pub(super) fn sockets(&self, state: &str) -> String {
+        let said =
+            command("ss").args(["-Htn", "state", state, "src", &self.proxy.web().to_string()]).output();
+        String::from_utf8(said.unwrap().stdout).unwrap()
+    }
+
     pub(super) fn has_pool(&self, name: &str) -> bool {
         self.proxy.admin.pools().iter().any(|pool| pool.name == name)
     }

@@ -54,6 +54,7 @@ impl Around {
             "breaker.failures_in_a_row" => opens(&self.nobody, "breaker.min_requests = 1000000", ["0", "1"]),
             "breaker.error_percent" => opens(&self.broken, "breaker.min_requests = 1", ["0", "9"]),
             "breaker.min_requests" => opens(&self.broken, "", ["1000000", "1"]),
+            "breaker.slow_after" => opens(&self.slow, "breaker.min_requests = 1", ["'0'", "'10ms'"]),
             "max_headers" => ends(&self.c, ["200", "1"], "answer-too-many-headers"),
             "max_head_bytes" => ends(&self.wordy, ["'32KiB'", "'1KiB'"], "answer-head-too-large"),
             "lenient" => self.in_own_pool(key, &[&self.sloppy], lines("", ["false", "true"]), |world, _| {
