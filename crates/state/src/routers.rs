@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
@@ -70,6 +70,13 @@ impl RouterLive {
     /// A copy of its status.
     pub fn status(&self) -> RouterStatus {
         self.lock().clone()
+    }
+
+    /// Makes this machine give the addresses up.
+    pub fn ask_to_give_up(&self) {
+        // A faulty one is notified only when it recovers, and an upgrade may come first.
+        self.has_given_up.store(true, Relaxed);
+        self.give_up.notify_one();
     }
 
     /// Changes its status.

@@ -38,7 +38,7 @@ pub(crate) async fn give_up(
     Nothing: Nothing,
 ) -> Answer<axum::http::StatusCode> {
     let found = app.registry.routers().find(&name);
-    let told = found.map(|live| live.give_up.notify_one()).ok_or_else(|| {
+    let told = found.map(|live| live.ask_to_give_up()).ok_or_else(|| {
         Refusal::new(Reason::NotFound, format!("there is no virtual router {name:?}")).at("name")
     });
     app.record(&peer, "give-up", &name, told)?;
