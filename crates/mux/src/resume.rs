@@ -252,6 +252,11 @@ impl Resume {
         self.closed == Some(Close::Orderly) && self.kept.is_empty()
     }
 
+    /// How much would be sent again on another carrier.
+    pub fn kept_bytes(&self) -> usize {
+        self.kept.len()
+    }
+
     /// Whether the peer has reset the stream, or it was abandoned.
     pub fn is_broken(&self) -> bool {
         self.peer_closed == Some(Close::Reset)

@@ -136,12 +136,24 @@ impl Resumable {
     }
 
     /// Moves frames between the stream and a carrier, which first gets `opening`.
-    pub async fn carry(
+    pub fn carry(
         &self,
         carrier: &Stream,
         attempt: u32,
         opening: Option<Opening>,
         buffers: &Buffers,
+    ) -> impl Future<Output = Parted> {
+        self.carry_counting(carrier, attempt, opening, buffers, drop)
+    }
+
+    /// Like [`carry`](Self::carry), and tells `keeps` how many bytes the peer has not acknowledged, whenever that may have changed.
+    pub async fn carry_counting(
+        &self,
+        carrier: &Stream,
+        attempt: u32,
+        opening: Option<Opening>,
+        buffers: &Buffers,
+        mut keeps: impl FnMut(usize),
     ) -> Parted {
         carrier.reset_on_drop(true);
         if !self.attach(attempt) {
@@ -172,6 +184,7 @@ impl Resumable {
                     return Poll::Ready(Parted::Violated(reason));
                 }
             }
+            keeps(state.resume.kept_bytes());
             match poll_send(cx, &mut state.resume, &mut outgoing, carrier, buffers) {
                 Poll::Ready(_) if state.resume.is_done() => {
                     carrier.reset_on_drop(false);

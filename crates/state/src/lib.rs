@@ -91,6 +91,6 @@ pub use snapshot::{ListenerLive, ListenerView, Published, Snapshot};
 pub use spans::{SpanBatch, Spans};
 pub use target::{Fault, Listing, Stale, Standing, Target, TargetLive};
 pub use tokens::{Bearer, KeySet, Tokens};
-pub use tunnels::{LinkLive, Order, Retired, TunnelLive, Tunnels};
+pub use tunnels::{LinkLive, Order, ResumeCell, Retired, TunnelLive, Tunnels};
 pub use vitals::Vitals;
 pub use worker::{HeldPool, MEMORY_FULL_PERCENT, View, Worker};

@@ -77,7 +77,7 @@ impl Registry {
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),
             nodes: Nodes::default(),
-            tunnels: Tunnels::default(),
+            tunnels: Tunnels::new(workers),
             deferred: Notify::new(),
             ledger: Mutex::new(ledger),
             changing: tokio::sync::Mutex::default(),

@@ -9,6 +9,8 @@ use arc_swap::ArcSwap;
 use evenkeel_base::{AgentId, ClientAddr, NodeName, PoolName, Reason, Weight, WorkerId};
 use tokio::sync::mpsc;
 
+use crate::cells::{Histogram, Padded, Totals};
+
 /// One connection of an agent to this process.
 #[derive(Debug)]
 pub struct TunnelLive {
@@ -24,6 +26,8 @@ pub struct TunnelLive {
     pub since: Instant,
     /// How many streams it had lately.
     pub streams: AtomicU32,
+    /// How many of them were handed over by other workers.
+    pub far_streams: AtomicU32,
     /// It is being moved or closed.
     pub is_leaving: AtomicBool,
     /// To the worker that has it.
@@ -67,6 +71,22 @@ pub struct LinkLive {
     pub bytes: AtomicU64,
 }
 
+/// What one worker counts for its resumable streams.
+#[derive(Debug, Default)]
+pub struct ResumeCell {
+    /// How long each resumed one has searched for its next way.
+    pub gaps: Histogram,
+    replay_bytes: AtomicU64,
+}
+
+impl ResumeCell {
+    /// A stream that kept `before` bytes for its agent keeps `now`. Only for the owning worker.
+    #[inline]
+    pub fn keep(&self, before: usize, now: usize) {
+        self.replay_bytes.store(self.replay_bytes.load(Relaxed) + now as u64 - before as u64, Relaxed);
+    }
+}
+
 /// All tunnels and links of this process.
 #[derive(Debug, Default)]
 pub struct Tunnels {
@@ -77,10 +97,9 @@ pub struct Tunnels {
     pub bytes: AtomicU64,
     /// Streams that went on after their way to an agent had ended.
     pub resumed: AtomicU64,
-    /// How long these have searched for the next way, all together.
-    pub gap_us: AtomicU64,
     /// Streams that found no other way.
     pub lost: AtomicU64,
+    cells: Box<[Padded<ResumeCell>]>,
     violations: ByReason,
     link_ends: ByReason,
 }
@@ -109,6 +128,27 @@ impl ByReason {
 }
 
 impl Tunnels {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self { cells: (0..workers).map(|_| Padded::default()).collect(), ..Self::default() }
+    }
+
+    /// Where a worker counts.
+    pub fn cell(&self, worker: WorkerId) -> &ResumeCell {
+        &self.cells[usize::from(worker.0)]
+    }
+
+    /// The gaps of all resumed streams, as latencies.
+    pub fn gaps(&self) -> Totals {
+        let mut sum = Totals::default();
+        self.cells.iter().for_each(|cell| cell.gaps.add_to(&mut sum));
+        sum
+    }
+
+    /// What all resumable streams keep, to send it again if their way ends.
+    pub fn replay_bytes(&self) -> u64 {
+        self.cells.iter().map(|cell| cell.replay_bytes.load(Relaxed)).sum()
+    }
+
     /// The tunnels that requests can use. It is the same `Arc` for as long as nothing changes.
     pub fn list(&self) -> Arc<Vec<Arc<TunnelLive>>> {
         self.list.load_full()
@@ -161,6 +201,21 @@ impl Tunnels {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gaps_and_replay_bytes_of_all_workers_are_added_up() {
+        let tunnels = Tunnels::new(2);
+        let [first, second] = [0, 1].map(|worker| tunnels.cell(WorkerId(worker)));
+        first.keep(0, 700);
+        second.keep(0, 20);
+        first.keep(700, 300);
+        assert_eq!(tunnels.replay_bytes(), 320);
+        first.gaps.record(40);
+        second.gaps.record(150);
+        let gaps = tunnels.gaps();
+        assert_eq!(gaps.latency[..3], [1, 0, 1]);
+        assert_eq!(gaps.latency_sum_us, 190);
+    }
 
     #[test]
     fn violations_on_all_workers_are_counted_by_their_reasons() {

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -23,6 +23,9 @@ const LOOK: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone)]
 pub(crate) struct Here(Rc<Inner>);
 
+/// Each with its number.
+type Connections = Vec<(u64, Tunnel, FarStreams)>;
+
 #[derive(Debug)]
 struct Inner {
     worker: WorkerId,
@@ -30,12 +33,27 @@ struct Inner {
     board: Switchboard,
     roll: Roll,
     /// The connections of each agent to this worker.
-    agents: RefCell<HashMap<AgentId, Vec<(u64, Tunnel)>>>,
+    agents: RefCell<HashMap<AgentId, Connections>>,
     last: Cell<u64>,
     registry: Arc<Registry>,
     /// Held by every task that still has bytes to deliver.
     working: Rc<()>,
     signatures: Turns,
+}
+
+/// Counts the streams of one tunnel that other workers have asked for. Cloning it refers to the same.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FarStreams(Rc<()>);
+
+impl FarStreams {
+    pub(crate) fn count(&self) -> usize {
+        Rc::weak_count(&self.0)
+    }
+
+    /// One more, until the result is dropped.
+    fn add(&self) -> Weak<()> {
+        Rc::downgrade(&self.0)
+    }
 }
 
 impl Here {
@@ -55,13 +73,13 @@ impl Here {
     pub(crate) fn transfer(&self, agent: AgentId, conduit: Conduit, opened: Option<oneshot::Sender<()>>) {
         let denial = conduit.denial();
         let wanted = Stream::carried(Box::new(conduit));
-        match self.open(agent) {
-            Ok(stream) => {
+        match self.open_with(agent, FarStreams::add) {
+            Ok((stream, counted)) => {
                 if let Some(opened) = opened {
                     // Whoever asked may have stopped waiting.
                     let _ = opened.send(());
                 }
-                drop(rt::spawn_local(join(self.0.buffers.clone(), wanted, denial, stream)));
+                drop(rt::spawn_holding(join(self.0.buffers.clone(), wanted, denial, stream), counted));
             }
             Err(_) => denial.deny(),
         }
@@ -135,14 +153,19 @@ impl Here {
 
     /// A stream to an agent that is connected to this worker.
     pub(crate) fn open(&self, agent: AgentId) -> Result<Stream, Reason> {
+        self.open_with(agent, |_| ()).map(|(stream, ())| stream)
+    }
+
+    /// The same, with what `count` makes of the tunnel that has taken the stream.
+    fn open_with<T>(&self, agent: AgentId, count: impl Fn(&FarStreams) -> T) -> Result<(Stream, T), Reason> {
         let mut agents = self.0.agents.borrow_mut();
         let tunnels = agents.get_mut(&agent).ok_or(Reason::AgentGone)?;
         let mut refused = Reason::AgentGone;
         for _ in 0..tunnels.len() {
             tunnels.rotate_left(1);
-            match tunnels.last().map(|(_, tunnel)| tunnel.open()) {
-                Some(Ok(stream)) => return Ok(stream),
-                Some(Err(reason)) => refused = reason,
+            match tunnels.last().map(|(_, tunnel, far)| (tunnel.open(), far)) {
+                Some((Ok(stream), far)) => return Ok((stream, count(far))),
+                Some((Err(reason), _)) => refused = reason,
                 None => {}
             }
         }
@@ -150,9 +173,9 @@ impl Here {
     }
 
     /// Lets requests reach an agent through this connection until the result is dropped.
-    pub(crate) fn connect(&self, agent: AgentId, tunnel: &Tunnel) -> Connected {
+    pub(crate) fn connect(&self, agent: AgentId, tunnel: &Tunnel, far: &FarStreams) -> Connected {
         let number = self.next_number();
-        self.0.agents.borrow_mut().entry(agent).or_default().push((number, tunnel.clone()));
+        self.0.agents.borrow_mut().entry(agent).or_default().push((number, tunnel.clone(), far.clone()));
         Connected { _entry: self.0.board.enter(agent, self.0.worker), here: self.clone(), agent, number }
     }
 }
@@ -170,7 +193,7 @@ impl Drop for Connected {
     fn drop(&mut self) {
         let mut agents = self.here.0.agents.borrow_mut();
         if let Some(tunnels) = agents.get_mut(&self.agent) {
-            tunnels.retain(|(number, _)| *number != self.number);
+            tunnels.retain(|(number, ..)| *number != self.number);
             if tunnels.is_empty() {
                 agents.remove(&self.agent);
             }

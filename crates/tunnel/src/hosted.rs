@@ -18,7 +18,7 @@ use evenkeel_state::{NodeState, Order, Retired, TunnelLive};
 use evenkeel_wire::tunnel::Command;
 
 use crate::greet::Greeting;
-use crate::here::{Connected, Here};
+use crate::here::{Connected, FarStreams, Here};
 use crate::roll::Enrolled;
 
 /// Within this time, workers and other nodes learn of a change.
@@ -44,6 +44,7 @@ pub(crate) type Entered = (Connected, Enrolled);
 pub(crate) struct Hosted {
     here: Here,
     pub(crate) tunnel: Tunnel,
+    pub(crate) far: FarStreams,
     pub(crate) live: Arc<TunnelLive>,
 }
 
@@ -56,7 +57,7 @@ impl Hosted {
         client: ClientAddr,
     ) -> (Self, mpsc::Receiver<Order>) {
         let limits = if agent.is_movable() { Limits::of_cluster() } else { Limits::default() };
-        let ((orders, received), (streams, is_leaving)) = (mpsc::channel(1), Default::default());
+        let ((orders, received), (streams, far_streams, is_leaving)) = (mpsc::channel(1), Default::default());
         let live = Arc::new(TunnelLive {
             agent,
             endpoint: greeting.endpoint.clone(),
@@ -64,15 +65,18 @@ impl Hosted {
             client,
             since: Instant::now(),
             streams,
+            far_streams,
             is_leaving,
             orders,
         });
-        (Self { here: here.clone(), tunnel: Tunnel::new(Role::Server, limits), live }, received)
+        let tunnel = Tunnel::new(Role::Server, limits);
+        (Self { here: here.clone(), tunnel, far: FarStreams::default(), live }, received)
     }
 
     /// Lets requests use it; `None`: the control side is too busy.
     pub(crate) async fn enter(&self) -> Option<Entered> {
-        Some((self.here.connect(self.live.agent, &self.tunnel), self.here.roll().enter(&self.live).await?))
+        let connected = self.here.connect(self.live.agent, &self.tunnel, &self.far);
+        Some((connected, self.here.roll().enter(&self.live).await?))
     }
 
     /// Serves until `ending` is ready or somebody else wants an end, and then lets the agent go. A tunnel that was not `entered`

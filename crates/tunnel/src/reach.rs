@@ -11,6 +11,7 @@ use std::time::Duration;
 use evenkeel_base::{AgentId, Destination, NodeId, Reason, Way};
 use evenkeel_net::resumable::{OFFERED, Opening, Parted, Resumable};
 use evenkeel_net::{Dial, DialError, Dialling, Direct, Errand, Stream, introduction, rt};
+use evenkeel_state::ResumeCell;
 
 use crate::here::{Here, join};
 use crate::link::Links;
@@ -168,9 +169,11 @@ impl Reach {
         let key = u128::from(node) << 64 | u128::from(here.worker().0) << 48 | u128::from(here.next_number());
         let mut opening = Opening { key, attempt: 0, may_be_new: true };
         let mut lost = begun;
+        let mut kept = Kept { cell: here.registry().tunnels().cell(here.worker()), bytes: 0 };
         loop {
             let (attached, before) = (rt::Instant::now(), carrier.received());
-            match end.carry(&carrier, opening.attempt, Some(opening), here.buffers()).await {
+            let keeps = |bytes| kept.set(bytes);
+            match end.carry_counting(&carrier, opening.attempt, Some(opening), here.buffers(), keeps).await {
                 Parted::Lost => {}
                 Parted::Done | Parted::Replaced => return,
                 Parted::Violated(reason) => return here.registry().tunnels().expel(agent, reason),
@@ -193,11 +196,29 @@ impl Reach {
                 return;
             };
             here.registry().tunnels().resumed.fetch_add(1, Relaxed);
-            here.registry().tunnels().gap_us.fetch_add(searched.elapsed().as_micros() as u64, Relaxed);
+            kept.cell.gaps.record(searched.elapsed().as_micros() as u64);
             carrier = next;
             opening.attempt = opening.attempt.saturating_add(1);
             opening.may_be_new &= !was_answered && begun.elapsed() < OFFERED;
         }
+    }
+}
+
+/// One stream's part of the bytes that its worker keeps for replay. It is taken back however the stream ends.
+struct Kept<'c> {
+    cell: &'c ResumeCell,
+    bytes: usize,
+}
+
+impl Kept<'_> {
+    fn set(&mut self, bytes: usize) {
+        self.cell.keep(std::mem::replace(&mut self.bytes, bytes), bytes);
+    }
+}
+
+impl Drop for Kept<'_> {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 

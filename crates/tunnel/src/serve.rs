@@ -193,6 +193,7 @@ impl Served {
             let (received, sent) = (self.agent.received(), self.agent.sent());
             self.open.passed(received, sent);
             hosted.live.streams.store(hosted.tunnel.streams() as u32, Relaxed);
+            hosted.live.far_streams.store(hosted.far.count() as u32, Relaxed);
             here.registry().tunnels().bytes.fetch_add(received + sent - counted, Relaxed);
             counted = received + sent;
             hosted.tunnel.set_thrifty(self.open.worker.is_thrifty());

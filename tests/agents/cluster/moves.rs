@@ -1,5 +1,7 @@
 //! Agents change their nodes on purpose, and nobody notices.
 
+use std::cell::RefCell;
+
 use evenkeel_api::{Moved, NodeState};
 use evenkeel_testkit::{
     Authority, Client, Config, Evenkeel, Link, LinkPlan, Successor, TempDir, signal, wait_until,
@@ -49,6 +51,44 @@ fn a_move_and_a_drain_take_open_streams_along() {
     assert_told(&second, &format!("agent move {shop} --to n2"), 1, "does not take the agent");
     assert_told(&third, "node enable", 0, "takes agents again");
     wait_state(&first, "n2", NodeState::Active);
+}
+
+#[test]
+fn metrics_show_the_ways_of_streams_their_gaps_and_what_is_kept_for_replay() {
+    let site = Site::new();
+    let [first, second, _third] = site.nodes();
+    let agent = site.agents(&site.tunnels[1], 1, 1);
+    [&first, &second].iter().for_each(|node| wait_agents(node, 2, &["n1"]));
+    let streams = |node: &Evenkeel, way: &str| {
+        node.admin.metric("evenkeel_tunnel_streams", &[&format!("way=\"{way}\"")])
+    };
+    // The kernel chooses the worker of a client.
+    let clients = RefCell::new(Vec::new());
+    wait_until("clients on both workers", LONG, || {
+        let mut clients = clients.borrow_mut();
+        if clients.len() < 40 {
+            clients.push(Client::connect(second.listener_addr("raw")));
+        }
+        let [near, far] = ["near", "far"].map(|way| streams(&second, way));
+        near > 0.0 && far > 0.0
+    });
+    drop(clients);
+    let client = Client::connect(first.listener_addr("raw"));
+    wait_until("a stream in a link", LONG, || streams(&first, "link") > 0.0);
+    assert_eq!(streams(&first, "near") + streams(&first, "far"), 0.0);
+
+    let echo = agents(&first).remove(0).id;
+    assert_told(&second, &format!("agent move {echo} --to n2"), 0, "moved to n2");
+    let gaps = || first.admin.metric("evenkeel_resume_gap_seconds_bucket", &["le=\"+Inf\""]);
+    wait_until("its gap to be counted", LONG, || gaps() >= 1.0);
+
+    let kept = || first.admin.metric("evenkeel_replay_bytes", &[]);
+    agent.signal(signal::SIGSTOP);
+    // The signal takes a moment, in which bytes may still be acknowledged.
+    let client = RefCell::new(client);
+    wait_until("bytes to be kept", LONG, || client.borrow_mut().send("hello") && kept() > 0.0);
+    agent.signal(signal::SIGKILL);
+    wait_until("them to be given up", LONG, || kept() == 0.0);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn megabytes_pass_another_node_and_a_client_that_does_not_read_holds_up_nobody()
     assert!(read[5..] == sent);
     assert_eq!(site.shop.journal().last().unwrap().header("x-forwarded-for"), Some("127.0.0.1"));
     wait_until("nothing to be left", LONG, || {
-        first.admin.metric("evenkeel_link_streams", &[]) == 0.0 && site.echo.open() == 0
+        first.admin.metric("evenkeel_tunnel_streams", &["way=\"link\""]) == 0.0 && site.echo.open() == 0
     });
 }
 

@@ -6,6 +6,7 @@ use evenkeel_api::NodeState;
 use evenkeel_state::Registry;
 
 use super::text::{Kind, Labels, Text};
+use super::totals::latencies;
 
 /// So many endpoints have a label of their own.
 const ENDPOINTS: usize = 1000;
@@ -42,11 +43,7 @@ fn tunnels(text: &mut Text, registry: &Registry) {
     text.family("evenkeel_tunnels", Kind::Gauge, "Connections of agents to this process.");
     text.sample(&Labels::new().with("state", "serving"), tunnels.len() - leaving);
     text.sample(&Labels::new().with("state", "leaving"), leaving);
-    text.family("evenkeel_tunnel_streams", Kind::Gauge, "Streams in the connections of agents.");
-    text.sample(
-        &Labels::new(),
-        tunnels.iter().map(|tunnel| u64::from(tunnel.streams.load(Relaxed))).sum::<u64>(),
-    );
+    streams(text, registry);
     text.family(
         "evenkeel_tunnel_bytes_total",
         Kind::Counter,
@@ -63,6 +60,25 @@ fn tunnels(text: &mut Text, registry: &Registry) {
     named.iter().for_each(|one| text.sample(&Labels::new().with("endpoint", &one.name), one.agents));
     if !rest.is_empty() {
         text.sample(&Labels::new().with("endpoint", "*"), rest.iter().map(|one| one.agents).sum::<u32>());
+    }
+}
+
+fn streams(text: &mut Text, registry: &Registry) {
+    let (mut near, mut far) = (0_u64, 0_u64);
+    for tunnel in registry.tunnels().list().iter() {
+        let all = tunnel.streams.load(Relaxed);
+        // The two are not read at the same moment.
+        let handed_over = tunnel.far_streams.load(Relaxed).min(all);
+        near += u64::from(all - handed_over);
+        far += u64::from(handed_over);
+    }
+    let linked: u64 =
+        registry.tunnels().links().iter().map(|link| u64::from(link.streams.load(Relaxed))).sum();
+    let help =
+        "Streams to agents: in a tunnel of their own worker, of another worker, or through another node.";
+    text.family("evenkeel_tunnel_streams", Kind::Gauge, help);
+    for (way, count) in [("near", near), ("far", far), ("link", linked)] {
+        text.sample(&Labels::new().with("way", way), count);
     }
 }
 
@@ -91,11 +107,6 @@ fn nodes(text: &mut Text, registry: &Registry) {
 
 fn work(text: &mut Text, registry: &Registry) {
     let tunnels = registry.tunnels();
-    text.family("evenkeel_link_streams", Kind::Gauge, "Streams to agents through other nodes.");
-    text.sample(
-        &Labels::new(),
-        tunnels.links().iter().map(|link| u64::from(link.streams.load(Relaxed))).sum::<u64>(),
-    );
     text.family(
         "evenkeel_link_ends_total",
         Kind::Counter,
@@ -122,12 +133,12 @@ fn work(text: &mut Text, registry: &Registry) {
     for (end, count) in tunnels.violations() {
         text.sample(&Labels::new().with("end", end), count);
     }
-    text.family(
-        "evenkeel_resume_gap_seconds_total",
-        Kind::Counter,
-        "How long resumed streams have searched for their next way.",
-    );
-    text.sample(&Labels::new(), tunnels.gap_us.load(Relaxed) as f64 / 1e6);
+    let help = "How long resumed streams have searched for their next way.";
+    text.family("evenkeel_resume_gap_seconds", Kind::Histogram, help);
+    latencies(text, std::iter::once((&Labels::new(), &tunnels.gaps())));
+    let help = "What streams keep until their agents acknowledge it, to send it again on another way.";
+    text.family("evenkeel_replay_bytes", Kind::Gauge, help);
+    text.sample(&Labels::new(), tunnels.replay_bytes());
     text.family("evenkeel_grants_total", Kind::Counter, "Places that other nodes have asked this one for.");
     for (answer, count) in ["refused", "granted"].into_iter().zip(&registry.nodes().grants) {
         text.sample(&Labels::new().with("answer", answer), count.load(Relaxed));
