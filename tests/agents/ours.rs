@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::Duration;
 
 use evenkeel_api::{Duty, EditTarget, TargetState};
@@ -12,7 +13,7 @@ use evenkeel_testkit::{
 };
 
 use crate::kit::{Shopper, agent, balancer, listener, port, serving, start_agent, under_load};
-use crate::support::start;
+use crate::support::{BIN, start};
 
 #[test]
 fn requests_reach_a_server_behind_an_agent() {
@@ -241,6 +242,27 @@ fn every_algorithm_reaches_each_agent_and_avoids_a_drained_one() {
         origins.sort();
         assert_eq!(origins, ["a", "b"], "{algorithm}");
     }
+}
+
+#[test]
+fn target_set_changes_the_weight_of_an_agent() {
+    let (servers, balancer) = (["a", "b"].map(Origin::start), start(balancer()));
+    let _first = start_agent(&balancer, "http", "app:shop", &servers[0]);
+    let address = balancer.admin.targets("app:shop").remove(0).address;
+    let _second = start_agent(&balancer, "http", "app:shop", &servers[1]);
+    let set = |options: &[&str]| {
+        let mut command = Command::new(BIN);
+        command.args(["target", "set", "app:shop", address.as_str()]).args(options);
+        command.env("EVENKEEL_ADMIN", balancer.admin.addr().to_string()).output().unwrap()
+    };
+    assert!(!set(&["--weight", "9", "--save"]).status.success());
+    assert!(balancer.admin.targets("app:shop").iter().all(|target| target.weight == 1));
+    let output = set(&["--weight", "0"]);
+    assert!(output.status.success(), "{output:?}");
+    for _ in 0..4 {
+        assert_eq!(Shopper::new(&balancer).ask("GET", "/", b"").0, 200);
+    }
+    assert_eq!(servers[0].journal().len(), 0);
 }
 
 #[test]

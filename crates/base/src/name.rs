@@ -117,6 +117,14 @@ impl PoolName {
         checked(endpoint).map(|endpoint| Self(format!("{self}:{endpoint}").into()))
     }
 
+    /// Checks the name of a pool that may be configured, or that of an endpoint (`POOL:ENDPOINT`).
+    pub fn of_any(name: &str) -> Result<Self, NameError> {
+        match name.split_once(':') {
+            Some((pool, endpoint)) => Self::new(pool)?.of_endpoint(endpoint),
+            None => Self::new(name),
+        }
+    }
+
     /// Whether [`PoolName::of_endpoint`] made this name.
     pub fn is_endpoint(&self) -> bool {
         self.0.contains(':')
@@ -220,6 +228,8 @@ mod tests {
         assert!(all.of_endpoint("shop").unwrap().is_of_endpoint(&all) && !all.is_of_endpoint(&all));
         assert_eq!(all.of_endpoint("a:b"), Err(NameError::Character(':')));
         assert!(PoolName::new("agents:shop").is_err());
+        assert_eq!(PoolName::of_any("agents:shop"), all.of_endpoint("shop"));
+        assert_eq!(PoolName::of_any("agents"), Ok(all));
     }
 
     #[test]

@@ -334,7 +334,7 @@ pub(crate) struct Status {
     #[arg(long, value_name = "NAME", value_parser = NodeName::new)]
     pub(crate) node: Option<NodeName>,
     /// Only this pool
-    #[arg(long, value_name = "NAME", value_parser = PoolName::new)]
+    #[arg(long, value_name = "NAME", value_parser = PoolName::of_any)]
     pub(crate) pool: Option<PoolName>,
 }
 
@@ -385,7 +385,7 @@ pub(crate) enum Vrrp {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TargetArgs {
     /// Name of the pool
-    #[arg(value_parser = PoolName::new)]
+    #[arg(value_parser = PoolName::of_any)]
     pub(crate) pool: PoolName,
     /// Address of the target: HOST:PORT, [IPV6]:PORT or unix:/path
     #[arg(value_parser = target_address)]
@@ -548,7 +548,7 @@ pub(crate) enum Connection {
         #[arg(required_unless_present_any = ["pool", "target"], conflicts_with_all = ["pool", "target"])]
         id: Option<String>,
         /// All connections of this pool
-        #[arg(long, value_name = "NAME", value_parser = PoolName::new)]
+        #[arg(long, value_name = "NAME", value_parser = PoolName::of_any)]
         pool: Option<PoolName>,
         /// All connections of this target; with --pool, only in that pool
         #[arg(long, value_name = "ADDRESS", value_parser = target_address)]

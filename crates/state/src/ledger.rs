@@ -228,6 +228,8 @@ struct PoolState {
 struct KnownTarget {
     id: TargetId,
     duty: Duty,
+    /// What an operator has set for an agent, instead of what that says itself. It lasts as long as the duty.
+    settings: TargetEdit,
     /// See [`Target::joined`](crate::Target).
     joined: bool,
     /// See [`Target::peer`](crate::Target).
@@ -415,6 +417,8 @@ impl Ledger {
                 target.max_connections = edit.max_connections.unwrap_or(target.max_connections);
                 Ok(())
             })?;
+        } else if matches!(address, TargetAddr::Agent(_)) {
+            self.edit_agent(pool, address, edit);
         } else if (TargetEdit { duty: None, ..edit }) != TargetEdit::default() {
             return is_discovered;
         }
@@ -429,6 +433,19 @@ impl Ledger {
             self.is_changed = true;
         }
         Ok(())
+    }
+
+    /// Agents are listed nowhere where an operator could change them, so their pool remembers it.
+    fn edit_agent(&mut self, pool: &str, address: &TargetAddr, edit: TargetEdit) {
+        if let Some(state) = self.pools.get_mut(pool)
+            && let Some(KnownTarget { settings, .. }) = state.members.get_mut(address)
+        {
+            settings.weight = edit.weight.or(settings.weight);
+            settings.priority = edit.priority.or(settings.priority);
+            settings.max_connections = edit.max_connections.or(settings.max_connections);
+            state.built = None;
+            self.is_changed = true;
+        }
     }
 
     /// Refuses to change a target that only the pool's feed lists.

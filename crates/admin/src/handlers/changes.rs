@@ -146,6 +146,11 @@ impl App {
     }
 
     async fn edit(&self, pool: &str, address: &TargetAddr, edit: TargetEdit, save: bool) -> Answer<()> {
+        if save && matches!(address, TargetAddr::Agent(_)) {
+            let message =
+                "agents are not part of the file; set `agent.weight` at the agent; nothing was changed";
+            return Err(bad_input(message).at("save"));
+        }
         // The state of a target is no part of the configuration, so that draining never waits for a reload.
         let is_state = edit == TargetEdit { duty: edit.duty, ..TargetEdit::default() };
         let _alone = if is_state { None } else { Some(self.registry.one_change().await) };

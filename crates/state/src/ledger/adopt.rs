@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_base::{IdMap, TargetId};
-use evenkeel_config::edit::Duty;
+use evenkeel_config::edit::{Duty, TargetEdit};
 use evenkeel_config::{Affinity, AffinityBy, Config, REPORTED_FAILURES};
 use evenkeel_health::{BreakerPolicy, PassivePolicy, Policy, PoolHealth, ProbePolicy, SlowStart, State};
 
@@ -143,7 +143,14 @@ impl Ledger {
     fn new_member(&mut self) -> KnownTarget {
         self.last_target += 1;
         let live = Arc::new(TargetLive::new(self.workers));
-        KnownTarget { id: TargetId(self.last_target), duty: Duty::Enabled, joined: false, peer: None, live }
+        KnownTarget {
+            id: TargetId(self.last_target),
+            duty: Duty::Enabled,
+            settings: TargetEdit::default(),
+            joined: false,
+            peer: None,
+            live,
+        }
     }
 
     fn adopt_clients(

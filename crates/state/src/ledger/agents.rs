@@ -185,6 +185,7 @@ mod tests {
     use std::sync::Arc;
 
     use evenkeel_base::{AgentId, Reason, TargetAddr, Weight};
+    use evenkeel_config::edit::TargetEdit;
     use evenkeel_config::{NoSource, load};
     use evenkeel_pki::TokenKey;
     use tokio::sync::mpsc;
@@ -256,6 +257,23 @@ mod tests {
         assert_eq!(after.pools["all:shop"].targets[1].weight, Weight::ONE, "as the operator has set it");
         assert!(Arc::ptr_eq(&before.pools["shop"], &after.pools["shop"]));
         assert_eq!(*set(&[]).unwrap().pools["all:shop"].weights, [1, 1]);
+    }
+
+    #[test]
+    fn the_weight_that_an_operator_gives_an_agent_lasts_while_others_come_and_the_file_is_reloaded() {
+        let mut ledger = ledger(ALL);
+        register(&mut ledger, "shop", &[1], SECOND);
+        let address = TargetAddr::Agent(AgentId(1));
+        for edit in [
+            TargetEdit { weight: Weight::new(5), ..TargetEdit::default() },
+            TargetEdit { max_connections: Some(Some(7)), ..TargetEdit::default() },
+        ] {
+            let command = Command::Edit { pool: "all:shop", address: &address, edit };
+            assert!(ledger.handle(command, Origin::Operator, SECOND).unwrap().snapshot.is_some());
+        }
+        register(&mut ledger, "shop", &[1, 2], SECOND);
+        ledger.handle(Command::Adopt(Arc::new(config(ALL))), Origin::Operator, SECOND).unwrap();
+        assert_eq!(*ledger.last().pools["all:shop"].weights, [5, 1]);
     }
 
     #[test]
