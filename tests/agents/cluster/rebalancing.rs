@@ -13,12 +13,21 @@ use crate::udp::Echo;
 
 const QUICK: &str = "rebalance = { min_tunnels = 0, warm_up = '0s', shed_rate = '5%' }";
 
+/// Acts on the first step by which a node's share shrinks.
+const KEEN: &str = "rebalance = { min_tunnels = 0, warm_up = '0s', start = '4%', stop = '1%' }";
+
 const FLOWS: &str = "[pool.flows]\ndiscover.agents = 'flows'\n[listener.flows]\nbind = '127.0.0.1:0'\nprotocol = 'udp'\npool = 'flows'";
 
 /// Nodes measure how long they wait for a CPU, and are rightly overloaded if several of these stories share a small machine.
 fn alone() -> MutexGuard<'static, ()> {
     static MACHINE: Mutex<()> = Mutex::new(());
     MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// How many tunnels a story has, and its policy, which is `small` unless it has its full size.
+fn size(small: &'static str) -> (usize, &'static str) {
+    std::env::var("EVENKEEL_CLUSTER_AGENTS")
+        .map_or((90, small), |count| (count.parse().unwrap(), "rebalance.warm_up = '0s'"))
 }
 
 /// One process with `count` agents for UDP.
@@ -48,8 +57,7 @@ enum Last {
 fn grow(connections: usize, last: Last) {
     let _alone = alone();
     let (is_sound, dead) = (last == Last::Sound, reserve_port());
-    let (count, policy) = std::env::var("EVENKEEL_CLUSTER_AGENTS")
-        .map_or((90, QUICK), |count| (count.parse().unwrap(), "rebalance.warm_up = '0s'"));
+    let (count, policy) = size(QUICK);
     let (site, echo, policy) = (Site::new(), Echo::start("flows"), &format!("{policy}\n{FLOWS}"));
     let old = [0, 1, 2].map(|number| site.node(number, &format!("rebalance = false\n{FLOWS}")));
     // Of the agents of a node, two fifths each are for HTTP and TCP, and one is for UDP.
@@ -144,34 +152,56 @@ fn starve(node: &Evenkeel) -> Running {
         for worker in $(grep -l ^worker- /proc/$0/task/*/comm | cut -d/ -f5); do taskset -pc $cpu $worker; renice $1 $worker; done
         exec taskset -c $cpu sh -c 'while :; do :; done'";
     let mut shell = command("sh");
-    // With the lowest priority on a machine that is busy anyway, they would stand still until their tunnels are given up.
-    shell.args(["-c", script, &node.pid().to_string(), if is_full_size() { "19" } else { "14" }]);
+    // With the lowest priority, on a busy machine or with many tunnels, they would stand still until those are given up.
+    shell.args(["-c", script, &node.pid().to_string(), "14"]);
     Running::spawn(shell).unwrap()
 }
 
+/// When a node has first given a tunnel away, as a text that sorts by time.
+fn first_move(node: &Evenkeel) -> Option<String> {
+    node.admin.events().into_iter().find(|event| event.reason == "moved").map(|event| event.time)
+}
+
 #[test]
-fn a_node_whose_cpu_is_taken_away_is_overloaded_and_relieved() {
+fn a_node_whose_cpu_is_taken_away_is_overloaded_and_relieved_first() {
     need!("taskset");
     let _alone = alone();
-    let site = Site::new();
-    let [first, second] = [0, 1].map(|number| site.node(number, "rebalance = false"));
+    let (count, policy) = size(KEEN);
+    let (site, echo, fifth) = (Site::new(), Echo::start("flows"), count / 15);
+    let (off, on) = (&format!("rebalance = false\n{FLOWS}"), &format!("{policy}\n{FLOWS}"));
+    let [first, second] = [0, 1].map(|number| site.node(number, off));
     let watchful =
-        |policy| site.config(2, policy).replace("'100%'", "'50%'").replace("count = 2", "count = 1");
-    let starved = site.launch(watchful("rebalance = false")).start();
-    let _agents = [0, 1, 2].map(|number| site.agents(&site.tunnels[number], 15, 1));
-    wait_until("all agents", LONG, || starved.admin.status().targets_total == 90);
+        |policy: &str| site.config(2, policy).replace("'100%'", "'50%'").replace("count = 2", "count = 1");
+    let starved = site.launch(watchful(off)).start();
+    let _agents = [0, 1, 2]
+        .map(|number| &site.tunnels[number])
+        .map(|at| (site.agents(at, 2 * fifth, 1), udp_agents(at, &echo, fifth, 1)));
+    // With equal loads that all know of, nothing but the shortage is a reason to move.
+    for node in [&first, &second, &starved] {
+        wait_until("all agents", LONG, || {
+            node.admin.status().targets_total == 15 * fifth
+                && nodes(node).iter().map(|node| node.tunnels as usize).eq([5 * fifth; 3])
+        });
+    }
+    first.reload(site.config(0, on));
+    second.reload(site.config(1, on));
+    starved.reload(watchful(on));
     let mut new = Vec::new();
     without_loss(&site, &[&starved, &starved, &starved], || {
         let _burner = starve(&starved);
         wait_state(&first, "n2", NodeState::Overloaded);
+        wait_until("it to give a tunnel away", 3 * LONG, || first_move(&starved).is_some());
+        let relieved = first_move(&starved).unwrap();
+        for other in [&first, &second].into_iter().filter_map(first_move) {
+            assert!(relieved <= other, "it was relieved at {relieved}, another one at {other}");
+        }
         if is_full_size() {
-            new.extend((3..6).map(|number| site.node(number, QUICK)));
-            first.reload(site.config(0, QUICK));
-            second.reload(site.config(1, QUICK));
-            starved.reload(watchful(QUICK));
-            wait_until("it to have far fewer than any other", 3 * LONG, || {
-                let all = nodes(&first);
-                all.iter().filter(|node| 3 * node.tunnels > 4 * all[2].tunnels).count() == 5
+            crowd_without_loss(&site, &[&first, &second], || {
+                new.extend((3..6).map(|number| site.node(number, on)));
+                wait_until("it to have far fewer than any other", 3 * LONG, || {
+                    let all = nodes(&first);
+                    all.iter().filter(|node| 3 * node.tunnels > 4 * all[2].tunnels).count() == 5
+                });
             });
             println!(
                 "{:?}",
