@@ -11,18 +11,23 @@ pub enum NameError {
     Empty,
     /// The name was longer than [`MAX_NAME_BYTES`].
     TooLong,
+    /// The name of an endpoint was longer than 128 bytes.
+    EndpointTooLong,
     /// The name contained this character, which is not a letter, digit, `-`, `_` or `.`.
     Character(char),
 }
 
 /// The longest name of a pool or listener, in bytes: it must fit a metric label and a table column.
 pub const MAX_NAME_BYTES: usize = 64;
+/// The longest name of an endpoint, in bytes. Programs make them up, often from several other names.
+const MAX_ENDPOINT_BYTES: usize = 128;
 
 impl fmt::Display for NameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => f.write_str("a name cannot be empty"),
             Self::TooLong => write!(f, "a name has at most {MAX_NAME_BYTES} characters"),
+            Self::EndpointTooLong => write!(f, "an endpoint has at most {MAX_ENDPOINT_BYTES} characters"),
             Self::Character(c) => {
                 write!(f, "a name is made of letters, digits, '-', '_' and '.', not {c:?}")
             }
@@ -33,11 +38,15 @@ impl fmt::Display for NameError {
 impl std::error::Error for NameError {}
 
 fn checked(name: &str) -> Result<Arc<str>, NameError> {
-    if name.is_empty() {
-        return Err(NameError::Empty);
-    }
     if name.len() > MAX_NAME_BYTES {
         return Err(NameError::TooLong);
+    }
+    spelled(name)
+}
+
+fn spelled(name: &str) -> Result<Arc<str>, NameError> {
+    if name.is_empty() {
+        return Err(NameError::Empty);
     }
     match name.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))) {
         Some(c) => Err(NameError::Character(c)),
@@ -109,12 +118,20 @@ name! {
 }
 
 impl PoolName {
+    /// Checks the name of an endpoint: like that of a pool, but with up to 128 characters.
+    pub fn endpoint(name: &str) -> Result<Self, NameError> {
+        if name.len() > MAX_ENDPOINT_BYTES {
+            return Err(NameError::EndpointTooLong);
+        }
+        spelled(name).map(Self)
+    }
+
     /// The name of the pool that a pool of many endpoints has for this one. No configured pool can have it.
     ///
     /// # Errors
-    /// If the endpoint's name would not be that of a pool.
+    /// If that is no name of an [endpoint](PoolName::endpoint).
     pub fn of_endpoint(&self, endpoint: &str) -> Result<Self, NameError> {
-        checked(endpoint).map(|endpoint| Self(format!("{self}:{endpoint}").into()))
+        Self::endpoint(endpoint).map(|endpoint| Self(format!("{self}:{endpoint}").into()))
     }
 
     /// Checks the name of a pool that may be configured, or that of an endpoint (`POOL:ENDPOINT`).
@@ -218,6 +235,7 @@ mod tests {
         assert_eq!(PoolName::new(""), Err(NameError::Empty));
         assert_eq!(PoolName::new("a b"), Err(NameError::Character(' ')));
         assert_eq!(PoolName::new(&"x".repeat(65)), Err(NameError::TooLong));
+        assert_eq!(PoolName::endpoint(&"x".repeat(129)), Err(NameError::EndpointTooLong));
         assert_eq!(PoolName::new("web-1_b.c").unwrap().as_str(), "web-1_b.c");
     }
 

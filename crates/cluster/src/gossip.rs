@@ -14,7 +14,7 @@ use chitchat::{
     ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, FailureDetectorConfig, NodeState,
     Serializable, spawn_chitchat,
 };
-use evenkeel_base::{NodeId, Reason, Weight};
+use evenkeel_base::{NodeId, PoolName, Reason, Weight};
 use evenkeel_state::{Presence, Registration};
 use tokio::sync::{Mutex, mpsc};
 
@@ -161,7 +161,7 @@ fn config(id: ChitchatId) -> ChitchatConfig {
 fn parse(state: &NodeState, before: Option<&Arc<Presence>>) -> Option<Member> {
     let agent = |(key, value): (&str, &str)| {
         let mut words = value.split(' ');
-        let (endpoint, tunnels) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let (endpoint, tunnels) = (PoolName::endpoint(words.next()?).ok()?, words.next()?.parse().ok()?);
         let weight = words.next().and_then(|word| Weight::new(word.parse().ok()?)).unwrap_or(Weight::ONE);
         Some((key.strip_prefix(AGENT)?.parse().ok()?, Registration { endpoint, weight, tunnels }))
     };
@@ -270,7 +270,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_honest_message_passes_with_300_nodes_and_agents_that_pack_well() {
-        let endpoint = "e".repeat(64).parse().unwrap();
+        let endpoint = PoolName::endpoint(&"e".repeat(128)).unwrap();
         let alike = Registration { endpoint, weight: Weight::ONE, tunnels: 1 };
         let mut rig = Rig::new((0..50_000).map(|id| (AgentId(id), alike.clone())).collect()).await;
         for known in [0, 300] {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use evenkeel_agent::{Remote, dial};
-use evenkeel_base::TargetAddr;
+use evenkeel_base::{PoolName, TargetAddr};
 use evenkeel_pki::{Authorities, Peer, Terms};
 use http::Uri;
 
@@ -108,8 +108,7 @@ impl Client {
             address: self.address.clone(),
             tls: self.server_name.as_deref().map(|name| self.peer(name)).transpose()?,
             proxy: None,
-            endpoint: endpoint
-                .parse()
+            endpoint: PoolName::endpoint(endpoint)
                 .map_err(|error| invalid(format!("{endpoint:?} cannot name an endpoint: {error}")))?,
             token: self.token.clone(),
             tenant: self.tenant.clone(),

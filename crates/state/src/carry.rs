@@ -79,7 +79,7 @@ impl Registry {
                         view.live.inherited.get_or_init(Box::default).set(sums);
                     }
                 }
-                ["endpoint", name] => endpoints.extend(PoolName::new(name)),
+                ["endpoint", name] => endpoints.extend(PoolName::endpoint(name)),
                 _ => {}
             }
         }

@@ -116,7 +116,7 @@ fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Gree
         (Some(_), Some(key)) => Some(websocket::accept(key)),
         _ => return Err(bad("this is no WebSocket handshake")),
     };
-    let endpoint = PoolName::new(endpoint)
+    let endpoint = PoolName::endpoint(endpoint)
         .map_err(|error| bad(&format!("the name of the endpoint is invalid: {error}")))?;
     let pool = pool_of(&here.registry().snapshot(), &endpoint)?
         .filter(|pool| pool.awaits_agents || !pool.targets.is_empty());

@@ -7,7 +7,7 @@ use evenkeel_api::TargetState;
 use evenkeel_testkit::{Client, Evenkeel, WebSocket, signal, wait_until};
 
 use super::kit::{LONG, Site, agents, wait_agents, wait_healthy};
-use crate::kit::{PROBED, Shopper, wait_target};
+use crate::kit::{PROBED, Shopper, spawn, wait_target};
 
 #[test]
 fn megabytes_pass_another_node_and_a_client_that_does_not_read_holds_up_nobody() {
@@ -32,6 +32,17 @@ fn megabytes_pass_another_node_and_a_client_that_does_not_read_holds_up_nobody()
     wait_until("nothing to be left", LONG, || {
         first.admin.metric("evenkeel_tunnel_streams", &["way=\"link\""]) == 0.0 && site.echo.open() == 0
     });
+}
+
+#[test]
+fn an_endpoint_with_a_name_of_128_characters_is_reached_through_another_node() {
+    let (site, name) = (Site::new(), "e".repeat(128));
+    let renamed = |config: String| config.replace("'shop'", &format!("'{name}'"));
+    let first = site.launch(renamed(site.ingress_config(0, ""))).start();
+    let _second = site.launch(renamed(site.config(1, ""))).start();
+    let _agent = spawn(&format!("agent http {name} {} --connect http://{}", site.shop, site.tunnels[1]));
+    wait_agents(&first, 1, &["n1"]);
+    assert_eq!(Shopper::new(&first).ask("GET", "/", b"").0, 200);
 }
 
 #[test]

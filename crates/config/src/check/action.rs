@@ -5,6 +5,7 @@ use toml::de::DeValue;
 
 use super::pools::{PoolUse, pool_name};
 use crate::checked::{Action, ClientBy};
+use crate::complaint::Complaint;
 use crate::keys::{self, REDIRECT, RESPOND, ROUTE};
 use crate::location::location;
 use crate::read::Reader;
@@ -35,7 +36,8 @@ pub(super) fn read(
             let advice = "add a `pool` that has discover = { agents = \"*\" }, whose settings apply";
             reader.conflict(ROUTE.endpoint, "`endpoint` needs `pool`", advice);
         }
-        let (pool, endpoint) = pool_name(reader, ROUTE.pool, uses).zip(endpoint.parse())?;
+        let name = |text: &str| PoolName::endpoint(text).map_err(|error| Complaint::bare(error.to_string()));
+        let (pool, endpoint) = pool_name(reader, ROUTE.pool, uses).zip(endpoint.read(name))?;
         return Some(Action::Endpoint { pool, endpoint });
     }
     if reader.has(ROUTE.pool) {

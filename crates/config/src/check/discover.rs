@@ -128,7 +128,7 @@ fn agents(text: &str) -> Result<Feed, Complaint> {
     if text == ANY_ENDPOINT {
         return Ok(Feed::Agents(None));
     }
-    let name = PoolName::new(text).map_err(|error| {
+    let name = PoolName::endpoint(text).map_err(|error| {
         Complaint::new(
             format!("{text:?} cannot be the name of an endpoint: {error}"),
             "write one such as \"shop\"",

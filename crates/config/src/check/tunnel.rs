@@ -1,6 +1,6 @@
 //! `[listener.NAME.tunnel]` and `[listener.NAME.agent]`.
 
-use evenkeel_base::PoolName;
+use evenkeel_base::{NameError, PoolName};
 use evenkeel_pki::{Client, Terms};
 
 use super::discover::endpoint;
@@ -57,7 +57,7 @@ fn tenants(tunnel: &Reader<'_, keys::Tunnel>) -> Vec<Tenant> {
         }
         let pattern = |text: &str| match text.strip_suffix('*') {
             Some("") => Ok(text.to_owned()),
-            begin => name(begin.unwrap_or(text)).map(|_| text.to_owned()),
+            begin => name_by(PoolName::endpoint, begin.unwrap_or(text)).map(|_| text.to_owned()),
         };
         let endpoints =
             reader.entries(TENANT.endpoints).iter().filter_map(|item| item.read(pattern)).collect();
@@ -71,9 +71,13 @@ fn tenants(tunnel: &Reader<'_, keys::Tunnel>) -> Vec<Tenant> {
 }
 
 fn name(text: &str) -> Result<String, Complaint> {
+    name_by(PoolName::new, text)
+}
+
+fn name_by(check: fn(&str) -> Result<PoolName, NameError>, text: &str) -> Result<String, Complaint> {
     let refuse =
         |error| Complaint::new(format!("{text:?} cannot be a name: {error}"), "write one such as \"acme\"");
-    PoolName::new(text).map(|_| text.to_owned()).map_err(refuse)
+    check(text).map(|_| text.to_owned()).map_err(refuse)
 }
 
 /// Where this process connects to as an agent.
@@ -107,7 +111,7 @@ pub(super) fn agent(named: &NamedTable<'_, keys::Listener>, protocol: Option<Pro
     }
     let tenant = reader.item(AGENT.tenant).and_then(|item| item.read(name));
     let name = reader.plain(AGENT.endpoint).unwrap_or(named.name);
-    let name = PoolName::new(name).map_err(|error| {
+    let name = PoolName::endpoint(name).map_err(|error| {
         let message = format!("{name:?} cannot be the name of an endpoint: {error}");
         reader.conflict(AGENT.endpoint, message, "write one such as \"shop\"");
     });

@@ -35,7 +35,7 @@ table! {
     /// Forward to this pool.
     pool: Text = text("the name of a pool", 64);
     /// With a `pool` that has `discover = { agents = "*" }`: forward to this endpoint, whichever one the client names.
-    endpoint: Text = text("a name such as \"shop\"", 64);
+    endpoint: Text = text("a name such as \"shop\"", 128);
     /// Forward to several pools, each with its share: `{ api = 95, canary = 5 }`.
     split: Map = counts("a table of pools and their shares", 0, 1_000_000);
     /// What keeps a client in the same pool of a `split` for as long as the shares are the same: `client-ip`, `header:NAME`

@@ -47,7 +47,7 @@ table! {
     /// The URL of the other balancer's listener with `protocol = "tunnel"`, or of a Piko server's upstream port.
     connect: Text = text("a URL such as \"https://lb.example.com:8001\"", MAX_URL_BYTES).required();
     /// The name under which clients find this service there. Without this key, the name of the listener.
-    endpoint: Text = text("a name such as \"shop\"", 64);
+    endpoint: Text = text("a name such as \"shop\"", 128);
     /// Sent as `Authorization: Bearer …`.
     token: One<Secret> = one();
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that the system trusts.

@@ -82,7 +82,7 @@ pub(crate) struct AtNode {
 #[derive(Debug, Args)]
 pub(crate) struct AgentLine {
     /// The name under which the balancer's clients find the server
-    #[arg(value_parser = PoolName::new)]
+    #[arg(value_parser = PoolName::endpoint)]
     pub(crate) endpoint: PoolName,
     /// The server: PORT on this machine, HOST:PORT or unix:/path
     #[arg(required = true, value_name = "ADDRESS")]
@@ -104,7 +104,7 @@ pub(crate) struct Forward {
     #[arg(value_parser = local_address)]
     pub(crate) local: BindAddr,
     /// The name under which the agents serve
-    #[arg(value_parser = PoolName::new)]
+    #[arg(value_parser = PoolName::endpoint)]
     pub(crate) endpoint: PoolName,
     #[command(flatten)]
     pub(crate) balancer: Connect,

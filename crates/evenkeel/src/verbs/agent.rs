@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use evenkeel_api::{Moved, Node, NodeState, PREFIX};
-use evenkeel_base::{AgentId, PoolName, Reason};
+use evenkeel_base::{AgentId, MAX_NAME_BYTES, PoolName, Reason};
 use evenkeel_config::{Config, Protocol, to_toml};
 use evenkeel_server::load_text;
 
@@ -79,14 +79,19 @@ pub(super) fn config(
         Ok(port) => format!("'127.0.0.1:{port}'"),
         Err(_) => quoted(target),
     };
+    // An endpoint may have a longer name than a listener.
+    let listener = endpoint.as_str().get(..MAX_NAME_BYTES).unwrap_or(endpoint.as_str());
     // Without an admin API, since there are often several agents on a machine.
     let mut text = format!(
         "admin.bind = 'off'\nworkers.count = 1\npool.main.targets = [{}]\n\
-         [listener.'{endpoint}']\nprotocol = '{}'\npool = 'main'\nagent.connect = {}\n",
+         [listener.'{listener}']\nprotocol = '{}'\npool = 'main'\nagent.connect = {}\n",
         targets.iter().map(complete).collect::<Vec<_>>().join(", "),
         protocol.as_str(),
         quoted(&to.connect),
     );
+    if listener != endpoint.as_str() {
+        text += &format!("agent.endpoint = '{endpoint}'\n");
+    }
     for (key, variable) in SECRETS.into_iter().filter(|(key, _)| *key == "token" || to.proxy.is_some()) {
         if std::env::var_os(variable).is_some_and(|secret| !secret.is_empty()) {
             text += &format!("agent.{key}.env = '{variable}'\n");
