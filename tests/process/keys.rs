@@ -148,7 +148,7 @@ impl Around {
             "privileges" => self.privileges(key),
             "vrrp" => self.vrrp(key.strip_prefix("vrrp.NAME.")?),
             "tracing" | "metrics" => self.telemetry(key),
-            _ => self.process(key),
+            _ => self.process(key).or_else(|| self.logs(key)),
         }
     }
 
@@ -195,6 +195,12 @@ impl Around {
             "resolver.on_nxdomain" => resolver("on_nxdomain = 'drop'"),
             "resolver.max_stale" => resolver("max_stale = '5m'"),
             "resolver.max_addresses" => resolver("max_addresses = 5"),
+            _ => return None,
+        })
+    }
+
+    fn logs(&self, key: &str) -> Option<Trial> {
+        Some(match key {
             "access_log" => self.seen(self.without_log(), |world| world.logged("access.log").is_empty()),
             "access_log.path" => {
                 let other = self.without_log().more("[access_log]\npath = '{dir}/other.log'");
