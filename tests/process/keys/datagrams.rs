@@ -28,7 +28,8 @@ fn next(socket: &UdpSocket) -> Option<Vec<u8>> {
 impl World {
     /// A new client that has sent this to the listener `datagrams`, so many times.
     fn sends(&self, datagram: &[u8], times: usize) -> UdpSocket {
-        let (client, listener) = (socket(), self.proxy.listener_addr("datagrams"));
+        // One for DNS has a port for TCP first.
+        let (client, listener) = (socket(), self.proxy.listener_addrs("datagrams").pop().unwrap());
         for _ in 0..times {
             client.send_to(datagram, listener).unwrap();
         }
