@@ -130,6 +130,8 @@ mod tests {
                     assert_eq!(wire.bytes(9).unwrap(), SETTINGS_TAKEN);
                 }
             }
+            // Closing with a request unread would be a reset.
+            wire.bytes(9 + FIELDS[0].len()).unwrap();
         });
         let mut visitor = Visitor::new(server.addr(), None, true).unwrap();
         assert_eq!([visitor.ask().unwrap(), visitor.ask().unwrap()], [(200, 3); 2]);
