@@ -247,7 +247,10 @@ mod tests {
     fn each_error_of_the_kernel_is_told_by_its_own_name() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let open = listener.local_addr().unwrap().to_string();
-        let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        // Bound without listening: it refuses, and nobody else gets its port.
+        let held = RawSocket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        held.bind(&SockAddr::from(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))).unwrap();
+        let closed = held.local_addr().unwrap().as_socket().unwrap().to_string();
         for (address, source, expected) in [
             (open.as_str(), None, None),
             (&open, Some("127.0.0.9"), None),

@@ -47,7 +47,8 @@ fn addresses_are_urls_or_unix_paths() {
 
 #[test]
 fn a_refused_connection_says_what_to_do() {
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let held = evenkeel_testkit::reserve_port();
+    let port = held.addr().port();
     let url = format!("http://127.0.0.1:{port}").parse().unwrap();
     let mut client = Client::to(url, None, LIMITS).unwrap();
     let failure = Failure::from(read(&mut client).unwrap_err());

@@ -56,7 +56,10 @@ fn a_batch_tells_who_wrote_to_which_address_and_answers_from_there() {
 #[test]
 fn a_refused_datagram_comes_back_with_the_address_that_refused() {
     rt::run_worker(async {
-        let closed = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        // Connected to itself: it refuses everybody else, and nobody else gets its port.
+        let held = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let closed = held.local_addr().unwrap();
+        held.connect(closed).unwrap();
         let open = UdpSocket::bind("127.0.0.1:0").unwrap();
         let (listener, at) = listener("127.0.0.1:0");
         let (mut batch, mut sockets) = (Batch::new(), TargetSockets::new().unwrap());
