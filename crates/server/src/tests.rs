@@ -37,12 +37,13 @@ fn ask(addr: SocketAddr) -> TcpStream {
 async fn a_target_beside_it_in_a_runtime_of_one_thread_finishes_its_answer() {
     let target = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let balancer = Server::start(config("127.0.0.1:0", target.local_addr().unwrap(), "10s")).unwrap();
-    let mut client = ask(balancer.address("web").unwrap());
+    let addr = balancer.address("web").unwrap();
+    let mut client = ask(addr);
     let (mut asked, _) = target.accept().await.unwrap();
     asked.read_exact(&mut [0]).await.unwrap();
     let answering = async {
         // The listener closes first, so the balancer is already stopping while it waits for this answer.
-        while balancer_is_open(&client) {
+        while balancer_is_open(addr) {
             tokio::task::yield_now().await;
         }
         asked.write_all(ANSWER).await.unwrap();
@@ -54,15 +55,16 @@ async fn a_target_beside_it_in_a_runtime_of_one_thread_finishes_its_answer() {
     assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("hi"), "{answer}");
 }
 
-fn balancer_is_open(client: &TcpStream) -> bool {
-    TcpStream::connect(client.peer_addr().unwrap()).is_ok()
+fn balancer_is_open(addr: SocketAddr) -> bool {
+    TcpStream::connect(addr).is_ok()
 }
 
 #[test]
 fn a_balancer_that_is_dropped_ends_and_cuts_what_outlives_the_grace_time() {
     let target = TcpListener::bind("127.0.0.1:0").unwrap();
     let balancer = Server::start(config("127.0.0.1:0", target.local_addr().unwrap(), "100ms")).unwrap();
-    let mut client = ask(balancer.address("web").unwrap());
+    let addr = balancer.address("web").unwrap();
+    let mut client = ask(addr);
     let _silent = target.accept().unwrap();
     drop(balancer);
     // Cut off, the connection ends without an answer. A timeout would be an error too, but a different one.
@@ -70,7 +72,7 @@ fn a_balancer_that_is_dropped_ends_and_cuts_what_outlives_the_grace_time() {
         Ok(read) => assert_eq!(read, 0),
         Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
     }
-    wait_until("the door to close", MOMENT, || !balancer_is_open(&client));
+    wait_until("the door to close", MOMENT, || !balancer_is_open(addr));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The scriptable client and server.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -32,13 +32,20 @@ fn every_end_is_told_from_every_other() {
         let _ = call.stream.write_all(b"x");
         match call.number {
             0 => {}
-            1 => call.stream.reset_on_close(),
+            1 => {
+                // Not before the client has spoken, or the reset could fail its `connect`.
+                call.stream.read_exact(&mut [0]).unwrap();
+                call.stream.reset_on_close();
+            }
             _ => drop(call.wire().head()),
         }
     });
     for end in [Cause::Closed, Cause::Reset, Cause::TimedOut] {
         let mut client = Client::connect(server.addr());
         assert_eq!(client.wire().some().unwrap(), b"x");
+        if end == Cause::Reset {
+            client.send("?");
+        }
         let patience = if end == Cause::TimedOut { MOMENT } else { PATIENCE };
         assert_eq!(client.patient_for(patience).rest(), (Vec::new(), end));
     }

@@ -10,16 +10,18 @@ use evenkeel_testkit::{Link, LinkPlan, Load, LoadPlan, Origin, Way, assert_timed
 /// Accepts one connection, sends `answer`, half-closes, and returns everything it read and how that ended.
 fn peer(answer: Vec<u8>) -> (SocketAddr, JoinHandle<(Vec<u8>, bool)>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = listener.local_addr().unwrap();
-    let thread = thread::spawn(move || {
+    (listener.local_addr().unwrap(), serve(listener, answer))
+}
+
+fn serve(listener: TcpListener, answer: Vec<u8>) -> JoinHandle<(Vec<u8>, bool)> {
+    thread::spawn(move || {
         let mut stream = listener.accept().unwrap().0;
         let _ = stream.write_all(&answer);
         let _ = stream.shutdown(Shutdown::Write);
         let mut bytes = Vec::new();
         let end = stream.read_to_end(&mut bytes);
         (bytes, end.is_ok())
-    });
-    (addr, thread)
+    })
 }
 
 fn open(link: &Link) -> TcpStream {
@@ -34,10 +36,13 @@ fn counting(bytes: usize) -> Vec<u8> {
 
 /// What arrives of 100 kB sent through a link with this plan, and whether it ended with a close.
 fn down(plan: LinkPlan) -> (Vec<u8>, bool) {
-    let (addr, _peer) = peer(counting(100_000));
-    let link = Link::start(addr, plan);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let link = Link::start(listener.local_addr().unwrap(), plan);
+    let mut stream = open(&link);
+    // Only now, or a cut by reset could fail the `connect`.
+    let _peer = serve(listener, counting(100_000));
     let mut received = Vec::new();
-    let end = open(&link).read_to_end(&mut received);
+    let end = stream.read_to_end(&mut received);
     (received, end.is_ok())
 }
 
