@@ -29,7 +29,10 @@ fn output_signals_exit_and_figures_are_seen() {
         running.stderr().contains("got")
     });
     assert!(running.exited().is_none());
-    running.signal(signal::SIGTERM);
+    wait_until("its end", Duration::from_secs(5), || {
+        running.signal(signal::SIGTERM);
+        running.exited().is_some()
+    });
     assert_eq!(running.wait_exit(Duration::from_secs(5)).code(), Some(7));
     assert_eq!(running.rss_bytes(), 0);
     let busy = shell("while :; do :; done");
@@ -92,9 +95,11 @@ fn a_peer_is_ready_when_started_and_one_that_fails_says_why() {
 /// Takes the place of the binary: a shell script that serves one prepared answer per connection, through the
 /// origin.
 fn stand_in(dir: &TempDir, script: &str) -> std::path::PathBuf {
-    use std::os::unix::fs::PermissionsExt;
-    let path = dir.write("stand-in", &format!("#!/bin/sh\n{script}\n"));
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let text = dir.write("stand-in.txt", &format!("#!/bin/sh\n{script}\n"));
+    let path = dir.path().join("stand-in");
+    // Another process writes it. A child that another test is starting would inherit our descriptor, and a
+    // file that is open for writing cannot be run (ETXTBSY).
+    assert!(Command::new("install").args(["-m", "755"]).arg(text).arg(&path).status().unwrap().success());
     path
 }
 
