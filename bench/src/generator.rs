@@ -373,8 +373,9 @@ mod tests {
 
     #[test]
     fn what_nobody_waits_for_is_not_sent() {
-        let told = sent(60, 10, |_| {
-            sleep(Duration::from_millis(50));
+        // The patience is long enough for the first request to be sent on a busy machine, too.
+        let told = sent(60, 1_000, |_| {
+            sleep(Duration::from_millis(1_100));
             GOOD
         });
         assert!(told.due() == 60 && told.abandoned >= 40 && told.good >= 1, "{told:?}");

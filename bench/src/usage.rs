@@ -134,8 +134,9 @@ mod tests {
         command.args(["-c", "while :; do :; done"]);
         let busy = evenkeel_testkit::Running::spawn(command).unwrap();
         let group = || Group::of(busy.pid()).unwrap();
-        let before = group().ticks;
         let compute = || {
+            // Read here, so that both ticks fall into what is measured.
+            let before = group().ticks;
             while group().ticks < before + 2 {}
             Ok(())
         };

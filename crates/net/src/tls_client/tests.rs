@@ -189,7 +189,8 @@ fn silence_and_other_words_have_their_reasons() {
     let stand = Stand::new();
     let refused = |answer: Option<&'static [u8]>| {
         rt::run_worker(async {
-            let to = stand.destination(Duration::from_millis(200));
+            // Only silence is meant to run into the timeout.
+            let to = stand.destination(Duration::from_millis(if answer.is_some() { 20_000 } else { 200 }));
             let dialling = async { reach(&Direct, &to, Some(&stand.peer), &Buffers::default()).await };
             let answering = std::thread::spawn({
                 let listener = stand.listener.try_clone().unwrap();
