@@ -226,7 +226,9 @@ impl Admin {
     ) -> Result<Response, String> {
         let connected = Stream::connect(&self.addr, PATIENCE);
         let mut stream = connected.map_err(|error| format!("{}: {error}", self.addr))?;
-        stream.set_deadline(Some(Instant::now() + PATIENCE));
+        // Configurations are checked at a low priority, which gets a tenth of the time on a busy machine.
+        let is_checked = method != "GET" && (path.contains("/config") || path.contains("/reload"));
+        stream.set_deadline(Some(Instant::now() + PATIENCE * if is_checked { 10 } else { 1 }));
         let mut head = format!("{method} {path} HTTP/1.1\r\n");
         for (name, value) in fields {
             head += &format!("{name}: {value}\r\n");
