@@ -41,7 +41,8 @@ impl Peer {
     pub fn spawn(command: Command, ready: &Ready) -> Self {
         let what = format!("{command:?}");
         let running = Running::spawn(command).unwrap_or_else(|error| panic!("{what}: {error}"));
-        let deadline = Instant::now() + PATIENCE;
+        // How quickly another program starts says nothing about ours; Python has taken 10 s on a busy machine.
+        let deadline = Instant::now() + 6 * PATIENCE;
         while !is_ready(&running, ready) {
             let late = Instant::now() >= deadline;
             if late || running.exited().is_some() {
