@@ -1,12 +1,13 @@
 //! Nodes and agents, with the servers behind them.
 
 use std::fmt::Display;
+use std::io::{Read, Write};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_api::{Agent, Node, NodeState};
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Launch, Origin, ReservedPort, Server, reserve_port, wait_until,
+    Call, Client, Config, Evenkeel, Launch, Origin, PATIENCE, ReservedPort, Server, reserve_port, wait_until,
 };
 
 use crate::support::{BIN, launch, start};
@@ -27,7 +28,7 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new() -> Self {
         let ports = || [(); 6].map(|()| reserve_port());
-        Self { cluster: ports(), tunnels: ports(), shop: Origin::start("shop"), echo: Server::echo("echo") }
+        Self { cluster: ports(), tunnels: ports(), shop: Origin::start("shop"), echo: Server::start(echo) }
     }
 
     /// A node that takes no agents, with further lines of `[cluster]`. Other tests on the machine must not overload it.
@@ -181,4 +182,19 @@ pub(super) fn relay(ingress: &Evenkeel) -> usize {
         |name: &str| links().iter().filter(|link| link.node == name).map(|link| link.streams).sum::<u32>();
     wait_until("the streams to be counted", LONG, || streams("n1") + streams("n2") >= 2);
     if streams("n1") > streams("n2") { 1 } else { 2 }
+}
+
+/// Like [`Server::echo`], but as patient as the clients: a node without CPU may stand still for long.
+fn echo(Call { mut stream, .. }: Call) {
+    stream.set_read_timeout(Some(LONG));
+    stream.set_write_timeout(Some(LONG));
+    let (mut piece, mut written) = ([0; 16 * 1024], stream.write_all(b"echo\n"));
+    while written.is_ok() {
+        let begun = Instant::now();
+        let Ok(length @ 1..) = stream.read(&mut piece) else { return };
+        if begun.elapsed() > PATIENCE {
+            println!("a stream stood still for {:?}", begun.elapsed());
+        }
+        written = stream.write_all(&piece[..length]);
+    }
 }

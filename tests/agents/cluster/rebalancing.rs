@@ -152,8 +152,8 @@ fn starve(node: &Evenkeel) -> Running {
         for worker in $(grep -l ^worker- /proc/$0/task/*/comm | cut -d/ -f5); do taskset -pc $cpu $worker; renice $1 $worker; done
         exec taskset -c $cpu sh -c 'while :; do :; done'";
     let mut shell = command("sh");
-    // With the lowest priority, on a busy machine or with many tunnels, they would stand still until those are given up.
-    shell.args(["-c", script, &node.pid().to_string(), "14"]);
+    // With a lower priority, they would stand still until their tunnels are given up: with 14, at full size, for up to 38 s.
+    shell.args(["-c", script, &node.pid().to_string(), if is_full_size() { "10" } else { "14" }]);
     Running::spawn(shell).unwrap()
 }
 
