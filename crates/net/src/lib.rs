@@ -50,6 +50,7 @@ mod tunnel;
 mod turns;
 mod unframed;
 mod unproved;
+mod vigil;
 
 pub use activation::Activated;
 pub use buffer::{Buffer, Buffers};
@@ -85,3 +86,4 @@ pub use tunnel::Tunnel;
 pub use turns::Turns;
 pub use unframed::unframed;
 pub use unproved::{Newcomer, Unproved};
+pub use vigil::search_until;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use evenkeel_base::{AgentId, Destination, NodeId, Reason, Way};
 use evenkeel_net::resumable::{OFFERED, Opening, Parted, Resumable};
-use evenkeel_net::{Dial, DialError, Dialling, Direct, Errand, Stream, introduction, rt};
+use evenkeel_net::{Dial, DialError, Dialling, Direct, Errand, Stream, introduction, rt, search_until};
 use evenkeel_state::ResumeCell;
 
 use crate::here::{Here, join};
@@ -20,7 +20,7 @@ use crate::link::Links;
 const NEWS: Duration = Duration::from_millis(20);
 /// How long a new stream waits for an agent that has lost its node to appear at another one.
 const RECONNECTION: Duration = Duration::from_secs(2);
-/// How long a stream that has begun waits for that.
+/// How long a stream that has begun waits for that, while its worker runs.
 const RESUMPTION: Duration = Duration::from_secs(5);
 /// If a node takes longer to answer, and the agent has another one, that is tried.
 const SLOW_NODE: Duration = Duration::from_millis(500);
@@ -133,6 +133,23 @@ impl Reach {
         }
     }
 
+    /// The next carrier for a stream that has lost the one which it has had since `attached`.
+    async fn search_again(
+        &self,
+        agent: AgentId,
+        due: &mut rt::Instant,
+        attached: rt::Instant,
+    ) -> Option<Stream> {
+        let search = move |patience: Duration| async move {
+            if attached.elapsed() < NEWS {
+                // The way may be full, or about to end.
+                rt::sleep(NEWS).await;
+            }
+            self.search(agent, patience).await.ok()
+        };
+        search_until(due, search).await
+    }
+
     async fn open_at_other_node(&self, agent: AgentId) -> Option<Stream> {
         let directory = self.here.directory()?;
         self.slow.borrow_mut().retain(|_, since| since.elapsed() < AVOIDED);
@@ -168,7 +185,7 @@ impl Reach {
         let node = here.directory().map_or(0, |directory| directory.own.id.0);
         let key = u128::from(node) << 64 | u128::from(here.worker().0) << 48 | u128::from(here.next_number());
         let mut opening = Opening { key, attempt: 0, may_be_new: true };
-        let mut lost = begun;
+        let mut due = begun + RESUMPTION;
         let mut kept = Kept { cell: here.registry().tunnels().cell(here.worker()), bytes: 0 };
         loop {
             let (attached, before) = (rt::Instant::now(), carrier.received());
@@ -181,14 +198,10 @@ impl Reach {
             let was_answered = carrier.received() > before;
             drop(carrier);
             if was_answered || attached.elapsed() > RECONNECTION {
-                lost = rt::Instant::now();
+                due = rt::Instant::now() + RESUMPTION;
             }
-            if attached.elapsed() < NEWS {
-                // The way may be full, or about to end.
-                Box::pin(rt::sleep(NEWS)).await;
-            }
-            let (patience, searched) = (RESUMPTION.saturating_sub(lost.elapsed()), rt::Instant::now());
-            let found = Box::pin(self.search(agent, patience)).await.ok().filter(|_| !patience.is_zero());
+            let searched = rt::Instant::now();
+            let found = Box::pin(self.search_again(agent, &mut due, attached)).await;
             let Some(next) = found else {
                 // Nobody misses a stream that was waiting for another request.
                 here.registry().tunnels().lost.fetch_add(u64::from(!end.is_delivered()), Relaxed);
