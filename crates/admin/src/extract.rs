@@ -253,10 +253,15 @@ mod tests {
     }
 
     #[test]
-    fn deep_or_endless_json_is_refused() {
-        for text in ["[".repeat(60_000), r#"{"a":"#.repeat(12_000), r#"{"weight":["#.repeat(6_000)] {
-            // Whoever read on to its end would have run out of stack by then.
-            assert!(object::<EditTarget>(text.as_bytes()).is_err());
+    fn deep_or_endless_json_is_refused_at_once() {
+        // Whoever read on would complain of the depth or of the end, and not of the first thing that is wrong.
+        for (text, first) in [
+            ("[".repeat(60_000), "must be a JSON object"),
+            (r#"{"a":"#.repeat(12_000), "unknown field `a`"),
+            (r#"{"weight":["#.repeat(6_000), "invalid type: sequence"),
+        ] {
+            let message = object::<EditTarget>(text.as_bytes()).unwrap_err().message;
+            assert!(message.contains(first), "{message}");
         }
     }
 
