@@ -3,12 +3,13 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use super::play::{CONFIG, SOON, Stage, exchange, head};
 use crate::Listening;
-use crate::serve::LAST_ANSWERS;
+use crate::serve::{LAST_ANSWERS, serve};
 
 #[test]
 fn a_unix_socket_serves_whatever_host_is_asked_for() {
@@ -66,6 +67,31 @@ fn a_stop_waits_for_no_one_for_long() {
     assert_eq!(stage.get("/health").status, 200);
     let took = stage.stop();
     assert!(took < LAST_ANSWERS + SOON, "{took:?}");
+}
+
+#[tokio::test]
+async fn a_stop_waits_two_seconds_for_an_answer_that_never_comes() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    stream.write_all(&head("GET", "/", &[("host", "localhost")], 0)).unwrap();
+    let asked = Arc::new(tokio::sync::Notify::new());
+    let tell = Arc::clone(&asked);
+    let router = axum::Router::new().fallback(move || {
+        tell.notify_one();
+        std::future::pending::<()>()
+    });
+    let mut begun = None;
+    let shutdown = async {
+        tokio::time::timeout(SOON, asked.notified()).await.unwrap();
+        // Only now, since virtual time would not wait for the socket.
+        tokio::time::pause();
+        begun = Some(tokio::time::Instant::now());
+    };
+    serve(vec![Listening::Tcp(listener)], router, 256, shutdown).await.unwrap();
+    // Timers are rounded up to a millisecond.
+    let took_ms = begun.unwrap().elapsed().as_millis();
+    assert!((2_000..=2_001).contains(&took_ms), "{took_ms} ms");
 }
 
 #[test]
