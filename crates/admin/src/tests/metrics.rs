@@ -201,10 +201,9 @@ fn a_scraper_that_reads_nothing_holds_one_place_of_few() {
     }
 }
 
-#[test]
-fn ten_thousand_targets_are_told_in_one_piece() {
-    let targets: Vec<String> =
-        (0..10_000).map(|n| format!("\"10.1.{}.{}:8080\"", n / 250, n % 250)).collect();
+/// A stage with so many more targets, each of which has answered once.
+fn stage_with_targets(count: usize) -> Stage {
+    let targets: Vec<String> = (0..count).map(|n| format!("\"10.1.{}.{}:8080\"", n / 250, n % 250)).collect();
     let text = format!("{CONFIG}\n[pool.big]\ntargets = [{}]\n", targets.join(", "));
     let stage = Stage::with(CONFIG, None);
     stage.registry.apply(config(&text));
@@ -212,6 +211,27 @@ fn ten_thousand_targets_are_told_in_one_piece() {
     for n in 0..pool.targets.len() {
         lease(&pool, &worker, &format!("192.0.2.1:{}", n + 1)).answered(200, n as u64);
     }
+    stage
+}
+
+#[test]
+fn the_page_takes_time_in_proportion_to_its_targets() {
+    let (small, large) = (stage_with_targets(1_000), stage_with_targets(10_000));
+    let time = |stage: &Stage, pages: usize| {
+        let begun = Instant::now();
+        for _ in 0..pages {
+            assert_eq!(stage.get("/metrics").status, 200);
+        }
+        begun.elapsed()
+    };
+    // Both are the same work, so a slow machine slows both alike; if it were quadratic, the large page would
+    // take ten times as long. That would show in every run, whereas a stall spoils only one.
+    assert!((0..5).any(|_| time(&large, 1) < time(&small, 10) * 3));
+}
+
+#[test]
+fn ten_thousand_targets_are_told_in_one_piece() {
+    let stage = stage_with_targets(10_000);
     let page = stage.get("/metrics").body;
     assert!(page.len() > 20 << 20, "{} bytes", page.len());
     assert_eq!(page.matches("# TYPE evenkeel_target_latency_seconds ").count(), 1);
