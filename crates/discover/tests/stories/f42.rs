@@ -101,7 +101,11 @@ async fn f42_a_name_that_never_resolved_blocks_nobody() {
     })
     .await;
     assert!(world.registry.addresses("nxdomain.test").is_some_and(|known| known.is_empty()));
-    // The others have no answer yet, not even a negative one.
+    wait_for("a blocked name is unresolved", || {
+        standing(&world.registry, "blocked.test") == Standing::Unresolved
+    })
+    .await;
+    // This one has no answer yet, not even a negative one.
     assert_eq!(standing(&world.registry, "silent.test"), Standing::Unknown);
 }
 
