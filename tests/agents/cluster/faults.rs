@@ -42,6 +42,36 @@ fn a_relay_that_is_stopped_and_wakes_up_loses_and_doubles_nothing() {
 }
 
 #[test]
+fn an_ingress_that_is_stopped_loses_nothing_for_as_long_as_agents_keep_its_streams() {
+    let site = Site::new();
+    let [first, second, _third] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    [&first, &second].iter().for_each(|node| wait_agents(node, 2, &["n1"]));
+    without_loss(&site, &[&second], || {
+        second.signal(signal::SIGSTOP);
+        // They have given up the tunnels that carried the streams.
+        wait_agents(&first, 2, &["n2"]);
+        second.signal(signal::SIGCONT);
+        wait_agents(&second, 2, &["n2"]);
+    });
+    assert!(resumed(&second) >= 2.0);
+    if is_full_size() {
+        wait_until("the old stream to end", LONG, || site.echo.open() == 0);
+        let mut client = Client::connect(second.listener_addr("raw")).patient_for(LONG);
+        wait_until("the greeting", LONG, || client.stirs() && site.echo.open() == 1);
+        second.signal(signal::SIGSTOP);
+        let stopped = Instant::now();
+        wait_until("the agent to give the stream up", LONG, || site.echo.open() == 0);
+        assert!(stopped.elapsed() >= Duration::from_secs(40), "after {:?}", stopped.elapsed());
+        second.signal(signal::SIGCONT);
+        assert_eq!(client.rest().1, Cause::Reset);
+        wait_until("the reason", LONG, || {
+            second.admin.metric("evenkeel_connections_ended_total", &["reason=\"target-reset\""]) >= 1.0
+        });
+    }
+}
+
+#[test]
 fn f52_tunnels_that_are_cut_again_and_again_lose_nothing() {
     let site = Site::new();
     let [first, second] = site.nodes();

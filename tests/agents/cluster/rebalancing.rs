@@ -152,7 +152,7 @@ fn starve(node: &Evenkeel) -> Running {
         for worker in $(grep -l ^worker- /proc/$0/task/*/comm | cut -d/ -f5); do taskset -pc $cpu $worker; renice $1 $worker; done
         exec taskset -c $cpu sh -c 'while :; do :; done'";
     let mut shell = command("sh");
-    // With a lower priority, they would stand still until their tunnels are given up: with 14, at full size, for up to 38 s.
+    // With 14, at full size, streams have waited for up to 38 s, which is too close to the 40 s for which agents keep them.
     shell.args(["-c", script, &node.pid().to_string(), if is_full_size() { "10" } else { "14" }]);
     Running::spawn(shell).unwrap()
 }
