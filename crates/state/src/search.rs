@@ -268,9 +268,7 @@ impl Search {
     /// A try outside of this search has failed, and will be repeated elsewhere.
     pub fn replaces(&mut self, lease: &Lease, reason: Reason) {
         lease.failed(reason);
-        if let Some(slot) = self.pool.targets.iter().position(|target| target.id == lease.id()) {
-            self.tried.add(Slot(slot as u32));
-        }
+        self.tried.add(self.pool.slot_of(lease.id(), lease.slot()));
         self.last = Some(reason);
         self.repeats = Some(Arc::clone(lease.live()));
     }
