@@ -21,7 +21,7 @@ const MOST_CALLS: u32 = 1_000_000;
 /// The two ends of a connection.
 pub(crate) fn pair() -> (End, End) {
     let line = Rc::new([RefCell::default(), RefCell::default()]);
-    let end = |side| End { line: Rc::clone(&line), side, resets: Cell::new(false) };
+    let end = |side| End { line: Rc::clone(&line), side, resets: Cell::new(false), is_tunnelled: false };
     (end(0), end(1))
 }
 
@@ -31,6 +31,7 @@ pub(crate) struct End {
     line: Rc<[RefCell<Half>; 2]>,
     side: usize,
     resets: Cell<bool>,
+    pub(super) is_tunnelled: bool,
 }
 
 /// What one end has sent, and its state.
@@ -256,6 +257,10 @@ impl Carried for End {
 
     fn reset_on_drop(&self, resets: bool) {
         self.resets.set(resets);
+    }
+
+    fn is_tunnelled(&self) -> bool {
+        self.is_tunnelled
     }
 
     fn arrived(&self) -> Option<u64> {

@@ -153,6 +153,8 @@ pub(crate) enum Answers {
     Refuses,
     /// It accepts, and closes before it can have read anything.
     Slams,
+    /// At once, with what passes for a stream through a tunnel.
+    Tunnelled,
 }
 
 /// The way to the targets: the test takes the other end of each connection.
@@ -201,7 +203,7 @@ impl Dial for Network {
             let port = to.addresses()[0].port();
             self.0.dialled.borrow_mut().push(port);
             let answers = self.0.answers.borrow().get(&port).copied().unwrap_or_default();
-            let (near, far) = pair();
+            let (mut near, far) = pair();
             match answers {
                 Answers::Refuses => return Err(Reason::ConnectRefused.into()),
                 Answers::After(time) if time < to.timeout() => rt::sleep(time).await,
@@ -210,6 +212,7 @@ impl Dial for Network {
                     return Err(Reason::ConnectTimeout.into());
                 }
                 Answers::Slams => return Ok(near.stream()),
+                Answers::Tunnelled => near.is_tunnelled = true,
                 Answers::AtOnce => {}
             }
             self.0.arrived.borrow_mut().push_back((port, far));

@@ -2,7 +2,7 @@
 
 use evenkeel_base::WorkerId;
 
-use crate::kit::{GET, OK, accept, connect, pattern, secs, story};
+use crate::kit::{GET, OK, Over, accept, connect, pattern, secs, story};
 use crate::memory::{Answers, World, settle};
 
 /// A route whose requests are copied to port 9.
@@ -54,6 +54,24 @@ fn a_copy_has_the_whole_request_and_its_answer_is_dropped() {
             assert_eq!(copies(world), (number as u64 + 1, 0));
         }
         assert_eq!(world.network.dialled(), [1, 9]);
+    });
+}
+
+/// Requests of our own never take an idle stream, so those that they left would pile up.
+#[test]
+fn the_stream_of_a_copy_is_not_kept_unlike_that_of_a_client() {
+    mirrored("", async |world| {
+        world.network.answers(1, Answers::Tunnelled);
+        world.network.answers(9, Answers::Tunnelled);
+        let (mut client, mut target) = crate::kit::ask(world, GET).await;
+        target.send(OK).await;
+        assert_eq!(client.answer().await.status(), 200);
+        let mut shadow = accept(world).await;
+        assert_eq!(shadow.request().await.field("x-evenkeel-mirror"), Some("1"));
+        shadow.send(OK).await;
+        assert_eq!((shadow.over().await, world.now()), (Over::Closed, secs(0)));
+        assert_eq!(target.over().await, Over::Closed);
+        assert!(world.now() > secs(0), "the client's stream was not kept");
     });
 }
 
