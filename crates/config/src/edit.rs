@@ -81,6 +81,22 @@ pub struct TargetEdit {
     pub duty: Option<Duty>,
 }
 
+impl TargetEdit {
+    /// Adds the settings of a later edit, which win. The duty is not a setting, and stays as it is.
+    pub fn merge_settings(&mut self, later: Self) {
+        self.weight = later.weight.or(self.weight);
+        self.priority = later.priority.or(self.priority);
+        self.max_connections = later.max_connections.or(self.max_connections);
+    }
+
+    /// Changes the settings of a target.
+    pub fn apply_to(self, target: &mut Target) {
+        target.weight = self.weight.unwrap_or(target.weight);
+        target.priority = self.priority.unwrap_or(target.priority);
+        target.max_connections = self.max_connections.unwrap_or(target.max_connections);
+    }
+}
+
 /// What an operator wants of a target, independent of its health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Duty {

@@ -411,10 +411,7 @@ impl Ledger {
         if is_discovered.is_ok() {
             self.edit_pool(pool, now, |pool| {
                 let index = position(pool, address)?;
-                let target = &mut pool.targets[index];
-                target.weight = edit.weight.unwrap_or(target.weight);
-                target.priority = edit.priority.unwrap_or(target.priority);
-                target.max_connections = edit.max_connections.unwrap_or(target.max_connections);
+                edit.apply_to(&mut pool.targets[index]);
                 Ok(())
             })?;
         } else if matches!(address, TargetAddr::Agent(_)) {
@@ -440,9 +437,7 @@ impl Ledger {
         if let Some(state) = self.pools.get_mut(pool)
             && let Some(KnownTarget { settings, .. }) = state.members.get_mut(address)
         {
-            settings.weight = edit.weight.or(settings.weight);
-            settings.priority = edit.priority.or(settings.priority);
-            settings.max_connections = edit.max_connections.or(settings.max_connections);
+            settings.merge_settings(edit);
             state.built = None;
             self.is_changed = true;
         }

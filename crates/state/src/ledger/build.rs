@@ -162,12 +162,8 @@ fn build_pool(
     for (config, listing) in listed {
         let Some(member) = state.members.get(&config.address) else { continue };
         let health = exactly(state.health.state(member.id).unwrap_or(State::Unknown), member);
-        let config = evenkeel_config::Target {
-            address: config.address.clone(),
-            weight: member.settings.weight.unwrap_or(config.weight),
-            priority: member.settings.priority.unwrap_or(config.priority),
-            max_connections: member.settings.max_connections.unwrap_or(config.max_connections),
-        };
+        let mut config = config.clone();
+        member.settings.apply_to(&mut config);
         targets.push(Arc::new(build_target(
             state,
             &config,
