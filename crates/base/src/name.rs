@@ -20,7 +20,7 @@ pub enum NameError {
 /// The longest name of a pool or listener, in bytes: it must fit a metric label and a table column.
 pub const MAX_NAME_BYTES: usize = 64;
 /// The longest name of an endpoint, in bytes. Programs make them up, often from several other names.
-const MAX_ENDPOINT_BYTES: usize = 128;
+pub const MAX_ENDPOINT_BYTES: usize = 128;
 
 impl fmt::Display for NameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

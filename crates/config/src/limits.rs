@@ -146,6 +146,9 @@ pub const MAX_IDLE: u64 = 10_000;
 /// The highest priority number; nobody needs more levels.
 pub const MAX_PRIORITY: u64 = 1_000;
 
+/// The longest name of an endpoint, in bytes: the limit that agents meet, too.
+pub const MAX_ENDPOINT_BYTES: u64 = evenkeel_base::MAX_ENDPOINT_BYTES as u64;
+
 /// The most clients that an affinity table remembers, since clients can make us use this much memory.
 pub const MAX_AFFINITY_CLIENTS: u64 = 10_000_000;
 

@@ -6,7 +6,7 @@ use super::Kind;
 use super::define::table;
 use super::hold::*;
 use super::secret::Secret;
-use crate::limits::{MAX_ENTRIES, MAX_PATH_BYTES, MAX_TARGETS, MAX_URL_BYTES};
+use crate::limits::{MAX_ENDPOINT_BYTES, MAX_ENTRIES, MAX_PATH_BYTES, MAX_TARGETS, MAX_URL_BYTES};
 
 table! {
     /// Takes the pool's targets from elsewhere, in addition to those in `targets`, and follows changes. Write exactly
@@ -35,7 +35,7 @@ table! {
     /// that connect to the balancer, for example from behind a NAT, and serve through that connection. With `"*"`, each
     /// endpoint gets a pool of its own with the settings of this one; HTTP requests name theirs with the header
     /// `x-piko-endpoint`, or else with the first label of their host.
-    agents: Text = text("the name of an endpoint, or \"*\"", 128);
+    agents: Text = text("the name of an endpoint, or \"*\"", MAX_ENDPOINT_BYTES);
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that the system trusts.
     ca: List = one_or_list(&Kind::Form { what: "a file with certificates" }, MAX_ENTRIES);
     /// `http` and `consul`: a secret to send as `Authorization: Bearer …`, stored in `env` or `file` as for `[admin]`.

@@ -11,8 +11,8 @@ use super::listener::{FILTER, NETWORK};
 use super::{BasicAuth, Compress, External, ForwardAuth, Jwt, Kind, Mirror, RateLimit};
 use crate::checked::ClientBy;
 use crate::limits::{
-    MAX_BODY_BYTES, MAX_CONNECTIONS, MAX_ENTRIES, MAX_NETWORKS, MAX_ORDER, MAX_PATH_BYTES, MAX_TEXT_BYTES,
-    MAX_URL_BYTES,
+    MAX_BODY_BYTES, MAX_CONNECTIONS, MAX_ENDPOINT_BYTES, MAX_ENTRIES, MAX_NETWORKS, MAX_ORDER,
+    MAX_PATH_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES,
 };
 
 const HEADER: Kind = Kind::Form { what: "a header name such as \"server\"" };
@@ -35,7 +35,7 @@ table! {
     /// Forward to this pool.
     pool: Text = text("the name of a pool", 64);
     /// With a `pool` that has `discover = { agents = "*" }`: forward to this endpoint, whichever one the client names.
-    endpoint: Text = text("a name such as \"shop\"", 128);
+    endpoint: Text = text("a name such as \"shop\"", MAX_ENDPOINT_BYTES);
     /// Forward to several pools, each with its share: `{ api = 95, canary = 5 }`.
     split: Map = counts("a table of pools and their shares", 0, 1_000_000);
     /// What keeps a client in the same pool of a `split` for as long as the shares are the same: `client-ip`, `header:NAME`

@@ -3,7 +3,9 @@
 use super::define::table;
 use super::hold::*;
 use super::{Jwt, Kind, Secret};
-use crate::limits::{MAX_AGENT_CONNECTIONS, MAX_CONNECTIONS, MAX_ENTRIES, MAX_PATH_BYTES, MAX_URL_BYTES};
+use crate::limits::{
+    MAX_AGENT_CONNECTIONS, MAX_CONNECTIONS, MAX_ENDPOINT_BYTES, MAX_ENTRIES, MAX_PATH_BYTES, MAX_URL_BYTES,
+};
 
 table! {
     /// Who may serve as an agent. Only with `protocol = "tunnel"`.
@@ -47,7 +49,7 @@ table! {
     /// The URL of the other balancer's listener with `protocol = "tunnel"`, or of a Piko server's upstream port.
     connect: Text = text("a URL such as \"https://lb.example.com:8001\"", MAX_URL_BYTES).required();
     /// The name under which clients find this service there. Without this key, the name of the listener.
-    endpoint: Text = text("a name such as \"shop\"", 128);
+    endpoint: Text = text("a name such as \"shop\"", MAX_ENDPOINT_BYTES);
     /// Sent as `Authorization: Bearer …`.
     token: One<Secret> = one();
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that the system trusts.
