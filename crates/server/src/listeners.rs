@@ -17,6 +17,7 @@ use evenkeel_net::rt::mpsc;
 use evenkeel_net::{Activated, BindError, BoundSocket, Queue, bind};
 use evenkeel_state::LogWriter;
 use evenkeel_udp::MovedSocket;
+use tokio::sync::oneshot;
 
 use crate::legacy::{Inherited, Legacy};
 use crate::spot::Spot;
@@ -206,7 +207,7 @@ impl Listeners {
     /// A copy of each socket, for a process that takes over.
     pub(crate) async fn share(&self) -> io::Result<Inherited> {
         let mut all: HashMap<Spot, Vec<OwnedFd>> = HashMap::new();
-        let (shared, silent) = self.ask_all(WorkerCommand::Share).await;
+        let (shared, silent) = self.gather(WorkerCommand::Share).await;
         if let Some(worker) = silent {
             return Err(io::Error::other(format!(
                 "worker {worker} is stalled, and keeps its sockets; restart instead"
@@ -234,29 +235,38 @@ impl Listeners {
 
     /// The UDP flows of each worker, which end here.
     pub(crate) async fn take_flows(&self) -> Vec<(usize, Spot, MovedSocket)> {
-        self.ask_all(WorkerCommand::LeaveFlows).await.0
+        self.gather(WorkerCommand::LeaveFlows).await.0
     }
 
     /// The answers in the order of the workers: flows must meet their socket again at the same one. Also a worker that
     /// has not answered, if any.
-    async fn ask_all<T>(
+    async fn gather<T>(
         &self,
         command: impl Fn(Reply<T>) -> WorkerCommand,
     ) -> (Vec<(usize, Spot, T)>, Option<usize>) {
-        let (mut asked, mut all) = (Vec::new(), Vec::new());
-        for worker in &self.workers {
-            let (reply, answer) = tokio::sync::oneshot::channel();
-            let _ = worker.send(command(reply)).await;
-            asked.push(answer);
-        }
-        let (deadline, mut silent) = (tokio::time::Instant::now() + ANSWERING, None);
-        for (worker, answer) in asked.into_iter().enumerate() {
-            match tokio::time::timeout_at(deadline, answer).await {
-                Ok(Ok(answer)) => all.extend(answer.into_iter().map(|(at, one)| (worker, at, one))),
-                _ => silent = Some(worker),
+        let (mut all, mut silent) = (Vec::new(), None);
+        for (worker, answer) in self.ask_all(command).await.into_iter().enumerate() {
+            match answer {
+                Some(answer) => all.extend(answer.into_iter().map(|(at, one)| (worker, at, one))),
+                None => silent = Some(worker),
             }
         }
         (all, silent)
+    }
+
+    /// The answer of each worker; `None` if it has not come in time.
+    async fn ask_all<T>(&self, command: impl Fn(oneshot::Sender<T>) -> WorkerCommand) -> Vec<Option<T>> {
+        let (mut asked, mut answers) = (Vec::new(), Vec::new());
+        for worker in &self.workers {
+            let (reply, answer) = oneshot::channel();
+            let _ = worker.send(command(reply)).await;
+            asked.push(answer);
+        }
+        let deadline = tokio::time::Instant::now() + ANSWERING;
+        for answer in asked {
+            answers.push(tokio::time::timeout_at(deadline, answer).await.ok().and_then(Result::ok));
+        }
+        answers
     }
 
     /// Tells every worker to accept no more clients, and to end when its connections have. `successor` goes on with the

@@ -52,8 +52,8 @@ pub(crate) enum WorkerCommand {
     },
     /// The configuration has changed: connect to other balancers for these listeners, and for no others.
     Connect(Vec<ListenerName>),
-    /// Use another access log, or none; then answer with nothing.
-    Log(Option<LogWriter>, Reply<()>),
+    /// Use another access log, or none; then confirm it.
+    Log(Option<LogWriter>, oneshot::Sender<()>),
     /// Answer with a copy of each listening socket, for a process that takes over.
     Share(Reply<OwnedFd>),
     /// Receive no more datagrams, and answer with the flows.
@@ -186,7 +186,7 @@ async fn work(
             WorkerCommand::Connect(names) => serving.connect(&names),
             WorkerCommand::Log(writer, reply) => {
                 shared.worker.log.switch(writer);
-                drop(reply.send(Vec::new()));
+                let _ = reply.send(());
             }
             WorkerCommand::Share(reply) => drop(reply.send(serving.share())),
             WorkerCommand::LeaveFlows(reply) => drop(reply.send(serving.leave_flows().await)),
