@@ -149,6 +149,9 @@ pub const MAX_PRIORITY: u64 = 1_000;
 /// The longest name of an endpoint, in bytes: the limit that agents meet, too.
 pub const MAX_ENDPOINT_BYTES: u64 = evenkeel_base::MAX_ENDPOINT_BYTES as u64;
 
+/// The smallest affinity table. It has so many shards, and the clients of a shard without room would never be remembered.
+pub const MIN_AFFINITY_CLIENTS: u64 = 64;
+
 /// The most clients that an affinity table remembers, since clients can make us use this much memory.
 pub const MAX_AFFINITY_CLIENTS: u64 = 10_000_000;
 

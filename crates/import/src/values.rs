@@ -4,6 +4,9 @@ use std::fmt::Display;
 
 use evenkeel_base::forges;
 
+/// Our smallest `affinity.table_size`. A larger table than the original's only forgets clients later.
+pub(crate) const MIN_TABLE_SIZE: u64 = 64;
+
 /// A TOML string; a literal one if that saves doubled backslashes.
 pub(crate) fn text(value: impl Display) -> String {
     let value = value.to_string();

@@ -8,9 +8,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_base::{SplitMix64, TargetId};
+use evenkeel_config::limits::MIN_AFFINITY_CLIENTS;
 use evenkeel_flow::{ClientKey, ClientTable, Remembered, Sighting};
 
 const SHARDS: usize = 64;
+const _: () = assert!(SHARDS as u64 <= MIN_AFFINITY_CLIENTS, "every shard needs room for a client");
 
 /// One remembered client, for the status view.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,14 +32,13 @@ pub struct ClientTables {
 impl ClientTables {
     pub(crate) fn new(capacity: u32, ttl: Duration, seed: u64) -> Self {
         let mut random = SplitMix64::new(seed);
-        let share = shard_capacity(capacity);
-        let shard = |_| Mutex::new(ClientTable::new(share, ttl, random.next_u64()));
-        Self { shards: (0..SHARDS).map(shard).collect() }
+        let shard = |share| Mutex::new(ClientTable::new(share, ttl, random.next_u64()));
+        Self { shards: shares(capacity).map(shard).collect() }
     }
 
     pub(crate) fn set_limits(&self, capacity: u32, ttl: Duration) {
-        for shard in &self.shards {
-            lock(shard).set_limits(shard_capacity(capacity), ttl);
+        for (shard, share) in self.shards.iter().zip(shares(capacity)) {
+            lock(shard).set_limits(share, ttl);
         }
     }
 
@@ -124,12 +125,33 @@ pub fn flow_alias(client: SocketAddr) -> IpAddr {
     IpAddr::V6(((0xfc_u128 << 120) | u128::from(evenkeel_balance::hash_ip_port(client))).into())
 }
 
-fn shard_capacity(capacity: u32) -> u32 {
-    capacity.div_ceil(SHARDS as u32).max(1)
+/// The capacity of each shard. They add up to exactly `capacity`.
+fn shares(capacity: u32) -> impl Iterator<Item = u32> {
+    let shards = SHARDS as u32;
+    (0..shards).map(move |shard| capacity / shards + u32::from(shard < capacity % shards))
 }
 
 /// A panic cannot leave a table half-changed (each operation completes or has not begun), so a poisoned lock
 /// is still usable.
 fn lock(shard: &Mutex<ClientTable>) -> MutexGuard<'_, ClientTable> {
     shard.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_has_as_many_clients_as_its_size_says() {
+        let ttl = Duration::from_secs(60);
+        let tables = ClientTables::new(200, ttl, 1);
+        for number in 0..10_000_u32 {
+            tables.remember(IpAddr::from(number.to_be_bytes()), TargetId(1), Duration::ZERO);
+        }
+        assert_eq!(tables.len(), 200);
+        for size in [127, 65, 64] {
+            tables.set_limits(size, ttl);
+            assert_eq!(tables.len(), size as usize);
+        }
+    }
 }

@@ -48,8 +48,8 @@ impl Around {
             }
             "retry.backoff" => retried(["'0'", "'20s'"], |world| !ends_soon(world.begins(&get("/r")))),
             "affinity.ttl" => self.forgets(key, lines("", ["'1h'", "'1s'"]), 1),
-            // More clients than the table has shards, each of which keeps one.
-            "affinity.table_size" => self.forgets(key, lines("", ["100000", "1"]), 100),
+            // More clients than the smallest table keeps.
+            "affinity.table_size" => self.forgets(key, lines("", ["100000", "64"]), 100),
             "affinity.secret.env" => {
                 self.signs(key, ["file = '{dir}/cookie-secret'", "env = 'COOKIE_SECRET'"])
             }

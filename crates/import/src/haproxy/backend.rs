@@ -5,7 +5,7 @@ use super::syntax::{address, options};
 use crate::draft::Pool;
 use crate::statement::{Fate, Line};
 use crate::table::Table;
-use crate::values::{duration, key, milliseconds, number, size, text};
+use crate::values::{MIN_TABLE_SIZE, duration, key, milliseconds, number, size, text};
 
 /// The pool, or the refusal that stands for it.
 pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table> {
@@ -104,7 +104,9 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
             let line = proxy.last("stick-table")?;
             for pair in line.words().windows(2) {
                 match pair {
-                    ["size", count] => table.set("affinity.table_size", size(count)?, line),
+                    ["size", count] => {
+                        table.set("affinity.table_size", size(count)?.max(MIN_TABLE_SIZE), line)
+                    }
                     ["expire", time] => table.set("affinity.ttl", duration(milliseconds(time, 1)?), line),
                     _ => {}
                 }

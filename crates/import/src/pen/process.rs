@@ -6,7 +6,7 @@ use crate::draft::{Draft, Listener, Pool, Protocol};
 use crate::routes::{Case, explore};
 use crate::statement::{Error, Fate, Line, Source, UNKNOWN};
 use crate::table::Table;
-use crate::values::{duration, number, text};
+use crate::values::{MIN_TABLE_SIZE, duration, number, text};
 use crate::when::When;
 
 /// The longest time for which we remember a client; pen may do so for ever.
@@ -238,7 +238,7 @@ impl Process<'_> {
         } else {
             let ((size, sized), (ttl_s, timed)) =
                 (self.number_or("clients_max", 2_048), self.number_or("tracking", 0));
-            table.set("affinity.table_size", size, sized);
+            table.set("affinity.table_size", size.max(MIN_TABLE_SIZE), sized);
             table.set(
                 "affinity.ttl",
                 duration(1_000 * if ttl_s == 0 { MAX_TRACKING_S } else { ttl_s.min(MAX_TRACKING_S) }),

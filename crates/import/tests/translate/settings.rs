@@ -132,3 +132,13 @@ fn the_settings_of_pen_keep_their_values() {
         targets = [{ address = 'a:81', weight = 2, max_connections = 9 }, '[2001:db8::1]:82']";
     assert_means(Dialect::Pen, PEN, ours);
 }
+
+#[test]
+fn a_tiny_client_table_becomes_our_smallest() {
+    let haproxy = "listen web\nbind :80\nstick-table type ip size 10\nstick on src\nserver a a:80\n";
+    let smallest = format!("table_size = {}", evenkeel_config::limits::MIN_AFFINITY_CLIENTS);
+    for (dialect, original) in [(Dialect::Haproxy, haproxy), (Dialect::Pen, "pen -c 10 80 a")] {
+        let ours = to_toml(&checked(dialect, original).1);
+        assert!(ours.contains(&smallest), "{ours}");
+    }
+}
