@@ -164,6 +164,17 @@ fn trailers_go_on_without_those_that_have_no_business_there() {
 }
 
 #[test]
+fn no_trailer_says_what_only_a_head_may_say() {
+    for name in ["Host", "Authorization", "X-Forwarded-For", "X_Forwarded_For", "Content-Type", "Connection"]
+    {
+        let body = format!("0\r\n{name}: b\r\nX-Sum: 1\r\n\r\n");
+        let mut decoder = ChunkDecoder::new(LIMITS);
+        assert!(decoder.advance(body.as_bytes()).unwrap().done, "{name}");
+        assert_eq!(decoder.take_trailers(), b"X-Sum: 1\r\n", "{name}");
+    }
+}
+
+#[test]
 fn a_padded_size_is_read_where_one_is_lenient() {
     let lenient = ChunkLimits { lenient: true, ..LIMITS };
     assert_eq!(scan_all(b"5  \r\nhello\r\n0 \r\n\r\n", 3, lenient), Ok((18, 5, true)));
