@@ -111,6 +111,20 @@ fn a_reset_is_passed_on_as_a_reset() {
 }
 
 #[test]
+fn a_client_that_writes_to_a_target_that_has_gone_is_told_at_once() {
+    story(ONE, async |world| {
+        let client = world.connect();
+        drop(accept(world).await);
+        assert_eq!(rest(&client).await.unwrap(), b"");
+        // Until somebody writes, a close cannot be told from a half-close.
+        client.write(b"x").await.unwrap();
+        settle().await;
+        assert!(client.write(b"x").await.is_err());
+        assert_eq!(world.now(), secs(0));
+    });
+}
+
+#[test]
 fn the_next_target_is_dialled_while_the_client_waits() {
     for (answers, dialled, is_served, seconds) in [
         (&[AtOnce][..], &[1][..], true, 0),
