@@ -304,6 +304,8 @@ mod tests {
         let first = id(&buffers.pipe().unwrap());
         for _ in 0..3 {
             buffers.tick();
+            // A new pipe could get the descriptor of one that was closed.
+            assert_eq!(buffers.0.pipes.len(), 1, "it is kept");
             assert_eq!(id(&buffers.pipe().unwrap()), first, "the same one");
         }
         buffers.tick();
