@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use evenkeel_api::TargetState;
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Load, LoadPlan, Origin, PATIENCE, TempDir, WebSocket, command, judge, need,
     skip, wait_until,
 };
 
+use crate::stalls::repeat_if_stalled;
 use crate::support::launch;
 use crate::world::tell;
 
@@ -98,6 +100,10 @@ fn f41_a_clock_that_jumps_by_an_hour_ends_nothing() {
         Ok(library) => library,
         Err(error) => skip!("the clock that lies cannot be compiled: {error}"),
     };
+    repeat_if_stalled(Duration::from_millis(500), || jump_about(&dir, &library));
+}
+
+fn jump_about(dir: &TempDir, library: &str) {
     let clock = dir.path().join("clock");
     fs::write(&clock, [0; 8]).unwrap();
     let set = File::options().write(true).open(&clock).unwrap();
@@ -105,11 +111,13 @@ fn f41_a_clock_that_jumps_by_an_hour_ends_nothing() {
     let (a, b) = (Origin::start("a"), Origin::start("b"));
     let config = Config::http().target(&a).target(&b).access_log().pool("affinity.ttl = '10m'");
     let probed = "health = { check = 'http', path = '/healthz', interval = '500ms', timeout = '500ms' }";
-    let launch = launch(config.pool(probed)).env("LD_PRELOAD", &library);
+    let launch = launch(config.pool(probed)).env("LD_PRELOAD", library);
     let begun = Instant::now();
     let proxy = launch.env("EVENKEEL_TEST_CLOCK", clock.to_str().unwrap()).start();
     let web = proxy.web();
-    wait_until("both targets to be found up", PATIENCE, || proxy.admin.events().len() == 2);
+    // A first probe that is late finds its target down at once.
+    let ups = || proxy.admin.events().iter().filter(|event| event.to == Some(TargetState::Up)).count();
+    wait_until("both targets to be found up", PATIENCE, || ups() >= 2);
     let told = proxy.admin.events().len();
     let mut idle = Client::idle(web);
     let mut socket = WebSocket::connect(web, "/", Duration::from_secs(600)).unwrap();

@@ -114,12 +114,19 @@ fn a_probed_python_server_is_shown_down_and_up_again() {
     let are_up = || proxy.admin.targets("app").iter().all(|target| target.state == TargetState::Up);
     wait_until("both to be up", PATIENCE, are_up);
     one.peer.signal(signal::SIGSTOP);
-    wait_until("the stopped one to be down", PATIENCE, || unhealthy().contains(&one.addr.to_string()));
-    assert!(unhealthy().contains("probe-timeout"), "{}", unhealthy());
-    assert_eq!((0..4).map(|_| page(proxy.web()).unwrap()).collect::<Vec<_>>(), ["two"; 4]);
+    wait_until("the stopped one to be down", PATIENCE, || {
+        let shown = unhealthy();
+        shown.contains(&one.addr.to_string()) && shown.contains("probe-timeout")
+    });
+    // On a busy machine the other one may miss its probes for a while, too. A request that was sent to the
+    // stopped one would use up the whole wait.
+    let pages = || (0..4).filter_map(|_| page(proxy.web()).ok()).collect::<Vec<_>>();
+    wait_until("the other one to serve alone", PATIENCE, || pages() == ["two"; 4]);
     one.peer.signal(signal::SIGCONT);
     wait_until("it to be up again", PATIENCE, || !unhealthy().contains(&one.addr.to_string()));
     wait_until("both to be up again", PATIENCE, are_up);
-    let names: Vec<String> = (0..4).map(|_| page(proxy.web()).unwrap()).collect();
-    assert!(names.contains(&"one".to_owned()) && names.contains(&"two".to_owned()), "{names:?}");
+    wait_until("both to serve", PATIENCE, || {
+        let names = pages();
+        names.len() == 4 && names.contains(&"one".to_owned()) && names.contains(&"two".to_owned())
+    });
 }

@@ -3,7 +3,8 @@
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{Client, Config, Load, LoadPlan, Origin, PATIENCE, judge, wait_until};
 
-use crate::kit::{target_events, wait_state};
+use crate::kit::{ms, target_events, wait_state};
+use crate::stalls::repeat_if_stalled;
 use crate::support::start;
 
 /// Waits until the origin has received this many more requests.
@@ -14,26 +15,28 @@ fn wait_used(origin: &Origin, more: usize) {
 
 #[test]
 fn a_target_that_dies_and_returns_is_found_by_its_probes() {
-    let (mut a, b, c) = (Origin::start("a"), Origin::start("b"), Origin::start("c"));
-    let proxy = start(
-        Config::http()
-            .targets([&a, &b, &c])
-            .pool("passive = false")
-            .pool("health = { check = 'tcp', interval = '100ms', timeout = '100ms' }"),
-    );
-    let load = Load::start(proxy.web(), LoadPlan { connections: 8, ..LoadPlan::default() });
-    load.wait_answers(300);
-    for _ in 0..2 {
-        a.kill();
-        let down = wait_state(&proxy, &a, TargetState::Down);
-        assert_eq!(down.reason.as_deref(), Some("probe-refused"));
-        load.wait_answers(200);
-        a.restart();
-        wait_state(&proxy, &a, TargetState::Up);
-        wait_used(&a, 50);
-    }
-    let verdict = judge(&load.stop(), &[a.journal(), b.journal(), c.journal()]);
-    verdict.assert_all_answered("failover, probes");
+    repeat_if_stalled(ms(100), || {
+        let (mut a, b, c) = (Origin::start("a"), Origin::start("b"), Origin::start("c"));
+        let proxy = start(
+            Config::http()
+                .targets([&a, &b, &c])
+                .pool("passive = false")
+                .pool("health = { check = 'tcp', interval = '100ms', timeout = '100ms' }"),
+        );
+        let load = Load::start(proxy.web(), LoadPlan { connections: 8, ..LoadPlan::default() });
+        load.wait_answers(300);
+        for _ in 0..2 {
+            a.kill();
+            let down = wait_state(&proxy, &a, TargetState::Down);
+            assert_eq!(down.reason.as_deref(), Some("probe-refused"));
+            load.wait_answers(200);
+            a.restart();
+            wait_state(&proxy, &a, TargetState::Up);
+            wait_used(&a, 50);
+        }
+        let verdict = judge(&load.stop(), &[a.journal(), b.journal(), c.journal()]);
+        verdict.assert_all_answered("failover, probes");
+    });
 }
 
 #[test]

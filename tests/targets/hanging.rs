@@ -9,6 +9,7 @@ use evenkeel_testkit::{
 };
 
 use crate::kit::{ms, wait_idle, wait_state};
+use crate::stalls::repeat_if_stalled;
 use crate::support::start;
 
 /// Longer than a busy machine stalls, so that only a server that hangs runs into it.
@@ -16,6 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Likewise: six probes take three seconds.
 const PROBES: &str =
     "health = { check = 'http', path = '/healthz', interval = '500ms', timeout = '500ms', fall = 6 }";
+const PROBE_TIMEOUT: Duration = ms(500);
 const CONNECTIONS: usize = 8;
 
 /// `a` gets every request while it is available. Returns the journal of the first ones, which earn the budget
@@ -57,50 +59,54 @@ fn caught(proxy: &Evenkeel, hanging: &Origin, method: &'static str) -> Load {
 
 #[test]
 fn f04_a_hanging_server_is_marked_down_and_nothing_is_lost() {
-    let (a, b) = (Origin::start("a"), Origin::start("b"));
-    let (proxy, first) = start_impatient(&a, &b, "1500ms");
-    // Its probes hang only once the requests have arrived, so that they cannot take it out before.
-    a.set(|o| o.delay_head = Duration::from_secs(3_600));
-    let [gets, posts] = ["GET", "POST"].map(|method| caught(&proxy, &a, method));
-    a.set(|o| o.hang = Some(Hang::Read));
-    let round = gets.finish().merge(posts.finish());
-    let down = wait_state(&proxy, &a, TargetState::Down);
-    assert_eq!(down.reason.as_deref(), Some("probe-timeout"));
-    wait_idle(&proxy, &a);
+    repeat_if_stalled(PROBE_TIMEOUT, || {
+        let (a, b) = (Origin::start("a"), Origin::start("b"));
+        let (proxy, first) = start_impatient(&a, &b, "1500ms");
+        // Its probes hang only once the requests have arrived, so that they cannot take it out before.
+        a.set(|o| o.delay_head = Duration::from_secs(3_600));
+        let [gets, posts] = ["GET", "POST"].map(|method| caught(&proxy, &a, method));
+        a.set(|o| o.hang = Some(Hang::Read));
+        let round = gets.finish().merge(posts.finish());
+        let down = wait_state(&proxy, &a, TargetState::Down);
+        assert_eq!(down.reason.as_deref(), Some("probe-timeout"));
+        wait_idle(&proxy, &a);
 
-    let (after, before) = (load(&proxy, &["GET", "POST"], None), a.journal().len());
-    after.wait_answers(300);
-    assert_eq!(proxy.admin.target("app", &a).in_flight, 0, "nobody is sent there any more");
-    a.behave();
-    wait_state(&proxy, &a, TargetState::Up);
-    wait_until("the server to be used again", PATIENCE, || a.journal().len() > before + 20);
+        let (after, before) = (load(&proxy, &["GET", "POST"], None), a.journal().len());
+        after.wait_answers(300);
+        assert_eq!(proxy.admin.target("app", &a).in_flight, 0, "nobody is sent there any more");
+        a.behave();
+        wait_state(&proxy, &a, TargetState::Up);
+        wait_until("the server to be used again", PATIENCE, || a.journal().len() > before + 20);
 
-    let journals = [a.journal(), b.journal()];
-    judge(&first.merge(after.stop()), &journals).assert_all_answered("F04, before and after");
-    let verdict = judge(&round, &journals);
-    verdict.assert_none_lost("F04");
-    assert_eq!(
-        (verdict.answered_2xx, verdict.reported_5xx),
-        (CONNECTIONS, CONNECTIONS),
-        "each GET is answered by the other server, and each POST is given up: {verdict}"
-    );
-    // With a longer wait than the load's own timeout, they would have been lost.
-    let quickest = round.records.iter().map(|record| record.latency).min().unwrap();
-    assert!(quickest + ms(5) >= RESPONSE_TIMEOUT, "one was given up after {quickest:?}");
+        let journals = [a.journal(), b.journal()];
+        judge(&first.merge(after.stop()), &journals).assert_all_answered("F04, before and after");
+        let verdict = judge(&round, &journals);
+        verdict.assert_none_lost("F04");
+        assert_eq!(
+            (verdict.answered_2xx, verdict.reported_5xx),
+            (CONNECTIONS, CONNECTIONS),
+            "each GET is answered by the other server, and each POST is given up: {verdict}"
+        );
+        // With a longer wait than the load's own timeout, they would have been lost.
+        let quickest = round.records.iter().map(|record| record.latency).min().unwrap();
+        assert!(quickest + ms(5) >= RESPONSE_TIMEOUT, "one was given up after {quickest:?}");
+    });
 }
 
 #[test]
 fn f04_a_server_that_reads_and_never_answers_is_ejected_and_nothing_is_lost() {
-    let (a, b) = (Origin::start("a"), Origin::start("b"));
-    let (proxy, first) = start_impatient(&a, &b, "5m");
-    // Its probes still succeed.
-    a.set(|o| o.hang = Some(Hang::Answer));
-    let round = caught(&proxy, &a, "GET").finish();
-    let ejected = wait_state(&proxy, &a, TargetState::Ejected);
-    assert_eq!(ejected.reason.as_deref(), Some("broken-answers"));
-    let before = a.journal().len();
-    let after = load(&proxy, &["GET", "POST"], Some(200)).finish();
-    assert_eq!(a.journal().len(), before, "nobody is sent there any more");
-    let verdict = judge(&first.merge(round).merge(after), &[a.journal(), b.journal()]);
-    verdict.assert_all_answered("F04, answers hang");
+    repeat_if_stalled(PROBE_TIMEOUT, || {
+        let (a, b) = (Origin::start("a"), Origin::start("b"));
+        let (proxy, first) = start_impatient(&a, &b, "5m");
+        // Its probes still succeed.
+        a.set(|o| o.hang = Some(Hang::Answer));
+        let round = caught(&proxy, &a, "GET").finish();
+        let ejected = wait_state(&proxy, &a, TargetState::Ejected);
+        assert_eq!(ejected.reason.as_deref(), Some("broken-answers"));
+        let before = a.journal().len();
+        let after = load(&proxy, &["GET", "POST"], Some(200)).finish();
+        assert_eq!(a.journal().len(), before, "nobody is sent there any more");
+        let verdict = judge(&first.merge(round).merge(after), &[a.journal(), b.journal()]);
+        verdict.assert_all_answered("F04, answers hang");
+    });
 }

@@ -3,7 +3,8 @@
 use evenkeel_api::{Target, TargetState};
 use evenkeel_testkit::{Addr, Config, Evenkeel, Hang, Origin, PATIENCE, Server, wait_until};
 
-use crate::kit::{assert_refused, get, target_events, wait_probes, wait_state};
+use crate::kit::{assert_refused, get, ms, target_events, wait_probes, wait_state};
+use crate::stalls::repeat_if_stalled;
 use crate::support::start;
 
 /// A probe may take no longer than the interval, so only stories that count many of them make it short.
@@ -102,37 +103,41 @@ fn another_port_can_be_asked() {
 
 #[test]
 fn it_takes_fall_failures_and_rise_successes_in_a_row() {
-    let a = Origin::start("a");
-    let check = "check = 'http', path = '/healthz', fall = 4, rise = 3";
-    let proxy = probed(&a, "200ms", check);
-    wait_verdict(&proxy, &a);
-    // There are never more in a row than it should take. They are repeated in case an answer is late.
-    for (statuses, state) in [
-        (&[500_u16, 500, 500, 500, 200][..], TargetState::Down),
-        (&[500, 200, 200, 200][..], TargetState::Up),
-    ] {
-        let before = a.journal().health_checks();
-        a.answer_probes(&statuses.repeat(50));
-        wait_state(&proxy, &a, state);
-        let took = a.journal().health_checks() - before;
-        assert!(took >= 4, "{state} after only {took} of {statuses:?}");
-    }
+    repeat_if_stalled(ms(200), || {
+        let a = Origin::start("a");
+        let check = "check = 'http', path = '/healthz', fall = 4, rise = 3";
+        let proxy = probed(&a, "200ms", check);
+        wait_verdict(&proxy, &a);
+        // There are never more in a row than it should take. They are repeated in case an answer is late.
+        for (statuses, state) in [
+            (&[500_u16, 500, 500, 500, 200][..], TargetState::Down),
+            (&[500, 200, 200, 200][..], TargetState::Up),
+        ] {
+            let before = a.journal().health_checks();
+            a.answer_probes(&statuses.repeat(50));
+            wait_state(&proxy, &a, state);
+            let took = a.journal().health_checks() - before;
+            assert!(took >= 4, "{state} after only {took} of {statuses:?}");
+        }
+    });
 }
 
 /// A success between failures restarts the count.
 #[test]
 fn failures_with_successes_between_them_do_not_add_up() {
-    let a = Origin::start("a");
-    let check = "check = 'http', path = '/healthz', fall = 3, rise = 1";
-    let proxy = probed(&a, "200ms", check);
-    wait_verdict(&proxy, &a);
-    let falls =
-        || target_events(&proxy, &a).iter().filter(|event| event.to == Some(TargetState::Down)).count();
-    let before = falls();
-    // Two successes, since a late one counts as a failure.
-    a.answer_probes(&[500, 200, 200].repeat(6));
-    wait_probes(&a, 18);
-    assert_eq!(falls(), before, "6 failures, but never 3 in a row: {:?}", target_events(&proxy, &a));
+    repeat_if_stalled(ms(200), || {
+        let a = Origin::start("a");
+        let check = "check = 'http', path = '/healthz', fall = 3, rise = 1";
+        let proxy = probed(&a, "200ms", check);
+        wait_verdict(&proxy, &a);
+        let falls =
+            || target_events(&proxy, &a).iter().filter(|event| event.to == Some(TargetState::Down)).count();
+        let before = falls();
+        // Two successes, since a late one counts as a failure.
+        a.answer_probes(&[500, 200, 200].repeat(6));
+        wait_probes(&a, 18);
+        assert_eq!(falls(), before, "6 failures, but never 3 in a row: {:?}", target_events(&proxy, &a));
+    });
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! End to end: what targets do to us. The real binary, real sockets, one topic per file.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)] // tests
 
+#[path = "../stalls.rs"]
+mod stalls;
 #[path = "../support.rs"]
 mod support;
 

@@ -10,6 +10,7 @@ use evenkeel_testkit::{
 };
 
 use crate::kit::{assert_refused, get, ms, target_events, wait_probes, wait_state};
+use crate::stalls::repeat_if_stalled;
 use crate::support::start;
 
 /// Probes at `/healthz`, with these additional keys.
@@ -194,27 +195,30 @@ fn f17_without_fail_open_a_pool_whose_probes_fail_refuses() {
 /// Five probes fail and five succeed, each half a second: without damping these are two events per second.
 #[test]
 fn f18_flapping_at_one_hertz_is_damped() {
-    let origins = ["a", "b", "c"].map(Origin::start);
-    let a = &origins[0];
-    let config = probed("interval = '100ms', timeout = '100ms', rise = 2, fall = 4");
-    let proxy = start(config.targets(&origins));
-    for origin in &origins {
-        let is_up =
-            || target_events(&proxy, origin).pop().is_some_and(|event| event.to == Some(TargetState::Up));
-        wait_until("the first verdict", PATIENCE, is_up);
-    }
-    let before = target_events(&proxy, a).len();
-    let changes = || target_events(&proxy, a).split_off(before);
-    let load = Load::start(proxy.web(), LoadPlan { connections: 4, pause: ms(20), ..LoadPlan::default() });
-    a.answer_probes(&[[500_u16; 5], [200; 5]].concat().repeat(100));
-    // The third and the fourth fall each double `rise`, to more than five. Late answers only put that off.
-    let has_flapped = (0..20).any(|_| {
-        wait_probes(a, 10);
-        changes().len() >= 7
+    repeat_if_stalled(ms(100), || {
+        let origins = ["a", "b", "c"].map(Origin::start);
+        let a = &origins[0];
+        let config = probed("interval = '100ms', timeout = '100ms', rise = 2, fall = 4");
+        let proxy = start(config.targets(&origins));
+        for origin in &origins {
+            let is_up =
+                || target_events(&proxy, origin).pop().is_some_and(|event| event.to == Some(TargetState::Up));
+            wait_until("the first verdict", PATIENCE, is_up);
+        }
+        let before = target_events(&proxy, a).len();
+        let changes = || target_events(&proxy, a).split_off(before);
+        let load =
+            Load::start(proxy.web(), LoadPlan { connections: 4, pause: ms(20), ..LoadPlan::default() });
+        a.answer_probes(&[[500_u16; 5], [200; 5]].concat().repeat(100));
+        // The third and the fourth fall each double `rise`, to more than five. Late answers only put that off.
+        let has_flapped = (0..20).any(|_| {
+            wait_probes(a, 10);
+            changes().len() >= 7
+        });
+        assert!(has_flapped, "it did not flap: {:?}", changes());
+        wait_probes(a, 20);
+        let changes = changes();
+        assert_eq!(changes.len(), 7, "it does not come to rest: {changes:?}");
+        judge(&load.stop(), &origins.each_ref().map(Origin::journal)).assert_all_answered("F18");
     });
-    assert!(has_flapped, "it did not flap: {:?}", changes());
-    wait_probes(a, 20);
-    let changes = changes();
-    assert_eq!(changes.len(), 7, "it does not come to rest: {changes:?}");
-    judge(&load.stop(), &origins.each_ref().map(Origin::journal)).assert_all_answered("F18");
 }

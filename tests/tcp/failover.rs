@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use evenkeel_testkit::late::{Hurry, repeat_if_late};
 use evenkeel_testkit::{
     Addr, BlackHole, Cause, ClientJournal, Config, Load, LoadPlan, Origin, RequestEnd, Server, Stream,
     TempDir, reserve_port, wait_until,
@@ -43,24 +44,27 @@ fn f07_a_refused_dial_goes_to_the_next_target() {
     wait_until("no place taken", PATIENCE, || proxy.admin.target("app", &dead).in_flight == 0);
 }
 
+/// How long exactly it is waited for is tested in `crates/tcp/tests/connections.rs`.
 #[test]
 fn f06_a_dial_without_an_answer_goes_to_the_next_target() {
-    let (deaf, live) = (BlackHole::new(), Server::echo("live"));
-    let config = Config::tcp().target(&deaf).target(&live).pool(NO_EJECTION);
-    let proxy = start(config.pool("connect_timeout = '150ms'"));
-    let addr = proxy.web();
-    let tries = || proxy.admin.target("app", &deaf).connect_errors;
-    let served = || assert_eq!(line(&mut connect(addr)), "live");
-    let took = times_of_those_that_tried(tries, 6, served);
-    let (tried, quickest) = (tries(), *took.iter().min().unwrap());
-    println!(
-        "failover: 6 connections, 0 failed, {tried} tries at the deaf target, the quickest took {quickest:?}"
-    );
-    assert!(tried >= 3 && tried == took.len() as u64, "the deaf one was tried {tried} times");
-    assert!(quickest >= Duration::from_millis(150), "{took:?}");
-    // By default, each would take two seconds. A busy machine delays only some.
-    wait_until("a dial to be given up sooner than by default", PATIENCE, || {
-        times_of_those_that_tried(tries, 1, served).iter().any(|took| *took < Duration::from_millis(1900))
+    repeat_if_late(|| {
+        let (deaf, live) = (BlackHole::new(), Server::echo("live"));
+        let config = Config::tcp().target(&deaf).target(&live).pool(NO_EJECTION);
+        let proxy = start(config.pool("connect_timeout = '150ms'"));
+        let addr = proxy.web();
+        let tries = || proxy.admin.target("app", &deaf).connect_errors;
+        let served = || {
+            // The live one is dialled under the same timeout. If that was too short, the client has waited twice.
+            let _hurry = Hurry::within(Duration::from_millis(250));
+            assert_eq!(line(&mut connect(addr)), "live");
+        };
+        let took = times_of_those_that_tried(tries, 6, served);
+        let (tried, quickest) = (tries(), *took.iter().min().unwrap());
+        println!(
+            "failover: 6 connections, 0 failed, {tried} tries at the deaf target, the quickest took {quickest:?}"
+        );
+        assert!(tried >= 3 && tried == took.len() as u64, "the deaf one was tried {tried} times");
+        assert!(quickest >= Duration::from_millis(150), "{took:?}");
     });
 }
 

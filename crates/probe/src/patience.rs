@@ -58,25 +58,24 @@ mod tests {
     use super::*;
     use std::future::{pending, ready};
     use std::thread;
-    use tokio::time::sleep;
+    use tokio::time::{advance, sleep};
 
     const LIMIT: Duration = Duration::from_millis(200);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_undisturbed_wait_lasts_as_long_as_was_said() {
         let began = Instant::now();
         let waited = patiently(LIMIT, pending::<()>()).await;
-        assert!(waited.output.is_none());
-        assert!(began.elapsed() >= LIMIT);
-        assert!(waited.stalled || began.elapsed() < LIMIT * 3, "{:?}", began.elapsed());
+        assert!(waited.output.is_none() && !waited.stalled);
+        assert_eq!(began.elapsed(), LIMIT);
         assert_eq!(patiently(LIMIT, ready(7)).await.output, Some(7));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn after_a_stall_the_time_begins_anew() {
         let answer = async {
             sleep(LIMIT * 3 / 4).await;
-            thread::sleep(LIMIT * 2);
+            advance(LIMIT * 2).await;
             // The timeout has long passed, but an answer that needs a few more polls still gets the time for
             // them.
             sleep(LIMIT * 3 / 4).await;

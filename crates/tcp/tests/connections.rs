@@ -154,6 +154,18 @@ fn the_next_target_is_dialled_while_the_client_waits() {
 }
 
 #[test]
+fn a_dial_is_given_up_after_the_connect_timeout_of_its_pool() {
+    story(&format!("{THREE}\nconnect_timeout = '1s'"), async |world| {
+        world.network.answers(1, Never);
+        let client = world.connect();
+        client.write(b"hello").await.unwrap();
+        let target = accept(world).await;
+        assert_eq!(target.read().await.unwrap(), b"hello");
+        assert_eq!((world.network.dialled(), world.now()), (vec![1, 2], secs(1)));
+    });
+}
+
+#[test]
 fn silence_ends_a_connection_and_a_byte_either_way_breaks_it() {
     story(ONE, async |world| {
         let client = world.connect();

@@ -276,8 +276,8 @@ fn a_target_that_hangs_costs_three_posts_of_a_client_and_no_more() {
 
 #[test]
 fn the_next_target_is_dialled_at_once_after_a_refusal_and_after_connect_timeout_otherwise() {
-    for (answers, seconds) in [(Refuses, 0), (Never, 2)] {
-        story(THREE, async |world| {
+    for (answers, line, seconds) in [(Refuses, "", 0), (Never, "", 2), (Never, "connect_timeout = '1s'", 1)] {
+        story(&format!("{THREE}\n{line}"), async |world| {
             world.network.answers(1, answers);
             let (mut client, target) = ask(world, POST).await;
             target.send(OK).await;

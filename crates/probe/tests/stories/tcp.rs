@@ -67,31 +67,17 @@ async fn probes_leave_from_the_pools_source_address() {
     assert_eq!(seen.lock().unwrap().unwrap().ip().to_string(), "127.0.0.77");
 }
 
+/// How soon exactly is tested without a clock, in `crates/probe/src/roster/tests.rs`.
 #[tokio::test]
-async fn f16_when_all_were_down_the_first_one_back_serves_within_a_second() {
-    // On a busy machine it may take longer, but not every time.
-    let mut took = Vec::new();
-    for _ in 0..5 {
-        took.push(recovery().await);
-        if took.last() < Some(&Duration::from_secs(1)) {
-            return;
-        }
-    }
-    panic!("{took:?}");
-}
-
-/// How long it takes a target to return if its pool has no other.
-async fn recovery() -> Duration {
+async fn f16_when_all_were_down_the_first_one_back_does_not_wait_for_its_interval() {
     let (addr, other) = (reserve_port(), reserve_port());
-    // With its own interval, this would take ten seconds.
-    let health = "[pool.POOL.health]\ninterval = \"5s\"\ntimeout = \"1s\"\nrise = 2\nfall = 1";
+    // With its own interval, this would take two hours.
+    let health = "[pool.POOL.health]\ninterval = \"1h\"\ntimeout = \"1m\"\nrise = 2\nfall = 1";
     let mut world = World::new(&[("p", format!("targets = [\"{addr}\", \"{other}\"]\n{health}"))]);
     world.until("p", "down").await;
     world.until("p", "down").await;
-    let back = Instant::now();
     let _origin = Origin::at(addr.addr(), hold);
     assert_eq!(world.until("p", "up").await.0, addr.to_string());
-    back.elapsed()
 }
 
 #[tokio::test]
