@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evenkeel_testkit::{
     Client, Config, Cut, Evenkeel, Hang, Load, LoadPlan, Origin, PATIENCE, TempDir, WebSocket, get, judge,
@@ -20,6 +20,10 @@ const LOG: &str = "[access_log]\npath = '{dir}/access.log'";
 fn log(proxy: &Evenkeel, lines: usize) -> Vec<Value> {
     wait_until(&format!("{lines} lines"), PATIENCE, || proxy.access_log().len() >= lines);
     proxy.access_log()
+}
+
+fn unix_seconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
 #[test]
@@ -90,6 +94,7 @@ fn a_line_tells_what_became_of_a_request() {
     let proxy = start(Config::http().targets(&targets).access_log());
     let mut client = Client::connect(proxy.web());
     a.once(|b| b.delay_head = Duration::from_millis(50));
+    let begun = unix_seconds();
     client.send(
         "POST /p?q=1 HTTP/1.1\r\nhost: a.example\r\nx-answer-bytes: 5000\r\ncontent-length: 3\r\n\r\nabc",
     );
@@ -116,6 +121,10 @@ fn a_line_tells_what_became_of_a_request() {
     assert!(!line["connection"].as_str().unwrap().is_empty(), "{line}");
     let time = line["time"].as_str().unwrap();
     assert!(time.len() == 24 && time.starts_with("20") && time.ends_with('Z'), "{line}");
+    // Read by `date`, which shares no calendar with the balancer.
+    let read = Command::new("date").args(["-u", "-d", time, "+%s"]).output().unwrap();
+    let logged: u64 = String::from_utf8_lossy(&read.stdout).trim().parse().expect(time);
+    assert!((begun - 60..unix_seconds() + 60).contains(&logged), "{line}");
     assert!(number("first_byte_us") >= 50_000 && number("total_us") >= number("first_byte_us"), "{line}");
     // The target's own time is separate from the time it took to reach it.
     assert!(number("queue_us") <= number("connect_us"), "{line}");
