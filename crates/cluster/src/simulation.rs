@@ -1,5 +1,6 @@
 //! The real engine and the roster in virtual time, over a network that loses 5 % of all messages. `EVENKEEL_CLUSTER_NODES` sets
-//! the number of nodes. The engine draws its own random numbers, so no two runs are the same.
+//! the number of nodes. `EVENKEEL_SIM_SEED` sets our seed, which decides the numbers of the nodes and the sequence of losses. The
+//! engine draws its own random numbers to choose whom it talks to, and they cannot be seeded: the same seed does not replay a run.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -54,9 +55,11 @@ struct World {
 
 impl World {
     async fn new() -> Self {
+        let seed: u64 = std::env::var("EVENKEEL_SIM_SEED").map_or(1, |seed| seed.parse().unwrap());
+        println!("seed {seed}");
         let network = Network {
             inboxes: BTreeMap::new(),
-            random: SplitMix64::new(1),
+            random: SplitMix64::new(seed),
             apart: HashSet::new(),
             stopped: None,
         };
