@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -11,15 +11,16 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{
-    ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, FailureDetectorConfig, NodeState,
+    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, FailureDetectorConfig, NodeState,
     Serializable, spawn_chitchat,
 };
 use evenkeel_base::{NodeId, PoolName, Reason, Weight};
 use evenkeel_state::{Presence, Registration};
 use tokio::sync::{Mutex, mpsc};
+use tokio::time::Instant;
 
 use crate::membership::{Identity, Member, Membership, Report};
-use crate::vetting::vet;
+use crate::room::Room;
 
 /// Each time, a node talks to three others.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -40,6 +41,8 @@ pub(crate) type Packet = (SocketAddr, Vec<u8>);
 pub(crate) enum Incident {
     /// A message from this address was dropped.
     Refused(SocketAddr, Reason),
+    /// A message from this address had more than there is room for. The rest of it was taken.
+    Trimmed(SocketAddr),
     /// The engine had ended, and was started again.
     Restarted,
 }
@@ -65,9 +68,14 @@ impl Gossip {
             send: Arc::new(send),
             received: Arc::new(Mutex::new(received)),
             complain: Arc::new(complain),
+            room: Room::default(),
         };
+        Self::start_on(own, channels).await
+    }
+
+    async fn start_on(own: &Identity, channels: Channels) -> anyhow::Result<Self> {
         let id = ChitchatId::new(own.name.as_str(), own.id.0, own.address);
-        let handle = spawn_chitchat(config(id), Vec::new(), &channels).await?;
+        let handle = channels.spawn(id).await?;
         Ok(Self { handle, channels, told: Default::default(), parsed: HashMap::new() })
     }
 
@@ -76,11 +84,11 @@ impl Gossip {
         end.poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
-    /// Not all that ends the engine shows in a single message: it also panics once it knows more nodes than fit a datagram. So the
-    /// new one knows nobody. It goes on with this node's heartbeat and versions, since others ignore lower ones.
+    /// The engine may have assertions that we do not know of. The new one knows nobody, in case the cause is in what it held. It goes
+    /// on with this node's heartbeat and versions, since others ignore lower ones.
     async fn restart(&mut self) {
         let own = self.handle.chitchat().lock_owned().await.self_node_state().clone();
-        let started = spawn_chitchat(config(own.chitchat_id().clone()), Vec::new(), &self.channels).await;
+        let started = self.channels.spawn(own.chitchat_id().clone()).await;
         // Only opening the socket could fail, and ours does not.
         let Ok(handle) = started else { return };
         let mut engine = handle.chitchat().lock_owned().await;
@@ -179,36 +187,70 @@ fn parse(state: &NodeState, before: Option<&Arc<Presence>>) -> Option<Member> {
     })
 }
 
-/// The engine's socket, which outlives it.
+/// The way to other nodes, which outlives an engine.
 #[derive(Clone)]
 struct Channels {
     send: Arc<dyn Fn(Packet) + Send + Sync>,
     received: Arc<Mutex<mpsc::Receiver<Packet>>>,
     complain: Arc<dyn Fn(Incident) + Send + Sync>,
+    /// Each engine begins with an empty one.
+    room: Room,
+}
+
+impl Channels {
+    async fn spawn(&self, id: ChitchatId) -> anyhow::Result<ChitchatHandle> {
+        let port =
+            Port { channels: self.clone(), engine: Arc::default(), opened: Instant::now(), next: None };
+        // The engine opens its port before it exists itself. Nothing is received until the port knows it.
+        let _closed = self.received.lock().await;
+        let handle = spawn_chitchat(config(id), Vec::new(), &port).await?;
+        port.engine.get_or_init(|| handle.chitchat());
+        Ok(handle)
+    }
+}
+
+/// The socket of one engine.
+#[derive(Clone)]
+struct Port {
+    channels: Channels,
+    engine: Arc<OnceLock<Arc<Mutex<Chitchat>>>>,
+    opened: Instant,
+    /// Kept here while it waits for the engine's lock, because the engine gives up receiving whenever it has something else to do.
+    next: Option<Packet>,
 }
 
 #[async_trait]
-impl Transport for Channels {
+impl Transport for Port {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         Ok(Box::new(self.clone()))
     }
 }
 
 #[async_trait]
-impl Socket for Channels {
+impl Socket for Port {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        (self.send)((to, message.serialize_to_vec()));
+        let bytes = message.serialize_to_vec();
+        (self.channels.send)((to, self.channels.room.prepare(&bytes).unwrap_or(bytes)));
         Ok(())
     }
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
-        let mut received = self.received.lock().await;
+        let mut received = self.channels.received.lock().await;
         loop {
-            let (from, bytes) = received.recv().await.context("the node has stopped")?;
-            match vet(&bytes) {
-                Ok(message) => return Ok((from, message)),
+            if self.next.is_none() {
+                self.next = received.recv().await;
+            }
+            let engine = self.engine.get().context("the engine has not started")?.lock().await;
+            let (from, bytes) = self.next.take().context("the node has stopped")?;
+            match self.channels.room.admit(&bytes, engine.node_states(), self.opened.elapsed()) {
+                Ok((message, is_trimmed)) => {
+                    if is_trimmed {
+                        (self.channels.complain)(Incident::Trimmed(from));
+                    }
+                    return Ok((from, message));
+                }
                 // An error would end the engine.
-                Err(reason) => (self.complain)(Incident::Refused(from, reason)),
+                Err(reason) => (self.channels.complain)(Incident::Refused(from, reason)),
             }
         }
     }
@@ -221,9 +263,14 @@ mod forged;
 #[cfg(test)]
 mod tests {
     use evenkeel_base::AgentId;
+    use tokio::time::sleep;
 
-    use super::forged::{names, syn};
+    use super::forged::{ack, long_key, names, node, syn};
     use super::*;
+    use crate::room::{RESERVE_BYTES, held_bytes};
+    use crate::vetting::vet;
+
+    const MIB: usize = 1 << 20;
 
     /// A node, and the other ends of its channels.
     struct Rig {
@@ -264,6 +311,85 @@ mod tests {
         }
     }
 
+    /// Two honest nodes with 2,000 agents each, more than a reserve. They have room for 6 MiB per node, and for 12 in all.
+    struct Pair {
+        nodes: Vec<Gossip>,
+        inboxes: Vec<mpsc::Sender<Packet>>,
+        incidents: Arc<std::sync::Mutex<Vec<Incident>>>,
+    }
+
+    impl Pair {
+        async fn new() -> Self {
+            let (inboxes, receivers): (Vec<_>, Vec<_>) = (0..2).map(|_| mpsc::channel::<Packet>(64)).unzip();
+            let mut pair = Self { nodes: Vec::new(), inboxes, incidents: Arc::default() };
+            for (index, received) in receivers.into_iter().enumerate() {
+                let (own, other) = (address(10 + index as u16), address(11 - index as u16));
+                let (inbox, incidents) = (pair.inboxes[1 - index].clone(), Arc::clone(&pair.incidents));
+                let channels = Channels {
+                    send: Arc::new(move |(to, message): Packet| {
+                        if to == other {
+                            let _ = inbox.try_send((own, message));
+                        }
+                    }),
+                    received: Arc::new(Mutex::new(received)),
+                    complain: Arc::new(move |incident: Incident| incidents.lock().unwrap().push(incident)),
+                    room: Room::new(6 * MIB, 12 * MIB),
+                };
+                let name = format!("n{index}").parse().unwrap();
+                let identity = Identity { id: NodeId(index as u64), name, address: own };
+                pair.nodes.push(Gossip::start_on(&identity, channels).await.unwrap());
+            }
+            pair.nodes[0].meet(address(11));
+            pair.assert_that_both_learn_of(2_000).await;
+            assert!(pair.incidents.lock().unwrap().is_empty());
+            pair
+        }
+
+        async fn lie(&self, to: usize, message: Vec<u8>) {
+            self.inboxes[to].send((address(3), message)).await.unwrap();
+        }
+
+        /// The bytes for each node that this one knows.
+        async fn held(&self, by: usize) -> Vec<usize> {
+            let engine = self.nodes[by].handle.chitchat().lock_owned().await;
+            engine.node_states().values().map(held_bytes).collect()
+        }
+
+        async fn assert_that_both_learn_of(&mut self, count: u64) {
+            let endpoint = PoolName::endpoint("shop").unwrap();
+            let alike = Registration { endpoint, weight: Weight::ONE, tunnels: 1 };
+            let agents: Arc<Presence> = Arc::new((0..count).map(|id| (AgentId(id), alike.clone())).collect());
+            let report = Report { tunnels: count as u32, ..Report::default() };
+            for gossip in &mut self.nodes {
+                gossip.tell(&report, &agents).await;
+            }
+            sleep(Duration::from_secs(2)).await;
+            for gossip in &mut self.nodes {
+                let heard = gossip.heard().await;
+                assert!(
+                    heard.iter().any(|other| *other.report == report && other.agents == agents),
+                    "{count} agents"
+                );
+            }
+        }
+
+        /// No message was dropped as a whole, and no engine has ended.
+        fn assert_only_trimmed(&self) {
+            let incidents = self.incidents.lock().unwrap();
+            assert!(incidents.contains(&Incident::Trimmed(address(3))));
+            assert!(
+                incidents.iter().all(|incident| matches!(incident, Incident::Trimmed(_))),
+                "{incidents:?}"
+            );
+        }
+    }
+
+    /// A key of its own for each of these versions of a node. They pack very well.
+    fn keys(name: &str, versions: std::ops::Range<u64>, length: usize) -> Vec<u8> {
+        let keys = versions.map(|version| long_key(&format!("k:{version:016x}"), length, version + 1));
+        ack(&std::iter::once(node(name, 0, 0)).chain(keys).collect::<Vec<_>>())
+    }
+
     fn address(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
@@ -280,11 +406,88 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_is_told_of_too_many_others_says_so_and_gossips_on() {
+    async fn there_is_room_for_300_restarted_nodes_and_100_000_agents_at_one_of_them() {
+        let mut rig = Rig::new(Presence::new()).await;
+        let all = names(0..600);
+        rig.ask(syn(&all)).await;
+        for name in &all[..2] {
+            for part in 0..10 {
+                let message = keys(name, part * 10_000..(part + 1) * 10_000, 140);
+                rig.inbox.send((address(3), message)).await.unwrap();
+            }
+        }
+        sleep(INTERVAL).await;
+        let engine = rig.gossip.handle.chitchat().lock_owned().await;
+        assert_eq!(engine.node_states().len(), 601);
+        assert_eq!(
+            engine.node_states().values().filter(|state| state.num_key_values() == 100_000).count(),
+            2
+        );
+        assert!(rig.incidents.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ever_new_nodes_are_left_out_and_the_known_ones_gossip_on() {
+        let mut pair = Pair::new().await;
+        // Each is told of others, and so has much to offer that the other one has no room for.
+        for (to, first) in [(0, 0), (1, 100_000)] {
+            pair.lie(to, syn(&names(first..first + 620))).await;
+        }
+        for (to, first) in [(0, 0), (1, 100_000)] {
+            for name in names(first..first + 400) {
+                pair.lie(to, keys(&name, 0..4, 4_000)).await;
+            }
+            for round in 1..20 {
+                pair.lie(to, syn(&names(first + round * 600..first + (round + 1) * 600))).await;
+            }
+        }
+        pair.assert_that_both_learn_of(2_100).await;
+        pair.assert_only_trimmed();
+        for by in 0..2 {
+            assert_eq!(pair.held(by).await.len(), 622);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ever_new_keys_are_left_out_until_their_nodes_are_forgotten_and_the_others_gossip_on() {
+        let mut pair = Pair::new().await;
+        let liars = names(0..3);
+        let flood = |liar: usize| {
+            let name = &liars[liar];
+            (0..10).map(move |part| keys(name, part * 250..(part + 1) * 250, 4_000))
+        };
+        for to in 0..2 {
+            pair.lie(to, syn(&liars)).await;
+        }
+        for message in flood(0) {
+            pair.lie(0, message).await;
+        }
+        pair.assert_that_both_learn_of(2_100).await;
+        assert!(pair.held(1).await[0] > 6 * MIB, "it is passed on, in messages that are not refused");
+        // Each then has much to offer that the other one has no room for.
+        for (first, second) in flood(1).zip(flood(2)) {
+            pair.lie(0, first).await;
+            pair.lie(1, second).await;
+        }
+        pair.assert_that_both_learn_of(2_200).await;
+        pair.assert_only_trimmed();
+        // The last key that is taken may go beyond the reserve.
+        let beyond = RESERVE_BYTES + 5_000;
+        for by in 0..2 {
+            let held = pair.held(by).await;
+            assert!(held.iter().all(|bytes| *bytes < 6 * MIB + beyond), "{held:?}");
+            assert!((12 * MIB..12 * MIB + 5 * beyond).contains(&held.iter().sum::<usize>()), "{held:?}");
+        }
+        sleep(KEPT).await;
+        pair.assert_that_both_learn_of(5_000).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_engine_that_has_ended_is_started_again_and_says_so() {
         let mut rig = Rig::new(Presence::new()).await;
         rig.ask(syn(&names(0..400))).await;
-        rig.inbox.send((address(3), syn(&names(400..800)))).await.unwrap();
-        assert!(rig.gossip.handle.termination_watcher().await.is_err());
+        rig.gossip.handle.initiate_shutdown().unwrap();
+        rig.gossip.handle.termination_watcher().await.unwrap();
         let before = rig.own().await;
         rig.gossip.heard().await;
         assert_eq!(rig.incidents.try_recv(), Ok(Incident::Restarted));

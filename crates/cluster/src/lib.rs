@@ -22,6 +22,7 @@ mod membership;
 mod mover;
 mod moving;
 mod node;
+mod room;
 mod roster;
 mod seeds;
 #[cfg(test)]

@@ -108,6 +108,12 @@ impl Transport {
                 "its gossip breaks the protocol, and was dropped",
                 reason,
             ),
+            Incident::Trimmed(from) => (
+                &nodes.refused_gossip,
+                SocketAddr::new(from.ip(), 0),
+                "its gossip has more nodes or keys than there is room for, and those were left out; it may only pass them on",
+                Reason::Overloaded,
+            ),
             Incident::Restarted => (
                 &nodes.gossip_restarts,
                 own,

@@ -14,15 +14,31 @@ use evenkeel_base::Reason;
 
 /// The engine takes these nodes into its own digest. With that and a byte, 100 bytes of a datagram must be left for a delta. Its
 /// own entry has up to 117.
-const MOST_DIGEST_BYTES: usize = 65_507 - 1 - 100 - 117;
+pub(crate) const MOST_DIGEST_BYTES: usize = 65_507 - 1 - 100 - 117;
 /// The engine fills blocks up to this size before it packs them.
-const BLOCK_BYTES: usize = 16 * 1024;
+pub(crate) const BLOCK_BYTES: usize = 16 * 1024;
 /// 4 MiB. An honest delta fits a datagram when it is packed, and the numbers of agents cannot be packed that well.
 const MOST_BLOCKS: usize = 256;
 /// Each costs the engine far more memory than it has bytes. An honest one takes more than a byte of the datagram.
-const MOST_STEPS: usize = 64 * 1024;
+pub(crate) const MOST_STEPS: usize = 64 * 1024;
 /// A node counts on from what it is told about itself, which must not overflow.
 const MOST_VERSION: u64 = u64::MAX / 2;
+/// An honest name has up to 64. The engine remembers those of 5,000 dead nodes.
+const MOST_NAME_BYTES: usize = 256;
+/// Of a key with its value. The engine ends a delta at one that does not fit, so a huge one would hold up all news behind it.
+const MOST_KEY_BYTES: usize = 4 * 1024;
+
+/// A part of a delta.
+pub(crate) enum Step<'a> {
+    /// The following ones are about this node.
+    Node(ChitchatId),
+    Key {
+        key: &'a [u8],
+        value: &'a [u8],
+        version: u64,
+    },
+    Highest(u64),
+}
 
 /// The message in these bytes, unless it would harm the engine.
 pub(crate) fn vet(mut bytes: &[u8]) -> Result<ChitchatMessage, Reason> {
@@ -37,7 +53,9 @@ fn check(mut bytes: &[u8]) -> Result<(), Reason> {
         check_digest(&mut bytes)?;
     }
     if matches!(kind, 1 | 2) {
-        check_steps(&unpack(bytes)?)?;
+        let steps = unpack(&mut bytes)?;
+        require(bytes.first() == Some(&0))?;
+        check_steps(&steps)?;
     }
     Ok(())
 }
@@ -45,26 +63,29 @@ fn check(mut bytes: &[u8]) -> Result<(), Reason> {
 fn check_digest(bytes: &mut &[u8]) -> Result<(), Reason> {
     let before = bytes.len();
     for _ in 0..read::<u16>(bytes)? {
-        read::<ChitchatId>(bytes)?;
+        require(read::<ChitchatId>(bytes)?.node_id.len() <= MOST_NAME_BYTES)?;
         read::<[u8; 24]>(bytes)?;
     }
     require(before - bytes.len() <= MOST_DIGEST_BYTES)
 }
 
-fn unpack(mut bytes: &[u8]) -> Result<Vec<u8>, Reason> {
+/// The steps in as many blocks as a message may have. The end of the blocks is left in `bytes`, or the further ones.
+pub(crate) fn unpack(bytes: &mut &[u8]) -> Result<Vec<u8>, Reason> {
     let mut steps = Vec::new();
-    for _ in 0..MOST_BLOCKS {
-        match read::<u8>(&mut bytes)? {
-            0 => return Ok(steps),
+    for _ in 1..MOST_BLOCKS {
+        if bytes.first() == Some(&0) {
+            break;
+        }
+        match read::<u8>(bytes)? {
             1 => {
-                let block = zstd::bulk::decompress(counted(&mut bytes)?, BLOCK_BYTES);
+                let block = zstd::bulk::decompress(counted(bytes)?, BLOCK_BYTES);
                 steps.extend(block.map_err(|_| Reason::BadFrame)?);
             }
-            2 => steps.extend_from_slice(counted(&mut bytes)?),
-            _ => break,
+            2 => steps.extend_from_slice(counted(bytes)?),
+            _ => return Err(Reason::BadFrame),
         }
     }
-    Err(Reason::BadFrame)
+    Ok(steps)
 }
 
 fn check_steps(mut bytes: &[u8]) -> Result<(), Reason> {
@@ -74,29 +95,42 @@ fn check_steps(mut bytes: &[u8]) -> Result<(), Reason> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let version = match read::<u8>(&mut bytes)? {
-            0 => {
-                read::<ChitchatId>(&mut bytes)?;
-                read::<[u8; 16]>(&mut bytes)?;
+        let version = match read_step(&mut bytes)? {
+            Step::Node(id) => {
+                require(id.node_id.len() <= MOST_NAME_BYTES)?;
                 highest = 0;
                 continue;
             }
-            1 => {
+            Step::Key { key, value, version } => {
                 // The engine cuts a key after its first byte, even within a character.
-                require(counted(&mut bytes)?.first().is_none_or(u8::is_ascii))?;
-                counted(&mut bytes)?;
-                let version = read::<u64>(&mut bytes)?;
-                read::<u8>(&mut bytes)?;
+                require(key.first().is_none_or(u8::is_ascii))?;
+                require(key.len() + value.len() <= MOST_KEY_BYTES)?;
                 version
             }
-            2 => read::<u64>(&mut bytes)?,
-            _ => break,
+            Step::Highest(version) => version,
         };
         // The engine asserts that no key is newer than its node, and later that no two have the same version.
         require(highest < version && version <= MOST_VERSION)?;
         highest = version;
     }
     Err(Reason::BadFrame)
+}
+
+pub(crate) fn read_step<'a>(bytes: &mut &'a [u8]) -> Result<Step<'a>, Reason> {
+    match read::<u8>(bytes)? {
+        0 => {
+            let id = read(bytes)?;
+            read::<[u8; 16]>(bytes)?;
+            Ok(Step::Node(id))
+        }
+        1 => {
+            let step = Step::Key { key: counted(bytes)?, value: counted(bytes)?, version: read(bytes)? };
+            read::<u8>(bytes)?;
+            Ok(step)
+        }
+        2 => Ok(Step::Highest(read(bytes)?)),
+        _ => Err(Reason::BadFrame),
+    }
 }
 
 /// Bytes that have their length in front.
@@ -107,7 +141,7 @@ fn counted<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Reason> {
     Ok(front)
 }
 
-fn read<T: Deserializable>(bytes: &mut &[u8]) -> Result<T, Reason> {
+pub(crate) fn read<T: Deserializable>(bytes: &mut &[u8]) -> Result<T, Reason> {
     T::deserialize(bytes).map_err(|_| Reason::BadFrame)
 }
 

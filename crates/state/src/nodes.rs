@@ -180,7 +180,7 @@ pub struct Nodes {
     pub grants: [AtomicU64; 2],
     /// Connections to the cluster's port that did not prove to have the key.
     pub strangers: AtomicU64,
-    /// Messages of gossip that broke the protocol.
+    /// Messages of gossip that broke the protocol, or did not fit.
     pub refused_gossip: AtomicU64,
     /// How often gossip has failed, and was started again.
     pub gossip_restarts: AtomicU64,

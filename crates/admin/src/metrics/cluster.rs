@@ -152,7 +152,7 @@ fn work(text: &mut Text, registry: &Registry) {
     text.family(
         "evenkeel_gossip_refused_total",
         Kind::Counter,
-        "Messages of gossip that broke the protocol.",
+        "Messages of gossip that broke the protocol, or did not fit.",
     );
     text.sample(&Labels::new(), registry.nodes().refused_gossip.load(Relaxed));
     text.family("evenkeel_gossip_restarts_total", Kind::Counter, "How often gossip was started again.");

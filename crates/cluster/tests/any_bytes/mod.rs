@@ -15,7 +15,7 @@ const END: &str = "that was all";
 
 /// The node `own` survives those of these messages that pass. They are separated by `|`.
 pub(crate) fn gossip(bytes: &[u8]) {
-    // More could name too many nodes in all, which no single message shows. The engine is then started again.
+    // More could name too many nodes in all, which no single message shows. That is left to `src/room.rs`.
     let bytes = &bytes[..bytes.len().min(60_000)];
     let messages = bytes.split(|byte| *byte == b'|').chain([NEWCOMER]);
     let script = Script(messages.rev().map(<[u8]>::to_vec).collect());

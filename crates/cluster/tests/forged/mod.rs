@@ -19,6 +19,11 @@ fn digest(names: &[String]) -> Vec<u8> {
     (names.len() as u16).to_le_bytes().into_iter().chain(entries).collect()
 }
 
+fn delta(steps: &[u8]) -> Vec<u8> {
+    let blocks: Vec<_> = steps.chunks(16 * 1024).map(|block| [vec![2], counted(block)].concat()).collect();
+    [blocks.concat(), vec![0]].concat()
+}
+
 /// The first message of an exchange, from a node that knows these.
 pub(crate) fn syn(names: &[String]) -> Vec<u8> {
     message(0, &[digest(names), counted(b"evenkeel")])
@@ -27,8 +32,12 @@ pub(crate) fn syn(names: &[String]) -> Vec<u8> {
 /// The second one, with steps about the node `x`.
 pub(crate) fn about_x(steps: &[Vec<u8>]) -> Vec<u8> {
     let steps = [node("x", 0, 0), steps.concat()].concat();
-    let blocks = steps.chunks(16 * 1024).flat_map(|block| [vec![2], counted(block)].concat());
-    message(1, &[digest(&["x".to_owned()]), blocks.collect(), vec![0]])
+    message(1, &[digest(&["x".to_owned()]), delta(&steps)])
+}
+
+/// The third one, with these steps.
+pub(crate) fn ack(steps: &[Vec<u8>]) -> Vec<u8> {
+    message(2, &[delta(&steps.concat())])
 }
 
 /// The third one, with blocks that each unpack to `length` bytes, 256 at least.
@@ -44,6 +53,12 @@ pub(crate) fn node(name: &str, collected: u64, from: u64) -> Vec<u8> {
 
 pub(crate) fn key(key: &str, version: u64, status: u8) -> Vec<u8> {
     [vec![1], counted(key.as_bytes()), counted(b"v"), version.to_le_bytes().to_vec(), vec![status]].concat()
+}
+
+/// A key with a value of this length.
+pub(crate) fn long_key(key: &str, length: usize, version: u64) -> Vec<u8> {
+    let value = counted(&vec![b'v'; length]);
+    [vec![1], counted(key.as_bytes()), value, version.to_le_bytes().to_vec(), vec![0]].concat()
 }
 
 pub(crate) fn highest(version: u64) -> Vec<u8> {
@@ -64,6 +79,8 @@ pub(crate) fn lies() -> Vec<(&'static str, Vec<u8>)> {
         ("the last version of a key", about_x(&[key("k", u64::MAX, 0)])),
         ("the last version of a node", about_x(&[highest(u64::MAX)])),
         ("more nodes than an answer can list", syn(&names(0..700))),
+        ("a value that fills a message", about_x(&[long_key("k", 65_000, 1)])),
+        ("a name that fills a digest", syn(&["n".repeat(60_000)])),
         ("large blocks", bomb(4_000, 65_535)),
         ("many blocks", bomb(16_000, 16_384)),
         ("no gossip", b"GET / HTTP/1.1\r\n\r\n".to_vec()),
