@@ -300,6 +300,7 @@ mod tests {
     use super::*;
     use crate::machine::Cores;
     use evenkeel_testkit::Server;
+    use std::io::{self, ErrorKind, Read};
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     const GOOD: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab";
@@ -366,6 +367,7 @@ mod tests {
         });
         assert_eq!((told.good, told.retried, told.refused["queue-full"]), (2, 1, 1), "{told:?}");
         assert_eq!(list(&told.errors), "1 × 200 (-, 3 bytes), 1 × 502 (-, 0 bytes)");
+        assert_eq!((told.due(), told.refusal.total()), (5, 1));
         let mut twice = told.clone();
         twice.merge(&told);
         assert_eq!((twice.due(), twice.refused["queue-full"], twice.latency.total()), (10, 2, 4));
@@ -379,5 +381,60 @@ mod tests {
             GOOD
         });
         assert!(told.due() == 60 && told.abandoned >= 40 && told.good >= 1, "{told:?}");
+    }
+
+    /// A connection on which each read yields the next of these, and then the end.
+    struct Pieces(std::vec::IntoIter<Result<&'static str, ErrorKind>>);
+
+    impl Read for Pieces {
+        fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+            self.0.next().unwrap_or(Ok(""))?.as_bytes().read(space)
+        }
+    }
+
+    impl Write for Pieces {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn asked(pieces: Vec<Result<&'static str, ErrorKind>>) -> Result<(Response, u64), String> {
+        let connection: Box<dyn Transport> = Box::new(Pieces(pieces.into_iter()));
+        exchange(&mut Wire::new(connection), &get("/"))
+    }
+
+    #[test]
+    fn an_answer_may_come_in_pieces() {
+        let (answer, length) = asked(vec![
+            Ok("HTTP/1.1 503 Service Un"),
+            Ok("available\r\nX-Evenkeel-Reason: queue-full\r\nContent-Length: 5\r\n\r"),
+            Ok("\nab"),
+            Ok("cde"),
+        ])
+        .unwrap();
+        assert_eq!((answer.verdict(), length, answer.closes()), ((503, "queue-full"), 5, false));
+        assert_eq!(asked(vec![Ok("HTTP/1.1 200 OK\r\n\r\nab"), Ok("c")]).unwrap().1, 3);
+    }
+
+    #[test]
+    fn what_goes_wrong_is_told_apart() {
+        let head = Ok("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n");
+        let (cut, malformed) = ("cut within the answer", "malformed answer");
+        for (pieces, why) in [
+            (vec![], STALE),
+            (vec![Err(ErrorKind::ConnectionReset)], STALE),
+            (vec![Err(ErrorKind::WouldBlock)], "timeout"),
+            (vec![Ok("HTTP/1.1 2")], cut),
+            (vec![head, Ok("a")], cut),
+            (vec![head, Err(ErrorKind::ConnectionReset)], cut),
+            (vec![head, Ok("abc")], malformed),
+            (vec![Ok("SSH-2.0 200 \r\n\r\n")], malformed),
+        ] {
+            assert_eq!(asked(pieces.clone()).unwrap_err(), why, "{pieces:?}");
+        }
     }
 }

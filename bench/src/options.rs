@@ -72,7 +72,17 @@ mod tests {
         assert_eq!((options.rows.len(), options.only.len(), options.extra.len(), options.runs), (1, 2, 1, 3));
         let Some(Part::Stress(stress)) = parse("stress --minutes 0.5").unwrap().part else { unreachable!() };
         assert_eq!((stress.minutes, stress.write), (0.5, false));
+        let plain = parse("").unwrap();
+        assert_eq!(
+            (plain.rows.len(), plain.runs, plain.seconds, plain.warmup, plain.write),
+            (0, 3, 5, 1, false)
+        );
+        let Some(Part::Stress(stress)) = parse("stress --write").unwrap().part else { unreachable!() };
+        assert_eq!((stress.minutes, stress.write), (5.0, true));
         for (line, message) in [
+            ("--runs", "a value is required for '--runs"),
+            ("--seconds x", "invalid value 'x' for '--seconds"),
+            ("stress --minutes 0", "0.5 to 120"),
             ("--runs 0", "0 is not in 1..=100"),
             ("--peer nginx", "write NAME=PATH"),
             ("stress --minutes NaN", "0.5 to 120"),

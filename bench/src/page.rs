@@ -112,6 +112,9 @@ mod tests {
         assert_eq!(page, {
             "# Performance\n\n<!-- bench:http1 -->\nsecond\n<!-- /bench:http1 -->\n\nWords behind.\n"
         });
+        // One name is the beginning of the other.
+        let page = replace(&page, "http1-log", "other").unwrap();
+        assert!(page.contains("second") && page.ends_with("other\n<!-- /bench:http1-log -->\n"));
         assert!(
             replace("<!-- bench:http1 -->\nwords", "http1", "x").unwrap_err().to_string().contains("and no")
         );
@@ -141,7 +144,7 @@ mod tests {
         let text = fill("page/row.md", &values).unwrap();
         let head = "| proxy | cost | spread | × best peer | rate | cores busy | remarks |\n|---|--:|--:|--:|--:|--:|---|\n| evenkeel | 5.00 | ";
         let command = "`cargo xtask bench http1 --peer nginx-x=… --runs 5`";
-        for part in [&*row.about, head, "nginx = v1", command, "http1.svg", "0.85 ×"] {
+        for part in [&*row.about, head, "| 10.00 |", "M; ", "nginx = v1", command, "http1.svg", "0.85 ×"] {
             assert!(text.contains(part), "{part} is missing in {text}");
         }
         assert!(!text.contains("\n\n\n"), "{text}");
@@ -153,5 +156,12 @@ mod tests {
             svg.contains("class=\"ours\"") && svg.contains("a&amp;b") && svg.ends_with("</svg>\n"),
             "{svg}"
         );
+    }
+
+    #[test]
+    fn a_chart_has_its_title_even_with_nothing_to_draw() {
+        let row = Row { title: "CPU <µs>".to_owned(), ..rows::all().unwrap().remove(0) };
+        let svg = chart(&row, &[]).unwrap();
+        assert!(svg.contains("<title>CPU &lt;µs&gt;") && !svg.contains("<rect"), "{svg}");
     }
 }

@@ -238,6 +238,9 @@ pub(crate) mod tests {
         let many = targets("127.0.0.1:81".parse().unwrap(), 10_000);
         let distinct: std::collections::BTreeSet<_> = many.iter().collect();
         assert_eq!((distinct.len(), &*many[9999]), (10_000, "127.1.39.250:81"));
+        assert_eq!(many[0], "127.1.0.1:81");
+        assert!(many.iter().all(|address| address.parse::<SocketAddr>().unwrap().ip().is_loopback()));
+        assert_eq!(targets("127.0.0.1:81".parse().unwrap(), 1), ["127.0.0.1:81"]);
     }
 
     #[test]
@@ -247,5 +250,39 @@ pub(crate) mod tests {
         assert_eq!(version_line(haproxy), "HAProxy version 2.6.12-1 2026/10/17");
         assert_eq!(stream_module("--with-http --with-stream"), Some(String::new()));
         assert_eq!(stream_module("--with-stream_ssl_module"), None);
+        assert_eq!(stream_module(""), None);
+    }
+
+    #[test]
+    fn kinds_go_by_the_beginning_of_a_name() {
+        let kind = |name| Peer::new(name, "echo".into()).map(|peer| peer.kind).ok();
+        assert_eq!(
+            ["haproxy-3.5", "evenkeel-old", "pen", "envoy"].map(kind),
+            [Some("haproxy"), Some("evenkeel"), Some("pen"), None]
+        );
+    }
+
+    #[test]
+    fn pen_is_configured_by_words() {
+        let ground = Ground::on(Cores::for_tests()).unwrap();
+        ground.write("pen.args", "# why\n-f  -r\n127.0.0.1:80 127.0.0.1:81\n").unwrap();
+        let pen = Peer { program: "echo".into(), ..peer("pen") }.launch(&ground).unwrap();
+        assert_eq!(pen.finish(evenkeel_testkit::PATIENCE).unwrap(), "-f -r 127.0.0.1:80 127.0.0.1:81");
+    }
+
+    #[test]
+    fn the_configuration_has_routes_and_limits_only_when_they_are_set() {
+        let ground = Ground::on(Cores::for_tests()).unwrap();
+        let text = |work: Work| {
+            let (targets, listen) = (["127.0.0.1:81".to_owned()], "127.0.0.1:80".parse().unwrap());
+            peer("evenkeel").configure(&ground, &work, &targets, listen, 7).unwrap();
+            std::fs::read_to_string(format!("{}/evenkeel.toml", ground.dir())).unwrap()
+        };
+        let free = text(Work { stress: true, reloads: true, ..Work::default() });
+        for part in ["max_connections", "[pool.app.limits]", "/r00000"] {
+            assert!(!free.contains(part), "{part} is in {free}");
+        }
+        let routed = text(Work { routes: 2, ..Work::default() });
+        assert_eq!(["/r00000", "/r00001", "/r00002"].map(|path| routed.contains(path)), [true, true, false]);
     }
 }

@@ -250,6 +250,22 @@ mod tests {
                 !row.aims.is_empty() && !row.variants.is_empty() && (!grows || row.variants.len() > 1),
                 "{row:?}"
             );
+            assert!(row.name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-'));
+            assert!(row.about.ends_with('.'), "{}", row.name);
+            for work in &row.variants {
+                assert!(work.connections > 0 && work.workers > 0 && work.targets > 0, "{}", row.name);
+                assert!(!(work.tcp && work.access_log), "no peer template logs relayed connections");
+            }
+            for aim in &row.aims {
+                let can_be_met = match *aim {
+                    Aim::OfBestPeer(_, bound)
+                    | Aim::OfNginx(bound)
+                    | Aim::Growth(bound)
+                    | Aim::Below(_, bound) => bound > 0.0,
+                    Aim::Excess { variants, .. } => variants.iter().all(|at| *at < row.variants.len()),
+                };
+                assert!(can_be_met, "{}: {aim:?}", row.name);
+            }
         }
     }
 }

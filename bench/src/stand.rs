@@ -145,10 +145,18 @@ fn relays(process: &Process, proxy: SocketAddr, origin: &Origin) -> Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::machine::Cores;
-    use evenkeel_testkit::Server;
+    use crate::peers::tests::peer;
+    use evenkeel_testkit::{Head, Server, need, wait_until};
+
+    /// Stands in for a proxy at the address of this server.
+    pub(crate) fn proxy(ground: &Ground, server: &Server) -> Proxy {
+        let Addr::Tcp(address) = *server.addr() else { unreachable!() };
+        let process = ground.start_beside("sleep", ["1000"]).unwrap();
+        Proxy { process, agent: None, address, _port: reserve_port() }
+    }
 
     #[test]
     fn wrong_answers_are_noticed() {
@@ -158,6 +166,7 @@ mod tests {
             ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab", 3, "2 bytes"),
             ("HTTP/1.1 503 Gone\r\nContent-Length: 2\r\n\r\nab", 2, "503 with 2 bytes"),
             ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\na", 2, "no answer"),
+            ("", 0, "no answer"),
         ] {
             let server = Server::start(move |call| {
                 let mut wire = call.wire();
@@ -169,5 +178,56 @@ mod tests {
             let found = found.map_or_else(|error| error.to_string(), |()| String::new());
             assert!(found.contains(complaint) && found.is_empty() == complaint.is_empty(), "{found}");
         }
+    }
+
+    #[test]
+    fn wrk_is_told_what_to_send() {
+        need!("wrk");
+        let (tell, told) = std::sync::mpsc::channel();
+        // It never answers, so that each client sends one request.
+        let server = Server::start(move |call| {
+            let mut wire = call.wire();
+            let _ = wire.head().map(|head| tell.send(head).is_ok());
+            while wire.some().is_ok() {}
+        });
+        let ground = Ground::on(Cores::for_tests()).unwrap();
+        let work = Work {
+            upload: 16,
+            routes: 10,
+            close: true,
+            connections: 2,
+            origin: Behind::Counting,
+            ..Work::default()
+        };
+        let origin = Origin::start(&ground, &work, &reserve_port()).unwrap();
+        let (peer, proxy) = (&peer("evenkeel"), proxy(&ground, &server));
+        let stand = Stand {
+            ground: &ground,
+            peer,
+            work: &work,
+            first: (peer, &work),
+            origin: &origin,
+            seconds: 1,
+            warmup: 0,
+        };
+        let heads = std::cell::RefCell::new(Vec::<Head>::new());
+        // On a busy machine, a second may pass without a request.
+        wait_until("a request", 12 * PATIENCE, || {
+            crate::load::load(&stand, &proxy, 1).unwrap();
+            heads.borrow_mut().extend(told.try_iter());
+            !heads.borrow().is_empty()
+        });
+        for head in heads.into_inner() {
+            assert!(head.first_line.starts_with("POST /r0000"), "{}", head.first_line);
+            assert_eq!(
+                (head.header("content-length"), head.header("connection")),
+                (Some("16"), Some("close"))
+            );
+        }
+    }
+
+    #[test]
+    fn nobody_there_is_said() {
+        assert!(ask(std::path::Path::new("/nonexistent.sock"), "GET", "/", "").is_err());
     }
 }

@@ -72,5 +72,6 @@ mod tests {
         let text = "    calls syscall\n--------- ------\n      200 writev\n      101 recvfrom\n        0 brk\n--------- ------\n      301 total\n";
         let calls = parse(text, 100);
         assert_eq!((calls.total(), &*calls.list()), (3.01, "writev 2.00, recvfrom 1.01"));
+        assert_eq!(parse("", 1), Calls::default());
     }
 }

@@ -199,6 +199,7 @@ pub(crate) mod tests {
         assert_eq!(column(&table, "× best peer"), ["0.73", "1.82", "1.00"]);
         assert_eq!(table[1][1..3], ["8.00", "7.00–9.00"]);
         assert_eq!(column(&of(&entries[..1]), "× best peer"), ["–"]);
+        assert_eq!(ratio(1.0, Some(-0.1)), "–");
     }
 
     #[test]
@@ -214,6 +215,7 @@ pub(crate) mod tests {
     fn remarks_name_the_limit_the_noise_and_what_failed() {
         let limit = Busy { proxy_share: 0.6, proxy_cores: 0.6, load_cores: 1.0, shared: false };
         for (busy, errors, remarks) in [
+            (BUSY, 0, ""),
             (BUSY, 3, "3 ERRORS"),
             (Busy { proxy_share: 0.5, ..BUSY }, 0, "49 % of its core went to others"),
             (limit, 0, "origin or load generator is the limit"),

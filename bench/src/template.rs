@@ -26,3 +26,14 @@ pub(crate) fn fill(file: &str, values: &Value) -> Result<String> {
     engine.set_undefined_behavior(UndefinedBehavior::Strict);
     Ok(engine.render_named_str(file, &text, values)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_that_is_missing_is_a_mistake() {
+        let error = fill("peers/pen.args", &minijinja::context! { udp => true }).unwrap_err().to_string();
+        assert!(error.contains("undefined") && error.contains("pen.args"), "{error}");
+    }
+}

@@ -49,3 +49,47 @@ impl Times {
         self.max_us = self.max_us.max(other.max_us);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(us: impl IntoIterator<Item = u64>) -> Times {
+        let mut times = Times::default();
+        us.into_iter().for_each(|us| times.record(Duration::from_micros(us)));
+        times
+    }
+
+    #[test]
+    fn a_bucket_holds_what_is_near() {
+        for us in (0..100_000).step_by(97).chain([255, 256, 1 << 30]) {
+            // With a longer one beside it, the exact maximum does not help.
+            let found = (of([us, 1 << 31]).percentile_ms(0.5) * 1e3).round() as u64;
+            assert!((us..=us + us / 128).contains(&found), "{us} in a bucket up to {found}");
+        }
+    }
+
+    #[test]
+    fn percentiles_are_those_of_the_sorted_list() {
+        let times = of((1..=100).rev());
+        assert_eq!((times.percentile_ms(0.5), times.percentile_ms(0.99)), (0.05, 0.099));
+        assert_eq!((times.percentile_ms(1.0), times.max_ms(), times.total()), (0.1, 0.1, 100));
+        assert_eq!(Times::default().percentile_ms(0.99), 0.0);
+    }
+
+    #[test]
+    fn the_longest_is_exact_and_no_percentile_lies_beyond() {
+        let times = of([100_001]);
+        assert_eq!((times.max_ms(), times.percentile_ms(0.5)), (100.001, 100.001));
+    }
+
+    #[test]
+    fn two_together_are_as_one() {
+        let figures = |times: &Times| {
+            (times.total(), times.max_ms(), [0.1, 0.3, 0.5, 0.7, 0.9].map(|share| times.percentile_ms(share)))
+        };
+        let mut one = of([3, 900, 70_000]);
+        one.merge(&of([5, 1_000_000]));
+        assert_eq!(figures(&one), figures(&of([3, 900, 70_000, 5, 1_000_000])));
+    }
+}

@@ -142,6 +142,8 @@ mod tests {
         };
         let (_, used) = used(busy.pid(), &Cores::for_tests(), compute).unwrap();
         assert!(used.cpu_us > 0.0 && used.busy.proxy_share > 0.0 && used.peak_mib > 0.0 && used.busy.shared);
+        let now = group();
+        assert!(now.peak_mib >= now.rss_mib, "{now:?}");
         assert!(Group::of(u32::MAX).is_err());
     }
 }

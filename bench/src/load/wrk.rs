@@ -52,7 +52,10 @@ mod tests {
         let figures =
             r#"{"requests":10,"duration_us":20,"bytes":30,"p50_us":1,"p99_us":2,"p999_us":3,"errors":15}"#;
         let loaded = parse(&format!("Running 1s test @ http://x\n{MARK}{figures}\n")).unwrap();
-        assert_eq!((loaded.requests, loaded.p999_us, loaded.errors), (10, 3, 15));
+        let expected =
+            Loaded { requests: 10, duration_us: 20, bytes: 30, p50_us: 1, p99_us: 2, p999_us: 3, errors: 15 };
+        assert_eq!(loaded, expected);
+        assert!(parse("evenkeel-bench {\"requests\":10}").unwrap_err().to_string().contains("incomplete"));
         assert!(parse("unable to connect").unwrap_err().to_string().contains("unable to connect"));
     }
 }

@@ -190,3 +190,53 @@ impl<'a> House<'a> {
 fn addresses(ports: &[ReservedPort]) -> Vec<String> {
     ports.iter().take(TARGETS).map(ToString::to_string).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::Cores;
+    use crate::peers::tests::peer;
+    use crate::stand::tests::proxy;
+    use evenkeel_testkit::{PATIENCE, Server};
+    use std::io::Write;
+
+    #[test]
+    fn a_change_says_what_it_carries_and_only_what_a_reload_explains_is_fine() {
+        const BODY: &str = "{\"weight\":2}";
+        let (ground, peer) = (Ground::on(Cores::for_tests()).unwrap(), peer("evenkeel"));
+        let fine = [200, 201, 204, 404, 409];
+        for status in fine.into_iter().chain([400, 401, 500, 503]) {
+            let (tell, told) = std::sync::mpsc::channel();
+            let api = Server::start(move |call| {
+                let mut wire = call.wire();
+                tell.send((wire.head().unwrap(), wire.bytes(BODY.len()).unwrap())).unwrap();
+                let answer = format!("HTTP/1.1 {status} So\r\nContent-Length: 0\r\n\r\n");
+                wire.stream().write_all(answer.as_bytes()).unwrap();
+            });
+            let mut house = House {
+                ground: &ground,
+                peer: &peer,
+                work: Work::default(),
+                proxy: proxy(&ground, &api),
+                ports: vec![reserve_port()],
+                origins: Vec::new(),
+                admin: api.addr().clone(),
+                generation: 0,
+                stages: Vec::new(),
+                trouble: Vec::new(),
+            };
+            house.inject(Fault::Weight(0, 2)).unwrap();
+            assert_eq!(house.trouble.is_empty(), fine.contains(&status), "{status}: {:?}", house.trouble);
+            let (head, body) = told.recv_timeout(PATIENCE).unwrap();
+            let path = format!("/api/v1/pools/app/targets/127.0.0.1%3A{}", house.ports[0].addr().port());
+            assert_eq!(
+                (head.word(0), head.word(1), body.as_slice()),
+                ("PATCH", path.as_str(), BODY.as_bytes())
+            );
+            assert_eq!(
+                (head.header("content-type"), head.header("content-length")),
+                (Some("application/json"), Some("12"))
+            );
+        }
+    }
+}

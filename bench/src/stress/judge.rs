@@ -234,6 +234,7 @@ mod tests {
         assert_eq!(broken(|s| s[5].used.peak_mib = 27.0), ["overload"]);
         assert_eq!(broken(|s| (s[5].told.good, s[5].told.abandoned) = (400, 100)), ["too many clients"]);
         assert_eq!(broken(|s| s[0].admin.abandoned = 1), ["at all times"]);
+        assert_eq!(broken(|s| _ = s[0].admin.errors.insert("timeout".to_owned(), 1)), ["at all times"]);
         assert_eq!(broken(|s| s[3].admin.latency.record(Duration::from_micros(101_000))), ["at all times"]);
         assert!(states(&good_run(), &["PATCH: 500".to_owned()]).contains(&State::Broken));
     }

@@ -95,9 +95,13 @@ mod tests {
         let verdict = line(&verdicts[0]);
         let values = context! { faults => 3, verdicts => [verdict], table, machine => "M", command => "c" };
         let page = fill("page/stress.md", &values).unwrap();
-        for part in
-            ["half load, faults | 10 | 10 |", "1 × timeout; 20 % of its core", "* BROKEN: p: f (N = 20)"]
-        {
+        for part in [
+            "half load, faults | 10 | 10 |",
+            "1 × timeout; 20 % of its core",
+            "* BROKEN: p: f (N = 20)",
+            "\nM. ",
+            "`c`",
+        ] {
             assert!(page.contains(part), "{page}");
         }
         let mut print = |state| {

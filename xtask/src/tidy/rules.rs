@@ -183,6 +183,7 @@ mod tests {
         let good = "step \"tests\" cargo test --workspace\n";
         assert!(found("README.md", good).is_empty() && found(".ci/run", good).is_empty());
         assert_eq!(found("README.md", "cargo test --workspace --all"), ["README.md command"]);
+        assert!(found("docs/a.md", "").is_empty());
     }
 
     #[test]
@@ -195,8 +196,8 @@ mod tests {
 
     #[test]
     fn symbols_that_are_gone_are_named() {
-        let net = "pub mod rt;\nimpl Dial { pub async fn dial(&self) {} }\n// fn gone()\npub enum End { Closed, Reset(u8) }";
-        let page = "`net::rt`, `evenkeel_net::dial()`, `net::End::Reset`, `arc_swap::ArcSwap`, `std::fs`, `[x]`, `a b::c`\n\
+        let net = "pub const MAX: u8 = 1;\npub mod rt;\nimpl Dial { pub async fn dial(&self) {} }\n// fn gone()\npub enum End { Closed, Reset(u8) }";
+        let page = "`net::rt`, `net::MAX`, `evenkeel_net::dial()`, `net::End::Reset`, `arc_swap::ArcSwap`, `std::fs`, `[x]`, `a b::c`\n\
                     `net::gone()`\n`evenkeel_met::rt`";
         let manifest = "[workspace.dependencies]\narc-swap = \"1\"\n";
         let files =
