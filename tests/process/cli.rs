@@ -140,6 +140,12 @@ fn no_color_rules_on_a_terminal_unless_the_command_line_speaks() {
     assert!(is_colored(None, ""));
     assert!(!is_colored(Some("1"), ""));
     assert!(is_colored(Some("1"), "--color always"));
+    assert!(is_colored(Some(""), ""), "an empty variable says nothing");
+    assert!(!is_colored(None, "--color never"));
+    let api = proxy.admin.addr().to_string();
+    let piped =
+        verb_with(&["status", "targets", "--api", &api], &[("NO_COLOR", ""), ("CLICOLOR_FORCE", "")]).fine();
+    assert!(piped.contains(&closed) && !piped.contains("\u{1b}["), "{piped:?}");
 }
 
 #[test]

@@ -176,7 +176,8 @@ fn f35_a_target_that_cannot_be_dialled_for_want_of_a_descriptor_is_an_explicit_5
     wait_until("descriptors to be free", PATIENCE, || used(&proxy) < LIMIT - KEPT - 10);
     assert_eq!(clients[0].get("/").status, 200);
     let seen = proxy.admin.target("app", &a);
-    assert!(seen.state != TargetState::Ejected && seen.failures_in_a_row == 0, "{seen:?}");
+    let is_used = matches!(seen.state, TargetState::Up | TargetState::Unknown);
+    assert!(is_used && seen.failures_in_a_row == 0, "{seen:?}");
     let is_ejection = |event: &&Event| event.to == Some(TargetState::Ejected);
     assert_eq!(
         proxy.admin.events().iter().filter(is_ejection).count(),

@@ -77,7 +77,8 @@ fn f38_without_ports_connections_are_reused_the_refusal_is_named_and_it_passes()
     });
     for origin in [&a, &b] {
         let seen = proxy.admin.target("app", origin);
-        assert!(seen.state != TargetState::Ejected && seen.failures_in_a_row == 0, "{seen:?}");
+        let is_used = matches!(seen.state, TargetState::Up | TargetState::Unknown);
+        assert!(is_used && seen.failures_in_a_row == 0, "{seen:?}");
     }
     let is_ejection = |event: &&Event| event.to == Some(TargetState::Ejected);
     assert_eq!(

@@ -38,8 +38,8 @@ fn f08_idle_connections_that_were_reset_or_closed_are_replaced_silently() {
     for origin in [&a, &b] {
         let seen = proxy.admin.target("app", origin);
         assert_eq!((seen.connects, seen.requests), (rounds as u64, 3 * rounds as u64), "{seen:?}");
-        // A try on a connection whose end the worker has not yet heard of counts, too.
-        assert!(seen.reused >= 2 * rounds as u64, "{seen:?}");
+        // A try on a connection whose end the worker has not yet heard of counts, too: one per later round.
+        assert!((2 * rounds as u64..3 * rounds as u64).contains(&seen.reused), "{seen:?}");
         assert_eq!(seen.failures, 0, "nothing of it is the server's fault: {seen:?}");
     }
 }
