@@ -58,18 +58,34 @@ pub(crate) struct Sample {
 
 /// Runs `work`; also returns what the proxy with this process group and the cores used in the meantime.
 pub(crate) fn used<T>(proxy: u32, cores: &Cores, work: impl FnOnce() -> Result<T>) -> Result<(T, Used)> {
-    let look = || anyhow::Ok((Group::of(proxy)?, idle(&cores.proxy)?, idle(&cores.load)?));
+    let look = || {
+        let (group, proxy_idle, load_idle) = (Group::of(proxy)?, idle(&cores.proxy)?, idle(&cores.load)?);
+        anyhow::Ok(Look { group, proxy_idle, load_idle })
+    };
     let (begun, before) = (Instant::now(), look()?);
     let done = work()?;
-    let (took, after) = (begun.elapsed().as_secs_f64(), look()?);
-    let cpu_seconds = after.0.ticks.saturating_sub(before.0.ticks) as f64 / ticks_per_second() as f64;
-    let busy = Busy {
-        proxy_share: cpu_seconds / took / cores.proxy.len() as f64,
-        proxy_cores: 1.0 - (after.1 - before.1) / took,
-        load_cores: 1.0 - (after.2 - before.2) / took,
-        shared: cores.proxy == cores.load,
-    };
-    Ok((done, Used { cpu_us: cpu_seconds * 1e6, peak_mib: after.0.peak_mib, busy }))
+    let took = begun.elapsed().as_secs_f64();
+    Ok((done, look()?.since(&before, took, cores)))
+}
+
+/// The counters at one moment; the cores' are in seconds.
+struct Look {
+    group: Group,
+    proxy_idle: f64,
+    load_idle: f64,
+}
+
+impl Look {
+    fn since(&self, before: &Self, took_s: f64, cores: &Cores) -> Used {
+        let cpu_s = self.group.ticks.saturating_sub(before.group.ticks) as f64 / ticks_per_second() as f64;
+        let busy = Busy {
+            proxy_share: cpu_s / took_s / cores.proxy.len() as f64,
+            proxy_cores: 1.0 - (self.proxy_idle - before.proxy_idle) / took_s,
+            load_cores: 1.0 - (self.load_idle - before.load_idle) / took_s,
+            shared: cores.proxy == cores.load,
+        };
+        Used { cpu_us: cpu_s * 1e6, peak_mib: self.group.peak_mib, busy }
+    }
 }
 
 /// How long the present threads of a process have run, far more exactly than [`used`] knows it.
@@ -125,6 +141,24 @@ mod tests {
     #[test]
     fn medians_take_the_middle() {
         assert_eq!((median([3.0, 1.0, 2.0]), median([4.0, 1.0, 2.0, 3.0]), median([])), (2.0, 2.5, 0.0));
+    }
+
+    #[test]
+    fn what_was_used_is_a_difference() {
+        let look = |seconds: u64, peak_mib, proxy_idle, load_idle| {
+            let group = Group { ticks: seconds * ticks_per_second(), peak_mib, ..Group::default() };
+            Look { group, proxy_idle, load_idle }
+        };
+        let (before, after) = (look(1, 1.0, 7.0, 9.0), look(2, 2.0, 7.5, 9.0));
+        let Used { cpu_us, peak_mib, busy } =
+            after.since(&before, 2.0, &Cores { proxy: vec![0], load: vec![1] });
+        assert_eq!((cpu_us, peak_mib), (1e6, 2.0));
+        assert_eq!(
+            (busy.proxy_share, busy.proxy_cores, busy.load_cores, busy.shared),
+            (0.5, 0.75, 1.0, false)
+        );
+        let both = after.since(&before, 2.0, &Cores { proxy: vec![0, 1], load: vec![0, 1] }).busy;
+        assert_eq!((both.proxy_share, both.shared), (0.25, true));
     }
 
     #[test]

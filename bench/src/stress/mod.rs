@@ -74,10 +74,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let peer = &peers::find(&["evenkeel".to_owned()], &options.extra)?[0];
     println!("{}: {}", peer.version, machine::description()?);
     let ground = Ground::new(Placement::Wide)?;
-    // Shares of the time: some sixteen steps of the climbs, half load with faults, four kinds of overload.
-    let part =
-        |share: f64, least: f64| Duration::from_secs_f64((options.minutes * 60.0 * share).max(least).floor());
-    let (step, steady, overload) = (part(0.02, 1.0), part(0.4, 10.0), part(0.05, 2.0));
+    let [step, steady, overload] = parts_of(options.minutes);
 
     let work = Work { stress: true, reloads: true, ..Work::default() };
     let mut house = House::open(&ground, peer, work.clone())?;
@@ -105,6 +102,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     report::print(&stages, faults.len(), &verdicts, options.write)
 }
 
+/// How long each part takes: one of some sixteen steps of the climbs, half load with faults, one of four kinds of overload.
+fn parts_of(minutes: f64) -> [Duration; 3] {
+    [(0.02, 1.0), (0.4, 10.0), (0.05, 2.0)]
+        .map(|(share, least)| Duration::from_secs_f64((minutes * 60.0 * share).max(least).floor()))
+}
+
 /// Doubles the offered load until a step is not fully answered twice in a row, since one failure may be
 /// chance. Without limits, one step beyond follows; with limits, the overload stages go beyond. Returns the
 /// best rate of good answers.
@@ -127,4 +130,17 @@ fn climb(house: &mut House<'_>, phase: Phase, first: f64, clients: u32, step: Du
     }
     ensure!(peak >= 1.0, "nothing was answered");
     Ok(peak)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_fill_the_time() {
+        let [step, steady, overload] = parts_of(5.0).map(|part| part.as_secs());
+        assert_eq!((step, steady, overload), (6, 120, 15));
+        assert!((240..=300).contains(&(16 * step + steady + 4 * overload)));
+        assert_eq!(parts_of(0.5)[0].as_secs(), 1);
+    }
 }

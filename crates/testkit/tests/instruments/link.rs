@@ -107,10 +107,12 @@ fn delay_and_bandwidth_take_their_time() {
     let (received, in_order) = down(LinkPlan { down: way, ..LinkPlan::default() });
     assert!(received == counting(100_000) && in_order);
     assert!(started.elapsed() >= Duration::from_millis(100));
+    assert_timed_out(started, Duration::from_millis(100));
     let started = Instant::now();
     let way = Way { bandwidth: Some(400_000), ..Way::default() };
     assert!(down(LinkPlan { down: way, ..LinkPlan::default() }).0 == counting(100_000));
     assert!(started.elapsed() >= Duration::from_millis(245));
+    assert_timed_out(started, Duration::from_millis(245));
 }
 
 /// A delay does not limit the bandwidth: many pieces are in transit at the same time.
