@@ -105,7 +105,7 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
             for pair in line.words().windows(2) {
                 match pair {
                     ["size", count] => {
-                        table.set("affinity.table_size", size(count)?.max(MIN_TABLE_SIZE), line)
+                        table.set("affinity.table_size", size(count)?.max(MIN_TABLE_SIZE), line);
                     }
                     ["expire", time] => table.set("affinity.ttl", duration(milliseconds(time, 1)?), line),
                     _ => {}
