@@ -1,6 +1,8 @@
 //! Both ends of a flow.
 
+use std::cell::OnceCell;
 use std::fmt;
+use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -33,7 +35,7 @@ pub(crate) fn wait_ended(proxy: &Evenkeel, reason: &str, count: u64) {
 /// A server that echoes datagrams. Its port closes when it is dropped.
 pub(crate) struct Echo {
     pub(crate) addr: SocketAddr,
-    socket: UdpSocket,
+    socket: Option<UdpSocket>,
     stop: Arc<AtomicBool>,
     heard: Arc<AtomicUsize>,
     thread: Option<JoinHandle<()>>,
@@ -51,7 +53,13 @@ impl Echo {
     }
 
     pub(crate) fn at(addr: SocketAddr, name: &'static str) -> Self {
-        let socket = UdpSocket::bind(addr).unwrap();
+        let bound = OnceCell::new();
+        // A server that was there before may not be gone yet; see `drop`.
+        wait_until("the port to be free", PATIENCE, || match UdpSocket::bind(addr) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => false,
+            socket => bound.set(socket.unwrap()).is_ok(),
+        });
+        let socket = bound.into_inner().unwrap();
         socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
         let (stop, heard) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let addr = socket.local_addr().unwrap();
@@ -66,12 +74,12 @@ impl Echo {
                 let _ = socket.send_to(answer, from);
             }
         });
-        Self { addr, socket: kept, stop, heard, thread: Some(thread) }
+        Self { addr, socket: Some(kept), stop, heard, thread: Some(thread) }
     }
 
     /// Stops answering, but keeps the port open.
-    pub(crate) fn fall_silent(self) -> UdpSocket {
-        self.socket.try_clone().unwrap()
+    pub(crate) fn fall_silent(mut self) -> UdpSocket {
+        self.socket.take().unwrap()
     }
 
     /// How many datagrams it has received.
@@ -84,6 +92,9 @@ impl Drop for Echo {
     fn drop(&mut self) {
         self.stop.store(true, SeqCst);
         self.thread.take().unwrap().join().unwrap();
+        // A process that another test is starting has a copy of the socket until it runs its program. Connected to itself, the
+        // socket refuses everybody else at once. That fails only if its address is gone.
+        let _ = self.socket.as_ref().map(|socket| socket.connect(self.addr));
     }
 }
 
@@ -144,4 +155,14 @@ impl Asker {
         });
         String::from_utf8(asked.expect("an answer")).unwrap()
     }
+}
+
+#[test]
+fn a_server_that_is_dropped_refuses_even_while_a_new_process_has_its_socket() {
+    let server = Echo::start("a");
+    let (client, _inherited) =
+        (Asker::new(server.addr), server.socket.as_ref().unwrap().try_clone().unwrap());
+    drop(server);
+    client.send(WHO);
+    assert_eq!(client.0.recv(&mut [0; 8]).unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
