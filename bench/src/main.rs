@@ -113,7 +113,7 @@ fn measure_row(row: &Row, peers: &[Peer], options: &Options) -> Result<Vec<Measu
             ground: &ground,
             peer,
             work,
-            first: (&peers[0], &row.variants[0]),
+            first: (if work.common_policy.is_some() { peer } else { &peers[0] }, &row.variants[0]),
             origin,
             seconds,
             warmup,

@@ -67,8 +67,9 @@ fn section(row: &Row, entries: &[Measured]) -> Value {
 /// The first figure of each peer as a bar chart that is readable in light and dark mode.
 fn chart(row: &Row, entries: &[Measured]) -> Result<String> {
     let bar = |entry: &Measured| {
-        let value = entry.figure(0).max(0.0);
-        context! { label => entry.name(), ours => entry.peer.is_ours(), value, figure => format!("{value:.2}") }
+        // A negative figure has no bar, but is written as it is.
+        let (value, figure) = (entry.figure(0).max(0.0), format!("{:.2}", entry.figure(0)));
+        context! { label => entry.name(), ours => entry.peer.is_ours(), value, figure }
     };
     let bars: Vec<Value> = entries.iter().filter(|entry| !entry.samples.is_empty()).map(bar).collect();
     let figure = table::columns(entries).first().map_or("", |(head, _)| head);

@@ -109,7 +109,8 @@ impl Peer {
     /// stream module (Debian: `libnginx-mod-stream`) in the TCP rows.
     pub(crate) fn can(&self, work: &Work) -> bool {
         if work.policy.is_some() {
-            return self.is_ours();
+            return self.is_ours()
+                || (work.common_policy.is_some() && matches!(self.kind, "haproxy" | "nginx"));
         }
         match self.kind {
             // The others need a socket for each flow.

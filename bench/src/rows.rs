@@ -114,8 +114,12 @@ pub(crate) struct Work {
     pub(crate) targets: usize,
     /// Path prefixes that are routed to the pool; 0 for no routing.
     pub(crate) routes: usize,
-    /// Keys that each of these routes has, in Evenkeel's own words; other proxies take no part then.
+    /// Keys that each of these routes has, in Evenkeel's own words; other proxies take no part then, unless there
+    /// is a `common_policy`.
     pub(crate) policy: Option<String>,
+    /// The name of the same policy in the templates of nginx and HAProxy. Each proxy is then paired with itself, and
+    /// the first figure is the time that is added.
+    pub(crate) common_policy: Option<String>,
     /// Further keys of Evenkeel's listener, and of its pool.
     pub(crate) listener_keys: String,
     pub(crate) pool_keys: String,
@@ -190,6 +194,7 @@ impl Default for Work {
             targets: 1,
             routes: 0,
             policy: None,
+            common_policy: None,
             listener_keys: String::new(),
             pool_keys: String::new(),
             clients: 0,
@@ -246,10 +251,10 @@ mod tests {
         assert_eq!(names.len(), rows.len());
         for row in rows {
             let grows = row.aims.iter().any(|aim| matches!(aim, Aim::Growth(_) | Aim::Excess { .. }));
-            assert!(
-                !row.aims.is_empty() && !row.variants.is_empty() && (!grows || row.variants.len() > 1),
-                "{row:?}"
-            );
+            assert!(!row.variants.is_empty() && (!grows || row.variants.len() > 1), "{row:?}");
+            // No kind of aim compares differences, which may be 0, with those of peers.
+            let has_no_aim = row.aims.is_empty();
+            assert!(row.variants.iter().all(|work| work.common_policy.is_some() == has_no_aim), "{row:?}");
             assert!(row.name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-'));
             assert!(row.about.ends_with('.'), "{}", row.name);
             for work in &row.variants {

@@ -23,7 +23,7 @@ pub(crate) struct Stand<'a> {
     pub(crate) ground: &'a Ground,
     pub(crate) peer: &'a Peer,
     pub(crate) work: &'a Work,
-    /// What paired runs compare with: the first peer, in the first variant of the row.
+    /// What paired runs compare with: the first peer (with a common policy: this one), in the first variant of the row.
     pub(crate) first: (&'a Peer, &'a Work),
     pub(crate) origin: &'a Origin,
     /// Length of a measured run, in seconds.

@@ -5,7 +5,7 @@ use comfy_table::presets;
 
 use crate::peers::Peer;
 use crate::syscalls::Calls;
-use crate::usage::{Busy, Sample, median};
+use crate::usage::{ADDED, Busy, Sample, median};
 
 /// From this share on, a core counts as fully used.
 pub(crate) const FULL: f64 = 0.95;
@@ -58,7 +58,7 @@ fn cells(entry: &Measured, entries: &[Measured]) -> Vec<(&'static str, String)> 
             let smallest = entries.iter().find(|e| e.peer.name == entry.peer.name && !e.samples.is_empty());
             cells.push(("spread", entry.spread(digits)));
             cells.push(("× best peer", ratio(figure, best_peer(entries, entry.variant, 0))));
-            let grows = entries.iter().any(|entry| entry.variant > 0);
+            let grows = head != ADDED && entries.iter().any(|entry| entry.variant > 0);
             cells.extend(
                 grows.then(|| ("× its smallest", ratio(figure, smallest.map(|entry| entry.figure(0))))),
             );

@@ -8,6 +8,9 @@ use procfs::{CurrentSI, KernelStats, ticks_per_second};
 
 use crate::machine::Cores;
 
+/// The name of a figure that is the difference from the first variant, in which it is only noise.
+pub(crate) const ADDED: &str = "added µs";
+
 /// The usage between two moments.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Used {
@@ -88,10 +91,18 @@ impl Look {
     }
 }
 
-/// How long the present threads of a process have run, far more exactly than [`used`] knows it.
-pub(crate) fn cpu_us(process: u32) -> Result<f64> {
-    let threads = procfs::process::Process::new(process.cast_signed())?.tasks()?.flatten();
+/// How long the present threads of a process group have run, far more exactly than [`used`] knows it. In nginx, the
+/// process that was started does none of the work.
+pub(crate) fn cpu_us(group: u32) -> Result<f64> {
+    let mut threads = Vec::new();
+    for process in all_processes()?.flatten() {
+        if process.stat().is_ok_and(|stat| u32::try_from(stat.pgrp) == Ok(group)) {
+            threads.extend(process.tasks()?.flatten());
+        }
+    }
+    ensure!(!threads.is_empty(), "the proxy is gone");
     Ok(threads
+        .iter()
         .filter_map(|thread| thread.schedstat().ok())
         .map(|times| times.sum_exec_runtime as f64 / 1e3)
         .sum())

@@ -1,5 +1,5 @@
-//! Differences far below the noise of a machine. A peer runs together with Evenkeel in the first variant of the row, and they take
-//! turns so quickly that both meet the same changes of speed.
+//! Differences far below the noise of a machine. A peer runs together with Evenkeel (or with itself) in the first variant of
+//! the row, and they take turns so quickly that both meet the same changes of speed.
 
 use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use evenkeel_testkit::signal::{SIGCONT, SIGSTOP};
 
 use crate::load::{load, start_warm};
 use crate::stand::{Proxy, Stand};
-use crate::usage::{Sample, cpu_us};
+use crate::usage::{ADDED, Sample, cpu_us};
 
 /// Long enough for hundreds of requests.
 const TURN: Duration = Duration::from_millis(10);
@@ -22,8 +22,8 @@ pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
         let loads = [0, 1].map(|at| threads.spawn(move || cost(&stands[at], &proxies[at])));
         for at in [0, 1].into_iter().cycle().take_while(|_| !loads.iter().all(ScopedJoinHandle::is_finished))
         {
-            proxies[at].processes().for_each(|process| process.signal(SIGSTOP));
-            proxies[1 - at].processes().for_each(|process| process.signal(SIGCONT));
+            proxies[at].processes().for_each(|process| process.signal_group(SIGSTOP));
+            proxies[1 - at].processes().for_each(|process| process.signal_group(SIGCONT));
             sleep(TURN);
         }
         loads.map(|load| load.join().map_err(|_| anyhow!("the load has panicked")))
@@ -31,9 +31,13 @@ pub(super) fn measure(stand: &Stand<'_>) -> Result<Sample> {
     let (first, own) = (first??, own??);
     let mut figures = vec![
         ("× the first variant", 3, own.all_us / first.all_us),
-        ("added µs", 2, own.all_us - first.all_us),
+        (ADDED, 2, own.all_us - first.all_us),
         ("CPU µs/request", 2, own.all_us),
     ];
+    if stand.work.common_policy.is_some() {
+        // A ratio would favour the proxy that is slowest without the policy.
+        figures.swap(0, 1);
+    }
     figures
         .extend(stand.work.tunnel.map(|_| ("the node alone, × the first", 3, own.proxy_us / first.all_us)));
     Ok(Sample { figures, busy: None, errors: first.errors + own.errors })

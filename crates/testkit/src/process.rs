@@ -63,6 +63,13 @@ impl Running {
         }
     }
 
+    /// The same to all processes of its group, such as the workers of nginx.
+    pub fn signal_group(&self, signal: i32) {
+        if self.exited().is_none() {
+            kill(signal, &format!("-{}", self.pid));
+        }
+    }
+
     /// The exit status, once it has ended.
     pub fn exited(&self) -> Option<ExitStatus> {
         self.child.lock().unwrap().try_wait().unwrap()
