@@ -46,6 +46,44 @@ fn body_counts_from_each_read_to_the_next() {
 }
 
 #[test]
+fn empty_lines_after_a_request_start_no_timer() {
+    story(ONE, async |world| {
+        let (mut client, target) = ask(world, POST).await;
+        client.send("\r\n").await;
+        target.send(OK).await;
+        assert_eq!(client.answer().await.status(), 200);
+        for line in ["\r\n", "\r\n\r\n"] {
+            sleep(secs(20)).await;
+            client.send(line).await;
+        }
+        // It is closed like any idle connection, without a 408.
+        assert_eq!((client.over().await, world.now()), (Over::Closed, secs(75)));
+    });
+}
+
+#[test]
+fn body_does_not_count_while_the_client_waits_for_a_go_ahead() {
+    let patient = format!("{ONE}\n[listener.front.timeouts]\nresponse = '100s'\n");
+    let head = "POST / HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n";
+    story(&patient, async |world| {
+        let mut client = connect(world);
+        client.send(head).await;
+        let target = accept(world).await;
+        sleep(secs(90)).await;
+        target.send("HTTP/1.1 100 Continue\r\n\r\n").await;
+        assert_eq!(client.answer().await.status(), 100);
+        // From now on, it is the client that is late.
+        assert_eq!((client.answer().await.verdict(), world.now()), ((408, "body-timeout"), secs(120)));
+    });
+    story(&patient, async |world| {
+        let mut client = connect(world);
+        client.send(head).await;
+        let _silent = accept(world).await;
+        assert_eq!((client.answer().await.verdict(), world.now()), ((504, "request-timeout"), secs(100)));
+    });
+}
+
+#[test]
 fn response_counts_from_the_requests_last_byte_and_from_each_read_to_the_next() {
     story(ONE, async |world| {
         let mut client = connect(world);
