@@ -16,6 +16,7 @@ mod changes_under_load;
 mod discovery;
 mod drain;
 mod ejection;
+mod fail_open;
 mod failover;
 mod half_close;
 mod hanging;
