@@ -1,11 +1,14 @@
 //! What a newcomer types.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
 use evenkeel_api::{NodeState, TargetState};
 use evenkeel_testkit::{Client, wait_until};
 
 use super::kit::{LONG, Site, agents, assert_told, tell, wait_agents, wait_state};
 use crate::kit::spawn;
-use crate::support::start;
+use crate::support::{launch, start};
 
 #[test]
 fn an_agent_takes_one_line_and_is_shown_by_every_node() {
@@ -31,6 +34,69 @@ fn an_agent_takes_one_line_and_is_shown_by_every_node() {
     wait_until("a link", LONG, || rows("status links").iter().any(|row| row.starts_with("n1 ")));
     assert_told(&first, "status agents --node n9", 1, "there is no node \"n9\"");
     assert_told(&first, "agent http shop 3000 --connect lb:8001", 2, "is not a URL");
+}
+
+#[test]
+fn an_agent_with_a_file_serves_two_endpoints_and_shows_their_tunnels() {
+    let site = Site::new();
+    let [first, _second] = site.nodes();
+    let file = site.agents_config(&site.tunnels[1], 1, 2);
+    let agent = launch(file).args(&["agent", "run", "-c", "{dir}/evenkeel.toml"]).timeout(LONG).start();
+    wait_agents(&first, 2, &["n1"]);
+
+    let answer = Client::connect(first.web()).patient_for(LONG).get("/");
+    assert_eq!((answer.status, answer.origin()), (200, "shop"));
+    let (mut raw, mut echoed) = (TcpStream::connect(first.listener_addr("raw")).unwrap(), [0; 9]);
+    raw.set_read_timeout(Some(LONG)).unwrap();
+    raw.write_all(b"ping").unwrap();
+    raw.read_exact(&mut echoed).unwrap();
+    assert_eq!(&echoed, b"echo\nping");
+
+    let connect = format!("http://{}", site.tunnels[1]);
+    for (listener, endpoint) in [("shop0", "shop"), ("echo0", "echo")] {
+        let uplinks = || agent.admin.listener(listener).agent.unwrap();
+        wait_until("both tunnels", LONG, || uplinks().tunnels == 2);
+        let shown = uplinks();
+        assert_eq!(
+            (shown.connect.as_str(), shown.endpoint.as_str(), shown.wanted),
+            (connect.as_str(), endpoint, 2)
+        );
+        let line = format!("{listener}: agent for {endpoint} at {connect}, 2 of 2 tunnels");
+        assert_told(&agent, "status", 0, &line);
+    }
+    // The dashboard is a script, which draws what the API has told above.
+    let page = agent.admin.ask("GET", "/", "");
+    assert_eq!((page.status, page.header("content-type")), (200, Some("text/html; charset=utf-8")));
+    assert!(page.text().contains("src=\"dashboard.js\""), "{}", page.text());
+    assert_eq!(agent.admin.ask("GET", "/dashboard.js", "").status, 200);
+}
+
+#[test]
+fn the_table_of_agents_has_all_of_them_and_details_of_those_that_are_here() {
+    let site = Site::new();
+    let [first, second] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    wait_until("both tunnels", LONG, || agents(&second).iter().map(|agent| agent.tunnels).eq([1, 1]));
+    let rows = |line: &str| {
+        let (code, table) = tell(&first, line);
+        assert_eq!(code, 0, "{table}");
+        let mut rows: Vec<_> =
+            table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        assert_eq!(rows.remove(0), "AGENT ENDPOINT NODES HERE STREAMS AGE FROM");
+        assert_eq!(rows.len(), 2, "{table}");
+        rows
+    };
+    let (far, near, known) = (rows("status agents"), rows("status agents --node n1"), agents(&second));
+    for endpoint in ["echo", "shop"] {
+        let agent = known.iter().find(|agent| agent.endpoint == endpoint).unwrap();
+        assert!(far.contains(&format!("{} {endpoint} n1 0 0 - -", agent.id)), "{far:?}");
+        // The age is between these, and depends on the machine.
+        let before = format!("{} {endpoint} n1 1 0 ", agent.id);
+        let after = format!(" {}", agent.client.as_ref().unwrap());
+        let age = near.iter().find_map(|row| row.strip_prefix(&before)?.strip_suffix(&after));
+        assert!(age.is_some_and(|age| age.starts_with(|c: char| c.is_ascii_digit())), "{near:?}");
+    }
 }
 
 #[test]
