@@ -180,6 +180,7 @@ fn f40_lines_that_the_audit_log_cannot_write_are_counted() {
     assert_eq!(audit_dropped(&proxy), 0);
     audit(&proxy, 3);
     wait_until("every line to be counted", PATIENCE, || audit_dropped(&proxy) == 3);
+    assert!(proxy.wait_stderr("the audit log has lost", PATIENCE).is_some(), "{}", proxy.stderr());
 }
 
 #[test]

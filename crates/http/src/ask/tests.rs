@@ -97,6 +97,10 @@ fn a_target_gets_what_was_said_but_for_what_concerns_the_connection() {
             "GET /a HTTP/1.1\r\nhost: api.example\r\n[forwarded]\r\n",
         ),
         (
+            "GET http://api.example?a=b HTTP/1.1\r\nhost: api.example\r\n\r\n",
+            "GET /?a=b HTTP/1.1\r\nhost: api.example\r\n[forwarded]\r\n",
+        ),
+        (
             "POST / HTTP/1.1\r\nhost: api.example\r\ncontent-length: 4\r\n\r\nbody",
             "POST / HTTP/1.1\r\nhost: api.example\r\ncontent-length: 4\r\n[forwarded]\r\nbody",
         ),

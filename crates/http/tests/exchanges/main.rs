@@ -27,6 +27,7 @@ mod memory;
 mod mirror;
 #[path = "../../../../tests/mutated.rs"]
 mod mutated;
+mod odd;
 mod retries;
 mod spellings;
 mod trunk_ends;

@@ -157,6 +157,7 @@ fn only_regular_files_are_read() {
         assert!(problem.message.ends_with(&format!("it is {kind}, not a file")), "{problem}");
         let error = Files::beside(&at("evenkeel.toml")).secret_file(name).unwrap_err();
         assert_eq!(error, format!("it is {kind}, not a file"));
+        assert_eq!(Files::beside(&at("evenkeel.toml")).certificate_file(name), Err(error));
     }
 }
 

@@ -165,8 +165,16 @@ fn trailers_go_on_without_those_that_have_no_business_there() {
 
 #[test]
 fn no_trailer_says_what_only_a_head_may_say() {
-    for name in ["Host", "Authorization", "X-Forwarded-For", "X_Forwarded_For", "Content-Type", "Connection"]
-    {
+    for name in [
+        "Host",
+        "Authorization",
+        "X-Forwarded-For",
+        "X_Forwarded_For",
+        "Content-Type",
+        "Connection",
+        "Cache-Control",
+        "Location",
+    ] {
         let body = format!("0\r\n{name}: b\r\nX-Sum: 1\r\n\r\n");
         let mut decoder = ChunkDecoder::new(LIMITS);
         assert!(decoder.advance(body.as_bytes()).unwrap().done, "{name}");
