@@ -151,3 +151,16 @@ fn an_upload_is_seen_while_it_lasts_and_told_when_an_operator_ends_it() {
     assert_eq!(proxy.admin.requests_ended("closed-by-admin"), 1);
     assert_eq!(proxy.admin.connections_ended("closed-by-admin"), 1);
 }
+
+#[test]
+fn who_closes_a_kept_connection_after_its_answer_has_finished() {
+    let origin = Origin::start("a");
+    let proxy = start(Config::http().target(&origin));
+    let mut client = Client::connect(proxy.web());
+    assert_eq!((client.get("/").status, client.get("/").status), (200, 200));
+    drop(client);
+    wait_until("two requests and one connection to be counted", PATIENCE, || {
+        (proxy.admin.requests_ended("finished"), proxy.admin.connections_ended("finished")) == (2, 1)
+    });
+    assert_eq!(proxy.admin.connections_ended("client-closed"), 0);
+}

@@ -426,6 +426,19 @@ fn what_is_left_of_a_drain_and_what_a_pool_serves_is_closed_when_asked_for() {
 }
 
 #[test]
+fn only_the_connections_of_the_target_that_is_named_are_closed() {
+    let (used, spare) = (Origin::start("a"), Origin::start("b"));
+    let proxy = start(Config::tcp().target(&used).target(&spare).pool("algorithm = 'first'"));
+    let mut client = Client::idle(proxy.web());
+    let close =
+        |target: &Origin| tell(&proxy, &["connection", "close", "--target", &target.to_string()]).fine();
+    assert_eq!(close(&spare), format!("closed 0 connections of {spare}\n"));
+    assert_eq!(client.get("/").status, 200);
+    assert_eq!(close(&used), format!("closed 1 connection of {used}\n"));
+    client.assert_closed();
+}
+
+#[test]
 fn a_client_between_two_requests_is_closed_with_the_pool_that_served_it() {
     let origin = Origin::start("a");
     let proxy = start(Config::http().target(&origin).more_pool("other", [&origin], ""));

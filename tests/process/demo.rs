@@ -1,13 +1,17 @@
 //! `evenkeel demo`: it starts, serves requests, and suggests what to try.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use evenkeel_api::TargetState;
 use evenkeel_testkit::{Admin, Client, PATIENCE, Running, signal, wait_until};
 
 use crate::support::BIN;
 use crate::world::verb;
+
+/// Held by the test whose demo may take the usual ports.
+static PORTS: Mutex<()> = Mutex::new(());
 
 /// The first `http://ADDRESS` in a line.
 fn address(line: &str) -> SocketAddr {
@@ -18,6 +22,7 @@ fn address(line: &str) -> SocketAddr {
 
 #[test]
 fn the_demo_serves_and_says_what_to_try() {
+    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut command = Command::new(BIN);
     command.arg("demo").env_remove("EVENKEEL_ADMIN").env_remove("EVENKEEL_ADMIN_TOKEN");
     let demo = Running::spawn(command).unwrap();
@@ -48,6 +53,7 @@ fn the_demo_serves_and_says_what_to_try() {
     );
     // The commands that it suggests work as printed.
     let hint = said.lines().find(|line| line.contains("evenkeel status targets")).unwrap();
+    assert!(hint.contains(BIN), "the program is not named as it was started: {hint}");
     let words: Vec<&str> = hint.split_whitespace().skip(1).filter(|word| *word != "--watch").collect();
     let status = verb(&words).fine();
     assert_eq!(status.matches(" up ").count(), 3, "{status}");
@@ -86,4 +92,21 @@ fn the_demo_serves_and_says_what_to_try() {
     assert!(demo.wait_stdout("That was the demo", PATIENCE).is_some(), "{}", demo.stdout());
     let all = demo.stdout() + &demo.stderr();
     assert!(!all.contains('{'), "JSON among the text:\n{all}");
+}
+
+#[test]
+fn the_demo_says_why_it_took_another_port() {
+    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    // If this fails, somebody else has the port, which is as good.
+    let _held = TcpListener::bind("127.0.0.1:8080");
+    let mut command = Command::new(BIN);
+    command.arg("demo");
+    let demo = Running::spawn(command).unwrap();
+    let port = address(&demo.wait_stdout("curl http://", PATIENCE).unwrap()).port();
+    let why = format!("Port 8080 is in use, so this is {port}.");
+    assert!(demo.stdout().contains(&why), "{}", demo.stdout());
+    // An orderly end removes its certificate.
+    demo.wait_stderr("admin API:", PATIENCE);
+    demo.signal(signal::SIGINT);
+    demo.wait_exit(PATIENCE);
 }

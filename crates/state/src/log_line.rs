@@ -322,6 +322,16 @@ mod tests {
     }
 
     #[test]
+    fn a_line_of_text_begins_with_its_time_as_in_rfc_3339() {
+        let mut out = Vec::new();
+        let mut line = LineWriter::begin(&mut out, LineFormat::Text);
+        line.number("status", 200);
+        line.end();
+        let shape = String::from_utf8(out).unwrap().replace(|c: char| c.is_ascii_digit(), "0");
+        assert_eq!(shape, "time=0000-00-00T00:00:00.000Z status=000\n");
+    }
+
+    #[test]
     fn hostile_text_cannot_break_a_line() {
         for format in [LineFormat::Json, LineFormat::Text] {
             let mut out = Vec::new();

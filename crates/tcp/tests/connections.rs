@@ -222,6 +222,20 @@ fn a_client_that_resets_before_it_is_served_leaves_its_place_to_the_next() {
 }
 
 #[test]
+fn by_key_a_client_that_ends_its_side_while_its_target_is_silent_is_gone() {
+    let front = "[listener.front]\nbind = '127.0.0.1:0'\nprotocol = 'tcp'\npool = 'app'";
+    story(ONE, async |world| {
+        world.reload(&format!("{front}\nabort_on_close = true\n[pool.app]\n{ONE}\n"));
+        let client = world.connect();
+        let _target = accept(world).await;
+        settle().await;
+        client.end();
+        world.over().await;
+        assert_eq!(world.now(), secs(0), "without the key, it would last until the idle timeout");
+    });
+}
+
+#[test]
 fn a_hello_that_never_ends_is_given_ten_seconds() {
     let routed = format!("{ONE}\n[[listener.front.route]]\nwhen = {{ host = 'a.test' }}\npool = 'app'");
     story(&routed, async |world| {

@@ -1,6 +1,6 @@
 //! Clients that disconnect before they are served: nothing is kept for them.
 
-use crate::kit::{GET, NARROW, OK, ONE, Over, accept, ask, connect, secs, story};
+use crate::kit::{GET, NARROW, OK, ONE, Over, accept, ask, config, connect, secs, story};
 use crate::memory::Answers::{AtOnce, Never};
 use crate::memory::settle;
 
@@ -78,5 +78,25 @@ fn a_client_that_has_merely_finished_sending_gets_its_answer() {
         target.send(OK).await;
         assert_eq!(client.answer().await.status(), 200);
         assert_eq!(client.over().await, Over::Closed);
+    });
+}
+
+#[test]
+fn by_key_a_client_that_closes_in_the_queue_or_while_we_dial_is_gone() {
+    story(NARROW, async |world| {
+        world.reload(&config(NARROW).replace("[pool.app]", "abort_on_close = true\n[pool.app]"));
+        world.network.answers(1, Never);
+        let (dialling, waiting) = (connect(world), connect(world));
+        for client in [&dialling, &waiting] {
+            client.send("POST /ghost HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi").await;
+            settle().await;
+        }
+        assert_eq!((world.waiting(), world.network.dialled()), (1, vec![1]));
+        waiting.end.end();
+        settle().await;
+        assert_eq!(world.waiting(), 0, "its place is free at once");
+        dialling.end.end();
+        world.over().await;
+        assert_eq!((world.network.dialled(), world.now()), (vec![1], secs(0)));
     });
 }
