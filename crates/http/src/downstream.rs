@@ -185,16 +185,21 @@ fn poll_late(deadline: &mut Deadline, until: Option<&Instant>, cx: &mut Context<
 /// Half-closes, and until the deadline reads and drops what the client still sends, up to `most` bytes. Returns `false` if
 /// the client could still receive something, but the deadline has passed.
 pub(crate) async fn linger(stream: &Stream, buffer: &mut Buffer, deadline: &mut Deadline, most: u64) -> bool {
-    if stream.finish().is_err() {
-        return true;
-    }
-    let most = stream.received() + most;
+    let (most, mut is_finished) = (stream.received() + most, false);
     let drop_all = |cx: &mut Context<'_>| {
+        // The client may only make room for the end once we have taken what it sends.
+        if !is_finished && let Poll::Ready(finished) = stream.poll_finish(cx) {
+            if finished.is_err() {
+                return Poll::Ready(());
+            }
+            is_finished = true;
+        }
         let turn = stream.received() + LINGER_AT_ONCE;
         while stream.received() < turn {
             buffer.consume(buffer.len());
             match ready!(stream.poll_read(cx, buffer)) {
                 Ok(read) if read > 0 && stream.received() < most => {}
+                Ok(0) if !is_finished => return Poll::Pending,
                 _ => return Poll::Ready(()),
             }
         }

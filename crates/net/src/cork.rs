@@ -179,7 +179,7 @@ impl<W: Inspect> AsyncWrite for Cork<W> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(cx))?;
-        Poll::Ready(self.0.stream.finish())
+        self.0.stream.poll_finish(cx)
     }
 }
 

@@ -104,7 +104,7 @@ impl Direction {
             if self.input_ended || self.left == Some(0) {
                 ready!(to.poll_flush(cx)).map_err(Broken::Write)?;
                 if self.finish {
-                    to.finish().map_err(Broken::Write)?;
+                    ready!(to.poll_finish(cx)).map_err(Broken::Write)?;
                 }
                 self.pipe = None;
                 self.done = true;

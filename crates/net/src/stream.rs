@@ -163,7 +163,16 @@ impl Stream {
         self.transport().acknowledge();
     }
 
-    /// Half-closes: ends our direction, and leaves the other open.
+    /// Half-closes: ends our direction, and leaves the other open. With TLS, the end is a message, which may have to wait for room.
+    #[inline]
+    pub fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &self.layer {
+            Layer::Plain(transport) => transport.poll_finish(cx),
+            Layer::Secured(session) => session.poll_finish(cx),
+        }
+    }
+
+    /// Like [`poll_finish`](Self::poll_finish), for streams without TLS, or where a peer that is behind may miss the end.
     pub fn finish(&self) -> io::Result<()> {
         match &self.layer {
             Layer::Plain(transport) => transport.finish(),

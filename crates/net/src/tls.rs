@@ -125,7 +125,16 @@ impl Session {
         self.under.poll_flush(cx)
     }
 
-    /// Announces our end, and half-closes. Everything else has been flushed, so there is room for it.
+    /// Announces our end, and half-closes once that is sent: what was flushed before may have filled the transport.
+    pub(crate) fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // Only the first call queues it.
+        self.state.borrow_mut().tls.send_close_notify();
+        // As without waiting, a peer that is gone shows in the half-close, if at all.
+        let _ = ready!(self.poll_flush(cx));
+        self.under.poll_finish(cx)
+    }
+
+    /// The same without waiting: if there is no room for the announcement, the peer takes our end for a break.
     pub(crate) fn finish(&self) -> io::Result<()> {
         self.state.borrow_mut().say_end(&self.under);
         self.under.finish()

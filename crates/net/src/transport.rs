@@ -34,6 +34,10 @@ pub trait Carried: fmt::Debug {
     fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
     /// Ends our direction, after everything taken.
     fn finish(&self) -> io::Result<()>;
+    /// The same, waiting for room if the end needs some.
+    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.finish())
+    }
     /// Ready when the stream has broken.
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()>;
     /// Whether it has ended, or received unexpected data.
@@ -106,6 +110,13 @@ impl Transport {
         match self {
             Self::Socket(socket) => socket.finish(),
             Self::Carried(carried) => carried.finish(),
+        }
+    }
+
+    pub(crate) fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Self::Socket(socket) => Poll::Ready(socket.finish()),
+            Self::Carried(carried) => carried.poll_finish(cx),
         }
     }
 

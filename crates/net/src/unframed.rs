@@ -82,6 +82,10 @@ impl Carried for Unframed {
         self.under.finish()
     }
 
+    fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.under.poll_finish(cx)
+    }
+
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {
         let (broken, under) = (&mut self.state.borrow_mut().broken, Rc::clone(&self.under));
         ready!(broken.get_or_insert_with(|| Box::pin(async move { under.broken().await })).as_mut().poll(cx));

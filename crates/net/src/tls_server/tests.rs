@@ -120,6 +120,34 @@ fn every_byte_comes_back_at_every_size() {
 }
 
 #[test]
+fn an_end_is_announced_even_if_the_socket_is_full() {
+    let (tell, told) = std::sync::mpsc::channel();
+    Stand::new().meet(
+        async |stream| {
+            let (stream, mut written) = (stream.unwrap(), 0);
+            let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+            while let std::task::Poll::Ready(taken) = stream.poll_write(&mut cx, &[IoSlice::new(&[7; 4096])])
+            {
+                written += taken.unwrap();
+            }
+            std::future::poll_fn(|cx| {
+                let finished = stream.poll_finish(cx);
+                // Only now does the client begin to read.
+                let _ = tell.send(written);
+                finished
+            })
+            .await
+            .unwrap();
+        },
+        move |mut client| {
+            client.conn.complete_io(&mut client.sock).unwrap();
+            let written = told.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+            assert_eq!(client.read_to_end(&mut Vec::new()).unwrap(), written);
+        },
+    );
+}
+
+#[test]
 fn what_was_agreed_is_known_and_a_client_comes_back_by_its_ticket() {
     let stand = Stand::new();
     for expected in [HandshakeKind::Full, HandshakeKind::Resumed] {
