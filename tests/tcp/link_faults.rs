@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use evenkeel_testkit::{Addr, Cause, Config, Evenkeel, Link, LinkPlan, Server, Way, wait_until};
 
-use crate::peers::{Noise, PATIENCE, connect, read_to_end, receive, receive_all, send};
+use crate::peers::{Noise, PATIENCE, connect, fate_of_a_client, read_to_end, receive, receive_all, send};
 use crate::support::start;
 
 /// The side on which a link is.
@@ -125,11 +125,9 @@ fn f03_an_answer_that_is_cut_reaches_the_client_as_a_cut() {
                     let way = Way { cut_after_bytes: Some(cut), rst_instead_of_fin: reset, ..Way::default() };
                     plan.down = way;
                 });
-                let mut client = connect(road.entry);
-                let (came, end) = read_to_end(&mut client);
+                let (came, end) = fate_of_a_client(road.entry);
                 assert!(whole.starts_with(&came), "{side:?}, cut after {cut}");
                 assert_cut(side, cut, reset, came.len() as u64, &end);
-                drop(client);
                 road.proxy.admin.assert_quiet();
             }
         }
