@@ -240,9 +240,9 @@ impl Carried for End {
         if mine.bytes.len() <= WINDOW { Poll::Ready(Ok(())) } else { mine.wait(cx, Event::Room) }
     }
 
-    fn finish(&self) -> io::Result<()> {
+    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.end();
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {

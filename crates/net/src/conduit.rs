@@ -141,12 +141,12 @@ impl Carried for Conduit {
         Poll::Ready(Ok(()))
     }
 
-    fn finish(&self) -> io::Result<()> {
+    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.with(|ours, theirs| {
             ours.has_ended = true;
             theirs.wake(READER);
         });
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(read(&other), Poll::Pending);
         assert_eq!(write(&one, b"ask"), Poll::Ready(Ok(3)));
         assert_eq!(one.arrived(), Some(0));
-        one.finish().unwrap();
+        assert!(matches!(one.poll_finish(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(()))));
         assert_eq!(read(&other), Poll::Ready(Ok(b"ask".to_vec())));
         assert_eq!((read(&other), one.arrived()), (Poll::Ready(Ok(vec![])), Some(3)));
         assert_eq!(write(&other, b"answer"), Poll::Ready(Ok(6)));

@@ -214,8 +214,8 @@ mod tests {
         fn poll_flush(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
             Poll::Ready(Ok(()))
         }
-        fn finish(&self) -> io::Result<()> {
-            Ok(())
+        fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
         }
         fn poll_broken(&self, _: &mut Context<'_>) -> Poll<()> {
             Poll::Pending

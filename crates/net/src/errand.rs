@@ -82,7 +82,7 @@ impl AsyncWrite for Relayed {
         Carried::poll_flush(&*self.conduit, cx)
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(self.conduit.finish())
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Carried::poll_finish(&*self.conduit, cx)
     }
 }

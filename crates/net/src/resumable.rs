@@ -293,9 +293,9 @@ impl Carried for User {
         Poll::Ready(Ok(()))
     }
 
-    fn finish(&self) -> io::Result<()> {
+    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.with(|state| state.resume.finish());
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {

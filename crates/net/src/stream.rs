@@ -172,14 +172,6 @@ impl Stream {
         }
     }
 
-    /// Like [`poll_finish`](Self::poll_finish), for streams without TLS, or where a peer that is behind may miss the end.
-    pub fn finish(&self) -> io::Result<()> {
-        match &self.layer {
-            Layer::Plain(transport) => transport.finish(),
-            Layer::Secured(session) => session.finish(),
-        }
-    }
-
     /// Waits until the connection breaks, by a reset or a network failure. A close does not count.
     pub async fn broken(&self) {
         self.transport().broken().await;

@@ -129,15 +129,9 @@ impl Session {
     pub(crate) fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // Only the first call queues it.
         self.state.borrow_mut().tls.send_close_notify();
-        // As without waiting, a peer that is gone shows in the half-close, if at all.
+        // A peer that is gone shows in the half-close, if at all.
         let _ = ready!(self.poll_flush(cx));
         self.under.poll_finish(cx)
-    }
-
-    /// The same without waiting: if there is no room for the announcement, the peer takes our end for a break.
-    pub(crate) fn finish(&self) -> io::Result<()> {
-        self.state.borrow_mut().say_end(&self.under);
-        self.under.finish()
     }
 
     /// Whether the peer has closed, or sent unexpected data. TLS's own messages, such as the tickets of TLS

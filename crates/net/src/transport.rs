@@ -32,12 +32,8 @@ pub trait Carried: fmt::Debug {
     fn poll_write(&self, cx: &mut Context<'_>, bytes: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>>;
     /// Ensures that everything taken is on its way.
     fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
-    /// Ends our direction, after everything taken.
-    fn finish(&self) -> io::Result<()>;
-    /// The same, waiting for room if the end needs some.
-    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(self.finish())
-    }
+    /// Ends our direction, after everything taken. Waits for room if the end needs some.
+    fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
     /// Ready when the stream has broken.
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()>;
     /// Whether it has ended, or received unexpected data.
@@ -103,13 +99,6 @@ impl Transport {
     pub(crate) fn acknowledge(&self) {
         if let Self::Socket(socket) = self {
             socket.acknowledge();
-        }
-    }
-
-    pub(crate) fn finish(&self) -> io::Result<()> {
-        match self {
-            Self::Socket(socket) => socket.finish(),
-            Self::Carried(carried) => carried.finish(),
         }
     }
 

@@ -351,10 +351,10 @@ impl Carried for TunnelStream {
         Poll::Ready(Ok(()))
     }
 
-    fn finish(&self) -> io::Result<()> {
+    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.tunnel.mux.borrow_mut().finish(self.id);
         self.push();
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {

@@ -78,10 +78,6 @@ impl Carried for Unframed {
     }
 
     /// By the connection below, since a WebSocket cannot close one direction alone.
-    fn finish(&self) -> io::Result<()> {
-        self.under.finish()
-    }
-
     fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.under.poll_finish(cx)
     }

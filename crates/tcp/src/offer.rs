@@ -80,8 +80,9 @@ impl Offer<'_> {
                 let read = ready!(self.client.poll_read(cx, self.ahead)).map_err(|_| Reason::ClientReset)?;
                 self.open.passed(self.client.received(), self.client.sent());
                 self.has_ended = read == 0;
-                // The relay finds the end again, and deals with it.
-                if self.has_ended && (self.open.view.config.abort_on_close || self.agent.finish().is_err()) {
+                let mut pass_end = || matches!(self.agent.poll_finish(cx), Poll::Ready(Ok(())));
+                // The relay finds the end again, and deals with it, also if it has to wait for room.
+                if self.has_ended && (self.open.view.config.abort_on_close || !pass_end()) {
                     return Poll::Ready(Ok(true));
                 }
             }

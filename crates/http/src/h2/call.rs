@@ -69,8 +69,8 @@ impl Carried for Call {
         self.answer.borrow_mut().poll_send(&mut self.framed.codec())
     }
 
-    fn finish(&self) -> io::Result<()> {
-        self.answer.borrow_mut().finish(&mut self.framed.codec())
+    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.answer.borrow_mut().finish(&mut self.framed.codec()))
     }
 
     fn poll_broken(&self, _: &mut Context<'_>) -> Poll<()> {

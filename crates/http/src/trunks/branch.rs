@@ -213,13 +213,13 @@ impl Carried for Branch {
     }
 
     /// Ends our direction of a WebSocket. Other requests end by their framing.
-    fn finish(&self) -> io::Result<()> {
+    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         if let Some(SentHead { stream, body }) = &mut *self.asking.borrow_mut() {
             body.finish();
             // Everything before has been flushed, so this cannot be pending.
             let _ = body.poll_send(&mut Context::from_waker(Waker::noop()), stream);
         }
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 
     /// Never ready: nobody waits for a target without reading.

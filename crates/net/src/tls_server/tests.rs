@@ -94,7 +94,7 @@ async fn echo(stream: Result<Stream, Refused>) -> (u64, u64) {
         }
         std::future::poll_fn(|cx| stream.poll_flush(cx)).await.unwrap();
     }
-    stream.finish().unwrap();
+    std::future::poll_fn(|cx| stream.poll_finish(cx)).await.unwrap();
     (stream.received(), stream.sent())
 }
 
