@@ -10,6 +10,8 @@ use crate::limits::Limits;
 const MOST_PINGS_PER_SECOND: u32 = 100;
 /// Frames without any effect. Some are normal, since frames for a stream may cross the end of that stream.
 const MOST_IDLE_FRAMES_PER_SECOND: u32 = 10_000;
+/// The most time that a peer gets on top because we were late ourselves. Enough for a round trip: our ping may have waited, too.
+const LONGEST_EXTENSION: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Pulse {
@@ -18,6 +20,8 @@ pub(crate) struct Pulse {
     heard: Duration,
     /// The number of our latest ping, and when it was queued, while it is unanswered.
     asked: Option<(u32, Duration)>,
+    /// When the time for an answer ends, if it has been extended during this silence.
+    extended: Option<Duration>,
     pings: u32,
     pub(crate) round_trip: Option<Duration>,
     /// The second in which the peer's frames are being counted.
@@ -32,6 +36,7 @@ impl Pulse {
             now,
             heard: now,
             asked: None,
+            extended: None,
             pings: 0,
             round_trip: None,
             second: 0,
@@ -44,6 +49,7 @@ impl Pulse {
     pub(crate) fn hear(&mut self, now: Duration) {
         self.now = self.now.max(now);
         self.heard = self.now;
+        self.extended = None;
         if self.second != self.now.as_secs() {
             (self.second, self.peer_pings, self.idle_frames) = (self.now.as_secs(), 0, 0);
         }
@@ -53,6 +59,7 @@ impl Pulse {
     pub(crate) fn ask(&mut self) -> u32 {
         self.pings = self.pings.wrapping_add(1);
         self.asked = Some((self.pings, self.now));
+        self.extended = None;
         self.pings
     }
 
@@ -93,10 +100,20 @@ impl Pulse {
         self.now = self.now.max(now);
         // Whatever arrives proves that the peer is there: its answer may be behind a lot of data.
         let (due, beat) = match self.asked {
-            Some((_, at)) => (at.max(self.heard) + limits.ping_timeout, Beat::Lost),
+            Some((_, at)) => (self.answer_due(at.max(self.heard) + limits.ping_timeout), Beat::Lost),
             None => (self.heard + limits.ping_after, Beat::Ping),
         };
         if self.now >= due { beat } else { Beat::Wait(due) }
+    }
+
+    /// If we look later than `due`, we may have stood still, with the answer waiting unread. So the peer gets as much time again as
+    /// we are late, which normally is next to none. It does so only once, or a busy process would never give up.
+    fn answer_due(&mut self, due: Duration) -> Duration {
+        let late = self.now.saturating_sub(due);
+        if self.extended.is_none() && !late.is_zero() {
+            self.extended = Some(self.now + late.min(LONGEST_EXTENSION));
+        }
+        self.extended.unwrap_or(due)
     }
 }
 

@@ -310,6 +310,31 @@ fn silence_is_asked_about_and_then_ends_the_tunnel() {
 }
 
 #[test]
+fn a_stall_of_our_own_does_not_end_a_tunnel_whose_peer_has_answered() {
+    let after = |seconds| START + Duration::from_secs(seconds);
+    let (mut server, mut client) = pair();
+    for asked in [15, 75] {
+        assert_eq!(server.poll(after(asked)), Ok(after(asked + 10)));
+        client.feed(&output(&mut server), after(asked)).unwrap();
+        assert_eq!(server.poll(after(asked + 45)), Ok(after(asked + 46)), "the answer is still unread");
+        server.feed(&output(&mut client), after(asked + 45)).unwrap();
+        assert_eq!(server.poll(after(asked + 46)), Ok(after(asked + 60)));
+    }
+}
+
+#[test]
+fn a_dead_peer_gains_as_much_time_as_we_were_late_and_only_once() {
+    let after = |ms| START + Duration::from_millis(ms);
+    for (look, end) in [(25_002, 25_004), (60_000, 61_000)] {
+        let (mut server, _) = pair();
+        assert_eq!(server.poll(after(15_000)), Ok(after(25_000)));
+        assert_eq!(server.poll(after(look)), Ok(after(end)));
+        assert_eq!(server.poll(after(end - 1)), Ok(after(end)));
+        assert_eq!(server.poll(after(end + 1)), Err(Reason::TunnelLost));
+    }
+}
+
+#[test]
 fn pings_are_answered_with_at_most_one_answer_waiting() {
     let (mut server, _) = pair();
     for number in 0..100 {
