@@ -90,6 +90,7 @@ impl ResumeCell {
 /// All tunnels and links of this process.
 #[derive(Debug, Default)]
 pub struct Tunnels {
+    /// Sorted by agent.
     list: ArcSwap<Vec<Arc<TunnelLive>>>,
     /// Only the control side takes this lock.
     links: Mutex<Vec<Weak<LinkLive>>>,
@@ -155,8 +156,18 @@ impl Tunnels {
     }
 
     /// Replaces the list.
-    pub fn publish(&self, list: Vec<Arc<TunnelLive>>) {
+    pub fn publish(&self, mut list: Vec<Arc<TunnelLive>>) {
+        list.sort_by_cached_key(|tunnel| tunnel.agent);
         self.list.store(Arc::new(list));
+    }
+
+    /// Whether the agent has a tunnel that is not leaving. When a node stops, each of thousands of tunnels asks this again and
+    /// again, so it must not go through all the others.
+    pub fn has_staying(&self, agent: AgentId) -> bool {
+        let list = self.list();
+        let first = list.partition_point(|tunnel| tunnel.agent < agent);
+        let mut own = list[first..].iter().take_while(|tunnel| tunnel.agent == agent);
+        own.any(|tunnel| !tunnel.is_leaving.load(Relaxed))
     }
 
     /// An agent has broken the protocol within a resumable stream. It loses the tunnels that it has to this process.
@@ -201,6 +212,27 @@ impl Tunnels {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_agent_stays_if_any_of_its_own_tunnels_does() {
+        let tunnel = |(agent, is_leaving)| {
+            Arc::new(TunnelLive {
+                agent: AgentId(agent),
+                endpoint: PoolName::new("app").unwrap(),
+                weight: Weight::ONE,
+                client: ClientAddr::Unix,
+                since: Instant::now(),
+                streams: AtomicU32::new(0),
+                far_streams: AtomicU32::new(0),
+                is_leaving: AtomicBool::new(is_leaving),
+                orders: mpsc::channel(1).0,
+            })
+        };
+        let tunnels = Tunnels::default();
+        tunnels.publish([(7, false), (5, true), (3, true), (1, false), (5, false)].map(tunnel).into());
+        let staying: Vec<u64> = (0..9).filter(|agent| tunnels.has_staying(AgentId(*agent))).collect();
+        assert_eq!(staying, [1, 5, 7]);
+    }
 
     #[test]
     fn gaps_and_replay_bytes_of_all_workers_are_added_up() {

@@ -234,11 +234,9 @@ impl Hosted {
 
     /// Whether the agent has another tunnel that will stay. It may have come back here.
     fn is_elsewhere(&self) -> bool {
-        let stays =
-            |other: &Arc<TunnelLive>| other.agent == self.live.agent && !other.is_leaving.load(Relaxed);
         self.here.directory().is_some_and(|all| {
             all.nodes_of(self.live.agent)
                 .any(|node| node.state.is_running() && node.state != NodeState::Draining)
-        }) || self.here.registry().tunnels().list().iter().any(stays)
+        }) || self.here.registry().tunnels().has_staying(self.live.agent)
     }
 }
