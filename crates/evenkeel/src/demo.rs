@@ -4,8 +4,10 @@
 mod cluster;
 mod server;
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self as unix, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -47,10 +49,11 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, Failure> {
     let any = SocketAddr::from((LOOPBACK, 0));
     let started = NAMES.map(|name| Server::start(name, any).map_err(|error| failed(name, error)));
     let servers = started.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let mut claims = Claims::default();
     let doors = DemoAddresses {
-        web: free_or_any(WEB_PORT),
-        secure: free_or_any(SECURE_PORT),
-        admin: free_or_any(ADMIN_PORT),
+        web: claims.free_or_any(WEB_PORT),
+        secure: claims.free_or_any(SECURE_PORT),
+        admin: claims.free_or_any(ADMIN_PORT),
     };
     let made = SelfSigned::new();
     let certificate = made.map_err(|error| Failure::failed(format!("cannot make a certificate: {error}")))?;
@@ -100,11 +103,32 @@ fn config(doors: &DemoAddresses, certificate: &Path, servers: &[Server]) -> Stri
     )
 }
 
-/// The expected port, or any free one if that is taken.
-fn free_or_any(port: u16) -> SocketAddr {
-    let wanted = SocketAddr::from((LOOPBACK, port));
-    let bound = TcpListener::bind(wanted).or_else(|_| TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, 0)));
-    bound.and_then(|listener| listener.local_addr()).unwrap_or(wanted)
+/// Keeps other demos away from our ports while it exists: a port that was found free stays so until the balancer binds it.
+///
+/// A claim is the name of an abstract socket. Like a port, it belongs to the network namespace, and ends with its process.
+#[derive(Default)]
+struct Claims(Vec<UnixDatagram>);
+
+impl Claims {
+    /// The expected port, or any free one if that is taken.
+    fn free_or_any(&mut self, port: u16) -> SocketAddr {
+        let at = |port: u16| SocketAddr::from((LOOPBACK, port));
+        let free = |port: u16| TcpListener::bind(at(port)).and_then(|listener| listener.local_addr()).ok();
+        let expected = if self.claim(port) { free(port) } else { None };
+        expected.or_else(|| free(0)).unwrap_or_else(|| at(port))
+    }
+
+    /// Returns `false` if another demo was first.
+    fn claim(&mut self, port: u16) -> bool {
+        let name = unix::SocketAddr::from_abstract_name(format!("evenkeel-demo-{port}"));
+        match name.and_then(|name| UnixDatagram::bind_addr(&name)) {
+            Ok(claim) => {
+                self.0.push(claim);
+                true
+            }
+            Err(error) => error.kind() != ErrorKind::AddrInUse,
+        }
+    }
 }
 
 /// Why an address does not have the expected port, if it has another.
@@ -209,10 +233,19 @@ mod tests {
     fn a_port_that_is_in_use_is_named_with_the_one_that_replaces_it() {
         let holder = TcpListener::bind(SocketAddr::from((LOOPBACK, 0))).unwrap();
         let taken = holder.local_addr().unwrap().port();
-        let got = free_or_any(taken);
+        let got = Claims::default().free_or_any(taken);
         let expected = format!("Port {taken} is in use, so this is {}.", got.port());
         assert_eq!(other_port(taken, got), Some(expected));
         assert_eq!(other_port(got.port(), got), None);
+    }
+
+    #[test]
+    fn two_demos_that_start_at_once_get_different_ports() {
+        let reserved = evenkeel_testkit::reserve_port();
+        let port = reserved.addr().port();
+        let (mut first, mut second) = (Claims::default(), Claims::default());
+        assert_eq!(first.free_or_any(port).port(), port);
+        assert_ne!(second.free_or_any(port).port(), port, "the first does not listen yet");
     }
 
     #[test]

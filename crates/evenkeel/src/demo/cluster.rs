@@ -14,7 +14,7 @@ use std::time::Duration;
 use evenkeel_api::{Agent, Listener, Moved, Node, PREFIX};
 use evenkeel_server::load_text;
 
-use super::{ADMIN_PORT, LOOPBACK, NAMES, Server, WEB_PORT, free_or_any, quoted, say, told};
+use super::{ADMIN_PORT, Claims, LOOPBACK, NAMES, Server, WEB_PORT, quoted, say, told};
 use crate::cli::Global;
 use crate::client::{Change, Client};
 use crate::exit::Exit;
@@ -48,7 +48,8 @@ struct Demo {
 pub(super) fn run() -> Result<Exit, Failure> {
     let key = (0..2).map(|part| format!("{:016x}", RandomState::new().hash_one(part))).collect();
     let demo = Arc::new(Demo { key, ..Demo::default() });
-    let first = demo.add_node(free_or_any(WEB_PORT).port(), free_or_any(ADMIN_PORT).port())?;
+    let mut claims = Claims::default();
+    let first = demo.add_node(claims.free_or_any(WEB_PORT).port(), claims.free_or_any(ADMIN_PORT).port())?;
     demo.add_node(0, 0)?;
     let last = demo.add_node(0, 0)?;
     let servers = NAMES.iter().map(|name| Server::start(name, SocketAddr::from((LOOPBACK, 0))));
