@@ -9,7 +9,7 @@
 //! Gossip passes dead nodes on for a while, and a process that was stopped for long brings back those that all others have
 //! forgotten. But nobody can keep the heartbeat of a dead node rising, so there are no ghosts.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -56,8 +56,14 @@ impl Roster {
         // If this process was held up, it is the one that has not listened.
         let pause = now - std::mem::replace(&mut self.looked, now);
         let excused = if (SILENCE / 2..SILENCE * 4).contains(&pause) { pause } else { Duration::ZERO };
-        let known: HashSet<NodeId> = members.iter().map(|member| member.identity.id).collect();
-        self.entries.retain(|id, entry| entry.state.is_some() || known.contains(id));
+        let stateless = self.entries.iter().filter(|(_, entry)| entry.state.is_none());
+        let mut gone: BTreeSet<NodeId> = stateless.map(|(id, _)| *id).collect();
+        for member in &members {
+            gone.remove(&member.identity.id);
+        }
+        for id in gone {
+            self.entries.remove(&id);
+        }
         for entry in self.entries.values_mut() {
             entry.heard += excused;
             if now - entry.heard > SILENCE || refuses(entry.member.identity.address) {
@@ -79,14 +85,20 @@ impl Roster {
 
     fn judge(&mut self, now: Duration) -> Vec<Transition> {
         let is_alive = |entry: &KnownNode| entry.rises == RISES && entry.member.report.phase != Phase::Left;
-        let alive = self.entries.values().filter(|entry| is_alive(entry));
-        let names: HashSet<NodeName> = alive.map(|entry| entry.member.identity.name.clone()).collect();
+        let names = |are_alive: bool| {
+            let entries = self.entries.values().filter(move |entry| is_alive(entry) == are_alive);
+            entries.map(|entry| &entry.member.identity.name)
+        };
+        // Sets of the exceptions are mostly empty, and then cost nothing.
+        let silent: HashSet<&NodeName> = names(false).collect();
+        let restarted: HashSet<NodeName> =
+            names(true).filter(|name| silent.contains(*name)).cloned().collect();
         let mut transitions = Vec::new();
         for entry in self.entries.values_mut() {
             let Member { identity, report, .. } = &entry.member;
             let state = match entry.state {
                 _ if is_alive(entry) => Some(report.state()),
-                _ if names.contains(&identity.name) => {
+                _ if restarted.contains(&identity.name) => {
                     // It was restarted, which the new entry reports.
                     entry.state = None;
                     None

@@ -114,7 +114,22 @@ impl World {
 
     #[track_caller]
     fn assert_whole(&self) {
-        self.nodes.keys().for_each(|port| self.assert_seen(*port, &[NodeState::Active]));
+        for (by, (_, roster)) in &self.nodes {
+            // One pass over the roster for all ports; `assert_seen` would make one for each.
+            let mut seen = BTreeMap::<u16, Vec<NodeState>>::new();
+            for (entry, state) in roster.nodes() {
+                seen.entry(entry.member.identity.address.port()).or_default().push(state);
+            }
+            for port in self.nodes.keys().filter(|port| *port != by) {
+                let states = seen.remove(port).unwrap_or_default();
+                assert_eq!(
+                    states,
+                    [NodeState::Active],
+                    "{port} as {by} sees it after {:?}",
+                    self.begun.elapsed()
+                );
+            }
+        }
     }
 }
 
