@@ -2,6 +2,7 @@
 
 #[path = "../../crates/cluster/tests/any_bytes/mod.rs"]
 mod any_bytes;
+#[allow(dead_code, reason = "the parts of a message are for `src/room.rs`")]
 #[path = "../../crates/cluster/src/vetting.rs"]
 mod vetting;
 

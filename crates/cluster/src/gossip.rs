@@ -1,6 +1,5 @@
 //! [`Membership`] by `chitchat` (Scuttlebutt), over channels instead of its own unauthenticated UDP.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -52,8 +51,8 @@ pub(crate) struct Gossip {
     handle: ChitchatHandle,
     channels: Channels,
     told: (Option<Report>, Arc<Presence>),
-    /// What the keys of each node meant at some version.
-    parsed: HashMap<ChitchatId, (u64, Member)>,
+    /// What the keys of each node meant at some version. Sorted like the engine's nodes, so that none has to be searched.
+    parsed: Vec<(ChitchatId, u64, Member)>,
 }
 
 impl Gossip {
@@ -76,7 +75,7 @@ impl Gossip {
     async fn start_on(own: &Identity, channels: Channels) -> anyhow::Result<Self> {
         let id = ChitchatId::new(own.name.as_str(), own.id.0, own.address);
         let handle = channels.spawn(id).await?;
-        Ok(Self { handle, channels, told: Default::default(), parsed: HashMap::new() })
+        Ok(Self { handle, channels, told: Default::default(), parsed: Vec::new() })
     }
 
     fn has_ended(&self) -> bool {
@@ -129,18 +128,20 @@ impl Membership for Gossip {
             self.restart().await;
         }
         let engine = self.handle.chitchat().lock_owned().await;
-        let mut before = std::mem::take(&mut self.parsed);
+        let mut before = std::mem::take(&mut self.parsed).into_iter().peekable();
+        self.parsed.reserve(before.len());
         for (id, state) in engine.node_states().iter().filter(|(id, _)| *id != engine.self_chitchat_id()) {
-            let member = match before.remove(id) {
-                Some((version, same)) if version == state.max_version() => Some(same),
+            while before.next_if(|(next, ..)| next < id).is_some() {}
+            let member = match before.next_if(|(next, ..)| next == id) {
+                Some((_, version, same)) if version == state.max_version() => Some(same),
                 // While a node's state is sent anew, its report may be missing.
-                Some((_, old)) => parse(state, Some(&old.agents)).or(Some(old)),
+                Some((_, _, old)) => parse(state, Some(&old.agents)).or(Some(old)),
                 None => parse(state, None),
             };
             let member = member.map(|member| Member { heartbeat: state.heartbeat().into(), ..member });
-            self.parsed.extend(member.map(|member| (id.clone(), (state.max_version(), member))));
+            self.parsed.extend(member.map(|member| (id.clone(), state.max_version(), member)));
         }
-        self.parsed.values().map(|(_, member)| member.clone()).collect()
+        self.parsed.iter().map(|(_, _, member)| member.clone()).collect()
     }
 }
 
@@ -229,8 +230,10 @@ impl Transport for Port {
 #[async_trait]
 impl Socket for Port {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let bytes = message.serialize_to_vec();
-        (self.channels.send)((to, self.channels.room.prepare(&bytes).unwrap_or(bytes)));
+        let mut bytes = message.serialize_to_vec();
+        // If that fails, it is sent as the engine wrote it.
+        let _ = self.channels.room.prepare(&mut bytes);
+        (self.channels.send)((to, bytes));
         Ok(())
     }
 
@@ -257,16 +260,12 @@ impl Socket for Port {
 }
 
 #[cfg(test)]
-#[path = "../tests/forged/mod.rs"]
-mod forged;
-
-#[cfg(test)]
 mod tests {
     use evenkeel_base::AgentId;
     use tokio::time::sleep;
 
-    use super::forged::{ack, long_key, names, node, syn};
     use super::*;
+    use crate::forged::{ack, long_key, names, node, syn};
     use crate::room::{RESERVE_BYTES, held_bytes};
     use crate::vetting::vet;
 

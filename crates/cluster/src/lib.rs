@@ -17,6 +17,9 @@
 mod admission;
 mod calls;
 mod directory;
+#[cfg(test)]
+#[path = "../tests/forged/mod.rs"]
+mod forged;
 mod gossip;
 mod membership;
 mod mover;

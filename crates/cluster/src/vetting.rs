@@ -9,6 +9,8 @@
 //!
 //! Numbers are little-endian, and have 8 bytes unless noted.
 
+use std::net::SocketAddr;
+
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable};
 use evenkeel_base::Reason;
 
@@ -27,11 +29,31 @@ const MOST_VERSION: u64 = u64::MAX / 2;
 const MOST_NAME_BYTES: usize = 256;
 /// Of a key with its value. The engine ends a delta at one that does not fit, so a huge one would hold up all news behind it.
 const MOST_KEY_BYTES: usize = 4 * 1024;
+/// In a digest, these follow a node: its heartbeat and two versions.
+pub(crate) const NUMBERS_BYTES: usize = 24;
+
+/// A message that does not harm the engine, and its parts, so that they need not be read again.
+pub(crate) struct Vetted<'a> {
+    pub(crate) message: ChitchatMessage,
+    pub(crate) head: [u8; 4],
+    pub(crate) digest: Option<Vec<Entry<'a>>>,
+    /// Unpacked.
+    pub(crate) steps: Vec<u8>,
+    /// The end of the blocks, or the name of the cluster.
+    pub(crate) tail: &'a [u8],
+}
+
+/// A part of a digest.
+pub(crate) struct Entry<'a> {
+    pub(crate) id: Id<'a>,
+    /// All of it, with the node.
+    pub(crate) bytes: &'a [u8],
+}
 
 /// A part of a delta.
 pub(crate) enum Step<'a> {
     /// The following ones are about this node.
-    Node(ChitchatId),
+    Node(Id<'a>),
     Key {
         key: &'a [u8],
         value: &'a [u8],
@@ -40,33 +62,57 @@ pub(crate) enum Step<'a> {
     Highest(u64),
 }
 
-/// The message in these bytes, unless it would harm the engine.
-pub(crate) fn vet(mut bytes: &[u8]) -> Result<ChitchatMessage, Reason> {
-    check(bytes)?;
-    read(&mut bytes)
+/// A [`ChitchatId`] that needs no allocation. It sorts like one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Id<'a> {
+    name: &'a str,
+    generation: u64,
+    address: SocketAddr,
 }
 
-/// Leaves to the engine's parser what that refuses by itself.
-fn check(mut bytes: &[u8]) -> Result<(), Reason> {
-    let [_, _, _, kind] = read::<[u8; 4]>(&mut bytes)?;
-    if matches!(kind, 0 | 1) {
-        check_digest(&mut bytes)?;
+impl<'a> From<&'a ChitchatId> for Id<'a> {
+    fn from(id: &'a ChitchatId) -> Self {
+        Self { name: &id.node_id, generation: id.generation_id, address: id.gossip_advertise_addr }
     }
-    if matches!(kind, 1 | 2) {
-        let steps = unpack(&mut bytes)?;
-        require(bytes.first() == Some(&0))?;
+}
+
+impl From<Id<'_>> for ChitchatId {
+    fn from(id: Id<'_>) -> Self {
+        Self::new(id.name, id.generation, id.address)
+    }
+}
+
+/// The message in these bytes, unless it would harm the engine. Leaves to the engine's parser what that refuses by itself.
+pub(crate) fn vet(mut bytes: &[u8]) -> Result<Vetted<'_>, Reason> {
+    let mut tail = bytes;
+    let head = read::<[u8; 4]>(&mut tail)?;
+    let digest = if matches!(head[3], 0 | 1) { Some(read_digest(&mut tail)?) } else { None };
+    let mut steps = Vec::new();
+    if matches!(head[3], 1 | 2) {
+        steps = unpack(&mut tail)?;
+        require(tail.first() == Some(&0))?;
         check_steps(&steps)?;
     }
-    Ok(())
+    Ok(Vetted { message: read(&mut bytes)?, head, digest, steps, tail })
 }
 
-fn check_digest(bytes: &mut &[u8]) -> Result<(), Reason> {
+fn read_digest<'a>(bytes: &mut &'a [u8]) -> Result<Vec<Entry<'a>>, Reason> {
     let before = bytes.len();
-    for _ in 0..read::<u16>(bytes)? {
-        require(read::<ChitchatId>(bytes)?.node_id.len() <= MOST_NAME_BYTES)?;
-        read::<[u8; 24]>(bytes)?;
+    let count = usize::from(read::<u16>(bytes)?);
+    let mut digest = Vec::with_capacity(count.min(MOST_DIGEST_BYTES / NUMBERS_BYTES));
+    for _ in 0..count {
+        let entry = read_entry(bytes)?;
+        require(entry.id.name.len() <= MOST_NAME_BYTES && before - bytes.len() <= MOST_DIGEST_BYTES)?;
+        digest.push(entry);
     }
-    require(before - bytes.len() <= MOST_DIGEST_BYTES)
+    Ok(digest)
+}
+
+pub(crate) fn read_entry<'a>(bytes: &mut &'a [u8]) -> Result<Entry<'a>, Reason> {
+    let before = *bytes;
+    let id = read_id(bytes)?;
+    read::<[u8; NUMBERS_BYTES]>(bytes)?;
+    Ok(Entry { id, bytes: &before[..before.len() - bytes.len()] })
 }
 
 /// The steps in as many blocks as a message may have. The end of the blocks is left in `bytes`, or the further ones.
@@ -97,7 +143,7 @@ fn check_steps(mut bytes: &[u8]) -> Result<(), Reason> {
         }
         let version = match read_step(&mut bytes)? {
             Step::Node(id) => {
-                require(id.node_id.len() <= MOST_NAME_BYTES)?;
+                require(id.name.len() <= MOST_NAME_BYTES)?;
                 highest = 0;
                 continue;
             }
@@ -119,7 +165,7 @@ fn check_steps(mut bytes: &[u8]) -> Result<(), Reason> {
 pub(crate) fn read_step<'a>(bytes: &mut &'a [u8]) -> Result<Step<'a>, Reason> {
     match read::<u8>(bytes)? {
         0 => {
-            let id = read(bytes)?;
+            let id = read_id(bytes)?;
             read::<[u8; 16]>(bytes)?;
             Ok(Step::Node(id))
         }
@@ -133,8 +179,13 @@ pub(crate) fn read_step<'a>(bytes: &mut &'a [u8]) -> Result<Step<'a>, Reason> {
     }
 }
 
+fn read_id<'a>(bytes: &mut &'a [u8]) -> Result<Id<'a>, Reason> {
+    let name = std::str::from_utf8(counted(bytes)?).map_err(|_| Reason::BadFrame)?;
+    Ok(Id { name, generation: read(bytes)?, address: read(bytes)? })
+}
+
 /// Bytes that have their length in front.
-fn counted<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Reason> {
+pub(crate) fn counted<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Reason> {
     let length = usize::from(read::<u16>(bytes)?);
     let (front, rest) = bytes.split_at_checked(length).ok_or(Reason::BadFrame)?;
     *bytes = rest;

@@ -12,6 +12,7 @@ mod any_bytes;
 mod forged;
 #[path = "../../../tests/mutated.rs"]
 mod mutated;
+#[allow(dead_code, reason = "the parts of a message are for `src/room.rs`")]
 #[path = "../src/vetting.rs"]
 mod vetting;
 

@@ -62,8 +62,8 @@ impl Socket for Script {
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         while let Some(bytes) = self.0.pop() {
-            if let Ok(message) = vet(&bytes) {
-                return Ok((address(), message));
+            if let Ok(vetted) = vet(&bytes) {
+                return Ok((address(), vetted.message));
             }
         }
         Err(anyhow::Error::msg(END))
