@@ -2,6 +2,10 @@
 //!
 //! A single ring would copy everything whenever it grows, and keep the memory of a whole window for its last few bytes.
 
+use bytes::{Bytes, BytesMut};
+
+use crate::unsent::LARGE_BYTES;
+
 /// Most heads, and small answers, fit into one piece of this size.
 const SMALLEST_PIECE: usize = 512;
 /// As much as is usually written or read at once.
@@ -10,9 +14,9 @@ const LARGEST_PIECE: usize = 32 * 1024;
 /// Bytes in pieces, at most a window of them. Without bytes, it holds no memory.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
-    full: Vec<Vec<u8>>,
+    full: Vec<Bytes>,
     /// Apart from the others, so that a small message needs no list.
-    last: Vec<u8>,
+    last: BytesMut,
     /// How much of the first piece was discarded. The numbers are narrow because every idle stream has them.
     skipped: u32,
     len: u32,
@@ -32,11 +36,11 @@ impl Chain {
         bytes = fill(&mut self.last, bytes);
         while !bytes.is_empty() {
             // Pieces grow with the content, so that there are few of them however small the writes are.
-            let mut piece = Vec::with_capacity(self.len().clamp(SMALLEST_PIECE, LARGEST_PIECE));
+            let mut piece = BytesMut::with_capacity(self.len().clamp(SMALLEST_PIECE, LARGEST_PIECE));
             bytes = fill(&mut piece, bytes);
             let before = std::mem::replace(&mut self.last, piece);
             if !before.is_empty() {
-                self.full.push(before);
+                self.full.push(before.freeze());
             }
         }
     }
@@ -53,6 +57,23 @@ impl Chain {
         })
     }
 
+    /// A reference to the bytes from the position `at` to the end of their piece, if they are many.
+    pub(crate) fn share(&mut self, at: usize) -> Option<Bytes> {
+        let mut before = self.skipped as usize + at;
+        for piece in &self.full {
+            if before < piece.len() {
+                return (piece.len() - before >= LARGE_BYTES).then(|| piece.slice(before..));
+            }
+            before -= piece.len();
+        }
+        (self.last.len() - before >= LARGE_BYTES).then(|| {
+            // The room behind its bytes is still used.
+            let piece = self.last.split().freeze();
+            self.full.push(piece.clone());
+            piece.slice(before..)
+        })
+    }
+
     /// Removes the first bytes; there must be so many.
     pub(crate) fn discard(&mut self, count: usize) {
         if count == self.len() {
@@ -66,13 +87,13 @@ impl Chain {
         }
     }
 
-    fn pieces(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.full.iter().chain(std::iter::once(&self.last))
+    fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        self.full.iter().map(|piece| &**piece).chain([&*self.last])
     }
 }
 
 /// Appends what fits without growing, and returns the rest.
-fn fill<'b>(piece: &mut Vec<u8>, bytes: &'b [u8]) -> &'b [u8] {
+fn fill<'b>(piece: &mut BytesMut, bytes: &'b [u8]) -> &'b [u8] {
     let (fitting, rest) = bytes.split_at(bytes.len().min(piece.capacity() - piece.len()));
     piece.extend_from_slice(fitting);
     rest
@@ -98,9 +119,10 @@ mod tests {
                 let (at, count) = (below(chain.len() + 1), below(most));
                 let found = chain.slices(at, count).collect::<Vec<_>>().concat();
                 assert!(found == text[start + at..end.min(start + at + count)]);
+                assert!(chain.share(at).is_none_or(|shared| text[start + at..end].starts_with(&shared)));
                 chain.discard(at);
                 start += at;
-                let held: usize = chain.pieces().map(Vec::capacity).sum();
+                let held = chain.full.iter().map(Bytes::len).sum::<usize>() + chain.last.capacity();
                 assert!(chain.len() == end - start && held <= chain.len() + 2 * LARGEST_PIECE);
             }
             chain.discard(end - start);

@@ -17,7 +17,9 @@ mod pulse;
 mod resume;
 mod spares;
 mod stream;
+mod unsent;
 
 pub use limits::{Limits, Role};
 pub use mux::{Event, GoAway, Mux, Read, StreamId};
 pub use resume::Resume;
+pub use unsent::Payloads;

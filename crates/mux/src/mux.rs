@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_base::{IdMap, Reason};
 
 use crate::frame::{ACK, Frame, Kind, Partial, RST, SYN};
 use crate::limits::{Limits, Role};
 use crate::pulse::{Beat, Pulse};
 use crate::spares::Spares;
-use crate::stream::{End, MAX_UNSENT, Opening, Stream};
+use crate::stream::{End, Opening, Stream};
+use crate::unsent::Unsent;
 
 mod inbound;
 mod outbound;
@@ -25,7 +27,7 @@ pub struct StreamId(pub u32);
 pub enum Read {
     /// So many bytes, at least one.
     Bytes(usize),
-    /// Nothing yet; an [`Event`] follows.
+    /// Nothing yet; an [`Event`] follows once there is something to read.
     Empty,
     /// The peer has sent everything.
     End,
@@ -87,6 +89,8 @@ pub struct Mux {
     /// Streams with something to send, in their order.
     turns: VecDeque<u32>,
     queued_bytes: usize,
+    /// Since when output has been held back, and how many streams had some at the last look.
+    gathering: Option<(Duration, usize)>,
     /// Streams whose writers wait for room in the tunnel.
     crowd: VecDeque<u32>,
     spares: Spares,
@@ -117,6 +121,7 @@ impl Mux {
             pong: None,
             turns: VecDeque::new(),
             queued_bytes: 0,
+            gathering: None,
             crowd: VecDeque::new(),
             spares: Spares::default(),
             events: VecDeque::new(),
@@ -175,6 +180,24 @@ impl Mux {
     /// # Errors
     /// If the stream or the tunnel has broken, or the stream was finished.
     pub fn write(&mut self, id: StreamId, bytes: &[u8]) -> Result<usize, Reason> {
+        self.queue(id, bytes.len(), |unsent, taken, spares| unsent.append(&bytes[..taken], spares))
+    }
+
+    /// Like [`write`](Self::write), but keeps a reference to large bytes instead of a copy.
+    ///
+    /// # Errors
+    /// Like `write`.
+    pub fn write_shared(&mut self, id: StreamId, bytes: &Bytes) -> Result<usize, Reason> {
+        self.queue(id, bytes.len(), |unsent, taken, spares| unsent.share(bytes, taken, spares))
+    }
+
+    /// Lets `add` queue as many of the `offered` bytes as there is room for.
+    fn queue(
+        &mut self,
+        id: StreamId,
+        offered: usize,
+        add: impl FnOnce(&mut Unsent, usize, &mut Spares),
+    ) -> Result<usize, Reason> {
         let stream = self.streams.get_mut(&id.0).ok_or(Reason::Internal)?;
         if self.fault.is_some() {
             return Err(Reason::TunnelLost);
@@ -186,9 +209,9 @@ impl Mux {
         }
         let shared = self.limits.queued_bytes.saturating_sub(self.queued_bytes);
         stream.touch();
-        let taken = bytes.len().min(stream.room()).min(shared);
+        let taken = offered.min(stream.room()).min(shared);
         if taken == 0 {
-            stream.writer_waits = !bytes.is_empty();
+            stream.writer_waits = offered > 0;
             if stream.writer_waits && shared == 0 && !stream.is_crowded {
                 stream.is_crowded = true;
                 self.crowd.push_back(id.0);
@@ -197,7 +220,7 @@ impl Mux {
         }
         stream.credit -= taken as u32;
         self.queued_bytes += taken;
-        self.spares.append(&mut stream.unsent, &bytes[..taken], MAX_UNSENT);
+        add(&mut stream.unsent, taken, &mut self.spares);
         self.give_turn(id.0);
         Ok(taken)
     }
@@ -207,22 +230,6 @@ impl Mux {
     /// # Errors
     /// If the stream or the tunnel has broken, once everything has been read that came before.
     pub fn read(&mut self, id: StreamId, space: &mut [u8]) -> Result<Read, Reason> {
-        self.read_with(id, space.len(), |first, second| {
-            space[..first.len()].copy_from_slice(first);
-            space[first.len()..][..second.len()].copy_from_slice(second);
-        })
-    }
-
-    /// Like [`read`](Self::read), but shows `take` at most so many bytes where they are, in two parts.
-    ///
-    /// # Errors
-    /// Like `read`.
-    pub fn read_with(
-        &mut self,
-        id: StreamId,
-        most: usize,
-        take: impl FnOnce(&[u8], &[u8]),
-    ) -> Result<Read, Reason> {
         let stream = self.streams.get_mut(&id.0).ok_or(Reason::Internal)?;
         let is_new = stream.touch();
         if stream.received.is_empty() {
@@ -239,10 +246,11 @@ impl Mux {
                 }
             };
         }
-        let taken = most.min(stream.received.len());
+        let taken = space.len().min(stream.received.len());
         let (first, second) = stream.received.as_slices();
         let from_first = taken.min(first.len());
-        take(&first[..from_first], &second[..taken - from_first]);
+        space[..from_first].copy_from_slice(&first[..from_first]);
+        space[from_first..taken].copy_from_slice(&second[..taken - from_first]);
         stream.received.drain(..taken);
         self.received_bytes -= taken;
         if stream.received.is_empty() {
@@ -252,9 +260,7 @@ impl Mux {
             return Ok(Read::Bytes(taken));
         }
         let window = self.limits.window(self.received_bytes, self.is_thrifty);
-        if let Some(length) = stream.owe(taken, window) {
-            Frame { kind: Kind::Window, flags: 0, stream: id.0, length }.write(&mut self.control);
-        }
+        stream.owe(id.0, taken, window, &mut self.control);
         if is_new {
             self.give_turn(id.0);
         }
@@ -417,9 +423,8 @@ impl Mux {
         let mut stream = self.streams.remove(&id)?;
         self.pulse.excuse_late_frames();
         self.received_bytes -= stream.received.len();
-        self.queued_bytes -= stream.unsent.len();
+        self.queued_bytes -= stream.unsent.discard(&mut self.spares);
         self.spares.take_back(&mut stream.received);
-        self.spares.take_back(&mut stream.unsent);
         match stream.opening {
             Opening::Unsent | Opening::Sent => self.unacknowledged -= 1,
             _ if self.is_ours(id) => {}

@@ -10,7 +10,7 @@ use crate::limits::Limits;
 const MOST_PINGS_PER_SECOND: u32 = 100;
 /// Frames without any effect. Some are normal, since frames for a stream may cross the end of that stream.
 const MOST_IDLE_FRAMES_PER_SECOND: u32 = 10_000;
-/// The most time that a peer gets on top because we were late ourselves. Enough for a round trip: our ping may have waited, too.
+/// The most time that a peer gets on top because we were late ourselves. After a long stall, our ping may only now be leaving.
 const LONGEST_EXTENSION: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

@@ -6,16 +6,19 @@
 //!
 //! A frame is one byte for its kind and a number of eight bytes, big-endian; see `docs/agent-protocol.md`.
 
+use bytes::Bytes;
 use evenkeel_base::Reason;
 
 use crate::chain::Chain;
 use crate::mux::Read;
+use crate::unsent::LARGE_BYTES;
 
 /// The most bytes that are kept for the peer, and so the most that wait for our reader.
 const WINDOW: usize = crate::Limits::WINDOW as usize;
 /// So many bytes are worth an acknowledgement of their own; an idle stream keeps fewer.
 const ACKNOWLEDGED_BYTES: u64 = 16 * 1024;
-const MOST_PAYLOAD: usize = 32 * 1024;
+/// Of data that is copied into a frame. Larger pieces are shared.
+const MOST_COPIED: usize = LARGE_BYTES;
 const HEADER: usize = 9;
 
 /// So many bytes follow.
@@ -198,19 +201,23 @@ impl Resume {
 
     /// Appends the next frames for the carrier, with at most 32 KiB of data.
     pub fn flush(&mut self, out: &mut Vec<u8>) {
-        self.flush_with(out, Vec::extend_from_slice);
+        if let Some(data) = self.flush_apart(out) {
+            out.extend_from_slice(&data);
+        }
     }
 
-    /// Like [`flush`](Self::flush), but it is `append` that adds data to `out`. It may instead send the beginning of both.
-    pub fn flush_with(&mut self, out: &mut Vec<u8>, mut append: impl FnMut(&mut Vec<u8>, &[u8])) {
+    /// Like [`flush`](Self::flush), but a lot of data is returned instead of being copied. It must be sent right behind `out`.
+    #[must_use]
+    pub fn flush_apart(&mut self, out: &mut Vec<u8>) -> Option<Bytes> {
         if !self.has_output() {
-            return;
+            return None;
         }
         let written = self.written();
         let carrier = &mut self.carrier;
         if self.peer_closed.is_some() {
             carrier.has_sent_close = true;
-            return frame(out, CLOSE, Close::Reset as u64);
+            frame(out, CLOSE, Close::Reset as u64);
+            return None;
         }
         if std::mem::replace(&mut carrier.acknowledged, self.taken) < self.taken {
             frame(out, ACK, self.taken);
@@ -221,10 +228,14 @@ impl Resume {
         }
         if carrier.sent < written {
             let at = (carrier.sent - self.acknowledged) as usize;
-            let count = (self.kept.len() - at).min(MOST_PAYLOAD);
+            let shared = self.kept.share(at);
+            let count = shared.as_ref().map_or((self.kept.len() - at).min(MOST_COPIED), Bytes::len);
             frame(out, DATA, count as u64);
-            self.kept.slices(at, count).for_each(|slice| append(out, slice));
             carrier.sent += count as u64;
+            if shared.is_some() {
+                return shared;
+            }
+            self.kept.slices(at, count).for_each(|slice| out.extend_from_slice(slice));
         }
         if carrier.sent == written {
             if self.is_finished && !std::mem::replace(&mut carrier.has_sent_end, true) {
@@ -235,6 +246,7 @@ impl Resume {
                 frame(out, CLOSE, how as u64);
             }
         }
+        None
     }
 
     /// Whether it needs no carrier any more, once what was flushed has been sent.

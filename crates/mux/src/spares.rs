@@ -20,7 +20,10 @@ impl Spares {
             && let Some(spare) = self.buffers.pop()
         {
             self.bytes -= spare.capacity();
-            *buffer = spare;
+            // A stream may hold several small buffers, and none of them should keep the memory of a window.
+            if spare.capacity() <= expected.max(LARGE_BYTES) {
+                *buffer = spare;
+            }
         }
         let needed = buffer.len() + bytes.len();
         if needed > buffer.capacity().max(LARGE_BYTES) && needed <= expected {
@@ -67,5 +70,15 @@ mod tests {
         assert!(moved <= 100_000 && held == 260_000, "{moved} {held}");
         assert!(moved_and_held(3, 260_000).1 <= 60_000, "a small one");
         assert!(moved_and_held(6, 16_000).1 <= 120_000, "memory is scarce");
+    }
+
+    #[test]
+    fn the_header_of_a_frame_does_not_keep_the_memory_of_a_window() {
+        for (expected, is_used) in [(260_000, true), (16_000, false)] {
+            let (mut spares, mut buffer) = (Spares::default(), VecDeque::<u8>::new());
+            spares.take_back(&mut VecDeque::with_capacity(260_000));
+            spares.append(&mut buffer, &[0; 9], expected);
+            assert_eq!(buffer.capacity() == 260_000, is_used);
+        }
     }
 }

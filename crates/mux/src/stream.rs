@@ -6,11 +6,10 @@ use evenkeel_base::Reason;
 
 use crate::frame::{ACK, FIN, Frame, Kind, SYN};
 use crate::limits::Limits;
+use crate::unsent::{Payload, Unsent};
 
-/// The most payload of one frame, so that a large transfer delays others only briefly.
-const MAX_PAYLOAD: usize = 16 * 1024;
 /// The most bytes that wait for their turn.
-pub(crate) const MAX_UNSENT: usize = 64 * 1024;
+const MAX_UNSENT: usize = 64 * 1024;
 
 /// How far the opening of a stream has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +46,7 @@ pub(crate) struct Stream {
     /// What the peer has sent, and nobody has read.
     pub(crate) received: VecDeque<u8>,
     /// What has been written, and has not had its turn.
-    pub(crate) unsent: VecDeque<u8>,
+    pub(crate) unsent: Unsent,
     /// How much the peer may still send.
     window: u32,
     /// How much was read since the peer last got a larger window. With `window` and `received`, this adds up to the full window.
@@ -76,7 +75,7 @@ impl Stream {
     pub(crate) fn new(opening: Opening) -> Self {
         Self {
             received: VecDeque::new(),
-            unsent: VecDeque::new(),
+            unsent: Unsent::default(),
             window: Limits::WINDOW,
             owed: 0,
             credit: Limits::WINDOW,
@@ -120,22 +119,16 @@ impl Stream {
         Ok(())
     }
 
-    /// Notes that so many bytes were read. Returns by how much the peer's window grows, if it is worth a frame.
-    pub(crate) fn owe(&mut self, read: usize, most: u32) -> Option<u32> {
+    /// Notes that so many bytes were read, and enlarges the peer's window to at most `most` if that is worth a frame.
+    pub(crate) fn owe(&mut self, id: u32, read: usize, most: u32, control: &mut Vec<u8>) {
         self.owed += read as u32;
-        if self.theirs == End::None { self.grant(most, most / 2) } else { None }
-    }
-
-    /// Enlarges the peer's window to at most `most`, if it is by at least `least`.
-    pub(crate) fn grant(&mut self, most: u32, least: u32) -> Option<u32> {
         let held = self.window + self.received.len() as u32;
-        let grant = self.owed.min(most.saturating_sub(held));
-        if grant < least {
-            return None;
+        let length = self.owed.min(most.saturating_sub(held));
+        if self.theirs == End::None && length >= most / 2 {
+            self.owed -= length;
+            self.window += length;
+            Frame { kind: Kind::Window, flags: 0, stream: id, length }.write(control);
         }
-        self.owed -= grant;
-        self.window += grant;
-        Some(grant)
     }
 
     /// The peer ended the stream at once. What it had finished before stays complete.
@@ -184,8 +177,8 @@ impl Stream {
         !self.unsent.is_empty() || self.ours == End::Finishing || self.opening == Opening::Accepted
     }
 
-    /// Writes its next frame.
-    pub(crate) fn write_frame(&mut self, id: u32, out: &mut Vec<u8>) {
+    /// Writes the header of its next frame, and returns the payload.
+    pub(crate) fn begin_frame(&mut self, id: u32, out: &mut Vec<u8>) -> Payload {
         let opens = match self.opening {
             Opening::Unsent => SYN,
             Opening::Accepted => ACK,
@@ -196,15 +189,10 @@ impl Stream {
             Opening::Accepted => Opening::Done,
             other => other,
         };
-        let length = self.unsent.len().min(MAX_PAYLOAD);
-        if length > 0 {
-            Frame { kind: Kind::Data, flags: opens, stream: id, length: length as u32 }.write(out);
-            let (first, second) = self.unsent.as_slices();
-            let from_first = length.min(first.len());
-            out.extend_from_slice(&first[..from_first]);
-            out.extend_from_slice(&second[..length - from_first]);
-            self.unsent.drain(..length);
-            return;
+        let payload = self.unsent.pop();
+        if !payload.is_empty() {
+            Frame { kind: Kind::Data, flags: opens, stream: id, length: payload.len() as u32 }.write(out);
+            return payload;
         }
         // The end has a frame of its own, as in Go's yamux: that wakes its readers when it sees the flag, and if the last data
         // were in the same frame, they would find the end first and lose it.
@@ -213,5 +201,6 @@ impl Stream {
             self.ours = End::Finished;
         }
         Frame { kind: Kind::Window, flags: opens | ends, stream: id, length: 0 }.write(out);
+        payload
     }
 }

@@ -30,6 +30,11 @@ impl Framing {
         Self { reader: Some(Reader::of_server()), masks: Some(SplitMix64::new(random)), answers: Vec::new() }
     }
 
+    /// Whether bytes pass as they are.
+    pub(crate) fn is_none(&self) -> bool {
+        self.reader.is_none()
+    }
+
     /// Passes on what the received bytes carry, piece by piece.
     ///
     /// # Errors
@@ -70,7 +75,7 @@ impl Framing {
 
     /// Appends what `write` writes, as one message, after frames of our own.
     pub(crate) fn encode(&mut self, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-        if self.reader.is_none() {
+        if self.is_none() {
             return write(out);
         }
         out.append(&mut self.answers);

@@ -81,7 +81,7 @@ pub use tls::Agreed;
 pub use tls_client::{TlsSocket, reach, secure};
 pub use tls_node::{CALL_PREFACE, GOSSIP_PREFACE, LINK_PREFACE, adopt_socket, secure_link};
 pub use tls_server::{Refused, TlsOffer, TlsServer, accept_tls};
-pub use transport::Carried;
+pub use transport::{Carried, Sink};
 pub use tunnel::Tunnel;
 pub use turns::Turns;
 pub use unframed::unframed;

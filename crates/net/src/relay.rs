@@ -130,7 +130,7 @@ impl Direction {
         }
         while let Some((pipe, socket)) = self.pipe.as_mut().filter(|pipe| pipe.held > 0).zip(to.socket()) {
             let written = ready!(pipe.poll_empty(cx, socket))?;
-            to.spliced(0, written);
+            to.bypassed(0, written);
             self.moved += written as u64;
         }
         Poll::Ready(Ok(()))
@@ -146,7 +146,7 @@ impl Direction {
                     return Poll::Ready(Ok(()));
                 }
                 Ok(0) => from.end()?,
-                read => read.inspect(|read| from.spliced(*read, 0))?,
+                read => read.inspect(|read| from.bypassed(*read, 0))?,
             }
         } else {
             ready!(self.poll_copy(cx, from, to.socket().is_some()))?

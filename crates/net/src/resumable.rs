@@ -5,10 +5,12 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use evenkeel_base::Reason;
 use evenkeel_mux::{Read, Resume};
 
@@ -16,7 +18,7 @@ use crate::buffer::Buffers;
 use crate::rt;
 use crate::shelf::Lent;
 use crate::stream::Stream;
-use crate::transport::Carried;
+use crate::transport::{Carried, Sink};
 
 /// The first byte of a carrier.
 pub const STREAM: u8 = b'S';
@@ -24,8 +26,6 @@ pub const STREAM: u8 = b'S';
 pub const OFFERED: Duration = Duration::from_secs(20);
 /// How long an agent remembers a stream without a carrier. Longer than [`OFFERED`], so that it never serves one twice.
 pub const REMEMBERED: Duration = Duration::from_secs(40);
-/// So much data is worth a write of its own, which saves copying it behind its header.
-const LARGE_BYTES: usize = 4096;
 
 /// What follows [`STREAM`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,32 +160,33 @@ impl Resumable {
             return Parted::Replaced;
         }
         let mut incoming = buffers.buffer();
-        let mut outgoing = opening.map(|opening| {
-            let mut first = buffers.text();
-            opening.write(&mut first);
-            self.lock().resume.flush(&mut first);
-            first
-        });
+        let mut outgoing = Outgoing::default();
+        if let Some(opening) = opening {
+            let first = outgoing.frames.insert(buffers.text());
+            opening.write(first);
+            outgoing.data = self.lock().resume.flush_apart(first).unwrap_or_default();
+        }
+        let inlet =
+            Rc::new(Inlet { end: self.clone(), attempt, diverted: Cell::new(0), fault: Cell::new(None) });
+        carrier.divert(Rc::<Inlet>::downgrade(&inlet));
         poll_fn(|cx| {
+            carrier.bypassed(inlet.diverted.take(), 0);
             let mut state = self.lock();
             if state.attempt != Some(attempt) {
                 return Poll::Ready(Parted::Replaced);
             }
             // The peer sends no more than our reader has room for, so reading never has to pause.
             let mut has_ended = false;
-            while !has_ended {
-                let mut fed: Result<(), Reason> = Ok(());
-                let mut feed = |bytes: &[u8]| fed = fed.and_then(|()| state.resume.feed(bytes));
-                let Poll::Ready(read) = carrier.poll_show(cx, &mut incoming, &mut feed) else { break };
+            while !has_ended && inlet.fault.get().is_none() {
+                let feed = |bytes: &[u8]| inlet.feed(&mut state, bytes);
+                let Poll::Ready(read) = carrier.poll_show(cx, &mut incoming, feed) else { break };
                 has_ended = !matches!(read, Ok(1..));
-                state.wake(READER..=WATCHER);
-                if let Err(reason) = fed {
-                    state.resume.abandon();
-                    return Poll::Ready(Parted::Violated(reason));
-                }
+            }
+            if let Some(reason) = inlet.fault.get() {
+                return Poll::Ready(Parted::Violated(reason));
             }
             keeps(state.resume.kept_bytes());
-            match poll_send(cx, &mut state.resume, &mut outgoing, carrier, buffers) {
+            match outgoing.poll_send(cx, &mut state.resume, carrier, buffers) {
                 Poll::Ready(_) if state.resume.is_done() => {
                     carrier.reset_on_drop(false);
                     Poll::Ready(Parted::Done)
@@ -217,39 +218,71 @@ impl Resumable {
     }
 }
 
-/// Ready when there is nothing more to send.
-fn poll_send(
-    cx: &mut Context<'_>,
-    resume: &mut Resume,
-    outgoing: &mut Option<Lent<Vec<u8>>>,
-    carrier: &Stream,
-    buffers: &Buffers,
-) -> Poll<io::Result<()>> {
-    while outgoing.as_ref().is_some_and(|rest| !rest.is_empty()) || resume.has_output() {
-        let frames = outgoing.get_or_insert_with(|| buffers.text());
-        if frames.is_empty() {
-            resume.flush_with(frames, |frames, data| send_or_append(cx, carrier, frames, data));
-            continue;
-        }
-        let sent = std::task::ready!(carrier.poll_write(cx, &[IoSlice::new(frames)]))?;
-        frames.drain(..sent);
-    }
-    // Most streams are idle most of the time.
-    *outgoing = None;
-    Poll::Ready(Ok(()))
+/// Where the bytes of one carrier enter.
+struct Inlet {
+    end: Resumable,
+    attempt: u32,
+    /// How many bytes have bypassed the carrier's count since it was last told.
+    diverted: Cell<usize>,
+    fault: Cell<Option<Reason>>,
 }
 
-/// Lets `data` follow `frames`. What the carrier does not take at once stays there; if it has failed, the next write says so.
-fn send_or_append(cx: &mut Context<'_>, carrier: &Stream, frames: &mut Vec<u8>, mut data: &[u8]) {
-    if data.len() >= LARGE_BYTES {
-        let written = carrier.poll_write(cx, &[IoSlice::new(frames), IoSlice::new(data)]);
-        if let Poll::Ready(Ok(sent)) = written {
-            let of_frames = sent.min(frames.len());
-            frames.drain(..of_frames);
-            data = &data[sent - of_frames..];
+impl Inlet {
+    fn feed(&self, state: &mut State, bytes: &[u8]) {
+        if let Err(reason) = state.resume.feed(bytes) {
+            state.resume.abandon();
+            self.fault.set(Some(reason));
+        }
+        state.wake(READER..=WATCHER);
+    }
+}
+
+impl Sink for Inlet {
+    fn take(&self, bytes: &[u8]) {
+        self.diverted.set(self.diverted.get() + bytes.len());
+        let mut state = self.end.lock();
+        // A later carrier may have taken over, on another worker, before our task has heard of it.
+        if state.attempt == Some(self.attempt) {
+            self.feed(&mut state, bytes);
+            state.wake([CARRIER]);
         }
     }
-    frames.extend_from_slice(data);
+}
+
+/// What was flushed, and the carrier has not taken yet.
+#[derive(Default)]
+struct Outgoing {
+    frames: Option<Lent<Vec<u8>>>,
+    /// Follows them.
+    data: Bytes,
+}
+
+impl Outgoing {
+    /// Ready when there is nothing more to send.
+    fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        resume: &mut Resume,
+        carrier: &Stream,
+        buffers: &Buffers,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            if let Some(frames) = self.frames.as_mut().filter(|frames| !frames.is_empty()) {
+                let sent = ready!(carrier.poll_write(cx, &[IoSlice::new(frames)]))?;
+                frames.drain(..sent);
+            } else if !self.data.is_empty() {
+                let sent = ready!(carrier.poll_write_shared(cx, &self.data))?;
+                self.data.advance(sent);
+            } else if resume.has_output() {
+                let frames = self.frames.get_or_insert_with(|| buffers.text());
+                self.data = resume.flush_apart(frames).unwrap_or_default();
+            } else {
+                // Most streams are idle most of the time.
+                *self = Self::default();
+                return Poll::Ready(Ok(()));
+            }
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -347,6 +380,34 @@ mod tests {
     use crate::framing::Framing;
     use crate::tunnel::Tunnel;
 
+    fn pair() -> (Stream, Stream) {
+        let (one, other) = Conduit::pair();
+        (Stream::carried(Box::new(one)), Stream::carried(Box::new(other)))
+    }
+
+    /// Gives `test` both ends of a stream of a tunnel.
+    async fn through_a_tunnel<T>(buffers: &Buffers, test: impl AsyncFnOnce(Stream, Stream) -> T) -> T {
+        let (one, other) = pair();
+        let node = Tunnel::new(Role::Server, Limits::default());
+        let agent = Tunnel::new(Role::Client, Limits { accepted: 1, ..Limits::default() });
+        let (arrive, mut arrived) = rt::mpsc::channel::<Stream>(1);
+        let accept = |stream: Stream| arrive.try_send(stream).unwrap();
+        let driving = rt::either(
+            node.drive(&one, Framing::none(), buffers.buffer(), buffers, drop),
+            agent.drive(&other, Framing::none(), buffers.buffer(), buffers, accept),
+        );
+        let testing = async {
+            let near = node.open().unwrap();
+            // The peer learns of a stream once somebody waits for it.
+            let _ = near.poll_read(&mut Context::from_waker(Waker::noop()), &mut buffers.buffer());
+            test(near, arrived.recv().await.unwrap()).await
+        };
+        let rt::Either::Right(result) = rt::either(driving, testing).await else {
+            panic!("the tunnel ended")
+        };
+        result
+    }
+
     /// What arrives of `text` if it is sent over the first carrier, and received from the second.
     async fn pass(text: &[u8], (near, far): (Stream, Stream), buffers: &Buffers) -> Vec<u8> {
         let (sender, receiver) = (Resumable::default(), Resumable::default());
@@ -371,31 +432,40 @@ mod tests {
         rt::run_worker(async {
             let text: Vec<u8> = (0..1_000_000_usize).map(|at| (at % 251) as u8).collect();
             let buffers = Buffers::default();
-            let pair = || {
-                let (one, other) = Conduit::pair();
-                (Stream::carried(Box::new(one)), Stream::carried(Box::new(other)))
-            };
             assert!(pass(&text, pair(), &buffers).await == text, "between workers");
 
-            let (one, other) = pair();
-            let node = Tunnel::new(Role::Server, Limits::default());
-            let agent = Tunnel::new(Role::Client, Limits { accepted: 1, ..Limits::default() });
-            let (arrive, mut arrived) = rt::mpsc::channel::<Stream>(1);
-            let accept = |stream: Stream| arrive.try_send(stream).unwrap();
-            let driving = rt::either(
-                node.drive(&one, Framing::none(), buffers.buffer(), &buffers, drop),
-                agent.drive(&other, Framing::none(), buffers.buffer(), &buffers, accept),
-            );
-            let passing = async {
-                let near = node.open().unwrap();
-                // The peer learns of a stream once somebody waits for it.
-                let _ = near.poll_read(&mut Context::from_waker(Waker::noop()), &mut buffers.buffer());
-                let far = arrived.recv().await.unwrap();
-                pass(&text, (near, far), &buffers).await
-            };
-            let passed = rt::either(driving, passing).await;
-            assert!(matches!(passed, rt::Either::Right(read) if read == text), "through a tunnel");
+            let passed =
+                through_a_tunnel(&buffers, async |near, far| pass(&text, (near, far), &buffers).await);
+            assert!(passed.await == text, "through a tunnel");
         })
         .unwrap();
+    }
+
+    #[test]
+    fn a_lie_that_comes_straight_from_the_tunnel_is_counted_and_ends_the_stream() {
+        rt::run_worker(async {
+            let buffers = Buffers::default();
+            through_a_tunnel(&buffers, async |near, far| {
+                let end = Resumable::default();
+                let mut lie = b"A\0\0\0\0\0\0\0\x01".to_vec();
+                assert!(poll_fn(|cx| far.poll_send(cx, &mut lie)).await.is_ok());
+                assert_eq!(end.carry(&near, 0, None, &buffers).await, Parted::Violated(Reason::BadOffset));
+                assert_eq!(near.received(), 9);
+                assert!(end.lock().resume.is_broken());
+            })
+            .await;
+        })
+        .unwrap();
+    }
+
+    #[test]
+    fn bytes_of_a_carrier_that_was_replaced_are_ignored() {
+        let end = Resumable::default();
+        let inlet = Inlet { end: end.clone(), attempt: 0, diverted: Cell::new(0), fault: Cell::new(None) };
+        assert!(end.attach(0));
+        inlet.take(b"D\0\0\0\0\0\0\0\x02a");
+        assert!(end.attach(1));
+        inlet.take(b"bD\0\0\0\0\0\0\0\x01c");
+        assert_eq!((end.lock().resume.read(&mut [0; 9]), inlet.fault.get()), (Ok(Read::Bytes(1)), None));
     }
 }

@@ -3,14 +3,17 @@
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::rc::Weak;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use crate::buffer::Buffer;
 use crate::rt::sleep;
 use crate::socket::Socket;
 use crate::tls::{Agreed, Session};
-use crate::transport::{Carried, Transport};
+use crate::transport::{Carried, Sink, Transport};
 
 /// How often [`Stream::hung_up`] looks.
 const HANG_UP_CHECK: Duration = Duration::from_millis(100);
@@ -107,22 +110,30 @@ impl Stream {
         count(&self.received, polled)
     }
 
-    /// Like [`Stream::poll_read`], for a reader that takes everything. `space` must be empty, and stays so.
+    /// Like [`Stream::poll_read`], but shows `take` the bytes, all of which count as read. With TLS, that saves a copy. `space`
+    /// must be empty, and stays so.
     pub(crate) fn poll_show(
         &self,
         cx: &mut Context<'_>,
         space: &mut Buffer,
-        take: &mut dyn FnMut(&[u8]),
+        take: impl FnOnce(&[u8]),
     ) -> Poll<io::Result<usize>> {
-        if let Layer::Plain(Transport::Carried(carried)) = &self.layer
-            && let Some(polled) = carried.poll_show(cx, take)
-        {
-            return count(&self.received, polled);
+        if let Layer::Secured(session) = &self.layer {
+            return count(&self.received, session.poll_show(cx, take));
         }
         let polled = self.poll_read(cx, space);
-        take(space.filled());
-        space.consume(usize::MAX);
+        if !space.is_empty() {
+            take(space.filled());
+            space.consume(usize::MAX);
+        }
         polled
+    }
+
+    /// See [`Carried::divert`]. The caller counts these bytes, with [`Stream::bypassed`].
+    pub(crate) fn divert(&self, sink: Weak<dyn Sink>) {
+        if let Layer::Plain(Transport::Carried(carried)) = &self.layer {
+            carried.divert(sink);
+        }
     }
 
     /// Writes from the slices, in order, and returns how many bytes were taken. Call [`Stream::poll_flush`]
@@ -134,6 +145,16 @@ impl Stream {
             Layer::Secured(session) => session.poll_write(cx, bytes),
         };
         count(&self.sent, polled)
+    }
+
+    /// See [`Carried::poll_write_shared`].
+    pub(crate) fn poll_write_shared(&self, cx: &mut Context<'_>, bytes: &Bytes) -> Poll<io::Result<usize>> {
+        match &self.layer {
+            Layer::Plain(Transport::Carried(carried)) => {
+                count(&self.sent, carried.poll_write_shared(cx, bytes))
+            }
+            _ => self.poll_write(cx, &[io::IoSlice::new(bytes)]),
+        }
     }
 
     /// Writes and flushes all these bytes, and removes those that were taken.
@@ -340,7 +361,7 @@ impl Stream {
     }
 
     /// Counts bytes that bypassed [`Stream::poll_read`] and [`Stream::poll_write`].
-    pub(crate) fn spliced(&self, received: usize, sent: usize) {
+    pub(crate) fn bypassed(&self, received: usize, sent: usize) {
         self.received.set(self.received.get() + received as u64);
         self.sent.set(self.sent.get() + sent as u64);
     }

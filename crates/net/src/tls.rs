@@ -108,6 +108,30 @@ impl Session {
         }
     }
 
+    /// Like [`Session::poll_read`], but shows `take` the next record's bytes where they are.
+    pub(crate) fn poll_show(
+        &self,
+        cx: &mut Context<'_>,
+        take: impl FnOnce(&[u8]),
+    ) -> Poll<io::Result<usize>> {
+        let state = &mut *self.state.borrow_mut();
+        loop {
+            let mut reader = state.tls.reader();
+            match reader.fill_buf() {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) => return Poll::Ready(Err(error)),
+                Ok([]) => return Poll::Ready(Ok(0)),
+                Ok(bytes) => {
+                    let read = bytes.len();
+                    take(bytes);
+                    reader.consume(read);
+                    return Poll::Ready(Ok(read));
+                }
+            }
+            ready!(state.poll_take(cx, &self.under))?;
+        }
+    }
+
     /// Takes bytes from the slices, in order. They are sent with a flush, or when enough are collected.
     pub(crate) fn poll_write(&self, cx: &mut Context<'_>, bytes: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let state = &mut *self.state.borrow_mut();

@@ -4,7 +4,10 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::rc::Weak;
 use std::task::{Context, Poll};
+
+use bytes::Bytes;
 
 use crate::buffer::Buffer;
 use crate::socket::Socket;
@@ -15,21 +18,26 @@ pub(crate) enum Transport {
     Carried(Box<dyn Carried>),
 }
 
+/// A reader that always has room; see [`Carried::divert`].
+pub trait Sink {
+    /// Takes the next bytes of a stream. It must not use that stream, nor another one of the same tunnel.
+    fn take(&self, bytes: &[u8]);
+}
+
 /// A stream that is not carried by a socket of its own. Methods behave like those of the same name on
 /// [`Stream`](crate::Stream).
 pub trait Carried: fmt::Debug {
     /// Reads into `space`; `Ok(0)`: the end.
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>>;
-    /// Reads by showing `take` the bytes where they are, which saves a copy; `None` if it cannot.
-    fn poll_show(
-        &self,
-        _cx: &mut Context<'_>,
-        _take: &mut dyn FnMut(&[u8]),
-    ) -> Option<Poll<io::Result<usize>>> {
-        None
-    }
+    /// For as long as `sink` exists, bytes that arrive when all earlier ones have been read may go there at once, which saves a
+    /// copy. The others, and the end, must still be read.
+    fn divert(&self, _sink: Weak<dyn Sink>) {}
     /// Takes bytes from the slices, in order. They may be held back until [`Carried::poll_flush`].
     fn poll_write(&self, cx: &mut Context<'_>, bytes: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>>;
+    /// The same, but it may keep a reference to the bytes instead of a copy.
+    fn poll_write_shared(&self, cx: &mut Context<'_>, bytes: &Bytes) -> Poll<io::Result<usize>> {
+        self.poll_write(cx, &[io::IoSlice::new(bytes)])
+    }
     /// Ensures that everything taken is on its way.
     fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
     /// Ends our direction, after everything taken. Waits for room if the end needs some.

@@ -9,6 +9,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_base::{IdMap, Reason};
 use evenkeel_mux::{Event, GoAway, Limits, Mux, Read, Role, StreamId};
 
@@ -16,12 +17,14 @@ use crate::buffer::{Buffer, Buffers};
 use crate::framing::Framing;
 use crate::rt::{self, Deadline, Instant, Notify, sleep};
 use crate::stream::Stream;
-use crate::transport::Carried;
+use crate::transport::{Carried, Sink};
 
-/// How much to hand to the kernel at once.
-const WRITE_BYTES: usize = 64 * 1024;
-/// How much of that a tunnel without streams keeps.
-const IDLE_BYTES: usize = 1024;
+mod wire;
+
+use wire::Wire;
+
+/// After so much input, its readers get their turn, while it is still in the CPU's caches.
+const READ_BYTES: u64 = 512 * 1024;
 /// How often a connection that is left is looked at.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -33,6 +36,8 @@ struct Inner {
     mux: RefCell<Mux>,
     /// Those who wait for something on a stream.
     waiting: RefCell<IdMap<u32, [Option<Waker>; 3]>>,
+    /// Those who take the bytes of a stream as they arrive.
+    sinks: RefCell<IdMap<u32, Weak<dyn Sink>>>,
     /// The task that drives the connection.
     driver: RefCell<Option<Waker>>,
     begun: Instant,
@@ -52,6 +57,7 @@ impl Tunnel {
         Self(Rc::new(Inner {
             mux: RefCell::new(Mux::new(role, limits, Duration::ZERO)),
             waiting: RefCell::default(),
+            sinks: RefCell::default(),
             driver: RefCell::default(),
             begun: Instant::now(),
             is_patient: Cell::new(false),
@@ -127,56 +133,27 @@ impl Tunnel {
     pub async fn drive(
         &self,
         connection: &Stream,
-        mut framing: Framing,
-        mut received: Buffer,
+        framing: Framing,
+        received: Buffer,
         buffers: &Buffers,
         mut accept: impl FnMut(Stream),
     ) -> Reason {
         let _broken = Broken(Rc::downgrade(&self.0));
         let mut due = Deadline::after(Duration::ZERO);
-        let (mut outgoing, mut sent) = (buffers.text(), 0);
+        let mut wire = Wire::new(connection, framing, received, buffers);
         poll_fn(|cx| {
             rt::keep_waker(&mut self.0.driver.borrow_mut(), cx);
-            loop {
-                let has_written =
-                    match self.0.poll_write(cx, connection, &mut framing, &mut outgoing, &mut sent) {
-                        Poll::Ready(Ok(has_written)) => has_written,
-                        Poll::Ready(Err(reason)) => return Poll::Ready(reason),
-                        Poll::Pending => false,
-                    };
-                let has_read = !received.is_empty()
-                    || match connection.poll_read(cx, &mut received) {
-                        Poll::Pending => false,
-                        Poll::Ready(Err(_)) => return Poll::Ready(Reason::ClientReset),
-                        Poll::Ready(Ok(0)) => return Poll::Ready(Reason::ClientClosed),
-                        Poll::Ready(Ok(_)) => true,
-                    };
-                if has_read {
-                    let fed = framing.decode(received.filled_mut(), |piece| {
-                        self.0.mux.borrow_mut().feed(piece, self.0.begun.elapsed())
-                    });
-                    received.consume(usize::MAX);
-                    if let Err(reason) = fed {
-                        // What is wrong should still reach the peer.
-                        let _ = self.0.poll_write(cx, connection, &mut framing, &mut outgoing, &mut sent);
-                        return Poll::Ready(reason);
-                    }
-                    if self.0.mux.borrow().is_retired() {
-                        self.0.retired.notify_waiters();
-                    }
-                    loop {
-                        let Some(id) = self.0.mux.borrow_mut().accept() else { break };
-                        accept(self.0.stream(id));
-                    }
-                }
-                self.0.wake_waiting();
-                if !has_written && !has_read {
-                    break;
-                }
+            let gathers = self.0.mux.borrow_mut().gathers(self.0.begun.elapsed());
+            if gathers {
+                rt::wake_next_turn(cx.waker());
             }
-            if outgoing.is_empty() && self.streams() == 0 {
-                // After a large transfer, each of thousands of idle tunnels would keep what it has needed.
-                outgoing.shrink_to(IDLE_BYTES);
+            if let Err(reason) = self.0.exchange(cx, &mut wire, !gathers, &mut accept) {
+                // What is wrong should still reach the peer.
+                let _ = wire.poll_write(cx, &self.0.mux);
+                return Poll::Ready(reason);
+            }
+            if self.streams() == 0 {
+                wire.rest();
             }
             loop {
                 let now = Instant::now();
@@ -187,7 +164,7 @@ impl Tunnel {
                     Err(reason) => return Poll::Ready(reason),
                 }
                 // A ping may have to be sent.
-                if self.0.mux.borrow().has_output() && sent == outgoing.len() {
+                if !gathers && self.0.mux.borrow().has_output() && wire.is_sent() {
                     cx.waker().wake_by_ref();
                 }
                 ready!(due.poll_passed(cx));
@@ -208,35 +185,48 @@ impl Inner {
         }
     }
 
-    /// Sends what the streams have written. Ready if anything was sent.
-    fn poll_write(
-        &self,
+    /// Reads and, if it `writes`, sends, until nothing moves any more or others should get their turn.
+    fn exchange(
+        self: &Rc<Self>,
         cx: &mut Context<'_>,
-        connection: &Stream,
-        framing: &mut Framing,
-        outgoing: &mut Vec<u8>,
-        sent: &mut usize,
-    ) -> Poll<Result<bool, Reason>> {
-        let mut has_written = false;
+        wire: &mut Wire<'_>,
+        writes: bool,
+        mut accept: impl FnMut(Stream),
+    ) -> Result<(), Reason> {
+        let end = wire.received() + READ_BYTES;
         loop {
-            if *sent == outgoing.len() {
-                outgoing.clear();
-                *sent = 0;
-                framing.encode(outgoing, |out| {
-                    let mut mux = self.mux.borrow_mut();
-                    if mux.has_output() {
-                        mux.flush(out, WRITE_BYTES);
-                    }
-                });
-                if outgoing.is_empty() {
-                    let flushed = connection.poll_flush(cx);
-                    return flushed
-                        .map(|flushed| flushed.map(|()| has_written).map_err(|_| Reason::ClientReset));
-                }
+            let mut has_moved = writes && wire.poll_write(cx, &self.mux)? == Poll::Ready(true);
+            // All that has arrived is read at once, so that the larger windows which it earns share a write.
+            while wire.received() < end && wire.poll_read(cx, |bytes| self.feed(bytes))?.is_ready() {
+                self.announce(&mut accept);
+                has_moved = true;
             }
-            let written = ready!(connection.poll_write(cx, &[IoSlice::new(&outgoing[*sent..])]));
-            *sent += written.map_err(|_| Reason::ClientReset)?;
-            has_written = true;
+            self.wake_waiting();
+            if wire.received() >= end {
+                cx.waker().wake_by_ref();
+                return Ok(());
+            }
+            if !has_moved {
+                return Ok(());
+            }
+        }
+    }
+
+    fn feed(&self, bytes: &[u8]) -> Result<(), Reason> {
+        self.mux.borrow_mut().feed_with(bytes, self.begun.elapsed(), |id, bytes| {
+            let sink = self.sinks.borrow().get(&id.0).and_then(Weak::upgrade);
+            sink.map(|sink| sink.take(bytes)).is_some()
+        })
+    }
+
+    /// Tells of the streams that the peer has opened, and that it wants no new ones.
+    fn announce(self: &Rc<Self>, mut accept: impl FnMut(Stream)) {
+        if self.mux.borrow().is_retired() {
+            self.retired.notify_waiters();
+        }
+        loop {
+            let Some(id) = self.mux.borrow_mut().accept() else { break };
+            accept(self.stream(id));
         }
     }
 
@@ -294,9 +284,11 @@ impl TunnelStream {
             self.tunnel.wake_driver();
         }
     }
+}
 
-    /// What a read means for its reader.
-    fn after_read(&self, cx: &Context<'_>, read: Result<Read, Reason>) -> Poll<io::Result<usize>> {
+impl Carried for TunnelStream {
+    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        let read = self.tunnel.mux.borrow_mut().read(self.id, space);
         // The peer may be owed a larger window, or learn only now that there is a stream.
         self.push();
         match read {
@@ -308,24 +300,9 @@ impl TunnelStream {
             Err(_) => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
         }
     }
-}
 
-impl Carried for TunnelStream {
-    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let read = self.tunnel.mux.borrow_mut().read(self.id, space);
-        self.after_read(cx, read)
-    }
-
-    fn poll_show(
-        &self,
-        cx: &mut Context<'_>,
-        take: &mut dyn FnMut(&[u8]),
-    ) -> Option<Poll<io::Result<usize>>> {
-        let read = self.tunnel.mux.borrow_mut().read_with(self.id, usize::MAX, |first, second| {
-            take(first);
-            take(second);
-        });
-        Some(self.after_read(cx, read))
+    fn divert(&self, sink: Weak<dyn Sink>) {
+        self.tunnel.sinks.borrow_mut().insert(self.id.0, sink);
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
@@ -344,6 +321,15 @@ impl Carried for TunnelStream {
         self.push();
         let is_full = written == 0 && slices.iter().any(|slice| !slice.is_empty());
         if is_full { self.tunnel.wait(self.id, WRITER, cx) } else { Poll::Ready(Ok(written)) }
+    }
+
+    fn poll_write_shared(&self, cx: &mut Context<'_>, bytes: &Bytes) -> Poll<io::Result<usize>> {
+        let written = self.tunnel.mux.borrow_mut().write_shared(self.id, bytes);
+        self.push();
+        match written {
+            Ok(0) if !bytes.is_empty() => self.tunnel.wait(self.id, WRITER, cx),
+            written => Poll::Ready(written.map_err(|_| ErrorKind::BrokenPipe.into())),
+        }
     }
 
     fn poll_flush(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -393,6 +379,7 @@ impl Drop for TunnelStream {
         }
         drop(mux);
         self.tunnel.waiting.borrow_mut().remove(&self.id.0);
+        self.tunnel.sinks.borrow_mut().remove(&self.id.0);
         self.push();
     }
 }

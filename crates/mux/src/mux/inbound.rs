@@ -8,7 +8,7 @@ use crate::frame::{ACK, FIN, Frame, Kind, RST, SYN};
 use crate::limits::Limits;
 use crate::stream::{End, Opening, Stream};
 
-use super::{GoAway, Mux};
+use super::{GoAway, Mux, StreamId};
 
 /// Resets that nobody fetches are not piled up beyond this.
 const MOST_CONTROL_BYTES: usize = 64 * 1024;
@@ -19,14 +19,28 @@ impl Mux {
     /// # Errors
     /// If the peer violated the protocol or has given up: the tunnel has [failed](Self::fail). What [`flush`](Self::flush) then
     /// yields should still be sent, since it tells the peer.
-    pub fn feed(&mut self, mut bytes: &[u8], now: Duration) -> Result<(), Reason> {
+    pub fn feed(&mut self, bytes: &[u8], now: Duration) -> Result<(), Reason> {
+        self.feed_with(bytes, now, |_, _| false)
+    }
+
+    /// Like [`feed`](Self::feed), but first offers a stream's bytes to `takes`, if its user has begun to use it and has read all
+    /// that came before. What that takes counts as read: it is never queued, and no [`Event`] tells of it.
+    ///
+    /// # Errors
+    /// Like `feed`.
+    pub fn feed_with(
+        &mut self,
+        mut bytes: &[u8],
+        now: Duration,
+        mut takes: impl FnMut(StreamId, &[u8]) -> bool,
+    ) -> Result<(), Reason> {
         if let Some(fault) = self.fault {
             return Err(fault);
         }
         self.pulse.hear(now);
         while !bytes.is_empty() {
             let taken = match self.payload {
-                Some((frame, missing)) => Ok(self.take_payload(frame, missing, bytes)),
+                Some((frame, missing)) => Ok(self.take_payload(frame, missing, bytes, &mut takes)),
                 None => self.take_header(bytes),
             };
             match taken {
@@ -131,17 +145,30 @@ impl Mux {
         Ok(())
     }
 
-    fn take_payload(&mut self, frame: Frame, missing: u32, bytes: &[u8]) -> usize {
+    fn take_payload(
+        &mut self,
+        frame: Frame,
+        missing: u32,
+        bytes: &[u8],
+        takes: impl FnOnce(StreamId, &[u8]) -> bool,
+    ) -> usize {
         let taken = bytes.len().min(missing as usize);
         let missing = missing - taken as u32;
         if let Some(stream) = self.streams.get_mut(&frame.stream)
             && !stream.is_released
             && stream.theirs == End::None
         {
-            self.received_bytes += taken;
+            let is_next = stream.received.is_empty()
+                && !matches!(stream.opening, Opening::Arrived | Opening::Untouched);
+            let is_read = is_next && takes(StreamId(frame.stream), &bytes[..taken]);
+            self.received_bytes += if is_read { 0 } else { taken };
             let window = self.limits.window(self.received_bytes, self.is_thrifty);
-            self.spares.append(&mut stream.received, &bytes[..taken], window as usize);
-            stream.wake_reader(frame.stream, &mut self.events);
+            if is_read {
+                stream.owe(frame.stream, taken, window, &mut self.control);
+            } else {
+                self.spares.append(&mut stream.received, &bytes[..taken], window as usize);
+                stream.wake_reader(frame.stream, &mut self.events);
+            }
         }
         self.payload = (missing > 0).then_some((frame, missing));
         // An end in the same frame comes after the data.
@@ -169,8 +196,7 @@ impl Mux {
         }
         stream.break_off();
         // Nobody wants it any more.
-        self.queued_bytes -= stream.unsent.len();
-        self.spares.take_back(&mut stream.unsent);
+        self.queued_bytes -= stream.unsent.discard(&mut self.spares);
         stream.wake_all(id, &mut self.events);
     }
 }

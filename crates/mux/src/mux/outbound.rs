@@ -1,12 +1,19 @@
 //! What is sent, and in which order.
 
+use std::time::Duration;
+
 use crate::frame::{ACK, Frame, Kind};
 use crate::stream::{End, Opening};
+use crate::unsent::{Payload, Payloads};
 
 use super::Mux;
 
 /// How much room in the tunnel is enough to wake one more writer.
 const ROOM_PER_WRITER: usize = 16 * 1024;
+/// So much is worth a write: it fills a TLS record.
+const GATHERED_BYTES: usize = 16 * 1024;
+/// After so long, output no longer waits for more.
+const LONGEST_GATHERING: Duration = Duration::from_micros(250);
 
 impl Mux {
     /// Whether [`flush`](Self::flush) would yield anything.
@@ -14,10 +21,44 @@ impl Mux {
         !self.control.is_empty() || self.pong.is_some() || !self.turns.is_empty()
     }
 
+    /// Whether to let others run before the next flush: several streams have little to send, and more have joined them since this was
+    /// last asked. A write, and a TLS record, cost as much as a dozen small messages in it. A single message is never held back,
+    /// and nothing is while a frame that concerns the tunnel waits.
+    pub fn gathers(&mut self, now: Duration) -> bool {
+        let waiting = self.turns.len();
+        if waiting < 2
+            || self.queued_bytes >= GATHERED_BYTES
+            || !self.control.is_empty()
+            || self.pong.is_some()
+        {
+            return false;
+        }
+        let (since, before) = self.gathering.get_or_insert((now, 0));
+        std::mem::replace(before, waiting) < waiting && now < *since + LONGEST_GATHERING
+    }
+
     /// Appends frames to `out`: first those that concern the tunnel, then one of each stream in turn. No further frame begins
     /// once `most` bytes were appended, so that there are at most 16 KiB more.
     pub fn flush(&mut self, out: &mut Vec<u8>, most: usize) {
-        let end = out.len().saturating_add(most);
+        self.flush_with(out, most, |_, payload| Err(payload));
+    }
+
+    /// Like [`flush`](Self::flush), but large payloads are moved to `apart` instead of being copied. What was there must have been
+    /// sent: its memory is used again.
+    pub fn flush_apart(&mut self, out: &mut Vec<u8>, apart: &mut Payloads, most: usize) {
+        apart.clear(&mut self.spares);
+        self.flush_with(out, most, |at, payload| apart.place(at, payload));
+    }
+
+    /// `place` takes a payload that belongs behind so many bytes of `out`, or returns it to be copied there.
+    fn flush_with(
+        &mut self,
+        out: &mut Vec<u8>,
+        most: usize,
+        mut place: impl FnMut(usize, Payload) -> Result<(), Payload>,
+    ) {
+        self.gathering = None;
+        let mut end = out.len().saturating_add(most);
         if let Some(length) = self.pong.take() {
             Frame { kind: Kind::Ping, flags: ACK, stream: 0, length }.write(out);
         }
@@ -25,7 +66,15 @@ impl Mux {
         while out.len() < end
             && let Some(id) = self.turns.pop_front()
         {
-            self.take_turn(id, out);
+            let payload = self.take_turn(id, out);
+            let length = payload.len();
+            match place(out.len(), payload) {
+                Ok(()) => end = end.saturating_sub(length),
+                Err(payload) => {
+                    out.extend_from_slice(&payload);
+                    payload.give_back(&mut self.spares);
+                }
+            }
         }
         self.wake_crowd();
     }
@@ -40,19 +89,16 @@ impl Mux {
         }
     }
 
-    fn take_turn(&mut self, id: u32, out: &mut Vec<u8>) {
+    /// Writes the header of a stream's next frame, if it has one, and returns the payload.
+    fn take_turn(&mut self, id: u32, out: &mut Vec<u8>) -> Payload {
         // It may have been reset in the meantime.
-        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let Some(stream) = self.streams.get_mut(&id) else { return Payload::NONE };
         if !stream.has_output() && stream.opening != Opening::Unsent {
             stream.has_turn = false;
-            return;
+            return Payload::NONE;
         }
-        let before = stream.unsent.len();
-        stream.write_frame(id, out);
-        self.queued_bytes -= before - stream.unsent.len();
-        if stream.unsent.is_empty() {
-            self.spares.take_back(&mut stream.unsent);
-        }
+        let payload = stream.begin_frame(id, out);
+        self.queued_bytes -= payload.len();
         if stream.room() > 0 {
             stream.wake_writer(id, &mut self.events);
         }
@@ -62,6 +108,7 @@ impl Mux {
         } else if stream.is_released && stream.ours == End::Finished {
             self.forget(id);
         }
+        payload
     }
 
     /// Wakes writers for whom the tunnel had no room: as many as there is room for now, or all if nothing is left to be sent,

@@ -266,6 +266,78 @@ fn streams_take_turns_and_the_tunnel_comes_first() {
 }
 
 #[test]
+fn large_shared_bytes_are_sent_from_where_they_are_and_a_few_are_copied() {
+    let (mut server, _) = pair();
+    let id = server.open().unwrap();
+    let (large, small) = (Bytes::from(vec![1; 32 * 1024]), Bytes::from(vec![2; 100]));
+    for bytes in [&small, &large, &small] {
+        assert_eq!(server.write_shared(id, bytes), Ok(bytes.len()));
+    }
+    assert!(small.is_unique());
+    let (mut out, mut apart) = (Vec::new(), crate::Payloads::default());
+    server.flush_apart(&mut out, &mut apart, usize::MAX);
+    let slices: Vec<&[u8]> = apart.among(&out, 0).collect();
+    assert_eq!(slices.iter().map(|slice| slice.len()).collect::<Vec<_>>(), [124, 16384, 12, 16384, 112]);
+    assert_eq!([slices[1].as_ptr(), slices[3].as_ptr()], [large.as_ptr(), large[16384..].as_ptr()]);
+    server.flush_apart(&mut out, &mut apart, usize::MAX);
+    assert!(large.is_unique(), "what was sent is let go");
+}
+
+#[test]
+fn bytes_that_are_taken_on_arrival_earn_a_window_and_overtake_no_others() {
+    let (mut server, mut client) = pair();
+    let id = server.open().unwrap();
+    let mut taken = 0;
+    let mut send = |client: &mut Mux, count: usize| {
+        assert_eq!(server.write(id, &vec![7; count]), Ok(count));
+        let takes = |_, bytes: &[u8]| {
+            taken += bytes.len();
+            true
+        };
+        client.feed_with(&output(&mut server), START, takes).unwrap();
+        pass(client, &mut server).unwrap();
+        taken
+    };
+    assert_eq!(send(&mut client, 2), 0, "nobody has accepted it");
+    assert_eq!((client.accept(), client.read(id, &mut [0])), (Some(id), Ok(Read::Bytes(1))));
+    assert_eq!(send(&mut client, 2), 0, "a byte is still unread");
+    assert_eq!(read(&mut client, id), Ok(vec![7; 3]));
+    for round in 1..=20 {
+        assert_eq!(send(&mut client, 50_000), round * 50_000);
+    }
+    assert_eq!((events(&mut client), read(&mut client, id)), (vec![], Ok(vec![])));
+}
+
+#[test]
+fn small_messages_wait_for_more_only_while_more_come_and_only_briefly() {
+    let after = |us| START + Duration::from_micros(us);
+    let (mut server, _) = pair();
+    let add = |mux: &mut Mux, count: usize| {
+        let id = mux.open().unwrap();
+        mux.write(id, &vec![0; count]).unwrap();
+    };
+    add(&mut server, 100);
+    assert!(!server.gathers(START), "a single one");
+    add(&mut server, 100);
+    assert!(server.gathers(START));
+    assert!(!server.gathers(START), "no other has come");
+    add(&mut server, 100);
+    assert!(server.gathers(after(249)));
+    add(&mut server, 100);
+    assert!(!server.gathers(after(250)));
+
+    let urgent: [&dyn Fn(&mut Mux); 2] = [&|mux| add(mux, 16 * 1024), &|mux| mux.go_away(GoAway::Normal)];
+    for hurry in urgent {
+        output(&mut server);
+        (0..2).for_each(|_| add(&mut server, 100));
+        assert!(server.gathers(after(1000)), "the time counts anew");
+        add(&mut server, 100);
+        hurry(&mut server);
+        assert!(!server.gathers(after(1000)));
+    }
+}
+
+#[test]
 fn how_much_is_open_and_queued_has_limits() {
     let (mut server, mut client) = pair();
     let ids: Vec<StreamId> = std::iter::from_fn(|| server.open().ok()).collect();

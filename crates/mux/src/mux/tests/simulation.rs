@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel_base::SplitMix64;
 
 use super::*;
+use crate::Payloads;
 
 /// The bytes that one side sends on a stream.
 fn expected(id: u32, role: Role, at: u64) -> u8 {
@@ -30,6 +31,7 @@ struct Side {
     users: BTreeMap<StreamId, User>,
     /// What is on its way to the other side.
     wire: Vec<u8>,
+    apart: Payloads,
     finished: usize,
     broken: usize,
 }
@@ -42,7 +44,15 @@ fn length(id: StreamId, role: Role, most: u64) -> u64 {
 impl Side {
     fn new(role: Role, limits: Limits) -> Self {
         let mux = Mux::new(role, limits, START);
-        Self { role, mux, users: BTreeMap::new(), wire: Vec::new(), finished: 0, broken: 0 }
+        Self {
+            role,
+            mux,
+            users: BTreeMap::new(),
+            wire: Vec::new(),
+            apart: Payloads::default(),
+            finished: 0,
+            broken: 0,
+        }
     }
 
     fn welcome(&mut self, id: StreamId, most: u64, random: &mut SplitMix64) {
@@ -73,6 +83,23 @@ impl Side {
         }
         gone.iter().for_each(|id| _ = self.users.remove(id));
         has_worked
+    }
+
+    /// Puts some output on the wire, either copied or from where it is, and then in two steps.
+    fn flush(&mut self, random: &mut SplitMix64) {
+        let most = random.below(100_000) as usize;
+        if random.below(2) == 0 {
+            return self.mux.flush(&mut self.wire, most);
+        }
+        let (mut out, begin) = (Vec::new(), self.wire.len());
+        self.mux.flush_apart(&mut out, &mut self.apart, most);
+        let all = out.len() + self.apart.bytes();
+        assert!(all < most + 20_000, "{all} for {most}");
+        let first = random.below(all as u64 + 1) as usize;
+        self.apart.among(&out, 0).for_each(|slice| self.wire.extend_from_slice(slice));
+        self.wire.truncate(begin + first);
+        self.apart.among(&out, first).for_each(|slice| self.wire.extend_from_slice(slice));
+        assert_eq!(self.wire.len(), begin + all);
     }
 
     fn wake(&mut self) {
@@ -116,7 +143,8 @@ fn use_stream(
         let count = (user.to_write - user.written).min(1 + random.below(30_000));
         let bytes: Vec<u8> =
             (user.written..user.written + count).map(|at| expected(id.0, role, at)).collect();
-        let taken = mux.write(id, &bytes)? as u64;
+        let shares = random.below(2) == 0;
+        let taken = if shares { mux.write_shared(id, &bytes.into()) } else { mux.write(id, &bytes) }? as u64;
         user.written += taken;
         user.writes = taken > 0;
         if user.written == user.to_write {
@@ -148,7 +176,7 @@ fn converse(seed: u64, streams: usize, most: u64, limits: Limits) {
         }
         let side = &mut sides[at];
         has_worked |= side.mux.has_output();
-        side.mux.flush(&mut side.wire, random.below(100_000) as usize);
+        side.flush(&mut random);
         side.wake();
         let cut = random.below(side.wire.len() as u64 + 1).max(side.wire.len().min(1) as u64) as usize;
         let bytes: Vec<u8> = side.wire.drain(..cut).collect();

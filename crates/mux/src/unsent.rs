@@ -1,0 +1,153 @@
+//! Bytes on their way out. They are cut into frames as they are written, so that large ones can be sent from where they are.
+
+use std::collections::VecDeque;
+use std::ops::Deref;
+
+use bytes::Bytes;
+
+use crate::spares::Spares;
+
+/// The most payload of one frame, so that a large transfer delays others only briefly.
+const MAX_PAYLOAD: usize = 16 * 1024;
+/// Below this, copying bytes costs less than keeping them apart.
+pub(crate) const LARGE_BYTES: usize = 4 * 1024;
+
+/// The bytes of one frame.
+#[derive(Debug)]
+pub(crate) enum Payload {
+    Copied(Vec<u8>),
+    /// Its writer keeps it, too.
+    Shared(Bytes),
+}
+
+impl Payload {
+    pub(crate) const NONE: Self = Self::Copied(Vec::new());
+
+    pub(crate) fn give_back(self, spares: &mut Spares) {
+        if let Self::Copied(bytes) = self {
+            spares.take_back(&mut bytes.into());
+        }
+    }
+}
+
+impl Deref for Payload {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Copied(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}
+
+/// The payloads of a stream's next frames.
+#[derive(Debug, Default)]
+pub(crate) struct Unsent {
+    closed: VecDeque<Payload>,
+    /// The one that still grows. Apart from the others, so that a small message needs no list.
+    last: VecDeque<u8>,
+    len: usize,
+}
+
+impl Unsent {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub(crate) fn append(&mut self, mut bytes: &[u8], spares: &mut Spares) {
+        self.len += bytes.len();
+        while !bytes.is_empty() {
+            if self.last.len() == MAX_PAYLOAD {
+                self.close_last();
+            }
+            let fitting;
+            (fitting, bytes) = bytes.split_at(bytes.len().min(MAX_PAYLOAD - self.last.len()));
+            spares.append(&mut self.last, fitting, MAX_PAYLOAD);
+        }
+    }
+
+    /// Appends the first `count` bytes. A few are copied, or each of them could keep a large allocation alive.
+    pub(crate) fn share(&mut self, bytes: &Bytes, count: usize, spares: &mut Spares) {
+        if count < LARGE_BYTES {
+            return self.append(&bytes[..count], spares);
+        }
+        self.close_last();
+        self.len += count;
+        let payload = |at: usize| Payload::Shared(bytes.slice(at..count.min(at + MAX_PAYLOAD)));
+        self.closed.extend((0..count).step_by(MAX_PAYLOAD).map(payload));
+    }
+
+    fn close_last(&mut self) {
+        if !self.last.is_empty() {
+            self.closed.push_back(Payload::Copied(std::mem::take(&mut self.last).into()));
+        }
+    }
+
+    /// The next payload; empty if there is none.
+    pub(crate) fn pop(&mut self) -> Payload {
+        let next = self.closed.pop_front();
+        let next = next.unwrap_or_else(|| Payload::Copied(std::mem::take(&mut self.last).into()));
+        self.len -= next.len();
+        if self.is_empty() {
+            // Most streams are idle most of the time.
+            self.closed = VecDeque::new();
+        }
+        next
+    }
+
+    /// Drops everything, and returns how many bytes that were.
+    pub(crate) fn discard(&mut self, spares: &mut Spares) -> usize {
+        self.closed.drain(..).for_each(|payload| payload.give_back(spares));
+        spares.take_back(&mut self.last);
+        std::mem::take(&mut self.len)
+    }
+}
+
+/// Large payloads that [`Mux::flush_apart`](crate::Mux::flush_apart) has not copied behind their headers.
+#[derive(Debug, Default)]
+pub struct Payloads {
+    /// Each with its place among the other bytes.
+    placed: Vec<(usize, Payload)>,
+    bytes: usize,
+}
+
+impl Payloads {
+    /// How many bytes they have.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// What is to be sent, in order, without the first `sent` bytes. `out` is what was flushed together with them. No slice is empty.
+    pub fn among<'a>(&'a self, out: &'a [u8], mut sent: usize) -> impl Iterator<Item = &'a [u8]> {
+        let placed = self.placed.iter().map(|(at, payload)| (*at, &**payload));
+        let mut from = 0;
+        let slices = placed
+            .chain([(out.len(), &[][..])])
+            .flat_map(move |(at, payload)| [&out[std::mem::replace(&mut from, at)..at], payload]);
+        slices.filter_map(move |slice| {
+            let skipped = sent.min(slice.len());
+            sent -= skipped;
+            (skipped < slice.len()).then(|| &slice[skipped..])
+        })
+    }
+
+    /// Lets a payload follow the first `at` bytes, or returns it if it is too small to be worth that.
+    pub(crate) fn place(&mut self, at: usize, payload: Payload) -> Result<(), Payload> {
+        if payload.len() < LARGE_BYTES {
+            return Err(payload);
+        }
+        self.bytes += payload.len();
+        self.placed.push((at, payload));
+        Ok(())
+    }
+
+    pub(crate) fn clear(&mut self, spares: &mut Spares) {
+        self.bytes = 0;
+        self.placed.drain(..).for_each(|(_, payload)| payload.give_back(spares));
+    }
+}

@@ -1,0 +1,120 @@
+//! The connection below a tunnel, and the bytes on their way to and from it.
+
+use std::cell::RefCell;
+use std::io::{self, IoSlice};
+use std::task::{Context, Poll, ready};
+
+use evenkeel_base::Reason;
+use evenkeel_mux::{Mux, Payloads};
+
+use crate::buffer::{Buffer, Buffers};
+use crate::framing::Framing;
+use crate::shelf::Lent;
+use crate::stream::Stream;
+
+/// How much to hand to the kernel at once; half of it if all must be copied first.
+const WRITE_BYTES: usize = 128 * 1024;
+/// Enough for that in large frames. The rest takes another write.
+const WRITE_SLICES: usize = 32;
+/// How much room for its output a tunnel without streams keeps.
+const IDLE_BYTES: usize = 1024;
+
+pub(super) struct Wire<'c> {
+    connection: &'c Stream,
+    framing: Framing,
+    incoming: Buffer,
+    frames: Lent<Vec<u8>>,
+    payloads: Payloads,
+    /// Of frames and payloads together.
+    sent: usize,
+}
+
+impl<'c> Wire<'c> {
+    /// `incoming`: what the peer has already sent.
+    pub(super) fn new(connection: &'c Stream, framing: Framing, incoming: Buffer, buffers: &Buffers) -> Self {
+        Self { connection, framing, incoming, frames: buffers.text(), payloads: Payloads::default(), sent: 0 }
+    }
+
+    /// Bytes read so far.
+    pub(super) fn received(&self) -> u64 {
+        self.connection.received()
+    }
+
+    /// Passes the next bytes to `feed`.
+    pub(super) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut feed: impl FnMut(&[u8]) -> Result<(), Reason>,
+    ) -> Poll<Result<(), Reason>> {
+        let go_on = |read: io::Result<usize>| match read {
+            Ok(0) => Err(Reason::ClientClosed),
+            Ok(_) => Ok(()),
+            Err(_) => Err(Reason::ClientReset),
+        };
+        if self.incoming.is_empty() {
+            if self.framing.is_none() {
+                let mut fed = Ok(());
+                go_on(ready!(self.connection.poll_show(cx, &mut self.incoming, |bytes| fed = feed(bytes))))?;
+                return Poll::Ready(fed);
+            }
+            go_on(ready!(self.connection.poll_read(cx, &mut self.incoming)))?;
+        }
+        let fed = self.framing.decode(self.incoming.filled_mut(), feed);
+        self.incoming.consume(usize::MAX);
+        Poll::Ready(fed)
+    }
+
+    /// Sends all that `mux` has to send. Ready with whether there was anything.
+    pub(super) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        mux: &RefCell<Mux>,
+    ) -> Poll<Result<bool, Reason>> {
+        let mut has_written = false;
+        loop {
+            if self.is_sent() {
+                self.refill(&mut mux.borrow_mut());
+            }
+            if self.is_sent() {
+                let flushed = ready!(self.connection.poll_flush(cx));
+                return Poll::Ready(flushed.map(|()| has_written).map_err(|_| Reason::ClientReset));
+            }
+            let (mut slices, mut count) = ([IoSlice::new(&[]); WRITE_SLICES], 0);
+            for (slice, bytes) in slices.iter_mut().zip(self.payloads.among(&self.frames, self.sent)) {
+                *slice = IoSlice::new(bytes);
+                count += 1;
+            }
+            let written = ready!(self.connection.poll_write(cx, &slices[..count]));
+            self.sent += written.map_err(|_| Reason::ClientReset)?;
+            has_written = true;
+        }
+    }
+
+    /// Whether the connection has taken all that it was offered.
+    pub(super) fn is_sent(&self) -> bool {
+        self.sent == self.frames.len() + self.payloads.bytes()
+    }
+
+    /// Returns memory. After a large transfer, each of thousands of idle tunnels would keep what it has needed.
+    pub(super) fn rest(&mut self) {
+        if self.frames.is_empty() {
+            self.frames.shrink_to(IDLE_BYTES);
+            self.payloads = Payloads::default();
+        }
+    }
+
+    fn refill(&mut self, mux: &mut Mux) {
+        self.frames.clear();
+        self.sent = 0;
+        if !self.framing.is_none() {
+            // A WebSocket may have to mask all of it.
+            self.framing.encode(&mut self.frames, |out| {
+                if mux.has_output() {
+                    mux.flush(out, WRITE_BYTES / 2);
+                }
+            });
+        } else if mux.has_output() || self.payloads.bytes() > 0 {
+            mux.flush_apart(&mut self.frames, &mut self.payloads, WRITE_BYTES);
+        }
+    }
+}
