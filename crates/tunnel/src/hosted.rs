@@ -14,7 +14,7 @@ use evenkeel_mux::{GoAway, Limits, Role};
 use evenkeel_net::Tunnel;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::talk::{receive_line, send};
-use evenkeel_state::{NodeState, Order, Retired, TunnelLive};
+use evenkeel_state::{EventKind, NodeState, Order, Retired, TunnelLive};
 use evenkeel_wire::tunnel::Command;
 
 use crate::greet::Greeting;
@@ -109,6 +109,11 @@ impl Hosted {
                     continue;
                 }
                 rt::Either::Left(report) => (Reason::Moved, Some(report), true),
+                rt::Either::Right(rt::Either::Left(Reason::Draining)) => {
+                    let mut farewell = Farewell { hosted: self, retired: None };
+                    let retired = self.retire(entered, is_movable).await;
+                    break (Reason::Draining, None, *farewell.retired.insert(retired));
+                }
                 rt::Either::Right(rt::Either::Left(reason)) => (reason, None, is_movable),
                 rt::Either::Right(rt::Either::Right(())) => (Reason::Draining, None, false),
             };
@@ -238,5 +243,30 @@ impl Hosted {
             all.nodes_of(self.live.agent)
                 .any(|node| node.state.is_running() && node.state != NodeState::Draining)
         }) || self.here.registry().tunnels().has_staying(self.live.agent)
+    }
+}
+
+/// Reports that a node has sent an agent away. That is no move: the agent chooses where it goes. It does so when dropped, since
+/// the tunnel may be lost, or the time to stop be over, before its streams have left.
+struct Farewell<'h> {
+    hosted: &'h Hosted,
+    retired: Option<Retired>,
+}
+
+impl Drop for Farewell<'_> {
+    fn drop(&mut self) {
+        let Hosted { here, live, .. } = self.hosted;
+        let Some(directory) = here.directory() else { return };
+        let why = match directory.own.state {
+            NodeState::Draining | NodeState::Left => "this node stops",
+            _ => "its listener closes",
+        };
+        let streams = match self.retired {
+            Some(Retired { finished, switched }) => format!("{finished} finished, {switched} switched"),
+            None => format!("{} still open when the tunnel ended", live.streams.load(Relaxed)),
+        };
+        let what = format!("agent {} was sent away because {why}; streams: {streams}", live.agent);
+        let node = directory.own.name.to_string();
+        here.registry().events().emit(EventKind::Node { node, what }, Reason::Draining);
     }
 }

@@ -1,6 +1,8 @@
 //! Agents change their nodes on purpose, and nobody notices.
 
 use std::cell::RefCell;
+use std::io::Read;
+use std::net::TcpStream;
 
 use evenkeel_api::{Moved, NodeState};
 use evenkeel_testkit::{
@@ -134,6 +136,26 @@ fn open_streams_outlive_a_reload_of_their_agent_and_then_its_node() {
         assert!(second.wait_exit(LONG).success(), "{}", second.stderr());
         wait_agents(&first, 2, &["n2"]);
     });
+}
+
+#[test]
+fn a_node_that_stops_says_what_became_of_each_agent_and_its_streams() {
+    let site = Site::new();
+    let [first, second, _third] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    let [echo, shop] = [0, 1].map(|at| agents(&first).remove(at).id);
+    let mut open = TcpStream::connect(first.listener_addr("raw")).unwrap();
+    open.set_read_timeout(Some(LONG)).unwrap();
+    open.read_exact(&mut [0; 5]).unwrap();
+
+    second.signal(signal::SIGTERM);
+    assert!(second.wait_exit(LONG).success(), "{}", second.stderr());
+    for (agent, switched) in [(echo, 1), (shop, 0)] {
+        let told = format!("node n1: agent {agent} was sent away because this node stops; streams: ");
+        let line = second.wait_stderr(&told, LONG).unwrap_or_else(|| panic!("{}", second.stderr()));
+        assert!(line.contains(&format!(" finished, {switched} switched")), "{line}");
+    }
 }
 
 #[test]
