@@ -29,6 +29,7 @@ fn an_agent_takes_one_line_and_is_shown_by_every_node() {
             .map(|row| row.split_whitespace().collect::<Vec<_>>().join(" "))
             .collect::<Vec<_>>()
     };
+    assert_told(&first, "status nodes", 0, "VERSION");
     assert_eq!(rows("status endpoints"), ["echo 1 0 n1", "shop 1 0 n1"]);
     assert_eq!(rows("status endpoints --node n1"), ["echo 1 1 n1", "shop 1 1 n1"]);
     wait_until("a link", LONG, || rows("status links").iter().any(|row| row.starts_with("n1 ")));

@@ -12,13 +12,13 @@ pub(crate) fn nodes(nodes: &[Node], look: Look) -> String {
         number("FOR"),
         number("TUNNELS"),
         number("SHARE"),
-        number("HEADROOM").spare(3),
+        number("HEADROOM").spare(4),
         number("CPU").spare(7),
         number("MEM").spare(6),
         number("NET").spare(5),
-        text("ADDRESS").spare(4),
-        text("ZONE").spare(2),
-        text("VERSION").spare(1),
+        text("ADDRESS").spare(2),
+        text("ZONE").spare(1),
+        text("VERSION").spare(3),
     ];
     let row = |node: &Node| {
         let is_gone = matches!(node.state, NodeState::Unreachable | NodeState::Left);
