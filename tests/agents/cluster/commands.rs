@@ -101,6 +101,19 @@ fn the_table_of_agents_has_all_of_them_and_details_of_those_that_are_here() {
 }
 
 #[test]
+fn a_drain_that_waits_says_that_agents_have_nowhere_to_go() {
+    let site = Site::new();
+    // The first one takes no agents.
+    let [first, second] = site.nodes();
+    let _agents = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    let drain = spawn(&format!("node drain --wait --api {}", second.admin.addr()));
+    assert!(drain.wait_stderr("no other node takes agents", LONG).is_some(), "{}", drain.stderr());
+    let _third = site.node(2, "");
+    assert!(drain.wait_exit(LONG).success(), "{}", drain.stderr());
+}
+
+#[test]
 fn a_process_without_a_cluster_says_so() {
     let alone = start(crate::kit::balancer());
     for line in ["status nodes --status problem", "node drain", "agent move 1"] {

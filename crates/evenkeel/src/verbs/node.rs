@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_api::{Node, PREFIX};
+use evenkeel_api::{Node, NodeState, PREFIX};
 
 use crate::cli::{self, Global};
 use crate::client::{Change, Client};
@@ -33,15 +33,27 @@ pub(crate) fn run(global: &Global, asked: &cli::Node) -> Result<Exit, Failure> {
 
 fn wait(client: &mut Client) -> Result<(), Failure> {
     let (mut fewest, mut since) = (u32::MAX, Instant::now());
+    let mut has_warned = false;
     while since.elapsed() < STANDSTILL {
         let nodes: Vec<Node> = client.read(&format!("{PREFIX}/nodes"))?;
         match nodes.iter().find(|node| node.own).map_or(0, |own| own.tunnels) {
             0 => return Ok(()),
             left if left < fewest => (fewest, since) = (left, Instant::now()),
+            _ if !has_warned && !nodes.iter().any(takes_agents) => {
+                has_warned = true;
+                screen::complain(
+                    "no other node takes agents now; waiting for one, see `evenkeel status nodes`\n",
+                );
+            }
             _ => std::thread::sleep(LOOK),
         }
     }
     Err(Failure::failed(format!(
         "the node goes on draining, but {fewest} of its tunnels find no other node; see its log, and `evenkeel status nodes`"
     )))
+}
+
+fn takes_agents(node: &Node) -> bool {
+    let serves = matches!(node.state, NodeState::Active | NodeState::Overloaded | NodeState::Failing);
+    serves && !node.own && node.agents_address.is_some()
 }
