@@ -29,7 +29,7 @@ pub(crate) use changing::{Plan, Reload, Replay, Rollback};
 pub(crate) use cluster::{Agent, AgentLine, Connect, Forward, Node};
 pub(crate) use explain::Explain;
 pub(crate) use import::Import;
-pub(crate) use values::{AdminBind, Limit, Probe, TlsFiles, target_states};
+pub(crate) use values::{AdminBind, Limit, Probe, TlsFiles, target_states, target_words};
 
 /// The names of algorithms, for help and completions.
 fn algorithms() -> impl Iterator<Item = &'static str> {
@@ -328,7 +328,7 @@ pub(crate) struct Status {
     #[arg(long)]
     pub(crate) watch: bool,
     /// Only targets or nodes in these states, separated by commas
-    #[arg(long = "status", value_name = "WORD", value_parser = values::states(), value_delimiter = ',', hide_possible_values = true)]
+    #[arg(long = "status", value_name = "WORD", value_parser = values::States, value_delimiter = ',', hide_possible_values = true)]
     pub(crate) states: Vec<String>,
     /// Ask this node of the cluster, through the one at --api
     #[arg(long, value_name = "NAME", value_parser = NodeName::new)]

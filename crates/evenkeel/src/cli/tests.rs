@@ -181,10 +181,6 @@ fn status_knows_its_words() {
         assert_eq!(target_states(&status.states[0]), [word.parse::<TargetState>().unwrap()]);
         assert!(status.json && status.watch);
     }
-    let error = refused("status targets --status helthy");
-    for word in ["up", "draining", "ejected", "healthy"] {
-        assert!(error.contains(word), "{error}");
-    }
     assert!(refused("status servers").contains("connections"));
     assert!(refused("status --pool a/b").contains("'/'"));
 }

@@ -1,11 +1,12 @@
 //! Option values with a syntax of their own.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, RangedI64ValueParser};
-use evenkeel_api::TargetState;
+use clap::builder::{PossibleValue, RangedI64ValueParser, TypedValueParser};
+use evenkeel_api::{NodeState, TargetState};
 use evenkeel_base::{AddrError, BindAddr, Weight};
 use evenkeel_config::{limits, read_duration};
 
@@ -113,10 +114,31 @@ pub(super) fn priority() -> RangedI64ValueParser<u16> {
     RangedI64ValueParser::new().range(0..=i64::try_from(limits::MAX_PRIORITY).unwrap_or(i64::MAX))
 }
 
-/// The words of `--status`, for targets and for nodes.
-pub(super) fn states() -> PossibleValuesParser {
-    let of_nodes = evenkeel_api::NodeState::FILTERS.iter().filter(|word| target_states(word).is_empty());
-    PossibleValuesParser::new(TargetState::WORDS.iter().chain(&[HEALTHY, UNHEALTHY]).chain(of_nodes).copied())
+/// The words of `--status`, for completions. It lets any word pass: which ones apply depends on the list that is asked for.
+#[derive(Debug, Clone)]
+pub(super) struct States;
+
+impl TypedValueParser for States {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        _: &clap::Command,
+        _: Option<&clap::Arg>,
+        word: &OsStr,
+    ) -> Result<String, clap::Error> {
+        Ok(word.to_string_lossy().into_owned())
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        let of_nodes = NodeState::FILTERS.iter().copied().filter(|word| target_states(word).is_empty());
+        Some(Box::new(target_words().chain(of_nodes).map(PossibleValue::new)))
+    }
+}
+
+/// The words that select targets.
+pub(crate) fn target_words() -> impl Iterator<Item = &'static str> {
+    TargetState::WORDS.iter().copied().chain([HEALTHY, UNHEALTHY])
 }
 
 /// The states of targets that a word selects: their names, and also `healthy` and `unhealthy`, which people expect.

@@ -14,7 +14,7 @@ use evenkeel_base::{PoolName, Reason};
 use evenkeel_server::words::{age, bytes, count, plural};
 use serde::Serialize;
 
-use crate::cli::{self, Global, View, target_states};
+use crate::cli::{self, Global, View, target_states, target_words};
 use crate::client::{ApiError, Client};
 use crate::exit::Exit;
 use crate::screen::{self, Failure, harmless};
@@ -61,6 +61,12 @@ pub(crate) fn run(global: &Global, asked: &cli::Status) -> Result<Exit, Failure>
 fn subject(asked: &cli::Status) -> Result<Option<View>, Failure> {
     let is_filtered = !asked.states.is_empty() || asked.pool.is_some();
     let is_of_cluster = asked.view.is_some_and(|view| cluster::VIEWS.contains(&view));
+    let unknown =
+        asked.states.iter().find(|word| target_states(word).is_empty() && NodeState::filter(word).is_err());
+    if let Some(word) = unknown.filter(|_| asked.view != Some(View::Nodes)) {
+        let known = target_words().collect::<Vec<_>>().join(", ");
+        return Err(Failure::usage(format!("--status: there is no {word:?}; known words: {known}")));
+    }
     match asked.view {
         _ if asked.pool.is_some() && is_of_cluster => {
             Err(Failure::usage("this list belongs to no pool; remove --pool"))

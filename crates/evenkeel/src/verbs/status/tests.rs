@@ -154,3 +154,16 @@ fn filters_that_cannot_apply_are_refused() {
         assert_eq!(page_of(words).unwrap_err().exit, Exit::Usage, "{words:?}");
     }
 }
+
+#[test]
+fn an_unknown_state_is_answered_with_the_words_that_apply() {
+    for (list, offered, foreign) in [
+        ("nodes", ["active", "draining", "problem", "healthy"], "up"),
+        ("targets", ["up", "draining", "ejected", "healthy"], "active"),
+    ] {
+        let failure = subject(&asked(&[list, "--status", "helthy"])).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        let words: Vec<_> = failure.message.split([' ', ',']).collect();
+        assert!(offered.iter().all(|word| words.contains(word)) && !words.contains(&foreign), "{words:?}");
+    }
+}
