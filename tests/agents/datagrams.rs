@@ -75,7 +75,7 @@ fn datagrams_for_an_agent_that_takes_none_are_dropped_and_counted() {
     agent.signal(signal::SIGSTOP);
     wait_until("the queue to be full", PATIENCE, || {
         flooding.send(&vec![0; 60_000]);
-        balancer.admin.requests_ended("overloaded") > 0
+        balancer.admin.requests_ended("datagram-dropped") > 0
     });
     agent.signal(signal::SIGCONT);
     assert_eq!(Asker::new(balancer.web()).who_at_last(), "a");

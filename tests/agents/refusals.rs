@@ -1,8 +1,12 @@
 //! Who may not serve, and what they are told.
 
+use std::cell::Cell;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
 use evenkeel_testkit::{Client, Config, PATIENCE, wait_until};
 
-use crate::kit::{listener, serving};
+use crate::kit::{listener, serving, spawn};
 use crate::support::launch;
 
 pub(crate) fn greet(path: &str, fields: &str) -> String {
@@ -62,8 +66,44 @@ fn an_address_has_only_so_many_tunnels() {
     };
     let [first, second, third] = [(); 3].map(|()| connect());
     assert_eq!([first.0, second.0, third.0], [101, 101, 429]);
+    let refused = || balancer.admin.listener("agents").connections_ended.get("too-many-tunnels").copied();
+    wait_until("the reason", PATIENCE, || refused() == Some(1));
     drop(first);
     wait_until("its place", PATIENCE, || connect().0 == 101);
+}
+
+#[test]
+fn an_agent_has_only_so_many_tunnels() {
+    let balancer = launch(Config::http().pool("discover.agents = 'shop'").more(listener(""))).start();
+    let connect = |agent: &str| {
+        let mut client = Client::connect(balancer.listener_addr("agents"));
+        client.send(greet("/piko/v1/upstream/shop", &format!("Evenkeel-Agent: {agent}\r\n")));
+        (client.answer("GET"), client)
+    };
+    let mut tunnels: Vec<_> = (0..128).map(|_| connect("greedy")).collect();
+    assert!(tunnels.iter().all(|(answer, _)| answer.status == 101));
+    assert_eq!(connect("greedy").0.verdict(), (409, "too-many-tunnels"));
+    assert_eq!(connect("modest").0.status, 101);
+    drop(tunnels.pop());
+    wait_until("its place", PATIENCE, || connect("greedy").0.status == 101);
+}
+
+#[test]
+fn our_agent_keeps_trying_if_it_has_too_many_tunnels() {
+    let door = TcpListener::bind("127.0.0.1:0").unwrap();
+    door.set_nonblocking(true).unwrap();
+    let _agent = spawn(&format!("agent http shop 9 --connect http://{}", door.local_addr().unwrap()));
+    let answer = b"HTTP/1.1 409 \r\nx-evenkeel-reason: too-many-tunnels\r\ncontent-length: 0\r\n\r\n";
+    let refused = Cell::new(0);
+    wait_until("several attempts for each of its two tunnels", PATIENCE, || {
+        if let Ok((mut agent, _)) = door.accept() {
+            agent.set_read_timeout(Some(PATIENCE)).unwrap();
+            assert!(BufReader::new(&agent).lines().any(|line| line.unwrap().is_empty()));
+            agent.write_all(answer).unwrap();
+            refused.set(refused.get() + 1);
+        }
+        refused.get() >= 8
+    });
 }
 
 #[test]

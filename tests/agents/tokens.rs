@@ -49,6 +49,8 @@ fn a_token_says_which_endpoints_an_agent_may_serve_and_for_how_long() {
     ] {
         let (answer, _) = connect(words);
         assert!(answer.status == status && answer.text().contains(told), "{words:?}: {answer:?}");
+        let is_denied = answer.header("x-evenkeel-reason") == Some("endpoint-denied");
+        assert_eq!(is_denied, told == "endpoint not permitted", "{words:?}: {answer:?}");
     }
     let (answer, _open) = connect(&[SECRET, "8"]);
     assert_eq!(answer.status, 101);
@@ -97,6 +99,8 @@ fn a_tenant_signs_for_its_own_endpoints_alone() {
                 answer.status == if told.is_empty() { 101 } else { 401 } && answer.text().contains(told),
                 "{endpoint} of {tenant}: {answer:?}"
             );
+            let is_denied = answer.header("x-evenkeel-reason") == Some("endpoint-denied");
+            assert_eq!(is_denied, told == "endpoint not permitted", "{endpoint} of {tenant}: {answer:?}");
         }
     }
 }

@@ -46,7 +46,7 @@ fn status(reason: Reason) -> StatusCode {
         R::BadChunk | R::BadTrailer | R::MissingHost | R::BadHost | R::BadExpect | R::HeadTooLarge |
         R::TooManyHeaders | R::TargetTooLong | R::HeaderTimeout | R::MethodRefused | R::AddressDenied |
         R::RouteResponse | R::NoRoute | R::ListenerFull | R::NoTarget | R::BreakerOpen | R::SlowAnswers | R::Trial | R::TrialsServed | R::TrialsFailed | R::QueueFull | R::QueueTimeout | R::RateLimited | R::RouteFull | R::CredentialsMissing | R::CredentialsRefused | R::AuthRefused | R::AuthFailed | R::FilterAnswered | R::FilterFailed |
-        R::AgentGone | R::AgentRefused | R::AgentTooHeavy | R::EndpointMissing | R::EndpointUnknown | R::NodeJoined | R::NodeLeft | R::NodeNameTaken | R::Moved |
+        R::AgentGone | R::AgentRefused | R::TooManyTunnels | R::AgentTooHeavy | R::EndpointDenied | R::EndpointMissing | R::EndpointUnknown | R::NodeJoined | R::NodeLeft | R::NodeNameTaken | R::Moved |
         R::CredentialsRepeated | R::TokenMalformed | R::TokenUntrusted | R::TokenKeyUnknown | R::TokenExpired |
         R::TokenEarly | R::TokenMisdirected | R::ClaimsMissing | R::KeysMissing | R::KeysRenewed | R::KeysFailed |
         R::ConnectRefused | R::ConnectTimeout | R::ConnectFailed | R::Unreachable | R::ConnectForbidden |
@@ -64,7 +64,7 @@ fn status(reason: Reason) -> StatusCode {
         R::BadFrame | R::PingFlood | R::SettingsFlood | R::PriorityFlood | R::WindowFlood |
         R::ProtocolMismatch | R::TargetBusy | R::HeaderFlood | R::ContinuationFlood |
         R::DataFlood | R::FrameFlood | R::ResetFlood |
-        R::TunnelLost | R::TunnelRetired | R::TunnelFull | R::StreamReset | R::BadStream | R::WindowExceeded | R::BadOffset | R::BadWebSocket | R::TextMessage => StatusCode::INTERNAL_SERVER_ERROR,
+        R::TunnelLost | R::TunnelRetired | R::TunnelFull | R::DatagramDropped | R::StreamReset | R::BadStream | R::WindowExceeded | R::BadOffset | R::BadWebSocket | R::TextMessage => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 

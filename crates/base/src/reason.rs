@@ -117,6 +117,8 @@ reasons! {
     ClaimsMissing "claims-missing" "The token lacks claims that the route requires.";
     RouteFull "route-full" "The route has reached max_requests.";
     AgentRefused "agent-refused" "The agent's token is missing or wrong.";
+    TooManyTunnels "too-many-tunnels" "The agent, or its address, has as many tunnels to this process as it may have.";
+    EndpointDenied "endpoint-denied" "The token is valid, but its claims or its tenant do not permit this endpoint.";
     EndpointUnknown "endpoint-unknown" "No pool has agents of the endpoint that an agent wants to serve.";
     EndpointMissing "endpoint-missing" "The request names no endpoint of agents, neither by x-piko-endpoint nor by its host.";
     RouteResponse "route-response" "A route answered without a target.";
@@ -164,6 +166,7 @@ reasons! {
     TunnelLost "tunnel-lost" "The tunnel to an agent broke, or its other end fell silent.";
     TunnelRetired "tunnel-retired" "The agent takes nothing new on this tunnel.";
     TunnelFull "tunnel-full" "The tunnel to an agent has as many streams as it may carry.";
+    DatagramDropped "datagram-dropped" "The other end of a tunnel takes datagrams more slowly than they arrive, and there is no room for more to wait.";
     StreamReset "stream-reset" "The other end of a tunnel broke off a stream.";
     BadStream "bad-stream" "The other end of a tunnel used a stream that it may not open, that exists already, or that it had finished.";
     BadOffset "bad-offset" "The other end of a tunnel claims to have received what was never sent, or to lack what it had confirmed.";

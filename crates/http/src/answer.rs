@@ -26,12 +26,12 @@ statuses! {
     400: StreamRefused BadRequestLine TlsNotExpected PlainHttpOnTls BadMethod BadTarget BadHeaderName BadHeaderValue SpaceBeforeColon FoldedHeader BareLineFeed
          BareCarriageReturn ConflictingFraming BadContentLength BadTransferEncoding BadChunk BadTrailer MissingHost BadHost
          BadInput ProxyHeaderBad ProxyHeaderMissing ProxyNotExpected CredentialsRepeated EndpointMissing;
-    401: AgentRefused Unauthorized CredentialsMissing CredentialsRefused TokenMalformed TokenUntrusted TokenKeyUnknown TokenExpired TokenEarly TokenMisdirected;
+    401: AgentRefused EndpointDenied Unauthorized CredentialsMissing CredentialsRefused TokenMalformed TokenUntrusted TokenKeyUnknown TokenExpired TokenEarly TokenMisdirected;
     403: AddressDenied AuthRefused FilterAnswered Forbidden ProxyNotTrusted ClaimsMissing;
     404: NoRoute NotFound;
     405: MethodRefused WrongMethod;
     408: HeaderTimeout BodyTimeout ProxyHeaderTimeout;
-    409: AlreadyExists Conflict;
+    409: AlreadyExists Conflict TooManyTunnels;
     413: BodyTooLarge;
     414: TargetTooLong;
     415: BadContentType;
@@ -44,7 +44,7 @@ statuses! {
          TlsVerifyFailed TlsHandshakeFailed TlsBroken ProtocolMismatch TunnelLost StreamReset;
     503: NoTarget AgentGone EndpointUnknown ListenerFull QueueFull QueueTimeout ConnectRefused ConnectFailed Unreachable ConnectForbidden SourceForbidden SourceNotLocal BreakerOpen RouteFull KeysMissing
          AuthFailed FilterFailed
-         NotResolved LocalPortsExhausted Overloaded Starting Draining TargetBusy TunnelRetired TunnelFull;
+         NotResolved LocalPortsExhausted Overloaded Starting Draining TargetBusy TunnelRetired TunnelFull DatagramDropped;
     504: RequestTimeout DeadlineExceeded ConnectTimeout WriteTimeout;
     505: BadVersion DowngradeRequired;
     508: Loop;

@@ -48,10 +48,11 @@ impl Admission {
         let (tunnels, owners) = (&mut self.lock().tunnels, [Owner::Address(from), Owner::Agent(agent)]);
         let [of_address, of_agent] = owners.map(|owner| tunnels.get(&owner).copied().unwrap_or_default());
         if from.and(most_of_address).is_some_and(|most| of_address >= most) {
-            return Err(Refusal::new(Reason::ListenerFull, 429, "too many tunnels from this address"));
+            // Not 409: agents of Piko would give up.
+            return Err(Refusal::new(Reason::TooManyTunnels, 429, "too many tunnels from this address"));
         }
         if of_agent >= MOST_OF_AGENT {
-            return Err(Refusal::new(Reason::ListenerFull, 429, "too many tunnels of this agent"));
+            return Err(Refusal::new(Reason::TooManyTunnels, 409, "too many tunnels of this agent"));
         }
         owners.into_iter().for_each(|owner| *tunnels.entry(owner).or_default() += 1);
         Ok(Counted(self.clone(), owners))

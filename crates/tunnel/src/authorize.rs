@@ -107,7 +107,7 @@ pub(crate) fn authorize(
 }
 
 fn not_permitted() -> Refusal {
-    Refusal::new(Reason::ClaimsMissing, 401, "endpoint not permitted")
+    Refusal::new(Reason::EndpointDenied, 401, "endpoint not permitted")
 }
 
 /// Until when a signed token is good for the endpoint.

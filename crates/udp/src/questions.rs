@@ -376,7 +376,7 @@ impl Serving {
         let (number, peer) = self.flows.mapping(flow);
         match self.agents.send((peer, number), ends, batch, slot) {
             Ok(()) => {}
-            Err(reason @ (Reason::Overloaded | Reason::DatagramTooLarge)) => {
+            Err(reason @ (Reason::DatagramDropped | Reason::Overloaded | Reason::DatagramTooLarge)) => {
                 self.drop_datagrams(reason, batch.arrived(slot).datagrams());
             }
             Err(reason) => {

@@ -37,13 +37,13 @@ impl DatagramStream {
     /// Queues the datagrams of a slot until [`DatagramStream::flush`].
     ///
     /// # Errors
-    /// [`Reason::Overloaded`] if there is no room, or why the stream has ended.
+    /// [`Reason::DatagramDropped`] if there is no room, or why the stream has ended.
     pub fn send(&mut self, batch: &Batch, slot: usize, ends: Ends) -> Result<(), Reason> {
         if let State::Ended(reason) = self.state {
             return Err(reason);
         }
         if self.outgoing.len() >= QUEUED_BYTES {
-            return Err(Reason::Overloaded);
+            return Err(Reason::DatagramDropped);
         }
         let mut write = |payload| {
             Datagram { ends, payload }
