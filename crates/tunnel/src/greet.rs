@@ -1,9 +1,10 @@
 //! The handshake: a request for an upgrade whose path names an endpoint, as Piko has it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_base::{AgentId, NodeName, PoolName, Reason, Weight};
-use evenkeel_net::{Buffer, Framing, Stream};
+use evenkeel_net::{Buffer, Framing, Stream, Turns, rt};
 use evenkeel_pki::sha256;
 use evenkeel_state::{Admitted, Pool, Snapshot};
 use evenkeel_wire::tunnel::{
@@ -17,6 +18,9 @@ use evenkeel_wire::{
 use crate::authorize::{Credentials, Permission, authorize};
 use crate::here::Here;
 use crate::refusal::Refusal;
+
+/// How long a signed token waits to be checked. Less than a handshake may take, whose timeout would blame the agent.
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handshake that is accepted.
 pub(crate) struct Greeting {
@@ -69,7 +73,8 @@ pub(crate) async fn greeting(
         {
             let decide = || judge(&request, open, here);
             let is_signed = open.view.tokens.is_some() || !open.view.tenants.is_empty();
-            let greeting = if is_signed { here.signatures().take(decide).await } else { decide() }?;
+            let greeting =
+                if is_signed { in_turn(here.signatures(), TURN_TIMEOUT, decide).await } else { decide() }?;
             let head_len = request.head_len;
             received.consume(head_len);
             return Ok(greeting);
@@ -80,6 +85,16 @@ pub(crate) async fn greeting(
             Err(_) => return Err(Refusal::new(Reason::ClientReset, 400, "")),
         }
     }
+}
+
+/// Decides after all who came earlier, unless they take too long.
+async fn in_turn<T>(
+    turns: &Turns,
+    patience: Duration,
+    decide: impl FnOnce() -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    let decided = rt::timeout(patience, turns.take(decide)).await;
+    decided.unwrap_or_else(|| Err(Refusal::new(Reason::Overloaded, 503, "too many tokens at once")))
 }
 
 /// Whether the sender may do what it wants.
@@ -171,4 +186,27 @@ pub fn numbers_of(claimed: AgentId, endpoint: &PoolName) -> [AgentId; 2] {
 fn number(claimed: &[u8], endpoint: &PoolName, is_movable: bool) -> AgentId {
     let hash = sha256(&[endpoint.as_str().as_bytes(), b" ", claimed].concat());
     AgentId::new(u64::from_str_radix(&hash[..16], 16).unwrap_or_default(), is_movable)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn a_token_that_does_not_get_its_turn_is_told_to_come_back() {
+        rt::run_worker(async {
+            let turns = Turns::default();
+            // It keeps the turn until it is polled again.
+            let mut earlier = pin!(turns.take(|| ()));
+            assert!(earlier.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            let busy = Refusal::new(Reason::Overloaded, 503, "too many tokens at once");
+            assert_eq!(in_turn(&turns, Duration::from_millis(1), || Ok(1)).await, Err(busy));
+            earlier.await;
+            assert_eq!(in_turn(&turns, TURN_TIMEOUT, || Ok(2)).await, Ok(2));
+        })
+        .unwrap();
+    }
 }
