@@ -14,6 +14,11 @@ pub fn target_address(text: &str) -> Result<TargetAddr, String> {
     if let Ok(agent @ TargetAddr::Agent(_)) = text.parse() {
         return Ok(agent);
     }
+    if means_agent(text) {
+        return Err(
+            "an agent's number has 16 hexadecimal digits, as `evenkeel status agents` shows them".to_owned()
+        );
+    }
     let read = refuse_hidden("the address", text).and_then(|()| target(text));
     let read = read.and_then(|address| match asks_for_tls(text) {
         Some(true) => {
@@ -45,14 +50,18 @@ pub(crate) fn target(text: &str) -> Result<TargetAddr, Complaint> {
             let advice = format!("write HOST:{text}, such as \"127.0.0.1:{text}\" for this machine");
             Err(Complaint::new(format!("{text:?} is only a port"), advice))
         }
-        None => match text.parse() {
-            Ok(TargetAddr::Agent(_)) => {
-                let advice = "set discover = { agents = \"NAME\" } for the pool, and start `evenkeel agent` with that name";
-                Err(Complaint::new("agents cannot be listed: they register themselves", advice))
-            }
-            parsed => parsed.map_err(|error: AddrError| Complaint::bare(error.to_string())),
-        },
+        None if means_agent(text) => {
+            let advice = "set discover = { agents = \"NAME\" } for the pool, and start `evenkeel agent` with that name";
+            Err(Complaint::new("agents cannot be listed: they register themselves", advice))
+        }
+        None => text.parse().map_err(|error: AddrError| Complaint::bare(error.to_string())),
     }
+}
+
+/// Whether it is `agent:` with a number or a name. `agent:8080` is a host with a port, and `agent:99999` one with a wrong port.
+fn means_agent(text: &str) -> bool {
+    matches!(text.parse::<TargetAddr>(), Ok(TargetAddr::Agent(_)))
+        || text.strip_prefix("agent:").is_some_and(|rest| !rest.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 fn target_of_url(scheme: &str, rest: &str) -> Result<TargetAddr, Complaint> {
@@ -182,6 +191,17 @@ mod tests {
             assert!(complaint.message.contains(message), "{url}: {complaint:?}");
             assert!(complaint.advice.unwrap_or_default().contains(advice), "{url}");
         }
+    }
+
+    #[test]
+    fn whoever_lists_an_agent_is_told_of_discovery() {
+        for text in ["agent:abc", "agent:00000000c0ffee00", "agent:0000000000000001"] {
+            assert!(target(text).unwrap_err().advice.unwrap().contains("discover = { agents"), "{text}");
+        }
+        assert!(target("agent:8080").is_ok());
+        assert!(target("agent:99999").unwrap_err().message.contains("is not a port"));
+        // The API is given agents that exist, so this is a mistyped number.
+        assert!(target_address("agent:abc").unwrap_err().contains("16 hexadecimal digits"));
     }
 
     #[test]
