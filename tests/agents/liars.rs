@@ -1,5 +1,6 @@
 //! Agents and nodes that break the protocol lose their tunnel or link, with a reason; nobody else notices.
 
+use std::cell::RefCell;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
@@ -60,6 +61,24 @@ fn each_lie_costs_a_reason_and_little_memory() {
         }
     });
     assert!(balancer.peak_rss_bytes() < memory + (20 << 20));
+}
+
+#[test]
+fn an_agent_that_keeps_talking_but_reads_nothing_loses_its_tunnel() {
+    let balancer = start(balancer());
+    let (agent, _client) = asked_agent(&balancer, "deaf");
+    // Together, their windows are more than the agent's kernel takes.
+    let _uploads = [(); 16].map(|()| {
+        let mut client = Client::connect(balancer.web());
+        client.send("POST / HTTP/1.1\r\nHost: deaf\r\nContent-Length: 262144\r\n\r\n");
+        drop(client.send_apart(vec![vec![0; 262_144]]));
+        client
+    });
+    let agent = RefCell::new(agent);
+    wait_until("its tunnel to end", 6 * PATIENCE, || {
+        agent.borrow_mut().send(frame(DATA, 0, 2, 0));
+        balancer.admin.listener("agents").connections_ended.get("write-timeout") == Some(&1)
+    });
 }
 
 /// An agent of a cluster that obeys commands, and answers each request with a lie, until its tunnel ends.

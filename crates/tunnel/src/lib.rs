@@ -19,6 +19,7 @@ mod greet;
 mod here;
 mod hosted;
 mod link;
+mod outflow;
 mod plane;
 mod reach;
 mod refusal;

@@ -22,6 +22,7 @@ use crate::admission::Counted;
 use crate::greet::{Greeting, greeting};
 use crate::here::Here;
 use crate::hosted::Hosted;
+use crate::outflow::Outflow;
 use crate::refusal::Refusal;
 use crate::review::Review;
 
@@ -35,6 +36,8 @@ const OVERLAP: Duration = Duration::from_secs(6);
 const AFTER_EXPIRY: Duration = Duration::from_secs(30);
 /// How often transferred bytes are counted, and a change of the configuration is looked for.
 const LOOK: Duration = Duration::from_millis(500);
+/// For how many looks an agent may take none of our bytes: 30 seconds, so that a silent one is found by pings first.
+const STUCK_LOOKS: u32 = 60;
 
 /// A client that wants a connection to an endpoint, after its handshake. From here on it is like any TCP client.
 #[derive(Debug)]
@@ -188,6 +191,7 @@ impl Served {
     async fn watch(&self, here: &Here, hosted: &Hosted, greeting: &Greeting, revoke: impl Fn(Reason)) {
         let (mut counted, mut review) = (0, Review::new(&self.open, greeting));
         let mut revoked: Option<rt::Instant> = None;
+        let mut outflow = Outflow::default();
         while revoked.is_none_or(|since| since.elapsed() < AFTER_EXPIRY) {
             rt::sleep(LOOK).await;
             let (received, sent) = (self.agent.received(), self.agent.sent());
@@ -197,6 +201,9 @@ impl Served {
             here.registry().tunnels().bytes.fetch_add(received + sent - counted, Relaxed);
             counted = received + sent;
             hosted.tunnel.set_thrifty(self.open.worker.is_thrifty());
+            if outflow.look(self.agent.mark(), || self.agent.arrived()) >= STUCK_LOOKS {
+                hosted.tunnel.end(Reason::WriteTimeout);
+            }
             if revoked.is_some() || !review.is_due(&self.open.worker) {
                 continue;
             }
