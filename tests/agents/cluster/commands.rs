@@ -143,7 +143,7 @@ fn one_node_steers_all_but_cannot_read_their_configuration() {
     let id = agents(&first).remove(1).id;
     let draining = || all.map(|node| node.admin.targets("app")[0].state == TargetState::Draining);
     assert_told(&first, "status --node n2", 0, &site.tunnels[2].to_string());
-    assert_told(&first, &format!("agent drain {id}"), 0, "draining");
+    assert_told(&first, &format!("agent drain {id}"), 0, "draining; nodes that start later do not know");
     assert_told(&first, &format!("agent move {id} --node n1"), 0, "moved to n2");
     assert_eq!(draining(), [true; 3]);
     assert_told(&third, &format!("agent enable {id}"), 0, "enabled");

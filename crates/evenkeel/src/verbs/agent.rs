@@ -57,7 +57,11 @@ fn everywhere(global: &Global, id: AgentId, (change, state): (&str, &str)) -> Re
         }
     }
     if missed.is_empty() {
-        screen::print(&format!("agent {id}: {state}\n"))
+        // A node that starts has all agents enabled.
+        let is_partial = change == "drain" && !nodes.is_empty();
+        let limit =
+            if is_partial { "; nodes that start later do not know that, so repeat this then" } else { "" };
+        screen::print(&format!("agent {id}: {state}{limit}\n"))
     } else {
         Err(Failure::failed(format!("agent {id}: {state}{missed}")))
     }
