@@ -1,12 +1,13 @@
 //! Agents with signed tokens (JWT), as Piko has them.
 
+use std::fs;
 use std::process::Command;
 
-use evenkeel_testkit::{Client, Config, Evenkeel, PATIENCE, Response, need, wait_until};
+use evenkeel_testkit::{Client, Config, Evenkeel, PATIENCE, Response, Server, TempDir, need, wait_until};
 
-use crate::kit::{listener, serving};
+use crate::kit::{agent, listener, port, serving, spawn};
 use crate::refusals::greet;
-use crate::support::launch;
+use crate::support::{launch, start};
 
 const SECRET: &str = "a-secret-that-is-long-enough-for-HS256";
 const SIGN: &str = "
@@ -56,6 +57,74 @@ fn a_token_says_which_endpoints_an_agent_may_serve_and_for_how_long() {
     assert_eq!(answer.status, 101);
     let expired = || balancer.admin.listener("agents").connections_ended.get("token-expired").copied();
     wait_until("its tunnel to end", 4 * PATIENCE, || expired() == Some(2) && serving(&balancer, "app") == 0);
+}
+
+/// A balancer for TCP whose agents need tokens that are not a moment too old.
+fn punctual_balancer() -> Evenkeel {
+    let agents = listener("jwt = { secret.env = 'JWT', leeway = '0s' }");
+    launch(Config::tcp().pool("discover.agents = 'shop'").more(agents)).env("JWT", SECRET).start()
+}
+
+fn has_expired_tunnels(balancer: &Evenkeel) -> bool {
+    balancer.admin.listener("agents").connections_ended.get("token-expired").is_some_and(|ended| *ended > 0)
+}
+
+/// A client that has been greeted by the server `a`.
+fn greeted(balancer: &Evenkeel) -> Client {
+    let mut client = Client::connect(balancer.web());
+    assert_eq!(client.wire().bytes(2).unwrap(), b"a\n");
+    client
+}
+
+#[test]
+fn a_stream_outlives_the_first_token_if_its_file_is_rewritten() {
+    need!("python3");
+    let (server, balancer, dir) = (Server::echo("a"), punctual_balancer(), TempDir::new());
+    let file = dir.write("token", &sign(&[SECRET, "8", "shop"]));
+    let config = agent(port(&balancer), "tcp", &server)
+        .replace("agent = {", &format!("agent = {{ connections = 1, token.file = {file:?},"));
+    let agent = start(&config);
+    wait_until("the agent is a target", PATIENCE, || serving(&balancer, "app") == 1);
+    let mut client = greeted(&balancer);
+    // This one does not renew, so its end shows that the first token has expired.
+    let (answer, _witness) = present(&balancer, "/piko/v1/upstream/shop", "", &[SECRET, "8"]);
+    assert_eq!(answer.status, 101);
+
+    fs::rename(dir.write("next", &sign(&[SECRET, "600", "shop"])), &file).unwrap();
+    assert!(agent.wait_stderr("has accepted the new token", PATIENCE).is_some(), "{}", agent.stderr());
+    // With `watch`, each new token causes a reload as well.
+    agent.reload(&config);
+    wait_until("the witness to be gone", 3 * PATIENCE, || {
+        has_expired_tunnels(&balancer) && serving(&balancer, "app") == 1
+    });
+
+    assert!(client.send("still there"));
+    assert_eq!(client.wire().bytes(11).unwrap(), b"still there");
+    greeted(&balancer);
+    // Had the tunnel been retired, it would linger for the stream, beside its successor.
+    assert_eq!(agent.admin.listener("shop").agent.unwrap().tunnels, 1);
+}
+
+#[test]
+fn a_renewal_for_another_endpoint_is_refused_and_extends_nothing() {
+    need!("python3");
+    let (server, balancer, dir) = (Server::echo("a"), punctual_balancer(), TempDir::new());
+    let file = dir.write("token", &sign(&[SECRET, "8", "shop"]));
+    let (port, file) = (port(&balancer), file.display());
+    let agent =
+        spawn(&format!("agent tcp shop {server} --connect http://127.0.0.1:{port} --token-file {file}"));
+    wait_until("the agent is a target", PATIENCE, || serving(&balancer, "app") == 1);
+
+    dir.write("token", &sign(&[SECRET, "600", "blog"]));
+    let refused = agent.wait_stderr("has not accepted the new token: claims-missing", PATIENCE);
+    assert!(refused.is_some(), "{}", agent.stderr());
+    wait_until("its tunnels to expire", 3 * PATIENCE, || {
+        has_expired_tunnels(&balancer) && serving(&balancer, "app") == 0
+    });
+
+    dir.write("token", &sign(&[SECRET, "600", "shop"]));
+    wait_until("the agent is back", 3 * PATIENCE, || serving(&balancer, "app") == 1);
+    greeted(&balancer);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use data_encoding::BASE64;
 use evenkeel_base::{Destination, Reason, TargetAddr, Way, forges};
 use evenkeel_net::talk::send;
 use evenkeel_net::{Buffer, Buffers, Dial, DialError, Dialling, Direct, Framing, Stream, reach, rt};
-use evenkeel_wire::tunnel::{LIMITS, NODE, TENANT, UNFRAMED};
+use evenkeel_wire::tunnel::{FEATURES, LIMITS, NODE, RENEW, TENANT, UNFRAMED, has_feature};
 use evenkeel_wire::{
     Asked, Method, Parsed, Progress, ResponseHead, Scratch, end_head, parse_response, websocket, write_field,
     write_request_line,
@@ -33,6 +33,8 @@ pub(crate) struct Upgraded {
     pub(crate) received: Buffer,
     /// A node of a cluster has answered.
     pub(crate) is_clustered: bool,
+    /// It takes other tokens later.
+    pub(crate) renews: bool,
 }
 
 /// A request for an upgrade.
@@ -75,7 +77,10 @@ impl Handshake<'_> {
             None => head.upgrade == Some(UNFRAMED),
         };
         let judge = |head: &ResponseHead<'_>, body: &[u8]| match head.status {
-            101 if is_right(head) => Ok(head.fields.find(NODE).is_some()),
+            101 if is_right(head) => Ok((
+                head.fields.find(NODE).is_some(),
+                has_feature(head.fields.find(FEATURES), RENEW.as_bytes()),
+            )),
             101 => Err(Failure::NotUnderstood("the answer belongs to another handshake".to_owned())),
             400 => Err(Failure::NotUnderstood(refusal(head, body))),
             _ if head.fields.find("x-evenkeel-reason").is_some() => Err(Failure::Final(refusal(head, body))),
@@ -86,10 +91,10 @@ impl Handshake<'_> {
         let answer = answer
             .ok_or_else(|| Failure::Final("there was no answer to the handshake in time".to_owned()))?;
         // In TLS 1.3, a client learns only now that its certificate was refused.
-        let is_clustered = answer
+        let (is_clustered, renews) = answer
             .map_err(|what| connection.fault().map_or(Failure::NotUnderstood(what), Failure::Final))??;
         let framing = key.map_or_else(Framing::none, |_| Framing::client(random()));
-        Ok(Upgraded { connection, framing, received, is_clustered })
+        Ok(Upgraded { connection, framing, received, is_clustered, renews })
     }
 
     fn request(&self, key: Option<&[u8]>) -> Vec<u8> {
@@ -106,7 +111,7 @@ impl Handshake<'_> {
             write_field(&mut out, "sec-websocket-version", b"13");
             write_field(&mut out, "sec-websocket-key", key);
         }
-        if let Some(token) = &remote.token {
+        if let Some(token) = remote.token.current() {
             write_field(&mut out, "authorization", format!("Bearer {token}").as_bytes());
         }
         remote.tenant.iter().for_each(|tenant| write_field(&mut out, TENANT, tenant.as_bytes()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use evenkeel_base::{AgentId, NodeName, Reason, TargetAddr};
 use evenkeel_mux::{GoAway, Limits, Role};
 use evenkeel_net::{Buffers, Stream, Tunnel, rt};
-use evenkeel_wire::tunnel::{AGENT, AGENT_PATH, CLUSTER, FEATURES, NODE, WEIGHT};
+use evenkeel_wire::tunnel::{AGENT, AGENT_PATH, CLUSTER, FEATURES, NODE, RENEW, WEIGHT};
 use evenkeel_wire::write_field;
 
 use crate::handshake::{Handshake, Upgraded};
@@ -20,6 +20,8 @@ const STREAMS: u32 = 10_000;
 #[derive(Debug)]
 pub(crate) struct Registered {
     pub(crate) tunnel: Tunnel,
+    /// The token when the handshake began.
+    pub(crate) shown: Option<String>,
     upgraded: Upgraded,
 }
 
@@ -45,18 +47,28 @@ pub(crate) async fn register(
     let (address, mut fields) = (via.address.unwrap_or(&remote.address), Vec::new());
     write_field(&mut fields, AGENT, id.to_string().as_bytes());
     write_field(&mut fields, WEIGHT, remote.weight.to_string().as_bytes());
-    write_field(&mut fields, FEATURES, CLUSTER);
+    write_field(&mut fields, FEATURES, &[CLUSTER, RENEW.as_bytes()].join(&b','));
     via.node.iter().for_each(|node| write_field(&mut fields, NODE, node.as_str().as_bytes()));
+    let shown = remote.token.current();
     let upgraded =
         Handshake { remote, address, path: AGENT_PATH, fields: &fields, buffers }.perform().await?;
     let limits = if upgraded.is_clustered { Limits::of_cluster() } else { Limits::default() };
-    Ok(Registered { tunnel: Tunnel::new(Role::Client, Limits { accepted: STREAMS, ..limits }), upgraded })
+    Ok(Registered {
+        tunnel: Tunnel::new(Role::Client, Limits { accepted: STREAMS, ..limits }),
+        shown,
+        upgraded,
+    })
 }
 
 impl Registered {
     /// Whether it leads to a node of a cluster, whose streams are commands, or can be resumed.
     pub(crate) fn is_clustered(&self) -> bool {
         self.upgraded.is_clustered
+    }
+
+    /// Whether the other side takes a new token in this tunnel. Piko does not.
+    pub(crate) fn renews(&self) -> bool {
+        self.upgraded.renews
     }
 
     /// Serves until the connection ends, and returns the reason. `serve` gets each stream that the other side opens; once

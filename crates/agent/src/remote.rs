@@ -5,6 +5,8 @@ use std::fmt;
 use evenkeel_base::{PoolName, TargetAddr};
 use evenkeel_pki::Peer;
 
+use crate::token::Token;
+
 /// An endpoint at a balancer.
 pub struct Remote {
     /// The balancer's listener for tunnels.
@@ -15,8 +17,8 @@ pub struct Remote {
     pub proxy: Option<Proxy>,
     /// What is served, or wanted.
     pub endpoint: PoolName,
-    /// Sent as `Authorization: Bearer …`; only visible ASCII.
-    pub token: Option<String>,
+    /// Sent as `Authorization: Bearer …`.
+    pub token: Token,
     /// Whose keys have signed it; only visible ASCII.
     pub tenant: Option<String>,
     /// An agent's weight as a target, from 1 to 1000.

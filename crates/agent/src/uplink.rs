@@ -1,6 +1,7 @@
 //! The agent's side of one tunnel, which it makes again whenever it ends, and elsewhere when its node says so.
 
 use std::cell::RefCell;
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ const TRIES: usize = 8;
 const CONFIRMATION: Duration = Duration::from_secs(10);
 /// A tunnel that ends sooner counts as a failed attempt.
 const SHORTEST_LIFE: Duration = Duration::from_secs(1);
+/// How long a tunnel that cannot be given a new token takes streams while its successor is made.
+const OVERLAP: Duration = Duration::from_secs(2);
 
 /// What an [`Uplink`] needs of the worker that it runs on.
 pub trait Host: 'static {
@@ -40,6 +43,8 @@ pub trait Host: 'static {
     }
     /// Reports why there is no tunnel, or that there is one again.
     fn report(&self, fault: Option<&str>);
+    /// Reports why a new token was refused, or that it counts. Only for those who [replace](crate::Token::replace) theirs.
+    fn report_renewal(&self, _fault: Option<&str>) {}
     /// A tunnel was made (`true`), or has ended.
     fn count(&self, is_made: bool);
     /// The worker's buffers.
@@ -175,11 +180,39 @@ impl<H: Host> Uplink<H> {
             };
             uplink.host.count(true);
             // Nobody asks about a tunnel that has been replaced.
-            let _ =
-                end.try_send(registered.serve(uplink.host.buffers(), accept, uplink.host.leaving()).await);
+            let _ = end.try_send(uplink.serve(registered, accept, &end).await);
             uplink.host.count(false);
         });
         Running { tunnel, ended, moves }
+    }
+
+    /// Serves a tunnel until it ends, and shows it each new token. If it takes none, its `end` is announced ahead, so that
+    /// another one is made.
+    async fn serve(
+        &self,
+        mut registered: Registered,
+        accept: impl FnMut(Stream),
+        end: &mpsc::Sender<Reason>,
+    ) -> Reason {
+        let (token, buffers) = (&self.remote.token, self.host.buffers());
+        let (tunnel, renews) = (registered.tunnel.clone(), registered.renews());
+        let (shown, outdated) = (registered.shown.take(), rt::Notify::new());
+        let renewing = async {
+            if renews {
+                let report = |fault: Option<&str>| self.host.report_renewal(fault);
+                return token.keep_renewed(&tunnel, shown, buffers, report).await;
+            }
+            token.other_than(shown.as_deref()).await;
+            let _ = end.try_send(Reason::Draining);
+            rt::sleep(OVERLAP).await;
+            outdated.notify_one();
+            pending().await
+        };
+        let leaving = async {
+            rt::either(self.host.leaving(), outdated.notified()).await;
+        };
+        let Either::Left(reason) = rt::either(registered.serve(buffers, accept, leaving), renewing).await;
+        reason
     }
 
     /// A stream from a node of a cluster says first what it is.

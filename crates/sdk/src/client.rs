@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
-use evenkeel_agent::{Remote, dial};
+use evenkeel_agent::{Remote, Token, dial};
 use evenkeel_base::{PoolName, TargetAddr};
 use evenkeel_pki::{Authorities, Peer, Terms};
 use http::Uri;
@@ -110,7 +110,7 @@ impl Client {
             proxy: None,
             endpoint: PoolName::endpoint(endpoint)
                 .map_err(|error| invalid(format!("{endpoint:?} cannot name an endpoint: {error}")))?,
-            token: self.token.clone(),
+            token: Token::new(self.token.clone()),
             tenant: self.tenant.clone(),
             weight: 1,
         })

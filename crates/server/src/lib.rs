@@ -88,6 +88,7 @@ mod telemetry;
 mod tell;
 #[cfg(test)]
 mod tests;
+mod token_file;
 mod watch;
 mod watchdog;
 pub mod words;

@@ -2,14 +2,15 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use evenkeel_agent::{Arrivals, Host, Proxy, Remote, Uplink};
+use evenkeel_agent::{Arrivals, Host, Proxy, Remote, Token, Uplink};
 use evenkeel_base::{AgentId, ClientAddr, ListenerName};
-use evenkeel_config::{Agent, Endpoint};
+use evenkeel_config::{Agent, Endpoint, SecretFrom};
 use evenkeel_net::{Buffers, Drain, DrainSignal, Stream, rt};
 use evenkeel_state::{ListenerLive, Standing};
 use evenkeel_udp::{Closing, Door};
@@ -17,6 +18,7 @@ use evenkeel_udp::{Closing, Door};
 use crate::accept::Shared;
 use crate::known::Known;
 use crate::tell::Teller;
+use crate::token_file;
 
 /// How often an agent looks whether it has a target.
 const LOOK: Duration = Duration::from_millis(250);
@@ -34,21 +36,29 @@ pub fn remote(agent: &Agent) -> Remote {
             .as_ref()
             .map(|proxy| Proxy { address: proxy.address.clone(), credentials: secret(proxy) }),
         endpoint: agent.endpoint.clone(),
-        token: secret(&agent.to),
+        token: Token::new(secret(&agent.to)),
         tenant: agent.tenant.clone(),
         weight: agent.weight,
     }
 }
 
 /// What all workers of a process share as an agent.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Identity {
     /// Makes the number of each listener, which nobody can guess.
     numbers: RandomState,
     arrivals: Arrivals,
+    /// Where relative names of token files start.
+    folder: PathBuf,
 }
 
 impl Identity {
+    /// For a process with this configuration file.
+    pub(crate) fn new(file: Option<&Path>) -> Self {
+        let folder = file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default();
+        Self { numbers: RandomState::new(), arrivals: Arrivals::default(), folder }
+    }
+
     /// The number that this listener claims.
     fn of(&self, listener: &ListenerName) -> AgentId {
         AgentId(self.numbers.hash_one(listener))
@@ -81,7 +91,7 @@ impl Outposts {
         for (known, agent) in listeners {
             let name = known.name.clone();
             let kept = match before.remove(&name) {
-                Some((same, drain)) if same == agent => (same, drain),
+                Some((same, drain)) if needs_no_new_tunnels(&same, &agent) => (same, drain),
                 old => {
                     let drain = Drain::default();
                     self.start(known, &agent, drain.signal());
@@ -107,8 +117,22 @@ impl Outposts {
             teller: self.teller.clone(),
             leaves,
         };
-        self.shared.track(Rc::new(outpost).keep(tunnels, self.id.arrivals.clone()));
+        let remote = Rc::new(remote(agent));
+        if let Some(SecretFrom::File(path)) = &agent.to.token_from {
+            let path = self.id.folder.join(path);
+            drop(rt::spawn_local(token_file::follow(path, Rc::downgrade(&remote), self.teller.clone())));
+        }
+        self.shared.track(Rc::new(outpost).keep(remote, tunnels, self.id.arrivals.clone()));
     }
+}
+
+/// Whether the settings are the same, apart from what is in the token's file: that is followed anyway.
+fn needs_no_new_tunnels(old: &Agent, new: &Agent) -> bool {
+    let mut new = new.clone();
+    if matches!(new.to.token_from, Some(SecretFrom::File(_))) {
+        new.to.token.clone_from(&old.to.token);
+    }
+    *old == new
 }
 
 /// A listener as an agent, on one worker.
@@ -124,8 +148,7 @@ struct Outpost {
 
 impl Outpost {
     /// Keeps so many tunnels while there is a target, so that the balancer asks other agents while there is none.
-    async fn keep(self: Rc<Self>, tunnels: usize, arrivals: Arrivals) {
-        let remote = Rc::new(remote(&self.agent));
+    async fn keep(self: Rc<Self>, remote: Rc<Remote>, tunnels: usize, arrivals: Arrivals) {
         let tell = |what| {
             if self.shared.worker.id.0 == 0 {
                 self.teller.info(&format!("listener {}: {what} {}", self.known.name, self.agent.to.url));
@@ -228,6 +251,17 @@ impl Host for Post {
                 "listener {name}: cannot connect to {url} as an agent: {cause}; trying again"
             )),
             None => teller.info(&format!("listener {name}: connected to {url} again")),
+        }
+    }
+
+    fn report_renewal(&self, fault: Option<&str>) {
+        let Outpost { known, agent, teller, .. } = &*self.outpost;
+        let (name, url) = (&known.name, &agent.to.url);
+        match fault {
+            Some(cause) => teller.error(&format!(
+                "listener {name}: {url} has not accepted the new token: {cause}; trying again"
+            )),
+            None => teller.info(&format!("listener {name}: {url} has accepted the new token")),
         }
     }
 

@@ -198,7 +198,16 @@ async fn assemble(
     let registry = Arc::new(Registry::with_key(count, config, seed, inherited.cookie_key.take()));
     let tickets = inherited.ticket_keys.take().map(Tickets::from).unwrap_or_default();
     let pulses: Vec<Arc<Pulse>> = (0..count).map(|_| Arc::default()).collect();
-    let threads = start_workers(&pulses, &tickets, &registry, seed, logs.access().as_ref(), &teller, release);
+    let identity = Identity::new(options.file.as_deref());
+    let threads = start_workers(
+        &pulses,
+        &tickets,
+        &registry,
+        (seed, identity),
+        logs.access().as_ref(),
+        &teller,
+        release,
+    );
     let ((senders, threads), board) = threads.map_err(StartError::Worker)?;
     let workers = Workers(senders.iter().map(mpsc::Sender::downgrade).zip(pulses).collect());
     let sharing = Sharing::new(inherited.sync.take());
@@ -311,13 +320,12 @@ fn start_workers(
     pulses: &[Arc<Pulse>],
     tickets: &Tickets,
     registry: &Arc<Registry>,
-    seed: u64,
+    (seed, identity): (u64, Identity),
     log: Option<&LogWriter>,
     teller: &Teller,
     release: &Arc<Release>,
 ) -> std::io::Result<(WorkerThreads, Switchboard)> {
     let count = pulses.len();
-    let identity = Identity::default();
     let (board, transfers) = Switchboard::new(count);
     let (roll, changes) = Roll::new();
     tokio::spawn(keep_roll(Arc::clone(registry), changes));

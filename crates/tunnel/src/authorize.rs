@@ -28,6 +28,11 @@ impl Credentials {
         Self { tenant: tenant.map(Box::from), token: sent_token(request).map(Box::from) }
     }
 
+    /// The same tenant with another token.
+    pub(crate) fn with_token(&self, token: &str) -> Self {
+        Self { tenant: self.tenant.clone(), token: Ok(Box::from(token.as_bytes())) }
+    }
+
     fn token(&self) -> Result<&[u8], Refusal> {
         self.token.as_deref().map_err(|told| Refusal::new(Reason::AgentRefused, 401, *told))
     }

@@ -8,7 +8,7 @@ use evenkeel_net::{Buffer, Framing, Stream, Turns, rt};
 use evenkeel_pki::sha256;
 use evenkeel_state::{Admitted, Pool, Snapshot};
 use evenkeel_wire::tunnel::{
-    AGENT, AGENT_PATH, CLUSTER, FEATURES, FORWARD_PATH, LIMITS, NODE, UNFRAMED, WEIGHT,
+    AGENT, AGENT_PATH, CLUSTER, FEATURES, FORWARD_PATH, LIMITS, NODE, RENEW, UNFRAMED, WEIGHT, has_feature,
 };
 use evenkeel_wire::{
     Method, Parsed, Progress, RequestHead, Scratch, end_head, parse_request, websocket, write_field,
@@ -32,6 +32,8 @@ pub(crate) struct Greeting {
     pub(crate) weight: Weight,
     /// The name of this node, for an agent that can be moved.
     node: Option<NodeName>,
+    /// The agent may show other tokens later.
+    pub(crate) renews: bool,
     pub(crate) credentials: Credentials,
     pub(crate) permission: Permission,
     /// Confirms the handshake of a WebSocket; `None`: there are no frames.
@@ -47,6 +49,9 @@ impl Greeting {
         write_field(&mut out, "connection", b"Upgrade");
         self.accept.iter().for_each(|accept| write_field(&mut out, "sec-websocket-accept", accept));
         self.node.iter().for_each(|node| write_field(&mut out, NODE, node.as_str().as_bytes()));
+        if self.renews {
+            write_field(&mut out, FEATURES, RENEW.as_bytes());
+        }
         end_head(&mut out);
         out
     }
@@ -144,11 +149,12 @@ fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Gree
         .map_or(Some(Weight::ONE), weight)
         .ok_or_else(|| bad("a weight is 1 to 1000"))?;
     let claimed = request.fields.find(AGENT).filter(|_| is_agent);
-    let mut features = request.fields.find(FEATURES).unwrap_or_default().split(|byte| *byte == b',');
-    let node = node.filter(|_| claimed.is_some() && features.any(|word| word.trim_ascii() == CLUSTER));
+    let features = claimed.and(request.fields.find(FEATURES));
+    let (node, renews) =
+        (node.filter(|_| has_feature(features, CLUSTER)), has_feature(features, RENEW.as_bytes()));
     let agent = claimed.map(|claimed| number(claimed, &endpoint, node.is_some()));
     let forward = pool.filter(|_| !is_agent);
-    Ok(Greeting { endpoint, forward, agent, weight, node, credentials, permission, accept })
+    Ok(Greeting { endpoint, forward, agent, weight, node, renews, credentials, permission, accept })
 }
 
 /// The first pool that names the endpoint, or else the one that it gets from a pool for any, once it has had an agent.

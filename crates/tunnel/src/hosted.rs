@@ -19,6 +19,7 @@ use evenkeel_wire::tunnel::Command;
 
 use crate::greet::Greeting;
 use crate::here::{Connected, FarStreams, Here};
+use crate::renewals::MOST_OPEN;
 use crate::roll::Enrolled;
 
 /// Within this time, workers and other nodes learn of a change.
@@ -57,6 +58,7 @@ impl Hosted {
         client: ClientAddr,
     ) -> (Self, mpsc::Receiver<Order>) {
         let limits = if agent.is_movable() { Limits::of_cluster() } else { Limits::default() };
+        let limits = if greeting.renews { Limits { accepted: MOST_OPEN, ..limits } } else { limits };
         let ((orders, received), (streams, far_streams, is_leaving)) = (mpsc::channel(1), Default::default());
         let live = Arc::new(TunnelLive {
             agent,

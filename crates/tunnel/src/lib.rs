@@ -23,6 +23,7 @@ mod outflow;
 mod plane;
 mod reach;
 mod refusal;
+mod renewals;
 mod review;
 mod roll;
 mod serve;

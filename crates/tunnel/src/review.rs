@@ -5,13 +5,15 @@ use std::sync::Arc;
 use evenkeel_base::Reason;
 use evenkeel_state::{Admitted, View, Worker};
 
-use crate::authorize::{Permission, authorize};
+use crate::authorize::{Credentials, Permission, authorize};
 use crate::greet::Greeting;
 
 /// By what an agent was last judged.
 pub(crate) struct Review {
     view: View,
     permission: Permission,
+    /// What it has shown instead of the credentials of its handshake.
+    renewed: Option<Credentials>,
     /// There were no keys to judge it by.
     is_put_off: bool,
 }
@@ -19,7 +21,30 @@ pub(crate) struct Review {
 impl Review {
     /// As of its handshake.
     pub(crate) fn new(open: &Admitted, greeting: &Greeting) -> Self {
-        Self { view: open.view.clone(), permission: greeting.permission.clone(), is_put_off: false }
+        Self {
+            view: open.view.clone(),
+            permission: greeting.permission.clone(),
+            renewed: None,
+            is_put_off: false,
+        }
+    }
+
+    /// Whether the last token that was accepted has run out.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.permission.valid_for().is_zero()
+    }
+
+    /// Judges another token as in a handshake, for the same endpoint and tenant. If it is refused, the last one still counts.
+    pub(crate) fn renew(&mut self, open: &Admitted, greeting: &Greeting, token: &str) -> Result<(), Reason> {
+        // A copy, so that `is_due` still notices a reload, which may have changed more than keys.
+        let mut view = self.view.clone();
+        open.worker.renew(&mut view);
+        let service = view.config.tunnel().ok_or(Reason::NoRoute)?;
+        let sent = greeting.credentials.with_token(token);
+        self.permission = authorize(&sent, &open.worker, (&*view, service), greeting.endpoint.as_str(), None)
+            .map_err(|refusal| refusal.reason)?;
+        self.renewed = Some(sent);
+        Ok(())
     }
 
     /// Whether anything has changed since the last call that could change the verdict. Costs next to nothing.
@@ -39,7 +64,8 @@ impl Review {
         let Some(service) = self.view.config.tunnel().filter(|service| service.takes_agents) else {
             return Some(Reason::NoRoute);
         };
-        let (sent, endpoint) = (&greeting.credentials, greeting.endpoint.as_str());
+        let (sent, endpoint) =
+            (self.renewed.as_ref().unwrap_or(&greeting.credentials), greeting.endpoint.as_str());
         match authorize(sent, &open.worker, (&*self.view, service), endpoint, Some(&self.permission)) {
             Ok(permission) => (self.permission, self.is_put_off) = (permission, false),
             // A new source of keys has not answered yet. It may well have the same ones.

@@ -7,7 +7,7 @@
 //!
 //! We never close such a connection in the ordinary way: agents of Piko 0.9 would exit instead of connecting again.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use crate::here::Here;
 use crate::hosted::Hosted;
 use crate::outflow::Outflow;
 use crate::refusal::Refusal;
+use crate::renewals::Renewals;
 use crate::review::Review;
 
 /// From the connection to the end of the handshake.
@@ -34,7 +35,7 @@ const PARTING: Duration = Duration::from_secs(1);
 const OVERLAP: Duration = Duration::from_secs(6);
 /// How long streams may go on after the token of their agent has expired, or was revoked.
 const AFTER_EXPIRY: Duration = Duration::from_secs(30);
-/// How often transferred bytes are counted, and a change of the configuration is looked for.
+/// How often transferred bytes are counted, and an expiry or a change of the configuration is looked for.
 const LOOK: Duration = Duration::from_millis(500);
 /// For how many looks an agent may take none of our bytes: 30 seconds, so that a silent one is found by pings first.
 const STUCK_LOOKS: u32 = 60;
@@ -150,15 +151,14 @@ impl Served {
         if !send(&self.agent, &greeting.answer()).await {
             return Reason::ClientReset;
         }
-        let driving = hosted.tunnel.drive(&self.agent, greeting.framing(), received, here.buffers(), drop);
-        let (mut dismissed, valid_for) = (None, greeting.permission.valid_for());
+        let (renewals, review) = (Renewals::default(), RefCell::new(Review::new(&self.open, greeting)));
+        let accept = |stream| renewals.accept(stream);
+        let driving = hosted.tunnel.drive(&self.agent, greeting.framing(), received, here.buffers(), accept);
+        let mut dismissed = None;
         let (revoked, revocation) = (Cell::new(None), rt::Notify::new());
         let serving = async {
             let ending = async {
-                if rt::timeout(valid_for, rt::either(drain.started(), revocation.notified())).await.is_none()
-                {
-                    return Reason::TokenExpired;
-                }
+                rt::either(drain.started(), revocation.notified()).await;
                 if let Some(reason) = revoked.get() {
                     return reason;
                 }
@@ -169,16 +169,20 @@ impl Served {
                 }
                 Reason::Draining
             };
-            let served =
-                rt::timeout(valid_for.saturating_add(AFTER_EXPIRY), hosted.serve(entered, orders, ending));
-            dismissed = Some(served.await.unwrap_or(Reason::TokenExpired));
+            dismissed = Some(hosted.serve(entered, orders, ending).await);
             rt::sleep(PARTING).await;
         };
         let revoke = |reason: Reason| {
             revoked.set(Some(reason));
             revocation.notify_one();
         };
-        let watching = self.watch(here, &hosted, greeting, revoke);
+        // A tunnel that is being retired cannot be taken back.
+        let renew = |token: &str| match revoked.get() {
+            Some(reason) => Err(reason),
+            None => review.borrow_mut().renew(&self.open, greeting, token),
+        };
+        let watching =
+            rt::either(self.watch(here, &hosted, greeting, &review, revoke), renewals.serve(here, renew));
         let ended = match rt::either(driving, rt::either(serving, watching)).await {
             rt::Either::Left(reason) => reason,
             rt::Either::Right(_) => Reason::Draining,
@@ -188,8 +192,15 @@ impl Served {
 
     /// Keeps the figures of a tunnel up to date. Calls `revoke` if its agent would no longer be let in, and then returns once
     /// its streams have had their time.
-    async fn watch(&self, here: &Here, hosted: &Hosted, greeting: &Greeting, revoke: impl Fn(Reason)) {
-        let (mut counted, mut review) = (0, Review::new(&self.open, greeting));
+    async fn watch(
+        &self,
+        here: &Here,
+        hosted: &Hosted,
+        greeting: &Greeting,
+        review: &RefCell<Review>,
+        revoke: impl Fn(Reason),
+    ) {
+        let mut counted = 0;
         let mut revoked: Option<rt::Instant> = None;
         let mut outflow = Outflow::default();
         while revoked.is_none_or(|since| since.elapsed() < AFTER_EXPIRY) {
@@ -204,11 +215,19 @@ impl Served {
             if outflow.look(self.agent.mark(), || self.agent.arrived()) >= STUCK_LOOKS {
                 hosted.tunnel.end(Reason::WriteTimeout);
             }
-            if revoked.is_some() || !review.is_due(&self.open.worker) {
+            if revoked.is_some() {
                 continue;
             }
-            // In turns, since all agents are due at once. Boxed, since that is rare.
-            let refusal = Box::pin(here.signatures().take(|| review.refusal(&self.open, greeting))).await;
+            let is_due = review.borrow_mut().is_due(&self.open.worker);
+            let refusal = if review.borrow().has_expired() {
+                Some(Reason::TokenExpired)
+            } else if is_due {
+                // In turns, since all agents are due at once. Boxed, since that is rare.
+                let judge = || review.borrow_mut().refusal(&self.open, greeting);
+                Box::pin(here.signatures().take(judge)).await
+            } else {
+                None
+            };
             if let Some(reason) = refusal {
                 revoked = Some(rt::Instant::now());
                 revoke(reason);

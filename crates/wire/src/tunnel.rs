@@ -20,11 +20,18 @@ pub const AGENT: &str = "evenkeel-agent";
 pub const WEIGHT: &str = "evenkeel-weight";
 /// The header that says whose keys have signed the token.
 pub const TENANT: &str = "x-piko-tenant-id";
-/// The header in which an agent says what it can do.
+/// The header in which an agent says what it can do, and the answer confirms [`RENEW`].
 pub const FEATURES: &str = "evenkeel-features";
 /// The feature of being moved between nodes.
 pub const CLUSTER: &[u8] = b"cluster";
 /// The header in which such an agent names the node that it wants, and a node answers with its name.
 pub const NODE: &str = "evenkeel-node";
+/// The feature of showing another token in a tunnel that is open, and the first word of the line that does so.
+pub const RENEW: &str = "renew";
 /// A handshake has a few lines and a token.
 pub const LIMITS: Limits = Limits { head_bytes: 16 * 1024, headers: 64, target_bytes: 1024 };
+
+/// Whether the value of [`FEATURES`] names this feature.
+pub fn has_feature(features: Option<&[u8]>, feature: &[u8]) -> bool {
+    features.unwrap_or_default().split(|byte| *byte == b',').any(|word| word.trim_ascii() == feature)
+}

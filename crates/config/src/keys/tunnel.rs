@@ -50,7 +50,7 @@ table! {
     connect: Text = text("a URL such as \"https://lb.example.com:8001\"", MAX_URL_BYTES).required();
     /// The name under which clients find this service there. Without this key, the name of the listener.
     endpoint: Text = text("a name such as \"shop\"", MAX_ENDPOINT_BYTES);
-    /// Sent as `Authorization: Bearer …`.
+    /// Sent as `Authorization: Bearer …`. A `file` is read every second, and a new token in it is used without a reload.
     token: One<Secret> = one();
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that the system trusts.
     ca: List = one_or_list(&Kind::Form { what: "a file with certificates" }, MAX_ENTRIES);

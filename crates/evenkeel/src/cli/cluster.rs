@@ -89,6 +89,9 @@ pub(crate) struct AgentLine {
     pub(crate) targets: Vec<String>,
     #[command(flatten)]
     pub(crate) balancer: Connect,
+    /// Take the token from this file instead of EVENKEEL_AGENT_TOKEN, and follow its changes
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    pub(crate) token_file: Option<String>,
     /// Print an equivalent configuration file, and exit
     #[arg(long)]
     pub(crate) print_config: bool,

@@ -68,7 +68,7 @@ fn everywhere(global: &Global, id: AgentId, (change, state): (&str, &str)) -> Re
 }
 
 fn serve_line(protocol: Protocol, line: &AgentLine) -> Result<Exit, Failure> {
-    let config = config(protocol, &line.endpoint, &line.targets, &line.balancer)?;
+    let config = config(protocol, &line.endpoint, &line.targets, &line.balancer, line.token_file.as_deref())?;
     if line.print_config { screen::print(&to_toml(&config)) } else { serve::run_config(config) }
 }
 
@@ -78,6 +78,7 @@ pub(super) fn config(
     endpoint: &PoolName,
     targets: &[String],
     to: &Connect,
+    token_file: Option<&str>,
 ) -> Result<Config, Failure> {
     let complete = |target: &String| match target.parse::<u16>() {
         Ok(port) => format!("'127.0.0.1:{port}'"),
@@ -96,7 +97,9 @@ pub(super) fn config(
     if listener != endpoint.as_str() {
         text += &format!("agent.endpoint = '{endpoint}'\n");
     }
-    for (key, variable) in SECRETS.into_iter().filter(|(key, _)| *key == "token" || to.proxy.is_some()) {
+    text.extend(token_file.map(|file| format!("agent.token.file = {}\n", quoted(file))));
+    let is_wanted = |key: &str| if key == "token" { token_file.is_none() } else { to.proxy.is_some() };
+    for (key, variable) in SECRETS.into_iter().filter(|(key, _)| is_wanted(key)) {
         if std::env::var_os(variable).is_some_and(|secret| !secret.is_empty()) {
             text += &format!("agent.{key}.env = '{variable}'\n");
         }
