@@ -145,7 +145,7 @@ impl Scene {
             Step::Reserve => landing.signal(signal::SIGSTOP),
             Step::Dial => stall(Some(0)),
             // The answer to the handshake gets through, and the first command does not.
-            Step::Check | Step::Confirm => stall(Some(110)),
+            Step::Check | Step::Confirm => stall(Some(136)),
             Step::Retire | Step::Done => {}
         }
         let operator = begin_move(source, id, "n2");

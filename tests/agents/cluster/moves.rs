@@ -170,7 +170,7 @@ fn a_landing_node_that_fails_at_any_point_costs_nothing() {
     let path = format!("/api/v1/agents/{}/move?to=n2", agents(&first)[1].id);
     without_loss(&site, &[&first], || {
         // Within its answer to the handshake, and within the test that follows.
-        for (bytes, reason) in [(20, "landing-unreachable"), (110, "landing-unhealthy")] {
+        for (bytes, reason) in [(20, "landing-unreachable"), (136, "landing-unhealthy")] {
             way.set(|plan| plan.down.cut_after_bytes = Some(bytes));
             let refused = second.admin.ask("POST", &path, "");
             assert!(refused.status == 409 && refused.text().contains(reason), "{}", refused.text());
