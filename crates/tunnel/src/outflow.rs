@@ -18,7 +18,8 @@ impl Outflow {
         if is_waiting {
             self.arrived = arrived();
         }
-        self.stuck = if is_waiting && self.arrived == before { self.stuck + 1 } else { 0 };
+        // The answer to the handshake has arrived in any case, so 0 comes from a kernel that does not count, as in some sandboxes.
+        self.stuck = if is_waiting && self.arrived == before && before > 0 { self.stuck + 1 } else { 0 };
         self.stuck
     }
 }
@@ -31,6 +32,7 @@ mod tests {
     fn only_bytes_that_wait_without_any_progress_are_stuck() {
         let mut outflow = Outflow::default();
         for (sent, arrived, stuck, case) in [
+            (100, 0, 0, "the kernel does not count"),
             (100, 99, 0, "all has arrived"),
             (100, 99, 0, "idle"),
             (900, 99, 1, "waiting"),
