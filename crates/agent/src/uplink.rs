@@ -26,7 +26,7 @@ const TRIES: usize = 8;
 const CONFIRMATION: Duration = Duration::from_secs(10);
 /// A tunnel that ends sooner counts as a failed attempt.
 const SHORTEST_LIFE: Duration = Duration::from_secs(1);
-/// How long a tunnel that cannot be given a new token takes streams while its successor is made.
+/// How long a tunnel that cannot be given a new token takes streams after its successor was made.
 const OVERLAP: Duration = Duration::from_secs(2);
 
 /// What an [`Uplink`] needs of the worker that it runs on.
@@ -60,6 +60,8 @@ pub struct Uplink<H> {
     arrivals: Arrivals,
     /// Other nodes of the cluster.
     fallbacks: RefCell<Vec<TargetAddr>>,
+    /// Another tunnel was made.
+    made: rt::Notify,
 }
 
 /// Where to move, and the stream for the answer.
@@ -75,7 +77,8 @@ struct Running {
 impl<H: Host> Uplink<H> {
     /// Keeps a tunnel until the agent leaves. All tunnels of an agent have the same `id`.
     pub async fn keep(host: H, remote: Rc<Remote>, id: AgentId, arrivals: Arrivals) {
-        let uplink = Rc::new(Self { host, remote, id, arrivals, fallbacks: RefCell::default() });
+        let (fallbacks, made) = (RefCell::default(), rt::Notify::new());
+        let uplink = Rc::new(Self { host, remote, id, arrivals, fallbacks, made });
         rt::either(uplink.host.leaving(), uplink.reconnect()).await;
     }
 
@@ -170,6 +173,7 @@ impl<H: Host> Uplink<H> {
     }
 
     fn run(self: &Rc<Self>, registered: Registered) -> Running {
+        self.made.notify_waiters();
         let ((end, ended), (asked, moves)) = (mpsc::channel(1), mpsc::channel(1));
         let (uplink, tunnel, is_clustered) =
             (Rc::clone(self), registered.tunnel.clone(), registered.is_clustered());
@@ -204,6 +208,8 @@ impl<H: Host> Uplink<H> {
             }
             token.other_than(shown.as_deref()).await;
             let _ = end.try_send(Reason::Draining);
+            // The new token may be refused, while the old one is still good.
+            self.made.notified().await;
             rt::sleep(OVERLAP).await;
             outdated.notify_one();
             pending().await
