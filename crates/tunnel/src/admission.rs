@@ -17,6 +17,8 @@ const MOST_OF_AGENT: u32 = 2 * MAX_AGENT_CONNECTIONS as u32;
 const REFUSALS: u32 = 3;
 /// By then it has landed.
 const SENT_AWAY: Duration = Duration::from_secs(3);
+/// For how long farewells are counted together.
+const FAREWELLS: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Admission(Arc<Mutex<Counts>>);
@@ -26,6 +28,8 @@ struct Counts {
     tunnels: HashMap<Owner, u32>,
     /// How many refusals are left, and since when. Such agents are known only by their endpoint.
     sent_away: HashMap<PoolName, (u32, Instant)>,
+    /// How many there were, and since when.
+    farewells: Option<(u32, Instant)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -56,6 +60,15 @@ impl Admission {
         }
         owners.into_iter().for_each(|owner| *tunnels.entry(owner).or_default() += 1);
         Ok(Counted(self.clone(), owners))
+    }
+
+    /// Counts a tunnel that is sent away, and returns how many were before it in this minute.
+    pub(crate) fn count_farewell(&self) -> u32 {
+        let mut counts = self.lock();
+        let recent = counts.farewells.filter(|(_, since)| since.elapsed() < FAREWELLS);
+        let (earlier, since) = recent.unwrap_or_else(|| (0, Instant::now()));
+        counts.farewells = Some((earlier + 1, since));
+        earlier
     }
 
     /// An agent of Piko is about to connect again, and should land elsewhere.

@@ -38,6 +38,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 const MOST_CHARACTERS: usize = 200;
 /// How often a retiring tunnel is looked at.
 const LOOK: Duration = Duration::from_millis(50);
+/// How many farewells are reported in a minute. Thousands would push all other events out.
+const MOST_FAREWELLS: u32 = 100;
 
 /// Requests reach a tunnel for as long as this exists.
 pub(crate) type Entered = (Connected, Enrolled);
@@ -259,15 +261,25 @@ impl Drop for Farewell<'_> {
     fn drop(&mut self) {
         let Hosted { here, live, .. } = self.hosted;
         let Some(directory) = here.directory() else { return };
+        let earlier = here.admission().count_farewell();
+        if earlier > MOST_FAREWELLS {
+            return;
+        }
+        // A node that an operator has drained is in that state whether or not it stops.
+        let is_drained = here.registry().nodes().is_drained.load(Relaxed);
         let why = match directory.own.state {
-            NodeState::Draining | NodeState::Left => "this node stops",
+            NodeState::Draining | NodeState::Left if !is_drained => "this node stops",
             _ => "its listener closes",
         };
         let streams = match self.retired {
             Some(Retired { finished, switched }) => format!("{finished} finished, {switched} switched"),
             None => format!("{} still open when the tunnel ended", live.streams.load(Relaxed)),
         };
-        let what = format!("agent {} was sent away because {why}; streams: {streams}", live.agent);
+        let what = if earlier < MOST_FAREWELLS {
+            format!("agent {} was sent away because {why}; streams: {streams}", live.agent)
+        } else {
+            format!("more agents are sent away because {why}; they are not listed")
+        };
         let node = directory.own.name.to_string();
         here.registry().events().emit(EventKind::Node { node, what }, Reason::Draining);
     }
