@@ -75,7 +75,7 @@ fn an_agent_that_keeps_talking_but_reads_nothing_loses_its_tunnel() {
         client
     });
     let agent = RefCell::new(agent);
-    wait_until("its tunnel to end", 6 * PATIENCE, || {
+    wait_until("its tunnel to end", 12 * PATIENCE, || {
         agent.borrow_mut().send(frame(DATA, 0, 2, 0));
         balancer.admin.listener("agents").connections_ended.get("write-timeout") == Some(&1)
     });

@@ -1,15 +1,24 @@
 //! Agents with signed tokens (JWT), as Piko has them.
 
-use std::fs;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{fs, thread};
 
-use evenkeel_testkit::{Client, Config, Evenkeel, PATIENCE, Response, Server, TempDir, need, wait_until};
+use evenkeel_testkit::late::{Hurry, repeat_if_late};
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, Origin, PATIENCE, Response, Server, Stream, TempDir, need, wait_until,
+};
 
-use crate::kit::{agent, listener, port, serving, spawn};
+use crate::kit::{agent, listener, port, serving, spawn, under_load};
 use crate::refusals::greet;
 use crate::support::{launch, start};
 
-const SECRET: &str = "a-secret-that-is-long-enough-for-HS256";
+/// For all that needs a token of 8 seconds to be good. Rounding takes up to one of them.
+const FIRST_TOKEN: Duration = Duration::from_secs(6);
+pub(crate) const SECRET: &str = "a-secret-that-is-long-enough-for-HS256";
 const SIGN: &str = "
 import base64, hmac, json, sys, time
 text = lambda raw: base64.urlsafe_b64encode(raw).rstrip(b'=')
@@ -19,13 +28,13 @@ signed = b'.'.join(text(json.dumps(part).encode()) for part in [{'alg': 'HS256'}
 print((signed + b'.' + text(hmac.digest(sys.argv[1].encode(), signed, 'sha256'))).decode(), end='')";
 
 /// A token that is made of a secret, the seconds that it lasts (0: no `exp`), and its endpoints.
-fn sign(words: &[&str]) -> String {
+pub(crate) fn sign(words: &[&str]) -> String {
     String::from_utf8(Command::new("python3").args(["-c", SIGN]).args(words).output().unwrap().stdout)
         .unwrap()
 }
 
 /// Connects with such a token.
-fn present(balancer: &Evenkeel, path: &str, tenant: &str, words: &[&str]) -> (Response, Client) {
+pub(crate) fn present(balancer: &Evenkeel, path: &str, tenant: &str, words: &[&str]) -> (Response, Client) {
     let token = sign(words);
     let mut client = Client::connect(balancer.listener_addr("agents"));
     client.send(greet(path, &format!("Authorization: Bearer {token}\r\nX-Piko-Tenant-Id: {tenant}\r\n")));
@@ -65,7 +74,7 @@ fn punctual_balancer() -> Evenkeel {
     launch(Config::tcp().pool("discover.agents = 'shop'").more(agents)).env("JWT", SECRET).start()
 }
 
-fn has_expired_tunnels(balancer: &Evenkeel) -> bool {
+pub(crate) fn has_expired_tunnels(balancer: &Evenkeel) -> bool {
     balancer.admin.listener("agents").connections_ended.get("token-expired").is_some_and(|ended| *ended > 0)
 }
 
@@ -79,7 +88,14 @@ fn greeted(balancer: &Evenkeel) -> Client {
 #[test]
 fn a_stream_outlives_the_first_token_if_its_file_is_rewritten() {
     need!("python3");
+    repeat_if_late(outlive_the_first_token);
+}
+
+fn outlive_the_first_token() {
     let (server, balancer, dir) = (Server::echo("a"), punctual_balancer(), TempDir::new());
+    // The server gives up a stream that is idle for so long.
+    let _idle = Hurry::within(2 * PATIENCE);
+    let hurry = Hurry::within(FIRST_TOKEN);
     let file = dir.write("token", &sign(&[SECRET, "8", "shop"]));
     let config = agent(port(&balancer), "tcp", &server)
         .replace("agent = {", &format!("agent = {{ connections = 1, token.file = {file:?},"));
@@ -92,6 +108,7 @@ fn a_stream_outlives_the_first_token_if_its_file_is_rewritten() {
 
     fs::rename(dir.write("next", &sign(&[SECRET, "600", "shop"])), &file).unwrap();
     assert!(agent.wait_stderr("has accepted the new token", PATIENCE).is_some(), "{}", agent.stderr());
+    drop(hurry);
     // With `watch`, each new token causes a reload as well.
     agent.reload(&config);
     wait_until("the witness to be gone", 3 * PATIENCE, || {
@@ -108,7 +125,12 @@ fn a_stream_outlives_the_first_token_if_its_file_is_rewritten() {
 #[test]
 fn a_renewal_for_another_endpoint_is_refused_and_extends_nothing() {
     need!("python3");
+    repeat_if_late(renew_for_another_endpoint);
+}
+
+fn renew_for_another_endpoint() {
     let (server, balancer, dir) = (Server::echo("a"), punctual_balancer(), TempDir::new());
+    let hurry = Hurry::within(FIRST_TOKEN);
     let file = dir.write("token", &sign(&[SECRET, "8", "shop"]));
     let (port, file) = (port(&balancer), file.display());
     let agent =
@@ -116,8 +138,9 @@ fn a_renewal_for_another_endpoint_is_refused_and_extends_nothing() {
     wait_until("the agent is a target", PATIENCE, || serving(&balancer, "app") == 1);
 
     dir.write("token", &sign(&[SECRET, "600", "blog"]));
-    let refused = agent.wait_stderr("has not accepted the new token: claims-missing", PATIENCE);
+    let refused = agent.wait_stderr("has not accepted the new token: endpoint-denied", PATIENCE);
     assert!(refused.is_some(), "{}", agent.stderr());
+    drop(hurry);
     wait_until("its tunnels to expire", 3 * PATIENCE, || {
         has_expired_tunnels(&balancer) && serving(&balancer, "app") == 0
     });
@@ -125,6 +148,61 @@ fn a_renewal_for_another_endpoint_is_refused_and_extends_nothing() {
     dir.write("token", &sign(&[SECRET, "600", "shop"]));
     wait_until("the agent is back", 3 * PATIENCE, || serving(&balancer, "app") == 1);
     greeted(&balancer);
+}
+
+/// Passes a tunnel on to a balancer, which does not learn that the agent can renew. Its handshake is in `open` while it lasts.
+fn hide_renewal(mut agent: Stream, balancer: SocketAddr, open: &Mutex<Vec<String>>) -> io::Result<()> {
+    agent.set_read_timeout(None);
+    let (mut from_agent, mut head) = (BufReader::new(agent.try_clone()?), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        if from_agent.read_line(&mut head)? == 0 {
+            return Ok(());
+        }
+    }
+    let onward = TcpStream::connect(balancer)?;
+    (&onward).write_all(head.replace(",renew", "").as_bytes())?;
+    open.lock().unwrap().push(head.clone());
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let _ = io::copy(&mut from_agent, &mut &onward);
+            let _ = onward.shutdown(Shutdown::Both);
+        });
+        let _ = io::copy(&mut &onward, &mut agent);
+        agent.shutdown(Shutdown::Both);
+    });
+    open.lock().unwrap().retain(|other| *other != head);
+    Ok(())
+}
+
+#[test]
+fn where_tokens_cannot_be_renewed_a_good_one_gets_a_new_tunnel_and_no_request_fails() {
+    need!("python3");
+    let config = Config::http().pool("discover.agents = 'shop'").more(listener("jwt.secret.env = 'JWT'"));
+    let (origin, balancer) = (Origin::start("a"), launch(config).env("JWT", SECRET).start());
+    let (dir, open) = (TempDir::new(), Arc::new(Mutex::new(Vec::new())));
+    let (to, heads) = (balancer.listener_addr("agents"), Arc::clone(&open));
+    let way = Server::start(move |call| drop(hide_renewal(call.stream, to, &heads)));
+    let is_open = |token: &str| open.lock().unwrap().iter().any(|head| head.contains(token));
+    let [first, bad, second] =
+        [[SECRET, "600"], ["another secret", "600"], [SECRET, "6000"]].map(|words| sign(&words));
+    let file = dir.write("token", &first);
+    let agent = start(
+        agent(to.port(), "http", &origin)
+            .replace(&to.to_string(), &way.addr().to_string())
+            .replace("agent = {", &format!("agent = {{ connections = 1, token.file = {file:?},")),
+    );
+    wait_until("the agent is a target", PATIENCE, || serving(&balancer, "app") == 1);
+
+    under_load(&balancer, || {
+        fs::rename(dir.write("next", &bad), &file).unwrap();
+        assert!(agent.wait_stderr("cannot connect", 6 * PATIENCE).is_some(), "{}", agent.stderr());
+        // Twice as long as a tunnel serves beside its successor.
+        thread::sleep(Duration::from_secs(4));
+        assert!(is_open(&first), "{}", agent.stderr());
+
+        fs::rename(dir.write("next", &second), &file).unwrap();
+        wait_until("only the new tunnel", 6 * PATIENCE, || is_open(&second) && !is_open(&first));
+    });
 }
 
 #[test]

@@ -10,5 +10,6 @@ mod membership;
 mod moves;
 mod piko;
 mod rebalancing;
+mod renewal;
 mod routing;
 mod traffic;
