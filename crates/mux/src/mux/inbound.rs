@@ -24,7 +24,7 @@ impl Mux {
     }
 
     /// Like [`feed`](Self::feed), but first offers a stream's bytes to `takes`, if its user has begun to use it and has read all
-    /// that came before. What that takes counts as read: it is never queued, and no [`Event`] tells of it.
+    /// that came before. What that takes counts as read: it is never queued, and no [`Event`](super::Event) tells of it.
     ///
     /// # Errors
     /// Like `feed`.
