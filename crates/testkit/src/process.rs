@@ -12,7 +12,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use rustix::process::{
+    Pid, PidfdFlags, PidfdGetfdFlags, Signal, kill_process, kill_process_group, pidfd_getfd, pidfd_open,
+};
 
 use crate::wait::PATIENCE;
 
@@ -59,14 +61,14 @@ impl Running {
     /// Sends a signal, such as `signal::SIGHUP`, to the first process, unless it was already reaped.
     pub fn signal(&self, signal: i32) {
         if self.exited().is_none() {
-            kill(signal, &self.pid.to_string());
+            send(kill_process, signal, self.pid);
         }
     }
 
     /// The same to all processes of its group, such as the workers of nginx.
     pub fn signal_group(&self, signal: i32) {
         if self.exited().is_none() {
-            kill(signal, &format!("-{}", self.pid));
+            send(kill_process_group, signal, self.pid);
         }
     }
 
@@ -198,14 +200,14 @@ impl Drop for Running {
         let family = self.family();
         if self.exited().is_none() {
             // It has not been reaped, so the group's id is still ours.
-            kill(libc::SIGKILL, &format!("-{}", self.pid));
+            send(kill_process_group, libc::SIGKILL, self.pid);
         }
         let mut child = self.child.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let _ = child.kill();
         let _ = child.wait();
         drop(child);
         for pid in self.family() {
-            kill(libc::SIGKILL, &pid.to_string());
+            send(kill_process, libc::SIGKILL, pid);
         }
         let deadline = Instant::now() + Duration::from_secs(5);
         while family.iter().any(|&pid| is_alive(pid)) && Instant::now() < deadline {
@@ -233,10 +235,10 @@ fn is_alive(pid: u32) -> bool {
     stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.starts_with(" Z") && !rest.starts_with(" X"))
 }
 
-/// Uses the shell's built-in `kill`, because sending a signal would be the only `unsafe` code in tests.
-fn kill(signal: i32, whom: &str) {
-    let script = format!("kill -s {signal} -- {whom}");
-    let _ = Command::new("sh").args(["-c", &script]).stderr(Stdio::null()).status();
+/// Directly, not through a shell: the bench sends hundreds per second while it measures. The process may be gone already.
+fn send(kill: fn(Pid, Signal) -> rustix::io::Result<()>, signal: i32, pid: u32) {
+    let pid = Pid::from_raw(pid.try_into().unwrap()).unwrap();
+    let _ = kill(pid, Signal::from_named_raw(signal).unwrap());
 }
 
 #[derive(Debug, Default)]
