@@ -77,14 +77,14 @@ pub(crate) async fn follow(balancer: Arc<Balancer>) {
             let now = notice.look(|| look(&speakers, &path));
             (notice, speakers, now)
         });
-        let Some((notice, speakers, now)) = looked.await else { return };
+        let Some((mut notice, speakers, now)) = looked.await else { return };
         let now = renew(&balancer, speakers, now);
         tokio::select! {
-            stirred = notice.stir() => if stirred.is_err() { return },
+            changed = notice.change() => if changed.is_err() { return },
             is_alive = others(&balancer, &mut changes, &now) => if !is_alive { return },
             () = tokio::time::sleep(LOOK_AGAIN) => {}
         }
-        let Some((notice, _)) = notice.settle().await else { return };
+        notice.settle().await;
         watching = Some(notice);
     }
 }

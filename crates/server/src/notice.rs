@@ -28,9 +28,11 @@ const SETTLED: Duration = Duration::from_millis(100);
 const MOST_SETTLING: usize = 10;
 /// Nested folders may appear while we are looking for them; look again at most this many times.
 const MOST_LOOKS: usize = 16;
-/// How many bytes of events are read at a time, and how many times in a row before other work gets a turn.
+/// How many bytes of events are read before other work gets a turn, and how many times in a row.
 const EVENT_BYTES: usize = 64 << 10;
 const MOST_READS: usize = 64;
+/// An event with the longest name (inotify(7)).
+const LONGEST_EVENT_BYTES: usize = 16 + 256;
 /// The most links followed on the way to one file, as in the kernel (path_resolution(7)).
 const MOST_LINKS: usize = 40;
 
@@ -65,44 +67,48 @@ impl Notice {
         Ok(Self { events, stirs, places, failed, teller })
     }
 
-    /// Waits for new events.
-    pub(crate) async fn stir(&self) -> io::Result<()> {
-        self.stirs.readable().await?.clear_ready();
-        Ok(())
-    }
-
-    /// After an event: waits until the files are left alone, and returns whether any of it concerns us.
-    /// `None` if no thread can be started.
-    pub(crate) async fn settle(self) -> Option<(Self, bool)> {
-        let (mut notice, mut is_meant) = (self, false);
-        for _ in 0..MOST_SETTLING {
+    /// Waits for an event that concerns us. Most do not: every folder on the way to a file is watched, and logs are written there.
+    /// Whoever stops waiting must look at the files, since such an event may have been read already.
+    pub(crate) async fn change(&mut self) -> io::Result<()> {
+        loop {
+            self.stirs.readable().await?.clear_ready();
+            // So a busy neighbour wakes us only now and then.
             tokio::time::sleep(SETTLED).await;
-            let read = aside(move || {
-                let concerns = notice.concerns();
-                (notice, concerns)
-            });
-            let (back, concerns) = read.await?;
-            notice = back;
-            is_meant |= concerns;
-            if !concerns {
-                break;
+            if self.concerns().await {
+                return Ok(());
             }
         }
-        Some((notice, is_meant))
+    }
+
+    /// Waits until the files are left alone.
+    pub(crate) async fn settle(&mut self) {
+        for _ in 0..MOST_SETTLING {
+            tokio::time::sleep(SETTLED).await;
+            if !self.concerns().await {
+                return;
+            }
+        }
     }
 
     /// Reads the pending events. Returns whether any concerns us, which is assumed if there are too many.
-    fn concerns(&mut self) -> bool {
+    /// This needs no thread: they are in the kernel's memory, so no file system can make it hang.
+    async fn concerns(&mut self) -> bool {
         let mut buffer = vec![0; EVENT_BYTES];
         let mut concerns = false;
         for _ in 0..MOST_READS {
+            let mut count = 0;
             // An error usually means that there are no more events.
-            let Ok(events) = self.events.read_events(&mut buffer) else { return concerns };
-            for event in events {
+            for event in self.events.read_events(&mut buffer).into_iter().flatten() {
                 let place = self.places.get(&event.wd);
                 concerns |= event.mask.contains(EventMask::Q_OVERFLOW)
                     || place.is_some_and(|place| place.is_concerned_by(event.name));
+                count += 1;
             }
+            // There was room for more, so these were all. Beside a busy log, there might never be a read without any.
+            if count < EVENT_BYTES / LONGEST_EVENT_BYTES {
+                return concerns;
+            }
+            tokio::task::yield_now().await;
         }
         true
     }

@@ -266,8 +266,9 @@ impl Source for Files {
 
     fn certificate_file(&self, path: &str) -> Result<Option<Vec<u8>>, String> {
         let path = self.folder.join(path);
-        let is_there = path.try_exists().map_err(|error| cause(&error))?;
+        // First, so that a file which is out of reach is watched, too.
         self.included.borrow_mut().certificates.push(path.clone());
+        let is_there = path.try_exists().map_err(|error| cause(&error))?;
         if is_there { read_bytes(&path, MAX_CERTIFICATE_BYTES).map(Some) } else { Ok(None) }
     }
 

@@ -62,20 +62,16 @@ async fn follow(balancer: Arc<Balancer>, mut watch: Watcher, mut is_other: bool)
             // The reload itself reports why it was refused.
             let _ = balancer.reload().await;
         }
-        is_other = false;
-        if watch.notice.stir().await.is_err() {
+        if watch.notice.change().await.is_err() {
             return;
         }
-        let Some((notice, is_meant)) = watch.notice.settle().await else { return };
-        watch.notice = notice;
-        if is_meant {
-            let looked = aside(move || {
-                let is_other = watch.renew();
-                (watch, is_other)
-            });
-            let Some(looked) = looked.await else { return };
-            (watch, is_other) = looked;
-        }
+        watch.notice.settle().await;
+        let looked = aside(move || {
+            let is_other = watch.renew();
+            (watch, is_other)
+        });
+        let Some(looked) = looked.await else { return };
+        (watch, is_other) = looked;
     }
 }
 

@@ -1,11 +1,12 @@
 //! Certificates are renewed at night, when nobody is there to reload.
 
-use std::fs;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, thread};
 
 use evenkeel_api::{Certificate, EventKind};
 use evenkeel_testkit::{Authority, Config, Issued, Origin, PATIENCE, TempDir, wait_until};
+use inotify::{EventMask, Inotify, WatchMask};
 use rcgen::date_time_ymd;
 
 use super::Person;
@@ -63,6 +64,40 @@ fn what_lies_in_a_folder_is_taken_and_what_breaks_there_goes_on_as_it_was() {
     fs::remove_file(dir.join("sites/a.pem")).unwrap();
     wait_until("it to be gone", PATIENCE, || state("sites/a.pem").is_none());
     person.visit(web, "a.test").unwrap_err();
+}
+
+#[test]
+fn a_log_beside_the_certificates_does_not_cause_them_to_be_read_again() {
+    let (authority, files, origin) = (Authority::new("Test Authority"), TempDir::new(), Origin::start("a"));
+    let dir = files.path();
+    authority.issue(&["kept.test"]).write_apart(dir, "kept");
+    authority.issue(&["a.test"]).write(&dir.join("renewed.pem"));
+    let places =
+        "tls.certificates = [{ cert = '{dir}/kept.pem', key = '{dir}/kept.key' }, '{dir}/renewed.pem']";
+    let proxy = start(Config::http().target(&origin).listener(files.fill_in(places)));
+    let person = Person::new(&authority, None).without_tickets();
+    let renew = |host: &str| {
+        authority.issue(&[host]).write(&dir.join("renewed.pem"));
+        wait_until("the new certificate", PATIENCE, || person.visit(proxy.web(), host).is_ok());
+    };
+    // After this, the files are certainly watched.
+    renew("b.test");
+
+    let mut uses = Inotify::init().unwrap();
+    // The kernel merges equal events, unless another one is between them.
+    uses.watches().add(dir.join("kept.key"), WatchMask::OPEN | WatchMask::CLOSE_NOWRITE).unwrap();
+    for line in 0..15 {
+        files.write("access.log", &line.to_string());
+        // Longer than files are given to settle, so that each write is judged by itself.
+        thread::sleep(Duration::from_millis(120));
+    }
+    renew("c.test");
+
+    let mut buffer = [0; 4096];
+    let opens =
+        uses.read_events(&mut buffer).unwrap().filter(|event| event.mask.contains(EventMask::OPEN)).count();
+    // Twice for the renewal, before and after the new file is watched. Each renewal may cause one more, if it came during a look.
+    assert!((1..=4).contains(&opens), "the key was read {opens} times");
 }
 
 #[test]
