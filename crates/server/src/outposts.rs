@@ -18,7 +18,7 @@ use evenkeel_udp::{Closing, Door};
 use crate::accept::Shared;
 use crate::known::Known;
 use crate::tell::Teller;
-use crate::token_file;
+use crate::token_file::TokenFiles;
 
 /// How often an agent looks whether it has a target.
 const LOOK: Duration = Duration::from_millis(250);
@@ -50,13 +50,19 @@ pub(crate) struct Identity {
     arrivals: Arrivals,
     /// Where relative names of token files start.
     folder: PathBuf,
+    token_files: TokenFiles,
 }
 
 impl Identity {
     /// For a process with this configuration file.
     pub(crate) fn new(file: Option<&Path>) -> Self {
         let folder = file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default();
-        Self { numbers: RandomState::new(), arrivals: Arrivals::default(), folder }
+        Self {
+            numbers: RandomState::new(),
+            arrivals: Arrivals::default(),
+            folder,
+            token_files: TokenFiles::default(),
+        }
     }
 
     /// The number that this listener claims.
@@ -119,8 +125,8 @@ impl Outposts {
         };
         let remote = Rc::new(remote(agent));
         if let Some(SecretFrom::File(path)) = &agent.to.token_from {
-            let path = self.id.folder.join(path);
-            drop(rt::spawn_local(token_file::follow(path, Rc::downgrade(&remote), self.teller.clone())));
+            let (files, path) = (self.id.token_files.clone(), self.id.folder.join(path));
+            drop(rt::spawn_local(files.follow(path, Rc::downgrade(&remote), self.teller.clone())));
         }
         self.shared.track(Rc::new(outpost).keep(remote, tunnels, self.id.arrivals.clone()));
     }
