@@ -101,6 +101,7 @@ fn fill<'b>(piece: &mut BytesMut, bytes: &'b [u8]) -> &'b [u8] {
 
 #[cfg(test)]
 mod tests {
+    use allocation_counter::measure;
     use evenkeel_base::SplitMix64;
 
     use super::*;
@@ -112,21 +113,29 @@ mod tests {
             let (mut random, mut chain) = (SplitMix64::new(7), Chain::default());
             let mut below = |limit: usize| random.below(1_000_000) as usize % limit;
             let (mut start, mut end) = (0_usize, 0_usize);
+            // As the allocator sees it: the length of a piece does not say how much memory it keeps.
+            let mut held = 0;
             while end + most < text.len() {
-                let added = below(most);
-                chain.append(&text[end..end + added]);
-                end += added;
-                let (at, count) = (below(chain.len() + 1), below(most));
-                let found = chain.slices(at, count).collect::<Vec<_>>().concat();
-                assert!(found == text[start + at..end.min(start + at + count)]);
-                assert!(chain.share(at).is_none_or(|shared| text[start + at..end].starts_with(&shared)));
-                chain.discard(at);
-                start += at;
-                let held = chain.full.iter().map(Bytes::len).sum::<usize>() + chain.last.capacity();
-                assert!(chain.len() == end - start && held <= chain.len() + 2 * LARGEST_PIECE);
+                let step = measure(|| {
+                    let added = below(most);
+                    chain.append(&text[end..end + added]);
+                    end += added;
+                    let (at, count) = (below(chain.len() + 1), below(most));
+                    let found = chain.slices(at, count).collect::<Vec<_>>().concat();
+                    assert!(found == text[start + at..end.min(start + at + count)]);
+                    assert!(chain.share(at).is_none_or(|shared| text[start + at..end].starts_with(&shared)));
+                    chain.discard(at);
+                    start += at;
+                });
+                held += step.bytes_current;
+                assert_eq!(chain.len(), end - start);
+                // The list of pieces, and a count of references for each.
+                let overhead = chain.full.capacity() * size_of::<Bytes>() + (chain.full.len() + 1) * 64;
+                let allowed = chain.len()..=chain.len() + 2 * LARGEST_PIECE + overhead;
+                assert!(allowed.contains(&usize::try_from(held).unwrap()), "{held} is not in {allowed:?}");
             }
-            chain.discard(end - start);
-            assert!(chain.is_empty() && chain.full.capacity() + chain.last.capacity() == 0);
+            held += measure(|| chain.discard(end - start)).bytes_current;
+            assert_eq!((chain.len(), held), (0, 0));
         }
     }
 
