@@ -17,6 +17,8 @@ const MOST_OF_AGENT: u32 = 2 * MAX_AGENT_CONNECTIONS as u32;
 const REFUSALS: u32 = 3;
 /// By then it has landed.
 const SENT_AWAY: Duration = Duration::from_secs(3);
+/// How many farewells are reported in a minute. Thousands would push all other events out.
+const MOST_FAREWELLS: u32 = 100;
 /// For how long farewells are counted together.
 const FAREWELLS: Duration = Duration::from_secs(60);
 
@@ -28,8 +30,20 @@ struct Counts {
     tunnels: HashMap<Owner, u32>,
     /// How many refusals are left, and since when. Such agents are known only by their endpoint.
     sent_away: HashMap<PoolName, (u32, Instant)>,
-    /// How many there were, and since when.
-    farewells: Option<(u32, Instant)>,
+    farewells: Farewells,
+}
+
+/// How many there were, and since when.
+#[derive(Debug, Default)]
+struct Farewells(Option<(u32, Instant)>);
+
+/// What is reported of a farewell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mention {
+    /// The agent, and what became of its streams.
+    Agent,
+    /// Only that there are more.
+    More,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -62,13 +76,9 @@ impl Admission {
         Ok(Counted(self.clone(), owners))
     }
 
-    /// Counts a tunnel that is sent away, and returns how many were before it in this minute.
-    pub(crate) fn count_farewell(&self) -> u32 {
-        let mut counts = self.lock();
-        let recent = counts.farewells.filter(|(_, since)| since.elapsed() < FAREWELLS);
-        let (earlier, since) = recent.unwrap_or_else(|| (0, Instant::now()));
-        counts.farewells = Some((earlier + 1, since));
-        earlier
+    /// Counts a tunnel that is sent away, and returns what to report of it, if anything.
+    pub(crate) fn count_farewell(&self, now: Instant) -> Option<Mention> {
+        self.lock().farewells.count(now)
     }
 
     /// An agent of Piko is about to connect again, and should land elsewhere.
@@ -91,6 +101,19 @@ impl Admission {
     }
 }
 
+impl Farewells {
+    fn count(&mut self, now: Instant) -> Option<Mention> {
+        let recent = self.0.filter(|(_, since)| now.duration_since(*since) < FAREWELLS);
+        let (earlier, since) = recent.unwrap_or((0, now));
+        self.0 = Some((earlier.saturating_add(1), since));
+        match earlier {
+            ..MOST_FAREWELLS => Some(Mention::Agent),
+            MOST_FAREWELLS => Some(Mention::More),
+            _ => None,
+        }
+    }
+}
+
 impl Drop for Counted {
     fn drop(&mut self) {
         let tunnels = &mut self.0.lock().tunnels;
@@ -98,6 +121,24 @@ impl Drop for Counted {
             if let Some(count @ 2..) = tunnels.remove(&owner) {
                 tunnels.insert(owner, count - 1);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hundred_farewells_a_minute_are_listed_and_the_rest_is_mentioned_once() {
+        let (mut farewells, start) = (Farewells::default(), Instant::now());
+        // A minute begins with its first farewell, and those that follow do not prolong it.
+        for first_ms in [0, 60_000, 150_000] {
+            let mut count = |ms: u64| farewells.count(start + Duration::from_millis(first_ms + ms));
+            for earlier in 0..100 {
+                assert_eq!(count(earlier * 500), Some(Mention::Agent), "{earlier} after {first_ms} ms");
+            }
+            assert_eq!([50_000, 50_000, 59_999].map(count), [Some(Mention::More), None, None]);
         }
     }
 }

@@ -17,6 +17,7 @@ use evenkeel_net::talk::{receive_line, send};
 use evenkeel_state::{EventKind, NodeState, Order, Retired, TunnelLive};
 use evenkeel_wire::tunnel::Command;
 
+use crate::admission::Mention;
 use crate::greet::Greeting;
 use crate::here::{Connected, FarStreams, Here};
 use crate::renewals::MOST_OPEN;
@@ -38,8 +39,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 const MOST_CHARACTERS: usize = 200;
 /// How often a retiring tunnel is looked at.
 const LOOK: Duration = Duration::from_millis(50);
-/// How many farewells are reported in a minute. Thousands would push all other events out.
-const MOST_FAREWELLS: u32 = 100;
 
 /// Requests reach a tunnel for as long as this exists.
 pub(crate) type Entered = (Connected, Enrolled);
@@ -261,10 +260,7 @@ impl Drop for Farewell<'_> {
     fn drop(&mut self) {
         let Hosted { here, live, .. } = self.hosted;
         let Some(directory) = here.directory() else { return };
-        let earlier = here.admission().count_farewell();
-        if earlier > MOST_FAREWELLS {
-            return;
-        }
+        let Some(mention) = here.admission().count_farewell(Instant::now()) else { return };
         // A node that an operator has drained is in that state whether or not it stops.
         let is_drained = here.registry().nodes().is_drained.load(Relaxed);
         let why = match directory.own.state {
@@ -275,10 +271,9 @@ impl Drop for Farewell<'_> {
             Some(Retired { finished, switched }) => format!("{finished} finished, {switched} switched"),
             None => format!("{} still open when the tunnel ended", live.streams.load(Relaxed)),
         };
-        let what = if earlier < MOST_FAREWELLS {
-            format!("agent {} was sent away because {why}; streams: {streams}", live.agent)
-        } else {
-            format!("more agents are sent away because {why}; they are not listed")
+        let what = match mention {
+            Mention::Agent => format!("agent {} was sent away because {why}; streams: {streams}", live.agent),
+            Mention::More => format!("more agents are sent away because {why}; they are not listed"),
         };
         let node = directory.own.name.to_string();
         here.registry().events().emit(EventKind::Node { node, what }, Reason::Draining);
