@@ -9,10 +9,16 @@ use evenkeel_state::{Registration, Registry, uptime};
 /// Sorted by name; empty without a cluster.
 pub(crate) fn nodes(registry: &Registry) -> Vec<Node> {
     let Some(directory) = registry.nodes().directory() else { return Vec::new() };
+    let mut round_trips = BTreeMap::new();
+    for link in links(registry) {
+        let slowest: &mut Option<u64> = round_trips.entry(link.node).or_default();
+        *slowest = link.round_trip_us.max(*slowest);
+    }
     let view = |node: &evenkeel_state::Node| Node {
         name: node.name.to_string(),
         own: node.id == directory.own.id,
         state: node.state.as_str().parse().unwrap_or(NodeState::Unreachable),
+        reason: node.reason.map(|reason| reason.as_str().to_owned()),
         state_age_s: uptime().saturating_sub(node.since).as_secs(),
         silence_ms: uptime().saturating_sub(node.heard).as_millis() as u64,
         address: node.address.to_string(),
@@ -25,6 +31,7 @@ pub(crate) fn nodes(registry: &Registry) -> Vec<Node> {
         cpu_percent: node.usage_percent[0],
         memory_percent: node.usage_percent[1],
         network_percent: node.usage_percent[2],
+        round_trip_us: round_trips.get(node.name.as_str()).copied().flatten(),
     };
     let mut nodes: Vec<_> = [&directory.own].into_iter().chain(directory.others.values()).map(view).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));

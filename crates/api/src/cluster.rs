@@ -75,6 +75,8 @@ pub struct Node {
     pub own: bool,
     /// Its state.
     pub state: NodeState,
+    /// Why it is not active, or has no share, such as `cpu-short`.
+    pub reason: Option<String>,
     /// For how long it has been seen in that state.
     pub state_age_s: u64,
     /// The time since its last sign of life.
@@ -99,6 +101,8 @@ pub struct Node {
     pub memory_percent: u8,
     /// Of `cluster.bandwidth`; 0 without that.
     pub network_percent: u8,
+    /// How long the latest ping took on the slowest link to it; null while there is none.
+    pub round_trip_us: Option<u64>,
 }
 
 /// An agent that is connected to this process, or to another node of its cluster.

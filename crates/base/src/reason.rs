@@ -206,6 +206,16 @@ reasons! {
     PeerPreferred "peer-preferred" "A node with a higher priority has a virtual router's addresses.";
     Unfit "unfit" "This node cannot serve the clients of a virtual router: a pool lacks targets, a worker is stalled, or the check fails.";
     GivenUp "given-up" "An operator made this node give up a virtual router's addresses.";
+    NodeDrained "node-drained" "An operator is draining a node: it gives its agents away.";
+    NodeStopping "node-stopping" "A node stops or is being upgraded, and sends its agents away.";
+    NodeRefuses "node-refuses" "The cluster's port of a node has refused a connection: its process has probably ended.";
+    NodeSilent "node-silent" "Nothing is heard of a node: it hangs, is cut off, or has another key.";
+    CpuShort "cpu-short" "A node is short of CPU.";
+    MemoryShort "memory-short" "A node is short of memory.";
+    NetworkShort "network-short" "A node uses too much of its bandwidth.";
+    NoListener "no-listener" "A node takes no agents, because it has no listener for them.";
+    WarmingUp "warming-up" "A node has started lately, and so far takes only agents that must move.";
+    RebalanceOff "rebalance-off" "A node takes only agents that must move, because it does not rebalance.";
     PolicyChanged "policy-changed" "The pool's health policy has changed, and the earlier verdict no longer applies.";
     Added "added" "The target was added.";
     Removed "removed" "The target was removed.";

@@ -42,6 +42,9 @@ pub(crate) struct Member {
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) phase: Phase,
+    /// Why it is not active, or has no share: the name of a `Reason`. As text, since other versions may know more of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
     pub(crate) version: String,
     pub(crate) zone: Option<String>,
     pub(crate) agents_address: Option<String>,

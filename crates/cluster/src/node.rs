@@ -29,6 +29,8 @@ pub(crate) const LOOK: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 /// How many nodes are told of a change at once, and how many seeds are tried at once.
 const FAN_OUT: usize = 4;
+/// In the order of a sample of usage.
+const SHORTAGES: [Reason; 3] = [Reason::CpuShort, Reason::MemoryShort, Reason::NetworkShort];
 
 /// What a node is told from outside.
 pub(crate) struct Inputs {
@@ -154,7 +156,12 @@ impl<M: Membership> Local<M> {
         let survey =
             Survey::of(others().map(|(entry, state)| entry.member.report.load(state)).chain([own]).collect());
         let others = others().map(|(entry, state)| {
-            (entry.member.identity.id, node(&entry.member, state, (entry.since, entry.heard), &survey))
+            let mut other = node(&entry.member, state, (entry.since, entry.heard), &survey);
+            // What it has said last is no longer why.
+            if state == NodeState::Unreachable {
+                other.reason = Some(if entry.has_refused { Reason::NodeRefuses } else { Reason::NodeSilent });
+            }
+            (other.id, other)
         });
         let preference =
             if settings.prefer_near { Preference::Near(self.spill.poll(now)) } else { Preference::None };
@@ -238,14 +245,28 @@ impl<M: Membership> Local<M> {
         let (phase, now) = (*self.inputs.phase.borrow(), uptime());
         let is_drained = phase == Phase::Active && self.registry.nodes().is_drained.load(Relaxed);
         // Without memory, the listener refuses everybody.
-        let listening = (self.inputs.agents_address)()
-            .filter(|_| self.registry.published().memory_percent() < MEMORY_FULL_PERCENT);
+        let is_full = self.registry.published().memory_percent() >= MEMORY_FULL_PERCENT;
+        let listening = (self.inputs.agents_address)().filter(|_| !is_full);
         let is_warm =
             settings.rebalance.as_ref().is_some_and(|rebalance| now >= self.started + rebalance.warm_up);
         let staying = self.tunnels.iter().filter(|tunnel| !tunnel.is_leaving.load(Relaxed)).count();
         let is_failing = self.mover.grants.is_on_probation(now);
+        // In the order of `Report::state`, so that the reason explains the state.
+        let reason = match phase {
+            Phase::Joining => Some(Reason::Starting),
+            Phase::Draining => Some(Reason::NodeStopping),
+            Phase::Left => Some(Reason::NodeLeft),
+            Phase::Active if is_drained => Some(Reason::NodeDrained),
+            Phase::Active if self.headroom.is_overloaded() => Some(SHORTAGES[self.headroom.scarcest()]),
+            Phase::Active if is_failing => Some(Reason::LandingUnreachable),
+            Phase::Active if is_full => Some(Reason::MemoryShort),
+            Phase::Active if listening.is_none() => Some(Reason::NoListener),
+            Phase::Active if settings.rebalance.is_none() => Some(Reason::RebalanceOff),
+            Phase::Active => (!is_warm).then_some(Reason::WarmingUp),
+        };
         Report {
             phase: if is_drained { Phase::Draining } else { phase },
+            reason: reason.map(|reason| reason.as_str().to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             zone: settings.zone.clone(),
             agents_address: listening.map(|at| {

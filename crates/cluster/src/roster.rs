@@ -32,6 +32,8 @@ pub(crate) struct KnownNode {
     state: Option<NodeState>,
     pub(crate) since: Duration,
     pub(crate) heard: Duration,
+    /// Its port has refused a connection since it was last alive. Dead nodes are called too rarely to go by the last moment.
+    pub(crate) has_refused: bool,
     rises: u8,
 }
 
@@ -66,12 +68,21 @@ impl Roster {
         }
         for entry in self.entries.values_mut() {
             entry.heard += excused;
-            if now - entry.heard > SILENCE || refuses(entry.member.identity.address) {
+            let is_refusing = refuses(entry.member.identity.address);
+            entry.has_refused = is_refusing || (entry.has_refused && entry.rises < RISES);
+            if now - entry.heard > SILENCE || is_refusing {
                 entry.rises = 0;
             }
         }
         for member in members {
-            let new = || KnownNode { member: member.clone(), state: None, since: now, heard: now, rises: 0 };
+            let new = || KnownNode {
+                member: member.clone(),
+                state: None,
+                since: now,
+                heard: now,
+                has_refused: false,
+                rises: 0,
+            };
             let entry = self.entries.entry(member.identity.id).or_insert_with(new);
             if member.heartbeat > entry.member.heartbeat {
                 // The news may be as old as the pause was long.

@@ -52,6 +52,7 @@ statuses! {
         500: Internal Finished ClientClosed ClientReset TargetClosed IdleTimeout ClosedByAdmin HandedOver RouteResponse ProbeSucceeded Served ProbeRefused ProbeTimeout ProbeStatus ProbeBody ProbeNotServing ProbeUnknownService ProbeUnimplemented ProbeNotReady ProbeWrongRole ProbeLogin ProbeCommand Delisted KeysRenewed KeysFailed DiscoveryFailed DiscoveryHeld DiscoveryRecovered CollectorFailed CollectorRecovered ProbeFailed ConnectErrors BrokenAnswers ErrorShare EjectionOver Recovered PeerSilent PeerPreferred Unfit GivenUp PolicyChanged Added Removed Enabled Disabled Drained WeightChanged Resolved NameGone NameUnanswered BadConfig BindFailed UpgradeFailed SaveFailed NotConfirmed NeedsRestart TlsFailed SlowAnswers Trial TrialsServed TrialsFailed FlowReplaced BadSource BadQuery ZoneUnknown NameUnknown DatagramTooLarge UnexpectedAnswer
          TlsTimeout CertificateRejected ClientCertificateMissing ClientCertificateRefused HandshakeFlood CertificateRenewed
          CertificateBroken CertificateExpires NodeJoined NodeUnreachable NodeLeft NodeNameTaken Moved LandingRefused LandingUnreachable LandingUnhealthy AgentTooHeavy
+         NodeDrained NodeStopping NodeRefuses NodeSilent CpuShort MemoryShort NetworkShort NoListener WarmingUp RebalanceOff
          BadFrame PingFlood SettingsFlood PriorityFlood WindowFlood HeaderFlood ContinuationFlood
          DataFlood FrameFlood ResetFlood BadStream WindowExceeded BadOffset BadWebSocket TextMessage;
 }

@@ -16,20 +16,26 @@ const SPARE_STEP: u16 = 10;
 pub struct Headroom {
     factor: f64,
     pressure: f64,
+    scarcest: usize,
     overloaded_samples: u32,
     samples: u32,
 }
 
 impl Default for Headroom {
     fn default() -> Self {
-        Self { factor: 1.0, pressure: 0.0, overloaded_samples: 0, samples: 0 }
+        Self { factor: 1.0, pressure: 0.0, scarcest: 0, overloaded_samples: 0, samples: 0 }
     }
 }
 
 impl Headroom {
     /// Takes the usage of CPU, memory and network, once per second; the scarcest counts. They and `limit` are from 0 to 1.
     pub fn handle_sample(&mut self, usage: [f64; 3], limit: f64) {
-        let usage = usage.into_iter().fold(0.0, f64::max);
+        let highest = usage.into_iter().enumerate().max_by(|a, b| a.1.total_cmp(&b.1));
+        let (resource, usage) = highest.unwrap_or_default();
+        // While the average falls, what is used most now need not be what has raised it.
+        if usage >= self.pressure {
+            self.scarcest = resource;
+        }
         self.pressure += (usage.min(1.0) - self.pressure) / f64::from(PERIOD);
         let threshold = if self.is_overloaded() { limit * CALM } else { limit };
         let is_over = limit < 1.0 && self.pressure > threshold;
@@ -50,6 +56,11 @@ impl Headroom {
     /// The average usage of the scarcest resource, from 0 to 1.
     pub fn pressure(&self) -> f64 {
         self.pressure
+    }
+
+    /// Which of the three resources of a sample has raised the pressure last.
+    pub fn scarcest(&self) -> usize {
+        self.scarcest
     }
 
     /// See [`Load::spare`](crate::Load::spare).
@@ -81,5 +92,17 @@ mod tests {
         assert_eq!(after(600, 1.0), (true, 200));
         assert_eq!(after(600, 0.7), (false, 200));
         assert_eq!(after(900, 0.1), (false, 1000));
+    }
+
+    #[test]
+    fn an_overload_that_fades_is_still_blamed_on_its_cause() {
+        let mut headroom = Headroom::default();
+        let mut after = |seconds, usage| {
+            (0..seconds).for_each(|_| headroom.handle_sample(usage, 0.8));
+            (headroom.is_overloaded(), headroom.scarcest())
+        };
+        assert_eq!(after(60, [0.3, 0.2, 0.9]), (true, 2));
+        assert_eq!(after(60, [1.0, 0.2, 0.9]), (true, 0));
+        assert_eq!(after(1, [0.0, 0.2, 0.0]), (true, 0));
     }
 }

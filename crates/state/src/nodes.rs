@@ -82,6 +82,8 @@ pub struct Node {
     pub version: String,
     /// Its state.
     pub state: NodeState,
+    /// Why it is not active, or has no share.
+    pub reason: Option<Reason>,
     /// Since when, as an [`uptime`](crate::uptime).
     pub since: Duration,
     /// When there was a sign of life last, likewise.

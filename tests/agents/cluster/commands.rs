@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use evenkeel_api::{NodeState, TargetState};
 use evenkeel_testkit::{Client, wait_until};
 
-use super::kit::{LONG, Site, agents, assert_told, tell, wait_agents, wait_state};
+use super::kit::{LONG, Site, agents, assert_told, nodes, tell, wait_agents, wait_reason, wait_state};
 use crate::kit::spawn;
 use crate::support::{launch, start};
 
@@ -33,6 +33,8 @@ fn an_agent_takes_one_line_and_is_shown_by_every_node() {
     assert_eq!(rows("status endpoints"), ["echo 1 0 n1", "shop 1 0 n1"]);
     assert_eq!(rows("status endpoints --node n1"), ["echo 1 1 n1", "shop 1 1 n1"]);
     wait_until("a link", LONG, || rows("status links").iter().any(|row| row.starts_with("n1 ")));
+    let measured = || nodes(&first).into_iter().map(|node| node.round_trip_us.is_some());
+    wait_until("its round trip", LONG, || measured().eq([false, true]));
     assert_told(&first, "status agents --node n9", 1, "there is no node \"n9\"");
     assert_told(&first, "agent http shop 3000 --connect lb:8001", 2, "is not a URL");
 }
@@ -151,6 +153,7 @@ fn one_node_steers_all_but_cannot_read_their_configuration() {
     assert_told(&first, "agent drain 1", 1, "no pool has the agent");
     assert_told(&first, "node drain --node n2 --wait", 0, "it has no agents");
     wait_state(&first, "n2", NodeState::Draining);
+    wait_reason(&first, "n2", Some("node-drained"));
 
     for line in [
         "GET /api/v1/config",

@@ -6,7 +6,8 @@ use evenkeel_api::NodeState;
 use evenkeel_testkit::{Cause, Client, Link, LinkPlan, signal, wait_until};
 
 use super::kit::{
-    LONG, Site, endure, is_full_size, nodes, resumed, wait_agents, wait_healthy, wait_spread, wait_state,
+    LONG, Site, endure, is_full_size, nodes, resumed, wait_agents, wait_healthy, wait_reason, wait_spread,
+    wait_state,
 };
 use super::traffic::without_loss;
 
@@ -34,6 +35,7 @@ fn a_relay_that_is_stopped_and_wakes_up_loses_and_doubles_nothing() {
         let before = resumed(&first);
         relay.signal(signal::SIGSTOP);
         wait_state(&first, name, NodeState::Unreachable);
+        wait_reason(&first, name, Some("node-silent"));
         wait_until("streams to go elsewhere", LONG, || resumed(&first) > before);
         endure(70);
         relay.signal(signal::SIGCONT);

@@ -120,6 +120,13 @@ pub(super) fn wait_state(asked: &Evenkeel, name: &str, state: NodeState) {
     wait_until(&format!("{name} to be {state}"), LONG, is_so);
 }
 
+/// Waits until a node is shown with this reason, or with none.
+#[track_caller]
+pub(super) fn wait_reason(asked: &Evenkeel, name: &str, reason: Option<&str>) {
+    let is_so = || nodes(asked).iter().any(|node| node.name == name && node.reason.as_deref() == reason);
+    wait_until(&format!("{name} to have the reason {reason:?}"), LONG, is_so);
+}
+
 /// Waits until there are so many agents, each at exactly these nodes, and all are targets.
 #[track_caller]
 pub(super) fn wait_agents(asked: &Evenkeel, count: usize, at: &[&str]) {

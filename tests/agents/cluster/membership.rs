@@ -7,7 +7,7 @@ use evenkeel_testkit::{
     Authority, Client, Stream, TempDir, TlsClient, command, need, signal, skip, wait_until,
 };
 
-use super::kit::{LONG, Site, assert_told, nodes, tell, wait_agents, wait_healthy, wait_state};
+use super::kit::{LONG, Site, assert_told, nodes, tell, wait_agents, wait_healthy, wait_reason, wait_state};
 use super::traffic::without_loss;
 
 #[test]
@@ -17,7 +17,9 @@ fn nodes_are_seen_to_die_to_return_and_to_leave() {
     third.signal(signal::SIGKILL);
     for node in [&first, &second] {
         wait_state(node, "n2", NodeState::Unreachable);
+        wait_reason(node, "n2", Some("node-refuses"));
     }
+    assert_told(&first, "status nodes --status problem", 0, "unreachable  node-refuses");
     let listed = |words| {
         let (_, table) = tell(&first, &format!("status nodes --status {words}"));
         table.lines().skip(1).filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
@@ -39,6 +41,22 @@ fn nodes_are_seen_to_die_to_return_and_to_leave() {
     second.signal(signal::SIGTERM);
     assert!(second.wait_exit(LONG).success());
     wait_state(&first, "n1", NodeState::Left);
+    wait_reason(&first, "n1", Some("node-left"));
+}
+
+#[test]
+fn an_active_node_says_why_it_has_no_share() {
+    let site = Site::new();
+    let [first, second] = site.nodes();
+    wait_reason(&second, "n0", Some("no-listener"));
+    for (line, reason) in [
+        ("rebalance = false", Some("rebalance-off")),
+        ("rebalance.warm_up = '1h'", Some("warming-up")),
+        ("rebalance.warm_up = '0s'", None),
+    ] {
+        second.reload(site.config(1, line));
+        wait_reason(&first, "n1", reason);
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Instant;
 use evenkeel_api::{Node, NodeState};
 use evenkeel_testkit::{Evenkeel, ReservedPort, Running, command, need, reserve_port, wait_until};
 
-use super::kit::{LONG, Site, agents, is_full_size, nodes, wait_agents, wait_state};
+use super::kit::{LONG, Site, agents, is_full_size, nodes, wait_agents, wait_reason, wait_state};
 use super::traffic::{crowd_without_loss, without_loss};
 use crate::support::start;
 use crate::udp::Echo;
@@ -134,6 +134,7 @@ fn a_node_that_is_short_of_a_resource_is_overloaded_and_takes_no_share() {
     let mut more = None;
     without_loss(&site, &[&second], || {
         wait_state(&first, "n1", NodeState::Overloaded);
+        wait_reason(&first, "n1", Some("network-short"));
         more = Some((site.agents(&site.tunnels[0], 8, 1), site.node(2, QUICK)));
         first.reload(site.config(0, QUICK));
         wait_until("the other one to get its share", LONG, || {
@@ -190,6 +191,7 @@ fn a_node_whose_cpu_is_taken_away_is_overloaded_and_relieved_first() {
     without_loss(&site, &[&starved, &starved, &starved], || {
         let _burner = starve(&starved);
         wait_state(&first, "n2", NodeState::Overloaded);
+        wait_reason(&first, "n2", Some("cpu-short"));
         wait_until("it to give a tunnel away", 3 * LONG, || first_move(&starved).is_some());
         let relieved = first_move(&starved).unwrap();
         for other in [&first, &second].into_iter().filter_map(first_move) {

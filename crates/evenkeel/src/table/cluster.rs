@@ -9,16 +9,18 @@ pub(crate) fn nodes(nodes: &[Node], look: Look) -> String {
     let columns = [
         text("NODE"),
         text("STATE"),
+        text("REASON"),
         number("FOR"),
         number("TUNNELS"),
         number("SHARE"),
-        number("HEADROOM").spare(4),
-        number("CPU").spare(7),
-        number("MEM").spare(6),
-        number("NET").spare(5),
-        text("ADDRESS").spare(2),
-        text("ZONE").spare(1),
-        text("VERSION").spare(3),
+        number("HEADROOM").spare(7),
+        number("CPU").spare(8),
+        number("MEM").spare(5),
+        number("NET").spare(4),
+        number("RTT").spare(1),
+        text("ADDRESS").spare(3),
+        text("ZONE").spare(2),
+        text("VERSION").spare(6),
     ];
     let row = |node: &Node| {
         let is_gone = matches!(node.state, NodeState::Unreachable | NodeState::Left);
@@ -26,6 +28,7 @@ pub(crate) fn nodes(nodes: &[Node], look: Look) -> String {
         let cells = [
             node.name.clone(),
             node.state.to_string(),
+            or_dash(node.reason.as_deref()),
             age(node.state_age_s),
             node.tunnels.to_string(),
             or_dash(node.share.map(|share| share.to_string()).as_deref()),
@@ -33,6 +36,7 @@ pub(crate) fn nodes(nodes: &[Node], look: Look) -> String {
             percent(node.cpu_percent),
             percent(node.memory_percent),
             percent(node.network_percent),
+            or_dash(node.round_trip_us.map(|time| latency(time, 1)).as_deref()),
             node.address.clone(),
             or_dash(node.zone.as_deref()),
             node.version.clone(),
