@@ -1,9 +1,11 @@
 //! Nodes, agents, endpoints and links in the types of the API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_api::{Agent, Endpoint, Link, Node, NodeState};
+use evenkeel_base::{AgentId, TargetAddr};
+use evenkeel_config::edit::Duty;
 use evenkeel_state::{Registration, Registry, uptime};
 
 /// Sorted by name; empty without a cluster.
@@ -55,9 +57,25 @@ pub(crate) fn agents(registry: &Registry) -> Vec<Agent> {
             add(&mut all.entry((endpoint, *id)).or_default().nodes, node.name.to_string());
         }
     }
+    let drained = drained_agents(registry);
     all.into_iter()
-        .map(|((endpoint, id), agent)| Agent { id: id.to_string(), endpoint: endpoint.to_string(), ..agent })
+        .map(|((endpoint, id), agent)| Agent {
+            id: id.to_string(),
+            endpoint: endpoint.to_string(),
+            drained: drained.contains(&id),
+            ..agent
+        })
         .collect()
+}
+
+fn drained_agents(registry: &Registry) -> BTreeSet<AgentId> {
+    let snapshot = registry.snapshot();
+    let targets = snapshot.pools.values().flat_map(|pool| &pool.targets);
+    let drained = targets.filter_map(|target| match target.address {
+        TargetAddr::Agent(id) if target.duty == Duty::Draining => Some(id),
+        _ => None,
+    });
+    drained.collect()
 }
 
 /// Sorted by name.

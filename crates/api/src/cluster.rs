@@ -112,6 +112,9 @@ pub struct Agent {
     pub id: String,
     /// What it serves.
     pub endpoint: String,
+    /// Whether an operator has drained it at the node that was asked, in any pool.
+    #[serde(default)]
+    pub drained: bool,
     /// The nodes that it is connected to, sorted; empty without a cluster.
     pub nodes: Vec<String>,
     /// Its connections to this process.

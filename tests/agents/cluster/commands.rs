@@ -86,16 +86,16 @@ fn the_table_of_agents_has_all_of_them_and_details_of_those_that_are_here() {
         assert_eq!(code, 0, "{table}");
         let mut rows: Vec<_> =
             table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-        assert_eq!(rows.remove(0), "AGENT ENDPOINT NODES HERE STREAMS AGE FROM");
+        assert_eq!(rows.remove(0), "AGENT ENDPOINT DRAINED NODES HERE STREAMS AGE FROM");
         assert_eq!(rows.len(), 2, "{table}");
         rows
     };
     let (far, near, known) = (rows("status agents"), rows("status agents --node n1"), agents(&second));
     for endpoint in ["echo", "shop"] {
         let agent = known.iter().find(|agent| agent.endpoint == endpoint).unwrap();
-        assert!(far.contains(&format!("{} {endpoint} n1 0 0 - -", agent.id)), "{far:?}");
+        assert!(far.contains(&format!("{} {endpoint} no n1 0 0 - -", agent.id)), "{far:?}");
         // The age is between these, and depends on the machine.
-        let before = format!("{} {endpoint} n1 1 0 ", agent.id);
+        let before = format!("{} {endpoint} no n1 1 0 ", agent.id);
         let after = format!(" {}", agent.client.as_ref().unwrap());
         let age = near.iter().find_map(|row| row.strip_prefix(&before)?.strip_suffix(&after));
         assert!(age.is_some_and(|age| age.starts_with(|c: char| c.is_ascii_digit())), "{near:?}");
@@ -148,8 +148,13 @@ fn one_node_steers_all_but_cannot_read_their_configuration() {
     assert_told(&first, &format!("agent drain {id}"), 0, "draining; nodes that start later do not know");
     assert_told(&first, &format!("agent move {id} --node n1"), 0, "moved to n2");
     assert_eq!(draining(), [true; 3]);
+    let shown = || agents(&first).iter().map(|agent| agent.drained).collect::<Vec<_>>();
+    wait_agents(&first, 1, &["n2"]);
+    assert_eq!(shown(), [false, true]);
+    assert_told(&first, "status agents", 0, &format!("{id}  shop      yes"));
     assert_told(&third, &format!("agent enable {id}"), 0, "enabled");
     assert_eq!(draining(), [false; 3]);
+    assert_eq!(shown(), [false, false]);
     assert_told(&first, "agent drain 1", 1, "no pool has the agent");
     assert_told(&first, "node drain --node n2 --wait", 0, "it has no agents");
     wait_state(&first, "n2", NodeState::Draining);

@@ -54,6 +54,7 @@ pub(crate) fn agents(agents: &[Agent], look: Look) -> String {
     let columns = [
         text("AGENT"),
         text("ENDPOINT"),
+        text("DRAINED"),
         text("NODES").wrapping(),
         number("HERE"),
         number("STREAMS").spare(3),
@@ -64,6 +65,7 @@ pub(crate) fn agents(agents: &[Agent], look: Look) -> String {
         [
             agent.id.clone(),
             agent.endpoint.clone(),
+            if agent.drained { "yes" } else { "no" }.to_owned(),
             some_of(&agent.nodes),
             agent.tunnels.to_string(),
             agent.streams.to_string(),
@@ -71,7 +73,11 @@ pub(crate) fn agents(agents: &[Agent], look: Look) -> String {
             or_dash(agent.client.as_deref()),
         ]
     };
-    render(look, columns, agents.iter().map(|agent| (PLAIN, row(agent))))
+    render(
+        look,
+        columns,
+        agents.iter().map(|agent| (if agent.drained { RESTING } else { PLAIN }, row(agent))),
+    )
 }
 
 pub(crate) fn endpoints(endpoints: &[Endpoint], look: Look) -> String {
