@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use evenkeel_base::{Destination, Reason, TargetAddr, Way, forges};
+use evenkeel_base::{Destination, NodeName, Reason, TargetAddr, Way, forges};
 use evenkeel_net::talk::send;
 use evenkeel_net::{Buffer, Buffers, Dial, DialError, Dialling, Direct, Framing, Stream, reach, rt};
 use evenkeel_wire::tunnel::{FEATURES, LIMITS, NODE, RENEW, TENANT, UNFRAMED, has_feature};
@@ -33,6 +33,8 @@ pub(crate) struct Upgraded {
     pub(crate) received: Buffer,
     /// A node of a cluster has answered.
     pub(crate) is_clustered: bool,
+    /// Its name, if that is a valid one, and so cannot forge a line of the log.
+    pub(crate) node: Option<NodeName>,
     /// It takes other tokens later.
     pub(crate) renews: bool,
 }
@@ -78,7 +80,7 @@ impl Handshake<'_> {
         };
         let judge = |head: &ResponseHead<'_>, body: &[u8]| match head.status {
             101 if is_right(head) => Ok((
-                head.fields.find(NODE).is_some(),
+                head.fields.find(NODE).map(|name| NodeName::new(&String::from_utf8_lossy(name))),
                 has_feature(head.fields.find(FEATURES), RENEW.as_bytes()),
             )),
             101 => Err(Failure::NotUnderstood("the answer belongs to another handshake".to_owned())),
@@ -91,10 +93,11 @@ impl Handshake<'_> {
         let answer = answer
             .ok_or_else(|| Failure::Final("there was no answer to the handshake in time".to_owned()))?;
         // In TLS 1.3, a client learns only now that its certificate was refused.
-        let (is_clustered, renews) = answer
+        let (named, renews) = answer
             .map_err(|what| connection.fault().map_or(Failure::NotUnderstood(what), Failure::Final))??;
         let framing = key.map_or_else(Framing::none, |_| Framing::client(random()));
-        Ok(Upgraded { connection, framing, received, is_clustered, renews })
+        let (is_clustered, node) = (named.is_some(), named.and_then(Result::ok));
+        Ok(Upgraded { connection, framing, received, is_clustered, node, renews })
     }
 
     fn request(&self, key: Option<&[u8]>) -> Vec<u8> {

@@ -66,6 +66,11 @@ impl Registered {
         self.upgraded.is_clustered
     }
 
+    /// The name of that node.
+    pub(crate) fn node(&self) -> Option<&NodeName> {
+        self.upgraded.node.as_ref()
+    }
+
     /// Whether the other side takes a new token in this tunnel. Piko does not.
     pub(crate) fn renews(&self) -> bool {
         self.upgraded.renews

@@ -43,6 +43,8 @@ pub trait Host: 'static {
     }
     /// Reports why there is no tunnel, or that there is one again.
     fn report(&self, fault: Option<&str>);
+    /// Reports a new tunnel, and to which node of a cluster it leads.
+    fn report_tunnel(&self, _node: Option<&NodeName>) {}
     /// Reports why a new token was refused, or that it counts. Only for those who [replace](crate::Token::replace) theirs.
     fn report_renewal(&self, _fault: Option<&str>) {}
     /// A tunnel was made (`true`), or has ended.
@@ -174,6 +176,7 @@ impl<H: Host> Uplink<H> {
 
     fn run(self: &Rc<Self>, registered: Registered) -> Running {
         self.made.notify_waiters();
+        self.host.report_tunnel(registered.node());
         let ((end, ended), (asked, moves)) = (mpsc::channel(1), mpsc::channel(1));
         let (uplink, tunnel, is_clustered) =
             (Rc::clone(self), registered.tunnel.clone(), registered.is_clustered());

@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_agent::{Arrivals, Host, Proxy, Remote, Token, Uplink};
-use evenkeel_base::{AgentId, ClientAddr, ListenerName};
+use evenkeel_base::{AgentId, ClientAddr, ListenerName, NodeName};
 use evenkeel_config::{Agent, Endpoint, SecretFrom};
 use evenkeel_net::{Buffers, Drain, DrainSignal, Stream, rt};
-use evenkeel_state::{ListenerLive, Standing};
+use evenkeel_state::{ListenerLive, Standing, uptime};
 use evenkeel_udp::{Closing, Door};
 
 use crate::accept::Shared;
@@ -24,6 +24,9 @@ use crate::token_file::TokenFiles;
 const LOOK: Duration = Duration::from_millis(250);
 /// After an agent has said that it leaves, nodes may begin new flows for so long.
 const LATE_FLOWS: Duration = Duration::from_secs(1);
+/// A process logs so many new tunnels in a period: it may have thousands, or a link that keeps breaking.
+const TUNNELS_TOLD: u32 = 20;
+const PERIOD: Duration = Duration::from_secs(600);
 
 /// Where the settings of an agent lead to.
 pub fn remote(agent: &Agent) -> Remote {
@@ -51,6 +54,8 @@ pub(crate) struct Identity {
     /// Where relative names of token files start.
     folder: PathBuf,
     token_files: TokenFiles,
+    /// Only workers take this lock, to count.
+    opened: Arc<Mutex<Opened>>,
 }
 
 impl Identity {
@@ -62,12 +67,31 @@ impl Identity {
             arrivals: Arrivals::default(),
             folder,
             token_files: TokenFiles::default(),
+            opened: Arc::default(),
         }
     }
 
     /// The number that this listener claims.
     fn of(&self, listener: &ListenerName) -> AgentId {
         AgentId(self.numbers.hash_one(listener))
+    }
+}
+
+/// The tunnels that were made in the present period, which has begun with the first of them.
+#[derive(Debug, Default)]
+struct Opened {
+    until: Duration,
+    count: u32,
+}
+
+impl Opened {
+    /// Counts one, and returns how many there are with it.
+    fn add(&mut self, now: Duration) -> u32 {
+        if now >= self.until {
+            *self = Self { until: now + PERIOD, count: 0 };
+        }
+        self.count = self.count.saturating_add(1);
+        self.count
     }
 }
 
@@ -121,6 +145,7 @@ impl Outposts {
             live: Arc::clone(&view.live),
             agent: Arc::clone(agent),
             teller: self.teller.clone(),
+            opened: Arc::clone(&self.id.opened),
             leaves,
         };
         let remote = Rc::new(remote(agent));
@@ -149,6 +174,7 @@ struct Outpost {
     live: Arc<ListenerLive>,
     agent: Arc<Agent>,
     teller: Teller,
+    opened: Arc<Mutex<Opened>>,
     leaves: DrainSignal,
 }
 
@@ -260,6 +286,20 @@ impl Host for Post {
         }
     }
 
+    fn report_tunnel(&self, node: Option<&NodeName>) {
+        let Outpost { known, agent, teller, opened, .. } = &*self.outpost;
+        let count = opened.lock().unwrap_or_else(PoisonError::into_inner).add(uptime());
+        if count <= TUNNELS_TOLD {
+            let node = node.map(|node| format!("node {node} of ")).unwrap_or_default();
+            teller.info(&format!("listener {}: opened a tunnel to {node}{}", known.name, agent.to.url));
+        } else if count == TUNNELS_TOLD + 1 {
+            let minutes = PERIOD.as_secs() / 60;
+            teller.info(&format!(
+                "more tunnels were opened; only {TUNNELS_TOLD} in {minutes} minutes are logged"
+            ));
+        }
+    }
+
     fn report_renewal(&self, fault: Option<&str>) {
         let Outpost { known, agent, teller, .. } = &*self.outpost;
         let (name, url) = (&known.name, &agent.to.url);
@@ -282,5 +322,17 @@ impl Host for Post {
 
     fn buffers(&self) -> &Buffers {
         self.outpost.shared.buffers()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tunnels_are_counted_anew_in_each_period() {
+        let mut opened = Opened::default();
+        let counts = [5, 5, 604, 605, 606, 9000].map(|second| opened.add(Duration::from_secs(second)));
+        assert_eq!(counts, [1, 2, 3, 1, 2, 1]);
     }
 }

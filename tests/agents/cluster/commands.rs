@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use evenkeel_api::{NodeState, TargetState};
-use evenkeel_testkit::{Client, wait_until};
+use evenkeel_testkit::{Client, signal, wait_until};
 
 use super::kit::{LONG, Site, agents, assert_told, nodes, tell, wait_agents, wait_reason, wait_state};
 use crate::kit::spawn;
@@ -16,8 +16,12 @@ fn an_agent_takes_one_line_and_is_shown_by_every_node() {
     let [first, _second] = site.nodes();
     let lines =
         [format!("http shop {}", site.shop).replace("127.0.0.1:", ""), format!("tcp echo {}", site.shop)];
-    let _agents = lines.map(|line| spawn(&format!("agent {line} --connect http://{}", site.tunnels[1])));
+    let started = lines.map(|line| spawn(&format!("agent {line} --connect http://{}", site.tunnels[1])));
     wait_agents(&first, 2, &["n1"]);
+    let opened = format!("opened a tunnel to node n1 of http://{}", site.tunnels[1]);
+    for agent in &started {
+        assert!(agent.wait_stderr(&opened, LONG).is_some(), "{}", agent.stderr());
+    }
     for listener in ["web", "raw"] {
         assert_eq!(Client::connect(first.listener_addr(listener)).get("/").status, 200);
     }
@@ -100,6 +104,22 @@ fn the_table_of_agents_has_all_of_them_and_details_of_those_that_are_here() {
         let age = near.iter().find_map(|row| row.strip_prefix(&before)?.strip_suffix(&after));
         assert!(age.is_some_and(|age| age.starts_with(|c: char| c.is_ascii_digit())), "{near:?}");
     }
+}
+
+#[test]
+fn a_process_with_many_agents_logs_only_its_first_tunnels() {
+    let site = Site::new();
+    let node = site.node(0, "");
+    let crowd = site.agents(&site.tunnels[0], 15, 1);
+    wait_agents(&node, 30, &["n0"]);
+    assert!(crowd.wait_stderr("more tunnels were opened", LONG).is_some(), "{}", crowd.stderr());
+    // All its lines are there once it has ended.
+    crowd.signal(signal::SIGTERM);
+    assert!(crowd.wait_exit(LONG).success(), "{}", crowd.stderr());
+    let said = crowd.stderr();
+    let counts =
+        ["opened a tunnel to node n0", "more tunnels were opened"].map(|text| said.matches(text).count());
+    assert_eq!(counts, [20, 1], "{said}");
 }
 
 #[test]
