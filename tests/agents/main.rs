@@ -9,6 +9,7 @@ mod support;
 mod udp;
 
 mod cluster;
+mod credentials;
 mod datagrams;
 mod forward;
 mod health;

@@ -118,7 +118,7 @@ reasons! {
     RouteFull "route-full" "The route has reached max_requests.";
     AgentRefused "agent-refused" "The agent's token is missing or wrong.";
     TooManyTunnels "too-many-tunnels" "The agent, or its address, has as many tunnels to this process as it may have.";
-    EndpointDenied "endpoint-denied" "The token is valid, but its claims or its tenant do not permit this endpoint.";
+    EndpointDenied "endpoint-denied" "The token, its tenant or the client certificate does not permit this endpoint.";
     EndpointUnknown "endpoint-unknown" "No pool has agents of the endpoint that an agent wants to serve.";
     EndpointMissing "endpoint-missing" "The request names no endpoint of agents, neither by x-piko-endpoint nor by its host.";
     RouteResponse "route-response" "A route answered without a target.";

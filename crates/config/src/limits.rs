@@ -104,6 +104,9 @@ pub const MAX_ANSWERS: u64 = 1_000_000;
 /// The most connections that a listener keeps to another balancer as an agent; each is a place to reach it.
 pub const MAX_AGENT_CONNECTIONS: u64 = 64;
 
+/// The most static tokens of a listener, since the token of every handshake is compared with all of them.
+pub const MAX_STATIC_TOKENS: usize = 1_000;
+
 /// The most sockets towards one target, since each needs a port.
 pub const MAX_TARGET_SOCKETS: u64 = 60_000;
 

@@ -177,6 +177,11 @@ pub fn sha256(bytes: &[u8]) -> String {
     HEXLOWER.encode(common.hash_provider.hash(bytes).as_ref())
 }
 
+/// Compares in constant time, so that nobody can find a hash digit by digit.
+pub fn is_same_hash(one: &str, other: &str) -> bool {
+    ::aws_lc_rs::constant_time::verify_slices_are_equal(one.as_bytes(), other.as_bytes()).is_ok()
+}
+
 fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let alternative = certificate.subject_alternative_name().ok().flatten();
     let general = alternative.iter().flat_map(|extension| &extension.value.general_names);

@@ -24,7 +24,7 @@ pub use authorities::Authorities;
 pub use certificate::{Certificate, Fault};
 pub use certificates::Certificates;
 pub use client::{Client, Peer, Terms, is_server_name};
-pub use clients::{AuthorityFault, ClientAuthority, Identity, client_cert, sha256};
+pub use clients::{AuthorityFault, ClientAuthority, Identity, client_cert, is_same_hash, sha256};
 pub use cluster::ClusterKeys;
 pub use seal::Seal;
 pub use staple::StapleFault;

@@ -1,11 +1,12 @@
-//! Whether a token is good for an endpoint, by the rules and with the words of Piko.
+//! Whether a token and a certificate are good for an endpoint, by the rules and with the words of Piko.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_base::Reason;
 use evenkeel_config::TunnelService;
-use evenkeel_pki::sha256;
+use evenkeel_net::Stream;
+use evenkeel_pki::{Identity, is_same_hash, sha256};
 use evenkeel_state::{ListenerView, Tokens, Worker};
 use evenkeel_wire::RequestHead;
 use evenkeel_wire::tunnel::TENANT;
@@ -20,17 +21,25 @@ pub(crate) struct Credentials {
     tenant: Option<Box<[u8]>>,
     /// Or what is wrong with its header.
     token: Result<Box<[u8]>, &'static str>,
+    /// The alternative names in its client certificate. Kept even if they do not count, since a reload can change that.
+    names: Box<[String]>,
 }
 
 impl Credentials {
-    pub(crate) fn of(request: &RequestHead<'_>) -> Self {
+    pub(crate) fn of(request: &RequestHead<'_>, sender: &Stream) -> Self {
         let tenant = request.fields.find(TENANT).filter(|id| !id.is_empty());
-        Self { tenant: tenant.map(Box::from), token: sent_token(request).map(Box::from) }
+        let identity = sender.agreed().and_then(|agreed| Identity::read(&agreed.certificate?));
+        let names = identity.map(|identity| identity.names.into_boxed_slice()).unwrap_or_default();
+        Self { tenant: tenant.map(Box::from), token: sent_token(request).map(Box::from), names }
     }
 
-    /// The same tenant with another token.
+    /// The same tenant and certificate with another token.
     pub(crate) fn with_token(&self, token: &str) -> Self {
-        Self { tenant: self.tenant.clone(), token: Ok(Box::from(token.as_bytes())) }
+        Self {
+            tenant: self.tenant.clone(),
+            token: Ok(Box::from(token.as_bytes())),
+            names: self.names.clone(),
+        }
     }
 
     fn token(&self) -> Result<&[u8], Refusal> {
@@ -84,6 +93,10 @@ pub(crate) fn authorize(
     endpoint: &str,
     before: Option<&Permission>,
 ) -> Result<Permission, Refusal> {
+    // First, since the verdict on a token is put off while its keys are missing.
+    if !service.certifies(&sent.names, endpoint) {
+        return Err(not_permitted());
+    }
     let unknown = || Refusal::new(Reason::AgentRefused, 401, "unknown tenant");
     let signed = |tokens: &Arc<Tokens>| -> Result<Permission, Refusal> {
         let (keys, requires_endpoints) = (tokens.keys().version(), service.requires_endpoints);
@@ -100,15 +113,26 @@ pub(crate) fn authorize(
         let permission = signed(tokens)?;
         return if tenant.owns(endpoint) { Ok(permission) } else { Err(not_permitted()) };
     }
-    match (&service.token, &view.tokens) {
-        (_, Some(tokens)) => signed(tokens),
-        // Hashes differ at once if the tokens do, so the time of the comparison tells nothing about the token.
-        (Some(token), None) if sha256(sent.token()?) != sha256(token.0.as_bytes()) => {
-            Err(Refusal::new(Reason::AgentRefused, 401, "invalid token"))
-        }
+    let has_static = service.token.is_some() || service.tokens.is_some();
+    let verdict = if has_static { static_verdict(sent.token()?, service, endpoint) } else { None };
+    match (verdict, &view.tokens) {
+        (Some(false), _) => Err(not_permitted()),
+        (None, Some(tokens)) => signed(tokens),
+        (None, None) if has_static => Err(Refusal::new(Reason::AgentRefused, 401, "invalid token")),
         (None, None) if !service.tenants.is_empty() => Err(unknown()),
-        _ => Ok(Permission { until: Duration::MAX, terms: None }),
+        (Some(true), _) | (None, None) => Ok(Permission { until: Duration::MAX, terms: None }),
     }
+}
+
+/// Whether a static token is good for the endpoint; `None` if it is none of the listener's. One that is listed twice is good for
+/// the endpoints of both entries.
+fn static_verdict(token: &[u8], service: &TunnelService, endpoint: &str) -> Option<bool> {
+    let hash = sha256(token);
+    if service.token.as_ref().is_some_and(|own| is_same_hash(&hash, &sha256(own.0.as_bytes()))) {
+        return Some(true);
+    }
+    let entries = service.tokens.iter().flatten().filter(|entry| is_same_hash(&hash, &entry.sha256.0));
+    entries.map(|entry| entry.permits(endpoint)).max()
 }
 
 fn not_permitted() -> Refusal {
@@ -119,6 +143,10 @@ fn not_permitted() -> Refusal {
 fn verify(token: &[u8], worker: &Worker, terms: &Terms, endpoint: &str) -> Result<Duration, Refusal> {
     let bearer =
         worker.verify(&terms.tokens, &String::from_utf8_lossy(token)).map_err(|reason| match reason {
+            // No key will make this a signed token, so a static one that was removed does not wait for them.
+            Reason::KeysMissing if token.split(|byte| *byte == b'.').count() != 3 => {
+                Refusal::new(Reason::TokenMalformed, 401, "invalid token")
+            }
             // After 401, agents of Piko would give up.
             Reason::KeysMissing => Refusal::new(reason, 503, "the keys for tokens are not known yet"),
             Reason::TokenExpired => Refusal::new(reason, 401, "expired token"),

@@ -76,7 +76,7 @@ pub(crate) async fn greeting(
         if let Parsed::Complete(request) =
             parsed.map_err(|reason| Refusal::new(reason, 400, reason.meaning()))?
         {
-            let decide = || judge(&request, open, here);
+            let decide = || judge(&request, agent, open, here);
             let is_signed = open.view.tokens.is_some() || !open.view.tenants.is_empty();
             let greeting =
                 if is_signed { in_turn(here.signatures(), TURN_TIMEOUT, decide).await } else { decide() }?;
@@ -103,7 +103,12 @@ async fn in_turn<T>(
 }
 
 /// Whether the sender may do what it wants.
-fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Greeting, Refusal> {
+fn judge(
+    request: &RequestHead<'_>,
+    sender: &Stream,
+    open: &Admitted,
+    here: &Here,
+) -> Result<Greeting, Refusal> {
     let bad = |told: &str| Refusal::new(Reason::BadInput, 400, told);
     let no_route = |told: &str| Refusal::new(Reason::NoRoute, 404, told);
     let service = open.view.config.tunnel().ok_or_else(|| no_route("this port has another protocol now"))?;
@@ -129,7 +134,7 @@ fn judge(request: &RequestHead<'_>, open: &Admitted, here: &Here) -> Result<Gree
     {
         return Err(Refusal::new(Reason::Misdirected, 421, "this is another node"));
     }
-    let credentials = Credentials::of(request);
+    let credentials = Credentials::of(request, sender);
     let permission = authorize(&credentials, &open.worker, (&*open.view, service), endpoint, None)?;
     let accept = match (request.upgrade, request.fields.find("sec-websocket-key")) {
         (Some(UNFRAMED), _) => None,

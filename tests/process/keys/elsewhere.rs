@@ -94,6 +94,15 @@ impl Around {
             }
             "tunnel.token.env" => "tunnel.token.env = 'TOKEN'",
             "tunnel.token.file" => "tunnel.token.file = '{dir}/token'",
+            "tunnel.tokens.sha256" => &format!("tunnel.tokens = [{{ sha256 = '{}' }}]", "a".repeat(64)),
+            "tunnel.tokens.env" => "tunnel.tokens = [{ env = 'TOKEN' }]",
+            "tunnel.tokens.file" => "tunnel.tokens = [{ file = '{dir}/token' }]",
+            "tunnel.tokens.endpoints" => "tunnel.tokens = [{ env = 'TOKEN', endpoints = 'a' }]",
+            "tunnel.certificate_names" => &format!(
+                "tunnel.certificate_names = '{{endpoint}}'\n\
+                 tls = {{ certificates = '{}', client_ca = '{CERTIFICATES}/ca.crt' }}",
+                super::CERTIFICATE
+            ),
             "tunnel.agents" | "tunnel.forward" => "tunnel = { agents = false, forward = true }",
             "tunnel.max_per_address" => "tunnel.max_per_address = 1",
             "tunnel.require_endpoints" => &format!("{tenant}\ntunnel.require_endpoints = true"),

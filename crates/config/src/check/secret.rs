@@ -15,6 +15,11 @@ pub(super) fn token<T: Table>(
 ) -> Option<(Secret, SecretFrom)> {
     let item = reader.item(key)?;
     let (value, from) = secret(&item, reader.title_of(key.name()), (SECRET.env, SECRET.file), example)?;
+    Some((sendable(&item, &value)?, from))
+}
+
+/// The secret that `item` refers to, if it can be sent in an HTTP header.
+pub(super) fn sendable(item: &Item<'_>, value: &str) -> Option<Secret> {
     let value = value.trim();
     if value.is_empty() || !value.bytes().all(|b| b.is_ascii_graphic()) {
         let advice = "use one or more letters, digits and punctuation characters";
@@ -24,7 +29,7 @@ pub(super) fn token<T: Table>(
         );
         return None;
     }
-    Some((Secret(value.to_owned()), from))
+    Some(Secret(value.to_owned()))
 }
 
 /// The secret that `item` refers to, by one of the keys `env` and `file` of its table; `title` is the table's name, and
@@ -32,7 +37,7 @@ pub(super) fn token<T: Table>(
 pub(super) fn secret<T: Table>(
     item: &Item<'_>,
     title: String,
-    (env, file): (Key<T, Text>, Key<T, Text>),
+    keys: (Key<T, Text>, Key<T, Text>),
     example: &str,
 ) -> Option<(String, SecretFrom)> {
     if let DeValue::String(_) = item.value {
@@ -45,6 +50,15 @@ pub(super) fn secret<T: Table>(
         return None;
     }
     let reader: Reader<'_, T> = item.table(title)?;
+    stored(item, &reader, keys)
+}
+
+/// Like [`secret`], for a table that is already open: `reader` is that of `item`.
+pub(super) fn stored<T: Table>(
+    item: &Item<'_>,
+    reader: &Reader<'_, T>,
+    (env, file): (Key<T, Text>, Key<T, Text>),
+) -> Option<(String, SecretFrom)> {
     let cx = reader.cx;
     match (reader.plain(env), reader.plain(file)) {
         (Some(name), None) => {

@@ -1,18 +1,23 @@
 //! `[listener.NAME.tunnel]` and `[listener.NAME.agent]`.
 
 use evenkeel_base::{NameError, PoolName};
-use evenkeel_pki::{Client, Terms};
+use evenkeel_pki::{Client, Terms, sha256};
+use toml::de::DeValue;
 
 use super::discover::endpoint;
 use super::pool_tls::certificate;
 use super::pools::PoolUse;
-use super::secret::token;
+use super::secret::{sendable, stored, token};
 use super::{Placed, jwt};
 use crate::address;
-use crate::checked::{Action, Agent, Endpoint, Feed, Listener, Pool, Protocol, Tenant, TunnelService};
+use crate::checked::{
+    Action, Agent, ENDPOINT_PLACEHOLDER, Endpoint, Feed, Listener, Pool, Protocol, Secret, StaticToken,
+    Tenant, TunnelService,
+};
 use crate::complaint::Complaint;
-use crate::keys::{self, AGENT, LISTENER, TENANT, TUNNEL};
-use crate::read::{Cx, NamedTable, Reader};
+use crate::keys::{self, AGENT, LISTENER, STATIC_TOKEN, TENANT, TLS, TUNNEL};
+use crate::limits::MAX_STATIC_TOKENS;
+use crate::read::{Cx, Item, NamedTable, Reader};
 
 type ListenerReader<'a> = Reader<'a, keys::Listener>;
 
@@ -24,6 +29,8 @@ pub(super) fn service(listener: &ListenerReader<'_>) -> TunnelService {
         jwt: jwt::of_agents(listener, LISTENER.jwt),
         token,
         token_from,
+        tokens: static_tokens(&reader),
+        certificate_names: certificate_names(listener, &reader),
         takes_agents: reader.flag(TUNNEL.agents),
         forwards: reader.flag(TUNNEL.forward),
         requires_endpoints: reader.flag(TUNNEL.require_endpoints),
@@ -39,11 +46,106 @@ pub(super) fn service(listener: &ListenerReader<'_>) -> TunnelService {
     if service.requires_endpoints && !listener.has(LISTENER.jwt) && !reader.has(TUNNEL.tenant) {
         reader.conflict(
             TUNNEL.require_endpoints,
-            "only signed tokens can list endpoints",
+            "`require_endpoints` only applies to signed tokens",
             "add `jwt` to the listener",
         );
     }
     service
+}
+
+fn static_tokens(tunnel: &Reader<'_, keys::Tunnel>) -> Option<Vec<StaticToken>> {
+    let list = tunnel.item(TUNNEL.tokens)?;
+    let DeValue::Array(entries) = list.value else {
+        return if is_bare_token(&list) { None } else { list.mismatch() };
+    };
+    if entries.len() > MAX_STATIC_TOKENS {
+        let advice = format!("it can have at most {MAX_STATIC_TOKENS}; for more, use signed tokens (`jwt`)");
+        tunnel.conflict(TUNNEL.tokens, format!("`tokens` has {} entries", entries.len()), advice);
+    }
+    let title = tunnel.title_of(TUNNEL.tokens.name());
+    let items = entries.iter().take(MAX_STATIC_TOKENS).map(|entry| list.child(entry));
+    Some(items.filter(|item| !is_bare_token(item)).filter_map(|item| static_token(&item, &title)).collect())
+}
+
+/// Reports a text in the place of a table. It is probably a token, which the usual message would show.
+fn is_bare_token(item: &Item<'_>) -> bool {
+    let is_text = matches!(item.value, DeValue::String(_));
+    if is_text {
+        let advice = "write tokens = [{ sha256 = \"ITS HASH\" }], or tokens = [{ file = \"/path\" }]";
+        item.complain(
+            Complaint::new("the configuration must not contain the secret itself", advice).secret(),
+        );
+    }
+    is_text
+}
+
+fn static_token(item: &Item<'_>, title: &str) -> Option<StaticToken> {
+    let reader: Reader<'_, keys::StaticToken> = item.table(title.to_owned())?;
+    let endpoints = reader.item(STATIC_TOKEN.endpoints).map(|list| patterns(&list.entries()));
+    let (env, file) = (STATIC_TOKEN.env, STATIC_TOKEN.file);
+    let (hash, from) = match (reader.item(STATIC_TOKEN.sha256), reader.has(env), reader.has(file)) {
+        (Some(hash), false, false) => (hash.read(token_hash)?, None),
+        (None, true, false) | (None, false, true) => {
+            let (value, from) = stored(item, &reader, (env, file))?;
+            (sha256(sendable(item, &value)?.0.as_bytes()), Some(from))
+        }
+        _ => {
+            item.problem("a token needs exactly one source", Some("write `sha256`, `env` or `file`".into()));
+            return None;
+        }
+    };
+    Some(StaticToken { sha256: Secret(hash), from, endpoints })
+}
+
+fn token_hash(text: &str) -> Result<String, Complaint> {
+    let advice = "write the 64 hexadecimal digits from: printf %s \"$TOKEN\" | sha256sum";
+    let hash = text.to_ascii_lowercase();
+    if hash.len() != 64 || !hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        // It may be the token itself.
+        return Err(Complaint::new("`sha256` is not a SHA-256 hash", advice).secret());
+    }
+    // What that command prints if the variable is not set.
+    if hash == sha256(b"") {
+        return Err(Complaint::new("this is the hash of an empty token", advice));
+    }
+    Ok(hash)
+}
+
+fn certificate_names(
+    listener: &ListenerReader<'_>,
+    tunnel: &Reader<'_, keys::Tunnel>,
+) -> Option<Vec<String>> {
+    let list = tunnel.item(TUNNEL.certificate_names)?;
+    let tls = listener.item(LISTENER.tls).and_then(|tls| tls.value.as_table());
+    if !tls.is_some_and(|tls| tls.contains_key(TLS.client_ca.name())) {
+        tunnel.conflict(
+            TUNNEL.certificate_names,
+            "`certificate_names` needs client certificates",
+            "set `tls.client_ca` to a file with the authorities that sign them",
+        );
+    }
+    Some(list.entries().iter().filter_map(|item| item.read(certificate_name)).collect())
+}
+
+fn certificate_name(text: &str) -> Result<String, Complaint> {
+    let advice = "write one such as \"{endpoint}.agents.example.com\" or \"spiffe://example.com/{endpoint}\"";
+    if !text.contains(ENDPOINT_PLACEHOLDER) {
+        return Err(Complaint::new(format!("{text:?} lacks {ENDPOINT_PLACEHOLDER}"), advice));
+    }
+    let is_odd = |character: &char| !character.is_ascii_alphanumeric() && !"-._~:/@".contains(*character);
+    match text.replace(ENDPOINT_PLACEHOLDER, "").chars().find(is_odd) {
+        Some(odd) => Err(Complaint::new(format!("{odd:?} cannot be part of such a name"), advice)),
+        None => Ok(text.to_owned()),
+    }
+}
+
+/// Names of endpoints, or their beginnings followed by `*`.
+fn patterns(entries: &[Item<'_>]) -> Vec<String> {
+    let pattern = |text: &str| match text.strip_suffix('*') {
+        Some("") => Ok(text.to_owned()),
+        begin => name_by(PoolName::endpoint, begin.unwrap_or(text)).map(|_| text.to_owned()),
+    };
+    entries.iter().filter_map(|item| item.read(pattern)).collect()
 }
 
 fn tenants(tunnel: &Reader<'_, keys::Tunnel>) -> Vec<Tenant> {
@@ -55,12 +157,7 @@ fn tenants(tunnel: &Reader<'_, keys::Tunnel>) -> Vec<Tenant> {
         if all.iter().any(|other| Some(&other.id) == id.as_ref()) {
             reader.conflict(TENANT.id, "another tenant has this `id`", "give each its own");
         }
-        let pattern = |text: &str| match text.strip_suffix('*') {
-            Some("") => Ok(text.to_owned()),
-            begin => name_by(PoolName::endpoint, begin.unwrap_or(text)).map(|_| text.to_owned()),
-        };
-        let endpoints =
-            reader.entries(TENANT.endpoints).iter().filter_map(|item| item.read(pattern)).collect();
+        let endpoints = patterns(&reader.entries(TENANT.endpoints));
         all.extend(id.zip(jwt::of_agents(&reader, TENANT.jwt)).map(|(id, jwt)| Tenant {
             id,
             endpoints,
@@ -150,7 +247,8 @@ pub(super) fn guard_tunnel(reader: &ListenerReader<'_>, listener: &Listener) {
         && listener.tls.as_ref().is_none_or(|tls| tls.clients.is_none())
         && !listener.bind.iter().all(address::is_local);
     // Without a problem of its own, the token was not written.
-    let is_written = reader.table_or_presets(LISTENER.tunnel).has(TUNNEL.token) || reader.has(LISTENER.jwt);
+    let tunnel = reader.table_or_presets(LISTENER.tunnel);
+    let is_written = tunnel.has(TUNNEL.token) || tunnel.has(TUNNEL.tokens) || reader.has(LISTENER.jwt);
     if is_open && !is_written {
         let danger = if listener.takes_agents() {
             "serve your clients as an agent"

@@ -34,6 +34,10 @@ pub struct TunnelService {
     pub token: Option<Secret>,
     /// Where the token came from. `Some` whenever a token is set.
     pub token_from: Option<SecretFrom>,
+    /// If set, agents must send one of them, or else `token` or a signed one.
+    pub tokens: Option<Vec<StaticToken>>,
+    /// If set, a client certificate must have one of these names, with the endpoint for `{endpoint}`.
+    pub certificate_names: Option<Vec<String>>,
     /// Agents may connect.
     pub takes_agents: bool,
     /// Clients may ask for a connection to an endpoint.
@@ -44,6 +48,40 @@ pub struct TunnelService {
     pub max_per_address: Option<u32>,
     /// Each has another `id`.
     pub tenants: Vec<Tenant>,
+}
+
+/// What stands for the name of the endpoint in `certificate_names`.
+pub(crate) const ENDPOINT_PLACEHOLDER: &str = "{endpoint}";
+
+impl TunnelService {
+    /// Whether a client certificate with these names, as in [`Identity`](evenkeel_pki::Identity), is good for the endpoint.
+    /// Without `certificate_names` any is, and so is none.
+    pub fn certifies(&self, names: &[String], endpoint: &str) -> bool {
+        let has = |template: &String| {
+            // Authorities vouch for each kind of name by other rules, so one must not pass for the other.
+            let kind = if template.contains(':') { "URI" } else { "DNS" };
+            names.contains(&format!("{kind}={}", template.replace(ENDPOINT_PLACEHOLDER, endpoint)))
+        };
+        self.certificate_names.as_ref().is_none_or(|templates| templates.iter().any(has))
+    }
+}
+
+/// An entry of `tunnel.tokens`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StaticToken {
+    /// Its SHA-256, in lower-case hexadecimal digits.
+    pub sha256: Secret,
+    /// Where the token came from; `None` if the configuration has its hash.
+    pub from: Option<SecretFrom>,
+    /// Names, or their beginnings followed by `*`; `None`: all.
+    pub endpoints: Option<Vec<String>>,
+}
+
+impl StaticToken {
+    /// Whether it is good for this endpoint.
+    pub fn permits(&self, endpoint: &str) -> bool {
+        self.endpoints.as_ref().is_none_or(|patterns| is_among(patterns, endpoint))
+    }
 }
 
 /// Somebody who signs tokens for their own agents.
@@ -60,8 +98,49 @@ pub struct Tenant {
 impl Tenant {
     /// Whether this endpoint belongs to it.
     pub fn owns(&self, endpoint: &str) -> bool {
-        self.endpoints
-            .iter()
-            .any(|own| own.strip_suffix('*').map_or(own == endpoint, |begin| endpoint.starts_with(begin)))
+        is_among(&self.endpoints, endpoint)
+    }
+}
+
+fn is_among(patterns: &[String], endpoint: &str) -> bool {
+    patterns
+        .iter()
+        .any(|own| own.strip_suffix('*').map_or(own == endpoint, |begin| endpoint.starts_with(begin)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_needs_the_whole_name_and_of_the_right_kind() {
+        let templates = ["{endpoint}.agents.test", "spiffe://test/{endpoint}"];
+        let service = TunnelService {
+            jwt: None,
+            token: None,
+            token_from: None,
+            tokens: None,
+            certificate_names: Some(templates.map(str::to_owned).to_vec()),
+            takes_agents: true,
+            forwards: false,
+            requires_endpoints: false,
+            max_per_address: None,
+            tenants: Vec::new(),
+        };
+        for (name, is_good) in [
+            ("DNS=shop.agents.test", true),
+            ("URI=spiffe://test/shop", true),
+            ("DNS=blog.agents.test", false),
+            ("DNS=workshop.agents.test", false),
+            ("DNS=shop.agents.test.evil.test", false),
+            ("DNS=*.agents.test", false),
+            ("URI=shop.agents.test", false),
+            ("DNS=spiffe://test/shop", false),
+            ("URI=spiffe://test/shop/more", false),
+        ] {
+            assert_eq!(service.certifies(&["DNS=other".into(), name.into()], "shop"), is_good, "{name}");
+        }
+        assert!(!service.certifies(&[], "shop"));
+        assert!(TunnelService { certificate_names: None, ..service }.certifies(&[], "shop"));
     }
 }

@@ -7,6 +7,7 @@ use evenkeel_pki::Client;
 
 use crate::checked::{
     AffinityBy, AffinityCookie, Check, Endpoint, HealthTls, Jwt, JwtRule, KeyPlace, Listener, Login, Pool,
+    SecretFrom, StaticToken,
 };
 
 pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
@@ -16,6 +17,8 @@ pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
         lines.push("agent.proxy_credentials changed".to_owned());
     }
     if let (Some(old), Some(new)) = (old.tunnel(), new.tunnel()) {
+        let earlier = old.tokens.as_deref().unwrap_or_default();
+        lines.extend(new.tokens.iter().flatten().filter_map(|token| of_static_token(earlier, token)));
         let before: HashMap<_, _> = old.tenants.iter().map(|tenant| (&tenant.id, &tenant.jwt)).collect();
         for tenant in &new.tenants {
             if let Some(line) = before.get(&tenant.id).and_then(|old| of_jwt(old, &tenant.jwt)) {
@@ -71,6 +74,15 @@ pub(super) fn renewed(table: &str, old: (&[String], &Client), new: (&[String], &
     let whose = if new.0.is_empty() { ": the system's authorities" } else { ".ca" };
     let is_renewed = old.0 == new.0 && old.1.terms().authorities != new.1.terms().authorities;
     is_renewed.then(|| format!("{table}{whose} renewed"))
+}
+
+fn of_static_token(old: &[StaticToken], new: &StaticToken) -> Option<String> {
+    let place = match new.from.as_ref()? {
+        SecretFrom::Env(name) => name.clone(),
+        SecretFrom::File(path) => path.display().to_string(),
+    };
+    let is_changed = old.iter().any(|old| old.from == new.from && old.sha256 != new.sha256);
+    is_changed.then(|| format!("tunnel.tokens {place} changed"))
 }
 
 /// Public keys are left out: they are followed, so a reload does not change them.

@@ -263,6 +263,11 @@ protocol = "http"
 pool = "app"
 jwt = { jwks = "https://10.0.0.2/keys", ca = "jwt" }
 
+[listener.agents]
+bind = ":8001"
+protocol = "tunnel"
+tunnel.tokens = [{ file = "first" }, { file = "second", endpoints = "shop" }]
+
 [listener.shop]
 protocol = "tcp"
 pool = "secure"
@@ -306,6 +311,7 @@ fn a_renewed_file_is_a_change_wherever_it_is_named() {
         ("tracing", "tracing.ca renewed"),
         ("metrics", "metrics.ca renewed"),
         ("jwt", "listener web: jwt.ca renewed"),
+        ("second", "listener agents: tunnel.tokens second changed"),
         ("agent", "listener shop: agent has another token or other certificates"),
         ("proxy", "listener shop: agent.proxy_credentials changed"),
         ("discover", "pool app: discover.ca renewed"),

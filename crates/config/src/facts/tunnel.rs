@@ -1,13 +1,20 @@
 //! The two ends of a tunnel.
 
 use super::{Block, Value, guard, secret};
-use crate::checked::{Agent, Tenant, TunnelService};
-use crate::keys::{AGENT, TENANT, TUNNEL};
+use crate::checked::{Agent, SecretFrom, StaticToken, Tenant, TunnelService};
+use crate::keys::{AGENT, STATIC_TOKEN, TENANT, TUNNEL};
 
 pub(super) fn tunnel(listener: &str, settings: &TunnelService) -> Block {
     let mut block = Block::new(&["listener", listener, "tunnel"]);
     if let Some(from) = &settings.token_from {
         block.push(TUNNEL.token, secret(from), false);
+    }
+    // Also if they are empty: that admits nobody, unlike a missing key.
+    if let Some(tokens) = &settings.tokens {
+        block.push(TUNNEL.tokens, Value::List(tokens.iter().map(static_token).collect()), false);
+    }
+    if let Some(names) = &settings.certificate_names {
+        block.push(TUNNEL.certificate_names, Value::texts(names), false);
     }
     block.flag(TUNNEL.agents, settings.takes_agents);
     block.flag(TUNNEL.forward, settings.forwards);
@@ -19,6 +26,19 @@ pub(super) fn tunnel(listener: &str, settings: &TunnelService) -> Block {
         settings.tenants.is_empty(),
     );
     block
+}
+
+fn static_token(token: &StaticToken) -> Value {
+    let mut block = Block::inline();
+    match &token.from {
+        None => block.text(STATIC_TOKEN.sha256, &token.sha256.0),
+        Some(SecretFrom::Env(name)) => block.text(STATIC_TOKEN.env, name),
+        Some(SecretFrom::File(path)) => block.text(STATIC_TOKEN.file, &path.display()),
+    }
+    if let Some(endpoints) = &token.endpoints {
+        block.push(STATIC_TOKEN.endpoints, Value::texts(endpoints), false);
+    }
+    block.table()
 }
 
 fn tenant(tenant: &Tenant) -> Value {

@@ -12,14 +12,20 @@ table! {
     TUNNEL: Tunnel = "listener.NAME.tunnel", alone token;
 
     /// If set, agents must send it as `Authorization: Bearer …`. Required unless `bind` is a loopback address or a unix
-    /// socket, or `jwt`, `allow` or `tls.client_ca` says who may connect: whoever does gets requests of your clients.
+    /// socket, or `tokens`, `jwt`, `allow` or `tls.client_ca` says who may connect: whoever does gets requests of your clients.
     token: One<Secret> = one();
+    /// Static tokens, at most 1_000, of which an agent must send one. If `token` or `jwt` is set too, those tokens are accepted as
+    /// well. An empty list admits nobody by itself.
+    tokens: Many<StaticToken> = many();
+    /// If set, an agent may only serve an endpoint if its client certificate has one of these alternative names (DNS or URI),
+    /// with the name of that endpoint for `{endpoint}`. Needs `tls.client_ca`. Tokens are still required, if there are any.
+    certificate_names: List = one_or_list(&Kind::Form { what: "a name such as \"{endpoint}.agents.example.com\"" }, MAX_ENTRIES);
     /// Accept agents.
     agents: bool = flag(true);
     /// Accept clients that want a connection to an endpoint, such as `evenkeel forward` and `piko forward`. They need the same
     /// tokens as agents, and pass no route; to give them other tokens, use a further listener with `agents = false`.
     forward: bool = flag(false);
-    /// With `jwt`, refuse tokens that do not list their endpoints (`piko.endpoints`), and so would be good for all.
+    /// With `jwt`, refuse signed tokens that do not list their endpoints (`piko.endpoints`), and so would be good for all.
     require_endpoints: bool = flag(false);
     /// The most tunnels of agents from one IP address; further ones get 429. Without this key there is no limit, since all agents
     /// behind a NAT or another balancer have the same. Clients of `forward` count only towards the listener's limits.
@@ -28,8 +34,23 @@ table! {
 }
 
 table! {
-    /// Somebody who signs tokens for their own agents. Agents without a tenant are refused, unless the listener has `jwt` or
-    /// `tunnel.token` for them.
+    /// A static token: set exactly one of `sha256`, `env` and `file`. The configuration never contains the token itself.
+    STATIC_TOKEN: StaticToken = "listener.NAME.tunnel.tokens";
+
+    /// Its hash, from `printf %s "$TOKEN" | sha256sum`. Unlike the token, that is printed with the configuration,
+    /// so the token must be random.
+    sha256: Text = form("64 hexadecimal digits");
+    /// The environment variable that contains it.
+    env: Text = text("the name of an environment variable", 256);
+    /// The file that contains it; surrounding white space is ignored.
+    file: Text = text("a file name", MAX_PATH_BYTES);
+    /// The endpoints that it is good for. A final `*` stands for any rest. Without this key, all.
+    endpoints: List = one_or_list(&Kind::Form { what: "a name such as \"shop\" or \"acme-*\"" }, MAX_ENTRIES);
+}
+
+table! {
+    /// Somebody who signs tokens for their own agents. Agents without a tenant are refused, unless the listener has `jwt`,
+    /// `tunnel.token` or `tunnel.tokens` for them.
     TENANT: Tenant = "listener.NAME.tunnel.tenant";
 
     /// What its agents send in `x-piko-tenant-id`.

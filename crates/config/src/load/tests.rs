@@ -259,6 +259,9 @@ fn around(path: &str, line: &str) -> String {
                 "[listener.web]\nbind = \":80\"\nprotocol = \"tunnel\"\nallow = []\n[listener.web.tunnel]\n{line}{pool}"
             )
         }
+        "listener.NAME.tunnel.tokens" => {
+            around("listener.NAME.tunnel", &format!("tokens = [{{ {inline} }}]\n"))
+        }
         "listener.NAME.tunnel.tenant" => {
             around("listener.NAME.tunnel", &format!("tenant = [{{ {inline} }}]\n"))
         }
@@ -410,4 +413,27 @@ fn included_files_are_read_only_as_far_as_they_are_allowed() {
     let problems = load("include = \"*\"\n", "main", &source).unwrap_err();
     assert_eq!(problems.list[0].advice.as_deref(), Some("the limit is 64 MiB"));
     assert_eq!(source.0.get(), MAX_INCLUDED_BYTES / MAX_FILE_BYTES + 1);
+}
+
+#[test]
+fn a_static_token_in_the_wrong_place_is_not_shown() {
+    for tokens in ["'hunter2'", "['hunter2']", "[{ sha256 = 'hunter2' }]"] {
+        let text = around("listener.NAME.tunnel", &format!("tokens = {tokens}\n"));
+        let problems = load(&text, "x.toml", &NoSource).unwrap_err();
+        let told = problems.render(false);
+        assert!(
+            problems.list.len() == 1 && told.contains("x.toml:6:") && !told.contains("hunter2"),
+            "{told}"
+        );
+    }
+}
+
+#[test]
+fn a_listener_has_only_so_many_static_tokens() {
+    let with = |count: usize| {
+        let entries = format!("{{ sha256 = '{}' }},", "a".repeat(64)).repeat(count);
+        around("listener.NAME.tunnel", &format!("tokens = [{entries}]\n"))
+    };
+    good(&with(1_000));
+    assert_eq!(messages(&with(1_001)), ["`tokens` has 1001 entries"]);
 }
