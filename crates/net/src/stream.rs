@@ -116,7 +116,7 @@ impl Stream {
         &self,
         cx: &mut Context<'_>,
         space: &mut Buffer,
-        take: impl FnOnce(&[u8]),
+        mut take: impl FnMut(&[u8]),
     ) -> Poll<io::Result<usize>> {
         if let Layer::Secured(session) = &self.layer {
             return count(&self.received, session.poll_show(cx, take));

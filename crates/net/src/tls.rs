@@ -8,7 +8,7 @@ use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
 use std::task::{Context, Poll, Waker, ready};
 
 use evenkeel_pki::server_fault;
-use rustls::{Connection, HandshakeKind};
+use rustls::{Connection, HandshakeKind, Reader};
 
 use crate::buffer::Buffer;
 use crate::transport::Transport;
@@ -98,35 +98,37 @@ impl Session {
     /// Reads into `space`. `Ok(0)`: the peer has announced its end. Without that announcement, a close is an
     /// error, since an attacker may have caused it.
     pub(crate) fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let state = &mut *self.state.borrow_mut();
-        loop {
-            match state.tls.reader().read(space) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                read => return Poll::Ready(read),
-            }
-            ready!(state.poll_take(cx, &self.under))?;
-        }
+        self.poll_plaintext(cx, |mut plaintext| plaintext.read(space))
     }
 
     /// Like [`Session::poll_read`], but shows `take` the next record's bytes where they are.
     pub(crate) fn poll_show(
         &self,
         cx: &mut Context<'_>,
-        take: impl FnOnce(&[u8]),
+        mut take: impl FnMut(&[u8]),
+    ) -> Poll<io::Result<usize>> {
+        self.poll_plaintext(cx, |mut plaintext| {
+            let bytes = plaintext.fill_buf()?;
+            let read = bytes.len();
+            if read > 0 {
+                take(bytes);
+                plaintext.consume(read);
+            }
+            Ok(read)
+        })
+    }
+
+    /// Gives rustls input until `read` finds something.
+    fn poll_plaintext(
+        &self,
+        cx: &mut Context<'_>,
+        mut read: impl FnMut(Reader<'_>) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
         let state = &mut *self.state.borrow_mut();
         loop {
-            let mut reader = state.tls.reader();
-            match reader.fill_buf() {
+            match read(state.tls.reader()) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) => return Poll::Ready(Err(error)),
-                Ok([]) => return Poll::Ready(Ok(0)),
-                Ok(bytes) => {
-                    let read = bytes.len();
-                    take(bytes);
-                    reader.consume(read);
-                    return Poll::Ready(Ok(read));
-                }
+                read => return Poll::Ready(read),
             }
             ready!(state.poll_take(cx, &self.under))?;
         }
