@@ -11,8 +11,8 @@ use super::secret::{sendable, stored, token};
 use super::{Placed, jwt};
 use crate::address;
 use crate::checked::{
-    Action, Agent, ENDPOINT_PLACEHOLDER, Endpoint, Feed, Listener, Pool, Protocol, Secret, StaticToken,
-    Tenant, TunnelService,
+    Action, Agent, ClientPolicy, ENDPOINT_PLACEHOLDER, Endpoint, Feed, Listener, Pool, Protocol, Secret,
+    StaticToken, Tenant, TunnelService,
 };
 use crate::complaint::Complaint;
 use crate::keys::{self, AGENT, LISTENER, STATIC_TOKEN, TENANT, TLS, TUNNEL};
@@ -242,9 +242,13 @@ fn proxy(reader: &Reader<'_, keys::Agent>) -> Option<Endpoint> {
 
 /// Whoever is admitted as an agent gets the requests of others.
 pub(super) fn guard_tunnel(reader: &ListenerReader<'_>, listener: &Listener) {
+    let has_names = listener.tunnel().is_some_and(|tunnel| tunnel.certificate_names.is_some());
+    let clients = listener.tls.as_ref().and_then(|tls| tls.clients.as_ref());
+    let needs_certificate =
+        has_names || clients.is_some_and(|clients| clients.policy == ClientPolicy::Required);
     let is_open = listener.tunnel().is_some_and(|tunnel| tunnel.token.is_none() && tunnel.tenants.is_empty())
         && listener.access.allow.is_none()
-        && listener.tls.as_ref().is_none_or(|tls| tls.clients.is_none())
+        && !needs_certificate
         && !listener.bind.iter().all(address::is_local);
     // Without a problem of its own, the token was not written.
     let tunnel = reader.table_or_presets(LISTENER.tunnel);

@@ -12,7 +12,8 @@ table! {
     TUNNEL: Tunnel = "listener.NAME.tunnel", alone token;
 
     /// If set, agents must send it as `Authorization: Bearer …`. Required unless `bind` is a loopback address or a unix
-    /// socket, or `tokens`, `jwt`, `allow` or `tls.client_ca` says who may connect: whoever does gets requests of your clients.
+    /// socket, or `tokens`, `jwt`, `allow` or `tls.client_ca` (unless certificates are optional) says who may connect: whoever
+    /// does gets requests of your clients.
     token: One<Secret> = one();
     /// Static tokens, at most 1_000, of which an agent must send one. If `token` or `jwt` is set too, those tokens are accepted as
     /// well. An empty list admits nobody by itself.
