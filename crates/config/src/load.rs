@@ -1,5 +1,6 @@
 //! Loads a configuration from text.
 
+mod secrets;
 mod syntax;
 
 use std::collections::HashSet;
@@ -32,8 +33,8 @@ pub fn load(text: &str, origin: &str, source: &dyn Source) -> Result<Config, Pro
 /// Like [`load`].
 pub fn load_with_hints(text: &str, origin: &str, source: &dyn Source) -> Result<(Config, Hints), Problems> {
     let cx = Cx::new(source);
-    let mut included = Vec::new();
-    let config = load_into(&cx, text, origin, &mut included);
+    let (mut included, mut suspects) = (Vec::new(), Vec::new());
+    let config = load_into(&cx, text, origin, &mut included, &mut suspects);
     let (problems, hints) = cx.into_findings();
     let files: Vec<(&str, &str)> = std::iter::once((origin, text))
         .chain(included.iter().map(|(name, text)| (name.as_str(), text.as_str())))
@@ -44,13 +45,21 @@ pub fn load_with_hints(text: &str, origin: &str, source: &dyn Source) -> Result<
             Ok((config, Hints { list: locate(list, &files), omitted }))
         }
         _ => {
-            let (list, omitted) = problems.into_parts();
+            let (mut list, omitted) = problems.into_parts();
+            secrets::conceal(&mut list, &suspects, &files);
             Err(Problems { list: locate(list, &files), omitted })
         }
     }
 }
 
-fn load_into(cx: &Cx<'_>, text: &str, origin: &str, included: &mut Vec<(String, String)>) -> Option<Config> {
+/// `suspects` gets the places of values that may be secrets.
+fn load_into(
+    cx: &Cx<'_>,
+    text: &str,
+    origin: &str,
+    included: &mut Vec<(String, String)>,
+    suspects: &mut Vec<Position>,
+) -> Option<Config> {
     let main = syntax::parse(cx, 0, text)?;
     *included = include(cx, &main, origin);
     cx.is_incomplete.set(cx.has_problems());
@@ -58,6 +67,7 @@ fn load_into(cx: &Cx<'_>, text: &str, origin: &str, included: &mut Vec<(String, 
     for (index, (_, text)) in included.iter().enumerate() {
         files.push((index + 1, syntax::parse(cx, index + 1, text).unwrap_or_default()));
     }
+    suspects.extend(files.iter().flat_map(|(file, top)| secrets::find(*file, top)));
     if cx.has_problems() && !cx.is_incomplete.get() {
         return None;
     }

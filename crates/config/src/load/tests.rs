@@ -417,12 +417,44 @@ fn included_files_are_read_only_as_far_as_they_are_allowed() {
 
 #[test]
 fn a_static_token_in_the_wrong_place_is_not_shown() {
-    for tokens in ["'hunter2'", "['hunter2']", "[{ sha256 = 'hunter2' }]"] {
-        let text = around("listener.NAME.tunnel", &format!("tokens = {tokens}\n"));
+    for (lines, count) in [
+        ("tokens = 'hunter2'", 1),
+        ("tokens = ['hunter2']", 1),
+        ("tokens = [{ sha256 = 'hunter2' }]", 1),
+        ("tokens = [{ sha256 = 'hunter2', env = 'TOKEN' }]", 1),
+        ("tokens = [{ token = 'hunter2', endpoints = 'shop' }]", 2),
+        ("tokens = { shop = 'hunter2' }", 1),
+        ("tokens = [['hunter2', 'shop']]", 1),
+        ("[[listener.web.tunnel.tokens]]\ntoken = 'hunter2'", 2),
+        ("token = { value = 'hunter2' }", 2),
+        ("token = ['hunter2']", 1),
+    ] {
+        let text = around("listener.NAME.tunnel", &format!("{lines}\n"));
         let problems = load(&text, "x.toml", &NoSource).unwrap_err();
         let told = problems.render(false);
         assert!(
-            problems.list.len() == 1 && told.contains("x.toml:6:") && !told.contains("hunter2"),
+            problems.list.len() == count && told.contains("x.toml:6:") && !told.contains("hunter2"),
+            "{told}"
+        );
+    }
+}
+
+#[test]
+fn no_problem_shows_the_line_of_another_secret_either() {
+    for lines in [
+        "[admin]\ntoken = { value = 'hunter2' }",
+        "[admin.token]\nvalue = 'hunter2'",
+        "[listener.web.agent]\nconnect = 'http://a:1'\ntoken = { value = 'hunter2' }",
+        // Without `connect`, the check does not get as far as the token.
+        "[listener.other]\nprotocol = 'tcp'\npool = 'app'\nagent = { token = 'hunter2' }",
+        "[pool.app.affinity]\nby = 'cookie'\nsecret = { value = 'hunter2' }",
+        "token = 'hunter2'",
+    ] {
+        let text = format!("{MINIMAL}{lines}\n[resolver]\nharmless = 1\n");
+        let told = load(&text, "x.toml", &NoSource).unwrap_err().render(false);
+        let place = format!("x.toml:{}:", MINIMAL.lines().count() + lines.lines().count());
+        assert!(
+            told.contains(&place) && !told.contains("hunter2") && told.contains("harmless = 1"),
             "{told}"
         );
     }

@@ -1,0 +1,78 @@
+//! Finds secrets that were written into the configuration by mistake, so that no problem shows their lines.
+//!
+//! This does not depend on the checks: one that gives up early, or is about another key in the same line, never sees them.
+
+use std::ops::Range;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use crate::keys::{self, Kind, STATIC_TOKEN, Section, TUNNEL, Table};
+use crate::problem::{Finding, Position};
+
+type Value<'a> = Spanned<DeValue<'a>>;
+type Spans = Vec<Range<usize>>;
+
+/// The values of a file that may be secrets.
+pub(super) fn find(file: usize, top: &DeTable<'_>) -> Vec<Position> {
+    in_table(keys::Top::SECTION, top).into_iter().map(|span| Position { file, span }).collect()
+}
+
+/// Marks the findings that share their line with one of `secrets`. `files` are names and texts.
+pub(super) fn conceal(findings: &mut [Finding], secrets: &[Position], files: &[(&str, &str)]) {
+    for finding in findings {
+        let file = finding.place.file;
+        let (_, text) = files.get(file).copied().unwrap_or_default();
+        let at = text.floor_char_boundary(finding.place.span.start);
+        let from = text[..at].rfind('\n').map_or(0, |before| before + 1);
+        let to = text[at..].find('\n').map_or(text.len(), |rest| at + rest);
+        finding.is_secret |= secrets
+            .iter()
+            .any(|secret| secret.file == file && secret.span.start < to && from < secret.span.end);
+    }
+}
+
+fn in_table(section: &Section, table: &DeTable<'_>) -> Spans {
+    table.iter().flat_map(|(name, value)| in_key(section, name.get_ref(), value)).collect()
+}
+
+fn in_key(section: &Section, name: &str, value: &Value<'_>) -> Spans {
+    let Some(key) = section.key(name) else {
+        let is_token_astray = name == TUNNEL.token.name() || name == TUNNEL.tokens.name();
+        return if is_token_astray { suspects(None, value) } else { Vec::new() };
+    };
+    match (key.kind.section(), value.get_ref()) {
+        (Some(inner), DeValue::Table(named)) if matches!(key.kind, Kind::Named(_)) => {
+            named.iter().flat_map(|(_, one)| in_value(inner, one)).collect()
+        }
+        (Some(inner), _) => in_value(inner, value),
+        (None, _) => Vec::new(),
+    }
+}
+
+fn in_value(section: &Section, value: &Value<'_>) -> Spans {
+    let of_secrets = [keys::Secret::SECTION, keys::AffinitySecret::SECTION, keys::StaticToken::SECTION];
+    if of_secrets.iter().any(|known| known.path == section.path) {
+        return suspects(Some(section), value);
+    }
+    match value.get_ref() {
+        DeValue::Table(table) => in_table(section, table),
+        DeValue::Array(entries) => entries.iter().flat_map(|entry| in_value(section, entry)).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Everything in the place of a secret, except for the keys of its `section`. A hash counts, since it may be the token itself.
+fn suspects(section: Option<&Section>, value: &Value<'_>) -> Spans {
+    let is_harmless =
+        |name: &str| name != STATIC_TOKEN.sha256.name() && section.is_some_and(|own| own.key(name).is_some());
+    match value.get_ref() {
+        DeValue::Table(table) => table
+            .iter()
+            .filter(|(name, _)| !is_harmless(name.get_ref()))
+            .flat_map(|(_, inner)| suspects(None, inner))
+            .collect(),
+        DeValue::Array(entries) => entries.iter().flat_map(|entry| suspects(section, entry)).collect(),
+        _ => std::iter::once(value.span()).collect(),
+    }
+}
