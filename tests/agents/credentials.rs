@@ -117,12 +117,17 @@ fn a_static_token_that_is_removed_or_narrowed_takes_its_agents_along_and_no_othe
 fn a_static_token_is_taken_back_even_while_the_keys_for_signed_ones_are_missing() {
     let nobody = reserve_port();
     let with = |entries: &str| config(&format!("jwt.jwks = 'http://{nobody}/'\ntunnel.tokens = [{entries}]"));
-    let balancer = start(config(""));
-    balancer.reload(with(SHOP));
-    let (answer, _open) = connect(&balancer, "/piko/v1/upstream/shop", "shop-secret");
+    // It has the three parts of a signed one.
+    let balancer = launch(config("")).env("DOTTED", "a.b.c").start();
+    balancer.reload(with("{ env = 'DOTTED' }"));
+    let (answer, _open) = connect(&balancer, "/piko/v1/upstream/shop", "a.b.c");
     assert_verdict(&answer, ADMITTED, "without keys");
     balancer.reload(with(""));
-    wait_ended(&balancer, "token-malformed");
+    wait_ended(&balancer, "keys-missing");
+    for token in ["a.b.c", "shop-secret"] {
+        let (answer, _) = connect(&balancer, "/piko/v1/upstream/shop", token);
+        assert_verdict(&answer, (503, "keys-missing", "not known yet"), token);
+    }
 }
 
 #[test]

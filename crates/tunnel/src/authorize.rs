@@ -62,6 +62,11 @@ impl Permission {
         self.until.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default())
     }
 
+    /// Whether it was given for a signed token.
+    pub(crate) fn is_signed(&self) -> bool {
+        self.terms.is_some()
+    }
+
     /// Whether its keys have been replaced since, which needs no reload.
     pub(crate) fn has_other_keys(&self) -> bool {
         self.terms.as_ref().is_some_and(|terms| terms.tokens.keys().version() != terms.keys)
@@ -143,10 +148,6 @@ fn not_permitted() -> Refusal {
 fn verify(token: &[u8], worker: &Worker, terms: &Terms, endpoint: &str) -> Result<Duration, Refusal> {
     let bearer =
         worker.verify(&terms.tokens, &String::from_utf8_lossy(token)).map_err(|reason| match reason {
-            // No key will make this a signed token, so a static one that was removed does not wait for them.
-            Reason::KeysMissing if token.split(|byte| *byte == b'.').count() != 3 => {
-                Refusal::new(Reason::TokenMalformed, 401, "invalid token")
-            }
             // After 401, agents of Piko would give up.
             Reason::KeysMissing => Refusal::new(reason, 503, "the keys for tokens are not known yet"),
             Reason::TokenExpired => Refusal::new(reason, 401, "expired token"),

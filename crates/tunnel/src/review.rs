@@ -68,8 +68,11 @@ impl Review {
             (self.renewed.as_ref().unwrap_or(&greeting.credentials), greeting.endpoint.as_str());
         match authorize(sent, &open.worker, (&*self.view, service), endpoint, Some(&self.permission)) {
             Ok(permission) => (self.permission, self.is_put_off) = (permission, false),
-            // A new source of keys has not answered yet. It may well have the same ones.
-            Err(refusal) if refusal.reason == Reason::KeysMissing => self.is_put_off = true,
+            // A new source of keys has not answered yet. It may well have the same ones. But no key has admitted an
+            // agent with a static token, and taking that back must not wait.
+            Err(refusal) if refusal.reason == Reason::KeysMissing && self.permission.is_signed() => {
+                self.is_put_off = true;
+            }
             Err(refusal) => return Some(refusal.reason),
         }
         None
