@@ -124,7 +124,31 @@ fn certificate_names(
             "set `tls.client_ca` to a file with the authorities that sign them",
         );
     }
-    Some(list.entries().iter().filter_map(|item| item.read(certificate_name)).collect())
+    let mut all: Vec<String> = Vec::new();
+    for item in list.entries() {
+        let Some(template) = item.read(certificate_name) else { continue };
+        if let Some(other) = all.iter().find(|other| is_ambiguous(other, &template)) {
+            let message = format!("{other:?} and {template:?} can be the same name for different endpoints");
+            let advice = "a certificate for one would serve the other too; remove one, or let them differ at their start or end";
+            item.problem(message, Some(advice.into()));
+        }
+        all.push(template);
+    }
+    Some(all)
+}
+
+/// Whether two templates can give one name for two endpoints: all that one has more than the other, next to the placeholder,
+/// can be part of an endpoint's name.
+fn is_ambiguous(one: &str, other: &str) -> bool {
+    let Some(((start, end), (other_start, other_end))) =
+        one.split_once(ENDPOINT_PLACEHOLDER).zip(other.split_once(ENDPOINT_PLACEHOLDER))
+    else {
+        return false;
+    };
+    let before = start.strip_prefix(other_start).or_else(|| other_start.strip_prefix(start));
+    let after = end.strip_suffix(other_end).or_else(|| other_end.strip_suffix(end));
+    let fits = |more: &str| more.is_empty() || PoolName::endpoint(more).is_ok();
+    one != other && before.is_some_and(fits) && after.is_some_and(fits)
 }
 
 fn certificate_name(text: &str) -> Result<String, Complaint> {
@@ -132,7 +156,12 @@ fn certificate_name(text: &str) -> Result<String, Complaint> {
     if !text.contains(ENDPOINT_PLACEHOLDER) {
         return Err(Complaint::new(format!("{text:?} lacks {ENDPOINT_PLACEHOLDER}"), advice));
     }
-    let is_odd = |character: &char| !character.is_ascii_alphanumeric() && !"-._~:/@".contains(*character);
+    if text.matches(ENDPOINT_PLACEHOLDER).count() > 1 {
+        return Err(Complaint::new(format!("{text:?} has {ENDPOINT_PLACEHOLDER} more than once"), advice));
+    }
+    // Without a colon, it is compared with DNS names.
+    let marks = if text.contains(':') { "-._~:/@" } else { "-._" };
+    let is_odd = |character: &char| !character.is_ascii_alphanumeric() && !marks.contains(*character);
     match text.replace(ENDPOINT_PLACEHOLDER, "").chars().find(is_odd) {
         Some(odd) => Err(Complaint::new(format!("{odd:?} cannot be part of such a name"), advice)),
         None => Ok(text.to_owned()),

@@ -461,6 +461,33 @@ fn no_problem_shows_the_line_of_another_secret_either() {
 }
 
 #[test]
+fn a_name_in_a_certificate_stands_for_one_endpoint_and_can_occur() {
+    let same = Some("can be the same name for different endpoints");
+    for (names, problem) in [
+        ("'{endpoint}.agents.test', '{endpoint}.eu.agents.test'", same),
+        ("'{endpoint}.eu.agents.test', '{endpoint}.agents.test'", same),
+        ("'eu-{endpoint}.test', '{endpoint}.agents.test'", same),
+        ("'spiffe://test/{endpoint}', 'spiffe://test/eu-{endpoint}'", same),
+        ("'{endpoint}.{endpoint}.test'", Some("more than once")),
+        ("'{endpoint}@example.com'", Some("'@' cannot be part")),
+        ("'example.com/{endpoint}'", Some("'/' cannot be part")),
+        ("'{endpoint}.eu.test', '{endpoint}.us.test'", None),
+        ("'eu.{endpoint}.test', 'us.{endpoint}.test'", None),
+        ("'{endpoint}.test', '{endpoint}.test'", None),
+        // No endpoint has a colon or a slash.
+        ("'{endpoint}.agents.test', 'spiffe://test/{endpoint}'", None),
+        ("'spiffe://test/{endpoint}', 'spiffe://test/eu/{endpoint}'", None),
+        ("'sip:{endpoint}@example.com'", None),
+    ] {
+        let told = messages(&around("listener.NAME.tunnel", &format!("certificate_names = [{names}]\n")));
+        let (first, rest) = told.split_first().unwrap();
+        assert_eq!(first, "`certificate_names` needs client certificates");
+        assert_eq!(rest.len(), usize::from(problem.is_some()), "{names}: {told:?}");
+        assert!(problem.is_none_or(|part| rest[0].contains(part)), "{names}: {told:?}");
+    }
+}
+
+#[test]
 fn a_listener_has_only_so_many_static_tokens() {
     let with = |count: usize| {
         let entries = format!("{{ sha256 = '{}' }},", "a".repeat(64)).repeat(count);
