@@ -92,7 +92,7 @@ fn an_agent_has_only_so_many_tunnels() {
 fn our_agent_keeps_trying_if_it_has_too_many_tunnels() {
     let door = TcpListener::bind("127.0.0.1:0").unwrap();
     door.set_nonblocking(true).unwrap();
-    let _agent = spawn(&format!("agent http shop 9 --connect http://{}", door.local_addr().unwrap()));
+    let ours = spawn(&format!("agent http shop 9 --connect http://{}", door.local_addr().unwrap()));
     let answer = b"HTTP/1.1 409 \r\nx-evenkeel-reason: too-many-tunnels\r\ncontent-length: 0\r\n\r\n";
     let refused = Cell::new(0);
     wait_until("several attempts for each of its two tunnels", PATIENCE, || {
@@ -104,6 +104,7 @@ fn our_agent_keeps_trying_if_it_has_too_many_tunnels() {
         }
         refused.get() >= 8
     });
+    assert!(ours.wait_stderr("it answered 409: (too-many-tunnels)", PATIENCE).is_some(), "{}", ours.stderr());
 }
 
 #[test]

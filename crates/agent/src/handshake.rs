@@ -207,7 +207,14 @@ async fn ask<T>(
 
 fn refusal(head: &ResponseHead<'_>, body: &[u8]) -> String {
     let body = String::from_utf8_lossy(body).replace(forges, " ");
-    format!("it answered {}: {body:.MOST_CHARACTERS$}", head.status).trim_end().to_owned()
+    let answered = format!("it answered {}: {body:.MOST_CHARACTERS$}", head.status);
+    // The body has the words of Piko, which the manual does not explain.
+    let reason = head
+        .fields
+        .find("x-evenkeel-reason")
+        .and_then(|word| String::from_utf8_lossy(word).parse::<Reason>().ok());
+    let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
+    format!("{}{reason}", answered.trim_end())
 }
 
 fn told(error: &DialError) -> String {
