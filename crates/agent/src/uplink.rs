@@ -45,6 +45,8 @@ pub trait Host: 'static {
     fn report(&self, fault: Option<&str>);
     /// Reports a new tunnel, and to which node of a cluster it leads.
     fn report_tunnel(&self, _node: Option<&NodeName>) {}
+    /// Reports why the tunnel in use has ended, unless one of its ends had planned that.
+    fn report_loss(&self, _node: Option<&NodeName>, _cause: &str) {}
     /// Reports why a new token was refused, or that it counts. Only for those who [replace](crate::Token::replace) theirs.
     fn report_renewal(&self, _fault: Option<&str>) {}
     /// A tunnel was made (`true`), or has ended.
@@ -72,6 +74,7 @@ type Move = (NodeName, TargetAddr, Stream);
 /// A tunnel that is being served.
 struct Running {
     tunnel: Tunnel,
+    node: Option<NodeName>,
     ended: mpsc::Receiver<Reason>,
     moves: mpsc::Receiver<Move>,
 }
@@ -153,14 +156,18 @@ impl<H: Host> Uplink<H> {
             let (node, address, asking) =
                 match rt::either(over(&current.tunnel, &mut current.ended), current.moves.recv()).await {
                     Either::Right(asked) => asked?,
-                    Either::Left(reason) => return reason,
+                    Either::Left(reason) => {
+                        return reason.inspect(|reason| self.report_end(current.node.as_ref(), *reason));
+                    }
                 };
             // Without the old tunnel, streams cannot wait for as long as a landing node may hang.
             let landed =
                 match rt::either(self.land(&node, &address), over(&current.tunnel, &mut current.ended)).await
                 {
                     Either::Left(landed) => landed.map(|registered| self.run(registered)),
-                    Either::Right(reason) => return reason,
+                    Either::Right(reason) => {
+                        return reason.inspect(|reason| self.report_end(current.node.as_ref(), *reason));
+                    }
                 };
             reply(asking, landed.as_ref().err().map(String::as_str)).await;
             let Ok(mut next) = landed else { continue };
@@ -174,9 +181,22 @@ impl<H: Host> Uplink<H> {
         }
     }
 
+    fn report_end(&self, node: Option<&NodeName>, reason: Reason) {
+        // These reasons are worded for a balancer, whose client is the agent.
+        let cause = match reason {
+            Reason::Draining => return,
+            Reason::ClientClosed => "the other end closed it",
+            Reason::ClientReset => "the connection broke",
+            Reason::TunnelLost => "the other end fell silent, or gave it up",
+            other => other.as_str(),
+        };
+        self.host.report_loss(node, cause);
+    }
+
     fn run(self: &Rc<Self>, registered: Registered) -> Running {
         self.made.notify_waiters();
-        self.host.report_tunnel(registered.node());
+        let node = registered.node().cloned();
+        self.host.report_tunnel(node.as_ref());
         let ((end, ended), (asked, moves)) = (mpsc::channel(1), mpsc::channel(1));
         let (uplink, tunnel, is_clustered) =
             (Rc::clone(self), registered.tunnel.clone(), registered.is_clustered());
@@ -190,7 +210,7 @@ impl<H: Host> Uplink<H> {
             let _ = end.try_send(uplink.serve(registered, accept, &end).await);
             uplink.host.count(false);
         });
-        Running { tunnel, ended, moves }
+        Running { tunnel, node, ended, moves }
     }
 
     /// Serves a tunnel until it ends, and shows it each new token. If it takes none, its `end` is announced ahead, so that

@@ -24,7 +24,7 @@ use crate::token_file::TokenFiles;
 const LOOK: Duration = Duration::from_millis(250);
 /// After an agent has said that it leaves, nodes may begin new flows for so long.
 const LATE_FLOWS: Duration = Duration::from_secs(1);
-/// A process logs so many new tunnels in a period: it may have thousands, or a link that keeps breaking.
+/// A process logs so many new or lost tunnels in a period: it may have thousands, or a link that keeps breaking.
 const TUNNELS_TOLD: u32 = 20;
 const PERIOD: Duration = Duration::from_secs(600);
 
@@ -77,7 +77,7 @@ impl Identity {
     }
 }
 
-/// The tunnels that were made in the present period, which has begun with the first of them.
+/// The tunnels that were made or lost in the present period, which has begun with the first of them.
 #[derive(Debug, Default)]
 struct Opened {
     until: Duration,
@@ -205,6 +205,22 @@ impl Outpost {
         }
     }
 
+    /// Logs what has happened to a tunnel, unless there were too many such lines.
+    fn tell_of_tunnel(&self, what: &str, node: Option<&NodeName>, ending: &str) {
+        let Self { known, agent, teller, opened, .. } = self;
+        let count = opened.lock().unwrap_or_else(PoisonError::into_inner).add(uptime());
+        if count <= TUNNELS_TOLD {
+            let node = node.map(|node| format!("node {node} of ")).unwrap_or_default();
+            teller
+                .info(&format!("listener {}: {what} a tunnel to {node}{}{ending}", known.name, agent.to.url));
+        } else if count == TUNNELS_TOLD + 1 {
+            let minutes = PERIOD.as_secs() / 60;
+            teller.info(&format!(
+                "more tunnels were opened or lost; only {TUNNELS_TOLD} in {minutes} minutes are logged"
+            ));
+        }
+    }
+
     /// `false` if the agent leaves first.
     async fn wait_until_fit(&self, is_fit: bool) -> bool {
         let stopping = self.known.connections.signal();
@@ -287,17 +303,11 @@ impl Host for Post {
     }
 
     fn report_tunnel(&self, node: Option<&NodeName>) {
-        let Outpost { known, agent, teller, opened, .. } = &*self.outpost;
-        let count = opened.lock().unwrap_or_else(PoisonError::into_inner).add(uptime());
-        if count <= TUNNELS_TOLD {
-            let node = node.map(|node| format!("node {node} of ")).unwrap_or_default();
-            teller.info(&format!("listener {}: opened a tunnel to {node}{}", known.name, agent.to.url));
-        } else if count == TUNNELS_TOLD + 1 {
-            let minutes = PERIOD.as_secs() / 60;
-            teller.info(&format!(
-                "more tunnels were opened; only {TUNNELS_TOLD} in {minutes} minutes are logged"
-            ));
-        }
+        self.outpost.tell_of_tunnel("opened", node, "");
+    }
+
+    fn report_loss(&self, node: Option<&NodeName>, cause: &str) {
+        self.outpost.tell_of_tunnel("lost", node, &format!(": {cause}"));
     }
 
     fn report_renewal(&self, fault: Option<&str>) {

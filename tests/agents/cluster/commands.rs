@@ -123,6 +123,24 @@ fn a_process_with_many_agents_logs_only_its_first_tunnels() {
 }
 
 #[test]
+fn an_agent_logs_the_death_of_its_node_but_neither_a_move_nor_its_own_stop() {
+    let site = Site::new();
+    let [first, second, third] = site.nodes();
+    let agent = site.agents(&site.tunnels[1], 1, 1);
+    wait_agents(&first, 2, &["n1"]);
+    assert_told(&second, "node drain --wait", 0, "it has no agents");
+    wait_agents(&first, 2, &["n2"]);
+    third.signal(signal::SIGKILL);
+    let lost = format!("lost a tunnel to node n2 of http://{}: the ", site.tunnels[1]);
+    wait_until("both losses", LONG, || agent.stderr().matches(&lost).count() == 2);
+    assert_told(&second, "node enable", 0, "");
+    wait_agents(&first, 2, &["n1"]);
+    agent.signal(signal::SIGTERM);
+    assert!(agent.wait_exit(LONG).success(), "{}", agent.stderr());
+    assert_eq!(agent.stderr().matches("lost a tunnel").count(), 2, "{}", agent.stderr());
+}
+
+#[test]
 fn a_drain_that_waits_says_that_agents_have_nowhere_to_go() {
     let site = Site::new();
     // The first one takes no agents.
