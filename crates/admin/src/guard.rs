@@ -24,7 +24,7 @@ pub(crate) async fn guard(State(app): State<Arc<App>>, mut request: Request, nex
     let mut response = match admit(&app, &request).and_then(|()| other_node::wanted(&app, &request)) {
         Ok(Some(node)) => {
             let (head, _) = request.into_parts();
-            other_node::ask(&app, &node, head.method, head.uri).await.into_response()
+            other_node::ask(&app, &node, head).await.into_response()
         }
         Ok(None) => {
             let _turn = app.turns.wait(request.method(), request.uri().path()).await;

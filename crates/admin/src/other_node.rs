@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use evenkeel_api::{ErrorBody, NODE_HEADER, PREFIX};
@@ -45,8 +46,32 @@ pub(crate) fn no_cluster() -> Refusal {
     )
 }
 
-/// What that node answers.
-pub(crate) async fn ask(app: &App, node: &Node, method: Method, uri: Uri) -> Answer<Response> {
+/// What that node answers. It records the changes that reach it; one that it does not answer is recorded here.
+pub(crate) async fn ask(app: &App, node: &Node, head: Parts) -> Answer<Response> {
+    let answer = pass_on(app, node, &head.method, &head.uri).await;
+    match (change(head.method.as_str(), head.uri.path()), head.extensions.get::<Peer>()) {
+        (Some((what, agent)), Some(peer)) if answer.is_err() => {
+            let subject = agent.map_or_else(|| node.name.to_string(), |id| format!("{id} at {}", node.name));
+            app.record(peer, what, &subject, answer)
+        }
+        _ => answer,
+    }
+}
+
+/// What the audit log calls a change that is open to nodes, and the agent that it is about.
+fn change<'p>(method: &str, path: &'p str) -> Option<(&'static str, Option<&'p str>)> {
+    let segments: Vec<&str> = path.strip_prefix(PREFIX)?.split('/').collect();
+    match (method, &segments[..]) {
+        ("POST", &["", "agents", id, "move"]) => Some(("move-agent", Some(id))),
+        ("POST", &["", "agents", id, "drain"]) => Some(("drain-agent", Some(id))),
+        ("POST", &["", "agents", id, "enable"]) => Some(("enable-agent", Some(id))),
+        ("POST", &["", "node", "drain"]) => Some(("drain-node", None)),
+        ("POST", &["", "node", "enable"]) => Some(("enable-node", None)),
+        _ => None,
+    }
+}
+
+async fn pass_on(app: &App, node: &Node, method: &Method, uri: &Uri) -> Answer<Response> {
     let ((answer, answered), line) = (oneshot::channel(), format!("{method} {uri}"));
     let calls = app.registry.nodes().outgoing_calls.get().ok_or_else(no_cluster)?;
     // If this fails, so does the wait.

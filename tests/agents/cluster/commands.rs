@@ -211,6 +211,19 @@ fn one_node_steers_all_but_cannot_read_their_configuration() {
             "{line}"
         );
     }
-    drop(third);
+    wait_agents(&first, 2, &["n1"]);
+    third.signal(signal::SIGKILL);
+    wait_state(&first, "n2", NodeState::Unreachable);
     assert_told(&first, "status --node n2", 1, "does not answer");
+    assert_told(&first, &format!("agent enable {id}"), 1, "not at n2");
+    assert_told(&first, "node enable --node n2", 1, "does not answer");
+    for (what, end) in [
+        ("drain-agent", format!(": {id} at n0: done")),
+        ("enable-agent", format!(": {id} at n2: node-unreachable")),
+        ("enable-node", ": n2: node-unreachable".to_owned()),
+    ] {
+        wait_until(&end, LONG, || {
+            first.stderr().lines().any(|line| line.contains(what) && line.contains(&end))
+        });
+    }
 }

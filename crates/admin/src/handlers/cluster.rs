@@ -113,7 +113,7 @@ pub(crate) async fn drain_agent(
     Params(NoParams {}): Params<NoParams>,
     Nothing: Nothing,
 ) -> Answer<StatusCode> {
-    app.record(&peer, "drain-agent", &id, set_duty(&app.registry, &id, Duty::Draining))
+    app.record(&peer, "drain-agent", &here(&app.registry, &id), set_duty(&app.registry, &id, Duty::Draining))
 }
 
 /// Lets a drained agent get requests of this node again.
@@ -127,7 +127,13 @@ pub(crate) async fn enable_agent(
     Params(NoParams {}): Params<NoParams>,
     Nothing: Nothing,
 ) -> Answer<StatusCode> {
-    app.record(&peer, "enable-agent", &id, set_duty(&app.registry, &id, Duty::Enabled))
+    app.record(&peer, "enable-agent", &here(&app.registry, &id), set_duty(&app.registry, &id, Duty::Enabled))
+}
+
+/// Each node has its own targets, so a line of the audit log must not seem to speak for the cluster.
+fn here(registry: &Registry, id: &str) -> String {
+    let directory = registry.nodes().directory();
+    directory.map_or_else(|| id.to_owned(), |directory| format!("{id} at {}", directory.own.name))
 }
 
 fn set_duty(registry: &Registry, id: &str, duty: Duty) -> Answer<StatusCode> {
