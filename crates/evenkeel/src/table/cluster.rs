@@ -16,10 +16,10 @@ pub(crate) fn nodes(nodes: &[Node], look: Look) -> String {
         number("HEADROOM").spare(7),
         number("CPU").spare(8),
         number("MEM").spare(5),
-        number("NET").spare(4),
-        number("RTT").spare(1),
-        text("ADDRESS").spare(3),
-        text("ZONE").spare(2),
+        number("NET").spare(3),
+        number("RTT").spare(4),
+        text("ADDRESS").spare(2),
+        text("ZONE").spare(1),
         text("VERSION").spare(6),
     ];
     let row = |node: &Node| {
@@ -106,4 +106,21 @@ pub(crate) fn links(links: &[Link], look: Look) -> String {
         )
     };
     render(look, columns, links.iter().map(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_round_trip_of_a_node_outlasts_its_zone_address_and_network() {
+        let headings = |width| {
+            let table = nodes(&[], Look { width, is_colored: false, is_terminal: false });
+            table.split_whitespace().skip_while(|heading| *heading != "MEM").collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(
+            [90, 80, 75].map(headings),
+            ["MEM NET RTT ADDRESS VERSION", "MEM NET RTT VERSION", "MEM RTT VERSION"]
+        );
+    }
 }
