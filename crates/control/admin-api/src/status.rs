@@ -250,8 +250,18 @@ pub struct VirtualRouter {
     pub takeovers: u64,
     /// Messages that were ignored because they were damaged or did not fit.
     pub ignored: u64,
-    /// The last of them: from whom, and why.
+    /// The last dropped advertisement: from whom, and why.
     pub last_ignored: Option<String>,
+    /// Dropped advertisements by cause: `hop-limit`, `length`, `version`, `type`, `checksum`,
+    /// `interval`, `authentication` or `router-id`. All but the last are part of `ignored`.
+    #[serde(default)]
+    pub dropped: BTreeMap<String, u64>,
+    /// Advertisements that could not be sent, counted per peer.
+    #[serde(default)]
+    pub send_errors: u64,
+    /// Why the latest advertisement could not be sent to every peer.
+    #[serde(default)]
+    pub send_error: Option<String>,
 }
 
 /// One pool.

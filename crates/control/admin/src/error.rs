@@ -61,7 +61,7 @@ fn status(reason: Reason) -> StatusCode {
         R::ProbeBody | R::ProbeNotServing | R::ProbeUnknownService | R::ProbeUnimplemented | R::ProbeNotReady | R::ProbeWrongRole | R::ProbeLogin | R::ProbeCommand |
         R::Delisted | R::DiscoveryFailed | R::DiscoveryHeld | R::DiscoveryRecovered | R::CollectorFailed | R::CollectorRecovered |
         R::ProbeFailed | R::ConnectErrors | R::BrokenAnswers | R::ErrorShare | R::EjectionOver | R::Recovered |
-        R::HandedOver | R::PeerSilent | R::PeerPreferred | R::Unfit | R::GivenUp | R::PolicyChanged | R::Added | R::Removed | R::Enabled | R::Disabled | R::Drained | R::WeightChanged |
+        R::HandedOver | R::PeerSilent | R::PeerPreferred | R::Unfit | R::InterfaceDown | R::GivenUp | R::PolicyChanged | R::Added | R::Removed | R::Enabled | R::Disabled | R::Drained | R::WeightChanged |
         R::Resolved | R::NameGone | R::NameUnanswered | R::TlsVerifyFailed | R::TlsHandshakeFailed |
         R::TlsBroken | R::CertificateRejected | R::ClientCertificateMissing | R::ClientCertificateRefused |
         R::HandshakeFlood | R::Misdirected | R::CertificateRenewed | R::CertificateBroken | R::CertificateExpires |

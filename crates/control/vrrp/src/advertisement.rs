@@ -1,13 +1,17 @@
 //! Advertisements, the only message of VRRP: bytes from and to the network. Pure.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
+
+use evenkeel_state::DropCause;
 
 use crate::checksum::{InternetChecksum, pseudo_header};
 
 /// The IP protocol number of VRRP.
 pub(crate) const PROTOCOL: u8 = 112;
+/// The IP protocol number of the authentication header (RFC 4302), in which version 2 could be
+/// wrapped (RFC 2338 §5.3.6.3).
+pub(crate) const PROTOCOL_AH: u8 = 51;
 /// The priority with which an active router announces that it resigns.
 pub(crate) const PRIORITY_RESIGN: u8 = 0;
 
@@ -46,28 +50,6 @@ pub(crate) struct Advertisement {
     pub(crate) priority: u8,
     pub(crate) interval: Duration,
     pub(crate) addresses: Vec<IpAddr>,
-}
-
-/// Why a message was ignored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DecodeError {
-    Short,
-    Version,
-    Type,
-    Checksum,
-    Interval,
-}
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Short => "it is too short",
-            Self::Version => "its version is not the configured one",
-            Self::Type => "it is not an advertisement",
-            Self::Checksum => "its checksum is wrong",
-            Self::Interval => "its interval is 0",
-        })
-    }
 }
 
 impl Advertisement {
@@ -115,19 +97,19 @@ impl Advertisement {
         version: Version,
         from: IpAddr,
         to: IpAddr,
-    ) -> Result<(Self, ChecksumScope), DecodeError> {
+    ) -> Result<(Self, ChecksumScope), DropCause> {
         let [kind, router, priority, count, rest @ ..] = bytes else {
-            return Err(DecodeError::Short);
+            return Err(DropCause::Length);
         };
-        let [high, low, _, _, listed @ ..] = rest else { return Err(DecodeError::Short) };
+        let [high, low, _, _, listed @ ..] = rest else { return Err(DropCause::Length) };
         if kind >> 4 != if version == Version::V2 { 2 } else { 3 } {
-            return Err(DecodeError::Version);
+            return Err(DropCause::Version);
         }
         if kind & 0xf != ADVERTISEMENT {
-            return Err(DecodeError::Type);
+            return Err(DropCause::Type);
         }
         let width = if from.is_ipv4() { 4 } else { 16 };
-        let listed = listed.get(..usize::from(*count) * width).ok_or(DecodeError::Short)?;
+        let listed = listed.get(..usize::from(*count) * width).ok_or(DropCause::Length)?;
         let covered = if from.is_ipv4() {
             checksum_scope(bytes, version, from, to)?
         } else {
@@ -140,11 +122,22 @@ impl Advertisement {
             }
         };
         if interval.is_zero() {
-            return Err(DecodeError::Interval);
+            return Err(DropCause::Interval);
         }
         let addresses = listed.chunks_exact(width).filter_map(address).collect();
         Ok((Self { version, router: *router, priority: *priority, interval, addresses }, covered))
     }
+}
+
+/// Whether a message of version 2 has an authentication type other than "none".
+pub(crate) fn has_password(bytes: &[u8]) -> bool {
+    matches!(bytes, [kind, _, _, _, 1..=u8::MAX, ..] if kind >> 4 == 2)
+}
+
+/// The virtual router of the message behind an authentication header, if it is one of VRRP.
+pub(crate) fn router_behind_ah(bytes: &[u8]) -> Option<u8> {
+    let [PROTOCOL, words, ..] = bytes else { return None };
+    bytes.get((usize::from(*words) + 2) * 4 + 1).copied()
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {
@@ -159,13 +152,13 @@ fn checksum_scope(
     version: Version,
     from: IpAddr,
     to: IpAddr,
-) -> Result<ChecksumScope, DecodeError> {
+) -> Result<ChecksumScope, DropCause> {
     // Including its own checksum, a correct message has the sum 0.
     let fits = |checksum_scope| checksum(bytes, version, from, to, checksum_scope) == 0;
     match version {
         _ if fits(ChecksumScope::Message) => Ok(ChecksumScope::Message),
         Version::V3 if fits(ChecksumScope::Addresses) => Ok(ChecksumScope::Addresses),
-        _ => Err(DecodeError::Checksum),
+        _ => Err(DropCause::Checksum),
     }
 }
 
@@ -213,17 +206,32 @@ mod tests {
             Advertisement::decode(&v2, Version::V2, FROM, TO),
             Ok((advert(Version::V2), ChecksumScope::Message))
         );
-        assert_eq!(Advertisement::decode(&v2, Version::V3, FROM, TO), Err(DecodeError::Version));
+        assert_eq!(Advertisement::decode(&v2, Version::V3, FROM, TO), Err(DropCause::Version));
+    }
+
+    #[test]
+    fn recognizes_both_kinds_of_authentication() {
+        let mut message = advert(Version::V2).encode(FROM, TO, ChecksumScope::Message);
+        assert!(!has_password(&message));
+        message[4] = 1;
+        assert!(has_password(&message));
+        let slow = Advertisement { interval: Duration::from_secs(3), ..advert(Version::V3) };
+        assert!(!has_password(&slow.encode(FROM, TO, ChecksumScope::Message)));
+
+        let wrapped = |protocol| [&[protocol, 4][..], &[0; 22], &message].concat();
+        assert_eq!(router_behind_ah(&wrapped(PROTOCOL)), Some(51));
+        assert_eq!(router_behind_ah(&wrapped(PROTOCOL)[..24]), None);
+        assert_eq!(router_behind_ah(&wrapped(6)), None);
     }
 
     #[test]
     fn rejects_malformed_messages() {
         let good = advert(Version::V3).encode(FROM, TO, ChecksumScope::Message);
         for (at, value, expected) in [
-            (0, 0x32, DecodeError::Type),
-            (2, 101, DecodeError::Checksum),
-            (3, 2, DecodeError::Short),
-            (11, 11, DecodeError::Checksum),
+            (0, 0x32, DropCause::Type),
+            (2, 101, DropCause::Checksum),
+            (3, 2, DropCause::Length),
+            (11, 11, DropCause::Checksum),
         ] {
             let mut bad = good.clone();
             bad[at] = value;
@@ -231,7 +239,7 @@ mod tests {
         }
         assert_eq!(
             Advertisement::decode(&good[..7], Version::V3, FROM, TO),
-            Err(DecodeError::Short)
+            Err(DropCause::Length)
         );
         let silent = Advertisement { interval: Duration::ZERO, ..advert(Version::V3) };
         let mut bytes = silent.encode(FROM, TO, ChecksumScope::Message);
@@ -239,10 +247,7 @@ mod tests {
         bytes[6..8].fill(0);
         let sum = checksum(&bytes, Version::V3, FROM, TO, ChecksumScope::Message).to_be_bytes();
         bytes[6..8].copy_from_slice(&sum);
-        assert_eq!(
-            Advertisement::decode(&bytes, Version::V3, FROM, TO),
-            Err(DecodeError::Interval)
-        );
+        assert_eq!(Advertisement::decode(&bytes, Version::V3, FROM, TO), Err(DropCause::Interval));
     }
 
     proptest! {

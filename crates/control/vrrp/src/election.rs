@@ -14,7 +14,7 @@ pub(crate) const PRIORITY_OWNER: u8 = 255;
 /// none.
 const PRIORITY_UNFIT: u8 = 1;
 /// Silence for this many intervals means that the active node is gone.
-const MAX_MISSED_ADVERTISEMENTS: u32 = 3;
+pub(crate) const MAX_MISSED_ADVERTISEMENTS: u32 = 3;
 
 /// The settings of one virtual router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -158,6 +158,13 @@ impl Election {
     /// Expires the timer, so that the node does not wait for others.
     pub(crate) fn expire_timer(&mut self, now: Duration) {
         self.due = now;
+    }
+
+    /// Makes a backup wait anew, because it may have missed advertisements.
+    pub(crate) fn handle_link_flap(&mut self, now: Duration) {
+        if self.role == ElectionRole::Backup {
+            self.reset_down_timer(now);
+        }
     }
 
     /// Applies new settings and keeps the role, unless they make the node unfit.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_config::VirtualRouter;
 use evenkeel_state::RouterRole;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 /// How long `on_change` may take: the APIs of clouds need several seconds.
@@ -23,7 +23,7 @@ type ConfigReceiver = watch::Receiver<Arc<VirtualRouter>>;
 pub struct HookRunner {
     /// Runs a program with its arguments, and returns why it failed. Dropping the future kills it.
     pub run: fn(Vec<String>) -> HookFuture,
-    /// Gets a line for each failure of `on_change`.
+    /// Gets warnings for the log, such as a line for each failure of `on_change`.
     pub errors: mpsc::Sender<String>,
 }
 
@@ -52,22 +52,30 @@ impl HookRunner {
     }
 
     /// Runs `on_change` with the latest role until it succeeds. Only one runs at a time, so the
-    /// last to finish had the current role.
+    /// last to finish had the current role. Notifies `outdated` if a run for the active role ends
+    /// after that role was lost.
     pub(crate) async fn run_on_change(
         &self,
         configs: ConfigReceiver,
         mut roles: watch::Receiver<RouterRole>,
+        outdated: &Notify,
     ) {
         while roles.changed().await.is_ok() {
             let mut pause = HOOK_RETRY_DELAY;
             loop {
                 let router = Arc::clone(&configs.borrow());
-                let role = roles.borrow_and_update().as_str();
+                let role = *roles.borrow_and_update();
+                let was_active = role == RouterRole::Active;
+                let role = role.as_str();
                 let fill_in = |word: &String| {
                     word.replace("{role}", role).replace("{name}", router.name.as_str())
                 };
                 let argv = router.on_change.iter().map(fill_in).collect();
-                let Err(error) = self.run_with_timeout(HOOK_TIMEOUT, argv).await else { break };
+                let outcome = self.run_with_timeout(HOOK_TIMEOUT, argv).await;
+                if was_active && *roles.borrow() != RouterRole::Active {
+                    outdated.notify_one();
+                }
+                let Err(error) = outcome else { break };
                 let line = format!(
                     "vrrp {}: on_change has failed for {role}, and is tried again: {error}",
                     router.name

@@ -2,20 +2,26 @@
 //! balancer although any of them may fail.
 //!
 //! Owns: the messages between the machines (`advertisement`), the election of the active one
-//! (`election`), announcing where an address is (`announce`, `virtual_mac`), whether this machine
-//! should have it (`fitness`), and following the configuration.
+//! (`election`, `rivals`), holding an address (`addresses`) and announcing where it is (`announce`,
+//! `virtual_mac`), whether this machine should have it (`fitness`), and following the interface
+//! (`network`) and the configuration.
 //!
 //! Does not know: what the addresses are used for, listeners, or connections.
 
+mod addresses;
 mod advertisement;
 mod announce;
 mod checksum;
 mod election;
+mod error;
 mod fitness;
 mod hooks;
 mod network;
 mod node;
+mod own_address;
+mod rivals;
 mod virtual_mac;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +57,8 @@ pub async fn run(
         for router in &config.routers {
             let Some(sender) = running.get(&router.name) else {
                 let (sender, receiver) = watch::channel(Arc::clone(router));
-                let node = RouterNode::new(Arc::clone(&registry), receiver);
+                let node =
+                    RouterNode::new(Arc::clone(&registry), receiver, programs.errors.clone());
                 tasks.spawn(node.run(programs.clone(), before.remove(&router.name)));
                 running.insert(router.name.clone(), sender);
                 continue;

@@ -1,128 +1,113 @@
 //! A machine's connection to the network of a virtual router: its sockets, and the addresses while
 //! it holds them.
 
-use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use evenkeel_config::VirtualRouter;
-use evenkeel_net::{Interface, PacketSocket, RawIpSocket};
-use evenkeel_state::RouterLive;
+use evenkeel_net::{
+    Interface, InterfaceChange, PacketSocket, RawIpReceiver, RawIpSender, ReceivedPacket,
+};
+use evenkeel_state::{DropCause, RouterLive};
 
+use crate::addresses::{Addresses, Renewal};
 use crate::advertisement::{
-    Advertisement, CHECKSUM_OFFSET, ChecksumScope, DecodeError, PRIORITY_RESIGN, PROTOCOL, Version,
+    Advertisement, CHECKSUM_OFFSET, ChecksumScope, PRIORITY_RESIGN, PROTOCOL, PROTOCOL_AH, Version,
+    has_password, router_behind_ah,
 };
 use crate::announce::{advertisement, announcement};
-use crate::virtual_mac;
+use crate::error::{VrrpError, describe};
+use crate::own_address;
 
 /// The VRRP multicast groups (RFC 9568 §5.1.1.2 and §5.1.2.2).
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
-/// If this process dies, the kernel takes the addresses away after this time, when another machine
-/// has them.
-const ADDRESS_LIFETIME: Duration = Duration::from_secs(4);
 /// More than any message of ours or of a peer: 255 IPv6 addresses.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 4200;
-
-/// Why a machine cannot take part.
-#[derive(Debug)]
-pub(crate) struct VrrpError(pub(crate) String);
-
-impl VrrpError {
-    fn of(what: &str, error: &io::Error) -> Self {
-        let cause = error.to_string();
-        // Omit the error number, which does not help users.
-        Self(format!(
-            "{what}: {}",
-            cause.split(" (os error").next().unwrap_or_default().to_lowercase()
-        ))
-    }
-}
-
-impl fmt::Display for VrrpError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+/// Enough for an IPv4 header, an authentication header and the start of a message.
+const AH_PREFIX_BYTES: usize = 128;
 
 /// A message of another machine.
 #[derive(Debug)]
 pub(crate) struct ReceivedAdvertisement {
     pub(crate) from: IpAddr,
-    pub(crate) advert: Result<Advertisement, DecodeError>,
+    /// What the election gets, with the variant of its checksum.
+    pub(crate) advert: Option<(Advertisement, ChecksumScope)>,
+    /// What is wrong with it. A message with a password has both: its sender drops ours, so a
+    /// single active machine is possible only if this one defers to it.
+    pub(crate) problem: Option<DropCause>,
+}
+
+/// What has happened to an interface that is still usable.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LinkChange {
+    /// It has lost and regained its carrier.
+    pub(crate) has_flapped: bool,
+    /// The addresses are at another Ethernet address.
+    pub(crate) has_new_mac: bool,
+}
+
+/// A unicast peer, or the multicast group.
+#[derive(Debug)]
+struct Destination {
+    address: IpAddr,
+    socket: RawIpSender,
 }
 
 /// The sockets and addresses of one virtual router. Dropping it releases the addresses and
 /// advertises that.
 #[derive(Debug)]
 pub(crate) struct RouterNetwork {
-    /// The interface that gets the addresses.
-    interface: Interface,
-    /// The interface is our own macvlan, with the virtual MAC address.
-    is_virtual: bool,
+    router: Arc<VirtualRouter>,
+    addresses: Addresses,
     packet_socket: PacketSocket,
-    ip_socket: RawIpSocket,
+    receiver: RawIpReceiver,
+    /// With version 2, for reporting peers that use an authentication header.
+    ah_receiver: Option<RawIpReceiver>,
+    destinations: Vec<Destination>,
     /// Our own address, from which we advertise.
     own: IpAddr,
-    version: Version,
     /// The checksum variant that the peers use.
     checksum_scope: ChecksumScope,
-    held: Vec<(IpAddr, u8)>,
-    /// The advertisement, with the priority last sent.
-    advert: Advertisement,
-    peers: Vec<IpAddr>,
     live: Arc<RouterLive>,
 }
 
 impl RouterNetwork {
-    pub(crate) fn open(router: &VirtualRouter, live: Arc<RouterLive>) -> Result<Self, VrrpError> {
+    /// `others`: the addresses of the other virtual routers on the interface.
+    pub(crate) fn open(
+        router: Arc<VirtualRouter>,
+        others: Vec<IpAddr>,
+        live: Arc<RouterLive>,
+    ) -> Result<Self, VrrpError> {
         let name = &router.interface;
-        let interface = Interface::find(name)
-            .map_err(|error| VrrpError::of(&format!("interface {name}"), &error))?;
-        let is_ipv4 = router.addresses.iter().any(|(address, _)| address.is_ipv4());
-        let is_own = |address: &&IpAddr| match address {
-            _ if router.addresses.iter().any(|(shared, _)| shared == *address) => false,
-            IpAddr::V4(_) => is_ipv4,
-            IpAddr::V6(address) => !is_ipv4 && address.is_unicast_link_local(),
+        let mut addresses = Addresses::new(running_interface(name)?, others);
+        let parent = &addresses.parent;
+        let own = own_address::select(parent, &router, |ip| addresses.is_shared(&router, ip))?;
+        let open_receiver = |protocol| {
+            RawIpReceiver::open(parent, protocol, group(own), CHECKSUM_OFFSET)
+                .map_err(|error| VrrpError::of(&format!("VRRP on {name}"), &error))
         };
-        let Some(own) = interface.addresses().iter().find(is_own).copied() else {
-            let kind = if is_ipv4 { "IPv4 address of its own" } else { "link-local IPv6 address" };
-            return Err(VrrpError(format!("interface {name} has no {kind}")));
-        };
-        let ip_socket = RawIpSocket::open(&interface, PROTOCOL, own, group(own), CHECKSUM_OFFSET)
-            .map_err(|error| VrrpError::of(&format!("VRRP on {name}"), &error))?;
-        let version = if router.version == 2 { Version::V2 } else { Version::V3 };
-        let peers = peers(router, own);
-        let advert = advert(router, version);
-        // The default until a peer shows its variant. Other implementations keep advertising when
-        // they get a wrong checksum, so we can learn theirs; keepalived falls silent and keeps the
-        // addresses.
-        let checksum_scope = ChecksumScope::Addresses;
-        let held = Vec::new();
-        let packet_socket = interface
+        let receiver = open_receiver(PROTOCOL)?;
+        let ah_receiver = (router.version == 2).then(|| open_receiver(PROTOCOL_AH)).transpose()?;
+        let destinations = destinations(parent, &router, own)?;
+        let packet_socket = parent
             .packet_socket()
             .map_err(|error| VrrpError::of(&format!("Ethernet on {name}"), &error))?;
-        let is_virtual = router.virtual_mac;
-        let interface = if is_virtual {
-            virtual_mac::open(&interface, router.router_id, is_ipv4)
-        } else {
-            Ok(interface)
-        };
-        let interface = interface.map_err(|error| VrrpError::of("virtual_mac", &error))?;
+        addresses.refresh_macvlan(&router)?;
         Ok(Self {
-            interface,
-            is_virtual,
+            router,
+            addresses,
             packet_socket,
-            ip_socket,
+            receiver,
+            ah_receiver,
+            destinations,
             own,
-            version,
-            checksum_scope,
-            held,
-            advert,
-            peers,
+            // The default until a peer shows its variant. Other implementations keep advertising
+            // when they get a wrong checksum, so we can learn theirs; keepalived falls silent and
+            // keeps the addresses.
+            checksum_scope: ChecksumScope::Addresses,
             live,
         })
     }
@@ -132,98 +117,181 @@ impl RouterNetwork {
         self.own
     }
 
-    /// Applies new settings, except those that need new sockets.
-    pub(crate) fn apply(&mut self, router: &VirtualRouter) {
-        self.advert =
-            Advertisement { priority: self.advert.priority, ..advert(router, self.version) };
-        self.peers = peers(router, self.own);
+    /// Sends with the checksum variant of a peer.
+    pub(crate) fn adopt_checksum_scope(&mut self, checksum_scope: ChecksumScope) {
+        self.checksum_scope = checksum_scope;
     }
 
-    pub(crate) fn advertise(&mut self, priority: u8) -> Result<(), VrrpError> {
-        self.advert.priority = priority;
-        for peer in &self.peers {
-            let message = self.advert.encode(self.own, *peer, self.checksum_scope);
-            let sent = if self.is_virtual {
-                self.packet_socket.send(&advertisement(
-                    message,
-                    self.own,
-                    *peer,
-                    self.interface.mac(),
-                ))
-            } else {
-                self.ip_socket.send(*peer, &message)
-            };
-            sent.map_err(|error| VrrpError::of("sending advertisements", &error))?;
-        }
-        Ok(())
+    /// Whether this calls for [`RouterNetwork::refresh`]. The renewals of other virtual routers do
+    /// not.
+    pub(crate) fn is_affected_by(&self, change: InterfaceChange) -> bool {
+        let addresses = &self.addresses;
+        [addresses.parent.index(), addresses.holder().index()].contains(&change.index)
+            && change.address.is_none_or(|ip| !addresses.others.contains(&ip))
     }
 
-    /// The next message for this virtual router. Those of others on the same network are skipped.
-    pub(crate) async fn receive(
+    /// Reads the interface again, and applies new settings, except those that need a new receiver.
+    /// Fails if the interface has become unusable.
+    pub(crate) fn refresh(
         &mut self,
+        router: Arc<VirtualRouter>,
+        others: Vec<IpAddr>,
+    ) -> Result<LinkChange, VrrpError> {
+        let name = &router.interface;
+        let parent = running_interface(name)?;
+        let addresses = &mut self.addresses;
+        if parent.index() != addresses.parent.index() {
+            return Err(VrrpError::Missing(format!("interface {name} has been replaced")));
+        }
+        let change = LinkChange {
+            has_flapped: parent.carrier_changes() != addresses.parent.carrier_changes(),
+            has_new_mac: !router.virtual_mac && parent.mac() != addresses.parent.mac(),
+        };
+        addresses.parent = parent;
+        addresses.others = others;
+        let parent = &addresses.parent;
+        let own = own_address::select(parent, &router, |ip| addresses.is_shared(&router, ip))?;
+        if own != self.own || router.unicast_peers != self.router.unicast_peers {
+            self.destinations = destinations(parent, &router, own)?;
+            self.own = own;
+        }
+        addresses.refresh_macvlan(&router)?;
+        self.router = router;
+        Ok(change)
+    }
+
+    /// Sends an advertisement to every peer, and returns the errors.
+    pub(crate) fn advertise(&self, priority: u8) -> Vec<String> {
+        let send = |to: &Destination| {
+            let sent = if self.router.virtual_mac {
+                self.send_frame(priority)
+            } else {
+                to.socket.send(&self.encode(priority, to.address))
+            };
+            Some(describe(&format!("sending advertisements to {}", to.address), &sent.err()?))
+        };
+        self.destinations.iter().filter_map(send).collect()
+    }
+
+    /// As a backup, tells the active machine that this one has been active too. It never uses the
+    /// virtual MAC address, which switches would learn.
+    pub(crate) fn notify_active(&self, priority: u8) {
+        for to in &self.destinations {
+            let _ = to.socket.send(&self.encode(priority, to.address));
+        }
+    }
+
+    /// The next message that concerns this virtual router.
+    pub(crate) async fn receive(
+        &self,
         buffer: &mut [u8],
     ) -> Result<ReceivedAdvertisement, VrrpError> {
-        loop {
-            let received = self.ip_socket.receive(buffer).await;
-            let received =
-                received.map_err(|error| VrrpError::of("receiving advertisements", &error))?;
-            let from = received.from;
-            let (start, end) = received.range;
-            let message = &buffer[start..end];
-            if message.get(1) != Some(&self.advert.router) || from == self.own {
-                continue;
-            }
-            let to = received.to.unwrap_or(self.own);
-            let advert = Advertisement::decode(message, self.version, from, to).map(
-                |(advert, checksum_scope)| {
-                    self.checksum_scope = checksum_scope;
-                    advert
-                },
-            );
-            return Ok(ReceivedAdvertisement { from, advert });
-        }
+        let received = tokio::select! {
+            received = self.receive_plain(buffer) => received,
+            received = self.receive_with_ah() => received,
+        };
+        received.map_err(|error| VrrpError::of("receiving advertisements", &error))
     }
 
-    /// Takes the addresses, or extends the time for which we have them.
-    pub(crate) fn hold_addresses(&mut self, addresses: &[(IpAddr, u8)]) -> Result<(), VrrpError> {
-        let gone: Vec<_> =
-            self.held.iter().filter(|held| !addresses.contains(held)).copied().collect();
-        gone.into_iter().for_each(|(address, prefix)| self.release(address, prefix));
-        if self.is_virtual {
-            self.interface.set_up(true).map_err(|error| VrrpError::of("virtual_mac", &error))?;
-        }
-        for (address, prefix) in addresses {
-            let held = self.interface.add_address(*address, *prefix, ADDRESS_LIFETIME);
-            held.map_err(|error| VrrpError::of(&format!("adding the address {address}"), &error))?;
-            if !self.held.contains(&(*address, *prefix)) {
-                self.held.push((*address, *prefix));
-            }
-        }
-        Ok(())
+    /// Takes the addresses, or restores them. Returns whether one was missing.
+    pub(crate) fn hold_addresses(&mut self, renewal: Renewal) -> Result<bool, VrrpError> {
+        self.addresses.hold(&self.router, renewal)
     }
 
     /// Announces the addresses on the network.
     pub(crate) fn announce(&self) {
-        for (address, _) in &self.held {
+        let mac = self.addresses.holder().mac();
+        for address in self.addresses.held() {
             // An interface without Ethernet needs no announcement.
-            let _ = self.packet_socket.send(&announcement(*address, self.interface.mac()));
+            let _ = self.packet_socket.send(&announcement(*address, mac));
         }
     }
 
-    /// Gives the addresses up.
-    pub(crate) fn release_addresses(&mut self) {
-        while let Some((address, prefix)) = self.held.pop() {
-            self.release(address, prefix);
-        }
-        if self.is_virtual {
-            let _ = self.interface.set_up(false);
+    /// Removes the addresses from this machine. Returns one of them, if it had any.
+    pub(crate) fn release_addresses(&mut self) -> Option<IpAddr> {
+        self.addresses.release(&self.router)
+    }
+
+    async fn receive_plain(&self, buffer: &mut [u8]) -> io::Result<ReceivedAdvertisement> {
+        loop {
+            let packet = self.receiver.receive(buffer).await?;
+            if let Some(received) = self.read(packet, &buffer[packet.range.0..packet.range.1]) {
+                return Ok(received);
+            }
         }
     }
 
-    fn release(&mut self, address: IpAddr, prefix: u8) {
-        self.held.retain(|held| held.0 != address);
-        // If it is gone already, there is nothing to do.
-        let _ = self.interface.remove_address(address, prefix);
+    async fn receive_with_ah(&self) -> io::Result<ReceivedAdvertisement> {
+        let Some(receiver) = &self.ah_receiver else { return std::future::pending().await };
+        let mut buffer = [0; AH_PREFIX_BYTES];
+        loop {
+            let ReceivedPacket { from, range, .. } = receiver.receive(&mut buffer).await?;
+            if router_behind_ah(&buffer[range.0..range.1]) == Some(self.router.router_id) {
+                let problem = Some(DropCause::Authentication);
+                return Ok(ReceivedAdvertisement { from, advert: None, problem });
+            }
+        }
+    }
+
+    /// `None` for our own messages, and those of unrelated virtual routers.
+    fn read(&self, packet: ReceivedPacket, message: &[u8]) -> Option<ReceivedAdvertisement> {
+        let from = packet.from;
+        if from == self.own {
+            return None;
+        }
+        let dropped =
+            |cause| Some(ReceivedAdvertisement { from, advert: None, problem: Some(cause) });
+        let to = packet.to.unwrap_or(self.own);
+        let decoded = Advertisement::decode(message, self.version(), from, to);
+        if message.get(1).is_some_and(|id| *id != self.router.router_id) {
+            let is_ours = |ip| self.router.has_address(ip) && !self.addresses.others.contains(&ip);
+            let claims_ours = decoded.ok()?.0.addresses.into_iter().any(is_ours);
+            return if claims_ours { dropped(DropCause::RouterId) } else { None };
+        }
+        if packet.is_routed && !self.router.unicast_peers.contains(&from) {
+            return dropped(DropCause::HopLimit);
+        }
+        match decoded {
+            Ok(advert) => {
+                let problem = has_password(message).then_some(DropCause::Authentication);
+                Some(ReceivedAdvertisement { from, advert: Some(advert), problem })
+            }
+            Err(cause) => dropped(cause),
+        }
+    }
+
+    fn version(&self) -> Version {
+        if self.router.version == 2 { Version::V2 } else { Version::V3 }
+    }
+
+    fn encode(&self, priority: u8, to: IpAddr) -> Vec<u8> {
+        let advert = Advertisement {
+            version: self.version(),
+            router: self.router.router_id,
+            priority,
+            interval: self.router.advertise_interval,
+            addresses: self.router.addresses.iter().map(|(address, _)| *address).collect(),
+        };
+        advert.encode(self.own, to, self.checksum_scope)
+    }
+
+    /// Advertises to the group, from the Ethernet address at which the addresses are.
+    fn send_frame(&self, priority: u8) -> io::Result<()> {
+        let to = group(self.own);
+        let mac = self.addresses.holder().mac();
+        self.packet_socket.send(&advertisement(self.encode(priority, to), self.own, to, mac))
+    }
+
+    /// Lets a backup take over without waiting for its timeout.
+    fn resign(&self) {
+        let parent = &self.addresses.parent;
+        let has_own = parent.addresses().iter().any(|address| address.ip == self.own);
+        if !has_own && self.router.unicast_peers.is_empty() && parent.mac() != [0; 6] {
+            // An IP socket cannot send from an address that has been removed.
+            let _ = self.send_frame(PRIORITY_RESIGN);
+        } else {
+            self.advertise(PRIORITY_RESIGN);
+        }
     }
 }
 
@@ -232,30 +300,42 @@ impl Drop for RouterNetwork {
         if self.live.is_handed_over.load(Relaxed) {
             return;
         }
-        if !self.held.is_empty() {
-            let _ = self.advertise(PRIORITY_RESIGN);
+        if !self.addresses.held().is_empty() {
+            self.resign();
             self.release_addresses();
         }
-        if self.is_virtual {
-            let _ = self.interface.remove();
+        if let Some(macvlan) = &self.addresses.macvlan {
+            let _ = macvlan.remove();
         }
     }
+}
+
+/// The interface with this name, if it can carry packets.
+fn running_interface(name: &str) -> Result<Interface, VrrpError> {
+    let interface = Interface::find(name)
+        .map_err(|error| VrrpError::Missing(describe(&format!("interface {name}"), &error)))?;
+    if !interface.is_running() {
+        let state = if interface.is_up() { "has no carrier" } else { "is down" };
+        return Err(VrrpError::InterfaceDown(format!("interface {name} {state}")));
+    }
+    Ok(interface)
 }
 
 fn group(own: IpAddr) -> IpAddr {
     if own.is_ipv4() { GROUP_V4.into() } else { GROUP_V6.into() }
 }
 
-fn peers(router: &VirtualRouter, own: IpAddr) -> Vec<IpAddr> {
-    if router.unicast_peers.is_empty() { vec![group(own)] } else { router.unicast_peers.clone() }
-}
-
-fn advert(router: &VirtualRouter, version: Version) -> Advertisement {
-    Advertisement {
-        version,
-        router: router.router_id,
-        priority: router.priority,
-        interval: router.advertise_interval,
-        addresses: router.addresses.iter().map(|(address, _)| *address).collect(),
-    }
+fn destinations(
+    interface: &Interface,
+    router: &VirtualRouter,
+    own: IpAddr,
+) -> Result<Vec<Destination>, VrrpError> {
+    let group = [group(own)];
+    let peers = if router.unicast_peers.is_empty() { &group[..] } else { &router.unicast_peers };
+    let open = |&address: &IpAddr| {
+        RawIpSender::open(interface, PROTOCOL, own, address, CHECKSUM_OFFSET)
+            .map(|socket| Destination { address, socket })
+            .map_err(|error| VrrpError::of(&format!("VRRP on {}", router.interface), &error))
+    };
+    peers.iter().filter(|peer| **peer != own).map(open).collect()
 }

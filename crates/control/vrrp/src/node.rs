@@ -2,21 +2,27 @@
 //! configuration, and the reported status.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use evenkeel_config::VirtualRouter;
+use evenkeel_net::InterfaceMonitor;
 use evenkeel_state::{EventKind, Registry, RouterLive, RouterRole, uptime};
 use evenkeel_types::{Reason, RouterName};
-use tokio::sync::watch;
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::advertisement::Version;
+use crate::addresses::{self, Renewal};
+use crate::advertisement::{PRIORITY_RESIGN, Version};
 use crate::election::{Election, ElectionAction, ElectionConfig, ElectionRole, PeerAdvertisement};
+use crate::error::VrrpError;
 use crate::fitness;
 use crate::hooks::HookRunner;
-use crate::network::{MAX_MESSAGE_BYTES, ReceivedAdvertisement, RouterNetwork, VrrpError};
+use crate::network::{MAX_MESSAGE_BYTES, ReceivedAdvertisement, RouterNetwork};
+use crate::rivals::Rivals;
+use crate::warnings::Warnings;
 
 /// How long to wait before trying again to take part.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -32,10 +38,34 @@ pub(crate) struct RouterNode {
     configs: watch::Receiver<Arc<VirtualRouter>>,
     router: Arc<VirtualRouter>,
     live: Arc<RouterLive>,
+    warnings: Warnings,
     /// Why `check` fails.
     check_error: watch::Sender<Option<String>>,
     /// For `on_change`.
     roles: watch::Sender<RouterRole>,
+    /// Notified if `on_change` may have claimed the addresses after another machine took them.
+    outdated_hook: Arc<Notify>,
+}
+
+/// The state of a node while its interface is usable.
+struct Attachment {
+    network: RouterNetwork,
+    election: Election,
+    rivals: Rivals,
+    /// How many announcements are still to be sent, one per renewal.
+    announcements: u32,
+}
+
+/// What an attached node reacts to.
+enum Input {
+    Advertisement(ReceivedAdvertisement),
+    Timer,
+    Fitness,
+    GiveUp,
+    Config,
+    Interface,
+    Renewal,
+    OutdatedHook,
 }
 
 /// A virtual router's state in the old process, unless it was an ordinary backup.
@@ -66,12 +96,21 @@ impl RouterNode {
     pub(crate) fn new(
         registry: Arc<Registry>,
         mut configs: watch::Receiver<Arc<VirtualRouter>>,
+        log: mpsc::Sender<String>,
     ) -> Self {
         let router = Arc::clone(&configs.borrow_and_update());
         let live = registry.routers().add(&router.name, router.priority);
-        let check_error = watch::Sender::new(None);
-        let roles = watch::Sender::new(RouterRole::Backup);
-        Self { registry, name: router.name.clone(), configs, router, live, check_error, roles }
+        Self {
+            registry,
+            name: router.name.clone(),
+            configs,
+            warnings: Warnings::new(router.name.clone(), Arc::clone(&live), log),
+            router,
+            live,
+            check_error: watch::Sender::new(None),
+            roles: watch::Sender::new(RouterRole::Backup),
+            outdated_hook: Arc::default(),
+        }
     }
 
     /// Takes part until the virtual router is no longer configured.
@@ -84,118 +123,186 @@ impl RouterNode {
         if !is_active && !self.router.check.is_empty() {
             self.check_error.send_replace(Some("check: no result yet".to_owned()));
         }
+        let outdated = Arc::clone(&self.outdated_hook);
         tokio::select! {
             _ = programs.check(self.configs.clone(), self.check_error.clone()) => {}
-            () = programs.run_on_change(self.configs.clone(), self.roles.subscribe()) => {}
+            () = programs.run_on_change(self.configs.clone(), self.roles.subscribe(), &outdated) => {}
             () = self.stay_attached(is_active) => {}
         }
     }
 
     /// `is_active`: the addresses are here already.
     async fn stay_attached(&mut self, mut is_active: bool) {
-        loop {
-            let left = match RouterNetwork::open(&self.router, Arc::clone(&self.live)) {
-                Ok(network) => self.serve(network, std::mem::take(&mut is_active)).await,
-                Err(error) => error.into(),
-            };
-            match left {
-                DetachReason::Removed => return,
-                DetachReason::Reconfigured => {}
-                DetachReason::Broken(error) => {
-                    self.set_role(RouterRole::Faulty, Reason::Internal, Some(error.to_string()));
-                    tokio::select! {
-                        () = sleep(RETRY_DELAY) => {}
-                        changed = self.configs.changed() => if changed.is_err() { return },
-                    }
-                    self.router = Arc::clone(&self.configs.borrow_and_update());
+        while !self.live.is_handed_over.load(Relaxed) {
+            let is_active = std::mem::take(&mut is_active);
+            let mut monitor = InterfaceMonitor::open();
+            let left = match &mut monitor {
+                Ok(monitor) => {
+                    let Err(left) = self.serve(monitor, is_active).await;
+                    left
                 }
+                Err(error) => VrrpError::of("watching interfaces", error).into(),
+            };
+            let error = match left {
+                DetachReason::Removed => return,
+                DetachReason::Reconfigured => continue,
+                DetachReason::Broken(error) => error,
+            };
+            let others = self.other_addresses();
+            addresses::remove_leftovers(&self.router, &others);
+            self.set_role(RouterRole::Faulty, error.reason(), Some(error.to_string()));
+            // A failed attempt may itself change interfaces, so other errors wait for the delay.
+            let monitor = monitor.ok().filter(|_| error.is_interface_state());
+            let interface_changed = async {
+                monitor?
+                    .changed(|change| change.address.is_none_or(|ip| !others.contains(&ip)))
+                    .await
+                    .ok()
+            };
+            tokio::select! {
+                () = sleep(RETRY_DELAY) => {}
+                Some(()) = interface_changed => {}
+                changed = self.configs.changed() => if changed.is_err() { return },
             }
+            self.router = Arc::clone(&self.configs.borrow_and_update());
         }
     }
 
-    async fn serve(&mut self, mut network: RouterNetwork, is_active: bool) -> DetachReason {
+    async fn serve(
+        &mut self,
+        monitor: &mut InterfaceMonitor,
+        is_active: bool,
+    ) -> Result<Infallible, DetachReason> {
+        let router = Arc::clone(&self.router);
+        let network = RouterNetwork::open(router, self.other_addresses(), Arc::clone(&self.live))?;
         if self.live.status().role != RouterRole::Backup {
             self.set_role(RouterRole::Backup, Reason::Recovered, None);
         }
         let mut election = Election::new(self.election_config(), self.is_fit(), uptime());
-        if is_active {
-            election.expire_timer(uptime());
-        } else {
-            // A process that was killed has left its virtual MAC address up.
-            network.release_addresses();
-        }
         if self.live.has_given_up.load(Relaxed) {
             // As a backup, it has nothing to carry out.
             election.give_up(uptime());
         }
-        let Err(leaving) = self.run_election(&mut network, &mut election).await;
-        leaving
+        let mut attachment =
+            Attachment { network, election, rivals: Rivals::default(), announcements: 0 };
+        if is_active {
+            // Before any other input, since a backup would remove the addresses.
+            attachment.election.expire_timer(uptime());
+            let step = attachment.election.poll(uptime());
+            self.apply_action(&step, &mut attachment)?;
+        } else {
+            self.reconcile(&mut attachment, Renewal::NotDue)?;
+        }
+        self.run_election(monitor, &mut attachment).await
     }
 
     async fn run_election(
         &mut self,
-        network: &mut RouterNetwork,
-        election: &mut Election,
+        monitor: &mut InterfaceMonitor,
+        attachment: &mut Attachment,
     ) -> Result<Infallible, DetachReason> {
         let mut changes = self.registry.subscribe();
         let mut stalled = self.registry.process_stats().stalled.subscribe();
         let mut check_error = self.check_error.subscribe();
-        let mut extend = interval(ADDRESS_RENEW_INTERVAL);
-        extend.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let live = Arc::clone(&self.live);
+        let mut renewal = interval(ADDRESS_RENEW_INTERVAL);
+        renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut buffer = vec![0; MAX_MESSAGE_BYTES];
-        let mut announcements = 0;
         loop {
-            let wait = election.due().saturating_sub(uptime());
-            let step = tokio::select! {
-                received = network.receive(&mut buffer) => {
-                    let step = self.handle_advertisement(election, network, &received?);
-                    if step.advertise.is_some() {
-                        // Neighbours may have learned of a rival. Not at once: two that disagree
-                        // must not flood the network.
-                        announcements = announcements.max(2);
-                    }
-                    step
-                }
-                () = sleep(wait) => election.poll(uptime()),
-                _ = changes.changed() => election.set_fitness(self.is_fit(), uptime()),
-                _ = stalled.changed() => election.set_fitness(self.is_fit(), uptime()),
-                _ = check_error.changed() => election.set_fitness(self.is_fit(), uptime()),
-                () = live.give_up.notified() => election.give_up(uptime()),
+            let wait = attachment.election.due().saturating_sub(uptime());
+            let network = &attachment.network;
+            let input = tokio::select! {
+                received = network.receive(&mut buffer) => Input::Advertisement(received?),
+                () = sleep(wait) => Input::Timer,
+                _ = changes.changed() => Input::Fitness,
+                _ = stalled.changed() => Input::Fitness,
+                _ = check_error.changed() => Input::Fitness,
+                () = self.live.give_up.notified() => Input::GiveUp,
                 changed = self.configs.changed() => {
-                    if changed.is_err() {
-                        return Err(DetachReason::Removed);
-                    }
-                    self.apply_config(network, election)?
+                    changed.map_err(|_| DetachReason::Removed)?;
+                    Input::Config
                 }
-                _ = extend.tick() => {
-                    if election.role() == ElectionRole::Active {
-                        network.hold_addresses(&self.router.addresses)?;
-                        if announcements > 0 {
-                            announcements -= 1;
-                            network.announce();
-                        }
-                    }
-                    ElectionAction::default()
+                changed = monitor.changed(|change| network.is_affected_by(change)) => {
+                    changed.map_err(|error| VrrpError::of("watching interfaces", &error))?;
+                    Input::Interface
                 }
+                _ = renewal.tick() => Input::Renewal,
+                () = self.outdated_hook.notified() => Input::OutdatedHook,
             };
-            if live.is_handed_over.load(Relaxed) {
+            if self.live.is_handed_over.load(Relaxed) {
                 // The process that has taken over decides now.
                 return Err(DetachReason::Removed);
             }
-            if step.change.is_some_and(|(role, _)| role == ElectionRole::Active) {
-                announcements = ANNOUNCEMENT_COUNT;
-            }
-            self.apply_action(&step, network, election)?;
+            let step = self.handle_input(input, attachment)?;
+            self.apply_action(&step, attachment)?;
         }
     }
 
-    fn apply_action(
-        &self,
-        step: &ElectionAction,
-        network: &mut RouterNetwork,
-        election: &Election,
+    fn handle_input(
+        &mut self,
+        input: Input,
+        attachment: &mut Attachment,
+    ) -> Result<ElectionAction, DetachReason> {
+        let now = uptime();
+        let is_active = attachment.election.role() == ElectionRole::Active;
+        match input {
+            Input::Advertisement(received) => {
+                return Ok(self.handle_advertisement(attachment, &received));
+            }
+            Input::Timer => {
+                if !is_active {
+                    // The silence may be due to our own link, whose notification can be late.
+                    self.reconcile(attachment, Renewal::NotDue)?;
+                }
+                return Ok(attachment.election.poll(now));
+            }
+            Input::Fitness => return Ok(attachment.election.set_fitness(self.is_fit(), now)),
+            Input::GiveUp => return Ok(attachment.election.give_up(now)),
+            Input::Config => return self.apply_config(attachment),
+            Input::Interface => self.reconcile(attachment, Renewal::NotDue)?,
+            Input::Renewal => {
+                self.reconcile(attachment, Renewal::Due)?;
+                if is_active && attachment.announcements > 0 {
+                    attachment.announcements -= 1;
+                    attachment.network.announce();
+                }
+                if is_active && attachment.rivals.poll(now) {
+                    self.repeat_on_change();
+                }
+            }
+            Input::OutdatedHook if is_active => {}
+            Input::OutdatedHook => attachment.network.notify_active(PRIORITY_RESIGN),
+        }
+        Ok(ElectionAction::default())
+    }
+
+    /// Reads the interface, and makes its addresses match the role.
+    fn reconcile(
+        &mut self,
+        attachment: &mut Attachment,
+        renewal: Renewal,
     ) -> Result<(), VrrpError> {
+        let Attachment { network, election, announcements, .. } = attachment;
+        let change = network.refresh(Arc::clone(&self.router), self.other_addresses())?;
+        if change.has_flapped {
+            election.handle_link_flap(uptime());
+        }
+        if election.role() == ElectionRole::Backup {
+            if let Some(address) = network.release_addresses() {
+                self.warnings.leftover(address, &self.router.interface);
+            }
+        } else if network.hold_addresses(renewal)? || change.has_flapped || change.has_new_mac {
+            network.announce();
+            *announcements = ANNOUNCEMENT_COUNT;
+        }
+        Ok(())
+    }
+
+    fn apply_action(
+        &mut self,
+        step: &ElectionAction,
+        attachment: &mut Attachment,
+    ) -> Result<(), VrrpError> {
+        let Attachment { network, election, rivals, announcements } = attachment;
         self.live.update(|status| status.priority = election.priority());
         // Store this for the next network connection and the next process, before anything here can
         // fail.
@@ -203,22 +310,26 @@ impl RouterNode {
         if step.change.is_some_and(|(role, _)| role == ElectionRole::Active) {
             // Add the addresses first, since other nodes stop waiting once they get our
             // advertisement.
-            network.hold_addresses(&self.router.addresses)?;
+            network.hold_addresses(Renewal::Due)?;
         }
         if let Some(priority) = step.advertise {
-            network.advertise(priority)?;
+            // A failure is no fault: other peers may hear us, and clients may reach us.
+            self.warnings.sent(&network.advertise(priority));
         }
         match step.change {
             Some((ElectionRole::Active, why)) => {
                 network.announce();
+                *announcements = ANNOUNCEMENT_COUNT;
+                rivals.handle_takeover(uptime());
                 self.set_role(RouterRole::Active, why, self.unfit_reason());
             }
             Some((ElectionRole::Backup, why)) => {
                 network.release_addresses();
-                if why == Reason::PeerPreferred && !self.router.virtual_mac {
+                if why == Reason::PeerPreferred {
                     // After a split, the winner may not have heard of us, and must announce the
                     // addresses again.
-                    network.advertise(election.priority())?;
+                    network.notify_active(election.priority());
+                    rivals.handle_yield(uptime());
                 }
                 self.set_role(RouterRole::Backup, why, self.unfit_reason());
             }
@@ -228,46 +339,67 @@ impl RouterNode {
     }
 
     fn handle_advertisement(
-        &self,
-        election: &mut Election,
-        network: &RouterNetwork,
+        &mut self,
+        attachment: &mut Attachment,
         received: &ReceivedAdvertisement,
     ) -> ElectionAction {
-        match &received.advert {
-            Ok(advert) => {
-                self.live.update(|status| status.peer = Some((received.from, advert.priority)));
-                let is_higher = received.from > network.own();
-                let advertisement = PeerAdvertisement {
-                    priority: advert.priority,
-                    interval: advert.interval,
-                    is_higher,
-                };
-                election.handle_advertisement(advertisement, uptime())
-            }
-            Err(error) => {
-                self.live.update(|status| {
-                    status.ignored += 1;
-                    status.last_ignored = Some(format!("from {}: {error}", received.from));
-                });
-                ElectionAction::default()
-            }
+        let Attachment { network, election, rivals, announcements } = attachment;
+        let from = received.from;
+        if let Some(cause) = received.problem {
+            self.warnings.dropped(from, cause);
         }
+        let Some((advert, checksum_scope)) = &received.advert else {
+            return ElectionAction::default();
+        };
+        network.adopt_checksum_scope(*checksum_scope);
+        self.warnings.compare(from, advert, &self.router);
+        self.live.update(|status| status.peer = Some((from, advert.priority)));
+        let advertisement = PeerAdvertisement {
+            priority: advert.priority,
+            interval: advert.interval,
+            is_higher: from > network.own(),
+        };
+        let now = uptime();
+        let step = election.handle_advertisement(advertisement, now);
+        if election.role() == ElectionRole::Backup {
+            // Our advertisement must not make the active machine yield to a backup.
+            let is_preferred =
+                (advert.priority, advertisement.is_higher) > (election.priority(), false);
+            if rivals.handle_as_backup(advertisement, now) && is_preferred {
+                network.notify_active(election.priority());
+            }
+            return step;
+        }
+        // Neighbours may have learned of the rival. Not at once: two that disagree must not flood
+        // the network.
+        *announcements = (*announcements).max(2);
+        if rivals.handle_as_active(advertisement, now) {
+            self.repeat_on_change();
+        }
+        if rivals.is_persistent() {
+            self.warnings.rival(from);
+        }
+        step
+    }
+
+    /// Runs `on_change` with the same role, since that of another machine may have moved the
+    /// addresses.
+    fn repeat_on_change(&self) {
+        self.roles.send_modify(|_| {});
     }
 
     /// Applies new settings without detaching, if possible.
     fn apply_config(
         &mut self,
-        network: &mut RouterNetwork,
-        election: &mut Election,
+        attachment: &mut Attachment,
     ) -> Result<ElectionAction, DetachReason> {
         let new = Arc::clone(&self.configs.borrow_and_update());
         let old = std::mem::replace(&mut self.router, Arc::clone(&new));
         let network_settings = |router: &VirtualRouter| {
-            let is_ipv4 = router.addresses.iter().any(|(address, _)| address.is_ipv4());
             (
                 router.interface.clone(),
                 router.router_id,
-                is_ipv4,
+                router.is_ipv4(),
                 router.version,
                 router.virtual_mac,
             )
@@ -275,13 +407,18 @@ impl RouterNode {
         if network_settings(&old) != network_settings(&new) {
             return Err(DetachReason::Reconfigured);
         }
-        network.apply(&new);
-        let step = election.apply(self.election_config(), self.is_fit(), uptime());
-        if election.role() == ElectionRole::Active {
-            network.hold_addresses(&new.addresses)?;
-            network.announce();
-        }
-        Ok(step)
+        self.reconcile(attachment, Renewal::Due)?;
+        Ok(attachment.election.apply(self.election_config(), self.is_fit(), uptime()))
+    }
+
+    /// The addresses of the other virtual routers on the same interface.
+    fn other_addresses(&self) -> Vec<IpAddr> {
+        let snapshot = self.registry.snapshot();
+        let routers = snapshot.config.routers.iter();
+        routers
+            .filter(|other| other.name != self.name && other.interface == self.router.interface)
+            .flat_map(|other| other.addresses.iter().map(|(address, _)| *address))
+            .collect()
     }
 
     fn election_config(&self) -> ElectionConfig {
@@ -316,6 +453,9 @@ impl RouterNode {
             status.takeovers += u64::from(role == RouterRole::Active);
             (status.role, status.since, status.reason) = (role, SystemTime::now(), Some(why));
             status.error.clone_from(&error);
+            if role != RouterRole::Active {
+                status.send_error = None;
+            }
         });
         self.roles.send_if_modified(|known| std::mem::replace(known, role) != role);
         let name = self.name.clone();

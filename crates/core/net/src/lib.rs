@@ -32,9 +32,11 @@ pub use buffer::object_pool::{ObjectPool, Pooled};
 pub use drain::{Drain, DrainSignal, DrainWatch, HandoverTarget};
 pub use fd_reserve::{descriptor_limit, reserve_descriptors, wait_for_descriptor_shortage};
 pub use files::replace_file;
+pub use netlink::interface::InterfaceAddress;
 pub use netlink::link_layer::{
-    Interface, PacketSocket, RawIpSocket, ReceivedPacket, has_network_capabilities,
+    Interface, PacketSocket, RawIpReceiver, RawIpSender, ReceivedPacket, has_network_capabilities,
 };
+pub use netlink::monitor::{InterfaceChange, InterfaceMonitor};
 pub use relay::{RelayDirection, RelayError, RelayTimeouts, relay, relay_unlimited};
 pub use socket::activation::ActivatedSocket;
 pub use socket::connected::Socket;

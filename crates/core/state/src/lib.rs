@@ -45,7 +45,7 @@ pub use cluster::nodes::{
 pub use cluster::tunnels::{
     LinkLive, ResumeCounters, RetiredStreams, TunnelCommand, TunnelLive, TunnelRegistry,
 };
-pub use cluster::vrrp::{RouterLive, RouterRole, RouterStatus, VirtualRouters};
+pub use cluster::vrrp::{DropCause, RouterLive, RouterRole, RouterStatus, VirtualRouters};
 pub use connections::{
     ConnectionGuard, ConnectionId, ConnectionState, ConnectionView, Connections,
 };

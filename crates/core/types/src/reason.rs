@@ -209,6 +209,7 @@ reasons! {
     PeerSilent "peer-silent" "The node that held a virtual router's addresses stopped advertising, or left.";
     PeerPreferred "peer-preferred" "A node with a higher priority has a virtual router's addresses.";
     Unfit "unfit" "This node cannot serve the clients of a virtual router: a pool lacks targets, a worker is stalled, or the check fails.";
+    InterfaceDown "interface-down" "The network interface of a virtual router is down, or has no carrier.";
     GivenUp "given-up" "An operator made this node give up a virtual router's addresses.";
     NodeDrained "node-drained" "An operator is draining a node: its agents move to other nodes.";
     NodeStopping "node-stopping" "A node is stopping or being upgraded, and asks its agents to reconnect.";

@@ -50,6 +50,9 @@ pub(crate) async fn give_up(
 fn view(snapshot: &Snapshot, name: &str, live: &RouterLive) -> Option<VirtualRouter> {
     let config = snapshot.config.routers.iter().find(|router| router.name.as_str() == name)?;
     let status = live.status();
+    let ignored = status.ignored();
+    let dropped = status.dropped_by_cause().filter(|(_, count)| *count > 0);
+    let dropped = dropped.map(|(cause, count)| (cause.as_str().to_owned(), count)).collect();
     Some(VirtualRouter {
         name: name.to_owned(),
         role: status.role.as_str().to_owned(),
@@ -67,7 +70,10 @@ fn view(snapshot: &Snapshot, name: &str, live: &RouterLive) -> Option<VirtualRou
         peer: status.peer.map(|(address, _)| address.to_string()),
         peer_priority: status.peer.map(|(_, priority)| priority),
         takeovers: status.takeovers,
-        ignored: status.ignored,
+        ignored,
         last_ignored: status.last_ignored,
+        dropped,
+        send_errors: status.send_errors,
+        send_error: status.send_error,
     })
 }

@@ -23,9 +23,21 @@ pub(super) fn write(text: &mut MetricsWriter, routers: &VirtualRouters) {
     text.family(
         "evenkeel_vrrp_ignored_total",
         MetricType::Counter,
-        "Malformed advertisements for a virtual router.",
+        "Dropped advertisements that had the ID of a virtual router.",
     );
     for (labels, status) in &all {
-        text.sample(labels, status.ignored);
+        text.sample(labels, status.ignored());
+    }
+    let help = "Dropped advertisements, by cause.";
+    text.family("evenkeel_vrrp_dropped_total", MetricType::Counter, help);
+    for (labels, status) in &all {
+        for (cause, count) in status.dropped_by_cause() {
+            text.sample(&labels.clone().with("cause", cause.as_str()), count);
+        }
+    }
+    let help = "Advertisements that could not be sent, counted per peer.";
+    text.family("evenkeel_vrrp_send_errors_total", MetricType::Counter, help);
+    for (labels, status) in &all {
+        text.sample(labels, status.send_errors);
     }
 }

@@ -76,6 +76,16 @@ fn active_node_yields_to_a_higher_priority_and_responds_to_a_lower_one() {
 }
 
 #[test]
+fn a_link_flap_delays_a_take_over_but_no_advertisement() {
+    let mut backup = Election::new(CONFIG, true, Duration::ZERO);
+    backup.handle_link_flap(3 * SECOND);
+    assert_eq!(backup.due().as_millis(), 6_609);
+    let (mut node, now) = active();
+    node.handle_link_flap(now);
+    assert_eq!(node.due(), now + SECOND);
+}
+
+#[test]
 fn unfit_node_takes_the_addresses_only_as_a_last_resort() {
     let (mut node, now) = active();
     let left = ElectionAction {

@@ -10,10 +10,10 @@ use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, Socket, Type}
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use crate::{netlink::interface, sys};
+use crate::netlink::interface::{self, InterfaceAddress, Link};
+use crate::sys;
 
-/// Packets must come from a neighbour. Requiring this hop limit rejects any that have passed a
-/// router.
+/// Packets are sent with this hop limit, so a lower one shows that they have passed a router.
 const HOP_LIMIT: u32 = 255;
 
 /// Whether this process has the capabilities that this module needs.
@@ -23,51 +23,81 @@ pub fn has_network_capabilities() -> bool {
     capabilities(None).is_ok_and(|own| own.effective.contains(needed))
 }
 
-/// A network interface.
+/// A network interface, as it was when it was read.
 #[derive(Debug, Clone)]
 pub struct Interface {
     name: String,
-    index: u32,
-    mac: [u8; 6],
-    addresses: Vec<IpAddr>,
+    link: Link,
+    addresses: Vec<InterfaceAddress>,
 }
 
 impl Interface {
     /// The interface with this name, as it is now.
     pub fn find(name: &str) -> io::Result<Self> {
-        let (index, mac) = interface::link(name)?;
-        Ok(Self { name: name.to_owned(), index, mac, addresses: interface::addresses(index)? })
+        let link = interface::link(name)?;
+        Ok(Self { name: name.to_owned(), link, addresses: interface::addresses(link.index)? })
+    }
+
+    /// Reads it again, even if it has been renamed. Fails if it has been removed.
+    pub fn refresh(&mut self) -> io::Result<()> {
+        self.link = interface::link_by_index(self.index())?;
+        self.addresses = interface::addresses(self.index())?;
+        Ok(())
+    }
+
+    /// Its index. An interface that is removed and added again gets a new one.
+    pub fn index(&self) -> u32 {
+        self.link.index
     }
 
     /// Its Ethernet address; 0 if it has none.
     pub fn mac(&self) -> [u8; 6] {
-        self.mac
+        self.link.mac
+    }
+
+    /// Whether it is administratively up.
+    pub fn is_up(&self) -> bool {
+        self.link.flags & libc::IFF_UP != 0
+    }
+
+    /// Whether it has a carrier and is operational (RFC 2863).
+    pub fn is_running(&self) -> bool {
+        let needed = libc::IFF_LOWER_UP | libc::IFF_RUNNING;
+        self.link.flags & needed == needed
+    }
+
+    /// How often it has lost or regained its carrier.
+    pub fn carrier_changes(&self) -> u32 {
+        self.link.carrier_changes
     }
 
     /// Its addresses, the primary one first.
-    pub fn addresses(&self) -> &[IpAddr] {
+    pub fn addresses(&self) -> &[InterfaceAddress] {
         &self.addresses
     }
 
     /// Adds an address with this lifetime, in whole seconds. Call it again to renew the lifetime:
-    /// if this process dies, the kernel removes the address.
-    pub fn add_address(&self, address: IpAddr, prefix: u8, time: Duration) -> io::Result<()> {
-        interface::add_address(self.index, address, prefix, time)
+    /// if this process dies, the kernel removes the address. An IPv6 address is added as deprecated.
+    pub fn add_address(&self, address: InterfaceAddress, time: Duration) -> io::Result<()> {
+        interface::add_address(self.index(), address, time)
+    }
+
+    /// Makes the kernel keep the other addresses of a network when its primary one is removed.
+    pub fn promote_secondaries(&self) -> io::Result<()> {
+        interface::promote_secondaries(self.index())
     }
 
     /// Removes an address.
     pub fn remove_address(&self, address: IpAddr, prefix: u8) -> io::Result<()> {
-        interface::remove_address(self.index, address, prefix)
+        interface::remove_address(self.index(), address, prefix)
     }
 
     /// Returns the macvlan interface on top of this one with this Ethernet address. If it is
-    /// missing, it is created in the down state. Its name is `prefix` followed by this interface's
-    /// index.
-    pub fn ensure_macvlan(&self, prefix: &str, mac: [u8; 6]) -> io::Result<Self> {
-        let name = format!("{prefix}.{:x}", self.index);
-        match Self::find(&name) {
-            Ok(found) if found.mac == mac => Ok(found),
-            _ => interface::add_macvlan(&name, self.index, mac).and_then(|()| Self::find(&name)),
+    /// missing, it is created in the down state.
+    pub fn ensure_macvlan(&self, name: &str, mac: [u8; 6]) -> io::Result<Self> {
+        match Self::find(name) {
+            Ok(found) if found.mac() == mac => Ok(found),
+            _ => interface::add_macvlan(name, self.index(), mac).and_then(|()| Self::find(name)),
         }
     }
 
@@ -78,18 +108,18 @@ impl Interface {
 
     /// Sets it up or down.
     pub fn set_up(&self, is_up: bool) -> io::Result<()> {
-        interface::set_link(self.index, is_up)
+        interface::set_link(self.index(), is_up)
     }
 
     /// Removes an interface that [`Interface::ensure_macvlan`] created.
     pub fn remove(&self) -> io::Result<()> {
-        interface::remove_link(self.index)
+        interface::remove_link(self.index())
     }
 
     /// Opens a packet socket on this interface.
     pub fn packet_socket(&self) -> io::Result<PacketSocket> {
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
-        Ok(PacketSocket { socket, interface: sys::link_address(self.index)? })
+        Ok(PacketSocket { socket, interface: sys::link_address(self.index())? })
     }
 }
 
@@ -113,86 +143,96 @@ impl PacketSocket {
     }
 }
 
-/// Raw sockets for exchanging packets of a portless IP protocol with neighbours.
+/// Sends packets of a portless IP protocol to one destination. Packets that wait for the ARP reply
+/// of a dead host fill a socket's buffer, so destinations must not share one.
 #[derive(Debug)]
-pub struct RawIpSocket {
-    sender: Socket,
-    receiver: AsyncFd<OwnedFd>,
-    is_ipv4: bool,
-    scope: u32,
+pub struct RawIpSender {
+    socket: Socket,
+    to: SockAddr,
 }
 
-/// A packet from a neighbour.
+impl RawIpSender {
+    /// Opens the protocol on this interface, from the address `own` to a host or a group.
+    /// `checksum_at`: where the messages have their checksum, which the kernel handles for IPv6.
+    pub fn open(
+        interface: &Interface,
+        protocol: u8,
+        own: IpAddr,
+        to: IpAddr,
+        checksum_at: i32,
+    ) -> io::Result<Self> {
+        let socket = raw_socket(interface, protocol, own, checksum_at)?;
+        if let IpAddr::V4(own) = own {
+            socket.set_multicast_ttl_v4(HOP_LIMIT)?;
+            socket.set_ttl_v4(HOP_LIMIT)?;
+            socket.set_multicast_loop_v4(false)?;
+            socket.set_multicast_if_v4(&own)?;
+        } else {
+            socket.set_multicast_hops_v6(HOP_LIMIT)?;
+            socket.set_unicast_hops_v6(HOP_LIMIT)?;
+            socket.set_multicast_loop_v6(false)?;
+            socket.set_multicast_if_v6(interface.index())?;
+        }
+        // It is never read, but gets copies of incoming packets.
+        socket.set_recv_buffer_size(0)?;
+        socket.bind(&destination(own, interface.index()))?;
+        Ok(Self { socket, to: destination(to, interface.index()) })
+    }
+
+    /// Sends a message without blocking.
+    pub fn send(&self, message: &[u8]) -> io::Result<()> {
+        self.socket.send_to(message, &self.to).map(drop)
+    }
+}
+
+/// Receives the packets of a portless IP protocol on one interface.
+#[derive(Debug)]
+pub struct RawIpReceiver {
+    socket: AsyncFd<OwnedFd>,
+    is_ipv4: bool,
+}
+
+/// A packet of a portless IP protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReceivedPacket {
     /// The sender.
     pub from: IpAddr,
     /// The destination address; `None` for IPv6.
     pub to: Option<IpAddr>,
+    /// Its hop limit is below 255.
+    pub is_routed: bool,
     /// Offset and end of the message in the buffer.
     pub range: (usize, usize),
 }
 
-impl RawIpSocket {
-    /// Opens the protocol on this interface: sends from the address `own`, and receives what is
-    /// sent to it or to `group`. `checksum_at`: where the messages have their checksum, which the
-    /// kernel handles for IPv6.
+impl RawIpReceiver {
+    /// Receives what is sent to this machine or to `group`. With IPv6, the kernel drops messages
+    /// whose checksum at `checksum_at` is wrong.
     pub fn open(
         interface: &Interface,
         protocol: u8,
-        own: IpAddr,
         group: IpAddr,
         checksum_at: i32,
     ) -> io::Result<Self> {
-        let domain = Domain::for_address(SocketAddr::new(own, 0));
-        let protocol = Protocol::from(i32::from(protocol));
-        let sender = Socket::new(domain, Type::RAW, Some(protocol))?;
-        let to = Socket::new(domain, Type::RAW, Some(protocol))?;
-        // One socket per direction, because a socket bound to an address receives no multicast.
-        sender.bind_device(Some(interface.name.as_bytes()))?;
-        to.bind_device(Some(interface.name.as_bytes()))?;
-        to.set_nonblocking(true)?;
-        let index = InterfaceIndexOrAddress::Index(interface.index);
-        match (own, group) {
-            (IpAddr::V4(own), IpAddr::V4(group)) => {
-                sender.set_multicast_ttl_v4(HOP_LIMIT)?;
-                sender.set_ttl_v4(HOP_LIMIT)?;
-                sender.set_multicast_loop_v4(false)?;
-                sender.set_multicast_if_v4(&own)?;
-                to.join_multicast_v4_n(&group, &index)?;
+        let socket = raw_socket(interface, protocol, group, checksum_at)?;
+        match group {
+            IpAddr::V4(group) => {
+                let index = InterfaceIndexOrAddress::Index(interface.index());
+                socket.join_multicast_v4_n(&group, &index)?;
             }
-            (IpAddr::V6(_), IpAddr::V6(group)) => {
-                sender.set_multicast_hops_v6(HOP_LIMIT)?;
-                sender.set_unicast_hops_v6(HOP_LIMIT)?;
-                sender.set_multicast_loop_v6(false)?;
-                sender.set_multicast_if_v6(interface.index)?;
-                to.join_multicast_v6(&group, interface.index)?;
-                to.set_recv_hoplimit_v6(true)?;
-                sys::set_checksum_offset(sender.as_fd(), checksum_at)?;
-                sys::set_checksum_offset(to.as_fd(), checksum_at)?;
+            IpAddr::V6(group) => {
+                socket.join_multicast_v6(&group, interface.index())?;
+                socket.set_recv_hoplimit_v6(true)?;
             }
-            _ => return Err(io::Error::from(io::ErrorKind::InvalidInput)),
         }
-        let scope = interface.index;
-        let is_ipv4 = own.is_ipv4();
-        sender.bind(&destination(own, scope))?;
-        Ok(Self {
-            sender,
-            receiver: sys::register_fd(to.into(), Interest::READABLE)?,
-            is_ipv4,
-            scope,
-        })
+        let socket = sys::register_fd(socket.into(), Interest::READABLE)?;
+        Ok(Self { socket, is_ipv4: group.is_ipv4() })
     }
 
-    /// Sends a message to a neighbour or to the group.
-    pub fn send(&self, to: IpAddr, message: &[u8]) -> io::Result<()> {
-        self.sender.send_to(message, &destination(to, self.scope)).map(drop)
-    }
-
-    /// Receives the next packet from a neighbour, ignoring those that have passed a router.
+    /// Receives the next packet.
     pub async fn receive(&self, into: &mut [u8]) -> io::Result<ReceivedPacket> {
         loop {
-            let mut ready = self.receiver.readable().await?;
+            let mut ready = self.socket.readable().await?;
             let received = match ready.try_io(|socket| sys::receive_with_hops(socket.as_fd(), into))
             {
                 Ok(received) => received?,
@@ -204,14 +244,29 @@ impl RawIpSocket {
             } else {
                 from.map(|from| (from, None, hops, 0))
             };
-            match message {
-                Some((from, to, hops, start)) if u32::from(hops) == HOP_LIMIT => {
-                    return Ok(ReceivedPacket { from, to, range: (start, len) });
-                }
-                _ => {}
+            if let Some((from, to, hops, start)) = message {
+                let is_routed = u32::from(hops) != HOP_LIMIT;
+                return Ok(ReceivedPacket { from, to, is_routed, range: (start, len) });
             }
         }
     }
+}
+
+/// A non-blocking socket on this interface, for the family of `address`.
+fn raw_socket(
+    interface: &Interface,
+    protocol: u8,
+    address: IpAddr,
+    checksum_at: i32,
+) -> io::Result<Socket> {
+    let domain = Domain::for_address(SocketAddr::new(address, 0));
+    let protocol = Protocol::from(i32::from(protocol));
+    let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(protocol))?;
+    socket.bind_device(Some(interface.name.as_bytes()))?;
+    if address.is_ipv6() {
+        sys::set_checksum_offset(socket.as_fd(), checksum_at)?;
+    }
+    Ok(socket)
 }
 
 /// The sender, the destination, the hop limit and the offset of the payload. Linux has checked the

@@ -2,4 +2,5 @@
 
 pub(crate) mod interface;
 pub(crate) mod link_layer;
+pub(crate) mod monitor;
 pub mod route;

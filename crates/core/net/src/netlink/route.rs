@@ -31,7 +31,7 @@ pub struct InterfaceState {
 impl InterfaceState {
     /// Looks up an interface by name; `ENODEV` if there is none.
     pub fn by_name(name: &str) -> io::Result<Self> {
-        Self::by_index(crate::netlink::interface::link(name)?.0)
+        Self::by_index(crate::netlink::interface::link(name)?.index)
     }
 
     /// Looks up an interface by index; `ENODEV` if there is none.

@@ -31,6 +31,55 @@ impl RouterRole {
     }
 }
 
+/// Why an advertisement was dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DropCause {
+    /// It has passed a router, and is not from a unicast peer.
+    HopLimit,
+    /// It is truncated.
+    Length,
+    /// It has another version of the protocol.
+    Version,
+    /// It is another type of message.
+    Type,
+    /// Its checksum is wrong.
+    Checksum,
+    /// Its interval is 0.
+    Interval,
+    /// It has a password or an authentication header.
+    Authentication,
+    /// It claims an address of this virtual router for another one.
+    RouterId,
+}
+
+impl DropCause {
+    /// All of them, in the order of their declaration.
+    pub const ALL: [Self; 8] = [
+        Self::HopLimit,
+        Self::Length,
+        Self::Version,
+        Self::Type,
+        Self::Checksum,
+        Self::Interval,
+        Self::Authentication,
+        Self::RouterId,
+    ];
+
+    /// The word in metrics and the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::HopLimit => "hop-limit",
+            Self::Length => "length",
+            Self::Version => "version",
+            Self::Type => "type",
+            Self::Checksum => "checksum",
+            Self::Interval => "interval",
+            Self::Authentication => "authentication",
+            Self::RouterId => "router-id",
+        }
+    }
+}
+
 /// A virtual router as this machine sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterStatus {
@@ -48,10 +97,26 @@ pub struct RouterStatus {
     pub peer: Option<(IpAddr, u8)>,
     /// How often this machine has become active.
     pub takeovers: u64,
-    /// Messages that were ignored, because they were damaged or belong to others.
-    pub ignored: u64,
+    /// Dropped advertisements, indexed by [`DropCause`].
+    pub dropped: [u64; DropCause::ALL.len()],
     /// The last of them: from whom, and why.
     pub last_ignored: Option<String>,
+    /// Advertisements that could not be sent, counted per peer.
+    pub send_errors: u64,
+    /// Why the latest advertisement could not be sent to every peer.
+    pub send_error: Option<String>,
+}
+
+impl RouterStatus {
+    /// The dropped advertisements that had the ID of this virtual router.
+    pub fn ignored(&self) -> u64 {
+        self.dropped.iter().sum::<u64>() - self.dropped[DropCause::RouterId as usize]
+    }
+
+    /// The number of dropped advertisements for each cause.
+    pub fn dropped_by_cause(&self) -> impl Iterator<Item = (DropCause, u64)> {
+        DropCause::ALL.into_iter().zip(self.dropped)
+    }
 }
 
 /// One virtual router.
@@ -107,8 +172,10 @@ impl VirtualRouters {
             error: None,
             peer: None,
             takeovers: 0,
-            ignored: 0,
+            dropped: Default::default(),
             last_ignored: None,
+            send_errors: 0,
+            send_error: None,
         };
         let live = Arc::new(RouterLive {
             status: Mutex::new(status),

@@ -305,6 +305,7 @@ pub(crate) fn routers(routers: &[VirtualRouter], table_style: TableStyle) -> Str
             Some(priority) => format!("{peer} ({priority})"),
             None => peer.clone(),
         });
+        let fault = router.fault.as_deref().or(router.send_error.as_deref());
         let cells = [
             router.name.clone(),
             router.role.clone(),
@@ -312,9 +313,9 @@ pub(crate) fn routers(routers: &[VirtualRouter], table_style: TableStyle) -> Str
             router.priority.to_string(),
             or_dash(peer.as_deref()),
             or_dash(router.reason.as_deref()),
-            or_dash(router.fault.as_deref().or(router.last_ignored.as_deref())),
+            or_dash(fault.or(router.last_ignored.as_deref())),
         ];
-        (if router.fault.is_some() { BAD } else { PLAIN }, cells)
+        (if fault.is_some() { BAD } else { PLAIN }, cells)
     };
     render(table_style, columns, routers.iter().map(row))
 }

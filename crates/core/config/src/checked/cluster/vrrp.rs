@@ -37,3 +37,15 @@ pub struct VirtualRouter {
     /// The Ethernet address moves, too. Only with multicast.
     pub virtual_mac: bool,
 }
+
+impl VirtualRouter {
+    /// Whether its addresses are IPv4.
+    pub fn is_ipv4(&self) -> bool {
+        self.addresses.iter().any(|(address, _)| address.is_ipv4())
+    }
+
+    /// Whether this is one of its addresses.
+    pub fn has_address(&self, ip: IpAddr) -> bool {
+        self.addresses.iter().any(|(address, _)| *address == ip)
+    }
+}

@@ -37,6 +37,7 @@ table! {
     /// gives half a second, if the network never delays packets that long.
     advertise_interval: Duration = time(Duration::from_millis(10), Duration::from_millis(40_950), seconds(1));
     /// The other machines, if the network does not support multicast, like those of most clouds.
+    /// They may be behind routers.
     unicast_peers: List = one_or_list(&ValueKind::CustomSyntax { what: "an address such as \"10.0.0.2\"" }, MAX_ENTRIES);
     /// The version of the protocol. 2 is for old peers: IPv4 only, with an interval of whole
     /// seconds.
@@ -55,9 +56,10 @@ table! {
     /// Why this default: It equals the interval of probes. Two consecutive results decide, so one
     /// slow run causes no failover.
     check_interval: Duration = time(Duration::from_millis(100), seconds(3600), seconds(2));
-    /// A program with its arguments, run when the role of this machine has changed: for example to
-    /// move an address through the API of a cloud. `{role}` stands for `active`, `backup` or
-    /// `faulty`, and `{name}` for the virtual router.
+    /// A program with its arguments, run when the role of this machine has changed, or another
+    /// machine was active at the same time: for example to move an address through the API of a
+    /// cloud. `{role}` stands for `active`, `backup` or `faulty`, and `{name}` for the virtual
+    /// router.
     on_change: List = one_or_list(&WORD, MAX_ENTRIES);
     /// Use the Ethernet address of the virtual router, which moves with the addresses, instead of
     /// that of the interface. For neighbours that ignore gratuitous ARP.
