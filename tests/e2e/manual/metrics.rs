@@ -50,9 +50,12 @@ const SECTIONS: [(&str, &str); 7] = [
 const ENUMERATED_LABELS: [&str; 5] = ["answer", "class", "resumed", "state", "way"];
 
 /// VRRP needs a network namespace, which not every machine allows. So that the page can be
-/// generated anywhere, these families get their label from here, and a second test verifies it.
+/// generated anywhere, these families get their labels from here, and a second test verifies them.
 const VRRP_PREFIX: &str = "evenkeel_vrrp_";
-const VRRP_LABEL: &str = "router";
+
+fn vrrp_labels(family: &str) -> &'static [&'static str] {
+    if family == "evenkeel_vrrp_dropped_total" { &["cause", "router"] } else { &["router"] }
+}
 
 /// This family has no labels, and gets its first sample only when a node fails in mid-stream.
 const RESUME_HISTOGRAM: &str = "evenkeel_resume_gap_seconds";
@@ -222,8 +225,9 @@ fn the_reference_has_every_metric() {
     let mut families = exported_families(&expected);
     let unexpected: Vec<_> = families.keys().filter(|name| !expected.contains(*name)).collect();
     assert!(unexpected.is_empty(), "the search of the sources misses {unexpected:?}");
-    for (_, family) in families.iter_mut().filter(|(name, _)| name.starts_with(VRRP_PREFIX)) {
-        family.labels.insert(VRRP_LABEL.to_owned(), BTreeSet::new());
+    for (name, family) in families.iter_mut().filter(|(name, _)| name.starts_with(VRRP_PREFIX)) {
+        let labels = vrrp_labels(name).iter().map(|label| ((*label).to_owned(), BTreeSet::new()));
+        family.labels.extend(labels);
     }
 
     let mut page = INTRODUCTION.to_owned();
@@ -252,12 +256,11 @@ fn vrrp_metrics_have_the_documented_label() {
     let proxy = launch(Config::http().target("192.0.2.2:80").append(router)).wrap(&wrapper).start();
     retry(|| {
         let families = scrape(&proxy);
-        let vrrp = families.iter().filter(|(name, _)| name.starts_with(VRRP_PREFIX));
-        let labels: BTreeSet<String> = vrrp.map(|(_, family)| family.labels_text()).collect();
-        if labels == BTreeSet::from([format!("`{VRRP_LABEL}`")]) {
-            Ok(())
-        } else {
-            Err(format!("the VRRP metrics have the labels {labels:?}"))
+        let mut vrrp = families.iter().filter(|(name, _)| name.starts_with(VRRP_PREFIX)).peekable();
+        vrrp.peek().ok_or("there are no VRRP metrics")?;
+        match vrrp.find(|(name, family)| !family.labels.keys().eq(vrrp_labels(name))) {
+            None => Ok(()),
+            Some((name, family)) => Err(format!("{name} has the labels {}", family.labels_text())),
         }
     });
 }

@@ -1,8 +1,14 @@
 //! Virtual routers on a real network: several hosts on one switch, and keepalived as an independent
 //! peer.
 
+#[macro_use]
+mod oracle;
+
+mod addresses;
 mod hooks;
+mod interface;
 mod packets;
+mod peers;
 mod takeover;
 
 use evenkeel_admin_api::VirtualRouter;
@@ -55,6 +61,22 @@ impl Lan {
     /// Sets a host's port on the switch `up` or `down`.
     fn plug(&self, host: usize, state: &str) {
         self.switch.ip(&["link", "set", &self.cables[host], state]).unwrap();
+    }
+
+    /// Cuts the first two hosts off from each other, or joins them again. Both keep their carrier,
+    /// and reach the other hosts.
+    fn partition(&self, is_split: bool) {
+        let state = if is_split { "on" } else { "off" };
+        for cable in &self.cables[..2] {
+            let isolate = ["link", "set", cable, "type", "bridge_slave", "isolated", state];
+            self.switch.ip(&isolate).unwrap();
+        }
+    }
+
+    /// Runs `ip` on a host, with these words.
+    #[track_caller]
+    fn ip(&self, host: usize, words: &str) -> String {
+        self.hosts[host].ip(&words.split(' ').collect::<Vec<_>>()).unwrap()
     }
 
     /// Starts a balancer that responds with this name.
@@ -122,8 +144,20 @@ impl Lan {
     }
 
     fn has_address(&self, host: usize) -> bool {
-        self.hosts[host].ip(&["address", "show", "dev", "eth0"]).unwrap().contains(VIRTUAL_IP)
+        self.ip(host, "address").contains(VIRTUAL_IP)
     }
+
+    /// Waits until a host has the virtual address, or does not have it.
+    #[track_caller]
+    fn wait_address(&self, host: usize, is_present: bool) {
+        let what = format!("the address to be on host {host}: {is_present}");
+        wait_until(&what, WAIT_TIMEOUT, || self.has_address(host) == is_present);
+    }
+}
+
+/// Writes a file below `/proc/sys/net`.
+fn sysctl(host: &Netns, path: &str, value: &str) {
+    host.enter(|| std::fs::write(format!("/proc/sys/net/{path}"), value)).unwrap();
 }
 
 /// Starts keepalived with priority 150, and these lines for its instance.
@@ -131,7 +165,7 @@ fn keepalived(host: &Netns, dir: &TempDir, address: &str, lines: &str) -> Extern
     let conf = dir.write(
         "keepalived.conf",
         &format!(
-            "global_defs {{ vrrp_version 3\n vrrp_garp_master_repeat 1\n }}\n\
+            "global_defs {{ vrrp_version 3\n dynamic_interfaces\n vrrp_garp_master_repeat 1\n }}\n\
              vrrp_instance web {{\n state BACKUP\n interface eth0\n virtual_router_id 7\n priority 150\n {lines}\n\
              virtual_ipaddress {{\n {address}\n }}\n}}\n"
         ),
@@ -218,11 +252,11 @@ fn f32_after_a_split_one_machine_has_the_address() {
     let a = lan.start_first(0, "a", "priority = 200");
     let b = lan.start_advertising(SLOW_INTERVAL, 1, "b", "priority = 100");
     lan.wait_responder("a");
-    lan.plug(0, "down");
+    lan.partition(true);
     wait_role(&b, "active", "peer-silent");
     lan.wait_responder("b");
     assert!(lan.has_address(0), "neither knows of the other");
-    lan.plug(0, "up");
+    lan.partition(false);
     wait_role(&b, "backup", "peer-preferred");
     lan.wait_responder("a");
     assert_eq!((lan.has_address(0), lan.has_address(1)), (true, false));

@@ -170,9 +170,24 @@ def send(kind=0x31, router=7, count=1, interval=100, error=0, ttl=255, length=12
     send(
         "send(error=1); send(kind=0x21); send(kind=0x32); send(count=9); send(interval=0); send(length=5)",
     );
-    wait_until("six to be ignored", WAIT_TIMEOUT, || {
-        a.admin.metric("evenkeel_vrrp_ignored_total", &[]) == 6.0
+    wait_until("seven to be ignored", WAIT_TIMEOUT, || {
+        a.admin.metric("evenkeel_vrrp_ignored_total", &[]) == 7.0
     });
+    for (cause, count) in [
+        ("hop-limit", 1.0),
+        ("router-id", 1.0),
+        ("checksum", 1.0),
+        ("version", 1.0),
+        ("type", 1.0),
+        ("length", 2.0),
+        ("interval", 1.0),
+    ] {
+        let label = format!("cause=\"{cause}\"");
+        assert_eq!(a.admin.metric("evenkeel_vrrp_dropped_total", &[&label]), count, "{cause}");
+    }
+    for hint in ["`unicast_peers`", "`router_id`", "`version`"] {
+        assert!(a.wait_stderr(hint, WAIT_TIMEOUT).is_some(), "{hint}: {}", a.stderr());
+    }
     assert_eq!((router(&a).role.as_str(), router(&a).peer), ("active", None));
     // Without these defects, the same message is accepted.
     send("send(interval=4000)");

@@ -191,13 +191,6 @@ fn winner_announces_the_address_after_a_partition_heals() {
     // Until its first announcements are over.
     std::thread::sleep(std::time::Duration::from_secs(5));
     lan.wait_responder("a");
-    let isolate = |state| {
-        for cable in &lan.cables[..2] {
-            lan.switch
-                .ip(&["link", "set", cable, "type", "bridge_slave", "isolated", state])
-                .unwrap();
-        }
-    };
     // The client is silent, so only announcements change what it knows.
     let wait_known = |host: usize| {
         let link = lan.hosts[host].ip(&["-brief", "link", "show", "eth0"]).unwrap();
@@ -206,9 +199,9 @@ fn winner_announces_the_address_after_a_partition_heals() {
             lan.hosts[2].ip(&["neighbour", "show", VIRTUAL_IP]).unwrap().contains(mac)
         });
     };
-    isolate("on");
+    lan.partition(true);
     wait_known(1);
-    isolate("off");
+    lan.partition(false);
     wait_role(&b, "backup", "peer-preferred");
     wait_known(0);
 }
