@@ -18,11 +18,12 @@ fn lan_without_promotion(hosts: u8) -> Result<Lan, String> {
 
 fn the_own_address_survives_a_flush_and_the_next_hand_over(product: Product) {
     let Ok(lan) = lan_without_promotion(2) else { skip!("no network namespaces") };
-    let _a = product.start(&lan, 0, FAST);
+    let _a = product.start(&lan, 0, SLOW);
     lan.wait_address(0, true);
     lan.ip(0, "-4 address flush dev eth0");
-    // A renewal in this time would make the virtual address the primary one.
-    sleep(Duration::from_millis(1500));
+    // A renewal is due in this time, but no advertisement. It must not make the virtual address the
+    // primary one.
+    sleep(Duration::from_millis(500));
     lan.ip(0, "address add 10.9.0.1/24 dev eth0");
     lan.wait_address(0, true);
     assert!(lan.ip(0, "route get 10.9.0.2").contains("src 10.9.0.1 "));
