@@ -26,7 +26,7 @@ use crate::read::{NamedTable, ReadContext, Reader};
 
 pub(crate) use listener::listeners::{idle_timeout, udp_settings};
 pub(crate) use pool::pool_tls::{Schemes, table as pool_tls_table};
-pub(crate) use pool::pools::targets;
+pub(crate) use pool::pools::target;
 
 /// A named table: its value, if it is valid, and the position of its name.
 pub(crate) struct NamedSection<'a, V> {

@@ -1,61 +1,98 @@
 //! Targets that are listed outside of the configuration, in the same form.
 
+use std::collections::{HashMap, HashSet};
+
 use evenkeel_types::decode_text;
 use serde_json::{Map, Value as Json, json};
 use toml::de::DeTable;
 
-use crate::check::{Schemes, targets};
+use crate::check::{Schemes, target};
 use crate::checked::Target;
-use crate::diagnostics::problem::{Position, locate};
-use crate::keys::{LISTING, Listing, POOL};
+use crate::diagnostics::problem::{PendingDiagnostic, Position};
+use crate::keys::{LISTING, Listing, POOL, TARGET};
+use crate::limits::MAX_PROBLEMS;
 use crate::output::key_values::Value;
 use crate::output::print::value_text;
-use crate::read::{ReadContext, Reader};
+use crate::read::{Item, ReadContext, Reader};
 use crate::source::EmptySource;
-use crate::values::address::target_address;
+use crate::values::address::{normalized_key, target_address};
+use crate::values::unsafe_chars::escape_unsafe_chars;
 
-/// Reads `targets = […]` from TOML, as in a pool.
-///
-/// A table for each target (`[[targets]]`) is rejected, because the first half of such a file is
-/// valid TOML while it is still being written. A list without its closing bracket is not.
+/// How much of a skipped entry its message quotes.
+const MAX_QUOTED_BYTES: usize = 120;
+
+/// A list of targets in which an unusable entry does not affect the others.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TargetList {
+    /// The usable entries, each address once.
+    pub targets: Vec<Target>,
+    /// Why entries were skipped, in one line each; at most 100.
+    pub skipped: Vec<String>,
+}
+
+impl TargetList {
+    /// Reads `targets = […]` from TOML, as in a pool.
+    ///
+    /// A table for each target (`[[targets]]`) is rejected, because the first half of such a file
+    /// is valid TOML while it is still being written. A list without its closing bracket is not.
+    ///
+    /// # Errors
+    /// The first problem, in one line, if the text is not such a list or no entry is usable.
+    pub fn of_toml(text: &str) -> Result<Self, String> {
+        if text.lines().any(|line| line.trim_start().starts_with("[[")) {
+            return Err("it must be a single list: targets = [ … ]".to_owned());
+        }
+        read(text, |offset| {
+            let before = &text[..text.floor_char_boundary(offset)];
+            format!("line {}: ", before.matches('\n').count() + 1)
+        })
+    }
+
+    /// Reads the same in JSON: `{"targets": ["10.0.0.1:80", {"address": "10.0.0.2:80", "weight":
+    /// 3}]}`, or only the list. Other members are ignored. An entry may also be a group with
+    /// `targets` of its own, as in Prometheus's service discovery. `null` is an empty list or
+    /// group, because that is how Go programs write one.
+    ///
+    /// # Errors
+    /// The first problem, in one line, if the text is not such a list or no entry is usable.
+    pub fn of_json(text: &[u8]) -> Result<Self, String> {
+        let text = decode_text(text).map_err(|error| error.to_string())?;
+        let json: Json =
+            serde_json::from_str(&text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let list = entries(group_targets(&json).unwrap_or(&json));
+        let list = list.ok_or("it has no list `targets`")?;
+        // Groups often repeat an address, which must not count towards the limit.
+        let mut seen = HashSet::new();
+        let values = list
+            .iter()
+            .flat_map(|entry| group_entries(entry).unwrap_or(std::slice::from_ref(entry)))
+            .filter(|entry| entry.as_str().is_none_or(|address| seen.insert(address)))
+            .map(value)
+            .collect();
+        // The same reader, with the same messages; their positions would be those of this text.
+        let text = format!("{} = {}", POOL.targets.name(), value_text(&Value::List(values)));
+        read(&text, |_| String::new())
+    }
+
+    fn require_all(self) -> Result<Vec<Target>, String> {
+        self.skipped.into_iter().next().map_or(Ok(self.targets), Err)
+    }
+}
+
+/// Like [`TargetList::of_toml`], but every entry must be usable.
 ///
 /// # Errors
 /// The first problem, in one line.
 pub fn targets_of_toml(text: &str) -> Result<Vec<Target>, String> {
-    if text.lines().any(|line| line.trim_start().starts_with("[[")) {
-        return Err("it must be a single list: targets = [ … ]".to_owned());
-    }
-    read(text).map_err(|(line, problem)| format!("line {line}: {problem}"))
+    TargetList::of_toml(text)?.require_all()
 }
 
-/// Reads the same in JSON: `{"targets": ["10.0.0.1:80", {"address": "10.0.0.2:80", "weight": 3}]}`,
-/// or only the list. Other members are ignored. An entry may also have `targets` of its own, as in
-/// Prometheus's service discovery.
+/// Like [`TargetList::of_json`], but every entry must be usable.
 ///
 /// # Errors
 /// The first problem, in one line.
 pub fn targets_of_json(text: &[u8]) -> Result<Vec<Target>, String> {
-    let text = decode_text(text).map_err(|error| error.to_string())?;
-    let json: Json =
-        serde_json::from_str(&text).map_err(|error| format!("it is not JSON: {error}"))?;
-    let list = match &json {
-        Json::Array(list) => list,
-        Json::Object(object) => object
-            .get(POOL.targets.name())
-            .and_then(Json::as_array)
-            .ok_or("it has no list `targets`")?,
-        _ => return Err("it has no list `targets`".to_owned()),
-    };
-    let mut values = Vec::with_capacity(list.len());
-    for entry in list {
-        match entry.get(POOL.targets.name()).and_then(Json::as_array) {
-            Some(inner) => values.extend(inner.iter().map(value)),
-            None => values.push(value(entry)),
-        }
-    }
-    // The same reader, with the same messages; their positions would be those of this text.
-    let text = format!("{} = {}", POOL.targets.name(), value_text(&Value::List(values)));
-    read(&text).map_err(|(_, problem)| problem)
+    TargetList::of_json(text)?.require_all()
 }
 
 /// Writes targets so that [`targets_of_json`] reads them; `more` has further members.
@@ -92,35 +129,91 @@ fn value(json: &Json) -> Value {
     }
 }
 
-/// The targets, or the first problem with its line.
-fn read(text: &str) -> Result<Vec<Target>, (usize, String)> {
+/// The member `targets` of an object. Prometheus ignores the case of its name.
+fn group_targets(json: &Json) -> Option<&Json> {
+    let mut members = json.as_object()?.iter();
+    members.find(|(key, _)| key.eq_ignore_ascii_case(POOL.targets.name())).map(|(_, list)| list)
+}
+
+fn entries(list: &Json) -> Option<&[Json]> {
+    if list.is_null() { Some(&[]) } else { list.as_array().map(Vec::as_slice) }
+}
+
+/// The entries of a group; `None` if this is not a group.
+fn group_entries(entry: &Json) -> Option<&[Json]> {
+    match (group_targets(entry), entry) {
+        (Some(list), _) => entries(list),
+        (None, Json::Null) => Some(&[]),
+        (None, Json::Object(members))
+            if members.keys().all(|key| key.eq_ignore_ascii_case("labels")) =>
+        {
+            Some(&[])
+        }
+        (None, _) => None,
+    }
+}
+
+/// Reads a list in TOML. `locate` returns the prefix for a message about a byte offset.
+fn read(text: &str, locate: impl Fn(usize) -> String) -> Result<TargetList, String> {
     let table = DeTable::parse(text).map_err(|error| {
-        let before = &text[..text.floor_char_boundary(error.span().map_or(0, |span| span.start))];
-        (before.matches('\n').count() + 1, format!("this is not TOML: {}", error.message()))
+        let place = locate(error.span().map_or(0, |span| span.start));
+        format!("{place}this is not TOML: {}", error.message())
     })?;
     let table = table.into_inner();
+    let describe = |problem: PendingDiagnostic| {
+        let advice = problem.advice.map_or(String::new(), |advice| format!("; {advice}"));
+        format!("{}{}{advice}", locate(problem.position.span.start), problem.message)
+    };
     let cx = ReadContext::new(&EmptySource);
     let reader: Reader<'_, Listing> = Reader::open(&cx, &table, Position::default(), String::new());
+    let items = reader.required(LISTING.targets).map(|list| list.entries()).unwrap_or_default();
+    if let Some(problem) = cx.take_first_problem() {
+        return Err(describe(problem));
+    }
+    let mut list = TargetList::default();
+    let mut indexes = HashMap::new();
+    for item in &items {
+        let entry = read_entry(item).filter(|_| !cx.has_problems());
+        if let Some(entry) = entry {
+            let index =
+                *indexes.entry(normalized_key(&entry.address)).or_insert(list.targets.len());
+            match list.targets.get(index) {
+                None => list.targets.push(entry),
+                Some(first) if *first == (Target { address: first.address.clone(), ..entry }) => {}
+                Some(_) => item.problem("its address is listed before with other settings", None),
+            }
+        }
+        if let Some(problem) = cx.take_first_problem()
+            && list.skipped.len() < MAX_PROBLEMS
+        {
+            list.skipped.push(describe(problem) + &quoted_entry(text, item));
+        }
+    }
+    match list.skipped.first() {
+        Some(problem) if list.targets.is_empty() => Err(problem.clone()),
+        _ => Ok(list),
+    }
+}
+
+fn read_entry(item: &Item<'_>) -> Option<Target> {
     let mut schemes = Schemes::default();
-    let list = reader.required(LISTING.targets);
-    let found =
-        list.map(|list| targets(&list, POOL.targets.name(), &mut schemes)).unwrap_or_default();
+    let entry = target(item, POOL.targets.name(), &mut schemes);
     if let Some(https) = schemes.https()
         && let Err(problem) = target_address(https.text().unwrap_or_default())
     {
         https.problem(problem, None);
     }
-    drop(reader);
-    let (problems, _) = cx.into_diagnostics();
-    if problems.is_empty() {
-        return Ok(found);
-    }
-    let problems = locate(problems.into_parts().0, &[("", text)]);
-    let first = problems.first().map(|problem| {
-        let advice = problem.advice.as_ref().map_or(String::new(), |advice| format!("; {advice}"));
-        (problem.line, format!("{}{advice}", problem.message))
-    });
-    Err(first.unwrap_or_default())
+    entry
+}
+
+/// The end of a message that names an entry by its address, unless that may contain a password.
+fn quoted_entry(text: &str, item: &Item<'_>) -> String {
+    let address = item.value.get(TARGET.address.name());
+    let span = address.map_or_else(|| item.position.span.clone(), toml::Spanned::span);
+    text.get(span).filter(|entry| !entry.contains('@')).map_or(String::new(), |entry| {
+        let entry = &entry[..entry.floor_char_boundary(MAX_QUOTED_BYTES)];
+        format!(" (in {})", escape_unsafe_chars(entry))
+    })
 }
 
 #[cfg(test)]
@@ -158,7 +251,10 @@ mod tests {
         for (text, problem) in [
             ("", "line 1: `targets` is missing"),
             ("targets = [\"a\"]", "line 1: the port is missing"),
-            ("\ntargets = [\"a:1\", \"a:1\"]", "line 2: the target a:1 is in this pool twice"),
+            (
+                "\ntargets = ['a:1', { address = 'a:1', weight = 2 }]",
+                "line 2: its address is listed",
+            ),
             ("targets = [{ address = \"a:1\", wieght = 2 }]", "line 1: "),
             ("targets = [\"https://a\"]", "line 1: TLS is configured for the whole pool"),
             ("algorithm = \"first\"\ntargets = []", "line 1: "),
@@ -171,12 +267,49 @@ mod tests {
             ("{}", "it has no list"),
             ("7", "it has no list"),
             ("[7]", "each entry of `targets` must be"),
-            ("[null]", "the address is empty"),
+            ("[{\"targets\": [null]}]", "the address is empty"),
             ("[\"a:1\"", "it is not JSON"),
         ] {
             let found = targets_of_json(text.as_bytes()).unwrap_err();
             assert!(found.starts_with(problem), "{text:?}: {found}");
         }
+    }
+
+    #[test]
+    fn duplicates_and_empty_groups_are_not_problems() {
+        for (json, count) in [
+            (r#"[{"targets": ["a:1", "a:1"]}, {"targets": ["A.:1", "b:1"]}]"#, 2),
+            (r#"["10.0.0.1:1", "[::ffff:10.0.0.1]:1", {"address": "10.0.0.1:1"}]"#, 1),
+            (r#"[null, {}, {"labels": {"job": "x"}}, {"targets": null}, {"targets": ["a:1"]}]"#, 1),
+            (r#"[{"Targets": ["a:1"], "Labels": null}]"#, 1),
+            (r#"{"targets": null}"#, 0),
+            ("null", 0),
+        ] {
+            assert_eq!(targets_of_json(json.as_bytes()).map(|all| all.len()), Ok(count), "{json}");
+        }
+        assert_eq!(targets_of_toml("targets = ['a:1', 'a:1']").unwrap().len(), 1);
+    }
+
+    #[test]
+    fn unusable_entry_is_skipped_and_named() {
+        for (entry, expected) in [
+            (r#""web""#, "(in \"web\")"),
+            (r#""$(touch x):80""#, "$(touch x)"),
+            (r#""https://web""#, "TLS is configured for the whole pool"),
+            (r#"{"address": "b:1", "weight": -1}"#, "(in \"b:1\")"),
+            (r#"{"address": "b:1", "weight": 18446744073709551615}"#, "(in \"b:1\")"),
+            (r#"{"address": "a:1", "weight": 2}"#, "listed before with other settings"),
+            (r#"{"targets": "b:1"}"#, "targets"),
+            (r#"{"targets": [7]}"#, "(in 7)"),
+            (r#""user:secret@web:80""#, "a user or a password"),
+        ] {
+            let json = format!(r#"["a:1", {entry}, "c:1"]"#);
+            let TargetList { targets, skipped } = TargetList::of_json(json.as_bytes()).unwrap();
+            assert_eq!(shown(Ok(targets)).unwrap(), ["a:1 1 0 None", "c:1 1 0 None"], "{entry}");
+            assert!(skipped.len() == 1 && skipped[0].contains(expected), "{entry}: {skipped:?}");
+            assert!(!skipped[0].contains("secret"), "{skipped:?}");
+        }
+        assert!(TargetList::of_json(br#"["web"]"#).is_err(), "no entry is usable");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::io::pipe;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
 
+use evenkeel_config::{is_script_argument, is_shell_safe};
 use evenkeel_types::{Destination, DialAddr, Reason};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
@@ -30,8 +31,7 @@ impl Drop for ProcessGroupGuard {
 
 /// Runs a program until it ends. Dropping this kills it, with everything that it started.
 pub(crate) async fn run(command: &[String], target: &Destination) -> Result<(), ProbeError> {
-    let words: Vec<String> =
-        command.iter().map(|word| substitute_placeholders(word, target)).collect();
+    let words = substitute_placeholders(command, target)?;
     execute(&words).await
 }
 
@@ -116,7 +116,11 @@ fn append_output(output_bytes: &mut Vec<u8>, piece: &[u8]) {
     output_bytes.extend_from_slice(&piece[..piece.len().min(room)]);
 }
 
-fn substitute_placeholders(word: &str, target: &Destination) -> String {
+/// Fails instead of putting shell syntax into a script: socket paths can come from the admin API.
+fn substitute_placeholders(
+    command: &[String],
+    target: &Destination,
+) -> Result<Vec<String>, ProbeError> {
     let (host, port) = match target.addr() {
         DialAddr::Addresses(addresses) => {
             addresses.first().map_or_else(Default::default, |address| {
@@ -126,7 +130,22 @@ fn substitute_placeholders(word: &str, target: &Destination) -> String {
         DialAddr::Unix(path) => (path.display().to_string(), String::new()),
         DialAddr::Agent(agent) => (agent.to_string(), String::new()),
     };
-    word.replace("{host}", &host).replace("{port}", &port)
+    let is_code = |(index, word): (usize, &String)| {
+        is_script_argument(command, index) && !is_literal_in(word, &host)
+    };
+    if command.iter().enumerate().any(is_code) {
+        let detail = format!("{host:?} is not safe in a script; pass {{host}} as an argument");
+        return Err(ProbeError::with_detail(Reason::ProbeCommand, detail));
+    }
+    Ok(command.iter().map(|word| word.replace("{port}", &port).replace("{host}", &host)).collect())
+}
+
+/// Whether `host` stays one literal word wherever the script has `{host}`.
+fn is_literal_in(script: &str, host: &str) -> bool {
+    script.match_indices("{host}").all(|(at, _)| {
+        let is_quoted = script[..at].ends_with(['\'', '"']);
+        if is_quoted { host.split(' ').all(is_shell_safe) } else { is_shell_safe(host) }
+    })
 }
 
 #[cfg(test)]
@@ -170,6 +189,25 @@ mod tests {
         // More than fits into a pipe.
         let flood = error_detail(shell("head -c 1000000 /dev/zero | tr '\\0' x; exit 1").await);
         assert!(flood.len() < MAX_OUTPUT_BYTES + 100, "{}", flood.len());
+    }
+
+    #[test]
+    fn shell_syntax_reaches_arguments_but_not_scripts() {
+        for (path, command, is_allowed) in [
+            ("/run/a.sock", &["sh", "-c", "test -S {host}"][..], true),
+            ("/run/$(id)", &["sh", "-c", "test -S {host}"], false),
+            ("/run/a';id;'", &["env", "bash", "-ec", "test -S '{host}'"], false),
+            ("/run/a b", &["sh", "-c", "test -S {host}"], false),
+            ("/run/a b", &["sh", "-c", "test -S '{host}'"], true),
+            ("/run/$(id)", &["sh", "-c", "test -S \"$1\"", "sh", "{host}"], true),
+            ("/run/$(id)", &["test", "-e", "{host}"], true),
+        ] {
+            let address = DialAddr::Unix(Arc::from(std::path::Path::new(path)));
+            let target = Destination::new(address, None, Duration::ZERO);
+            let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
+            let words = substitute_placeholders(&command, &target);
+            assert_eq!(words.is_ok(), is_allowed, "{path} in {command:?}");
+        }
     }
 
     #[tokio::test]

@@ -84,6 +84,12 @@ impl<'s> ReadContext<'s> {
         self.problems.list.borrow().len().saturating_add(self.problems.omitted.get())
     }
 
+    /// Removes all problems so far, and returns the first.
+    pub(crate) fn take_first_problem(&self) -> Option<PendingDiagnostic> {
+        self.problems.omitted.set(0);
+        self.problems.list.take().into_iter().next()
+    }
+
     /// Problems and hints.
     pub(crate) fn into_diagnostics(self) -> (DiagnosticList, DiagnosticList) {
         (self.problems, self.hints)

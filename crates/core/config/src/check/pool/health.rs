@@ -16,6 +16,7 @@ use crate::checked::{Check, HealthCheck, HealthTls, HttpCheck, Login, ProbeSpec,
 use crate::diagnostics::problem::Position;
 use crate::keys::{self, CheckKind, DefaultValue, EXPECT, HEALTH, Key, Keyword, POOL, quoted};
 use crate::read::{Item, Reader};
+use crate::values::command::is_script_argument;
 use crate::values::units::statuses;
 
 /// The most checks per pool.
@@ -118,7 +119,7 @@ fn probe(
             }
             Some(Check::Http(http_check(reader, path)))
         }
-        CheckKind::Exec => command(reader),
+        CheckKind::Exec => command(reader, pool.has(POOL.discover)),
         CheckKind::Redis => Some(Check::Redis { login: login(reader), role: role() }),
         CheckKind::Postgres => {
             let database = reader.plain(HEALTH.database).map(str::to_owned);
@@ -139,13 +140,20 @@ fn login(reader: &HealthReader<'_>) -> Login {
     Login { user: reader.plain(HEALTH.user).map(str::to_owned), password, password_from }
 }
 
-fn command(reader: &HealthReader<'_>) -> Option<Check> {
+fn command(reader: &HealthReader<'_>, is_discovered: bool) -> Option<Check> {
     let words = reader.entries(HEALTH.command);
     let command: Vec<String> = words.iter().filter_map(Item::text).map(str::to_owned).collect();
     if command.first().is_none_or(String::is_empty) {
         let advice = "write command = [\"/usr/local/bin/check\", \"{host}\", \"{port}\"]";
         reader.conflict(HEALTH.command, "`check = \"exec\"` needs a program to run", advice);
         return None;
+    }
+    let script = (0..command.len())
+        .find(|index| command[*index].contains("{host}") && is_script_argument(&command, *index));
+    if is_discovered && let Some(word) = script.and_then(|index| words.get(index)) {
+        let message = "`{host}` puts text from the discovery source into a script that a shell or interpreter runs";
+        let advice = r#"pass it as an argument: ["sh", "-c", 'check "$1"', "sh", "{host}"]"#;
+        reader.cx.hint(&word.position, message, advice);
     }
     Some(Check::Exec { command })
 }

@@ -138,7 +138,7 @@ fn check_agents(reader: &PoolReader<'_>, health: Option<&HealthCheck>) {
 }
 
 /// The entries of a list of targets, which is called `title` in messages.
-pub(crate) fn targets<'a>(list: &Item<'a>, title: &str, schemes: &mut Schemes<'a>) -> Vec<Target> {
+fn targets<'a>(list: &Item<'a>, title: &str, schemes: &mut Schemes<'a>) -> Vec<Target> {
     let mut seen = HashMap::new();
     let mut targets = Vec::new();
     for item in list.entries() {
@@ -160,7 +160,11 @@ pub(crate) fn targets<'a>(list: &Item<'a>, title: &str, schemes: &mut Schemes<'a
 }
 
 /// An address, or a table, called `title` in messages.
-fn target<'a>(item: &Item<'a>, title: &str, schemes: &mut Schemes<'a>) -> Option<Target> {
+pub(crate) fn target<'a>(
+    item: &Item<'a>,
+    title: &str,
+    schemes: &mut Schemes<'a>,
+) -> Option<Target> {
     let DeValue::Table(_) = item.value else {
         return schemes.address(item).map(Target::new);
     };

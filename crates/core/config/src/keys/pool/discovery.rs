@@ -50,11 +50,13 @@ table! {
     /// Why this default: A new target serves within seconds, and checking a file is cheap. Long
     /// polls, Docker and Consul report changes at once.
     interval: Duration = wait(seconds(2));
-    /// If fewer targets than this are listed, none is removed.
+    /// If fewer targets than this are listed, none is removed, except containers that have stopped
+    /// and instances that were deregistered from Consul.
     /// Why this default: An empty list is more often an error of the source than the end of a
     /// service.
     min_targets: u32 = count(0, MAX_TARGETS as u64).or(1);
-    /// If the number of targets shrinks by more than this at once, none is removed.
+    /// If the number of targets shrinks by more than this at once, none is removed, with the same
+    /// exceptions.
     /// Why this default: Autoscalers rarely remove more than half at once, so a larger drop
     /// suggests a broken source. Replaced targets do not count.
     max_removed_percent: u8 = count(0, 100).or(50);

@@ -47,7 +47,8 @@ table! {
     /// Why this default: Clients usually trust the same authorities.
     ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
     /// `exec`: the program and its arguments, in which `{host}` and `{port}` stand for the target.
-    /// No shell is involved, unless it is the program. It is killed after `timeout`.
+    /// No shell is involved, unless it is the program. It is killed after `timeout`. The probe
+    /// fails if it would put a socket path with shell syntax into a script.
     command: List = one_or_list(&ValueKind::Text { what: "a program or an argument", max: MAX_PATH_BYTES }, MAX_ENTRIES);
     /// `redis`, `postgres` and `mysql`: the user to log in as. Without this key, `redis` uses the
     /// default user; the others use `evenkeel`, who need not exist, unless `role` is set.

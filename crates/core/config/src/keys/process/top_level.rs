@@ -93,10 +93,11 @@ table! {
     RESOLVER: Resolver = "resolver", alone nameservers;
 
     /// Name servers, with port 53 unless another one is given. Without this key, those in
-    /// `/etc/resolv.conf`.
+    /// `/etc/resolv.conf`. They are queried in order: the next one if a server fails or is silent.
     nameservers: List = one_or_list(
         &ValueKind::CustomSyntax { what: "an address such as \"10.0.0.53\" or \"10.0.0.53:5353\"" }, MAX_ENTRIES);
-    /// The longest time for one look-up.
+    /// The longest time for one look-up, shared by all name servers. With search domains, it
+    /// applies to each name that is tried.
     /// Why this default: A nearby resolver responds in milliseconds, so it is better to try the
     /// next one. Known addresses stay in use meanwhile.
     timeout: Duration = time(MIN_TIMEOUT, seconds(60), seconds(2));
