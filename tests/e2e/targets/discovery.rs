@@ -1,5 +1,10 @@
 //! Pools whose targets are listed elsewhere.
 
+mod consul;
+mod docker;
+mod lists;
+mod name_servers;
+
 use std::fs;
 
 use evenkeel_testkit::{
@@ -24,6 +29,17 @@ fn wait_listed(proxy: &Evenkeel, origins: &[Origin]) {
     let now =
         || proxy.admin.targets("app").into_iter().map(|target| target.address).collect::<Vec<_>>();
     wait_until(&format!("{expected:?}"), WAIT_TIMEOUT, || now() == expected);
+}
+
+/// Waits until a pool has exactly these targets, in any order; `expected` is sorted.
+#[track_caller]
+fn wait_addresses(proxy: &Evenkeel, pool: &str, expected: &[&str]) {
+    wait_until(&format!("{expected:?} in {pool}"), WAIT_TIMEOUT, || {
+        let targets = proxy.admin.targets(pool);
+        let mut addresses: Vec<&str> = targets.iter().map(|target| &*target.address).collect();
+        addresses.sort_unstable();
+        addresses == expected
+    });
 }
 
 fn file_discovery_config() -> Config {

@@ -56,7 +56,9 @@ pub struct DiscoveryPaths {
 ///   [`INITIAL_RETRY_DELAY`](crate::INITIAL_RETRY_DELAY), doubling up to
 ///   [`MAX_RETRY_DELAY`](crate::MAX_RETRY_DELAY). The error is reported after two consecutive
 ///   failures, or at once if the pool has no discovered targets.
-/// * A list with far fewer targets than before removes none (`min_targets`, `max_removed_percent`).
+/// * A list with far fewer targets than before removes none (`min_targets`, `max_removed_percent`),
+///   except those that the source confirms to be gone.
+/// * An unusable entry is skipped and reported.
 /// * The last applied list is stored, and used at the next start until the source has responded.
 #[derive(Debug)]
 pub struct DiscoverySources {
@@ -215,6 +217,7 @@ impl DiscoverySources {
             warnings: self.warnings.clone(),
             random: SplitMix64::new(self.random.next_u64()),
             source_changed,
+            has_confirmed_removal: false,
         };
         let task = tokio::spawn(follower.run(first.cloned())).abort_handle();
         SourceTask { discover, task }

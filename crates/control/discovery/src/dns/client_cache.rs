@@ -40,12 +40,12 @@ impl DnsClientCache {
     }
 
     /// The resolver for these settings.
-    pub(crate) fn dns(&mut self, settings: &ResolverSettings) -> Option<Arc<DnsClient>> {
+    pub(crate) fn dns(&mut self, settings: &ResolverSettings) -> Arc<DnsClient> {
         if let Some((_, dns)) = self.dns.as_ref().filter(|(known, _)| known == settings) {
-            return Some(Arc::clone(dns));
+            return Arc::clone(dns);
         }
-        let dns = Arc::new(DnsClient::new(settings, &self.system).ok()?);
+        let dns = Arc::new(DnsClient::new(settings, &self.system));
         self.dns = Some((settings.clone(), Arc::clone(&dns)));
-        Some(dns)
+        dns
     }
 }

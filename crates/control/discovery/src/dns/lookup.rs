@@ -1,21 +1,22 @@
 //! Looks up one name: in the hosts file first, then with the name servers.
 
+use std::collections::VecDeque;
 use std::future::{Future, ready};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::Resolver as ResolverSettings;
-use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
-use hickory_resolver::net::NetError;
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::op::Query;
+use hickory_resolver::Hosts;
+use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::{Hosts, TokioResolver};
-use tokio::time::{Instant, timeout, timeout_at};
+use hickory_resolver::proto::rr::{Name, Record, RecordType};
+use tokio::time::{Instant, timeout};
 
-use crate::dns::response::{self, DnsResult, FamilyResult};
+use crate::dns::name_servers::{NameServers, WantedRecords, has_soa};
+use crate::dns::resolv_conf::ResolvConf;
+use crate::dns::response::{self, DnsResult, FamilyResult, MAX_ALIASES};
 use crate::dns::system_files::{HOSTS_TTL, SystemFiles};
 
 /// How long to wait for the second address family once the first has a result. RFC 8305 §3 waits 50
@@ -48,7 +49,7 @@ pub(crate) struct LookupOutcome {
     pub(crate) late: Option<(WantedFamilies, LateLookup)>,
 }
 
-/// Completes within the look-up's timeout.
+/// Completes when the query for the other family does.
 pub(crate) type LateLookup = Pin<Box<dyn Future<Output = DnsResult> + Send>>;
 type FamilyQuery = Pin<Box<dyn Future<Output = FamilyResult> + Send>>;
 
@@ -58,67 +59,62 @@ impl From<DnsResult> for LookupOutcome {
     }
 }
 
+/// Why a query has no records.
+enum QueryError {
+    NxDomain,
+    Failed,
+}
+
 /// A DNS client. Rebuilt when the settings or this machine's files change.
 #[derive(Debug)]
 pub(crate) struct DnsClient {
-    resolver: TokioResolver,
+    servers: NameServers,
     hosts: Arc<Hosts>,
-    search: Vec<Name>,
-    ndots: usize,
+    conf: ResolvConf,
     timeout: Duration,
 }
 
 impl DnsClient {
-    /// # Errors
-    /// If the library rejects the settings; with plain name servers, it has no reason to.
-    pub(crate) fn new(settings: &ResolverSettings, system: &SystemFiles) -> Result<Self, NetError> {
-        let mut dns_config = system.resolv.config.clone();
-        if !settings.nameservers.is_empty() {
-            // Only these name servers, and no search domains, which belong to the machine's own
-            // name servers.
-            dns_config = ResolverConfig::from_name_servers(
-                settings.nameservers.iter().map(server).collect(),
-            );
-        }
-        let (domain, search, servers) = dns_config.into_parts();
-        // Like glibc: search the machine's own domain only if there is no search list.
-        let search = if search.is_empty() { domain.into_iter().collect() } else { search };
-        let mut builder = TokioResolver::builder_with_config(
-            ResolverConfig::from_name_servers(servers),
-            TokioRuntimeProvider::default(),
-        );
-        *builder.options_mut() = options(settings);
-        Ok(Self {
-            resolver: builder.build()?,
+    pub(crate) fn new(settings: &ResolverSettings, system: &SystemFiles) -> Self {
+        // Search domains and options belong to the machine's own name servers.
+        let conf = match settings.nameservers.is_empty() {
+            true => system.resolv.clone(),
+            false => ResolvConf::of_servers(settings.nameservers.clone()),
+        };
+        Self {
+            servers: NameServers::new(&conf, settings.timeout),
             hosts: Arc::clone(&system.hosts),
-            search,
-            ndots: system.resolv.ndots,
+            conf,
             timeout: settings.timeout,
-        })
+        }
     }
 
-    /// Queries A and AAAA records. Always returns within the timeout, and as soon as either is
-    /// found.
+    /// Queries A and AAAA records, and returns as soon as either is found. The timeout applies to
+    /// each name that is tried.
     pub(crate) async fn lookup(
         self: Arc<Self>,
         host: Arc<str>,
         wanted: WantedFamilies,
+        records: WantedRecords,
     ) -> LookupOutcome {
         let Ok(mut name) = Name::from_ascii(&*host) else { return DnsResult::FAILED.into() };
         name.set_fqdn(true);
-        if let Some(response) = self.lookup_hosts_file(&name) {
+        if let Some(response) = self.lookup_hosts_file(&name).or_else(|| loopback(&name)) {
             return response.into();
         }
-        let deadline = Instant::now() + self.timeout;
         let mut none = DnsResult::NXDOMAIN;
-        let mut candidates = self.candidates(&host, name).into_iter().peekable();
-        while let Some(candidate) = candidates.next() {
+        let mut candidates = self.candidates(&host, &name);
+        while let Some(candidate) = candidates.pop_front() {
+            let started = Instant::now();
             let lookup_result =
-                self.query_servers(&candidate, wanted, deadline, candidates.peek().is_none()).await;
+                self.query_servers(&candidate, wanted, records, candidates.is_empty()).await;
             // Use both families of the same name: a host with an A record in one domain must not
             // get AAAA records from another.
             if lookup_result.result.ttl().is_some() {
                 return lookup_result;
+            }
+            if !matches!(lookup_result.result.v4, FamilyResult::NoData | FamilyResult::NxDomain) {
+                self.end_search_on_timeout(&mut candidates, &candidate, &name, started);
             }
             none = none.merge(lookup_result.result);
         }
@@ -134,21 +130,38 @@ impl DnsClient {
             return Err("this is not a valid DNS name");
         };
         name.set_fqdn(true);
-        let deadline = Instant::now() + self.timeout;
         let mut problem = None;
-        for candidate in self.candidates(host, name) {
-            match timeout_at(deadline, self.resolver.lookup(candidate, RecordType::SRV)).await {
-                Ok(Ok(reply)) => return response::services(&reply),
-                Ok(Err(error)) if error.is_nx_domain() => {
-                    problem.get_or_insert("there is no such name (NXDOMAIN)");
+        let mut candidates = self.candidates(host, &name);
+        while let Some(candidate) = candidates.pop_front() {
+            let started = Instant::now();
+            match self.query_records(&candidate, RecordType::SRV, WantedRecords::All).await {
+                Ok(records) => {
+                    if let Some(found) = response::services(&records, &candidate) {
+                        return Ok(found);
+                    }
+                    problem.get_or_insert("the name has no SRV record");
                 }
-                Ok(Err(error)) if error.is_no_records_found() => {
-                    problem = Some("the name has no SRV record");
+                Err(QueryError::NxDomain) => {}
+                Err(QueryError::Failed) => {
+                    problem = Some("no name server gives a valid response");
+                    self.end_search_on_timeout(&mut candidates, &candidate, &name, started);
                 }
-                Ok(Err(_)) | Err(_) => return Err("no name server gives a valid response"),
             }
         }
         Err(problem.unwrap_or("there is no such name (NXDOMAIN)"))
+    }
+
+    /// As in glibc, a timeout in one search domain leaves only the name itself to try.
+    fn end_search_on_timeout(
+        &self,
+        candidates: &mut VecDeque<Name>,
+        failed: &Name,
+        name: &Name,
+        started: Instant,
+    ) {
+        if failed != name && started.elapsed() >= self.timeout {
+            candidates.retain(|candidate| candidate == name);
+        }
     }
 
     /// Queries both families of one name concurrently.
@@ -156,14 +169,14 @@ impl DnsClient {
         self: &Arc<Self>,
         name: &Name,
         wanted: WantedFamilies,
-        deadline: Instant,
+        records: WantedRecords,
         is_last: bool,
     ) -> LookupOutcome {
         let query = |record_type, unwanted: WantedFamilies| -> FamilyQuery {
             match wanted == unwanted {
                 true => Box::pin(ready(FamilyResult::Pending)),
                 false => {
-                    Box::pin(Arc::clone(self).query_family(name.clone(), record_type, deadline))
+                    Box::pin(Arc::clone(self).query_family(name.clone(), record_type, records))
                 }
             }
         };
@@ -220,21 +233,23 @@ impl DnsClient {
     }
 
     /// The full names to try, in order (resolv.conf(5), `ndots` and `search`).
-    fn candidates(&self, host: &str, name: Name) -> Vec<Name> {
-        let is_local = host == "localhost" || host.ends_with(".localhost");
-        if self.search.is_empty() || is_local || host.ends_with('.') {
-            return vec![name];
+    fn candidates(&self, host: &str, name: &Name) -> VecDeque<Name> {
+        if self.conf.search.is_empty() || name.is_localhost() || host.ends_with('.') {
+            return [name.clone()].into();
         }
         let mut relative = name.clone();
         relative.set_fqdn(false);
-        let in_domain = |domain: &Name| {
-            let mut full = relative.clone().append_domain(domain).ok()?;
-            full.set_fqdn(true);
-            Some(full)
-        };
-        let mut names: Vec<Name> = self.search.iter().filter_map(in_domain).collect();
-        let has_dots = host.matches('.').count() >= self.ndots;
-        names.insert(if has_dots { 0 } else { names.len() }, name);
+        let in_domain = |domain: &Name| relative.clone().append_domain(domain).ok();
+        let dots = host.matches('.').count();
+        let first = (dots >= self.conf.ndots).then(|| name.clone());
+        let last = (dots > 0 || !self.conf.no_tld_query).then(|| name.clone());
+        let searched = self.conf.search.iter().filter_map(in_domain);
+        let mut names = VecDeque::new();
+        for candidate in first.into_iter().chain(searched).chain(last) {
+            if !names.contains(&candidate) {
+                names.push_back(candidate);
+            }
+        }
         names
     }
 
@@ -242,59 +257,138 @@ impl DnsClient {
         self: Arc<Self>,
         name: Name,
         record_type: RecordType,
-        deadline: Instant,
+        wanted: WantedRecords,
     ) -> FamilyResult {
-        match timeout_at(deadline, self.resolver.lookup(name.clone(), record_type)).await {
-            Ok(Ok(reply)) => response::read(&reply, &name),
-            Ok(Err(error)) if error.is_nx_domain() => FamilyResult::NxDomain,
-            Ok(Err(error)) if error.is_no_records_found() => FamilyResult::NoData,
-            Ok(Err(_)) | Err(_) => FamilyResult::Failed,
+        if record_type == RecordType::AAAA && self.conf.no_aaaa {
+            return FamilyResult::NoData;
+        }
+        match self.query_records(&name, record_type, wanted).await {
+            Ok(records) => response::read(&records, &name, record_type),
+            Err(QueryError::NxDomain) => FamilyResult::NxDomain,
+            Err(QueryError::Failed) => FamilyResult::Failed,
         }
     }
-}
 
-fn server(address: &std::net::SocketAddr) -> NameServerConfig {
-    // UDP first, then TCP if the response is truncated.
-    let mut server = NameServerConfig::udp_and_tcp(address.ip());
-    for connection in &mut server.connections {
-        connection.port = address.port();
+    /// The answer records for a name, and for aliases that the server has not resolved itself.
+    async fn query_records(
+        &self,
+        name: &Name,
+        record_type: RecordType,
+        wanted: WantedRecords,
+    ) -> Result<Vec<Record>, QueryError> {
+        // These must not be sent to a name server (RFC 6761 §6.4, RFC 7686 §2).
+        let top_level = name.iter().next_back().unwrap_or_default();
+        if top_level.eq_ignore_ascii_case(b"invalid") || top_level.eq_ignore_ascii_case(b"onion") {
+            return Err(QueryError::NxDomain);
+        }
+        let mut records = Vec::new();
+        let mut queried = name.clone();
+        for _ in 0..MAX_ALIASES {
+            let query = Query::query(queried.clone(), record_type);
+            let response = self.servers.query(query, wanted).await.ok_or(QueryError::Failed)?;
+            if response.metadata.response_code == ResponseCode::NXDomain {
+                return Err(QueryError::NxDomain);
+            }
+            let is_final = has_soa(&response);
+            records.extend(response.answers);
+            match response::unresolved_alias(&records, name) {
+                Some(alias) if !is_final && *alias != queried => queried = alias.clone(),
+                _ => break,
+            }
+        }
+        Ok(records)
     }
-    server
 }
 
-fn options(settings: &ResolverSettings) -> ResolverOpts {
-    let mut options = ResolverOpts::default();
-    // Two rounds fit into the timeout, so that a dead name server leaves time for the next.
-    options.timeout = settings.timeout / 2;
-    options.attempts = 1;
-    // The scheduler tracks TTLs; the library's cache would only return outdated responses.
-    options.cache_size = 0;
-    // We read the hosts file ourselves, and again when it changes.
-    options.use_hosts_file = ResolveHosts::Never;
-    options
+/// The addresses of `localhost` and the names below it (RFC 6761 §6.3).
+fn loopback(name: &Name) -> Option<DnsResult> {
+    let found = |ip: IpAddr| FamilyResult::Found { addresses: vec![ip], ttl: HOSTS_TTL };
+    name.is_localhost().then(|| DnsResult {
+        v4: found(Ipv4Addr::LOCALHOST.into()),
+        v6: found(Ipv6Addr::LOCALHOST.into()),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_testkit::dns::{A, NameServer, a};
+    use crate::dns::resolv_conf::ResolverEnvironment;
+    use evenkeel_testkit::dns::{self, A, CNAME, NameServer, a, srv};
+
+    fn system(resolv: &str) -> SystemFiles {
+        let mut system = SystemFiles::of("/nonexistent".into(), "/nonexistent".into());
+        system.resolv = ResolvConf::parse(resolv, &ResolverEnvironment::default());
+        system
+    }
+
+    fn client(resolv: &str, server: &NameServer, timeout_s: u64) -> Arc<DnsClient> {
+        let mut system = system(resolv);
+        system.resolv.servers = vec![server.addr];
+        let timeout = Duration::from_secs(timeout_s);
+        Arc::new(DnsClient::new(&ResolverSettings { timeout, ..Default::default() }, &system))
+    }
+
+    async fn lookup(dns: Arc<DnsClient>, host: &str) -> LookupOutcome {
+        let outcome = dns.lookup(host.into(), WantedFamilies::Both, WantedRecords::Any);
+        timeout(Duration::from_secs(20), outcome).await.unwrap()
+    }
 
     fn candidates(resolv: &str, nameservers: &[&str], host: &str) -> Vec<String> {
-        let file = std::env::temp_dir().join(format!(
-            "evenkeel-ask-{}-{:p}",
-            std::process::id(),
-            &raw const resolv
-        ));
-        std::fs::write(&file, resolv).unwrap();
-        let mut system = SystemFiles::of("/nonexistent".into(), file.clone());
-        system.refresh(Instant::now());
-        std::fs::remove_file(file).unwrap();
         let nameservers = nameservers.iter().map(|text| text.parse().unwrap()).collect();
         let settings = ResolverSettings { nameservers, ..ResolverSettings::default() };
-        let dns = DnsClient::new(&settings, &system).unwrap();
+        let dns = DnsClient::new(&settings, &system(resolv));
         let mut name = Name::from_ascii(host).unwrap();
         name.set_fqdn(true);
-        dns.candidates(host, name).iter().map(ToString::to_string).collect()
+        dns.candidates(host, &name).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn root_domain_and_options_shape_the_search() {
+        assert_eq!(candidates("search . a.test", &[], "db"), ["db.", "db.a.test."]);
+        assert_eq!(candidates("search a.test\noptions no-tld-query", &[], "db"), ["db.a.test."]);
+        assert_eq!(candidates("options no-tld-query", &[], "db"), ["db."]);
+    }
+
+    #[tokio::test]
+    async fn search_continues_after_an_error_and_ends_after_a_timeout() {
+        let server = NameServer::new(|query| match query.name.as_str() {
+            "db.failing.test" => vec![query.empty_response(2)],
+            "db.silent.test" => vec![],
+            "db.b.test" => vec![query.response(&[a(60, "10.0.0.1"), srv(60, 0, 1, "b.test:1")])],
+            _ => vec![query.response(&[a(60, "10.0.0.2"), srv(60, 0, 1, "b.test:2")])],
+        });
+        for (first, timeout_s, expected) in [("failing", 60, 1), ("silent", 2, 2)] {
+            let dns = client(&format!("search {first}.test b.test"), &server, timeout_s);
+            let (services, outcome) = tokio::join!(dns.services("db"), lookup(dns.clone(), "db"));
+            assert_eq!(services.unwrap().0[0].port, u16::from(expected));
+            assert_eq!(outcome.result.addresses(), [IpAddr::from([10, 0, 0, expected])]);
+        }
+    }
+
+    #[tokio::test]
+    async fn alias_that_leaves_the_response_is_followed() {
+        let alias =
+            || dns::Record { record_type: CNAME, ttl: 5, value: b"\x01b\x04test\0".to_vec() };
+        let server = NameServer::new(move |query| match query.name.as_str() {
+            "a.test" => vec![query.response(&[alias()])],
+            _ => vec![query.response(&[a(60, "10.0.0.1")])],
+        });
+        let result = lookup(client("options no-aaaa", &server, 60), "a.test").await.result;
+        assert_eq!(result.addresses(), [IpAddr::from([10, 0, 0, 1])]);
+        assert_eq!(result.ttl(), Some(Duration::from_secs(5)));
+        assert!(server.queries().iter().all(|query| query.record_type == A));
+    }
+
+    #[tokio::test]
+    async fn special_names_are_not_sent_to_name_servers() {
+        let server = NameServer::new(|_| vec![]);
+        for (host, count) in
+            [("localhost", 2), ("a.localhost.", 2), ("a.invalid", 0), ("a.onion", 0)]
+        {
+            let result = lookup(client("", &server, 60), host).await.result;
+            assert_eq!(result.addresses().len(), count, "{host}");
+        }
+        assert_eq!(server.queries(), []);
     }
 
     #[tokio::test]
@@ -319,18 +413,7 @@ mod tests {
             (A, _) => vec![query.empty_response(3)],
             _ => vec![],
         });
-        let mut system = SystemFiles::of("/nonexistent".into(), "/nonexistent".into());
-        let search =
-            ["a.test.", "b.test."].map(|domain| Name::from_ascii(domain).unwrap()).to_vec();
-        system.resolv.config =
-            ResolverConfig::from_parts(None, search, vec![super::server(&server.addr)]);
-        let settings =
-            ResolverSettings { timeout: Duration::from_secs(60), ..ResolverSettings::default() };
-        let dns = Arc::new(DnsClient::new(&settings, &system).unwrap());
-        let lookup_result =
-            timeout(Duration::from_secs(20), dns.lookup("db".into(), WantedFamilies::Both))
-                .await
-                .unwrap();
+        let lookup_result = lookup(client("search a.test b.test", &server, 60), "db").await;
         assert!(matches!(
             lookup_result.result,
             DnsResult { v4: FamilyResult::Found { .. }, v6: FamilyResult::Pending }

@@ -4,12 +4,11 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hickory_resolver::lookup::Lookup;
 use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{Name, RData, Record};
+use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 
-/// The longest CNAME chain followed within one response.
-const MAX_ALIASES: usize = 8;
+/// The longest CNAME chain that is followed.
+pub(crate) const MAX_ALIASES: usize = 8;
 
 /// The result of a query for one address family.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,14 +90,12 @@ impl DnsResult {
 
 /// The addresses that a response gives for `queried_name`, directly or through aliases. Records of
 /// other names are ignored.
-pub(crate) fn read(reply: &Lookup, queried_name: &Name) -> FamilyResult {
-    let records = reply.answers();
-    // When an alias points outside a response, the library queries it and returns only that second
-    // response.
-    let replied = reply.message().queries.first().map_or(queried_name, |query| query.name());
-    let (names, mut ttl) = aliases(records, [queried_name, replied]);
+pub(crate) fn read(records: &[Record], queried_name: &Name, wanted: RecordType) -> FamilyResult {
+    let (names, mut ttl) = aliases(records, queried_name);
     let mut addresses = Vec::new();
-    for record in records.iter().filter(|record| names.contains(&record.name)) {
+    let is_wanted =
+        |record: &&Record| record.record_type() == wanted && names.contains(&record.name);
+    for record in records.iter().filter(is_wanted) {
         let Some(ip) =
             record.data.ip_addr().map(|ip| ip.to_canonical()).filter(|ip| is_usable(*ip))
         else {
@@ -113,26 +110,30 @@ pub(crate) fn read(reply: &Lookup, queried_name: &Name) -> FamilyResult {
     FamilyResult::Found { addresses, ttl: Duration::from_secs(u64::from(ttl)) }
 }
 
-/// The SRV records of a response, and their shortest TTL. The library returns only those of the
-/// name or its aliases.
-pub(crate) fn services(reply: &Lookup) -> Result<(Vec<SRV>, Duration), &'static str> {
-    let mut ttl = u32::MAX;
+/// The SRV records of `queried_name` or its aliases, and their shortest TTL; `None` if there are
+/// none.
+pub(crate) fn services(records: &[Record], queried_name: &Name) -> Option<(Vec<SRV>, Duration)> {
+    let (names, mut ttl) = aliases(records, queried_name);
     let mut services = Vec::new();
-    for record in reply.answers() {
+    for record in records.iter().filter(|record| names.contains(&record.name)) {
         if let RData::SRV(service) = &record.data {
             ttl = ttl.min(record.ttl);
             services.push(service.clone());
         }
     }
-    if services.is_empty() {
-        return Err("the name has no SRV record");
-    }
-    Ok((services, Duration::from_secs(u64::from(ttl))))
+    (!services.is_empty()).then(|| (services, Duration::from_secs(u64::from(ttl))))
 }
 
-/// The first names with all their aliases, and the shortest TTL among those.
-fn aliases<'r>(records: &'r [Record], first: [&'r Name; 2]) -> (HashSet<&'r Name>, u32) {
-    let mut names = HashSet::from(first);
+/// The name at which a chain of aliases ends, if the records say nothing about it.
+pub(crate) fn unresolved_alias<'r>(records: &'r [Record], name: &'r Name) -> Option<&'r Name> {
+    let (names, _) = aliases(records, name);
+    let has_record = |alias: &Name| records.iter().any(|record| record.name == *alias);
+    names.into_iter().find(|alias| *alias != name && !has_record(alias))
+}
+
+/// A name with all its aliases, and the shortest TTL among those.
+fn aliases<'r>(records: &'r [Record], first: &'r Name) -> (HashSet<&'r Name>, u32) {
+    let mut names = HashSet::from([first]);
     let mut ttl = u32::MAX;
     // A chain's records may come in any order (RFC 1034 §4.3.2 prescribes none).
     for _ in 0..MAX_ALIASES {
@@ -159,8 +160,6 @@ pub(crate) fn is_usable(ip: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hickory_resolver::proto::op::Query;
-    use hickory_resolver::proto::rr::RecordType;
     use hickory_resolver::proto::rr::rdata::CNAME;
 
     fn ip(text: &str) -> IpAddr {
@@ -195,9 +194,8 @@ mod tests {
         Record::from_rdata(name(owner), ttl, RData::from(ip(text)))
     }
 
-    fn reply(records: Vec<Record>) -> FamilyResult {
-        let query = Query::query(name("app.test."), RecordType::A);
-        read(&Lookup::new_with_max_ttl(query, records), &name("app.test."))
+    fn reply(records: &[Record]) -> FamilyResult {
+        read(records, &name("app.test."), records[0].record_type())
     }
 
     #[test]
@@ -211,23 +209,22 @@ mod tests {
             alias("app.test.", "b.test."),
             address("c.test.", 20, "10.0.0.2"),
         ];
-        assert_eq!(reply(chain), found(&["10.0.0.1", "10.0.0.2"], 7));
+        assert_eq!(reply(&chain), found(&["10.0.0.1", "10.0.0.2"], 7));
         let circle = vec![alias("app.test.", "b.test."), alias("b.test.", "app.test.")];
-        assert_eq!(reply(circle), FamilyResult::NoData);
+        assert_eq!(reply(&circle), FamilyResult::NoData);
+        assert_eq!(unresolved_alias(&circle, &name("app.test.")), None);
+        assert_eq!(unresolved_alias(&chain, &name("app.test.")), None);
+        assert_eq!(unresolved_alias(&chain[1..3], &name("app.test.")), Some(&name("c.test.")));
     }
 
     #[test]
     fn unrelated_and_unusable_addresses_are_ignored() {
-        assert_eq!(reply(vec![address("evil.test.", 9, "10.6.6.6")]), FamilyResult::NoData);
+        assert_eq!(reply(&[address("evil.test.", 9, "10.6.6.6")]), FamilyResult::NoData);
         let unusable =
             ["0.0.0.0", "255.255.255.255", "224.0.0.1", "::", "ff02::1", "::ffff:0.0.0.0"];
-        assert_eq!(
-            reply(unusable.map(|text| address("app.test.", 9, text)).to_vec()),
-            FamilyResult::NoData
-        );
-        assert_eq!(
-            reply(vec![address("app.test.", 9, "::ffff:10.0.0.1")]),
-            found(&["10.0.0.1"], 9)
-        );
+        for text in unusable {
+            assert_eq!(reply(&[address("app.test.", 9, text)]), FamilyResult::NoData, "{text}");
+        }
+        assert_eq!(reply(&[address("app.test.", 9, "::ffff:10.0.0.1")]), found(&["10.0.0.1"], 9));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,9 +9,9 @@ use std::time::Duration;
 
 use evenkeel_types::decode_text_lossy;
 use hickory_resolver::Hosts;
-use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
-use hickory_resolver::system_conf::parse_resolv_conf;
 use tokio::time::Instant;
+
+use crate::dns::resolv_conf::{ResolvConf, ResolverEnvironment};
 
 /// How long an entry of the hosts file is used (within `min_ttl` and `max_ttl`). It has no TTL, and
 /// reading it again costs no query.
@@ -21,14 +20,6 @@ pub const HOSTS_TTL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest file that is read; hosts files used as block lists have 5 MB.
 const MAX_FILE_BYTES: u64 = 16 << 20;
-
-/// The name servers and search domains to use if the configuration names no name servers.
-#[derive(Debug, Clone)]
-pub(crate) struct ResolvConf {
-    pub(crate) config: ResolverConfig,
-    /// Names with fewer dots than this are first tried in the search domains.
-    pub(crate) ndots: usize,
-}
 
 /// The content of the files when they were last read.
 #[derive(Debug, Clone)]
@@ -53,7 +44,7 @@ impl SystemFiles {
             resolv_file: WatchedFile::new(resolv),
             last_checked: None,
             hosts: Arc::default(),
-            resolv: resolv_conf(b""),
+            resolv: ResolvConf::of_servers(Vec::new()),
         }
     }
 
@@ -69,9 +60,10 @@ impl SystemFiles {
         if !self.is_due(now) {
             return false;
         }
-        self.last_checked = Some(now);
+        let is_first = self.last_checked.replace(now).is_none();
         let hosts = self.hosts_file.changed();
-        let resolv = self.resolv_file.changed();
+        // The environment also applies if there is no file.
+        let resolv = self.resolv_file.changed().or_else(|| is_first.then(Vec::new));
         let is_changed = hosts.is_some() || resolv.is_some();
         if let Some(text) = hosts {
             let mut read = Hosts::default();
@@ -80,20 +72,11 @@ impl SystemFiles {
             self.hosts = Arc::new(read);
         }
         if let Some(text) = resolv {
-            self.resolv = resolv_conf(decode_text_lossy(&text).as_bytes());
+            self.resolv =
+                ResolvConf::parse(&decode_text_lossy(&text), &ResolverEnvironment::read());
         }
         is_changed
     }
-}
-
-/// If the file is missing or names no name server, the one on this machine is used
-/// (resolv.conf(5)).
-fn resolv_conf(text: &[u8]) -> ResolvConf {
-    let (config, options) = parse_resolv_conf(text).unwrap_or_else(|_| {
-        let local = NameServerConfig::udp_and_tcp(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        (ResolverConfig::from_name_servers(vec![local]), ResolverOpts::default())
-    });
-    ResolvConf { config, ndots: options.ndots }
 }
 
 /// An OS error message without the error number.
@@ -183,7 +166,7 @@ mod tests {
         assert!(system.refresh(now));
         assert!(knows(&system, "one") && knows(&system, "two") && !knows(&system, "three"));
         // Without resolv.conf: the name server on this machine.
-        assert!(system.resolv.config.name_servers()[0].ip.is_loopback());
+        assert!(system.resolv.servers[0].ip().is_loopback());
 
         std::fs::write(&hosts, "10.0.0.3 three\n").unwrap();
         std::fs::write(&resolv, "nameserver 192.0.2.53\nsearch corp.test\noptions ndots:3\n")
@@ -191,21 +174,12 @@ mod tests {
         assert!(!system.refresh(now + POLL_INTERVAL / 2), "not that often");
         assert!(system.refresh(now + POLL_INTERVAL));
         assert!(knows(&system, "three") && !knows(&system, "one"));
-        assert_eq!(system.resolv.config.name_servers()[0].ip.to_string(), "192.0.2.53");
+        assert_eq!(system.resolv.servers[0].ip().to_string(), "192.0.2.53");
         assert_eq!(system.resolv.ndots, 3);
         assert!(!system.refresh(now + POLL_INTERVAL * 2), "nothing changed");
 
         std::fs::remove_dir_all(&directory).unwrap();
         assert!(!system.refresh(now + POLL_INTERVAL * 3));
         assert!(knows(&system, "three"));
-    }
-
-    #[test]
-    fn any_bytes_are_a_resolv_conf() {
-        for text in
-            [&b"\xff\xfe\0garbage"[..], b"nameserver nobody\n", b"search \n", b"options ndots:x\n"]
-        {
-            assert_eq!(resolv_conf(text).config.name_servers().len(), 1);
-        }
     }
 }

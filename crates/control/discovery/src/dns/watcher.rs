@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::dns::cache::{CachedAddrs, Timestamp};
 use crate::dns::client_cache::DnsClientCache;
 use crate::dns::lookup::{DnsClient, LateLookup, LookupOutcome, WantedFamilies};
+use crate::dns::name_servers::WantedRecords;
 use crate::dns::response::DnsResult;
 use crate::dns::scheduler::LookupScheduler;
 use crate::dns::target_names::target_names;
@@ -194,14 +195,15 @@ impl DnsWatcher {
                 .and_then(|lookup| lookup.late);
             let wanted = late.map_or(WantedFamilies::Both, WantedFamilies::other);
             // A separate task, so that a panic in a library is just a failed look-up.
-            let task = self.lookups.spawn(dns.lookup(Arc::clone(&name), wanted));
+            let task =
+                self.lookups.spawn(dns.lookup(Arc::clone(&name), wanted, WantedRecords::Any));
             self.in_flight.insert(task.id(), RunningLookup { name, task, late: None });
         }
     }
 
     /// The resolver for the current settings and files.
     fn dns(&mut self) -> Option<Arc<DnsClient>> {
-        self.resolver.dns(&self.config.as_ref()?.resolver)
+        Some(self.resolver.dns(&self.config.as_ref()?.resolver))
     }
 
     /// Handles the end of a look-up: by itself, cancelled, or by a panic. Returns the name if it is

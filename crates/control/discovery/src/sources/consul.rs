@@ -1,10 +1,14 @@
 //! Discovers the healthy instances of a Consul service.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use evenkeel_types::{TargetAddr, decode_text};
+use serde_json::Value as Json;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::listing;
+use super::http_client::percent_encode;
+use super::listing::{self, InstanceId};
 use super::remote_service::{ListingResult, RemoteService};
 
 /// For how long to let Consul wait for a change. It adds up to a sixteenth, so that not all clients
@@ -12,6 +16,10 @@ use super::remote_service::{ListingResult, RemoteService};
 const LONG_POLL_WAIT: Duration = Duration::from_secs(300);
 /// The shortest time from one query to the next, for services that change all the time.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest time spent on confirming removals, which delays the rest of an update.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// The parameters of the configured URL that also apply to a node's catalog entry.
+const SCOPE_PARAMETERS: [&str; 5] = ["dc=", "ns=", "partition=", "peer=", "token="];
 
 /// Uses blocking queries: each carries the index of the last response, and Consul responds when
 /// there is a newer one.
@@ -20,13 +28,15 @@ pub(super) struct ConsulSource {
     /// 0 requests an immediate response.
     index: u64,
     due: Option<Instant>,
-    /// Why instances in the last response were skipped.
-    pub(super) skipped: Vec<String>,
+    /// The instances in the last response.
+    listed: HashMap<TargetAddr, InstanceId>,
+    /// Instances of earlier responses that may still be in use.
+    unlisted: HashMap<TargetAddr, InstanceId>,
 }
 
 impl ConsulSource {
     pub(super) fn new(service: RemoteService) -> Self {
-        Self { service, index: 0, due: None, skipped: Vec::new() }
+        Self { service, index: 0, due: None, listed: HashMap::new(), unlisted: HashMap::new() }
     }
 
     pub(super) async fn next(&mut self) -> ListingResult {
@@ -43,6 +53,47 @@ impl ConsulSource {
         }
         let url = self.service.endpoint.as_ref().map_or("", |endpoint| &endpoint.url);
         response.map_err(|why| format!("{url}: {why}"))
+    }
+
+    /// Which of these unlisted targets are certainly gone: those whose node is still registered,
+    /// but without them. A failing check or a missing node says nothing about an instance's address.
+    pub(super) async fn confirm_removed(&mut self, unlisted: &[TargetAddr]) -> HashSet<TargetAddr> {
+        let mut known = std::mem::take(&mut self.unlisted);
+        self.unlisted = unlisted.iter().filter_map(|address| known.remove_entry(address)).collect();
+        let deadline = Instant::now() + CONFIRM_TIMEOUT;
+        let mut nodes = HashMap::new();
+        let mut removed = HashSet::new();
+        for (address, id) in &self.unlisted {
+            if !nodes.contains_key(&id.node) {
+                let Ok(services) = timeout_at(deadline, self.services_of(&id.node)).await else {
+                    break;
+                };
+                nodes.insert(&id.node, services);
+            }
+            if let Some(Some(services)) = nodes.get(&id.node)
+                && !services.contains(&id.service)
+            {
+                removed.insert(address.clone());
+            }
+        }
+        removed
+    }
+
+    /// The IDs of all instances on a node; `None` unless the node exists and the list is complete.
+    async fn services_of(&self, node: &str) -> Option<HashSet<String>> {
+        let path = &self.service.endpoint.as_ref()?.path;
+        let query = path.split_once('?').map_or("", |(_, query)| query);
+        let is_scope = |pair: &&str| SCOPE_PARAMETERS.iter().any(|name| pair.starts_with(name));
+        let scope: Vec<&str> = query.split('&').filter(is_scope).collect();
+        let path = format!("/v1/catalog/node/{}?{}", percent_encode(node), scope.join("&"));
+        let client = self.service.client().await.ok()?;
+        let reply = client.get(&path, &[], Duration::ZERO).await.ok()?.require_ok().ok()?;
+        if reply.header("x-consul-results-filtered-by-acls") == Some("true") {
+            return None;
+        }
+        let body = reply.body().await.ok()?;
+        let entry: Json = serde_json::from_str(&decode_text(&body).ok()?).ok()?;
+        Some(entry["Services"].as_object()?.keys().cloned().collect())
     }
 
     async fn fetch(&mut self) -> ListingResult {
@@ -64,10 +115,12 @@ impl ConsulSource {
             .require_ok()?;
         let index =
             reply.header("x-consul-index").and_then(|index| index.parse().ok()).unwrap_or(0);
-        let listed = listing::of_consul(&reply.body().await?)?;
+        let mut listed = listing::of_consul(&reply.body().await?)?;
+        // Here too, so that the instances of a rejected list are not remembered.
+        listed.list = listing::validate(listed.list)?;
         // The index goes backwards if the servers were restored; start over in that case.
         self.index = if index < self.index { 0 } else { index };
-        self.skipped = listed.skipped;
-        Ok(listed.targets)
+        self.unlisted.extend(std::mem::replace(&mut self.listed, listed.ids));
+        Ok(listed.list)
     }
 }

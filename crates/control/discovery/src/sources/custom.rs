@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_config::{AsyncCallback, DiscoveredTarget, NamedExtension, targets_of_json};
+use evenkeel_config::{AsyncCallback, DiscoveredTarget, NamedExtension, TargetList};
 use evenkeel_types::PoolName;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinSet;
@@ -38,6 +38,6 @@ impl CustomSource {
         let entries: Json =
             listed.map_err(|error| error.to_string())?.into_iter().map(entry).collect();
         // The same limits and messages as for every other list.
-        targets_of_json(entries.to_string().as_bytes())
+        TargetList::of_json(entries.to_string().as_bytes())
     }
 }

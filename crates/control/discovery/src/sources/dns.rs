@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::Resolver;
+use evenkeel_config::{Resolver, TargetList};
 use tokio::time::Instant;
 
 use super::listing;
 use super::remote_service::{ListingResult, NameResolver};
 use crate::dns::cache::{CachedAddrs, Timestamp};
 use crate::dns::lookup::{LateLookup, WantedFamilies};
+use crate::dns::name_servers::WantedRecords;
 use crate::dns::watcher::refresh_interval;
 
 /// The addresses of a name.
@@ -43,8 +44,9 @@ impl DnsAddressSource {
             self.names.wait(due, &settings).await;
         }
         let settings = self.names.settings();
+        let dns = self.names.dns().await;
         let lookup_result =
-            self.names.dns().await?.lookup(Arc::clone(&self.host), WantedFamilies::Both).await;
+            dns.lookup(Arc::clone(&self.host), WantedFamilies::Both, WantedRecords::All).await;
         let ttl = lookup_result.result.ttl();
         let problem = lookup_result.result.failure_cause();
         self.update_cache(lookup_result.result, &settings);
@@ -58,7 +60,7 @@ impl DnsAddressSource {
         self.cache.update(response, settings, Timestamp::now());
     }
 
-    fn listed(&self, settings: &Resolver) -> Vec<evenkeel_config::Target> {
+    fn listed(&self, settings: &Resolver) -> TargetList {
         listing::of_addresses(&self.cache.addresses(settings.max_addresses), self.port)
     }
 }
@@ -81,7 +83,7 @@ impl DnsSrvSource {
             self.names.wait(due, &settings).await;
         }
         let settings = self.names.settings();
-        let found = self.names.dns().await?.services(&self.name).await;
+        let found = self.names.dns().await.services(&self.name).await;
         let (records, ttl): (_, Duration) =
             found.map_err(|why| format!("{} does not resolve: {why}", self.name))?;
         self.due = Some((Instant::now() + refresh_interval(&settings, ttl), settings));

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use evenkeel_config::TargetList;
 use evenkeel_config::limits::MAX_FILE_BYTES;
-use evenkeel_config::{targets_of_json, targets_of_toml};
 use evenkeel_types::decode_text;
 use tokio::time::sleep;
 
@@ -50,7 +50,7 @@ impl FileSource {
 }
 
 /// `None`: it has not changed since it was last read.
-fn read(watched: &mut WatchedFile) -> Result<Option<Vec<evenkeel_config::Target>>, String> {
+fn read(watched: &mut WatchedFile) -> Result<Option<TargetList>, String> {
     let path = watched.path().to_owned();
     let name = path.display();
     let text = watched
@@ -64,8 +64,13 @@ fn read(watched: &mut WatchedFile) -> Result<Option<Vec<evenkeel_config::Target>
 }
 
 fn parse(path: &Path, text: &[u8]) -> ListingResult {
-    if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json")) {
-        return targets_of_json(text);
+    let has_extension = |name| path.extension().is_some_and(|own| own.eq_ignore_ascii_case(name));
+    if has_extension("json") {
+        return TargetList::of_json(text);
     }
-    targets_of_toml(&decode_text(text).map_err(|error| error.to_string())?)
+    let list = TargetList::of_toml(&decode_text(text).map_err(|error| error.to_string())?);
+    if list.is_err() && (has_extension("yml") || has_extension("yaml")) {
+        return Err("YAML is not supported, because a half-written list is valid YAML; write it as JSON in a *.json file".to_owned());
+    }
+    list
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_config::targets_of_json;
+use evenkeel_config::TargetList;
 use hyper::{StatusCode, header};
 use tokio::time::{Instant, sleep_until};
 
@@ -57,7 +57,7 @@ impl HttpSource {
     }
 
     /// The targets, unless they have not changed.
-    async fn fetch(&mut self) -> Result<Option<Vec<evenkeel_config::Target>>, String> {
+    async fn fetch(&mut self) -> Result<Option<TargetList>, String> {
         let path = self.service.endpoint.as_ref().map_or("/", |endpoint| &endpoint.path).to_owned();
         let mut headers = Vec::new();
         if let Some(etag) = &self.etag {
@@ -78,7 +78,7 @@ impl HttpSource {
         }
         let reply = reply.require_ok()?;
         let etag = reply.header("etag").map(str::to_owned);
-        let listed = targets_of_json(&reply.body().await?)?;
+        let listed = TargetList::of_json(&reply.body().await?)?;
         // Store the ETag only after parsing succeeds, so that an unreadable list is sent again.
         self.etag = etag;
         Ok(Some(listed))

@@ -105,6 +105,15 @@ impl HttpClient {
     }
 }
 
+/// Encodes a path segment or the value of a query parameter.
+pub(super) fn percent_encode(text: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"._-".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
 fn describe_dial_error(error: &DialError) -> String {
     error.detail().unwrap_or_else(|| format!("it cannot be reached ({})", error.reason))
 }

@@ -1,48 +1,79 @@
 //! Converts the responses of each kind of discovery source into targets.
 
+use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
-use evenkeel_config::Target;
-use evenkeel_types::{PoolName, TargetAddr, Weight, decode_text};
+use evenkeel_config::limits::MAX_TARGETS;
+use evenkeel_config::{Target, TargetList, is_shell_safe};
+use evenkeel_types::{TargetAddr, Weight, decode_text};
 use hickory_resolver::proto::rr::rdata::SRV;
 use serde_json::Value as Json;
 
-/// The prefix of container labels.
-const LABEL_PREFIX: &str = "evenkeel";
-
-/// The contents of a service registry. Its entries have many authors, so an unusable entry is
-/// skipped without affecting the others.
-#[derive(Debug)]
-pub(super) struct ParsedListing {
-    pub(super) targets: Vec<Target>,
-    /// The error of each skipped entry.
-    pub(super) skipped: Vec<String>,
+/// The registration of a Consul instance.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct InstanceId {
+    pub(super) node: String,
+    pub(super) service: String,
 }
 
-impl ParsedListing {
-    fn of(read: impl Iterator<Item = Result<Target, String>>) -> Self {
-        let mut targets = Vec::new();
-        let mut skipped = Vec::new();
-        for entry in read {
-            match entry {
-                Ok(target) => targets.push(target),
-                Err(why) => skipped.push(why),
-            }
+/// The instances of a Consul service.
+#[derive(Debug)]
+pub(super) struct ConsulListing {
+    pub(super) list: TargetList,
+    pub(super) ids: HashMap<TargetAddr, InstanceId>,
+}
+
+/// Applies the rules that hold for every source.
+///
+/// # Errors
+/// The list is too long, or has only unsafe entries.
+pub(super) fn validate(mut list: TargetList) -> Result<TargetList, String> {
+    let count = list.targets.len();
+    if count > MAX_TARGETS {
+        return Err(format!("it lists {count} targets; a pool can have at most {MAX_TARGETS}"));
+    }
+    // Host names are restricted by their syntax, but a path can reach a probe's command unchanged.
+    list.targets.retain(|target| match &target.address {
+        TargetAddr::Unix(path) if !path.to_str().is_some_and(is_shell_safe) => {
+            list.skipped.push(format!(
+                "the socket path {path:?} has characters other than letters, digits and /._-+@:,=%"
+            ));
+            false
         }
-        Self { targets: sorted(targets), skipped }
+        _ => true,
+    });
+    match list.skipped.last() {
+        Some(why) if count > 0 && list.targets.is_empty() => Err(why.clone()),
+        _ => Ok(list),
     }
 }
 
+/// Separates targets from the errors of unusable entries. The order depends only on the targets,
+/// and each address occurs once.
+pub(super) fn collect(entries: impl Iterator<Item = Result<Target, String>>) -> TargetList {
+    let mut list = TargetList::default();
+    for entry in entries {
+        match entry {
+            Ok(target) => list.targets.push(target),
+            Err(why) => list.skipped.push(why),
+        }
+    }
+    list.targets.sort_by(|a, b| a.address.cmp(&b.address));
+    list.targets.dedup_by(|a, b| a.address == b.address);
+    list
+}
+
 /// Each address with this port.
-pub(super) fn of_addresses(ips: &[IpAddr], port: u16) -> Vec<Target> {
-    ips.iter().map(|ip| Target::new(TargetAddr::Ip(SocketAddr::new(*ip, port)))).collect()
+pub(super) fn of_addresses(ips: &[IpAddr], port: u16) -> TargetList {
+    collect(ips.iter().map(|ip| Ok(Target::new(TargetAddr::Ip(SocketAddr::new(*ip, port))))))
 }
 
 /// The targets of SRV records. Their names are resolved like any other target's.
 ///
 /// Weights have 16 bits there. If one is larger than ours can be, all are scaled down. A weight of
 /// 0 means "hardly ever" (RFC 2782), but ours means "never", so it becomes the smallest one.
-pub(super) fn of_services(records: &[SRV]) -> Vec<Target> {
+pub(super) fn of_services(records: &[SRV]) -> TargetList {
     let largest = records.iter().map(|record| u32::from(record.weight)).max().unwrap_or(0);
     let max = u32::from(Weight::MAX);
     let weight = |weight: u16| {
@@ -50,32 +81,44 @@ pub(super) fn of_services(records: &[SRV]) -> Vec<Target> {
         let scaled = if largest > max { weight * max / largest } else { weight };
         u16::try_from(scaled.max(1)).ok().and_then(Weight::new).unwrap_or(Weight::ONE)
     };
-    let mut targets: Vec<Target> = Vec::new();
-    for record in records {
-        // The name "." means that there is no such service.
-        let Ok(address) = format!("{}:{}", record.target, record.port).parse() else { continue };
-        if !targets.iter().any(|target| target.address == address) {
-            targets.push(Target {
-                weight: weight(record.weight),
-                priority: record.priority,
-                ..Target::new(address)
-            });
-        }
-    }
-    // Name servers shuffle their records, which should change nothing.
-    targets.sort_by(|a, b| (a.priority, &a.address).cmp(&(b.priority, &b.address)));
-    targets
+    let target = |record: &SRV| {
+        let text = format!("{}:{}", record.target.to_ascii(), record.port);
+        let address =
+            text.parse().map_err(|_| format!("the SRV record for {text:?} is not usable"))?;
+        Ok(Target {
+            weight: weight(record.weight),
+            priority: record.priority,
+            ..Target::new(address)
+        })
+    };
+    // The name "." means that there is no such service.
+    let mut records: Vec<&SRV> = records.iter().filter(|record| !record.target.is_root()).collect();
+    // Name servers shuffle their records, which should change nothing, even among duplicates.
+    records.sort_by_key(|record| (record.priority, Reverse(record.weight)));
+    let mut list = collect(records.into_iter().map(target));
+    list.targets.sort_by_key(|target| target.priority);
+    list
 }
 
-fn json_list(body: &[u8]) -> Result<Vec<Json>, String> {
+pub(super) fn json_list(body: &[u8]) -> Result<Vec<Json>, String> {
     let text = decode_text(body).map_err(|error| error.to_string())?;
     serde_json::from_str(&text).map_err(|error| format!("it is not JSON: {error}"))
 }
 
 /// The instances in a response from Consul's `/v1/health/service/…`.
-pub(super) fn of_consul(body: &[u8]) -> Result<ParsedListing, String> {
-    let entries = json_list(body)?;
-    Ok(ParsedListing::of(entries.iter().map(of_instance)))
+pub(super) fn of_consul(body: &[u8]) -> Result<ConsulListing, String> {
+    let mut ids = HashMap::new();
+    let list = collect(json_list(body)?.iter().map(|entry| {
+        let target = of_instance(entry)?;
+        if let Some(node) = entry["Node"]["Node"].as_str()
+            && let Some(service) = entry["Service"]["ID"].as_str()
+        {
+            let id = InstanceId { node: node.to_owned(), service: service.to_owned() };
+            ids.insert(target.address.clone(), id);
+        }
+        Ok(target)
+    }));
+    Ok(ConsulListing { list, ids })
 }
 
 fn of_instance(entry: &Json) -> Result<Target, String> {
@@ -93,96 +136,14 @@ fn of_instance(entry: &Json) -> Result<Target, String> {
     Ok(Target { name, weight: weight_of(weight), ..Target::new(address) })
 }
 
-/// The containers in a response from Docker's `/containers/json` that belong to a pool. Containers
-/// with a Docker health check are skipped unless healthy.
-pub(super) fn of_docker(body: &[u8], pool: &PoolName) -> Result<ParsedListing, String> {
-    let containers = json_list(body)?;
-    let serving = containers.iter().filter(|container| {
-        let status = container["Status"].as_str().unwrap_or_default();
-        let is_unhealthy = status.contains("(unhealthy)") || status.contains("(health: starting)");
-        label(container, "pool") == Some(pool.as_str())
-            && container["State"].as_str() == Some("running")
-            && !is_unhealthy
-    });
-    Ok(ParsedListing::of(serving.map(of_container)))
-}
-
-fn of_container(container: &Json) -> Result<Target, String> {
-    let name = container["Names"][0].as_str().unwrap_or_default().trim_start_matches('/');
-    let address = address_of(container, label(container, "port"), label(container, "network"));
-    let address = address.map_err(|why| format!("the container {name:?} {why}"))?;
-    let weight = label(container, "weight").map(|text| {
-        text.parse().map_err(|_| {
-            format!("the container {name:?} has a weight of {text:?}, which is not a number")
-        })
-    });
-    let weight = weight_of(weight.transpose()?);
-    Ok(Target { name: name.parse().ok(), weight, ..Target::new(address) })
-}
-
-fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
-    container["Labels"][format!("{LABEL_PREFIX}.{name}")].as_str()
-}
-
-fn address_of(
-    container: &Json,
-    port: Option<&str>,
-    network: Option<&str>,
-) -> Result<TargetAddr, String> {
-    let port = match port {
-        Some(text) => text.parse().map_err(|_| {
-            format!("has the label {LABEL_PREFIX}.port = {text:?}, which is not a port")
-        })?,
-        None => only_port(container)?,
-    };
-    let networks = container["NetworkSettings"]["Networks"].as_object().ok_or("has no network")?;
-    let ip = |network: &Json| {
-        network["IPAddress"].as_str().filter(|ip| !ip.is_empty()).map(str::to_owned)
-    };
-    let found = match network {
-        Some(name) => networks.get(name).and_then(ip),
-        None => networks.values().find_map(ip),
-    };
-    let ip = found.ok_or_else(|| match network {
-        Some(name) => format!("has no address in the network {name:?}"),
-        None => "has no address".to_owned(),
-    })?;
-    at(&ip, port)
-        .ok_or_else(|| format!("has the address {ip:?} and the port {port}, which cannot be used"))
-}
-
-/// The port that a container exposes, if there is exactly one.
-fn only_port(container: &Json) -> Result<u64, String> {
-    let ports = container["Ports"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let mut ports: Vec<u64> = ports
-        .iter()
-        .filter(|port| port["Type"] == "tcp")
-        .filter_map(|port| port["PrivatePort"].as_u64())
-        .collect();
-    ports.sort_unstable();
-    ports.dedup();
-    match ports[..] {
-        [port] => Ok(port),
-        [] => Err(format!("exposes no port; add the label {LABEL_PREFIX}.port")),
-        _ => Err(format!("exposes several ports; choose one with the label {LABEL_PREFIX}.port")),
-    }
-}
-
-fn at(host: &str, port: u64) -> Option<TargetAddr> {
+pub(super) fn at(host: &str, port: u64) -> Option<TargetAddr> {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     format!("{host}:{port}").parse().ok()
 }
 
-fn weight_of(weight: Option<u64>) -> Weight {
+pub(super) fn weight_of(weight: Option<u64>) -> Weight {
     let weight = weight.unwrap_or(1).min(u64::from(Weight::MAX));
     u16::try_from(weight).ok().and_then(Weight::new).unwrap_or(Weight::ONE)
-}
-
-/// In an order that depends only on the targets, each address once.
-fn sorted(mut targets: Vec<Target>) -> Vec<Target> {
-    targets.sort_by(|a, b| a.address.cmp(&b.address));
-    targets.dedup_by(|a, b| a.address == b.address);
-    targets
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! A common interface to all kinds of discovery sources.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_config::{Discovery, DiscoverySource, ServiceUrl};
-use evenkeel_types::PoolName;
+use evenkeel_state::Registry;
+use evenkeel_types::{PoolName, TargetAddr};
 
 use super::consul::ConsulSource;
 use super::custom::CustomSource;
@@ -12,6 +14,7 @@ use super::dns::{DnsAddressSource, DnsSrvSource};
 use super::docker::DockerSource;
 use super::file::FileSource;
 use super::http::HttpSource;
+use super::listing;
 use super::remote_service::{ListingResult, NameResolver, RemoteService};
 
 /// A discovery source with its polling state.
@@ -20,7 +23,7 @@ pub(super) enum Provider {
     Services(DnsSrvSource),
     File(FileSource),
     Http(HttpSource),
-    Docker(DockerSource),
+    Docker(Box<DockerSource>),
     Consul(ConsulSource),
     Custom(CustomSource),
 }
@@ -33,6 +36,7 @@ impl Provider {
         pool: &PoolName,
         folder: &Path,
         names: NameResolver,
+        registry: &Arc<Registry>,
     ) -> Option<Self> {
         let interval = discover.interval;
         let service = |endpoint: &ServiceUrl| RemoteService::of(endpoint, names.clone());
@@ -48,7 +52,10 @@ impl Provider {
                 Self::Http(HttpSource::new(service(endpoint), interval))
             }
             DiscoverySource::Docker(address) => {
-                Self::Docker(DockerSource::new(RemoteService::at(address, names), pool.clone()))
+                let service = RemoteService::at(address, names);
+                let source =
+                    DockerSource::new(service, address, Arc::clone(registry), pool.clone());
+                Self::Docker(Box::new(source))
             }
             DiscoverySource::Consul(endpoint) => Self::Consul(ConsulSource::new(service(endpoint))),
             DiscoverySource::Custom(list) => {
@@ -64,23 +71,23 @@ impl Provider {
         matches!(self, Self::File(_) | Self::Custom(_))
     }
 
-    /// Why entries of the last result were skipped. Lists with a single author are accepted or
-    /// rejected as a whole.
-    pub(super) fn skipped(&self) -> &[String] {
+    /// Takes the targets that the removal limit would keep although the last list omits them, and
+    /// returns those that are certainly gone. A plain list cannot tell that from its own mistakes.
+    pub(super) async fn confirm_removed(&mut self, unlisted: &[TargetAddr]) -> HashSet<TargetAddr> {
         match self {
-            Self::Docker(source) => &source.skipped,
-            Self::Consul(source) => &source.skipped,
+            Self::Docker(source) => source.confirm_removed(unlisted),
+            Self::Consul(source) => source.confirm_removed(unlisted).await,
             Self::Addresses(_)
             | Self::Services(_)
             | Self::File(_)
             | Self::Http(_)
-            | Self::Custom(_) => &[],
+            | Self::Custom(_) => HashSet::new(),
         }
     }
 
     /// Waits until the list may have changed, and fetches it.
     pub(super) async fn next(&mut self) -> ListingResult {
-        match self {
+        let list = match self {
             Self::Addresses(source) => source.next().await,
             Self::Services(source) => source.next().await,
             Self::File(source) => source.next().await,
@@ -88,6 +95,7 @@ impl Provider {
             Self::Docker(source) => source.next().await,
             Self::Custom(source) => source.next().await,
             Self::Consul(source) => source.next().await,
-        }
+        };
+        listing::validate(list?)
     }
 }

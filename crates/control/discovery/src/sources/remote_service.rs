@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_config::{Resolver, ServiceUrl, Target};
+use evenkeel_config::{Resolver, ServiceUrl, TargetList};
 use evenkeel_state::Registry;
 use evenkeel_types::{Destination, DialAddr, TargetAddr};
 use tokio::sync::Mutex;
@@ -11,9 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use super::http_client::{CONNECT_TIMEOUT, HttpClient};
 use crate::dns::client_cache::DnsClientCache;
 use crate::dns::lookup::{DnsClient, WantedFamilies};
+use crate::dns::name_servers::WantedRecords;
 
 /// The listed targets, or a short error message.
-pub(super) type ListingResult = Result<Vec<Target>, String>;
+pub(super) type ListingResult = Result<TargetList, String>;
 
 /// Resolves names as `[resolver]` says.
 #[derive(Clone)]
@@ -39,12 +40,10 @@ impl NameResolver {
         let _ = timeout_at(due, changed).await;
     }
 
-    pub(super) async fn dns(&self) -> Result<Arc<DnsClient>, String> {
+    pub(super) async fn dns(&self) -> Arc<DnsClient> {
         let mut lookups = self.lookups.lock().await;
         lookups.refresh_system_files().await;
-        lookups
-            .dns(&self.settings())
-            .ok_or_else(|| "the settings of [resolver] cannot be used".to_owned())
+        lookups.dns(&self.settings())
     }
 }
 
@@ -77,8 +76,9 @@ impl RemoteService {
             TargetAddr::Unix(path) => DialAddr::Unix(Arc::from(path.as_path())),
             TargetAddr::Agent(agent) => DialAddr::Agent(*agent),
             TargetAddr::Name { host, port } => {
+                let dns = self.names.dns().await;
                 let lookup_result =
-                    self.names.dns().await?.lookup(Arc::clone(host), WantedFamilies::Both).await;
+                    dns.lookup(Arc::clone(host), WantedFamilies::Both, WantedRecords::Any).await;
                 let ips = lookup_result.result.addresses();
                 if ips.is_empty() {
                     return Err(format!(

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use evenkeel_config::Target;
+use evenkeel_config::limits::MAX_TARGETS;
 
 /// Limits on how many targets a new list may remove.
 #[derive(Debug, Clone, Copy)]
@@ -16,7 +17,7 @@ pub(super) struct RemovalLimit {
 /// The result of applying the limit to a new list.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LimitedUpdate {
-    /// The targets to use now.
+    /// The targets to use now: the new list, followed by those that are kept.
     pub(super) targets: Vec<Target>,
     /// Why none was removed, although some are no longer listed.
     pub(super) held: Option<String>,
@@ -37,8 +38,8 @@ pub(super) fn limit_removals(
         return LimitedUpdate { targets: wanted, held: None };
     }
     let listed: HashSet<_> = wanted.iter().map(|target| &target.address).collect();
-    let missed: Vec<Target> =
-        running.iter().filter(|target| !listed.contains(&target.address)).cloned().collect();
+    let missed = running.iter().filter(|target| !listed.contains(&target.address));
+    let missed: Vec<Target> = missed.take(MAX_TARGETS.saturating_sub(now)).cloned().collect();
     let why = match is_few {
         true => format!("min_targets is {}", limit.min_targets),
         false => format!("max_removed_percent is {}", limit.max_removed_percent),

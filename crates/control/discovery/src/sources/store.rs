@@ -5,11 +5,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
-use evenkeel_config::{DiscoverySource, Target, targets_of_json, targets_to_json};
+use evenkeel_config::{DiscoverySource, Target, TargetList, targets_of_json, targets_to_json};
 use evenkeel_types::PoolName;
 use evenkeel_types::decode_text;
 use serde_json::Value as Json;
 
+use super::listing;
 use crate::dns::system_files::{WatchedFile, describe_io_error};
 
 /// The version of the file format. Readers ignore unknown members, so adding one needs no new
@@ -154,6 +155,9 @@ fn load(file: &mut WatchedFile) -> Result<Option<StoredTargets>, LoadError> {
     let source =
         json["feed"].as_str().ok_or_else(|| LoadError::Damaged("it has no `feed`".to_owned()))?;
     let targets = targets_of_json(text.as_bytes()).map_err(LoadError::Damaged)?;
+    // Release 0.1.0 also stored socket paths with shell syntax.
+    let list = listing::validate(TargetList { targets, skipped: Vec::new() });
+    let targets = list.map_err(LoadError::Damaged)?.targets;
     Ok(Some(StoredTargets { source: source.to_owned(), targets }))
 }
 

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 
-use evenkeel_config::{Discovery, Target};
+use evenkeel_config::limits::MAX_PROBLEMS;
+use evenkeel_config::{Discovery, Target, TargetList};
 use evenkeel_state::{ErrorDetail, Registry, TargetOrigin};
 use evenkeel_types::{PoolName, Reason, SplitMix64};
 use tokio::sync::{Mutex, mpsc, watch};
@@ -36,13 +37,16 @@ pub(super) struct SourceWatcher {
     pub(super) random: SplitMix64,
     /// Whether the pool's discovered targets came from a different source.
     pub(super) source_changed: bool,
+    /// Whether the source has ever overridden the removal limit.
+    pub(super) has_confirmed_removal: bool,
 }
 
 impl SourceWatcher {
     /// Watches the source until aborted. Drops `first` after the first result or failure.
     pub(super) async fn run(mut self, mut first: Option<mpsc::Sender<()>>) {
         let names = NameResolver::new(Arc::clone(&self.registry), Arc::clone(&self.lookups));
-        let source = Provider::new(&self.discover, &self.pool, &self.paths.folder, names);
+        let source =
+            Provider::new(&self.discover, &self.pool, &self.paths.folder, names, &self.registry);
         let Some(mut source) = source else { return };
         let mut store = TargetStore::new(&self.pool, &self.discover.discovery_source);
         let mut listed = self.discovered_targets();
@@ -51,7 +55,7 @@ impl SourceWatcher {
         {
             match store.read(dir).await {
                 Ok(stored) => listed = stored,
-                Err(message) => self.log_store_message(&message).await,
+                Err(message) => self.warn(&message).await,
             }
             if !listed.is_empty() {
                 self.registry.discovered(self.pool.as_str(), listed.clone());
@@ -61,14 +65,15 @@ impl SourceWatcher {
         let mut reported = HashSet::new();
         loop {
             match self.next_listing(&mut source, &mut store, &listed).await {
-                Ok(wanted) => {
+                Ok(TargetList { targets, skipped }) => {
                     failures = 0;
-                    reported = self.report_skipped(source.skipped(), &reported);
-                    let is_changed = self.apply_listing(&mut listed, wanted);
+                    let update = self.limit_removals(&mut source, &listed, targets).await;
+                    let is_changed = self.apply_update(&mut listed, update);
                     drop(first.take());
                     if is_changed {
                         self.store(&mut store, &listed).await;
                     }
+                    reported = self.report_skipped(skipped, &reported).await;
                 }
                 Err(what) => {
                     failures += 1;
@@ -123,12 +128,37 @@ impl SourceWatcher {
             .collect()
     }
 
-    /// Returns whether the pool's targets have changed.
-    fn apply_listing(&mut self, listed: &mut Vec<Target>, wanted: Vec<Target>) -> bool {
+    /// Applies the removal limit to all targets but those that the source confirms to be gone.
+    async fn limit_removals(
+        &mut self,
+        source: &mut Provider,
+        listed: &[Target],
+        wanted: Vec<Target>,
+    ) -> LimitedUpdate {
         let max = if self.source_changed { 100 } else { self.discover.max_removed_percent };
         let limits =
             RemovalLimit { min_targets: self.discover.min_targets, max_removed_percent: max };
-        let LimitedUpdate { targets, held } = removal_limit::limit_removals(listed, wanted, limits);
+        let count = wanted.len();
+        let mut update = removal_limit::limit_removals(listed, wanted, limits);
+        let kept = update.targets[count..].iter().map(|target| target.address.clone());
+        let removed = source.confirm_removed(&kept.collect::<Vec<_>>()).await;
+        if !removed.is_empty() {
+            let remaining = listed.iter().filter(|target| !removed.contains(&target.address));
+            let remaining: Vec<Target> = remaining.cloned().collect();
+            update.targets.truncate(count);
+            update = removal_limit::limit_removals(&remaining, update.targets, limits);
+            self.has_confirmed_removal = true;
+        }
+        // A short list is no fault of a source that has accounted for every missing target.
+        if self.has_confirmed_removal && update.targets.len() == count {
+            update.held = None;
+        }
+        update
+    }
+
+    /// Returns whether the pool's targets have changed.
+    fn apply_update(&mut self, listed: &mut Vec<Target>, update: LimitedUpdate) -> bool {
+        let LimitedUpdate { targets, held } = update;
         let is_changed = *listed != targets || self.source_changed && held.is_none();
         if is_changed {
             self.registry.discovered(self.pool.as_str(), targets.clone());
@@ -143,18 +173,17 @@ impl SourceWatcher {
         self.registry.record_discovery(self.pool.as_str(), error);
     }
 
-    /// Reports each skipped entry once for as long as it is listed. Returns those reported so far;
-    /// if the channel is full, the rest follow with the next result.
-    fn report_skipped(&self, skipped: &[String], reported: &HashSet<String>) -> HashSet<String> {
-        let report = |why: &str| {
-            let line = format!("pool {}: discovery: skipped: {why}", self.pool);
-            self.warnings.as_ref().is_some_and(|warnings| warnings.try_send(line).is_ok())
-        };
-        skipped
-            .iter()
-            .filter(|why| reported.contains(why.as_str()) || report(why.as_str()))
-            .cloned()
-            .collect()
+    /// Reports each skipped entry once for as long as it is listed. Returns those reported.
+    async fn report_skipped(
+        &self,
+        mut skipped: Vec<String>,
+        reported: &HashSet<String>,
+    ) -> HashSet<String> {
+        skipped.truncate(MAX_PROBLEMS);
+        for why in skipped.iter().filter(|why| !reported.contains(*why)) {
+            self.warn(&format!("discovery: skipped: {why}")).await;
+        }
+        skipped.into_iter().collect()
     }
 
     fn state_dir(&self) -> Option<std::path::PathBuf> {
@@ -165,13 +194,13 @@ impl SourceWatcher {
     async fn store(&self, store: &mut TargetStore, listed: &[Target]) {
         let Some(dir) = self.state_dir() else { return };
         if let Some(problem) = store.write(dir, listed).await {
-            self.log_store_message(&problem).await;
+            self.warn(&problem).await;
         }
     }
 
     /// Waits for room in the channel: at startup all pools may report at once, and these messages
     /// are not repeated.
-    async fn log_store_message(&self, message: &str) {
+    async fn warn(&self, message: &str) {
         if let Some(warnings) = &self.warnings {
             let _ = warnings.send(format!("pool {}: {message}", self.pool)).await;
         }
