@@ -1,6 +1,7 @@
 //! Process-wide concerns: signals, privileges, resource limits, the pid file and systemd.
 
 pub(crate) mod capabilities;
+pub(crate) mod cgroup;
 pub(crate) mod fd_limits;
 pub(crate) mod memory_pressure;
 pub(crate) mod memory_trim;

@@ -392,7 +392,7 @@ fn discovery_dirs(file: Option<&Path>) -> DiscoveryPaths {
 
 fn worker_count(config: &Config) -> usize {
     match config.workers {
-        WorkerCount::Auto => evenkeel_net::cpu_count(),
+        WorkerCount::Auto => crate::process::cgroup::cpu_count(),
         WorkerCount::Fixed(count) => usize::from(count.get()),
     }
 }

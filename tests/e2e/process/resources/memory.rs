@@ -307,3 +307,26 @@ fn f36_clients_beyond_the_memory_limit_are_rejected_before_an_oom_kill() {
     println!("F36: {} MiB resident before, {} afterwards", before / MIB, proxy.rss_bytes() / MIB);
     both_ways(web, MIB);
 }
+
+#[test]
+fn page_cache_is_not_used_memory() {
+    let cgroup = match Cgroup::new() {
+        Ok(cgroup) => cgroup,
+        Err(error) => skip!("no memory cgroup can be made: {error}"),
+    };
+    let proxy = cgroup.start(Config::http().target(start_origin()));
+    // Not in the temporary folder, which may be a tmpfs.
+    let file = format!("{}/cached-{}", env!("CARGO_TARGET_TMPDIR"), proxy.pid());
+    let script = format!(
+        "echo $$ > {}/cgroup.procs && head -c 40M /dev/zero > {file} && sync {file} && \
+         for size in 44 48 52 56 60; do truncate -s ${{size}}M {file}; cat {file} {file} {file} > /dev/null; done",
+        cgroup.0.display()
+    );
+    let status = evenkeel_testkit::command("sh").args(["-c", &script]).status().unwrap();
+    // Several readings of the usage must pass.
+    thread::sleep(Duration::from_secs(1));
+    let (_stream, head) = stalled_reader(proxy.web()).unwrap();
+    fs::remove_file(file).unwrap();
+    assert!(status.success() && head.starts_with("http/1.1 200"), "{head}");
+    assert!(!proxy.stderr().contains("overloaded"), "{}", proxy.stderr());
+}
