@@ -1,6 +1,8 @@
 //! Sends the spans of traced requests, and metrics, to OpenTelemetry collectors. If a collector is
 //! slow or unavailable, spans are dropped and counted, and nothing else is affected.
 
+mod environment;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,20 +10,32 @@ use evenkeel_admin::AdminApi;
 use evenkeel_config::Collector;
 use evenkeel_discovery::{PostClient, PostError};
 use evenkeel_state::{EventKind, Registry};
-use evenkeel_telemetry::otlp::{MetricTimes, Resource, Span, metrics, traces};
-use evenkeel_types::Reason;
+use evenkeel_telemetry::otlp::{PartialSuccess, Resource, Span, metrics, status_message, traces};
+use evenkeel_types::{Reason, SplitMix64, is_unsafe_char};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::balancer::Balancer;
+use crate::seed::seed;
 
 /// How long spans are collected for one export request.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request with this many spans is sent at once.
 const FULL_BATCH_SPANS: usize = 512;
-/// The delays between retries. They cover a restart of the collector.
+/// The delays between retries. They cover a restart of the collector. Each is up to a fifth
+/// longer, at random.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
+/// The longest `Retry-After` that is honoured, so that a wrong one cannot end the export for good.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+/// How much of a collector's message is logged.
+const MAX_MESSAGE_CHARS: usize = 200;
+const USER_AGENT: &str = concat!(
+    "evenkeel/",
+    env!("CARGO_PKG_VERSION"),
+    " OTel-OTLP-Exporter-Rust/",
+    env!("CARGO_PKG_VERSION")
+);
 /// How long a stop waits for the last spans to be accepted.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -35,7 +49,10 @@ impl Telemetry {
     /// Starts the export tasks, which follow the configuration across reloads.
     pub(crate) fn start(balancer: &Arc<Balancer>, api: &AdminApi) -> Self {
         let stopping = watch::Sender::new(false);
-        let since = nanoseconds(balancer.started);
+        let host = evenkeel_net::host_name().unwrap_or_default();
+        let instance = format!("{host}-{}", std::process::id());
+        balancer.registry.metric_history().begin(instance, nanoseconds(balancer.started));
+        let instance = balancer.registry.metric_history().instance().to_owned();
         let exporter = |what, path| Exporter {
             registry: Arc::clone(&balancer.registry),
             stopping: stopping.subscribe(),
@@ -43,10 +60,16 @@ impl Telemetry {
             path,
             to: None,
             failing: None,
+            instance: instance.clone(),
+            throttled_until: Instant::now(),
+            random: SplitMix64::new(seed()),
         };
         let spans = tokio::spawn(send_spans(exporter("traces", "/v1/traces")));
-        let metrics =
-            tokio::spawn(send_metrics(exporter("metrics", "/v1/metrics"), api.clone(), since));
+        let metrics = tokio::spawn(send_metrics(
+            exporter("metrics", "/v1/metrics"),
+            api.clone(),
+            Arc::clone(balancer),
+        ));
         Self { stopping, tasks: [spans, metrics] }
     }
 
@@ -72,21 +95,19 @@ async fn send_spans(mut exporter: Exporter) {
         } else {
             gather(&mut batches, &mut exporter.stopping).await
         };
-        if !spans.is_empty() {
+        for spans in spans.chunks(FULL_BATCH_SPANS) {
             let tracing = registry.snapshot().config.tracing.clone();
-            let is_sent = match &tracing {
+            let rejected = match &tracing {
                 // It was turned off in the meantime.
-                None => false,
+                None => None,
                 Some(tracing) => {
-                    let body = traces(&resource(&tracing.collector), &spans);
+                    let body = traces(&exporter.resource(&tracing.collector), spans);
                     exporter.send(&tracing.collector, body).await
                 }
             };
-            if is_sent {
-                registry.spans().count_exported(spans.len());
-            } else {
-                registry.spans().count_dropped(spans.len());
-            }
+            let dropped = rejected.map_or(spans.len(), |rejected| rejected.min(spans.len()));
+            registry.spans().count_exported(spans.len() - dropped);
+            registry.spans().count_dropped(dropped);
         }
         if is_last {
             return;
@@ -119,10 +140,11 @@ fn rest(batches: &mut mpsc::Receiver<Vec<Span>>) -> Vec<Span> {
     std::iter::from_fn(|| batches.try_recv().ok()).flatten().collect()
 }
 
-async fn send_metrics(mut exporter: Exporter, api: AdminApi, since: u64) {
+async fn send_metrics(mut exporter: Exporter, api: AdminApi, balancer: Arc<Balancer>) {
     let mut changes = exporter.registry.subscribe();
     let mut sent: Option<Instant> = None;
-    loop {
+    // After an upgrade, the new process continues the same series, which must have one writer.
+    while balancer.new_process_id().is_none() {
         changes.mark_unchanged();
         let export = exporter.registry.snapshot().config.metrics.clone();
         let is_last = *exporter.stopping.borrow();
@@ -136,9 +158,13 @@ async fn send_metrics(mut exporter: Exporter, api: AdminApi, since: u64) {
         {
             sent = Some(Instant::now());
             let api = api.clone();
-            let resource = resource(&export.collector);
-            let times = MetricTimes { since, now: nanoseconds(SystemTime::now()) };
-            let write = move || metrics(&resource, &api.metrics(), times);
+            let resource = exporter.resource(&export.collector);
+            let registry = Arc::clone(&exporter.registry);
+            let write = move || {
+                let page = api.metrics();
+                let now = nanoseconds(SystemTime::now());
+                metrics(&resource, &page, &mut registry.metric_history(), now)
+            };
             for body in tokio::task::spawn_blocking(write).await.unwrap_or_default() {
                 exporter.send(&export.collector, body).await;
             }
@@ -174,37 +200,95 @@ struct Exporter {
     to: Option<(Collector, PostClient)>,
     /// The URL that was last reported as failing, until something is accepted.
     failing: Option<String>,
+    /// `service.instance.id`.
+    instance: String,
+    /// The collector wants no request before this time.
+    throttled_until: Instant,
+    random: SplitMix64,
 }
 
 impl Exporter {
-    /// Sends a request, retrying temporary failures. Returns whether the collector accepted it.
-    async fn send(&mut self, collector: &Collector, body: Vec<u8>) -> bool {
+    fn resource(&self, collector: &Collector) -> Resource {
+        environment::resource(&collector.service, &self.instance)
+    }
+
+    /// Sends a request, retrying temporary failures. If the collector accepts it, returns how many
+    /// of its items were rejected.
+    async fn send(&mut self, collector: &Collector, body: Vec<u8>) -> Option<usize> {
         if self.to.as_ref().is_none_or(|(known, _)| known != collector) {
             self.to = Some((
                 collector.clone(),
                 PostClient::new(&collector.endpoint, Arc::clone(&self.registry)),
             ));
+            self.throttled_until = Instant::now();
         }
-        let path = format!("{}{}", collector.endpoint.path, self.path);
+        let base = &collector.endpoint.path;
+        let path = format!("{}{}", base.strip_suffix(self.path).unwrap_or(base), self.path);
         let body = body.into();
         let mut pauses = RETRY_DELAYS.into_iter();
+        let mut due = Instant::now();
         loop {
-            let Some((_, post)) = &self.to else { return false };
-            let headers =
+            self.pause(collector, due.max(self.throttled_until)).await;
+            if Instant::now() < self.throttled_until {
+                return None;
+            }
+            let (_, post) = self.to.as_ref()?;
+            let own =
                 collector.headers.iter().map(|(name, value)| (name.as_str(), value.0.as_str()));
-            let Err(failure) = post.send(&path, headers, Clone::clone(&body)).await else {
-                self.record_result(collector, None);
-                return true;
+            let headers: Vec<_> = [("user-agent", USER_AGENT)]
+                .into_iter()
+                .chain(own)
+                .chain([("content-type", "application/x-protobuf")])
+                .collect();
+            let timeout = environment::timeout(self.what);
+            let sent = post.send(&path, headers.into_iter(), Clone::clone(&body), timeout).await;
+            let PostError { why, is_temporary, retry_after, body } = match sent {
+                Ok(response) => {
+                    let PartialSuccess { rejected, message } = PartialSuccess::of(&response);
+                    let detail = detail(collector, &message);
+                    let failure =
+                        (rejected > 0).then(|| format!("it rejected {rejected} of them{detail}"));
+                    self.record_result(collector, failure);
+                    return Some(usize::try_from(rejected).unwrap_or(usize::MAX));
+                }
+                Err(failure) => failure,
             };
-            let is_final = !failure.is_temporary || *self.stopping.borrow();
-            self.record_result(collector, Some(failure));
-            let Some(pause) = pauses.next().filter(|_| !is_final) else { return false };
-            let _ = timeout(pause, self.stopping.wait_for(|stopping| *stopping)).await;
+            self.record_result(collector, Some(why + &detail(collector, &status_message(&body))));
+            if !is_temporary || *self.stopping.borrow() {
+                return None;
+            }
+            let wanted = retry_after.and_then(|text| retry_delay(&text, SystemTime::now()));
+            self.throttled_until = Instant::now() + wanted.unwrap_or_default();
+            let pause = pauses.next()?;
+            due = Instant::now() + pause + pause / 1000 * self.random.below(200) as u32;
+        }
+    }
+
+    /// Waits until this time, a stop, or a reload that changes the collector.
+    async fn pause(&mut self, collector: &Collector, until: Instant) {
+        if until <= Instant::now() {
+            return;
+        }
+        let mut changes = self.registry.subscribe();
+        let registry = &self.registry;
+        let is_traces = self.what == "traces";
+        let is_current = || {
+            let config = &registry.snapshot().config;
+            if is_traces {
+                config.tracing.as_ref().is_some_and(|now| now.collector == *collector)
+            } else {
+                config.metrics.as_ref().is_some_and(|now| now.collector == *collector)
+            }
+        };
+        tokio::select! {
+            () = sleep_until(until) => {}
+            () = async { while is_current() && changes.changed().await.is_ok() {} } => {}
+            _ = self.stopping.wait_for(|stopping| *stopping) => {}
         }
     }
 
     /// Reports when a collector begins to fail, and when it works again.
-    fn record_result(&mut self, collector: &Collector, failure: Option<PostError>) {
+    fn record_result(&mut self, collector: &Collector, failure: Option<String>) {
         let failing = failure.is_some().then(|| collector.endpoint.url.clone());
         if self.failing == failing {
             return;
@@ -212,24 +296,50 @@ impl Exporter {
         self.failing = failing;
         let reason =
             if failure.is_some() { Reason::CollectorFailed } else { Reason::CollectorRecovered };
-        let error =
-            failure.map(|failure| format!("cannot export the {}: {}", self.what, failure.why));
+        let error = failure.map(|failure| format!("cannot export the {}: {failure}", self.what));
         self.registry
             .events()
             .emit(EventKind::Collector { url: collector.endpoint.url.clone(), error }, reason);
     }
 }
 
-fn resource(collector: &Collector) -> Resource {
-    let host = evenkeel_net::host_name().unwrap_or_default();
-    Resource {
-        service: collector.service.clone(),
-        instance: format!("{host}-{}", std::process::id()),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-    }
+/// A collector's message as the end of a log line, without any credentials that it repeats.
+fn detail(collector: &Collector, message: &str) -> String {
+    let secrets =
+        collector.headers.iter().filter_map(|(_, value)| value.0.split_whitespace().last());
+    let message = secrets.fold(message.to_owned(), |text, secret| text.replace(secret, "…"));
+    let message = message.replace(is_unsafe_char, " ");
+    if message.is_empty() { message } else { format!(": {message:.MAX_MESSAGE_CHARS$}") }
+}
+
+/// Reads `Retry-After`: a number of seconds, or a date (RFC 9110 §10.2.3).
+fn retry_delay(text: &str, now: SystemTime) -> Option<Duration> {
+    let until_date = || {
+        let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+        SystemTime::from(date).duration_since(now).ok()
+    };
+    Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(MAX_RETRY_AFTER))
 }
 
 fn nanoseconds(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        for (text, seconds) in [
+            ("7", Some(7)),
+            ("99999999999", Some(600)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", Some(60)),
+            ("-1", None),
+            ("soon", None),
+        ] {
+            assert_eq!(retry_delay(text, UNIX_EPOCH), seconds.map(Duration::from_secs), "{text}");
+        }
+    }
 }

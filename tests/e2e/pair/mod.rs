@@ -2,7 +2,7 @@
 //! the watchdog, and systemd.
 
 mod affinity_sync;
-mod helpers;
+pub(crate) mod helpers;
 mod package;
 mod privileges;
 mod systemd;

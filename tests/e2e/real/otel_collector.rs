@@ -4,6 +4,7 @@
 use std::io::Write;
 use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use evenkeel_testkit::{
     Client, Config, Head, Origin, ScriptedServer, WAIT_TIMEOUT, get, need, wait_until,
@@ -12,10 +13,11 @@ use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequ
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::metrics::v1::Metric;
+use opentelemetry_proto::tonic::metrics::v1::{Metric, metric::Data, number_data_point};
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message as _;
 
+use crate::pair::helpers::upgrade;
 use crate::real::helpers::run_ok;
 use crate::support::{launch, start};
 
@@ -258,4 +260,108 @@ fn rejection_by_a_second_collector_is_logged_too() {
         let logged = format!("cannot export the traces: it responded with status {status}");
         assert!(proxy.wait_stderr(&logged, WAIT_TIMEOUT).is_some(), "{}", proxy.stderr());
     }
+}
+
+#[test]
+fn spans_follow_the_http_conventions() {
+    let origin = Origin::start("a");
+    let collector = Collector::start();
+    let tracing = format!("[tracing]\nsample = '100%'\n{}", collector.settings());
+    let config = Config::http().target(&origin).route("path = '/bad'", "respond.status = 503");
+    let proxy = launch(config.append(tracing))
+        .env("COLLECTOR", "api-key=1234,authorization=Basic%20a+b%2C==,x-share=5%,")
+        .start();
+    let parent = format!("traceparent: 00-{TRACE}-00f067aa0ba902b7-01\r\ntracestate: a=1");
+    let mut client = Client::connect(proxy.web());
+    client.send(format!("PURGE /bad?key=secret HTTP/1.1\r\nhost: [::1]:81\r\n{parent}\r\n\r\n"));
+    assert_eq!(client.response("GET").status, 503);
+    assert_eq!(client.get("/").status, 200);
+    wait_until("both spans", WAIT_TIMEOUT, || collector.spans().len() == 2);
+    let [failed, served] = &collector.spans()[..] else { panic!("two spans") };
+    for (key, expected) in [
+        ("url.scheme", "http"),
+        ("url.query", "key=REDACTED"),
+        ("error.type", "503"),
+        ("http.request.method", "_OTHER"),
+        ("http.request.method_original", "PURGE"),
+        ("server.address", "::1"),
+        ("client.address", "127.0.0.1"),
+        ("network.peer.address", "127.0.0.1"),
+    ] {
+        assert_eq!(text(&failed.attributes, key), expected, "{key}");
+    }
+    assert_eq!(value(&failed.attributes, "server.port"), Some(Value::IntValue(81)));
+    assert_eq!((&*failed.name, &*failed.trace_state, failed.flags), ("HTTP /bad", "a=1", 0x301));
+    assert_eq!((value(&served.attributes, "error.type"), &served.status), (None, &None));
+    let head = &collector.received.lock().unwrap()[0].0;
+    assert_eq!(
+        (head.header("authorization"), head.header("x-share")),
+        (Some("Basic a+b,=="), Some("5%"))
+    );
+}
+
+#[test]
+fn export_honours_retry_after_and_partial_success() {
+    let arrivals = Arc::new(Mutex::new(Vec::new()));
+    let book = Arc::clone(&arrivals);
+    let collector = ScriptedServer::start(move |call| {
+        let mut wire = call.into_reader();
+        let head = wire.head().unwrap();
+        wire.body(head.request_framing().unwrap(), &mut |_| {}).unwrap();
+        let mut book = book.lock().unwrap();
+        book.push((Instant::now(), head.word(1).to_owned()));
+        let response = match book.len() {
+            1 => "HTTP/1.1 429 Wait\r\nRetry-After: 3\r\nContent-Length: 0\r\n\r\n",
+            _ => "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n\x0a\x07\x08\x01\x12\x03old",
+        };
+        wire.stream().write_all(response.as_bytes()).unwrap();
+    });
+    let origin = Origin::start("a");
+    let tracing = format!("[tracing]\nsample = '100%'\notlp = 'http://{collector}/v1/traces'");
+    let proxy = start(Config::http().target(&origin).append(tracing));
+    assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
+    let dropped = || proxy.admin.metric("evenkeel_spans_dropped_total", &[]);
+    wait_until("the rejected span", 2 * WAIT_TIMEOUT, || dropped() == 1.0);
+    let [(first, path), (second, _)] = &arrivals.lock().unwrap().clone()[..] else { panic!("two") };
+    assert!(*second - *first >= Duration::from_secs(3));
+    assert_eq!(path, "/v1/traces");
+}
+
+#[test]
+fn counts_keep_their_start_time_and_instance_in_an_upgrade() {
+    let origin = Origin::start("a");
+    let collector = Collector::start();
+    let metrics = format!("[metrics]\ninterval = '1s'\n{}", collector.settings());
+    let proxy = launch(Config::http().target(&origin).append(metrics))
+        .env("COLLECTOR", "api-key=1234")
+        .env("OTEL_RESOURCE_ATTRIBUTES", "team=a%20b")
+        .start();
+    let web = proxy.web();
+    let start_at = |count| {
+        let all = collector.metrics().into_iter();
+        let mut requests = all.filter(|metric| metric.name == "evenkeel_listener_requests_total");
+        requests.find_map(|metric| {
+            let Some(Data::Sum(sum)) = metric.data else { return None };
+            let point = &sum.data_points[0];
+            (point.value == Some(number_data_point::Value::AsInt(count)))
+                .then_some(point.start_time_unix_nano)
+        })
+    };
+    assert_eq!(Client::connect(web).get("/").status, 200);
+    wait_until("the first count", WAIT_TIMEOUT, || start_at(1).is_some());
+    let _new = upgrade(&proxy);
+    proxy.wait_exit(2 * WAIT_TIMEOUT);
+    assert_eq!(Client::connect(web).get("/").status, 200);
+    wait_until("the second count", WAIT_TIMEOUT, || start_at(2).is_some());
+    assert_eq!(start_at(2), start_at(1));
+    let resources = collector.of("/otel/v1/metrics", |body| {
+        ExportMetricsServiceRequest::decode(body)
+            .unwrap()
+            .resource_metrics
+            .remove(0)
+            .resource
+            .unwrap()
+    });
+    assert!(resources.iter().all(|resource| *resource == resources[0]), "{resources:?}");
+    assert_eq!(text(&resources[0].attributes, "team"), "a b");
 }

@@ -36,6 +36,7 @@ use crate::store::{
     error_event,
 };
 use evenkeel_telemetry::SpanQueue;
+use evenkeel_telemetry::otlp::MetricHistory;
 
 /// Capacity of the channel for reports from the proxies. If it is full, later failures report the
 /// same again.
@@ -49,6 +50,7 @@ pub struct Registry {
     connections: Arc<Connections>,
     routers: VirtualRouters,
     spans: Arc<SpanQueue>,
+    metric_history: std::sync::Mutex<MetricHistory>,
     recorder: Arc<FlightRecorder>,
     changes: watch::Sender<u64>,
     signals: Mutex<Option<mpsc::Receiver<TargetReport>>>,
@@ -78,6 +80,7 @@ impl Registry {
             connections: Arc::new(Connections::new(workers)),
             routers: VirtualRouters::default(),
             spans: Arc::new(SpanQueue::new()),
+            metric_history: std::sync::Mutex::default(),
             recorder: Arc::new(FlightRecorder::new()),
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),
@@ -141,6 +144,11 @@ impl Registry {
     /// The virtual routers.
     pub fn routers(&self) -> &VirtualRouters {
         &self.routers
+    }
+
+    /// What has been exported by OTLP. Workers never take this lock.
+    pub fn metric_history(&self) -> std::sync::MutexGuard<'_, MetricHistory> {
+        self.metric_history.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// The spans of traced requests.

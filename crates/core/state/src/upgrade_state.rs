@@ -85,6 +85,7 @@ impl Registry {
         let mut by_address = HashMap::new();
         let mut endpoints = Vec::new();
         for record in records {
+            self.metric_history().inherit(record);
             match record.split('\n').collect::<Vec<_>>().as_slice() {
                 ["target", pool, address, what @ ..] => {
                     let Some(pool) = snapshot.pools.get(*pool) else { continue };

@@ -4,12 +4,16 @@
 //! <https://github.com/open-telemetry/opentelemetry-proto>.
 
 mod attribute;
+mod history;
 mod metrics;
 mod protobuf;
 mod resource;
+mod response;
 mod traces;
 
 pub use attribute::AttributeValue;
-pub use metrics::{MetricTimes, metrics};
+pub use history::MetricHistory;
+pub use metrics::metrics;
 pub use resource::Resource;
+pub use response::{PartialSuccess, status_message};
 pub use traces::{Span, traces};

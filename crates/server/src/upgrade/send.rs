@@ -61,6 +61,7 @@ impl NewProcess {
         state.send(&to)?;
         expect(PREPARED)?;
         new_process.send_records(&new_process.registry.snapshot().export_states());
+        new_process.send_records(&new_process.registry.metric_history().records());
         new_process.send_update();
         new_process.send_roles();
         new_process.send(END, None);

@@ -76,8 +76,13 @@ impl HttpClient {
         body: Bytes,
         wait: Duration,
     ) -> Result<HttpResponse, String> {
-        let mut request =
-            request.header(header::HOST, &self.host).header(header::USER_AGENT, CLIENT_USER_AGENT);
+        let mut request = request;
+        for (name, value) in [(header::HOST, &*self.host), (header::USER_AGENT, CLIENT_USER_AGENT)]
+        {
+            if request.headers_ref().is_none_or(|own| !own.contains_key(&name)) {
+                request = request.header(name, value);
+            }
+        }
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }

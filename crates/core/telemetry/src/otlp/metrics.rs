@@ -1,16 +1,14 @@
 //! Metrics, converted from the Prometheus page so that both always show the same values.
 
-use super::Resource;
 use super::attribute::{AttributeValue, attribute};
 use super::protobuf::MessageWriter;
+use super::{MetricHistory, Resource};
 
 /// When metrics were taken, and since when they count, in nanoseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MetricTimes {
-    /// The start of the process.
-    pub since: u64,
-    /// Now.
-    pub now: u64,
+struct MetricTimes {
+    since: u64,
+    now: u64,
 }
 
 /// A request is complete once its metrics take this much: collectors accept a few megabytes.
@@ -20,8 +18,14 @@ const MAX_REQUEST_BYTES: usize = 1 << 20;
 const CUMULATIVE: u64 = 2;
 
 /// The metrics of a page in the Prometheus text format as messages `ExportMetricsServiceRequest`.
-/// Each is to be sent by itself.
-pub fn metrics(resource: &Resource, page: &str, times: MetricTimes) -> Vec<Vec<u8>> {
+/// Each is to be sent by itself. `now` is in nanoseconds since 1970.
+pub fn metrics(
+    resource: &Resource,
+    page: &str,
+    history: &mut MetricHistory,
+    now: u64,
+) -> Vec<Vec<u8>> {
+    history.begin_export();
     let mut requests =
         ExportRequests { resource, metrics: MessageWriter::default(), finished: Vec::new() };
     let mut family = MetricFamily::default();
@@ -33,7 +37,15 @@ pub fn metrics(resource: &Resource, page: &str, times: MetricTimes) -> Vec<Vec<u
         } else if let Some(kind) = line.strip_prefix("# TYPE ") {
             family.kind = kind.rsplit(' ').next().unwrap_or_default();
         } else if let Some(sample) = Sample::of(line) {
-            family.add_sample(sample, times);
+            let is_count = family.kind == "counter"
+                || (family.kind == "histogram" && sample.name.ends_with("_count"));
+            let since = match line.rsplit_once(' ').filter(|_| is_count) {
+                Some((series, value)) => {
+                    history.start_of(series, value.parse().unwrap_or(0.0), now)
+                }
+                None => 0,
+            };
+            family.add_sample(sample, MetricTimes { since, now });
             if family.points.len() >= MAX_REQUEST_BYTES {
                 let MetricFamily { name, help, kind, .. } = family;
                 requests.add(std::mem::replace(
@@ -45,6 +57,7 @@ pub fn metrics(resource: &Resource, page: &str, times: MetricTimes) -> Vec<Vec<u
     }
     requests.add(family);
     requests.finish();
+    history.end_export(now);
     requests.finished
 }
 
@@ -139,6 +152,12 @@ impl MetricFamily<'_> {
     fn write(self, metric: &mut MessageWriter) {
         metric.text(1, self.name);
         metric.text(2, self.help);
+        let unit = self.name.split('_').find_map(|word| match word {
+            "seconds" => Some("s"),
+            "bytes" => Some("By"),
+            _ => None,
+        });
+        metric.text(3, unit.unwrap_or_default());
         let field = match self.kind {
             "counter" => 7,
             "histogram" => 9,
@@ -237,11 +256,15 @@ mod tests {
 
     use super::*;
 
-    const TIMES: MetricTimes = MetricTimes { since: 5, now: 9 };
-
     fn read(page: &str) -> Vec<Vec<Metric>> {
-        let requests =
-            metrics(&Resource { service: "shop".into(), ..Resource::default() }, page, TIMES);
+        let mut history = MetricHistory::default();
+        history.begin("a-1".into(), 5);
+        let requests = metrics(
+            &Resource { service: "shop".into(), ..Resource::default() },
+            page,
+            &mut history,
+            9,
+        );
         let read = |bytes: &Vec<u8>| {
             let request = ExportMetricsServiceRequest::decode(&bytes[..]).unwrap();
             assert_eq!(request.encoded_len(), bytes.len(), "nothing was unknown");

@@ -11,6 +11,7 @@ pub(crate) struct MessageWriter {
 const VARINT: u32 = 0;
 const FIXED64: u32 = 1;
 const LENGTH: u32 = 2;
+const FIXED32: u32 = 5;
 
 impl MessageWriter {
     pub(crate) fn into_bytes(self) -> Vec<u8> {
@@ -59,6 +60,11 @@ impl MessageWriter {
 
     pub(crate) fn always_fixed(&mut self, field: u32, value: u64) {
         self.tag(field, FIXED64);
+        self.bytes.extend_from_slice(&value.to_le_bytes());
+    }
+
+    pub(crate) fn always_fixed32(&mut self, field: u32, value: u32) {
+        self.tag(field, FIXED32);
         self.bytes.extend_from_slice(&value.to_le_bytes());
     }
 

@@ -12,6 +12,8 @@ pub struct Resource {
     pub instance: String,
     /// The version of this program.
     pub version: String,
+    /// Further attributes, with other names than those above.
+    pub attributes: Vec<(String, String)>,
 }
 
 impl Resource {
@@ -22,6 +24,9 @@ impl Resource {
             ("service.instance.id", &self.instance),
             ("service.version", &self.version),
         ] {
+            attribute(message, 1, name, &AttributeValue::Text(value.clone()));
+        }
+        for (name, value) in &self.attributes {
             attribute(message, 1, name, &AttributeValue::Text(value.clone()));
         }
     }

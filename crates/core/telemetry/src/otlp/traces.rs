@@ -15,6 +15,8 @@ pub struct Span {
     pub parent: [u8; 8],
     /// `tracestate`, as received.
     pub state: String,
+    /// The W3C trace flags.
+    pub flags: u8,
     /// The span name, which should have low cardinality.
     pub name: String,
     /// When it began and ended, in nanoseconds since 1970.
@@ -29,6 +31,10 @@ pub struct Span {
 
 /// `SPAN_KIND_SERVER`
 const SPAN_KIND_SERVER: u64 = 2;
+/// `SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK`
+const HAS_IS_REMOTE: u32 = 0x100;
+/// `SPAN_FLAGS_CONTEXT_IS_REMOTE_MASK`
+const IS_REMOTE: u32 = 0x200;
 /// `STATUS_CODE_ERROR`
 const STATUS_CODE_ERROR: u64 = 2;
 
@@ -67,6 +73,8 @@ impl Span {
         if self.is_error {
             message.message(15, |status| status.number(3, STATUS_CODE_ERROR));
         }
+        let is_remote = if self.parent == [0; 8] { 0 } else { IS_REMOTE };
+        message.always_fixed32(16, u32::from(self.flags) | HAS_IS_REMOTE | is_remote);
     }
 }
 
@@ -79,7 +87,12 @@ mod tests {
     use super::*;
 
     fn resource() -> Resource {
-        Resource { service: "shop".into(), instance: "a-1".into(), version: "0.1.0".into() }
+        Resource {
+            service: "shop".into(),
+            instance: "a-1".into(),
+            version: "0.1.0".into(),
+            attributes: Vec::new(),
+        }
     }
 
     #[test]
@@ -89,6 +102,7 @@ mod tests {
             id: [8; 8],
             parent: [9; 8],
             state: "a=1".into(),
+            flags: 1,
             name: "GET".into(),
             times: (1_000, 2_000),
             attributes: vec![

@@ -84,6 +84,8 @@ pub(crate) struct LoggedRequest {
     fields: [Option<Range<usize>>; LogField::OF_REQUEST.len()],
     /// Where the configured headers are, and the format in which they were written.
     headers: Option<(LineFormat, usize)>,
+    /// Where `tracestate` and a trusted `X-Forwarded-Host` are, for a span.
+    span_fields: [Range<u32>; 2],
 }
 
 impl LoggedRequest {
@@ -97,6 +99,11 @@ impl LoggedRequest {
 
     pub(crate) fn target(&self) -> &[u8] {
         &self.bytes[self.host_end..self.target_end]
+    }
+
+    /// The client's `tracestate`, and the host that a trusted proxy reports. Either may be empty.
+    pub(crate) fn span_fields(&self) -> [&[u8]; 2] {
+        self.span_fields.clone().map(|range| &self.bytes[range.start as usize..range.end as usize])
     }
 
     pub(crate) fn field(&self, field: LogField) -> Option<&[u8]> {
@@ -295,6 +302,21 @@ fn logged_request(
             begin..bytes.len()
         })
     });
+    let trace = ctx.trace.filter(Trace::is_reported);
+    let span_fields = [
+        ("tracestate", trace.is_some_and(|trace| trace.parent.is_some())),
+        ("x-forwarded-host", trace.is_some() && ctx.parse_ctx.trusts_peer()),
+    ]
+    .map(|(name, is_wanted)| {
+        let begin = bytes.len();
+        if is_wanted {
+            for (index, value) in request.fields.find_all(name).enumerate() {
+                bytes.extend((index > 0).then_some(b','));
+                bytes.extend_from_slice(value);
+            }
+        }
+        begin as u32..bytes.len() as u32
+    });
     let begin = bytes.len();
     let headers =
         ctx.parse_ctx.worker.log.write_headers(&mut bytes, |name| request.fields.find(name));
@@ -305,6 +327,7 @@ fn logged_request(
         target_end,
         fields,
         headers: headers.map(|format| (format, begin)),
+        span_fields,
     }
 }
 

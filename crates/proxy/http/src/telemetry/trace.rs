@@ -6,6 +6,9 @@ use evenkeel_http1::{FieldKind, Fields, RequestHead, TraceContext, hex_digits};
 
 use crate::message::request_context::ParseContext;
 
+/// `sampled` and `random`. W3C Trace Context requires that other flags are cleared.
+const KNOWN_FLAGS: u8 = 0b11;
+
 /// The trace of a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Trace {
@@ -35,7 +38,11 @@ impl Trace {
         let context = match incoming {
             // We report no span, so the next hop keeps the incoming parent.
             Some(incoming) if !incoming.is_sampled() => incoming,
-            Some(incoming) => TraceContext { parent_id: new_id(parse_ctx), ..incoming },
+            Some(incoming) => TraceContext {
+                parent_id: new_id(parse_ctx),
+                flags: incoming.flags & KNOWN_FLAGS,
+                ..incoming
+            },
             None => {
                 let high = parse_ctx.worker.random();
                 let low = parse_ctx.worker.random();

@@ -7,7 +7,7 @@ use evenkeel_auth::unwrap_secret;
 use crate::check::TopReader;
 use crate::check::pool::discovery::service_url_without_token;
 use crate::check::secret::secret;
-use crate::checked::{Collector, MetricsExport, Secret, Tracing};
+use crate::checked::{Collector, MetricsExport, Secret, Tracing, percent_decoded};
 use crate::keys::{self, Key, List, METRICS, SECRET, SubTable, TOP, TRACING, Table, Text};
 use crate::read::{Item, Reader};
 
@@ -82,7 +82,7 @@ fn collector<T: Table>(reader: &Reader<'_, T>, keys: &CollectorKeys<T>) -> Optio
     Some(Collector { endpoint, service: service?.to_owned(), headers, headers_from })
 }
 
-/// Headers in the form `name=value,name=value`.
+/// Headers in the form `name=value,name=value`, with percent-encoded values.
 fn pairs(item: &Item<'_>, text: &str) -> Option<Vec<(String, Secret)>> {
     let pair = |pair: &str| {
         let (name, value) = pair.split_once('=')?;
@@ -93,11 +93,14 @@ fn pairs(item: &Item<'_>, text: &str) -> Option<Vec<(String, Secret)>> {
             }
             _ => unwrap_secret(value),
         };
+        let value = percent_decoded(&value);
         let is_valid =
             !value.is_empty() && value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
         is_valid.then(|| (name.into(), Secret(value)))
     };
-    let all: Option<Vec<_>> = text.trim().split(',').map(pair).collect();
+    let all: Option<Vec<_>> =
+        text.split(',').filter(|pair| !pair.trim().is_empty()).map(pair).collect();
+    let all = all.filter(|all| !all.is_empty());
     if all.is_none() {
         let advice = "write them as in the environment variable OTEL_EXPORTER_OTLP_HEADERS: name=value,name=value";
         item.problem("the secret has no headers in the expected form", Some(advice.into()));

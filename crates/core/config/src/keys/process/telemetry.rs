@@ -12,7 +12,8 @@ table! {
     /// requests are reported to an OpenTelemetry collector as spans. Enabled by this table.
     TRACING: Tracing = "tracing", alone otlp;
 
-    /// The URL of the collector, which must support OTLP over HTTP. `/v1/traces` is added to it.
+    /// The URL of the collector, which must support OTLP over HTTP. `/v1/traces` is added to it,
+    /// unless it ends with that.
     otlp: Text = text("a URL such as \"http://127.0.0.1:4318\"", MAX_URL_BYTES).required();
     /// The share of requests to sample. It applies to requests without a valid `traceparent`; all
     /// others follow the sampling decision in that header.
@@ -25,6 +26,7 @@ table! {
     service: Text = text("a name", 256).or_text("evenkeel");
     /// Further headers for the collector, such as an API key. The secret has the form
     /// `name=value,name=value`, like the environment variable `OTEL_EXPORTER_OTLP_HEADERS`.
+    /// Values are percent-decoded.
     headers: SubTable<Secret> = one();
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that
     /// the system trusts.
@@ -35,7 +37,8 @@ table! {
     /// Sends the metrics of `/metrics` to an OpenTelemetry collector, too. Enabled by this table.
     METRICS: Metrics = "metrics", alone otlp;
 
-    /// The URL of the collector, which must support OTLP over HTTP. `/v1/metrics` is added to it.
+    /// The URL of the collector, which must support OTLP over HTTP. `/v1/metrics` is added to it,
+    /// unless it ends with that.
     otlp: Text = text("a URL such as \"http://127.0.0.1:4318\"", MAX_URL_BYTES).required();
     /// How often to send them.
     /// Why this default: OpenTelemetry's own exporters use the same.
