@@ -17,6 +17,7 @@ use crate::worker::{self, StartupSender};
 #[derive(Clone)]
 pub struct Client {
     address: TargetAddr,
+    path_prefix: String,
     /// `None`: without TLS.
     server_name: Option<String>,
     /// `None`: trust the system's certificate authorities.
@@ -29,14 +30,14 @@ impl Client {
     /// Creates a client for a URL such as `https://lb.example.com:8001`. It does not connect yet.
     ///
     /// # Errors
-    /// `InvalidInput` unless the URL consists of `http://` or `https://`, a host and an optional
-    /// port.
+    /// `InvalidInput` unless the URL consists of `http://` or `https://`, a host, an optional
+    /// port, and an optional path under which a proxy publishes the listener.
     pub fn new(url: &str) -> io::Result<Self> {
         let invalid_url = || invalid("write a URL such as https://lb.example.com:8001");
         let url: Uri = url.parse().map_err(|_| invalid_url())?;
-        let (is_secure, port) = match (url.scheme_str(), url.path(), url.query()) {
-            (Some("http"), "/", None) => (false, 80),
-            (Some("https"), "/", None) => (true, 443),
+        let (is_secure, port) = match (url.scheme_str(), url.query()) {
+            (Some("http"), None) => (false, 80),
+            (Some("https"), None) => (true, 443),
             _ => return Err(invalid_url()),
         };
         let (authority, host) = url.authority().zip(url.host()).ok_or_else(invalid_url)?;
@@ -45,6 +46,7 @@ impl Client {
         let server_name = is_secure.then(|| host.trim_matches(['[', ']']).to_owned());
         Ok(Self {
             address: address.parse().map_err(|_| invalid_url())?,
+            path_prefix: url.path().trim_end_matches('/').to_owned(),
             server_name,
             authorities: None,
             token: None,
@@ -110,6 +112,7 @@ impl Client {
     fn remote(&self, endpoint: &str) -> io::Result<RemoteEndpoint> {
         Ok(RemoteEndpoint {
             address: self.address.clone(),
+            path_prefix: self.path_prefix.clone(),
             tls: self.server_name.as_deref().map(|name| self.peer(name)).transpose()?,
             proxy: None,
             endpoint: PoolName::endpoint(endpoint).map_err(|error| {
@@ -173,8 +176,8 @@ mod tests {
         };
         assert_eq!(read("http://lb").unwrap(), "lb:80 None");
         assert_eq!(read("https://[::1]:8001/").unwrap(), "[::1]:8001 Some(\"::1\")");
-        for bad in
-            ["", "lb:8001", "ws://lb", "http://lb/shop", "http://u:p@lb:1", "http://lb:99999"]
+        assert_eq!(Client::new("http://lb/a/b/").unwrap().path_prefix, "/a/b");
+        for bad in ["", "lb:8001", "ws://lb", "http://lb/a?b", "http://u:p@lb:1", "http://lb:99999"]
         {
             assert!(read(bad).is_err(), "{bad}");
         }

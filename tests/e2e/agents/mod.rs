@@ -1,5 +1,6 @@
 //! End to end: servers that connect to the balancer, as agents.
 
+mod behind_nginx;
 mod client_tokens;
 mod cluster;
 mod credentials;
@@ -9,6 +10,7 @@ mod helpers;
 mod intermediaries;
 mod key_rotation;
 mod native_agent;
+mod one_liners;
 mod piko;
 mod protocol_violations;
 mod rejections;

@@ -172,3 +172,26 @@ fn reload_disconnects_agents_that_are_no_longer_allowed() {
         wait_until(reason, 2 * WAIT_TIMEOUT, || has_ended() && agent_count(&balancer, "app") == 0);
     }
 }
+
+#[test]
+fn rejections_are_logged_once_and_without_the_token() {
+    let denied = "[listener.closed]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'\nallow = []";
+    let config = Config::http().pool("discover.agents = 'shop'");
+    let config = config.append(listener("tunnel.token.env = 'TOKEN'")).append(denied);
+    let balancer = launch(config).env("TOKEN", "hunter1").start();
+    for (endpoint, token) in [("shop", "hunter2"), ("shop", "hunter3"), ("blog", "hunter1")] {
+        let mut client = Client::connect(balancer.listener_addr("agents"));
+        let fields = format!("Authorization: Bearer {token}\r\nevenkeel-name: box\r\n");
+        client.send(handshake_request(&format!("/piko/v1/upstream/{endpoint}?{token}"), &fields));
+        assert!(client.response("GET").status >= 400);
+    }
+    let _denied = std::net::TcpStream::connect(balancer.listener_addr("closed"));
+    for text in
+        ["agent box of endpoint shop from 127.0.0.1:", "(endpoint-unknown)", "(address-denied)"]
+    {
+        assert!(balancer.wait_stderr(text, WAIT_TIMEOUT).is_some(), "{}", balancer.stderr());
+    }
+    let log = balancer.stderr();
+    assert_eq!(log.matches("invalid token (agent-refused)").count(), 1, "{log}");
+    assert!(!log.contains("hunter"), "{log}");
+}

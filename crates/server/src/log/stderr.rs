@@ -133,6 +133,11 @@ impl Logger {
         self.log(LogLevel::Info, message, &[]);
     }
 
+    /// Reports something whose level varies.
+    pub(crate) fn at_level(&self, level: LogLevel, message: &str) {
+        self.log(level, message, &[]);
+    }
+
     /// Writes a line if its level is enabled. `fields` repeat the message's details for programs.
     fn log(&self, level: LogLevel, message: &str, fields: Fields<'_>) {
         let Some(state) = self.0.upgrade() else { return };

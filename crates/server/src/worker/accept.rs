@@ -295,6 +295,9 @@ impl WorkerContext {
     /// Logs a failed TLS handshake, if the access log is on and this tick's limit has not been
     /// reached.
     fn log_failure(&self, visit: &ClientInfo, reason: Reason, error: Option<&str>) {
+        if visit.view.config.protocol() == Protocol::Tunnel {
+            self.tunnel.log_rejection(visit, reason, error);
+        }
         let logged = self.failures_logged.get();
         // Port checks connect and close without a handshake; they are not worth logging.
         if reason == Reason::ClientClosed || logged >= MAX_FAILURES_LOGGED {

@@ -37,6 +37,7 @@ pub fn remote(agent: &Agent) -> RemoteEndpoint {
     let secret = |of: &ServiceUrl| of.token.as_ref().map(|token| token.0.clone());
     RemoteEndpoint {
         address: agent.to.address.clone(),
+        path_prefix: agent.to.path.trim_end_matches('/').to_owned(),
         tls: agent.to.tls_connector(),
         proxy: agent
             .proxy

@@ -167,6 +167,8 @@ pub(crate) fn start(
                 agents.agent_registry,
                 Arc::clone(&registry),
             );
+            let rejections = logger.clone();
+            tunnel.log_rejections_to(move |level, line| rejections.at_level(level, line));
             let transferring = rt::spawn_local(tunnel.clone().serve_handoffs(agents.transfers));
             let shared = Rc::new(WorkerContext::new(worker, trimmer, tickets, tunnel, buffers));
             let working = work(

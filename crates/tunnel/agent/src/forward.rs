@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use evenkeel_http1::write_field;
 use evenkeel_net::datagram::{Batch, DatagramListener, DatagramStream, RecvMeta, Transmit};
 use evenkeel_net::{BufferPool, Listener, Stream, relay_unlimited, rt, upgraded_stream};
-use evenkeel_tunnel_transport::{FORWARD_PATH, FlowAddrs};
+use evenkeel_tunnel_transport::{FEATURES_HEADER, FORWARD_PATH, FlowAddrs, HALF_CLOSE_FEATURE};
 use evenkeel_types::Reason;
 
 use crate::handshake::{Handshake, UpgradedConnection};
@@ -25,8 +26,15 @@ const CLIENTS_PER_GENERATION: usize = 65_536;
 /// # Errors
 /// What went wrong, for an operator to read.
 pub async fn dial(remote: &RemoteEndpoint, buffers: &BufferPool) -> Result<Stream, String> {
-    let handshake =
-        Handshake { remote, address: &remote.address, path: FORWARD_PATH, fields: &[], buffers };
+    let mut fields = Vec::new();
+    write_field(&mut fields, FEATURES_HEADER, HALF_CLOSE_FEATURE);
+    let handshake = Handshake {
+        remote,
+        address: &remote.address,
+        path: FORWARD_PATH,
+        fields: &fields,
+        buffers,
+    };
     let UpgradedConnection { connection, framing, received, .. } =
         Box::pin(handshake.perform()).await?;
     connection.reset_on_drop(false);

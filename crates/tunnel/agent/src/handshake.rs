@@ -16,8 +16,8 @@ use evenkeel_net::{
 };
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
-    FEATURES_HEADER, HANDSHAKE_LIMITS, NODE_HEADER, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE,
-    TENANT_HEADER, has_feature,
+    FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NODE_HEADER,
+    RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, TENANT_HEADER, has_feature,
 };
 use evenkeel_types::{Destination, DialAddr, NodeName, Reason, TargetAddr, is_unsafe_char};
 
@@ -61,24 +61,48 @@ pub(crate) struct Handshake<'h> {
 enum UpgradeError {
     /// The server may not support this upgrade protocol.
     MaybeUnsupported(String),
+    /// A balancer does not know the path.
+    WrongPath(String),
     Fatal(String),
 }
 
 impl Handshake<'_> {
-    /// Upgrades without framing if possible, and otherwise to a WebSocket, which Piko servers and
-    /// all proxies support.
+    /// Upgrades the connection. The path prefix belongs to the configured address, and a node's own
+    /// address may or may not be behind the same kind of proxy, so both forms are tried there.
     pub(crate) async fn perform(&self) -> Result<UpgradedConnection, String> {
-        let upgraded = match self.upgrade(None).await {
-            Err(UpgradeError::MaybeUnsupported(_)) => {
-                self.upgrade(Some(websocket::key([random(), random()]).as_bytes())).await
-            }
-            upgraded => upgraded,
+        use UpgradeError::{Fatal, MaybeUnsupported, WrongPath};
+        let RemoteEndpoint { address, path_prefix, .. } = self.remote;
+        let prefix = path_prefix.as_str();
+        let (likely, other) = match self.address {
+            own if prefix.is_empty() || own == address => (prefix, None),
+            own if port_of(own) == port_of(address) => (prefix, Some("")),
+            _ => ("", Some(prefix)),
         };
-        upgraded.map_err(|(UpgradeError::MaybeUnsupported(what) | UpgradeError::Fatal(what))| what)
+        let upgraded = match (self.negotiate(likely).await, other) {
+            (Err(MaybeUnsupported(_) | WrongPath(_)), Some(other)) => self.negotiate(other).await,
+            (upgraded, _) => upgraded,
+        };
+        upgraded.map_err(|(MaybeUnsupported(what) | WrongPath(what) | Fatal(what))| what)
+    }
+
+    /// An agent upgrades without framing if possible, and otherwise to a WebSocket, which Piko
+    /// servers and all proxies support. A client prefers a WebSocket, in which it can half-close.
+    async fn negotiate(&self, prefix: &str) -> Result<UpgradedConnection, UpgradeError> {
+        let key = websocket::key([random(), random()]);
+        let key = Some(key.as_bytes());
+        let [first, second] = if self.path == FORWARD_PATH { [key, None] } else { [None, key] };
+        match self.upgrade(prefix, first).await {
+            Err(UpgradeError::MaybeUnsupported(_)) => self.upgrade(prefix, second).await,
+            upgraded => upgraded,
+        }
     }
 
     /// `key` is the WebSocket key; `None` requests the unframed protocol.
-    async fn upgrade(&self, key: Option<&[u8]>) -> Result<UpgradedConnection, UpgradeError> {
+    async fn upgrade(
+        &self,
+        prefix: &str,
+        key: Option<&[u8]>,
+    ) -> Result<UpgradedConnection, UpgradeError> {
         let connection = self.connect().await.map_err(UpgradeError::Fatal)?;
         let mut received = self.buffers.buffer();
         connection.reset_on_drop(true);
@@ -94,11 +118,15 @@ impl Handshake<'_> {
                     .find(NODE_HEADER)
                     .map(|name| NodeName::new(&String::from_utf8_lossy(name))),
                 has_feature(head.fields.find(FEATURES_HEADER), RENEW_FEATURE.as_bytes()),
+                has_feature(head.fields.find(FEATURES_HEADER), HALF_CLOSE_FEATURE),
             )),
             101 => Err(UpgradeError::MaybeUnsupported(
                 "the response belongs to another handshake".to_owned(),
             )),
             400 => Err(UpgradeError::MaybeUnsupported(describe_rejection(head, body))),
+            404 if head.fields.find("x-evenkeel-reason").is_some() => {
+                Err(UpgradeError::WrongPath(describe_rejection(head, body)))
+            }
             _ if head.fields.find("x-evenkeel-reason").is_some() => {
                 Err(UpgradeError::Fatal(describe_rejection(head, body)))
             }
@@ -106,26 +134,27 @@ impl Handshake<'_> {
         };
         let response = rt::timeout(
             RESPONSE_TIMEOUT,
-            send_request(&connection, &self.request(key), &mut received, check_response),
+            send_request(&connection, &self.request(prefix, key), &mut received, check_response),
         )
         .await;
         let response = response.ok_or_else(|| {
             UpgradeError::Fatal("there was no response to the handshake in time".to_owned())
         })?;
         // In TLS 1.3, a client learns only now that its certificate was rejected.
-        let (named, renews) = response.map_err(|what| {
+        let (named, renews, half_closes) = response.map_err(|what| {
             connection.tls_error().map_or(UpgradeError::MaybeUnsupported(what), UpgradeError::Fatal)
         })??;
         let framing = key.map_or_else(Framing::none, |_| Framing::client(random()));
+        let framing = framing.with_half_close(half_closes);
         let is_clustered = named.is_some();
         let node = named.and_then(Result::ok);
         Ok(UpgradedConnection { connection, framing, received, is_clustered, node, renews })
     }
 
-    fn request(&self, key: Option<&[u8]>) -> Vec<u8> {
+    fn request(&self, prefix: &str, key: Option<&[u8]>) -> Vec<u8> {
         let remote = self.remote;
         let mut out = Vec::new();
-        write_request_line(&mut out, "GET", format!("{}{}", self.path, remote.endpoint));
+        write_request_line(&mut out, "GET", format!("{prefix}{}{}", self.path, remote.endpoint));
         write_field(
             &mut out,
             "host",
@@ -175,6 +204,14 @@ impl Handshake<'_> {
         dial_with_tls(dial, &to, self.remote.tls.as_ref(), buffers)
             .await
             .map_err(|error| describe_dial_error(&error))
+    }
+}
+
+fn port_of(address: &TargetAddr) -> Option<u16> {
+    match address {
+        TargetAddr::Ip(address) => Some(address.port()),
+        TargetAddr::Name { port, .. } => Some(*port),
+        TargetAddr::Unix(_) | TargetAddr::Agent(_) => None,
     }
 }
 

@@ -11,6 +11,8 @@ use crate::token::AgentToken;
 pub struct RemoteEndpoint {
     /// The balancer's listener for tunnels.
     pub address: TargetAddr,
+    /// The path under which a proxy in front publishes it, without a trailing slash; usually empty.
+    pub path_prefix: String,
     /// `None`: without TLS.
     pub tls: Option<TlsConnector>,
     /// `None`: directly.

@@ -9,6 +9,7 @@ use evenkeel_config::limits::MAX_AGENT_CONNECTIONS;
 use evenkeel_types::{AgentId, PoolName, Reason};
 
 use crate::rejection::Rejection;
+use crate::rejection_log::RejectionLimiter;
 
 /// While an agent replaces its tunnels, it has twice as many.
 const MAX_TUNNELS_PER_AGENT: u32 = 2 * MAX_AGENT_CONNECTIONS as u32;
@@ -32,6 +33,7 @@ struct AdmissionState {
     /// endpoint.
     displaced: HashMap<PoolName, (u32, Instant)>,
     drain_events: DrainEventLimiter,
+    rejections: RejectionLimiter,
 }
 
 /// The number of drain events in the current window, and its start.
@@ -90,6 +92,11 @@ impl TunnelAdmission {
     /// Counts a drained tunnel, and returns what to report about it, if anything.
     pub(crate) fn count_drain_event(&self, now: Instant) -> Option<EventDetail> {
         self.lock().drain_events.count(now)
+    }
+
+    /// The limit on log lines about rejections.
+    pub(crate) fn rejection_limiter(&self) -> RejectionLimiter {
+        self.lock().rejections.clone()
     }
 
     /// Records that a Piko agent is about to reconnect, and should go to another node.

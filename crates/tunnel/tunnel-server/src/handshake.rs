@@ -12,14 +12,16 @@ use evenkeel_state::{AdmittedConnection, Pool, Snapshot};
 use evenkeel_tls::sha256;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
-    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, FEATURES_HEADER, FORWARD_PATH, HANDSHAKE_LIMITS,
-    NAME_HEADER, NODE_HEADER, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, WEIGHT_HEADER, has_feature,
+    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE,
+    HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, WEIGHT_HEADER,
+    has_feature,
 };
 use evenkeel_types::{AgentId, NodeName, PoolName, Reason, TargetName, Weight};
 
 use crate::authorize::{Credentials, Permission, authorize, refresh_keys, with_latest_keys};
 use crate::local_agents::LocalAgents;
 use crate::rejection::Rejection;
+use crate::rejection_log::describe_agent;
 
 /// How long a signed token may wait for verification. Shorter than the handshake timeout, which
 /// would blame the agent.
@@ -39,6 +41,8 @@ pub(crate) struct AcceptedHandshake {
     node: Option<NodeName>,
     /// The agent may send new tokens later.
     pub(crate) renews: bool,
+    /// The client half-closes with a message.
+    half_closes: bool,
     pub(crate) credentials: Credentials,
     pub(crate) permission: Permission,
     /// The `Sec-WebSocket-Accept` value; `None` for a tunnel without WebSocket framing.
@@ -63,13 +67,18 @@ impl AcceptedHandshake {
         if self.renews {
             write_field(&mut out, FEATURES_HEADER, RENEW_FEATURE.as_bytes());
         }
+        if self.half_closes {
+            write_field(&mut out, FEATURES_HEADER, HALF_CLOSE_FEATURE);
+        }
         end_head(&mut out);
         out
     }
 
     /// The framing to use after the response.
     pub(crate) fn framing(&self) -> Framing {
-        self.accept.map_or_else(Framing::none, |_| Framing::server())
+        self.accept
+            .map_or_else(Framing::none, |_| Framing::server())
+            .with_half_close(self.half_closes)
     }
 }
 
@@ -98,7 +107,8 @@ pub(crate) async fn read_handshake(
                 with_latest_keys(check, refresh).await
             } else {
                 decide()
-            }?;
+            }
+            .map_err(|rejection| rejection.of(describe_peer(&request)))?;
             let head_len = request.head_len;
             received.consume(head_len);
             return Ok(handshake);
@@ -196,10 +206,25 @@ fn check_request(
         weight,
         node,
         renews,
+        half_closes: !is_agent && accept.is_some() && offers_half_close(request),
         credentials,
         permission,
         accept,
     })
+}
+
+fn offers_half_close(request: &RequestHead<'_>) -> bool {
+    has_feature(request.fields.find(FEATURES_HEADER), HALF_CLOSE_FEATURE)
+}
+
+/// Who has sent a request, for the log. It has only valid names, since other text may be a secret.
+fn describe_peer(request: &RequestHead<'_>) -> Option<String> {
+    let path = request.target.split('?').next()?;
+    if let Some(endpoint) = path.strip_prefix(FORWARD_PATH) {
+        return Some(format!("a client of endpoint {}", PoolName::endpoint(endpoint).ok()?));
+    }
+    let endpoint = PoolName::endpoint(path.strip_prefix(AGENT_PATH)?).ok()?;
+    Some(describe_agent(request.fields.find(NAME_HEADER).and_then(name).as_ref(), &endpoint))
 }
 
 /// The first pool that names the endpoint. Otherwise, the pool derived for it from a pool for any

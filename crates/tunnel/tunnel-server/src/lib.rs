@@ -26,6 +26,7 @@ mod local_agents;
 mod reauthorize;
 mod registration;
 mod rejection;
+mod rejection_log;
 mod serve;
 mod server;
 mod stall_detector;

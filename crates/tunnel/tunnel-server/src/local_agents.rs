@@ -1,6 +1,6 @@
 //! The agents that are connected to this worker, and streams to them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -12,11 +12,12 @@ use evenkeel_net::{
     BufferPool, DuplexStream, RejectHandle, RelayDirection, RelayError, RelayTimeouts, Stream,
     Tunnel, WorkLimiter, relay, rt,
 };
-use evenkeel_state::{NodeDirectory, Registry};
+use evenkeel_state::{ClientInfo, NodeDirectory, Registry};
 use evenkeel_types::{AgentId, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;
 use crate::registration::AgentRegistry;
+use crate::rejection_log::RejectionLog;
 use crate::worker_router::{RouteGuard, WorkerRouter};
 
 /// How often a stopping worker checks whether its streams have ended.
@@ -42,6 +43,7 @@ struct LocalAgentsInner {
     /// Held by every task that still has bytes to deliver.
     task_tracker: Rc<()>,
     signature_limiter: WorkLimiter,
+    rejection_log: OnceCell<RejectionLog>,
 }
 
 /// Counts the streams of one tunnel that other workers have requested. Clones share the count.
@@ -79,7 +81,26 @@ impl LocalAgents {
             registry,
             task_tracker,
             signature_limiter,
+            rejection_log: OnceCell::new(),
         }))
+    }
+
+    /// Sets where rejections are logged. Only the first call counts.
+    pub(crate) fn set_rejection_log(&self, log: RejectionLog) {
+        let _ = self.0.rejection_log.set(log);
+    }
+
+    /// See [`RejectionLog::log`].
+    pub(crate) fn log_rejection(
+        &self,
+        from: &ClientInfo,
+        peer: Option<&str>,
+        reason: Reason,
+        detail: &str,
+    ) {
+        if let Some(log) = self.0.rejection_log.get() {
+            log.log(from, peer, reason, detail);
+        }
     }
 
     /// Opens a stream to a local agent on behalf of another worker, and relays it through `duplex`.

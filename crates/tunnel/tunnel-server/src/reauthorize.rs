@@ -16,6 +16,8 @@ pub(crate) struct Reauthorizer {
     renewed: Option<Credentials>,
     /// The last check was deferred because the keys were missing.
     is_deferred: bool,
+    /// Why the last new token was rejected, until that is logged.
+    pub(crate) rejected_renewal: Option<Reason>,
 }
 
 impl Reauthorizer {
@@ -26,6 +28,7 @@ impl Reauthorizer {
             permission: handshake.permission.clone(),
             renewed: None,
             is_deferred: false,
+            rejected_renewal: None,
         }
     }
 
@@ -55,7 +58,8 @@ impl Reauthorizer {
             handshake.endpoint.as_str(),
             None,
         )
-        .map_err(|rejection| rejection.reason)?;
+        .map_err(|rejection| *self.rejected_renewal.insert(rejection.reason))?;
+        self.rejected_renewal = None;
         self.renewed = Some(credentials);
         Ok(())
     }

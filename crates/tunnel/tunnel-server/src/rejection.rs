@@ -9,12 +9,19 @@ pub(crate) struct Rejection {
     pub(crate) reason: Reason,
     status: u16,
     /// Agents log this message. Piko agents recognise some of these texts.
-    message: String,
+    pub(crate) message: String,
+    /// Who was rejected, if the request tells.
+    pub(crate) peer: Option<String>,
 }
 
 impl Rejection {
     pub(crate) fn new(reason: Reason, status: u16, message: impl Into<String>) -> Self {
-        Self { reason, status, message: message.into() }
+        Self { reason, status, message: message.into(), peer: None }
+    }
+
+    /// The same rejection, of this peer.
+    pub(crate) fn of(self, peer: Option<String>) -> Self {
+        Self { peer, ..self }
     }
 
     /// Writes the complete response.

@@ -26,6 +26,7 @@ use crate::handshake::{AcceptedHandshake, read_handshake};
 use crate::local_agents::LocalAgents;
 use crate::reauthorize::Reauthorizer;
 use crate::rejection::Rejection;
+use crate::rejection_log::describe_agent;
 use crate::stall_detector::StallDetector;
 use crate::token_renewal::TokenRenewals;
 
@@ -128,6 +129,10 @@ impl AgentSession {
     }
 
     async fn reject(&self, local_agents: &LocalAgents, rejection: &Rejection) -> Reason {
+        let Rejection { peer, reason, message, .. } = rejection;
+        let known = || self.endpoint.as_ref().map(|(endpoint, _)| describe_agent(None, endpoint));
+        let peer = peer.clone().or_else(known);
+        local_agents.log_rejection(&self.open.client_info(), peer.as_deref(), *reason, message);
         if !matches!(rejection.reason, Reason::ClientClosed | Reason::ClientReset) {
             let mut text = local_agents.buffers().byte_vec();
             rejection.write(&mut text);
@@ -232,6 +237,10 @@ impl AgentSession {
         let mut counted = 0;
         let mut revoked: Option<rt::Instant> = None;
         let mut stall_detector = StallDetector::default();
+        let log_rejection = |reason, detail| {
+            let peer = describe_agent(handshake.name.as_ref(), &handshake.endpoint);
+            local_agents.log_rejection(&self.open.client_info(), Some(&peer), reason, detail);
+        };
         while revoked.is_none_or(|since| since.elapsed() < REVOCATION_GRACE_PERIOD) {
             rt::sleep(POLL_INTERVAL).await;
             let received = self.agent.received();
@@ -253,6 +262,12 @@ impl AgentSession {
             if revoked.is_some() {
                 continue;
             }
+            if let Some(reason) = reauthorizer.borrow_mut().rejected_renewal.take() {
+                log_rejection(
+                    reason,
+                    "its new token is invalid, so the previous one still applies",
+                );
+            }
             let is_due = reauthorizer.borrow_mut().is_due(&self.open.worker);
             let rejection = if reauthorizer.borrow().has_expired() {
                 Some(Reason::TokenExpired)
@@ -265,6 +280,7 @@ impl AgentSession {
                 None
             };
             if let Some(reason) = rejection {
+                log_rejection(reason, "its authorization has ended, so its tunnel is drained");
                 revoked = Some(rt::Instant::now());
                 revoke(reason);
             }

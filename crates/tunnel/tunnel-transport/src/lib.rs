@@ -39,6 +39,9 @@ pub const NODE_HEADER: &str = "evenkeel-node";
 /// The feature that lets an agent present a new token on an open tunnel. Also the first word of the
 /// line that does so.
 pub const RENEW_FEATURE: &str = "renew";
+/// The feature with which both ends of a forwarded WebSocket half-close by sending an empty message.
+/// Proxies such as nginx close both directions when they see a TCP FIN.
+pub const HALF_CLOSE_FEATURE: &[u8] = b"half-close";
 /// A handshake has a few lines and a token.
 pub const HANDSHAKE_LIMITS: HeadLimits =
     HeadLimits { head_bytes: 16 * 1024, headers: 64, target_bytes: 1024 };

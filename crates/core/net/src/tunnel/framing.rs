@@ -15,12 +15,14 @@ pub struct Framing {
     masks: Option<SplitMix64>,
     /// Queued pong and close frames.
     control_frames: Vec<u8>,
+    /// An empty message ends its sender's direction.
+    has_half_close: bool,
 }
 
 impl Framing {
     /// No framing, for a connection that no HTTP proxy has to parse.
     pub fn none() -> Self {
-        Self { reader: None, masks: None, control_frames: Vec::new() }
+        Self { reader: None, masks: None, control_frames: Vec::new(), has_half_close: false }
     }
 
     /// For the side that accepted the connection.
@@ -29,6 +31,7 @@ impl Framing {
             reader: Some(FrameReader::for_client_frames()),
             masks: None,
             control_frames: Vec::new(),
+            has_half_close: false,
         }
     }
 
@@ -38,7 +41,30 @@ impl Framing {
             reader: Some(FrameReader::for_server_frames()),
             masks: Some(SplitMix64::new(random)),
             control_frames: Vec::new(),
+            has_half_close: false,
         }
+    }
+
+    /// Lets an empty message stand for a half-close, if both ends have agreed on that. Without
+    /// WebSocket framing, it has no effect.
+    pub fn with_half_close(self, is_agreed: bool) -> Self {
+        Self { has_half_close: is_agreed && self.reader.is_some(), ..self }
+    }
+
+    /// See [`Framing::with_half_close`].
+    pub(crate) fn has_half_close(&self) -> bool {
+        self.has_half_close
+    }
+
+    /// Whether the peer has half-closed with a message.
+    pub(crate) fn is_peer_finished(&self) -> bool {
+        self.has_half_close && self.reader.as_ref().is_some_and(FrameReader::has_read_empty_message)
+    }
+
+    /// Appends the message that half-closes.
+    pub(crate) fn encode_half_close(&mut self, out: &mut Vec<u8>) {
+        out.append(&mut self.control_frames);
+        out.extend_from_slice(&frame_header(Opcode::Binary, 0, self.mask()));
     }
 
     /// Whether bytes pass as they are.
@@ -150,6 +176,22 @@ mod tests {
             }
             assert!(read == text[..length], "{length}");
         }
+    }
+
+    #[test]
+    fn an_empty_message_half_closes_only_by_agreement() {
+        let mut sent = Vec::new();
+        Framing::client(1).encode_half_close(&mut sent);
+        // Empty frames that are part of a longer message do not count.
+        let fragmented = b"\x02\x80    \x00\x81    x\x80\x80    ".to_vec();
+        for (mut bytes, is_agreed, is_finished) in
+            [(sent.clone(), true, true), (sent, false, false), (fragmented, true, false)]
+        {
+            let mut server = Framing::server().with_half_close(is_agreed);
+            server.decode(&mut bytes, |_| Ok(())).unwrap();
+            assert_eq!(server.is_peer_finished(), is_finished);
+        }
+        assert!(!Framing::none().with_half_close(true).has_half_close());
     }
 
     #[test]

@@ -19,9 +19,15 @@ use crate::tunnel::framing::Framing;
 /// The stream of payload bytes that `transport` carries in this framing. `received` holds the bytes
 /// that followed the handshake.
 pub fn upgraded_stream(transport: Stream, framing: Framing, received: Buffer) -> Stream {
-    let (payload, outgoing, has_ended, broken) = Default::default();
-    let state =
-        RefCell::new(FramingState { framing, received, payload, outgoing, has_ended, broken });
+    let state = RefCell::new(FramingState {
+        framing,
+        received,
+        payload: VecDeque::new(),
+        outgoing: Vec::new(),
+        has_ended: false,
+        has_sent_half_close: false,
+        broken: None,
+    });
     Stream::from_virtual(Box::new(UpgradedStream { transport: Rc::new(transport), state }))
 }
 
@@ -37,36 +43,54 @@ struct FramingState {
     payload: VecDeque<u8>,
     /// Holds the frames of at most one write.
     outgoing: Vec<u8>,
+    /// The connection has ended, or the peer has closed the WebSocket.
     has_ended: bool,
+    has_sent_half_close: bool,
     broken: Option<Pin<Box<dyn Future<Output = ()>>>>,
+}
+
+impl FramingState {
+    /// Reads once, and decodes what has arrived.
+    fn poll_receive(&mut self, cx: &mut Context<'_>, transport: &Stream) -> Poll<io::Result<()>> {
+        let Self { framing, received, payload, outgoing, has_ended, .. } = self;
+        *has_ended = received.is_empty() && ready!(transport.poll_read(cx, received))? == 0;
+        let is_finished = framing.is_peer_finished();
+        let decoded = framing.decode(received.filled_mut(), |piece| {
+            if !is_finished {
+                payload.extend(piece);
+            }
+            Ok(())
+        });
+        received.consume(usize::MAX);
+        if outgoing.is_empty() {
+            // Send a pong, if one is queued. If that fails, the next write reports it.
+            framing.encode(outgoing, |_| {});
+            let _ = transport.poll_send(cx, outgoing);
+        }
+        match decoded {
+            Ok(()) => {}
+            Err(Reason::ClientClosed) => *has_ended = true,
+            Err(_) => return Poll::Ready(Err(ErrorKind::ConnectionAborted.into())),
+        }
+        Poll::Ready(Ok(()))
+    }
 }
 
 impl VirtualStream for UpgradedStream {
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let FramingState { framing, received, payload, outgoing, has_ended, .. } =
-            &mut *self.state.borrow_mut();
-        while payload.is_empty() && !*has_ended {
+        let state = &mut *self.state.borrow_mut();
+        while state.payload.is_empty() && !state.framing.is_peer_finished() {
+            match (state.has_ended, state.framing.has_half_close()) {
+                // A proxy in between turns a reset into a clean close, but the data is incomplete.
+                (true, true) => return Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
+                (true, false) => break,
+                (false, _) => {}
+            }
             // An idle connection holds no memory.
-            *payload = VecDeque::new();
-            *has_ended =
-                received.is_empty() && ready!(self.transport.poll_read(cx, received))? == 0;
-            let decoded = framing.decode(received.filled_mut(), |piece| {
-                payload.extend(piece);
-                Ok(())
-            });
-            received.consume(usize::MAX);
-            if outgoing.is_empty() {
-                // Send a pong, if one is queued. If that fails, the next write reports it.
-                framing.encode(outgoing, |_| {});
-                let _ = self.transport.poll_send(cx, outgoing);
-            }
-            match decoded {
-                Ok(()) => {}
-                Err(Reason::ClientClosed) => *has_ended = true,
-                Err(_) => return Poll::Ready(Err(ErrorKind::ConnectionAborted.into())),
-            }
+            state.payload = VecDeque::new();
+            ready!(state.poll_receive(cx, &self.transport))?;
         }
-        Poll::Ready(payload.read(space))
+        Poll::Ready(state.payload.read(space))
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
@@ -82,13 +106,28 @@ impl VirtualStream for UpgradedStream {
         self.transport.poll_send(cx, outgoing).map_ok(|()| *outgoing = Vec::new())
     }
 
-    /// Half-closes the underlying connection, since a WebSocket cannot close one direction alone.
+    /// Half-closes with a message if the peer understands that, or else the underlying connection.
     fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.transport.poll_finish(cx)
+        let FramingState { framing, outgoing, has_sent_half_close, .. } =
+            &mut *self.state.borrow_mut();
+        if !framing.has_half_close() {
+            return self.transport.poll_finish(cx);
+        }
+        if !std::mem::replace(has_sent_half_close, true) {
+            framing.encode_half_close(outgoing);
+        }
+        self.transport.poll_send(cx, outgoing)
     }
 
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let broken = &mut self.state.borrow_mut().broken;
+        let state = &mut *self.state.borrow_mut();
+        // A peer that has half-closed with a message keeps the connection until it has ours.
+        while state.framing.is_peer_finished() && !state.has_sent_half_close {
+            if state.has_ended || ready!(state.poll_receive(cx, &self.transport)).is_err() {
+                return Poll::Ready(());
+            }
+        }
+        let broken = &mut state.broken;
         let transport = Rc::clone(&self.transport);
         ready!(
             broken

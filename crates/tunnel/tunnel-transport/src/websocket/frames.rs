@@ -85,6 +85,7 @@ pub struct FrameReader {
     mask: Mask,
     /// A message continues with the next data frame.
     is_continued: bool,
+    has_read_empty_message: bool,
 }
 
 impl FrameReader {
@@ -108,7 +109,13 @@ impl FrameReader {
             left: 0,
             mask: [0; 4],
             is_continued: false,
+            has_read_empty_message: false,
         }
+    }
+
+    /// Whether there was a binary message of a single frame without payload.
+    pub fn has_read_empty_message(&self) -> bool {
+        self.has_read_empty_message
     }
 
     /// Consumes some of the bytes. Call it again with the rest, until there are none.
@@ -241,6 +248,7 @@ impl FrameReader {
             return Err(Reason::BadWebSocket);
         }
         self.filled = 0;
+        self.has_read_empty_message |= self.left == 0 && self.opcode == 2 && !self.is_continued;
         self.state = match self.opcode {
             8.. => State::Control,
             _ if self.left == 0 => State::Header,

@@ -250,9 +250,8 @@ pub(crate) fn agent(
     let item = reader.required(AGENT.connect)?;
     let own_token = || token(&reader, AGENT.token, "EVENKEEL_AGENT_TOKEN");
     let mut to = service_url(&reader, &item, AGENT.ca, own_token)?;
-    if to.path != "/" {
-        let advice = "set `endpoint` to the name of the service";
-        item.problem("the URL of `connect` must not have a path", Some(advice.into()));
+    if to.path.contains('?') {
+        item.problem("the URL of `connect` must not have a query", Some("remove it".into()));
     }
     let (certificate, own) = certificate(&reader, AGENT.certificate, AGENT.key).unzip();
     if let Some((tls, certificate)) = to.tls.as_mut().zip(own) {

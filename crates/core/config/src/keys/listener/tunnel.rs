@@ -85,7 +85,7 @@ table! {
     AGENT: Agent = "listener.NAME.agent", alone connect;
 
     /// The URL of the other balancer's listener with `protocol = "tunnel"`, or of a Piko server's
-    /// upstream port.
+    /// upstream port. It has a path if a proxy publishes the listener under one, and strips it.
     connect: Text = text("a URL such as \"https://lb.example.com:8001\"", MAX_URL_BYTES).required();
     /// The name under which clients find this service there. Without this key, the name of the
     /// listener.

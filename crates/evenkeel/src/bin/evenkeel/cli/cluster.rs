@@ -1,5 +1,7 @@
 //! Arguments of the subcommands for agents and nodes.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use evenkeel_types::{AgentId, BindAddr, NodeName, PoolName, TargetName};
 
@@ -97,6 +99,16 @@ pub(crate) struct AgentArgs {
     /// Take the token from this file instead of EVENKEEL_AGENT_TOKEN, and follow its changes
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub(crate) token_file: Option<String>,
+    /// HTTP: wait this long for the server's response [default: as long as the balancer waits]
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    pub(crate) timeout: Option<Duration>,
+    /// Wait this long for a connection to the server [default: 2s]
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    pub(crate) connect_timeout: Option<Duration>,
+    /// End a connection or UDP flow after this time without data; 0: never [default: connections
+    /// last as long as the balancer keeps them, flows 10m]
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    pub(crate) idle_timeout: Option<Duration>,
     /// Print an equivalent configuration file, and exit
     #[arg(long)]
     pub(crate) print_config: bool,
@@ -121,7 +133,7 @@ pub(crate) struct ForwardArgs {
 /// How to connect to a balancer.
 #[derive(Debug, Args)]
 pub(crate) struct ConnectArgs {
-    /// URL of the balancer's tunnel listener
+    /// URL of the balancer's tunnel listener, with a path if a proxy publishes it under one
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8001")]
     pub(crate) connect: String,
     /// Trust the authorities in this file, instead of the system's

@@ -1,9 +1,10 @@
 //! `evenkeel agent`: be an agent, or move or drain one.
 
 use std::path::Path;
+use std::time::Duration;
 
 use evenkeel_admin_api::{Moved, Node, NodeState, PREFIX};
-use evenkeel_config::{Config, Protocol, to_toml, with_default_host};
+use evenkeel_config::{Config, Protocol, duration_text, to_toml, with_default_host};
 use evenkeel_server::load_text;
 use evenkeel_types::{AgentId, MAX_NAME_BYTES, PoolName, Reason, TargetName};
 
@@ -18,6 +19,16 @@ use crate::serve;
 /// The keys with secrets, and the variables that they are taken from.
 const SECRETS: [(&str, &str); 2] =
     [("token", "EVENKEEL_AGENT_TOKEN"), ("proxy_credentials", "EVENKEEL_PROXY_CREDENTIALS")];
+
+/// The most that an HTTP listener and its pool can allow. The balancer has already applied its own
+/// limits to each request, and resets the stream when it gives up.
+const HIGHEST_HTTP_LIMITS: &str = "\
+    timeouts.header = '1d'\ntimeouts.body = '1d'\ntimeouts.write = '1d'\n\
+    timeouts.stream_idle = '0'\ntimeouts.total = '0'\ntimeouts.keep_alive = '30d'\n\
+    http.max_head_bytes = '1MiB'\nhttp.max_headers = 256\nhttp.max_target_bytes = '64KiB'\n\
+    http.path = 'as-received'\n";
+const HIGHEST_RESPONSE_LIMITS: &str = "max_head_bytes = '1MiB'\nmax_headers = 256\n";
+const LONGEST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) fn run(global: &GlobalArgs, args: AgentCommand) -> Result<Exit, CliError> {
     match args {
@@ -90,8 +101,38 @@ fn serve_line(protocol: Protocol, line: &AgentArgs) -> Result<Exit, CliError> {
         &line.balancer,
         line.token_file.as_deref(),
         line.name.as_ref(),
+        &limits(protocol, line)?,
     )?;
     if line.print_config { output::print(&to_toml(&config)) } else { serve::run_config(config) }
+}
+
+/// Further lines for the listener and for its pool.
+#[derive(Debug, Default)]
+pub(super) struct LimitKeys {
+    listener: String,
+    pool: String,
+}
+
+/// Leaves timeouts and size limits to the balancer, unless an option sets them.
+fn limits(protocol: Protocol, line: &AgentArgs) -> Result<LimitKeys, CliError> {
+    let key = |name: &str, time: Duration| format!("{name} = '{}'\n", duration_text(time));
+    let mut keys = LimitKeys::default();
+    if protocol == Protocol::Http {
+        keys.listener += HIGHEST_HTTP_LIMITS;
+        keys.listener +=
+            &key("timeouts.response", line.timeout.unwrap_or(LONGEST_RESPONSE_TIMEOUT));
+        if line.timeout.is_some() {
+            keys.listener += "timeouts.max_grpc = '0'\n";
+        }
+        keys.pool += HIGHEST_RESPONSE_LIMITS;
+    } else if line.timeout.is_some() {
+        return Err(CliError::usage("--timeout applies only to HTTP; use --idle-timeout"));
+    }
+    // The balancer does not tell an agent that a UDP flow has ended, so flows keep their default.
+    let never = (protocol != Protocol::Udp).then_some(Duration::ZERO);
+    keys.listener.extend(line.idle_timeout.or(never).map(|time| key("idle_timeout", time)));
+    keys.pool.extend(line.connect_timeout.map(|time| key("connect_timeout", time)));
+    Ok(keys)
 }
 
 /// Completes `PORT` or `:PORT` to a URL on this machine.
@@ -108,6 +149,7 @@ pub(super) fn config(
     to: &ConnectArgs,
     token_file: Option<&str>,
     name: Option<&TargetName>,
+    limits: &LimitKeys,
 ) -> Result<Config, CliError> {
     // Checked here, because the advice for a list in a file does not fit a command line.
     for target in targets.iter().filter(|target| target.contains(',')) {
@@ -119,11 +161,13 @@ pub(super) fn config(
     let listener = endpoint.as_str().get(..MAX_NAME_BYTES).unwrap_or(endpoint.as_str());
     // Without an admin API, since there are often several agents on a machine.
     let mut text = format!(
-        "admin.bind = 'off'\nworkers.count = 1\npool.main.targets = [{}]\n\
-         [listener.'{listener}']\nprotocol = '{}'\npool = 'main'\nagent.connect = {}\n",
+        "admin.bind = 'off'\nworkers.count = 1\n[pool.main]\ntargets = [{}]\n{}\
+         [listener.'{listener}']\nprotocol = '{}'\npool = 'main'\nagent.connect = {}\n{}",
         targets.iter().map(complete).collect::<Vec<_>>().join(", "),
+        limits.pool,
         protocol.as_str(),
         quoted(&url(&to.connect)),
+        limits.listener,
     );
     if listener != endpoint.as_str() {
         text += &format!("agent.endpoint = '{endpoint}'\n");

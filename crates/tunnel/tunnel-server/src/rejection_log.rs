@@ -1,0 +1,127 @@
+//! Lines in the process log about rejected agents and clients. Anyone who can reach the listener
+//! can cause them, and agents retry forever, so they are limited.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use evenkeel_config::LogLevel;
+use evenkeel_state::ClientInfo;
+use evenkeel_types::{PoolName, Reason, TargetName, is_unsafe_char};
+
+/// How many different lines each reason gets per period. With one limit for all reasons, a port
+/// scanner would hide an agent whose token has expired.
+const MAX_LINES_PER_REASON: usize = 10;
+const PERIOD: Duration = Duration::from_secs(60);
+
+type LineSink = Rc<dyn Fn(LogLevel, &str)>;
+
+/// Logs the rejections of one worker.
+#[derive(Clone)]
+pub(crate) struct RejectionLog {
+    pub(crate) limiter: RejectionLimiter,
+    pub(crate) sink: LineSink,
+}
+
+impl RejectionLog {
+    /// Logs that a peer was rejected. `peer` describes it, if more is known than its address.
+    /// Neither it nor `detail` may contain credentials.
+    pub(crate) fn log(&self, from: &ClientInfo, peer: Option<&str>, reason: Reason, detail: &str) {
+        // Port checks connect and close without a handshake.
+        if matches!(reason, Reason::ClientClosed | Reason::ClientReset) {
+            return;
+        }
+        let listener = &from.view.config.name;
+        let start = format!("listener {listener}: rejected {}", peer.unwrap_or("a connection"));
+        let end = format!("{} ({reason})", detail.trim_end_matches('.'));
+        let end = end.replace(is_unsafe_char, " ");
+        let key = (from.client.ip(), format!("{start} {end}"));
+        // These only send an agent to another node.
+        let is_routine = matches!(reason, Reason::Draining | Reason::Misdirected | Reason::Moved);
+        let level = if is_routine { LogLevel::Info } else { LogLevel::Warn };
+        let line = match self.limiter.count(reason, key, Instant::now()) {
+            Verdict::Log => format!("{start} from {}: {end}", from.client),
+            Verdict::Summarize => format!(
+                "more tunnel connections were rejected ({reason}); only {MAX_LINES_PER_REASON} a minute are logged"
+            ),
+            Verdict::Skip => return,
+        };
+        (self.sink)(level, &line);
+    }
+}
+
+impl fmt::Debug for RejectionLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RejectionLog")
+    }
+}
+
+/// An agent, as the log calls it.
+pub(crate) fn describe_agent(name: Option<&TargetName>, endpoint: &PoolName) -> String {
+    match name {
+        Some(name) => format!("agent {name} of endpoint {endpoint}"),
+        None => format!("an agent of endpoint {endpoint}"),
+    }
+}
+
+/// The lines that were logged recently. Shared by all workers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RejectionLimiter(Arc<Mutex<HashMap<Reason, Period>>>);
+
+/// A line without the peer's port, which differs in each attempt.
+type LineKey = (Option<IpAddr>, String);
+
+#[derive(Debug)]
+struct Period {
+    start: Instant,
+    lines: Vec<LineKey>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Log,
+    /// Log only that there are more.
+    Summarize,
+    Skip,
+}
+
+impl RejectionLimiter {
+    fn count(&self, reason: Reason, line: LineKey, now: Instant) -> Verdict {
+        let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let fresh = || Period { start: now, lines: Vec::new() };
+        let period = periods.entry(reason).or_insert_with(fresh);
+        if now.duration_since(period.start) >= PERIOD {
+            *period = fresh();
+        }
+        if period.lines.len() > MAX_LINES_PER_REASON || period.lines.contains(&line) {
+            return Verdict::Skip;
+        }
+        period.lines.push(line);
+        if period.lines.len() > MAX_LINES_PER_REASON { Verdict::Summarize } else { Verdict::Log }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_gets_ten_different_lines_a_minute() {
+        let limiter = RejectionLimiter::default();
+        let start = Instant::now();
+        let count = |reason, line: usize, seconds| {
+            limiter.count(reason, (None, line.to_string()), start + Duration::from_secs(seconds))
+        };
+        for line in 0..10 {
+            assert_eq!(count(Reason::NoRoute, line, 0), Verdict::Log);
+            assert_eq!(count(Reason::NoRoute, line, 1), Verdict::Skip);
+        }
+        assert_eq!(count(Reason::NoRoute, 10, 2), Verdict::Summarize);
+        assert_eq!(count(Reason::NoRoute, 11, 59), Verdict::Skip);
+        assert_eq!(count(Reason::TokenExpired, 0, 59), Verdict::Log);
+        assert_eq!(count(Reason::NoRoute, 0, 60), Verdict::Log);
+    }
+}
