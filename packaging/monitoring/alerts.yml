@@ -1,4 +1,4 @@
-# Alerts for Prometheus; see docs/operations/monitoring.md.
+# Alerts for Prometheus; see docs/operations/monitoring.md. Their tests are in alerts_test.yml.
 groups:
   - name: evenkeel
     rules:
@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} accepts no work; see `evenkeel status`."
 
+      - alert: EvenkeelWorkerStalled
+        expr: evenkeel_workers_stalled > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A worker of {{ $labels.instance }} does not respond; restart it, and please report the log."
+
       - alert: EvenkeelPoolDown
         expr: evenkeel_pool_unavailable == 1
         for: 1m
@@ -29,6 +36,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Some targets of {{ $labels.pool }} do not work; `evenkeel status targets` says why."
+
+      - alert: EvenkeelSeveralPrimaries
+        expr: evenkeel_problems{kind="several-primaries"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} sees several primaries in one pool; see `evenkeel status`."
 
       - alert: EvenkeelNodeDown
         expr: evenkeel_problems{kind="node-down"} > 0
@@ -65,19 +79,21 @@ groups:
         annotations:
           summary: "More than 5 % of the responses of {{ $labels.pool }} are errors."
 
+      # TCP listeners count only connections, so both metrics are needed.
       - alert: EvenkeelRequestsFail
-        expr: sum by (instance, listener, reason) (rate(evenkeel_requests_ended_total{reason=~"no-target|queue-full|queue-timeout|breaker-open|request-timeout|connect-refused|connect-timeout"}[5m])) > 0.1
+        expr: sum by (instance, listener, reason) (rate(evenkeel_requests_ended_total{reason=~"no-target|breaker-open|queue-full|queue-timeout|listener-full|overloaded|local-ports-exhausted|not-resolved|unreachable|connect-refused|connect-timeout|connect-failed|connect-forbidden|source-forbidden|source-not-local|tls-verify-failed|tls-handshake-failed|tls-broken|agent-gone|tunnel-lost|tunnel-full|loop|request-timeout|target-closed-early|bad-response|protocol-mismatch|answer-head-too-large|answer-too-many-headers|keys-missing|auth-failed|filter-failed"}[5m])) > 0.1 or sum by (instance, listener, reason) (rate(evenkeel_connections_ended_total{reason=~"no-target|breaker-open|queue-full|queue-timeout|listener-full|overloaded|local-ports-exhausted|not-resolved|unreachable|connect-refused|connect-timeout|connect-failed|connect-forbidden|source-forbidden|source-not-local|tls-verify-failed|tls-handshake-failed|tls-broken|agent-gone|tunnel-lost|tunnel-full|loop"}[5m])) > 0.1
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Requests to {{ $labels.listener }} end with {{ $labels.reason }}."
+          summary: "Requests or connections to {{ $labels.listener }} end with {{ $labels.reason }}."
 
+      # Estimated from the bucket between 1.6 and 3.3 s.
       - alert: EvenkeelSlowAnswers
         expr: histogram_quantile(0.99, sum by (instance, pool, le) (rate(evenkeel_target_latency_seconds_bucket[5m]))) > 2
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One response in a hundred of {{ $labels.pool }} takes more than two seconds."
+          summary: "One response in a hundred of {{ $labels.pool }} takes about two seconds or more."
 
       - alert: EvenkeelListenerAlmostFull
         expr: evenkeel_listener_connections_open / evenkeel_listener_connections_max > 0.9
@@ -93,7 +109,7 @@ groups:
           summary: "{{ $labels.listener }} lacks descriptors or memory."
 
       - alert: EvenkeelDiscoveryFails
-        expr: evenkeel_pool_discovery_up == 0
+        expr: evenkeel_pool_discovery_up == 0 or max without (target) (evenkeel_target_stale) == 1
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -105,6 +121,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.file }} is valid for less than two weeks."
+
+      - alert: EvenkeelCertificateExpired
+        expr: evenkeel_problems{kind="certificate-expired"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} uses an expired certificate; see `evenkeel status`."
 
       - alert: EvenkeelCertificateBroken
         expr: evenkeel_certificate_broken == 1

@@ -14,9 +14,10 @@ use crate::support::start;
 
 const DASHBOARD: &str = include_str!("../../../../packaging/monitoring/grafana.json");
 const ALERTS: &str = include_str!("../../../../packaging/monitoring/alerts.yml");
+const ALERT_TESTS: &str = include_str!("../../../../packaging/monitoring/alerts_test.yml");
 
 /// Words of PromQL and Grafana, and what Prometheus adds itself.
-const BUILTIN_WORDS: &str = "sum min max by or rate increase topk bottomk histogram_quantile label_values __rate_interval labels up job instance";
+const BUILTIN_WORDS: &str = "sum min max by without or rate increase topk bottomk histogram_quantile label_values __rate_interval labels up job instance";
 
 /// The values of each label of each metric.
 type Metrics = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
@@ -60,8 +61,11 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 /// What a query and its caption name that does not exist.
 fn unknown<'t>(query: &'t str, caption: &'t str, metrics: &Metrics) -> Vec<&'t str> {
     let used: Vec<_> = words(query).filter_map(|word| metrics.get(word)).collect();
-    let is_label =
-        |word: &str| !used.is_empty() && used.iter().all(|labels| labels.contains_key(word));
+    // A label that `without` removes need not be one of every metric in the query.
+    let is_label = |word: &str| {
+        let count = used.iter().filter(|labels| labels.contains_key(word)).count();
+        count > 0 && (count == used.len() || query.contains(&format!("without ({word})")))
+    };
     let placeholders = caption.split("{{").skip(1).filter_map(|rest| rest.split("}}").next());
     let names = query.split('"').step_by(2).chain(placeholders).flat_map(words);
     let mut unknown: Vec<_> = names
@@ -137,5 +141,21 @@ fn prometheus_accepts_the_alerts_and_dashboard_queries() {
         ),
     ];
     let output = command("promtool").args(["check", "rules"]).args(files).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn every_alert_has_a_case_in_which_it_fires_and_one_in_which_it_does_not() {
+    let cases: Vec<&str> = ALERT_TESTS.split("alertname: ").skip(1).collect();
+    for alert in ALERTS.split("- alert: ").skip(1).filter_map(|rule| rule.lines().next()) {
+        let own = cases.iter().filter(|case| words(case).next() == Some(alert));
+        let is_silent: BTreeSet<bool> = own.map(|case| case.contains("exp_alerts: []")).collect();
+        assert_eq!(is_silent.len(), 2, "{alert} lacks a case in alerts_test.yml");
+    }
+    need!("promtool");
+    let dir = TempDir::new();
+    dir.write("alerts.yml", ALERTS);
+    let file = dir.write("alerts_test.yml", ALERT_TESTS);
+    let output = command("promtool").args(["test", "rules"]).arg(file).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }

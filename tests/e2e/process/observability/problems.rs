@@ -173,3 +173,24 @@ fn an_empty_pool_and_a_rejected_reload_fire_alerts() {
     );
     assert_alerts(&proxy, &["EvenkeelPoolDown", "EvenkeelReloadRejected"]);
 }
+
+#[test]
+fn healthy_pools_of_agents_and_of_udp_and_an_unused_empty_one_fire_no_alert() {
+    let origin = Origin::start("a");
+    let config = Config::http()
+        .pool("discover.agents = '*'")
+        .add_listener("datagrams", "udp", "fixed", "")
+        .add_pool("fixed", [&origin], "")
+        .append("[pool.named]\ndiscover.agents = 'shop'\n[pool.unused]\ntargets = []\n")
+        .append("[listener.agents]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'\n");
+    let proxy = start(config);
+    let agent = start(format!(
+        "[listener.shop]\nprotocol = 'http'\npool = 'app'\nagent.connect = 'http://{}'\n\
+         [pool.app]\ntargets = ['{origin}']\n",
+        proxy.listener_addr("agents")
+    ));
+    wait_until("the agent", WAIT_TIMEOUT, || !proxy.admin.targets("named").is_empty());
+    wait_problems(&agent, &[]);
+    assert_alerts(&proxy, &[]);
+    assert_alerts(&agent, &[]);
+}

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use evenkeel_config::DiscoverySource;
 use evenkeel_state::{Pool, Snapshot, TargetStatus};
 
 use super::writer::{Labels, MetricType, MetricsWriter};
@@ -35,7 +36,10 @@ pub(super) fn write(text: &mut MetricsWriter, snapshot: &Snapshot) {
     let help = "1 if the pool's discovery source works, 0 if its targets are out of date (pools with discovery).";
     text.family("evenkeel_pool_discovery_up", MetricType::Gauge, help);
     for (labels, pool) in pools.iter().filter(|(_, pool)| pool.config.discover.is_some()) {
-        let is_up = pool.live.discovery.status().is_some_and(|heard| heard.error.is_none());
+        // Agents announce themselves, so there is no source that could fail.
+        let source = pool.config.discover.as_ref().map(|discover| &discover.discovery_source);
+        let is_up = matches!(source, Some(DiscoverySource::Agents(_)))
+            || pool.live.discovery.status().is_some_and(|heard| heard.error.is_none());
         text.sample(labels, u8::from(is_up));
     }
     let help = "Delay after which a hedged request is sent to a second target (`retry.hedge`).";
