@@ -17,13 +17,18 @@ COPY xtask xtask
 RUN cargo build --release --locked --package evenkeel
 
 FROM debian:trixie-slim
+# The authorities for TLS to targets, discovery sources, collectors and the balancer of an agent.
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/target/release/evenkeel /usr/local/bin/evenkeel
 COPY packaging/evenkeel.toml /etc/evenkeel/evenkeel.toml
 # For unix sockets and log files, if the configuration uses any.
 RUN install -d -o 65532 -g 65532 /run/evenkeel /var/log/evenkeel
 USER 65532:65532
 EXPOSE 8080
-# Calls the admin API. If the configuration changes its address, set EVENKEEL_ADMIN; if it has a token, EVENKEEL_ADMIN_TOKEN.
-HEALTHCHECK --interval=10s --timeout=3s CMD ["evenkeel", "status"]
+# Every command that serves reports its health on this socket, with or without an admin API.
+ENV EVENKEEL_HEALTH_SOCKET=evenkeel-health
+HEALTHCHECK --interval=10s --timeout=3s --start-period=30s CMD ["evenkeel", "health"]
 ENTRYPOINT ["evenkeel"]
 CMD ["run", "-c", "/etc/evenkeel/evenkeel.toml"]

@@ -5,6 +5,7 @@
 //! We query the kernel for the route that a return packet would take, so any working setup passes.
 //! The checks for direct server return are in `dsr`.
 
+mod capabilities;
 mod dsr;
 mod system;
 mod vrrp;
@@ -47,12 +48,12 @@ impl fmt::Display for MissingRequirement {
 /// What this machine lacks for this configuration. Takes some milliseconds per target, and resolves
 /// their names.
 pub fn doctor(config: &Config) -> Vec<MissingRequirement> {
-    [
+    let all = [
         examine(config, &LocalSystem),
         vrrp::examine(config, &LocalSystem),
         dsr::examine(config, &LocalSystem),
-    ]
-    .concat()
+    ];
+    capabilities::adapt(all.concat(), config, &LocalSystem.program())
 }
 
 /// Whether the configuration needs anything that [`doctor`] checks.
@@ -92,8 +93,7 @@ fn examine(config: &Config, system: &dyn System) -> Vec<MissingRequirement> {
     }
     let mut all = Vec::new();
     if !system.may_use_any_address() {
-        let what = "this process may not connect from its clients' addresses; in a systemd unit, \
-                    AmbientCapabilities=CAP_NET_ADMIN allows it";
+        let what = "this process may not connect from its clients' addresses without CAP_NET_ADMIN";
         // setcap replaces the file's existing capabilities, and [vrrp] needs both.
         let capabilities =
             if config.routers.is_empty() { "cap_net_admin" } else { "cap_net_admin,cap_net_raw" };

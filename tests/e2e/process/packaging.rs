@@ -1,9 +1,14 @@
 //! What is shipped beside the program.
 
-use evenkeel_testkit::{TempDir, command, need};
+use evenkeel_testkit::{
+    ChildProcess, Config, NewProcess, TempDir, WAIT_TIMEOUT, command, need, reserve_port,
+    wait_until,
+};
 
-use crate::support::binary;
+use crate::process::helpers::{run_cli_on, run_cli_with_env};
+use crate::support::{binary, launch};
 
+const DOCKERFILE: &str = include_str!("../../../packaging/Dockerfile");
 const UNIT: &str = include_str!("../../../packaging/evenkeel.service");
 
 #[test]
@@ -16,4 +21,80 @@ fn systemd_accepts_the_unit_file() {
     let output = String::from_utf8_lossy(&done.stderr);
     // An unknown key only causes a warning.
     assert!(done.status.success() && !output.contains("evenkeel.service"), "{output}");
+}
+
+/// Runs the image's health check, and returns what it reports as wrong.
+fn health_check(env: &[(&str, &str)]) -> Result<(), String> {
+    let line = DOCKERFILE.lines().find(|line| line.starts_with("HEALTHCHECK")).unwrap();
+    let words: Vec<&str> = serde_json::from_str(line.split_once(" CMD ").unwrap().1).unwrap();
+    let output = run_cli_with_env(&words[1..], env);
+    if output.code == Some(0) { Ok(()) } else { Err(output.stderr) }
+}
+
+#[test]
+fn the_image_has_authorities_and_its_health_check_fits_every_command() {
+    let image = DOCKERFILE.rsplit("\nFROM ").next().unwrap();
+    assert!(image.contains("install -y --no-install-recommends ca-certificates"));
+    let (variable, _) = image.split_once("\nENV ").unwrap().1.split_once('=').unwrap();
+    // Each process stands for a container, which has the name to itself.
+    let name = |index: usize| format!("evenkeel-test-{}-{index}", std::process::id());
+    let closed = reserve_port();
+    let api = closed.addr().to_string();
+    let check = |index| health_check(&[(variable, &name(index)), ("EVENKEEL_ADMIN", &api)]);
+    let config = "[pool.app]\ndiscover.agents = '*'\n[listener.agents]\nbind = '127.0.0.1:0'\n\
+                  protocol = 'tunnel'\ntunnel.forward = true\n";
+    assert!(check(0).unwrap_err().contains("no process is serving"));
+    let balancer = launch(config).env(variable, &name(0)).start();
+    let connect = format!("--connect http://{}", balancer.listener_addr("agents"));
+    let lines = [
+        format!("agent http shop {api} {connect}"),
+        format!("forward tcp 127.0.0.1:0 shop {connect}"),
+        format!("tcp 127.0.0.1:0 {api} --admin off --workers 1"),
+        "origin 127.0.0.1:0".to_owned(),
+    ];
+    let spawn = |(index, line): (usize, &String)| {
+        let mut command = command(binary());
+        command.args(line.split(' ')).env(variable, name(index + 1));
+        ChildProcess::spawn(command).unwrap()
+    };
+    let _processes: Vec<_> = lines.iter().enumerate().map(spawn).collect();
+    for index in 0..=lines.len() {
+        wait_until(&format!("process {index} to be healthy"), WAIT_TIMEOUT, || {
+            check(index).is_ok()
+        });
+    }
+    run_cli_on(&balancer, &["health"]).expect_success();
+    run_cli_on(&balancer, &["upgrade"]).expect_success();
+    let new_process = NewProcess::wait(&balancer.admin, balancer.pid());
+    balancer.wait_exit(6 * WAIT_TIMEOUT);
+    wait_until("the new process to be healthy", WAIT_TIMEOUT, || check(0).is_ok());
+    drop(new_process);
+    wait_until("the agent to be unhealthy", WAIT_TIMEOUT, || {
+        check(1).is_err_and(|what| what.contains("no tunnel"))
+    });
+}
+
+#[test]
+fn under_the_unit_doctor_prints_a_drop_in_instead_of_setcap() {
+    let dir = TempDir::new();
+    dir.write("evenkeel.service", &UNIT.replace("/usr/local/bin/evenkeel", binary()));
+    let config = Config::tcp()
+        .target("unix:/nowhere")
+        .append("[vrrp.a]\nrouter_id = 1\ninterface = 'lo'\naddresses = ['192.0.2.1/24']\n");
+    let file = dir.write("evenkeel.toml", &config.to_string());
+    let env = [("SYSTEMD_UNIT_PATH", dir.path().to_str().unwrap())];
+    let doctor = || run_cli_with_env(&["doctor", file.to_str().unwrap()], &env);
+    let output = doctor();
+    let script = output.stdout;
+    assert!(script.contains("\nsystemctl daemon-reload\n"), "{script}{}", output.stderr);
+    assert!(!script.contains("setcap"), "{script}");
+    let script = script.replace("systemctl daemon-reload", "");
+    assert!(command("sh").args(["-ec", &script]).status().unwrap().success());
+    let drop_in = dir.path().join("evenkeel.service.d/capabilities.conf");
+    assert_eq!(
+        std::fs::read_to_string(drop_in).unwrap(),
+        "[Service]\nAmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW\n\
+         CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\nRestrictAddressFamilies=AF_NETLINK AF_PACKET\n"
+    );
+    assert!(doctor().expect_success().contains("nothing is missing"));
 }

@@ -73,7 +73,8 @@ fn check_capabilities() -> Result<(), DsrError> {
     }
     let program = std::env::current_exe().unwrap_or_else(|_| "evenkeel".into());
     let what = "XDP needs the capabilities CAP_BPF, CAP_PERFMON, CAP_NET_ADMIN and CAP_NET_RAW \
-                (in a systemd unit: AmbientCapabilities; with [privileges]: a restart)";
+                (with [privileges]: a restart; for a systemd service: the drop-in that \
+                `evenkeel doctor` prints, instead of setcap)";
     let command = format!(
         "setcap cap_bpf,cap_perfmon,cap_net_admin,cap_net_raw+ep {}",
         quoted(&program.to_string_lossy())

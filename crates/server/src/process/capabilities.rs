@@ -1,6 +1,7 @@
 //! What the process is allowed to do, compared with what a configuration needs.
 
 use evenkeel_config::Config;
+use evenkeel_types::Capability;
 
 /// Whether the process may do what this configuration needs.
 ///
@@ -17,10 +18,13 @@ pub(crate) fn check(config: &Config) -> Result<(), String> {
                 .to_owned(),
         );
     }
+    // setcap replaces the file's existing capabilities.
+    let binds = crate::process::privileges::needed(config).contains(&Capability::NetBindService);
+    let low_ports = if binds { ",cap_net_bind_service" } else { "" };
     let program = std::env::current_exe().unwrap_or_else(|_| "evenkeel".into());
     Err(format!(
-        "[vrrp] needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW; run `setcap cap_net_admin,cap_net_raw+ep {}`, or \
-         add them to AmbientCapabilities in the systemd unit",
+        "[vrrp] needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW; for a systemd service, `evenkeel doctor` \
+         prints a drop-in; otherwise, run `setcap cap_net_admin,cap_net_raw{low_ports}+ep {}`",
         program.display()
     ))
 }

@@ -74,7 +74,7 @@ pub(crate) fn pass_on(config: &Config, command: &mut Command) -> io::Result<()> 
 }
 
 /// The capabilities that a configuration needs.
-fn needed(config: &Config) -> Vec<Capability> {
+pub(crate) fn needed(config: &Config) -> Vec<Capability> {
     let own = config
         .admin
         .iter()

@@ -20,7 +20,8 @@ pub struct Options {
     /// Take over the sockets of the process that started this one to replace it, or those of
     /// systemd.
     pub takes_over: bool,
-    /// Notify systemd of start, reload and stop, if it started us (`sd_notify(3)`).
+    /// Notify systemd of start, reload and stop, if it started us (`sd_notify(3)`), and respond to
+    /// the health check of a container.
     pub service_manager: bool,
     /// Raise the soft limit of file descriptors to the hard one, and disable huge pages.
     pub raise_limits: bool,

@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 
 use crate::affinity_sync::AffinitySync;
 use crate::balancer::{Balancer, ProcessResources};
+use crate::health_socket;
 use crate::listen_addr::ListenAddr;
 use crate::listeners::ListenerManager;
 use crate::log::sinks::Logs;
@@ -189,6 +190,7 @@ async fn start(
         tokio::spawn(admin_control::serve(Arc::clone(&balancer), api, socket));
     }
     tokio::spawn(control_signals.run(Arc::clone(&balancer), manager));
+    tokio::spawn(health_socket::report(Arc::clone(&balancer), options.service_manager));
     let server = RunningServer {
         balancer,
         workers: threads,

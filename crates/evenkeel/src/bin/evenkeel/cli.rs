@@ -168,6 +168,9 @@ pub(crate) enum CliCommand {
     /// Show the state of the running process
     #[command(after_help = examples::STATUS)]
     Status(Status),
+    /// Exit with 0 if the running process is healthy, as the health check of a container
+    #[command(after_help = examples::HEALTH)]
+    Health,
     /// Monitor and control the running process in the terminal
     #[command(after_help = examples::TOP)]
     Top,
@@ -203,6 +206,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "rollback",
     "upgrade",
     "status",
+    "health",
     "top",
     "target",
     "route",
@@ -224,6 +228,7 @@ impl CliCommand {
                 | Self::Rollback(_)
                 | Self::Upgrade
                 | Self::Status(_)
+                | Self::Health
                 | Self::Top
                 | Self::Target(_)
                 | Self::Route(_)

@@ -5,6 +5,7 @@ pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod connection;
 pub(crate) mod forward;
+pub(crate) mod health;
 mod last_target;
 pub(crate) mod man;
 pub(crate) mod node;

@@ -71,6 +71,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Rollback(args) => commands::config::rollback::run(&global, &args),
         CliCommand::Upgrade => commands::upgrade::run(&global),
         CliCommand::Status(status) => commands::status::run(&global, &status),
+        CliCommand::Health => commands::health::run(&global),
         CliCommand::Top => commands::top::run(&global),
         CliCommand::Target(target) => commands::target::run(&global, &target),
         CliCommand::Route(route) => commands::route::run(&global, &route),

@@ -223,6 +223,13 @@ Examples:
 
 Query parameters control the response: ?delay=2s, ?status=503, ?size=10MiB, or ?cut, which aborts it halfway.";
 
+pub(super) const HEALTH: &str = "\
+Example:
+  evenkeel health
+
+If EVENKEEL_HEALTH_SOCKET has the same value here and in the serving process, as in the container image, this works without an \
+admin API, and fails if a worker is stalled or an agent has no tunnel. Otherwise it asks the admin API for /ready.";
+
 pub(super) const UPGRADE: &str = "\
 Example:
   evenkeel upgrade

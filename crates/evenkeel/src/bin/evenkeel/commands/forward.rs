@@ -36,6 +36,7 @@ pub(crate) fn run(args: &ForwardArgs) -> Result<Exit, CliError> {
 
 async fn serve(socket: BoundSocket, remote: RemoteEndpoint) -> io::Result<()> {
     let report = |what: &str| output::error(&format!("cannot reach the endpoint: {what}"));
+    rt::spawn_local(evenkeel_server::serve_health());
     match socket {
         BoundSocket::Udp(socket) => {
             forward_datagrams(DatagramListener::serve(socket)?, remote, report).await;

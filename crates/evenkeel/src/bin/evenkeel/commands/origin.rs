@@ -44,6 +44,7 @@ async fn serve(origin: Origin) -> Result<Exit, CliError> {
     let at = listener.local_addr().map_err(failed)?;
     let name = origin.name.clone().unwrap_or_else(|| at.to_string());
     output::print(&format!("{name} listens on http://{at}/\n"))?;
+    tokio::spawn(evenkeel_server::serve_health());
     let router =
         Router::new().fallback(respond).with_state(Arc::new(Origin { name: Some(name), ..origin }));
     axum::serve(listener, router).await.map_err(|error| CliError::failed(error.to_string()))?;
