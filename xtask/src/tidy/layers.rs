@@ -37,7 +37,10 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     // The transport of chitchat is a trait with `anyhow` and `async-trait`; its messages are packed
     // with `zstd`.
     ("cluster", "anyhow async-trait chitchat serde serde_json tokio tokio-rustls zstd"),
-    ("health-check", "bytes fallible-iterator hickory-resolver postgres-protocol rustix tokio"),
+    (
+        "health-check",
+        "aws-lc-rs bytes fallible-iterator hickory-resolver postgres-protocol rustix tokio",
+    ),
     ("discovery", "hickory-resolver http-body-util hyper hyper-util serde_json tokio"),
     ("agent", "data-encoding"),
     // `openssl-probe` only knows where systems keep their authorities.

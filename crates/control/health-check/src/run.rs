@@ -16,12 +16,14 @@ use tokio::time::timeout;
 
 use crate::checks::http::{self, Http1Probe, Transport};
 use crate::checks::http2::Http2Probe;
+use crate::checks::line_protocol::close;
+use crate::checks::mysql::MysqlCheck;
+use crate::checks::postgres::PostgresCheck;
 use crate::error::ProbeError;
 use crate::spec::{CheckDestination, TargetProbeSpec};
 use crate::stall_timeout::timeout_excluding_stalls;
 use crate::{
-    checks::custom, checks::datagram, checks::exec, checks::grpc, checks::mysql, checks::postgres,
-    checks::redis, checks::smtp,
+    checks::custom, checks::datagram, checks::exec, checks::grpc, checks::redis, checks::smtp,
 };
 
 /// How often to repeat a probe that failed while this thread was stalled, before giving up without
@@ -32,15 +34,15 @@ const MAX_STALL_RETRIES: u32 = 3;
 /// target.
 pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> Option<Outcome> {
     let mut may_have_moved = spec.is_agent();
+    let mut may_switch_tls = true;
     for _ in 0..=MAX_STALL_RETRIES {
         // Done before the timeout starts: the time spent locating an agent says nothing about its
         // server.
         let streams = open_streams(spec, dialer).await?;
         let waited = timeout_excluding_stalls(spec.health.timeout, run_checks(spec, streams)).await;
-        let (reason, detail) = match waited
-            .output
-            .unwrap_or_else(|| Err(Reason::ProbeTimeout.into()))
-        {
+        let timeout_error = spec.take_timeout_error();
+        let has_switched_tls = spec.take_switched_tls();
+        let (reason, detail) = match waited.output.unwrap_or(Err(timeout_error)) {
             // If we were stalled, a healthy target looks just like this.
             Err(ProbeError::Target {
                 reason: Reason::ProbeTimeout | Reason::ProbeFailed | Reason::TargetClosedEarly,
@@ -52,6 +54,10 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
             // another path, or none.
             Err(ProbeError::Target { reason, .. }) if may_have_moved && is_no_response(reason) => {
                 may_have_moved = false;
+                continue;
+            }
+            Err(ProbeError::Target { .. }) if has_switched_tls && may_switch_tls => {
+                may_switch_tls = false;
                 continue;
             }
             Err(ProbeError::Local) => return None,
@@ -101,6 +107,10 @@ fn is_outdated(spec: &TargetProbeSpec, known: &ErrorDetail) -> bool {
         let is_http = |probe: &ProbeSpec| matches!(probe.check, Check::Http(_));
         return spec.health.probes.iter().any(is_http) && spec.live.failures_in_a_row() == 0;
     }
+    if matches!(known.reason, Reason::TlsVerifyFailed | Reason::TlsHandshakeFailed) {
+        // Then only a check that negotiates TLS can have reported it.
+        return !spec.pool_uses_tls && spec.destinations.iter().all(|call| call.tls.is_none());
+    }
     is_probe_only_reason(known.reason)
 }
 
@@ -112,6 +122,7 @@ fn is_probe_only_reason(reason: Reason) -> bool {
             | Reason::ProbeWrongRole
             | Reason::ProbeLogin
             | Reason::ProbeCommand
+            | Reason::ProbeTimeout
             | Reason::ProbeFailed
     )
 }
@@ -119,32 +130,34 @@ fn is_probe_only_reason(reason: Reason) -> bool {
 /// One check in progress.
 type CheckFuture<'p> = Pin<Box<dyn Future<Output = Result<(), ProbeError>> + Send + 'p>>;
 
-/// Runs all checks concurrently. The first failure decides.
+/// Runs all checks concurrently. The first failure decides, and cancels the others, except MySQL
+/// checks: the server would count an unfinished login against our address.
 async fn run_checks(
     spec: &TargetProbeSpec,
     mut streams: Vec<RelayedStream>,
 ) -> Result<(), ProbeError> {
-    let mut open: Vec<CheckFuture<'_>> = Vec::new();
+    let mut open: Vec<(&Check, CheckFuture<'_>)> = Vec::new();
     for (probe, call) in spec.checks() {
-        match streams.pop() {
-            Some(stream) => open.push(Box::pin(check_via_agent(spec, probe, call, stream))),
-            None => open.push(Box::pin(run_check(spec, probe, call))),
-        }
+        let future: CheckFuture<'_> = match streams.pop() {
+            Some(stream) => Box::pin(check_via_agent(spec, probe, call, stream)),
+            None => Box::pin(run_check(spec, probe, call)),
+        };
+        open.push((&probe.check, future));
     }
+    let mut failure = None;
     poll_fn(|cx| {
-        let mut result = Ok(());
-        open.retain_mut(|check| match check.as_mut().poll(cx) {
+        open.retain_mut(|(_, future)| match future.as_mut().poll(cx) {
             Poll::Pending => true,
-            Poll::Ready(response) => {
-                if result.is_ok() {
-                    result = response;
-                }
+            Poll::Ready(result) => {
+                failure = failure.take().or(result.err());
                 false
             }
         });
-        if result.is_err() || open.is_empty() { Poll::Ready(result) } else { Poll::Pending }
+        open.retain(|(check, _)| failure.is_none() || matches!(check, Check::Mysql { .. }));
+        if open.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     })
-    .await
+    .await;
+    failure.map_or(Ok(()), Err)
 }
 
 async fn run_check(
@@ -220,7 +233,7 @@ async fn check_over(
         spec.protocol == PoolProtocol::Http2 || secured.get_ref().1.alpn_protocol() == Some(b"h2");
     check(spec, probe, call, secured, is_http2).await?;
     // With a bare handshake, the target may still reject our certificate.
-    let has_received_data = !matches!(probe.check, Check::Tcp | Check::Tls { .. });
+    let has_received_data = !matches!(probe.check, Check::Tcp | Check::Tls);
     let is_disproved = |known: &ErrorDetail| {
         !known.is_of_response() && (has_received_data || known.reason != Reason::TlsBroken)
     };
@@ -234,12 +247,12 @@ async fn check(
     spec: &TargetProbeSpec,
     probe: &ProbeSpec,
     call: &CheckDestination,
-    transport: impl Transport,
+    mut transport: impl Transport,
     is_http2: bool,
 ) -> Result<(), ProbeError> {
     match &probe.check {
         // The connection is open by now, and the TLS handshake is done.
-        Check::Tcp | Check::Tls { .. } => Ok(()),
+        Check::Tcp | Check::Tls => Ok(()),
         // These need no connection, and were handled earlier.
         Check::Exec { .. } | Check::Custom(_) | Check::Dns { .. } | Check::Udp { .. } => Ok(()),
         Check::Grpc { service, .. } => {
@@ -262,12 +275,25 @@ async fn check(
             let is_suspect = !spec.is_agent() && !spec.live.has_responded();
             http::check_response(response, check, spec.form, is_suspect.then_some(silence)).await
         }
-        Check::Redis { login, role } => redis::check(transport, login, *role).await,
-        Check::Postgres { login, database, role } => {
-            postgres::check(transport, login, database.as_deref(), *role).await
+        Check::Redis { login, role } => {
+            let result = redis::check(&mut transport, login, *role).await;
+            close(&mut transport).await;
+            result
         }
-        Check::Mysql { user } => mysql::check(transport, user.as_deref()).await,
-        Check::Smtp => smtp::check(transport).await,
+        Check::Postgres { login, database, role } => {
+            let tls = call.starttls.as_deref();
+            let check = PostgresCheck { login, database: database.as_deref(), role: *role, tls };
+            check.run(transport).await
+        }
+        Check::Mysql { login, database, role } => {
+            let check = MysqlCheck { login, database: database.as_deref(), role: *role, call };
+            check.run(transport).await
+        }
+        Check::Smtp => {
+            let result = smtp::check(&mut transport).await;
+            close(&mut transport).await;
+            result
+        }
     }
 }
 

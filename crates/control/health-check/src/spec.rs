@@ -1,15 +1,17 @@
 //! Which checks to run against one target, and at which addresses.
 
 use std::num::NonZeroU16;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_config::{Check, HealthCheck, HttpCheck, PoolProtocol, ProbeSpec};
 use evenkeel_http1::HeadLimits;
 use evenkeel_state::{Pool, Target, TargetLive, TargetStatus};
 use evenkeel_tls::TlsConnector;
-use evenkeel_types::{Destination, DialAddr, PoolName, TargetAddr, TargetId};
+use evenkeel_types::{Destination, DialAddr, PoolName, Reason, TargetAddr, TargetId};
 
 use crate::checks::http::ResponseRules;
+use crate::checks::starttls::StartTls;
+use crate::error::ProbeError;
 
 /// Everything that a probe needs to know.
 #[derive(Debug, Clone)]
@@ -18,6 +20,8 @@ pub(crate) struct TargetProbeSpec {
     pub(crate) target: TargetId,
     /// The protocol of the pool's traffic.
     pub(crate) protocol: PoolProtocol,
+    /// Whether the pool's traffic uses TLS.
+    pub(crate) pool_uses_tls: bool,
     /// Where errors are recorded.
     pub(crate) live: Arc<TargetLive>,
     pub(crate) health: HealthCheck,
@@ -32,10 +36,22 @@ pub(crate) struct TargetProbeSpec {
 pub(crate) struct CheckDestination {
     /// The destination used for real traffic, with the probe's port and timeout.
     pub(crate) destination: Destination,
-    /// The TLS parameters, if the probe uses TLS.
+    /// The TLS parameters, if the probe begins with a handshake.
     pub(crate) tls: Option<Arc<TlsConnector>>,
+    /// The TLS parameters, if the check negotiates TLS within its protocol.
+    pub(crate) starttls: Option<Arc<StartTls>>,
     /// The Host header of an HTTP probe, or the authority of a gRPC one.
     pub(crate) host: Arc<str>,
+    timeout_error: Arc<Mutex<Option<ProbeError>>>,
+}
+
+impl CheckDestination {
+    /// Sets what to report if the probe times out in its current step, and returns the previous
+    /// value.
+    pub(crate) fn fail_on_timeout(&self, error: Option<ProbeError>) -> Option<ProbeError> {
+        let mut current = self.timeout_error.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut current, error)
+    }
 }
 
 impl TargetProbeSpec {
@@ -54,11 +70,18 @@ impl TargetProbeSpec {
                 .for_probe(probe.port.map(NonZeroU16::get), health.timeout),
             tls: tls_connector(target, probe),
             host: host(&target.address, &probe.check),
+            starttls: probe
+                .own_tls
+                .as_ref()
+                .filter(|_| negotiates_tls(&probe.check))
+                .map(|own| Arc::new(StartTls::new(own, &target.address))),
+            timeout_error: Arc::default(),
         };
         Some(Self {
             pool: pool.name().clone(),
             target: target.id,
             protocol: pool.config.protocol,
+            pool_uses_tls: target.peer.is_some(),
             live: Arc::clone(&target.live),
             health: health.clone(),
             form: ResponseRules {
@@ -83,6 +106,18 @@ impl TargetProbeSpec {
         self.health.probes.iter().zip(&self.destinations)
     }
 
+    /// The error for a timeout of the probe that has just ended.
+    pub(crate) fn take_timeout_error(&self) -> ProbeError {
+        let errors = self.destinations.iter().map(|call| call.fail_on_timeout(None));
+        errors.fold(None, Option::or).unwrap_or_else(|| Reason::ProbeTimeout.into())
+    }
+
+    /// Whether a check of the probe that has just ended will make another choice of TLS next time.
+    pub(crate) fn take_switched_tls(&self) -> bool {
+        let all = self.destinations.iter().filter_map(|call| call.starttls.as_ref());
+        all.filter(|tls| tls.take_switched()).count() > 0
+    }
+
     /// Whether `other` has the same checks and connection settings, though perhaps other addresses.
     pub(crate) fn has_same_checks(&self, other: &Self) -> bool {
         let terms = |spec: &Self| -> Vec<_> {
@@ -103,11 +138,17 @@ impl TargetProbeSpec {
     }
 }
 
-/// The TLS parameters of the probe, if it uses TLS.
+fn negotiates_tls(check: &Check) -> bool {
+    matches!(check, Check::Postgres { .. } | Check::Mysql { .. })
+}
+
+/// The TLS parameters of the probe, if it begins with a handshake.
 fn tls_connector(target: &Target, probe: &ProbeSpec) -> Option<Arc<TlsConnector>> {
+    if let Some(tls) = probe.own_tls.as_ref().filter(|_| !negotiates_tls(&probe.check)) {
+        return Some(Arc::new(tls.tls_connector(&target.address)));
+    }
     let own = target.peer.as_ref().filter(|_| probe.tls);
     match &probe.check {
-        Check::Tls { own: Some(tls) } => Some(Arc::new(tls.tls_connector(&target.address))),
         // HTTP/2 over TLS must be negotiated (RFC 9113 §3.2), and gRPC servers insist on it.
         Check::Grpc { .. } => own.map(|peer| Arc::new(peer.with_alpn("h2"))),
         _ => own.cloned(),

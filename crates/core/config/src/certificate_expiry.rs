@@ -42,7 +42,7 @@ fn in_use(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
         .iter()
         .filter_map(|listener| listener.tls.as_ref())
         .flat_map(|tls| &tls.files);
-    let pools = config.pools.iter().filter_map(|pool| pool.tls.as_ref()?.own_certificate());
+    let pools = config.pools.iter().flat_map(|pool| pool.own_certificates());
     let agents = config.listeners.iter().filter_map(|listener| {
         let agent = listener.agent.as_ref()?;
         Some((

@@ -11,6 +11,7 @@ use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 
 use crate::certificate::{Certificate, CertificateLoadError};
+use crate::deferred::DeferredVerifier;
 use crate::provider::PROVIDER;
 use crate::trust_store::TrustStore;
 use crate::verify::{AcceptAnyVerifier, TrustStoreVerifier};
@@ -39,6 +40,7 @@ pub struct TlsClient {
     digest: u64,
     /// The configuration without session resumption.
     config: Arc<ClientConfig>,
+    verifier: Arc<dyn ServerCertVerifier>,
 }
 
 /// Equal if they behave the same towards every server.
@@ -72,7 +74,7 @@ impl TlsClient {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER));
         let builder =
             builder.with_protocol_versions(versions).map_err(|_| CertificateLoadError::BadKey)?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::clone(&verifier));
         let mut config = match &settings.certificate {
             Some(own) => builder
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)))),
@@ -81,7 +83,7 @@ impl TlsClient {
         config.alpn_protocols =
             settings.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         config.resumption = Resumption::disabled();
-        Ok(Self { digest: digest(&settings), settings, config: Arc::new(config) })
+        Ok(Self { digest: digest(&settings), settings, config: Arc::new(config), verifier })
     }
 
     /// The settings it was made from.
@@ -103,6 +105,22 @@ impl TlsClient {
             name,
             config_id: hasher.finish(),
         }
+    }
+
+    /// Like `connector` for one handshake, which succeeds even if the certificate is not trusted.
+    /// The caller must check [`DeferredVerifier::failure`] before it sends a secret.
+    pub fn deferring(&self, connector: &TlsConnector) -> (TlsConnector, Arc<DeferredVerifier>) {
+        let verifier = Arc::new(DeferredVerifier::new(Arc::clone(&self.verifier)));
+        let mut config = ClientConfig::clone(&self.config);
+        config.dangerous().set_certificate_verifier(Arc::clone(&verifier) as _);
+        let config = Arc::new(config);
+        let deferring = TlsConnector {
+            resuming: Arc::clone(&config),
+            config,
+            name: connector.name.clone(),
+            config_id: connector.config_id,
+        };
+        (deferring, verifier)
     }
 }
 

@@ -12,6 +12,7 @@ mod client;
 mod client_auth;
 mod client_hello;
 mod cluster;
+mod deferred;
 mod ja4;
 mod key_exchange;
 mod ocsp;
@@ -32,6 +33,7 @@ pub use client_hello::{
     ClientHelloPeek, is_partial_hello, lacks_common_group, peek_hello, sni_host,
 };
 pub use cluster::ClusterKeys;
+pub use deferred::DeferredVerifier;
 pub use ja4::{Ja4, ja4};
 pub use ocsp::OcspError;
 pub use pem::{PemError, PemFile, PemKind, pem_text};

@@ -186,6 +186,9 @@ impl Backends {
             "health.ca" => self.reported(pool(&format!(
                 "health = {{ check = 'tls', ca = '{CERTIFICATES}/ca.crt' }}"
             ))),
+            "health.certificate" | "health.key" => self.reported(pool(&format!(
+                "health = {{ check = 'mysql', certificate = '{CERTIFICATE}', key = '{CERTIFICATE}' }}"
+            ))),
             "health.port" => {
                 let closed_port = often(&format!("port = {}", self.closed_port.addr().port()));
                 from(often("path = '/'"), closed_port, Fixture::is_all_down)

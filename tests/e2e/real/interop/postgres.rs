@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use evenkeel_testkit::{
-    Config, ExternalProcess, ReadyCheck, ReservedPort, TempDir, WAIT_TIMEOUT, have, missing,
+    Config, ExternalProcess, ReadyCheck, ReservedPort, TempDir, WAIT_TIMEOUT, have, missing, need,
     program, reserve_port, signal, skip, wait_until,
 };
 
 use crate::real::helpers::{run, run_ok, run_with, stderr_of, stdout_of};
+use crate::real::interop::probes::{PASSWORD, assert_probes, write_certificates};
 use crate::support::{launch, start};
 
 /// A command prefix for running as another user, if needed: PostgreSQL refuses to run as root.
@@ -291,4 +292,94 @@ fn follow_the_example(primary: std::net::SocketAddr) {
     });
     let writes = proxy.listener_addr("writes").port().to_string();
     assert_eq!(run_ok("psql", &psql(&writes, &["-c", "select pg_is_in_recovery()"])).trim(), "f");
+}
+
+/// A server with TLS and these rules, and the users `probe`, `plain` and `mutual`.
+fn with_rules(dir: &TempDir, before: &[&str], port: &ReservedPort, rules: &str) -> Postgres {
+    write_certificates(dir);
+    let key = dir.expand("{dir}/server.key");
+    run_ok("chmod", &["600", &key]);
+    if let Some(user) = before.get(2) {
+        run_ok("chown", &[user, &key]);
+    }
+    let tls = "ssl = on\nssl_cert_file = '{dir}/server.pem'\nssl_key_file = '{dir}/server.key'\n\
+               ssl_ca_file = '{dir}/ca.pem'\n";
+    dir.write("data/postgresql.auto.conf", tls);
+    dir.write("data/pg_hba.conf", &format!("host all test all trust\n{rules}"));
+    let server = Postgres::start(dir, before, port, "data", "a");
+    let users =
+        format!("create user probe password '{PASSWORD}'; create user plain; create user mutual");
+    run_ok("psql", &psql(&server.addr.port().to_string(), &["-c", &users]));
+    server
+}
+
+#[test]
+fn postgres_probes_use_tls_and_log_nothing() {
+    let (dir, before) = match cluster() {
+        Ok(cluster) => cluster,
+        Err(reason) => skip!("{reason}"),
+    };
+    let port = reserve_port();
+    let rules = "hostnossl all plain all trust\nhostssl all plain all reject\n\
+                 hostssl all mutual all trust clientcert=verify-ca\nhostssl all all all scram-sha-256\n";
+    let server = with_rules(&dir, &before, &port, rules);
+    let logged = server.peer.stderr().len();
+    let quiet = [
+        ("database = 'postgres'", "", ""),
+        ("user = 'probe', RIGHT, database = 'postgres'", "", ""),
+        ("user = 'probe', RIGHT, database = 'postgres', role = 'primary'", "", ""),
+        ("user = 'probe', RIGHT, database = 'postgres', role = 'replica'", "probe-wrong-role", ""),
+        ("user = 'probe', role = 'primary'", "probe-login", "none is configured"),
+        ("ca = '{dir}/ca.pem', host = 'db.test'", "", ""),
+    ];
+    let proxy = assert_probes("postgres", server.addr, &dir, &quiet);
+    // A later line shows that the log is complete.
+    run("psql", &psql(&server.addr.port().to_string(), &["-c", "select last_line"]));
+    server.peer.wait_stderr("last_line", WAIT_TIMEOUT).unwrap();
+    let log = server.peer.stderr().split_off(logged);
+    assert!(!log.contains("FATAL") && !log.contains("could not"), "{log}");
+    drop(proxy);
+    let mutual = "user = 'mutual', database = 'postgres', role = 'primary', \
+                  certificate = '{dir}/client.pem', key = '{dir}/client.key'";
+    let cases = [
+        ("user = 'plain', database = 'postgres', role = 'primary'", "", ""),
+        (mutual, "", ""),
+        ("user = 'probe', WRONG", "", ""),
+        ("user = 'probe', WRONG, role = 'primary'", "probe-login", "authentication failed"),
+        ("user = 'probe', RIGHT, role = 'primary', tls = false", "probe-login", "no encryption"),
+        ("ca = '{dir}/other.pem', host = 'db.test'", "tls-verify-failed", ""),
+    ];
+    assert_probes("postgres", server.addr, &dir, &cases);
+}
+
+#[test]
+fn pgbouncer_is_up_without_a_login_and_passes_on_the_role() {
+    need!("pgbouncer");
+    let (dir, before) = match cluster() {
+        Ok(cluster) => cluster,
+        Err(reason) => skip!("{reason}"),
+    };
+    let [port, front] = [reserve_port(), reserve_port()];
+    let server = with_rules(&dir, &before, &port, "host all all all scram-sha-256\n");
+    dir.write("users", &format!("\"probe\" \"{PASSWORD}\"\n"));
+    let settings = format!(
+        "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+         listen_port = {}\nunix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {{dir}}/users\n",
+        server.addr.port(),
+        front.addr().port()
+    );
+    let file = dir.write("pgbouncer.ini", &settings).display().to_string();
+    let pgbouncer = path_of("pgbouncer");
+    let words = [&before[..], &[pgbouncer.as_str(), file.as_str()]].concat();
+    let ready = ReadyCheck::Prints("process up".to_owned());
+    let _pgbouncer = ExternalProcess::start(words[0], &words[1..], &ready);
+    let cases = [
+        ("tls = true", "", ""),
+        ("database = 'postgres'", "", ""),
+        ("user = 'probe', RIGHT, database = 'postgres', role = 'primary'", "", ""),
+        ("user = 'probe', WRONG, database = 'postgres', role = 'primary'", "probe-login", ""),
+        ("user = 'probe', RIGHT, role = 'primary'", "probe-login", "no such database"),
+        ("ca = '{dir}/ca.pem'", "tls-handshake-failed", "does not offer TLS"),
+    ];
+    assert_probes("postgres", front.addr(), &dir, &cases);
 }

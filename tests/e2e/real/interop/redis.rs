@@ -10,6 +10,7 @@ use evenkeel_testkit::{
 use crate::process::helpers::run_cli_on;
 use crate::process::observability::problems::{assert_alerts, wait_problems};
 use crate::real::helpers::run_ok;
+use crate::real::interop::probes::{assert_probes, write_certificates};
 use crate::support::{launch, start};
 
 /// A redis with its own directory.
@@ -374,4 +375,26 @@ fn redis_clients_stay_with_one_master_and_leave_it_when_it_is_demoted() {
     assert_eq!(write(), Reply::Number(1));
     wait_until("its reason", WAIT_TIMEOUT, || proxy.admin.connections_ended("target-down") == 1);
     proxy.admin.wait_event("the end of the warning", |event| event.reason == "primaries-resolved");
+}
+
+#[test]
+fn redis_probes_use_their_own_tls_and_never_show_the_password() {
+    need!("redis-server");
+    let dir = TempDir::new();
+    write_certificates(&dir);
+    let [secure, plain] = [reserve_port(), reserve_port()];
+    let options = dir.expand(&format!(
+        "--bind 127.0.0.1 --port 0 --tls-port {} --tls-cert-file {{dir}}/server.pem \
+         --tls-key-file {{dir}}/server.key --tls-ca-cert-file {{dir}}/ca.pem \
+         --user default off --user probe on nopass +@all",
+        secure.addr().port()
+    ));
+    let _secure = Redis::with(&options.split(' ').collect::<Vec<_>>(), secure.addr().into());
+    let keys = "user = 'probe', role = 'primary', ca = '{dir}/ca.pem', host = 'db.test', \
+                certificate = '{dir}/client.pem', key = '{dir}/client.key'";
+    assert_probes("redis", secure.addr(), &dir, &[(keys, "", "")]);
+    let number = plain.addr().port().to_string();
+    let options = ["--bind", "127.0.0.1", "--port", &number, "--rename-command", "AUTH", "OTHER"];
+    let _plain = Redis::with(&options, plain.addr().into());
+    assert_probes("redis", plain.addr(), &dir, &[("RIGHT", "probe-login", "unknown command")]);
 }

@@ -46,10 +46,11 @@ pub(crate) fn list(config: &Config, now: SystemTime) -> Vec<api::Certificate> {
         }
     }
     for pool in &config.pools {
-        if let Some((file, own)) = pool.tls.as_ref().and_then(|tls| tls.own_certificate()) {
+        for (file, own) in pool.own_certificates() {
             let shown =
                 by_file.entry(file).or_insert_with(|| certificate(file, Some(own), None, now));
             shown.pools.push(pool.name.to_string());
+            shown.pools.dedup();
         }
     }
     let mut all: Vec<_> = by_file.into_values().collect();

@@ -1,14 +1,19 @@
 //! Helpers for line-based protocols.
 
+use std::time::Duration;
+
 use bytes::BufMut;
 use evenkeel_types::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
 use crate::checks::http::Transport;
 use crate::error::ProbeError;
 
-/// The longest line that is read. Greetings and error messages are shorter.
-const MAX_LINE_BYTES: usize = 1024;
+/// The longest line that is read. Redis explains its protected mode in about 1,200 bytes.
+const MAX_LINE_BYTES: usize = 4096;
+/// How long a server may take to close a connection. It does not affect the result.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Reads more bytes. EOF is an error.
 pub(crate) async fn receive(
@@ -23,6 +28,17 @@ pub(crate) async fn receive(
         Ok(_) => Ok(()),
         Err(_) => Err(Reason::ProbeFailed.into()),
     }
+}
+
+/// Closes a connection in order. Servers log an error if TLS ends without `close_notify`, or if
+/// the connection is reset, as it is when a socket with unread data is closed.
+pub(crate) async fn close(transport: &mut impl Transport) {
+    let orderly = async {
+        let _ = transport.shutdown().await;
+        let mut rest = [0; 256];
+        while transport.read(&mut rest).await.is_ok_and(|count| count > 0) {}
+    };
+    let _ = timeout(CLOSE_TIMEOUT, orderly).await;
 }
 
 /// A connection, and what has been received but not read.

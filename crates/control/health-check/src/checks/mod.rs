@@ -11,4 +11,5 @@ pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod redis;
 pub(crate) mod smtp;
+pub(crate) mod starttls;
 pub(crate) mod substring;

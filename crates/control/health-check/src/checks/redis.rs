@@ -14,16 +14,17 @@ pub(crate) async fn check(
 ) -> Result<(), ProbeError> {
     let mut lines = LineConnection::new(transport);
     if let Some(password) = &login.password {
-        let words: Vec<&str> = ["AUTH"]
-            .into_iter()
-            .chain(login.user.as_deref())
-            .chain([password.0.as_str()])
-            .collect();
-        lines.send(&command(&words)).await?;
-        expect("+OK", &lines.line().await?)?;
+        log_in(&mut lines, login, &password.0).await?;
     }
     lines.send(&command(&["PING"])).await?;
-    expect("+PONG", &lines.line().await?)?;
+    let mut response = lines.line().await?;
+    if response.starts_with("-NOAUTH") && login.user.is_some() {
+        // A user with `nopass` must log in, too, with any password.
+        log_in(&mut lines, login, "").await?;
+        lines.send(&command(&["PING"])).await?;
+        response = lines.line().await?;
+    }
+    expect("+PONG", &response)?;
     if role == ReplicationRole::Any {
         return Ok(());
     }
@@ -43,6 +44,17 @@ pub(crate) async fn check(
     }
 }
 
+async fn log_in(
+    lines: &mut LineConnection<impl Transport>,
+    login: &Login,
+    password: &str,
+) -> Result<(), ProbeError> {
+    let words: Vec<&str> =
+        ["AUTH"].into_iter().chain(login.user.as_deref()).chain([password]).collect();
+    lines.send(&command(&words)).await?;
+    expect("+OK", &lines.line().await?)
+}
+
 /// Encodes a command as a RESP array, which can hold any argument.
 fn command(words: &[&str]) -> Vec<u8> {
     let word = |word: &&str| format!("${}\r\n{word}\r\n", word.len());
@@ -60,11 +72,13 @@ fn classify_error(response: &str) -> ProbeError {
             "its response is not valid Redis protocol",
         );
     };
+    // If `AUTH` is disabled, the server repeats its arguments, and so the password.
+    let error = error.split(", with args").next().unwrap_or(error);
     let reason = match error.split(' ').next() {
         Some("LOADING" | "MASTERDOWN" | "MISCONF" | "BUSY" | "CLUSTERDOWN" | "OOM") => {
             Reason::ProbeNotReady
         }
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Reason::ProbeLogin,
+        Some("NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED") => Reason::ProbeLogin,
         _ if error.contains("max number of clients") => Reason::ProbeNotReady,
         _ if error.contains("AUTH") => Reason::ProbeLogin,
         _ => Reason::ProbeFailed,
@@ -90,6 +104,7 @@ mod tests {
             ("-NOAUTH Authentication required.", Reason::ProbeLogin),
             ("-WRONGPASS invalid username-password pair or user is disabled.", Reason::ProbeLogin),
             ("-ERR AUTH <password> called without any password configured", Reason::ProbeLogin),
+            ("-DENIED Redis is running in protected mode", Reason::ProbeLogin),
             ("-ERR unknown command", Reason::ProbeFailed),
             ("HTTP/1.1 400 Bad Request", Reason::ProbeFailed),
         ] {

@@ -21,6 +21,24 @@ pub(super) fn token<T: Table>(
     Some((header_safe(&item, &value)?, from))
 }
 
+/// Like [`token`], for a password, which may also have spaces and characters outside of ASCII.
+pub(super) fn password<T: Table>(
+    reader: &Reader<'_, T>,
+    key: Key<T, SubTable<keys::Secret>>,
+    example: &str,
+) -> Option<(Secret, SecretSource)> {
+    let item = reader.item(key)?;
+    let (value, from) =
+        secret(&item, reader.title_of(key.name()), SECRET.env, SECRET.file, example)?;
+    let value = unwrap_secret(&value);
+    if value.is_empty() || value.contains(char::is_control) {
+        let message = "the password is empty, or has several lines or control characters";
+        item.problem(message, Some("write a single password, on one line".into()));
+        return None;
+    }
+    Some((Secret(value), from))
+}
+
 /// The secret that `item` refers to, if it can be sent in an HTTP header.
 pub(super) fn header_safe(item: &Item<'_>, value: &str) -> Option<Secret> {
     let value = unwrap_secret(value);

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use evenkeel_tls::TlsClient;
 
 use crate::checked::{
-    AffinityCookie, AffinitySource, Check, HealthTls, JwksLocation, Jwt, JwtRule, Listener, Login,
-    Pool, SecretSource, ServiceUrl, StaticToken,
+    AffinityCookie, AffinitySource, Check, HealthCheck, HealthTls, JwksLocation, Jwt, JwtRule,
+    Listener, Login, Pool, SecretSource, ServiceUrl, StaticToken,
 };
 
 pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
@@ -65,10 +65,18 @@ pub(super) fn of_pool(old: &Pool, new: &Pool) -> Vec<String> {
     let changed = keys.into_iter().filter(|(_, is_changed)| *is_changed);
     let mut lines: Vec<String> = changed.map(|(key, _)| format!("{key} changed")).collect();
     lines.extend(discovery_sources.and_then(|(old, new)| of_endpoint("discover", old, new)));
-    lines.extend(checks_by_tls(new).find_map(|new| {
+    let verifies = |tls: &&HealthTls| tls.client.settings().authorities.is_some();
+    lines.extend(checks_by_tls(new).filter(verifies).find_map(|new| {
         checks_by_tls(old)
+            .filter(verifies)
             .find_map(|old| renewed("health", (&old.ca, &old.client), (&new.ca, &new.client)))
     }));
+    let is_renewed = checks_by_tls(new).any(|new| {
+        checks_by_tls(old).any(|old| {
+            old.certificate == new.certificate && old.own_certificate() != new.own_certificate()
+        })
+    });
+    lines.extend(is_renewed.then(|| "health.certificate renewed".to_owned()));
     lines
 }
 
@@ -135,14 +143,13 @@ fn discovery_source(pool: &Pool) -> Option<&ServiceUrl> {
 
 fn logins(pool: &Pool) -> impl Iterator<Item = &Login> {
     pool.health.iter().flat_map(|health| &health.probes).filter_map(|probe| match &probe.check {
-        Check::Redis { login, .. } | Check::Postgres { login, .. } => Some(login),
+        Check::Redis { login, .. } | Check::Postgres { login, .. } | Check::Mysql { login, .. } => {
+            Some(login)
+        }
         _ => None,
     })
 }
 
 fn checks_by_tls(pool: &Pool) -> impl Iterator<Item = &HealthTls> {
-    pool.health.iter().flat_map(|health| &health.probes).filter_map(|probe| match &probe.check {
-        Check::Tls { own } => own.as_deref(),
-        _ => None,
-    })
+    pool.health.iter().flat_map(HealthCheck::own_tls)
 }

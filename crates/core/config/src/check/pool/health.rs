@@ -4,16 +4,14 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use evenkeel_http1::is_token;
-use evenkeel_tls::{ClientTlsConfig, TlsClient, is_server_name};
 use evenkeel_types::Regex;
 use toml::de::DeValue;
 
 use crate::check::extension;
-use crate::check::pool::pool_tls::authorities;
+use crate::check::pool::health_tls::{TLS_CHECKS, own_tls};
 use crate::check::pool::udp_health::{self, expects_only};
-use crate::check::secret::token;
-use crate::checked::{Check, HealthCheck, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole};
-use crate::diagnostics::problem::Position;
+use crate::check::secret::password;
+use crate::checked::{Check, HealthCheck, HttpCheck, Login, ProbeSpec, ReplicationRole};
 use crate::keys::{self, CheckKind, DefaultValue, EXPECT, HEALTH, Key, Keyword, POOL, quoted};
 use crate::read::{Item, Reader};
 use crate::values::command::is_script_argument;
@@ -97,14 +95,14 @@ fn probe(
     if let Some(check_kind) = check_kind {
         reject_unused_keys(reader, check_kind);
     }
-    let user = || reader.plain(HEALTH.user).map(str::to_owned);
+    let database = || reader.plain(HEALTH.database).map(str::to_owned);
     let role = || reader.word(HEALTH.role).unwrap_or_default();
     let check = match check_kind? {
         CheckKind::Tcp => match custom {
             Some(item) => extension::find(&item, "check", |all| &all.checks).map(Check::Custom),
             None => Some(Check::Tcp),
         },
-        CheckKind::Tls => tls_check(reader, uses_tls, &pool.key_position(POOL.health)),
+        CheckKind::Tls => Some(Check::Tls),
         CheckKind::Grpc => Some(Check::Grpc {
             service: reader.text(HEALTH.service).unwrap_or_default().into(),
             host: host(reader),
@@ -122,21 +120,23 @@ fn probe(
         CheckKind::Exec => command(reader, pool.has(POOL.discover)),
         CheckKind::Redis => Some(Check::Redis { login: login(reader), role: role() }),
         CheckKind::Postgres => {
-            let database = reader.plain(HEALTH.database).map(str::to_owned);
-            Some(Check::Postgres { login: login(reader), database, role: role() })
+            Some(Check::Postgres { login: login(reader), database: database(), role: role() })
         }
-        CheckKind::Mysql => Some(Check::Mysql { user: user() }),
+        CheckKind::Mysql => {
+            Some(Check::Mysql { login: login(reader), database: database(), role: role() })
+        }
         CheckKind::Smtp => Some(Check::Smtp),
     };
     Some(ProbeSpec {
         check: check?,
         port: reader.maybe(HEALTH.port).and_then(NonZeroU16::new),
         tls: reader.flag(HEALTH.tls),
+        own_tls: own_tls(reader, check_kind?, uses_tls, &pool.key_position(POOL.health)),
     })
 }
 
 fn login(reader: &HealthReader<'_>) -> Login {
-    let (password, password_from) = token(reader, HEALTH.password, "PROBE_PASSWORD").unzip();
+    let (password, password_from) = password(reader, HEALTH.password, "PROBE_PASSWORD").unzip();
     Login { user: reader.plain(HEALTH.user).map(str::to_owned), password, password_from }
 }
 
@@ -172,7 +172,10 @@ fn by_path(item: &Item<'_>) -> Option<HealthCheck> {
     }
     let defaults = Reader::absent(item.cx);
     let check = Check::Http(http_check(&defaults, path));
-    settings(&defaults, Some(vec![ProbeSpec { check, port: None, tls: defaults.flag(HEALTH.tls) }]))
+    settings(
+        &defaults,
+        Some(vec![ProbeSpec { check, port: None, tls: defaults.flag(HEALTH.tls), own_tls: None }]),
+    )
 }
 
 fn settings(reader: &HealthReader<'_>, probes: Option<Vec<ProbeSpec>>) -> Option<HealthCheck> {
@@ -201,18 +204,30 @@ fn settings(reader: &HealthReader<'_>, probes: Option<Vec<ProbeSpec>>) -> Option
 
 /// Rejects keys that this kind of check does not use.
 fn reject_unused_keys(reader: &HealthReader<'_>, check_kind: CheckKind) {
-    const KEY_USERS: [(Key<keys::Health, ()>, &[CheckKind]); 16] = [
+    const DATABASES: &[CheckKind] = &[CheckKind::Redis, CheckKind::Postgres, CheckKind::Mysql];
+    const WITH_HOST: &[CheckKind] = &[
+        CheckKind::Tls,
+        CheckKind::Http,
+        CheckKind::Grpc,
+        CheckKind::Redis,
+        CheckKind::Postgres,
+        CheckKind::Mysql,
+        CheckKind::Smtp,
+    ];
+    const KEY_USERS: [(Key<keys::Health, ()>, &[CheckKind]); 18] = [
         (HEALTH.path.untyped(), &[CheckKind::Http]),
         (HEALTH.method.untyped(), &[CheckKind::Http]),
         (HEALTH.headers.untyped(), &[CheckKind::Http]),
         (HEALTH.command.untyped(), &[CheckKind::Exec]),
-        (HEALTH.user.untyped(), &[CheckKind::Redis, CheckKind::Postgres, CheckKind::Mysql]),
-        (HEALTH.password.untyped(), &[CheckKind::Redis, CheckKind::Postgres]),
-        (HEALTH.database.untyped(), &[CheckKind::Postgres]),
-        (HEALTH.role.untyped(), &[CheckKind::Redis, CheckKind::Postgres]),
-        (HEALTH.host.untyped(), &[CheckKind::Tls, CheckKind::Http, CheckKind::Grpc]),
+        (HEALTH.user.untyped(), DATABASES),
+        (HEALTH.password.untyped(), DATABASES),
+        (HEALTH.database.untyped(), &[CheckKind::Postgres, CheckKind::Mysql]),
+        (HEALTH.role.untyped(), DATABASES),
+        (HEALTH.host.untyped(), WITH_HOST),
         (HEALTH.service.untyped(), &[CheckKind::Grpc]),
-        (HEALTH.ca.untyped(), &[CheckKind::Tls]),
+        (HEALTH.ca.untyped(), TLS_CHECKS),
+        (HEALTH.certificate.untyped(), TLS_CHECKS),
+        (HEALTH.key.untyped(), TLS_CHECKS),
         (HEALTH.query.untyped(), &[CheckKind::Dns]),
         (HEALTH.record.untyped(), &[CheckKind::Dns]),
         (HEALTH.send.untyped(), &[CheckKind::Udp]),
@@ -226,45 +241,6 @@ fn reject_unused_keys(reader: &HealthReader<'_>, check_kind: CheckKind) {
         let message = format!("`{}` is only for check = {checks}", key.name());
         reader.conflict(key, message, format!("write check = {checks}, or remove it"));
     }
-}
-
-/// `place`: where the check is configured.
-fn tls_check(reader: &HealthReader<'_>, uses_tls: bool, position: &Position) -> Option<Check> {
-    if !reader.flag(HEALTH.tls) {
-        let advice = "remove `tls = false`, or write check = \"tcp\"";
-        reader.conflict(HEALTH.tls, "`check = \"tls\"` needs TLS", advice);
-    }
-    if uses_tls {
-        for key in
-            [HEALTH.host.untyped(), HEALTH.ca.untyped()].into_iter().filter(|key| reader.has(*key))
-        {
-            let message = format!("`{}` is only for pools without TLS", key.name());
-            reader.conflict(
-                key,
-                message,
-                "remove it; the pool's `tls` settings apply to probes, too",
-            );
-        }
-        return Some(Check::Tls { own: None });
-    }
-    let host = reader.plain(HEALTH.host);
-    if let Some(host) = host.filter(|host| !is_server_name(host)) {
-        let message = format!("{host:?} is neither a host name nor an address");
-        reader.conflict(
-            HEALTH.host,
-            message,
-            "write one such as \"app.example.com\", without a port",
-        );
-    }
-    let terms = ClientTlsConfig {
-        authorities: Some(authorities(reader, HEALTH.ca, position)?),
-        certificate: None,
-        allow_tls12: true,
-        protocols: Vec::new(),
-    };
-    let ca = reader.entries(HEALTH.ca).iter().filter_map(Item::text).map(str::to_owned).collect();
-    let own = HealthTls { host: host.map(str::to_owned), ca, client: TlsClient::new(terms).ok()? };
-    Some(Check::Tls { own: Some(Box::new(own)) })
 }
 
 /// The configured `host`, if any.

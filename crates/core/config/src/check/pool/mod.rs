@@ -3,6 +3,7 @@
 pub(crate) mod affinity;
 pub(crate) mod discovery;
 pub(crate) mod health;
+pub(crate) mod health_tls;
 pub(crate) mod loops;
 pub(crate) mod pool_references;
 pub(crate) mod pool_tls;

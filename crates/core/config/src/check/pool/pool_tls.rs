@@ -9,7 +9,7 @@ use evenkeel_types::TargetAddr;
 
 use crate::certificates::{KEPT_LAST_VALID_HINT, swapped_advice};
 use crate::check::listener::tls::{hint, hint_notes};
-use crate::checked::{CertificateFiles, Check, Config, PoolProtocol, PoolTls, TlsVersion};
+use crate::checked::{CertificateFiles, Config, HealthCheck, PoolProtocol, PoolTls, TlsVersion};
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::keys::{self, Key, List, POOL, POOL_TLS, Table};
 use crate::read::{Item, ReadContext, Reader};
@@ -179,15 +179,8 @@ pub(crate) fn authorities<T: Table>(
 fn last_authorities(running: &Config, paths: &[&str]) -> Option<Arc<TrustStore>> {
     let of_pools =
         running.pools.iter().filter_map(|pool| pool.tls.as_ref().map(|tls| (&tls.ca, &tls.client)));
-    let probes = running
-        .pools
-        .iter()
-        .filter_map(|pool| pool.health.as_ref())
-        .flat_map(|health| &health.probes);
-    let of_checks = probes.filter_map(|probe| match &probe.check {
-        Check::Tls { own: Some(own) } => Some((&own.ca, &own.client)),
-        _ => None,
-    });
+    let checks = running.pools.iter().filter_map(|pool| pool.health.as_ref());
+    let of_checks = checks.flat_map(HealthCheck::own_tls).map(|own| (&own.ca, &own.client));
     let collectors = running.tracing.iter().map(|tracing| &tracing.collector);
     let collectors = collectors.chain(running.metrics.iter().map(|metrics| &metrics.collector));
     let discovery_sources = running
@@ -279,10 +272,16 @@ fn load(cert: &Item<'_>, key: Option<&Item<'_>>, files: &CertificateFiles) -> Op
     last
 }
 
-/// The certificate that a pool of the running configuration read from the same files.
+/// The certificate that a pool of the running configuration, or its health check, read from the
+/// same files.
 fn last_certificate(running: &Config, files: &CertificateFiles) -> Option<Certificate> {
-    let mut known = running.pools.iter().filter_map(|pool| pool.tls.as_ref());
-    known.find(|tls| tls.certificate.as_ref() == Some(files))?.client.settings().certificate.clone()
+    let of_pools = running.pools.iter().filter_map(|pool| pool.tls.as_ref());
+    let checks = running.pools.iter().filter_map(|pool| pool.health.as_ref());
+    let of_checks = checks.flat_map(HealthCheck::own_tls);
+    let mut known = of_pools
+        .map(|tls| (&tls.certificate, &tls.client))
+        .chain(of_checks.map(|tls| (&tls.certificate, &tls.client)));
+    known.find(|(known, _)| known.as_ref() == Some(files))?.1.settings().certificate.clone()
 }
 
 fn server_name(reader: &TlsReader<'_>) -> Option<String> {

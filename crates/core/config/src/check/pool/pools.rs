@@ -58,6 +58,7 @@ pub(crate) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
     let tls = pool_tls::read(reader, &schemes, protocol);
     let discover = discover(reader);
     let health = health(reader, tls.is_some());
+    hint_of_mysql(reader, &targets, health.as_ref());
     if discover
         .as_ref()
         .is_some_and(|discover| matches!(discover.discovery_source, DiscoverySource::Agents(_)))
@@ -106,6 +107,30 @@ fn fail_open_below_percent(reader: &PoolReader<'_>) -> u8 {
         );
     }
     percent
+}
+
+/// MySQL and MariaDB count a connection without a login against the client's host.
+fn hint_of_mysql(reader: &PoolReader<'_>, targets: &[Target], health: Option<&HealthCheck>) {
+    const MYSQL_PORT: u16 = 3306;
+    let port_of = |target: &Target| match &target.address {
+        TargetAddr::Ip(address) => Some(address.port()),
+        TargetAddr::Name { port, .. } => Some(*port),
+        TargetAddr::Unix(_) | TargetAddr::Agent(_) => None,
+    };
+    let probes = health.into_iter().flat_map(|health| &health.probes);
+    let connects_only = probes.filter(|probe| probe.check == Check::Tcp).any(|probe| {
+        probe.port.map_or_else(
+            || targets.iter().any(|target| port_of(target) == Some(MYSQL_PORT)),
+            |port| port.get() == MYSQL_PORT,
+        )
+    });
+    if connects_only {
+        reader.cx.hint(
+            &reader.key_position(POOL.health),
+            "MySQL and MariaDB block this machine after `max_connect_errors` TCP probes in a row",
+            "write check = \"mysql\", which needs no account",
+        );
+    }
 }
 
 /// Rejects settings that agents do not support.

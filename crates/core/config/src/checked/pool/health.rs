@@ -5,11 +5,13 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_tls::{TlsClient, TlsConnector};
+use evenkeel_tls::{Certificate, TlsClient, TlsConnector};
 use evenkeel_types::{Regex, TargetAddr};
 
 use crate::checked::pool::pools::default_server_name;
-use crate::checked::{AsyncCallback, DnsCode, DnsRecord, NamedExtension, Secret, SecretSource};
+use crate::checked::{
+    AsyncCallback, CertificateFiles, DnsCode, DnsRecord, NamedExtension, Secret, SecretSource,
+};
 
 /// `[pool.NAME.health]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,10 +36,17 @@ impl HealthCheck {
     /// The role that targets must have.
     pub fn role(&self) -> ReplicationRole {
         let mut roles = self.probes.iter().map(|probe| match &probe.check {
-            Check::Redis { role, .. } | Check::Postgres { role, .. } => *role,
+            Check::Redis { role, .. }
+            | Check::Postgres { role, .. }
+            | Check::Mysql { role, .. } => *role,
             _ => ReplicationRole::Any,
         });
         roles.find(|role| *role != ReplicationRole::Any).unwrap_or_default()
+    }
+
+    /// The TLS settings of the checks that have their own.
+    pub fn own_tls(&self) -> impl Iterator<Item = &HealthTls> {
+        self.probes.iter().filter_map(|probe| probe.own_tls.as_deref())
     }
 
     /// Whether only one primary may be used at a time.
@@ -55,6 +64,9 @@ pub struct ProbeSpec {
     pub port: Option<NonZeroU16>,
     /// Use TLS if the pool does.
     pub tls: bool,
+    /// The TLS settings where the pool itself speaks no TLS. PostgreSQL and MySQL negotiate TLS
+    /// within their protocols; other checks begin with the handshake.
+    pub own_tls: Option<Box<HealthTls>>,
 }
 
 /// How to probe.
@@ -63,10 +75,7 @@ pub enum Check {
     /// The port must accept a connection.
     Tcp,
     /// A TLS handshake must succeed, certificate included.
-    Tls {
-        /// The TLS settings where the pool itself speaks no TLS; `None`: those of the pool.
-        own: Option<Box<HealthTls>>,
-    },
+    Tls,
     /// The gRPC health service (`grpc.health.v1`) must report `SERVING`.
     Grpc {
         /// Empty: the server as a whole.
@@ -117,8 +126,12 @@ pub enum Check {
     },
     /// The server must greet, and have room for another session.
     Mysql {
-        /// The user to name, who need not exist.
-        user: Option<String>,
+        /// How to log in. The user need not exist without a password, a database or a role.
+        login: Login,
+        /// The database that must exist.
+        database: Option<String>,
+        /// The required replication role.
+        role: ReplicationRole,
     },
     /// The server must greet with a status of 220.
     Smtp,
@@ -131,7 +144,7 @@ impl Check {
     pub fn as_str(&self) -> &str {
         match self {
             Self::Tcp => "tcp",
-            Self::Tls { .. } => "tls",
+            Self::Tls => "tls",
             Self::Grpc { .. } => "grpc",
             Self::Http(_) => "http",
             Self::Dns { .. } => "dns",
@@ -196,11 +209,24 @@ pub struct HealthTls {
     pub host: Option<String>,
     /// The CA files; empty: the system's CAs.
     pub ca: Vec<String>,
+    /// The files of our client certificate.
+    pub certificate: Option<CertificateFiles>,
     /// Built from these settings.
     pub client: TlsClient,
 }
 
 impl HealthTls {
+    /// Whether a server without TLS fails the check. Otherwise, TLS is used if it is offered.
+    pub fn is_required(&self) -> bool {
+        self.client.settings().authorities.is_some() || self.certificate.is_some()
+    }
+
+    /// The client certificate, with its file.
+    pub fn own_certificate(&self) -> Option<(&str, &Certificate)> {
+        let own = self.client.settings().certificate.as_ref()?;
+        Some((self.certificate.as_ref()?.cert.as_str(), own))
+    }
+
     /// The TLS parameters for the target at this address.
     pub fn tls_connector(&self, address: &TargetAddr) -> TlsConnector {
         self.client.connector(self.host.as_deref().unwrap_or(&default_server_name(address)))

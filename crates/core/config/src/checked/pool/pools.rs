@@ -11,8 +11,8 @@ use evenkeel_tls::{Certificate, TlsClient, TlsConnector, TokenKey};
 use evenkeel_types::{PoolName, ProxyVersion, TargetAddr, TargetName, Weight};
 
 use crate::checked::{
-    CertificateFiles, CustomAlgorithm, Discovery, HealthCheck, NamedExtension, SecretSource,
-    TlsVersion,
+    CertificateFiles, CustomAlgorithm, Discovery, HealthCheck, HealthTls, NamedExtension,
+    SecretSource, TlsVersion,
 };
 
 /// The number of consecutive failures after which a target is reported as failing, if no ejection
@@ -97,6 +97,13 @@ impl Pool {
     /// The algorithm as the configuration writes it.
     pub fn algorithm_name(&self) -> &str {
         self.custom_algorithm.as_ref().map_or(self.algorithm.as_str(), NamedExtension::word)
+    }
+
+    /// The client certificates of the pool and its checks, each with its file.
+    pub fn own_certificates(&self) -> impl Iterator<Item = (&str, &Certificate)> {
+        let of_checks = self.health.iter().flat_map(HealthCheck::own_tls);
+        let of_pool = self.tls.iter().filter_map(|tls| tls.own_certificate());
+        of_pool.chain(of_checks.filter_map(HealthTls::own_certificate))
     }
 
     /// Whether the algorithm may read the smoothed latency of targets.

@@ -22,7 +22,7 @@ table! {
     /// `tcp`: the target must accept a connection. `tls`: it must complete a TLS handshake with a
     /// valid certificate. `http`: it must respond as expected. `grpc`: its gRPC health service
     /// (`grpc.health.v1`) must report that `service` is serving. `redis`: it must respond to
-    /// `PING`. `postgres`: it must accept sessions. `mysql` and `smtp`: it must send its greeting.
+    /// `PING`. `postgres` and `mysql`: it must accept sessions. `smtp`: it must send its greeting.
     /// `exec`: a program must exit with status 0. `dns`: it must respond to a query. `udp`: its
     /// port must not be unreachable, and it must reply if `expect` is set. Applications that embed
     /// [the library](../guides/library.md) can add `custom:NAME`.
@@ -36,30 +36,39 @@ table! {
     method: Text = text("a method such as \"HEAD\"", 32).or_text("GET");
     /// HTTP: further headers of the request.
     headers: Map = map();
-    /// HTTP and gRPC: the host to request. `tls`, in a pool without TLS: the name that the
-    /// certificate must have. Without this key, the target's address.
+    /// HTTP and gRPC: the host to request. `tls`, `redis`, `postgres`, `mysql` and `smtp`, in a
+    /// pool without TLS: require TLS, and this name in the certificate. Without this key, the
+    /// target's address.
     host: Text = text("a host name", 255);
     /// gRPC: the service to check, as `package.Service`. Without this key, the server as a whole.
     /// Why this default: Every gRPC health service reports on the server as a whole.
     service: Text = text("a service such as \"shop.v1.Orders\"", 255);
-    /// `tls`, in a pool without TLS: files with the certificates of trusted authorities. Without
-    /// this key, those that the system trusts.
+    /// `tls`, `redis`, `postgres`, `mysql` and `smtp`, in a pool without TLS: require TLS, and trust
+    /// the authorities in these files. Without this key, those that the system trusts; `postgres`
+    /// and `mysql` verify the certificate only with `ca` or `host`.
     /// Why this default: Clients usually trust the same authorities.
     ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    /// `tls`, `redis`, `postgres`, `mysql` and `smtp`, in a pool without TLS: require TLS, and
+    /// present the client certificate in this file, in PEM format.
+    certificate: CustomSyntax = form("a file with a certificate");
+    /// The file with its private key, if it is not in the same file.
+    key: CustomSyntax = form("a file with a private key");
     /// `exec`: the program and its arguments, in which `{host}` and `{port}` stand for the target.
     /// No shell is involved, unless it is the program. It is killed after `timeout`. The probe
     /// fails if it would put a socket path with shell syntax into a script.
     command: List = one_or_list(&ValueKind::Text { what: "a program or an argument", max: MAX_PATH_BYTES }, MAX_ENTRIES);
     /// `redis`, `postgres` and `mysql`: the user to log in as. Without this key, `redis` uses the
-    /// default user; the others use `evenkeel`, who need not exist, unless `role` is set.
+    /// default user; the others use `evenkeel`, who need not exist unless the probe must log in.
     user: Text = text("the name of a user", 255);
-    /// `redis` and `postgres`: the user's password, stored in `env` or `file` as for `[admin]`.
+    /// `redis`, `postgres` and `mysql`: the user's password, stored in `env` or `file` as for
+    /// `[admin]`. The login must succeed, except for `postgres` without `role`.
     password: SubTable<Secret> = one();
-    /// `postgres`: the database to connect to. Without this key, the one with the user's name.
+    /// `postgres` and `mysql`: the database to connect to. Without this key, `postgres` uses the one
+    /// with the user's name, and `mysql` none. For `mysql`, the probe must be able to log in.
     database: Text = text("the name of a database", 255);
-    /// `redis` and `postgres`: the role that the server must have in its replication. For
-    /// `postgres`, the probe must be able to log in. A target gets no traffic before its first
-    /// probe, and only one primary is used at a time.
+    /// `redis`, `postgres` and `mysql`: the role that the server must have in its replication; for
+    /// `mysql`, a replica is a server with `read_only`. The probe must be able to log in. A target
+    /// gets no traffic before its first probe, and only one primary is used at a time.
     /// Why this default: Most servers have no replicas, and querying the role may need a login.
     role: ReplicationRole = word().or_text("any");
     /// With `role = "primary"`, balance over all primaries, without a warning. Use it for shards or
@@ -77,7 +86,8 @@ table! {
     send_hex: Text = text("bytes such as \"0a ff\"", 4 * MAX_PROBE_BYTES);
     /// Probe this port instead of the target's.
     port: Option<u16> = count(1, 65_535);
-    /// Use TLS if the pool does. Set it to `false` if `port` is without TLS.
+    /// Use TLS if the pool does, or if a `postgres` or `mysql` server offers it. Set it to `false`
+    /// if `port` is without TLS.
     /// Why this default: Probes should find the same problems as real traffic, such as an expired
     /// certificate.
     tls: bool = flag(true);

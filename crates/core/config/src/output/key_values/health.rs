@@ -48,11 +48,7 @@ fn settings(block: &mut TableEntries, health: &HealthCheck) {
 fn probe(block: &mut TableEntries, probe: &ProbeSpec) {
     block.text(HEALTH.check, probe.check.as_str());
     match &probe.check {
-        Check::Tcp | Check::Smtp | Check::Custom(_) => {}
-        Check::Tls { own } => {
-            block.maybe_text(HEALTH.host, own.as_ref().and_then(|own| own.host.as_ref()));
-            block.texts(HEALTH.ca, own.iter().flat_map(|own| &own.ca));
-        }
+        Check::Tcp | Check::Tls | Check::Smtp | Check::Custom(_) => {}
         Check::Grpc { service, host } => {
             block.maybe_text(HEALTH.host, host.as_ref());
             block.maybe_text(HEALTH.service, Some(service).filter(|service| !service.is_empty()));
@@ -82,11 +78,18 @@ fn probe(block: &mut TableEntries, probe: &ProbeSpec) {
         }
         Check::Exec { command } => block.texts(HEALTH.command, command),
         Check::Redis { login: known, role } => login(block, known, *role),
-        Check::Postgres { login: known, database, role } => {
+        Check::Postgres { login: known, database, role }
+        | Check::Mysql { login: known, database, role } => {
             login(block, known, *role);
             block.maybe_text(HEALTH.database, database.as_ref());
         }
-        Check::Mysql { user } => block.maybe_text(HEALTH.user, user.as_ref()),
+    }
+    if let Some(own) = &probe.own_tls {
+        let files = own.certificate.as_ref();
+        block.maybe_text(HEALTH.host, own.host.as_ref());
+        block.texts(HEALTH.ca, &own.ca);
+        block.maybe_text(HEALTH.certificate, files.map(|files| &files.cert));
+        block.maybe_text(HEALTH.key, files.and_then(|files| files.key.as_ref()));
     }
     block.maybe(HEALTH.port, probe.port.map(NonZeroU16::get));
     block.flag(HEALTH.tls, probe.tls);
