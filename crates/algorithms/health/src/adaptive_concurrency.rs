@@ -39,6 +39,11 @@ impl Default for AdaptiveLimit {
 }
 
 impl AdaptiveLimit {
+    /// Starts from a limit that was found earlier. The baseline is measured again.
+    pub fn starting_at(limit: u32) -> Self {
+        Self { limit: f64::from(limit).clamp(MIN_LIMIT, MAX_LIMIT), ..Self::default() }
+    }
+
     /// The current limit on requests in flight.
     pub fn limit(&self) -> u32 {
         let limit = if self.is_measuring() { self.limit / 2.0 } else { self.limit };

@@ -49,4 +49,4 @@ pub use policy::{BreakerPolicy, HealthPolicy, PassivePolicy, ProbePolicy};
 pub use pool::PoolHealth;
 pub use retry_budget::RetryBudget;
 pub use slow_start::SlowStart;
-pub use state::{HealthState, Outcome, Transition};
+pub use state::{HealthState, Outcome, Penalty, Transition};

@@ -8,7 +8,7 @@ use evenkeel_types::Reason;
 
 use crate::passive::outlier::CachedMedian;
 use crate::policy::{HealthPolicy, PassivePolicy};
-use crate::state::{HealthState, Outcome, Transition};
+use crate::state::{HealthState, Outcome, Penalty, Transition};
 use crate::target::TargetHealth;
 
 /// The health of a pool's targets. For a diagram of the states, see [`HealthState`].
@@ -149,6 +149,24 @@ impl<K: Copy + Ord> PoolHealth<K> {
     /// A target's state; `None` if it is not in this pool.
     pub fn state(&self, key: K) -> Option<HealthState> {
         self.targets.get(&key).map(|target| target.state(&self.policy))
+    }
+
+    /// The penalties of a target: first its ejection, then its circuit breaker.
+    pub fn penalties(&self, key: K, now: Duration) -> [Penalty; 2] {
+        let now = now.max(self.latest);
+        self.targets.get(&key).map(|target| target.penalties(&self.policy, now)).unwrap_or_default()
+    }
+
+    /// Continues the [`penalties`](Self::penalties) that a target has elsewhere. As in
+    /// [`set_policy`](Self::set_policy), those that the policy does not use are dropped.
+    pub fn resume(
+        &mut self,
+        key: K,
+        penalties: [Penalty; 2],
+        now: Duration,
+    ) -> Option<Transition<K>> {
+        let now = self.advance(now);
+        self.update_target(key, |target, policy| target.resume(penalties, policy, now))
     }
 
     /// All targets in the order of their keys.

@@ -10,9 +10,22 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct SlowStart<K> {
     length: Duration,
-    since: BTreeMap<K, Duration>,
+    since: BTreeMap<K, RampStart>,
     /// When the shares were last computed.
     at: Duration,
+}
+
+/// When a ramp began here, and how long it had already lasted in another process.
+#[derive(Debug, Clone, Copy)]
+struct RampStart {
+    at: Duration,
+    head_start: Duration,
+}
+
+impl RampStart {
+    fn elapsed(self, now: Duration) -> Duration {
+        now.saturating_sub(self.at).saturating_add(self.head_start)
+    }
 }
 
 impl<K: Copy + Ord> SlowStart<K> {
@@ -36,11 +49,21 @@ impl<K: Copy + Ord> SlowStart<K> {
 
     /// Starts the ramp for a new or recovered target.
     pub fn begin(&mut self, key: K, now: Duration) {
+        self.resume(key, Duration::ZERO, now);
+    }
+
+    /// How long a target's ramp has lasted; `None` if it has none.
+    pub fn elapsed(&self, key: K, now: Duration) -> Option<Duration> {
+        self.since.get(&key).map(|since| since.elapsed(now))
+    }
+
+    /// Continues a ramp that has already lasted this long.
+    pub fn resume(&mut self, key: K, elapsed: Duration, now: Duration) {
         if self.is_on() {
             if self.since.is_empty() {
                 self.at = now;
             }
-            self.since.insert(key, now);
+            self.since.insert(key, RampStart { at: now, head_start: elapsed });
         }
     }
 
@@ -54,7 +77,7 @@ impl<K: Copy + Ord> SlowStart<K> {
         let is_due = self.next_deadline().is_some_and(|at| at <= now);
         if is_due {
             self.at = now;
-            self.since.retain(|_, since| now.saturating_sub(*since) < self.length);
+            self.since.retain(|_, since| since.elapsed(now) < self.length);
         }
         is_due
     }
@@ -67,7 +90,7 @@ impl<K: Copy + Ord> SlowStart<K> {
     /// A target's share of its weight, 1 to 10.
     pub fn tenths(&self, key: K) -> u8 {
         let Some(since) = self.since.get(&key) else { return 10 };
-        let passed = self.at.saturating_sub(*since).as_nanos().saturating_mul(10);
+        let passed = since.elapsed(self.at).as_nanos().saturating_mul(10);
         let tenths = passed.checked_div(self.length.as_nanos()).unwrap_or(9);
         u8::try_from(tenths).unwrap_or(9).min(9) + 1
     }

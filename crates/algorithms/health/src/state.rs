@@ -92,6 +92,18 @@ impl HealthState {
     }
 }
 
+/// An ejection or an open circuit breaker, independent of any clock, so that another process can
+/// continue it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Penalty {
+    /// Why it is in force; `None` if it is over.
+    pub reason: Option<Reason>,
+    /// How much longer it lasts; zero for a half-open breaker.
+    pub remaining: Duration,
+    /// How many penalties are remembered. Each makes the next one longer.
+    pub repetitions: u32,
+}
+
 /// An observation about a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {

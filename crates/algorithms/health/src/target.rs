@@ -8,7 +8,7 @@ use crate::passive::breaker::{BreakerState, CircuitBreaker};
 use crate::passive::ejector::Ejector;
 use crate::policy::{HealthPolicy, PassivePolicy};
 use crate::rise_fall::{ProbeState, RiseFall};
-use crate::state::{HealthState, Outcome};
+use crate::state::{HealthState, Outcome, Penalty};
 
 /// The state of one target.
 #[derive(Debug, Clone)]
@@ -198,6 +198,28 @@ impl TargetHealth {
         self.suppressed = None;
         self.ejector.eject(reason, policy.passive.as_ref()?, now);
         Some(reason)
+    }
+
+    /// The penalties of the ejector and of the breaker.
+    pub(crate) fn penalties(&self, policy: &HealthPolicy, now: Duration) -> [Penalty; 2] {
+        let breaker = self.breaker.as_ref().zip(policy.breaker.as_ref());
+        let breaker = breaker.map(|(breaker, policy)| breaker.penalty(policy, now));
+        [self.ejector.penalty(now), breaker.unwrap_or_default()]
+    }
+
+    /// Replaces the penalties, and returns the reason for the resulting state.
+    pub(crate) fn resume(
+        &mut self,
+        [ejection, breaker]: [Penalty; 2],
+        policy: &HealthPolicy,
+        now: Duration,
+    ) -> Option<Reason> {
+        let resume = |policy| Box::new(CircuitBreaker::resume(breaker, policy, now));
+        self.breaker = policy.breaker.as_ref().map(resume);
+        self.ejector = Ejector::resume(ejection, policy.passive, now);
+        self.suppressed = None;
+        let due = self.handle_timeout(policy, now);
+        due.or(self.state(policy).reason()).or(Some(Reason::PolicyChanged))
     }
 
     /// Ends an ejection early.

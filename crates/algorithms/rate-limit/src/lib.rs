@@ -32,4 +32,4 @@ mod table;
 pub use gcra::GcraClock;
 pub use key::{KeyHasher, RateLimitKey};
 pub use rate::{ParseRateError, Quota, Rate};
-pub use table::BudgetTable;
+pub use table::{BudgetTable, UsedBudget};

@@ -49,6 +49,18 @@ struct Level {
 #[repr(align(64))]
 struct Bucket([AtomicU64; 8]);
 
+/// What one client has used of its budget, independent of any clock. It is valid in every table
+/// whose keys come from the same seed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UsedBudget {
+    /// The level of its entry.
+    pub level: u8,
+    /// The known bits of the client's key: its fingerprint, and its bucket on that level.
+    pub key: u64,
+    /// In sixteenths of a request.
+    pub ticks: u64,
+}
+
 /// An entry as it was read.
 struct EntrySnapshot<'t> {
     entry: &'t AtomicU64,
@@ -138,6 +150,41 @@ impl BudgetTable {
             }
         }
         new
+    }
+
+    /// The clients that have used some of their budgets.
+    pub fn used(&self, pace: &GcraClock, now: Duration) -> Vec<UsedBudget> {
+        let tick = pace.tick(now);
+        let mut used = Vec::new();
+        for (level, Level { buckets, .. }) in (0..).zip(&self.levels) {
+            for (index, bucket) in (0_u64..).zip(buckets.get().into_iter().flatten()) {
+                for word in bucket.0.iter().map(|entry| entry.load(Relaxed)) {
+                    let ticks = ahead(word, tick, pace.max_valid_ahead);
+                    if word != 0 && ticks > 0 {
+                        used.push(UsedBudget { level, key: (word & !TAT_MASK) | index, ticks });
+                    }
+                }
+            }
+        }
+        used
+    }
+
+    /// Enters a budget from another table, capped at the burst. Call it before the table is used,
+    /// or the client may get two entries.
+    pub fn restore(&self, pace: &GcraClock, used: UsedBudget, now: Duration) {
+        let Some(levels) = self.levels.get(..=usize::from(used.level)) else { return };
+        let client = RateLimitKey(used.key);
+        let tick = pace.tick(now);
+        // A lookup stops at the first level that is not allocated, so allocate the lower ones too.
+        let mut entries = &[][..];
+        for level in levels {
+            entries = &level.bucket(client).0[..];
+        }
+        let mut slots = entries.iter().map(|entry| EntrySnapshot::read(entry, client, pace, tick));
+        if let Some(slot) = slots.find(|slot| slot.is_own || slot.ahead == 0) {
+            let full_at = tick.wrapping_add(used.ticks.min(pace.burst_ticks()));
+            slot.entry.store(fingerprint(client) | (full_at & TAT_MASK), Relaxed);
+        }
     }
 
     /// How many clients were evicted, losing their used budget, because the table was full.

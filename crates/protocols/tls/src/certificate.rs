@@ -16,11 +16,14 @@ use x509_parser::x509::X509Name;
 use self::chain::Chain;
 use crate::ocsp::{self, OcspError};
 use crate::pem::PemError;
+use crate::pem::write::{KeyDer, blocks};
 
 /// A server's certificate with its chain to a root, and the matching private key.
 #[derive(Debug, Clone)]
 pub struct Certificate {
     pub(crate) key: Arc<CertifiedKey>,
+    /// Kept because rustls cannot export a key.
+    key_der: Arc<KeyDer>,
     names: Vec<String>,
     issuer: String,
     not_before: i64,
@@ -133,7 +136,7 @@ impl Certificate {
         chain: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,
     ) -> Result<Self, CertificateLoadError> {
-        let Chain { key, expiring_issuer, notes, key_notes } =
+        let Chain { key, key_der, expiring_issuer, notes, key_notes } =
             Chain::read(chain.as_ref(), key.as_ref())?;
         let leaf = key.end_entity_cert().map_err(|_| CertificateLoadError::NoCertificate)?;
         let (_, parsed) =
@@ -143,7 +146,18 @@ impl Certificate {
         let not_after = parsed.validity.not_after.timestamp();
         let issuer = short_name(parsed.issuer());
         let key = Arc::new(key);
-        Ok(Self { key, names, issuer, not_before, not_after, expiring_issuer, notes, key_notes })
+        let key_der = Arc::new(key_der);
+        Ok(Self {
+            key,
+            key_der,
+            names,
+            issuer,
+            not_before,
+            not_after,
+            expiring_issuer,
+            notes,
+            key_notes,
+        })
     }
 
     /// Staples an OCSP response (RFC 6960, in DER form) to the certificate, so that clients need
@@ -163,6 +177,17 @@ impl Certificate {
         ocsp::check(response, parsed.raw_serial(), now).map_err(CertificateLoadError::Ocsp)?;
         Arc::make_mut(&mut self.key).ocsp = Some(response.to_vec());
         Ok(())
+    }
+
+    /// The chain and the private key, as one file for [`Certificate::read`]. It is a secret.
+    pub fn reveal_pem(&self) -> String {
+        // The reader takes the key's format from its content, not from the label.
+        blocks("CERTIFICATE", &self.key.cert) + &blocks("PRIVATE KEY", &[&self.key_der.0])
+    }
+
+    /// The OCSP response that is stapled to it.
+    pub fn ocsp_response(&self) -> Option<&[u8]> {
+        self.key.ocsp.as_deref()
     }
 
     /// Whether it has an OCSP response.

@@ -18,6 +18,7 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use self::verifier::ClientVerifier;
+use crate::pem::write::blocks;
 use crate::pem::{PemError, PemFile, PemKind};
 use crate::provider::PROVIDER;
 
@@ -100,6 +101,11 @@ impl ClientCa {
             revoked: Arc::clone(&revoked),
         });
         Ok(Self { anchors, revoked, is_required, verifier })
+    }
+
+    /// The authorities and the revocation lists, as one file for [`ClientCa::read`].
+    pub fn to_pem(&self) -> String {
+        blocks("CERTIFICATE", &self.anchors) + &blocks("X509 CRL", &self.revoked[..])
     }
 
     /// Whether clients without a certificate are rejected.

@@ -6,6 +6,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod public_key;
+pub(crate) mod write;
 
 use std::borrow::Cow;
 use std::fmt;

@@ -6,6 +6,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 
 use crate::certificate::CertificateLoadError;
+use crate::pem::write::blocks;
 use crate::pem::{PemFile, PemKind};
 
 /// Trusted certificate authorities for servers. A server's own certificate can also be listed; it
@@ -54,6 +55,11 @@ impl TrustStore {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
         (!roots.is_empty()).then(|| Self { certificates, roots: Arc::new(roots) })
+    }
+
+    /// The certificates, as one file for [`TrustStore::add`].
+    pub fn to_pem(&self) -> String {
+        blocks("CERTIFICATE", &self.certificates)
     }
 
     /// The roots that certificate chains may end in.

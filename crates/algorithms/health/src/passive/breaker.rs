@@ -25,6 +25,7 @@ use evenkeel_types::Reason;
 use crate::passive::streak::FailureStreak;
 use crate::policy::BreakerPolicy;
 use crate::sliding_window::SlidingWindow;
+use crate::state::Penalty;
 
 /// Which requests the circuit breaker lets through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +68,33 @@ impl CircuitBreaker {
 
     pub(crate) fn phase(&self) -> BreakerState {
         self.phase
+    }
+
+    pub(crate) fn penalty(&self, policy: &BreakerPolicy, now: Duration) -> Penalty {
+        let reason = match self.phase {
+            BreakerState::Open { reason, .. } | BreakerState::HalfOpen { reason, .. } => {
+                Some(reason)
+            }
+            BreakerState::Closed => None,
+        };
+        let is_forgotten =
+            reason.is_none() && now.saturating_sub(self.closed_since) >= policy.max_open_for;
+        Penalty {
+            reason,
+            remaining: self.deadline().unwrap_or_default().saturating_sub(now),
+            repetitions: if is_forgotten { 0 } else { self.repetitions },
+        }
+    }
+
+    /// A breaker that continues this penalty. Trials start again.
+    pub(crate) fn resume(penalty: Penalty, policy: &BreakerPolicy, now: Duration) -> Self {
+        let until = now.saturating_add(penalty.remaining);
+        let open = |reason| BreakerState::Open { reason, until };
+        Self {
+            phase: penalty.reason.map_or(BreakerState::Closed, open),
+            repetitions: penalty.repetitions.min(MAX_REPETITIONS),
+            ..Self::new(policy, now)
+        }
     }
 
     /// When [`Self::handle_timeout`] has something to do.

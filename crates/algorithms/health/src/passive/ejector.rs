@@ -8,6 +8,7 @@ use crate::passive::outlier::is_outlier;
 use crate::passive::streak::FailureStreak;
 use crate::policy::{PassivePolicy, ProbePolicy};
 use crate::sliding_window::SlidingWindow;
+use crate::state::Penalty;
 
 /// The most times that an ejection's length doubles; 2^31 times any length exceeds every sensible
 /// limit.
@@ -59,6 +60,26 @@ impl Ejector {
     #[cfg(test)]
     pub(crate) fn repetitions(&self) -> u32 {
         self.repetitions
+    }
+
+    pub(crate) fn penalty(&self, now: Duration) -> Penalty {
+        Penalty {
+            reason: self.ejection.map(|ejection| ejection.reason),
+            remaining: self.ejection.map_or(Duration::ZERO, |e| e.until.saturating_sub(now)),
+            repetitions: self.repetitions,
+        }
+    }
+
+    /// An ejector that continues this penalty, unless the policy does not eject for its reason.
+    pub(crate) fn resume(penalty: Penalty, passive: Option<PassivePolicy>, now: Duration) -> Self {
+        let Some(policy) = passive else { return Self::new(None, now) };
+        let until = now.saturating_add(penalty.remaining);
+        let reason = penalty.reason.filter(|reason| policy.ejects_for(*reason));
+        Self {
+            ejection: reason.map(|reason| Ejection { reason, until, probe_successes: 0 }),
+            repetitions: penalty.repetitions.min(MAX_REPETITIONS),
+            ..Self::new(passive, now)
+        }
     }
 
     /// When [`Self::handle_timeout`] has something to do.

@@ -28,6 +28,27 @@ fn ejected(reason: Reason, until: u64) -> HealthState {
     HealthState::Ejected { reason, until: at(until) }
 }
 
+#[test]
+fn penalties_continue_on_another_timeline() {
+    let with_breaker = HealthPolicy { breaker: Some(BREAKER), ..BOTH };
+    let penalty =
+        |left| Penalty { reason: Some(Reason::ErrorShare), remaining: at(left), repetitions: 3 };
+    let none = Penalty::default();
+    let reason = Reason::ErrorShare;
+    for (policy, penalties, state) in [
+        (BOTH, [penalty(7), none], ejected(reason, 107)),
+        (with_breaker, [none, penalty(7)], HealthState::Open { reason, until: at(107) }),
+        (with_breaker, [none, penalty(0)], HealthState::HalfOpen { reason }),
+    ] {
+        let mut health = pool(policy, 4);
+        assert_eq!(health.resume(0, penalties, at(100)).map(|change| change.to), Some(state));
+        assert_eq!(health.penalties(0, at(100)), penalties);
+        assert_eq!(health.available(), 3);
+    }
+    let mut without = pool(HealthPolicy { passive: None, ..BOTH }, 4);
+    assert_eq!(without.resume(0, [penalty(7); 2], at(100)), None);
+}
+
 /// A pool with targets 0 to `targets` - 1, all up at time 0.
 fn pool(policy: HealthPolicy, targets: u32) -> PoolHealth<u32> {
     let mut health = PoolHealth::new(policy);

@@ -192,3 +192,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn used_budgets_move_to_a_table_with_another_clock_and_quota() {
+    let old = BudgetTable::default();
+    let old_pace = GcraClock::new(quota("1/h", 5), SECOND);
+    let now = 90 * SECOND;
+    // More clients than the first two levels hold.
+    for number in 0..6_000 {
+        allowed(&old, &old_pace, client(number), number % 6, now);
+    }
+    for burst in [3, 5, 8] {
+        let new = BudgetTable::default();
+        let pace = GcraClock::new(quota("1/d", burst), SECOND);
+        for used in old.used(&old_pace, now) {
+            new.restore(&pace, used, SECOND);
+        }
+        for number in 0..6_000 {
+            let left = new.remaining(&pace, client(number), SECOND).unwrap_or(0);
+            assert_eq!(left, burst.saturating_sub(number % 6), "client {number}, burst {burst}");
+        }
+    }
+}

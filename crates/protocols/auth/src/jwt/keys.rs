@@ -26,6 +26,8 @@ pub struct VerifyingKeys {
     keys: Vec<Key>,
     /// The SHA-256 of the text that the keys were read from.
     digest: [u8; 32],
+    /// The text of a key set.
+    json: Option<Box<[u8]>>,
 }
 
 #[derive(Clone)]
@@ -125,7 +127,12 @@ impl VerifyingKeys {
         if keys.is_empty() {
             return Err(KeySetError("it has no key for signatures that can be used"));
         }
-        Self::new(json, keys)
+        Ok(Self { json: Some(json.into()), ..Self::new(json, keys)? })
+    }
+
+    /// What [`VerifyingKeys::jwks`] has read; `None` for keys from another source.
+    pub fn json(&self) -> Option<&[u8]> {
+        self.json.as_deref()
     }
 
     /// Names each key that [`VerifyingKeys::jwks`] leaves out of this set, and says why; `None` if
@@ -157,7 +164,7 @@ impl VerifyingKeys {
         }
         let mut digest = [0; 32];
         digest.copy_from_slice(digest::digest(&digest::SHA256, material).as_ref());
-        Ok(Self { keys, digest })
+        Ok(Self { keys, digest, json: None })
     }
 
     /// Whether one of them has made this signature. `id`: the one that the token names.

@@ -9,6 +9,7 @@ use x509_parser::public_key::PublicKey;
 
 use super::{CertificateLoadError, ExpiringIssuer, short_name};
 use crate::pem::certificates::{Entry, MAX_SORTED_CERTIFICATES, entries};
+use crate::pem::write::KeyDer;
 use crate::pem::{Block, MAX_NOTES, PemFile, PemKind};
 use crate::provider::PROVIDER;
 
@@ -17,6 +18,7 @@ const MIN_RSA_BITS: usize = 2048;
 /// A key with its chain, in the order of RFC 8446 §4.4.2.
 pub(crate) struct Chain {
     pub(crate) key: CertifiedKey,
+    pub(crate) key_der: KeyDer,
     pub(crate) expiring_issuer: Option<ExpiringIssuer>,
     /// What is unusual about the file with the certificates.
     pub(crate) notes: Vec<String>,
@@ -70,6 +72,7 @@ impl Chain {
         let ordered = ordered.into_iter().map(|der| CertificateDer::from(der.to_vec())).collect();
         Ok(Self {
             key: CertifiedKey::new(ordered, signing_key),
+            key_der: KeyDer(key_block.der().map_err(Error::KeyPem)?.into()),
             expiring_issuer: expiring_issuer(leaf, &levels),
             notes,
             key_notes,
