@@ -74,4 +74,5 @@ pub use shutdown::ShutdownOutcome;
 pub use startup::error::StartError;
 pub use startup::handle::{Server, ServerHandle, run};
 pub use startup::options::Options;
+pub use upgrade::early::load_file_to_run;
 pub use worker::agent_listeners::remote;

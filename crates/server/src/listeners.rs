@@ -42,6 +42,8 @@ pub(crate) struct ListenerManager {
     /// Sockets of the process that this one replaces, until it has started; and those of the
     /// service manager.
     inherited: InheritedState,
+    /// Where that process listens, including the sockets that were taken from `inherited`.
+    inherited_addresses: Vec<ListenAddr>,
 }
 
 #[derive(Debug)]
@@ -119,7 +121,8 @@ impl ListenerManager {
         workers: Vec<mpsc::Sender<WorkerCommand>>,
         inherited: InheritedState,
     ) -> Self {
-        Self { workers, held: HashMap::new(), agents: Vec::new(), inherited }
+        let inherited_addresses = inherited.sockets.iter().map(|entry| entry.at.clone()).collect();
+        Self { workers, held: HashMap::new(), agents: Vec::new(), inherited, inherited_addresses }
     }
 
     /// Binds every new address in `config`, then listens on all of them. If that fails, nothing has
@@ -348,7 +351,9 @@ impl ListenerManager {
 
     /// Closes the inherited sockets that this configuration does not use.
     pub(crate) fn forget_inherited(&mut self) {
+        self.inherited.sockets.iter().for_each(|unused| self.unlink(&unused.at));
         self.inherited.sockets.clear();
+        self.inherited_addresses.clear();
     }
 
     /// Closes the workers' command channels. Workers that are still draining close their
@@ -404,13 +409,14 @@ impl ListenerManager {
         }))
     }
 
-    /// Whether this process already listens on an address with this port, which the kernel may
-    /// consider the same.
+    /// Whether this process, or the one that it replaces, already listens on an address with this
+    /// port, which the kernel may consider the same.
     fn overlaps(&self, listen_addr: &ListenAddr) -> bool {
-        let mut served = self.held.values().flat_map(|held| held.sockets.values());
+        let served = self.held.values().flat_map(|held| held.sockets.values());
+        let mut addresses = served.map(|served| &served.at).chain(&self.inherited_addresses);
         listen_addr.port().is_some()
-            && served.any(|other| {
-                (other.at.transport, other.at.port()) == (listen_addr.transport, listen_addr.port())
+            && addresses.any(|other| {
+                (other.transport, other.port()) == (listen_addr.transport, listen_addr.port())
             })
     }
 

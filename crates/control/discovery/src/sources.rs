@@ -68,6 +68,8 @@ pub struct DiscoverySources {
     /// The configuration whose sources are being watched.
     config: Option<Arc<Config>>,
     source_tasks: HashMap<PoolName, SourceTask>,
+    /// See [`DiscoverySources::set_changed_sources`].
+    changed_sources: Vec<PoolName>,
     keys: Vec<KeySetTask>,
     /// Notifies the watchers that `state_dir` has changed.
     state_dir_changed: watch::Sender<()>,
@@ -111,6 +113,7 @@ impl DiscoverySources {
             lookups,
             config: None,
             source_tasks: HashMap::new(),
+            changed_sources: Vec::new(),
             keys: Vec::new(),
             state_dir_changed: watch::Sender::new(()),
             warnings: None,
@@ -124,6 +127,12 @@ impl DiscoverySources {
         let (warnings, warning_receiver) = mpsc::channel(16);
         self.warnings = Some(warnings);
         warning_receiver
+    }
+
+    /// Names the pools whose inherited targets came from another source, so that the removal limit
+    /// does not keep them. Call it before [`DiscoverySources::start`].
+    pub fn set_changed_sources(&mut self, pools: Vec<PoolName>) {
+        self.changed_sources = pools;
     }
 
     /// Starts watching all sources. Returns when each has a first result, or after `within`, so
@@ -163,6 +172,7 @@ impl DiscoverySources {
         }
         self.config = Some(Arc::clone(&snapshot.config));
         let mut before = std::mem::take(&mut self.source_tasks);
+        let changed_sources = std::mem::take(&mut self.changed_sources);
         for pool in &snapshot.config.pools {
             let Some(discover) = &pool.discover else { continue };
             let source_tasks = match before.remove(&pool.name) {
@@ -172,7 +182,7 @@ impl DiscoverySources {
                     // should list.
                     let source_changed = known.is_some_and(|known| {
                         !known.discover.discovery_source.is_same_source(&discover.discovery_source)
-                    });
+                    }) || changed_sources.contains(&pool.name);
                     self.spawn_watcher(&pool.name, Arc::clone(discover), first, source_changed)
                 }
             };

@@ -74,8 +74,9 @@ impl ConcurrencyAdapter {
         };
         self.pools.retain(|name, _| is_adaptive(name));
         for pool in snapshot.pools.values().filter(|pool| pool.config.limits.adaptive) {
+            let initial = || (AdaptiveLimit::starting_at(pool.live.adaptive_limit()), 0, 0);
             let (gradient, responses, total_us) =
-                self.pools.entry(pool.name().clone()).or_default();
+                self.pools.entry(pool.name().clone()).or_insert_with(initial);
             let speeds = pool.targets.iter().map(|target| target.live.latency_counts());
             let (all, all_us) = speeds.fold((0, 0), |sum, [all, _, us]| (sum.0 + all, sum.1 + us));
             // Less than before: a target was removed.

@@ -310,18 +310,28 @@ pub(crate) fn last_valid(
     location: &CertificateLocation,
     source: &dyn Source,
 ) -> Vec<CertificateFile> {
+    if let Some(inherited) = source.inherited() {
+        return inherited.certificates(location, source.now());
+    }
     let Some(running) = source.running() else { return Vec::new() };
-    let is_here = |file: &&CertificateFile| match location {
+    // Only an identical entry counts: an error in a new entry is still rejected.
+    let known = all_tls(running).find(|tls| tls.locations.contains(location));
+    known.into_iter().flat_map(|tls| valid_files(tls, location)).cloned().collect()
+}
+
+/// The files at this location that have valid content.
+pub(crate) fn valid_files<'t>(
+    tls: &'t Tls,
+    location: &'t CertificateLocation,
+) -> impl Iterator<Item = &'t CertificateFile> {
+    let is_here = move |file: &&CertificateFile| match location {
         CertificateLocation::Files(files) => file.name == files.cert,
         CertificateLocation::Directory(folder) => {
             let within = file.name.strip_prefix(folder.trim_end_matches('/'));
             within.is_some_and(|name| name.starts_with('/'))
         }
     };
-    // Only an identical entry counts: an error in a new entry is still rejected.
-    let known = all_tls(running).find(|tls| tls.locations.contains(location));
-    let files = known.into_iter().flat_map(|tls| &tls.files).filter(is_here);
-    files.filter(|file| file.certificate.is_some()).cloned().collect()
+    tls.files.iter().filter(is_here).filter(|file| file.certificate.is_some())
 }
 
 /// The verifier that the running configuration made from the same files.
@@ -331,6 +341,9 @@ pub(crate) fn last_authority(
     policy: ClientPolicy,
     source: &dyn Source,
 ) -> Option<ClientCa> {
+    if let Some(inherited) = source.inherited() {
+        return inherited.client_ca(ca, crl, policy);
+    }
     let mut known = all_tls(source.running()?).filter_map(|tls| tls.clients.as_ref());
     let same = known.find(|known| known.ca == ca && known.crl == crl && known.policy == policy);
     same.map(|known| known.authority.clone())

@@ -25,7 +25,7 @@ use crate::keys::{self, Key, NamedTables, TOP, Table};
 use crate::read::{NamedTable, ReadContext, Reader};
 
 pub(crate) use listener::listeners::{idle_timeout, udp_settings};
-pub(crate) use pool::pool_tls::{Schemes, table as pool_tls_table};
+pub(crate) use pool::pool_tls::{Schemes, all_authorities, table as pool_tls_table};
 pub(crate) use pool::pools::target;
 
 /// A named table: its value, if it is valid, and the position of its name.

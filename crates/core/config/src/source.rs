@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::checked::{Config, Extensions};
+use crate::inherited_files::InheritedFiles;
 
 /// The only access to the files, environment variables and secrets that a configuration names.
 ///
@@ -83,6 +84,11 @@ pub trait Source {
     /// The configuration in use, which the new one replaces; `None` at a start. Certificate files
     /// that are broken now keep their last valid content from there.
     fn running(&self) -> Option<&Config> {
+        None
+    }
+
+    /// In an upgrade, what takes the place of [`Source::running`].
+    fn inherited(&self) -> Option<&InheritedFiles> {
         None
     }
 

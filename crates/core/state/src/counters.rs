@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use evenkeel_config::Cipher;
 use evenkeel_types::Reason;
 
-pub(crate) use by_name::NamedCounters;
+pub(crate) use by_name::{CounterVisitor, NamedCounters, numbered};
 pub use distribution::Distribution;
 use distribution::DistributionCounters;
 

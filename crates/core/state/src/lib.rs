@@ -34,7 +34,7 @@ pub use admission::connection::{
 };
 pub use admission::jwt::{KeySet, TokenVerifier, VerifiedToken};
 pub use admission::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
-pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter};
+pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
 pub use admission::passwords::{PasswordCheck, PasswordVerifier};
 pub use admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
 pub use clock::uptime;

@@ -32,8 +32,8 @@ use crate::snapshot::view::{Snapshot, SnapshotHolder};
 use crate::stats::flight_recorder::FlightRecorder;
 use crate::stats::process_stats::ProcessStats;
 use crate::store::{
-    CertificateRenewal, ChangeOrigin, Command, CommandEffects, RegistryError, RoutingState,
-    error_event,
+    CertificateRenewal, ChangeOrigin, Command, CommandEffects, MemberStates, RegistryError,
+    RoutingState, error_event,
 };
 use evenkeel_telemetry::SpanQueue;
 use evenkeel_telemetry::otlp::MetricHistory;
@@ -283,6 +283,16 @@ impl Registry {
     /// Makes this target the primary that its pool uses, for as long as it is available.
     pub(crate) fn select_primary(&self, pool: &str, target: TargetId) {
         let _ = self.change(Command::SelectPrimary { pool, target }, ChangeOrigin::Operator);
+    }
+
+    /// Continues the states that members had in an earlier process.
+    pub(crate) fn resume_members(&self, pools: &MemberStates) {
+        let _ = self.change(Command::ResumeMembers(pools), ChangeOrigin::Operator);
+    }
+
+    /// Reads what snapshots do not show.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&RoutingState) -> T) -> T {
+        read(&self.lock())
     }
 
     /// Lets requests for these endpoints wait for agents, and publishes all pending changes.

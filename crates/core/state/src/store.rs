@@ -17,10 +17,12 @@ mod apply;
 mod build;
 mod compile;
 mod events;
+mod inheritance;
 mod membership;
 mod primary;
 
 pub(crate) use events::error_event;
+pub(crate) use inheritance::{MemberState, MemberStates};
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -92,6 +94,8 @@ pub(crate) enum Command<'c> {
     MarkProven { pool: &'c str },
     /// An earlier process used this target as the pool's primary.
     SelectPrimary { pool: &'c str, target: TargetId },
+    /// An earlier process had these members, in these states.
+    ResumeMembers(&'c MemberStates),
     /// A name has these addresses, confirmed or stale. Without any, its targets become unresolved.
     Resolved { host: &'c str, addresses: Vec<IpAddr>, stale: Option<StaleAddresses> },
     /// Lets time pass: ends ejections, and publishes changes that had to wait.
@@ -343,6 +347,7 @@ impl RoutingState {
                 }
             }
             Command::SelectPrimary { pool, target } => self.select_primary(pool, target),
+            Command::ResumeMembers(pools) => self.resume_members(pools, now),
             Command::Resolved { host, addresses, stale } => self.resolved(host, addresses, stale),
             Command::Tick => {
                 self.tick(now);

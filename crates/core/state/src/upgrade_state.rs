@@ -2,6 +2,11 @@
 //! and counters, as records with one field per line. Records about objects that the new
 //! configuration lacks are skipped.
 
+mod budgets;
+mod lookups;
+mod members;
+mod totals;
+
 use std::collections::HashMap;
 
 use evenkeel_config::DiscoverySource;
@@ -9,6 +14,7 @@ use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_health::{HealthState, Outcome};
 use evenkeel_types::{PoolName, Reason};
 
+use crate::clock::uptime;
 use crate::counters::{ListenerCounters, NamedCounters, TargetCounters};
 use crate::registry::Registry;
 use crate::snapshot::pool::{Observation, Pool, TargetReport};
@@ -17,7 +23,7 @@ use crate::snapshot::view::Snapshot;
 
 impl Snapshot {
     /// Records of the state of all targets, and of the endpoints that have agents.
-    pub fn export_states(&self) -> Vec<String> {
+    fn export_states(&self) -> Vec<String> {
         // First, so that no other primary is used while the health states are replayed.
         let mut records: Vec<_> = (self.pools.values())
             .filter_map(|pool| Some((pool.name(), pool.several_primaries.first()?)))
@@ -50,7 +56,7 @@ impl Snapshot {
 
     /// Records of the counters of listeners and targets. They are totals, so later records replace
     /// earlier ones.
-    pub fn export_counters(&self) -> Vec<String> {
+    fn export_counters(&self) -> Vec<String> {
         let mut records = self.target_records(|target| {
             let sums = TargetCounters::sums(
                 target.live.worker_counters().chain([&target.live.dsr.as_counters()]),
@@ -79,12 +85,33 @@ impl Snapshot {
 }
 
 impl Registry {
+    /// Records of the state of targets, pools and rate limits. They must be applied before the
+    /// first client is served.
+    pub fn export_states(&self) -> Vec<String> {
+        let snapshot = self.snapshot();
+        let mut records = snapshot.export_states();
+        records.extend(members::export(&self.read(|store| store.member_states(uptime()))));
+        for pool in snapshot.pools.values().filter(|pool| pool.config.limits.adaptive) {
+            records.push(format!("adaptive\n{}\n{}", pool.name(), pool.live.adaptive_limit()));
+        }
+        records.extend(budgets::export(&snapshot, uptime()));
+        records
+    }
+
+    /// Records of counters. They are totals, so later records replace earlier ones.
+    pub fn export_counters(&self) -> Vec<String> {
+        let mut records = self.snapshot().export_counters();
+        records.extend(totals::export(self));
+        records
+    }
+
     /// Applies records from the old process.
     pub fn inherit<'n>(&self, records: impl IntoIterator<Item = &'n str>) {
+        let records: Vec<&str> = records.into_iter().collect();
         let snapshot = self.snapshot();
         let mut by_address = HashMap::new();
         let mut endpoints = Vec::new();
-        for record in records {
+        for record in &records {
             self.metric_history().inherit(record);
             match record.split('\n').collect::<Vec<_>>().as_slice() {
                 ["target", pool, address, what @ ..] => {
@@ -103,9 +130,18 @@ impl Registry {
                     }
                 }
                 ["endpoint", name] => endpoints.extend(PoolName::endpoint(name)),
+                ["adaptive", pool, limit] => {
+                    if let (Some(pool), Ok(limit)) = (snapshot.pools.get(*pool), limit.parse()) {
+                        pool.live.set_adaptive_limit(limit);
+                    }
+                }
                 _ => {}
             }
         }
+        // After the replay of health states, which it corrects.
+        self.resume_members(&members::parse(&records));
+        budgets::inherit(&snapshot, &records, uptime());
+        totals::inherit(self, &records);
         self.expect_agents(&endpoints);
     }
 

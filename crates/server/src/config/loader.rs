@@ -16,7 +16,9 @@ use evenkeel_config::limits::{
     MAX_AUTHORITIES_BYTES, MAX_CERTIFICATE_BYTES, MAX_CERTIFICATE_FILES, MAX_FILE_BYTES,
     MAX_SECRET_BYTES, MAX_USERS_BYTES,
 };
-use evenkeel_config::{Config, Extensions, Hints, Problems, Source, load_with_hints};
+use evenkeel_config::{
+    Config, Extensions, Hints, InheritedFiles, Problems, Source, load_with_hints,
+};
 use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;
 
@@ -66,6 +68,16 @@ pub fn load_file_with(path: &Path, extensions: Extensions) -> Result<(Config, Hi
     let text =
         read_main(path).map_err(|cause| LoadError::Unreadable { path: path.to_owned(), cause })?;
     load_beside(&text, path, &FileSource::beside(path).with(extensions))
+}
+
+/// [`load_file`] with the certificates of the old process, if this is an upgrade.
+pub(crate) fn load_file_inheriting(
+    path: &Path,
+    inherited: Option<InheritedFiles>,
+) -> Result<(Config, Hints), LoadError> {
+    let text =
+        read_main(path).map_err(|cause| LoadError::Unreadable { path: path.to_owned(), cause })?;
+    load_beside(&text, path, &FileSource { inherited, ..FileSource::beside(path) })
 }
 
 /// [`load_file`] for a process that runs with this configuration: accepts only a regular file, so
@@ -163,6 +175,8 @@ pub struct FileSource {
     included: RefCell<ReferencedFiles>,
     /// See [`Source::running`].
     running: Option<Arc<Config>>,
+    /// See [`Source::inherited`].
+    inherited: Option<InheritedFiles>,
     extensions: Extensions,
 }
 
@@ -183,6 +197,7 @@ impl FileSource {
             names_by_path: RefCell::new(names_by_path),
             included: RefCell::default(),
             running: None,
+            inherited: None,
             extensions: Extensions::new(),
         }
     }
@@ -262,6 +277,10 @@ impl Source for FileSource {
 
     fn running(&self) -> Option<&Config> {
         self.running.as_deref()
+    }
+
+    fn inherited(&self) -> Option<&InheritedFiles> {
+        self.inherited.as_ref()
     }
 
     fn extensions(&self) -> Option<&Extensions> {

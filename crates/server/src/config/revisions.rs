@@ -21,7 +21,7 @@ pub(crate) struct Revisions {
 }
 
 /// A configuration as it was when it was replaced, with all changes made at run time.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Revision {
     /// Takes a fraction of the memory of a [`Config`], and brings back no secret or certificate
     /// that has been replaced since.

@@ -14,16 +14,18 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Checks how many lines the logs have lost, and reports it.
 pub(crate) async fn watch(balancer: Arc<Balancer>) {
     let begun = Instant::now();
-    let mut access = DroppedLines::default();
+    let of_access = || -> u64 {
+        let snapshot = balancer.registry.snapshot();
+        snapshot.listeners.values().map(|listener| listener.live.log_dropped()).sum()
+    };
+    // The old process of an upgrade has reported its own losses.
+    let mut access = DroppedLines { last_total: of_access(), ..DroppedLines::default() };
     let mut audit = DroppedLines::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let snapshot = balancer.registry.snapshot();
-        let of_access =
-            snapshot.listeners.values().map(|listener| listener.live.log_dropped()).sum();
         let of_audit = evenkeel_admin::AuditLog::dropped(&*balancer.logs);
         for (log, losses, total) in
-            [("access log", &mut access, of_access), ("audit log", &mut audit, of_audit)]
+            [("access log", &mut access, of_access()), ("audit log", &mut audit, of_audit)]
         {
             if let Some(lost) = losses.update(total, begun.elapsed()) {
                 let lines = plural(usize::try_from(lost).unwrap_or(usize::MAX), "line");

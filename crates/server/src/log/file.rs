@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::config::paths::resolve_path;
 use crate::humanize::cause;
@@ -120,7 +121,7 @@ pub(crate) fn with_advice(error: &io::Error) -> String {
 #[derive(Debug)]
 pub(crate) struct ReopeningFile {
     pub(crate) path: PathBuf,
-    pub(crate) file: File,
+    pub(crate) file: Arc<File>,
     pub(crate) mode: u32,
 }
 
@@ -132,7 +133,7 @@ impl Write for ReopeningFile {
         // If the directory is missing for a moment, keep writing to the old file rather than lose
         // lines.
         if !is_current && let Ok(file) = open(&self.path, self.mode) {
-            self.file = file;
+            self.file = Arc::new(file);
         }
         self.file.write(line)
     }
@@ -184,7 +185,7 @@ mod tests {
         let path = dir.path().join("log");
         let moved = dir.path().join("log.1");
         let file = open(&path, 0o640).unwrap();
-        let mut log = ReopeningFile { path: path.clone(), file, mode: 0o640 };
+        let mut log = ReopeningFile { path: path.clone(), file: Arc::new(file), mode: 0o640 };
         log.write_all(b"first\n").unwrap();
         std::fs::rename(&path, &moved).unwrap();
         log.write_all(b"second\n").unwrap();

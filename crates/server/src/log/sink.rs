@@ -3,9 +3,10 @@
 
 use std::fmt;
 use std::fs::File;
-use std::path::Path;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::log::file::{self, LogError};
@@ -29,7 +30,7 @@ pub(crate) trait LogSettings: fmt::Debug + Clone + PartialEq + Send + 'static {
     /// `None`: standard output.
     fn path(&self) -> Option<&Path>;
 
-    fn destination(&self, file: File) -> Sink {
+    fn destination(&self, file: Arc<File>) -> Sink {
         Box::new(file)
     }
 }
@@ -43,6 +44,8 @@ pub(crate) struct Log<S: LogSettings>(Mutex<Option<ActiveLog<S>>>);
 pub(crate) struct ActiveLog<S: LogSettings> {
     settings: S,
     writer: BackgroundWriter<S::Lines>,
+    /// Weak, so that a rotated file is closed as soon as the writer has left it.
+    file: Weak<File>,
 }
 
 /// A log's future settings, with its opened file.
@@ -52,7 +55,7 @@ pub(crate) struct OpenedLog<S>(Option<(S, Result<File, LogError>)>);
 pub(crate) enum LogChange<S: LogSettings> {
     Keep,
     /// Continue in this file.
-    Reopen(Sink),
+    Reopen(Arc<File>),
     /// Replace the log, or turn it off.
     Replace(Option<ActiveLog<S>>),
 }
@@ -71,6 +74,20 @@ pub(crate) async fn open<S: LogSettings>(settings: Option<S>) -> OpenedLog<S> {
     };
     let opened = opened.map_err(|cause| failed(&settings, cause));
     OpenedLog(Some((settings, opened)))
+}
+
+impl<S: LogSettings> OpenedLog<S> {
+    /// If the file could not be opened, continues in the one that the old process of an upgrade has
+    /// open under the same path.
+    pub(crate) fn or_inherit(&mut self, files: &[(PathBuf, OwnedFd)], warn: impl Fn(&str)) {
+        let Some((settings, opened)) = &mut self.0 else { return };
+        let Err(error) = &*opened else { return };
+        let inherited = files.iter().find(|(path, _)| settings.path() == Some(path.as_path()));
+        if let Some(Ok(file)) = inherited.map(|(_, file)| file.try_clone()) {
+            warn(&format!("{error}; the open file stays in use"));
+            *opened = Ok(file.into());
+        }
+    }
 }
 
 fn failed<S: LogSettings>(settings: &S, cause: String) -> LogError {
@@ -94,13 +111,14 @@ impl<S: LogSettings> Log<S> {
     ) -> Result<LogChange<S>, LogError> {
         let Some((settings, file)) = to.0 else { return Ok(LogChange::Replace(None)) };
         let is_same = self.lock().as_ref().is_some_and(|now| now.settings == settings);
-        match file {
-            Ok(file) if is_same => Ok(LogChange::Reopen(settings.destination(file))),
+        match file.map(Arc::new) {
+            Ok(file) if is_same => Ok(LogChange::Reopen(file)),
             Ok(file) => {
+                let weak = Arc::downgrade(&file);
                 let writer =
                     BackgroundWriter::start(S::THREAD, settings.destination(file), S::MAX_PENDING);
                 let writer = writer.map_err(|error| failed(&settings, error.to_string()))?;
-                Ok(LogChange::Replace(Some(ActiveLog { settings, writer })))
+                Ok(LogChange::Replace(Some(ActiveLog { settings, writer, file: weak })))
             }
             Err(error) if is_same => {
                 warn(&format!("{error}; the open file stays in use"));
@@ -113,10 +131,11 @@ impl<S: LogSettings> Log<S> {
     /// Commits the change. Returns whether senders must get a new [`Log::sender`].
     pub(crate) fn commit(&self, change: LogChange<S>) -> bool {
         let mut now = self.lock();
-        match (change, &*now) {
+        match (change, &mut *now) {
             (LogChange::Keep, _) | (LogChange::Replace(None), None) => false,
             (LogChange::Reopen(file), Some(now)) => {
-                now.writer.switch_to(file);
+                now.file = Arc::downgrade(&file);
+                now.writer.switch_to(now.settings.destination(file));
                 false
             }
             (LogChange::Reopen(_), None) => false,
@@ -140,6 +159,15 @@ impl<S: LogSettings> Log<S> {
     /// The current settings; `None` if it is off.
     pub(crate) fn settings(&self) -> Option<S> {
         self.lock().as_ref().map(|now| now.settings.clone())
+    }
+
+    /// Its path and a duplicate of its open file; `None` if it has none.
+    pub(crate) fn open_file(&self) -> Option<(PathBuf, OwnedFd)> {
+        let now = self.lock();
+        let ActiveLog { settings, file, .. } = now.as_ref()?;
+        let path = settings.path()?.to_owned();
+        let duplicate = file.upgrade()?.as_fd().try_clone_to_owned().ok()?;
+        Some((path, duplicate))
     }
 
     /// Where lines are sent; `None` if it is off.

@@ -2,6 +2,7 @@
 //! of the admin API.
 
 use std::fs::File;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -60,14 +61,23 @@ pub(crate) fn check(config: &Config) -> impl Iterator<Item = (&'static str, LogE
 }
 
 impl Logs {
-    /// Opens the logs of the first configuration.
+    /// Opens the logs of the first configuration. `inherited`: the [`Logs::open_files`] of the old
+    /// process of an upgrade.
     ///
     /// # Errors
     /// If one of them cannot be written.
-    pub(crate) async fn start(config: &Config, logger: Logger) -> Result<Self, LogError> {
+    pub(crate) async fn start(
+        config: &Config,
+        logger: Logger,
+        inherited: Vec<(PathBuf, OwnedFd)>,
+    ) -> Result<Self, LogError> {
         let logs =
             Self { access: Log::off(), audit: Log::off(), audit_dropped: Arc::default(), logger };
-        let changes = logs.prepare(OpenedLogs::of(config).await)?;
+        let mut opened = OpenedLogs::of(config).await;
+        let warn = |line: &str| logs.logger.warn(line);
+        opened.access.or_inherit(&inherited, warn);
+        opened.audit.or_inherit(&inherited, warn);
+        let changes = logs.prepare(opened)?;
         logs.commit(changes);
         Ok(logs)
     }
@@ -97,6 +107,11 @@ impl Logs {
             fields = [LogField::Referer, LogField::UserAgent].into_iter().collect();
         }
         Some(LogWriter { sender: self.access.sender()?, format, fields, headers })
+    }
+
+    /// A duplicate of each open file, with its configured path.
+    pub(crate) fn open_files(&self) -> Vec<(PathBuf, OwnedFd)> {
+        self.access.open_file().into_iter().chain(self.audit.open_file()).collect()
     }
 
     /// Reopens the files after they were rotated.
@@ -152,7 +167,7 @@ impl LogSettings for AuditFile {
         Some(&self.0)
     }
 
-    fn destination(&self, file: File) -> Sink {
+    fn destination(&self, file: Arc<File>) -> Sink {
         Box::new(ReopeningFile { path: self.0.clone(), file, mode: Self::MODE })
     }
 }

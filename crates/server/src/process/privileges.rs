@@ -24,14 +24,19 @@ pub(crate) fn are_dropped() -> bool {
     ARE_DROPPED.load(Relaxed)
 }
 
+/// Identifies the restrictions of the old process; `None` if it had none, or this is no upgrade.
+pub(crate) fn inherited_fingerprint() -> Option<String> {
+    std::env::var(CONFINED_ENV_VAR)
+        .ok()
+        .filter(|_| std::env::var_os(crate::upgrade::protocol::UPGRADE_ENV_VAR).is_some())
+}
+
 /// Drops privileges as configured. The process must have no other threads yet.
 ///
 /// # Errors
 /// What is impossible, and what to do.
 pub(crate) fn confine(config: &Config) -> Result<(), String> {
-    let inherited = std::env::var(CONFINED_ENV_VAR)
-        .ok()
-        .filter(|_| std::env::var_os(crate::upgrade::protocol::UPGRADE_ENV_VAR).is_some());
+    let inherited = inherited_fingerprint();
     if inherited.is_some() && inherited != config.privileges.as_ref().map(fingerprint) {
         return Err(
             "[privileges] has changed, which needs a restart instead of an upgrade".to_owned()
@@ -39,7 +44,12 @@ pub(crate) fn confine(config: &Config) -> Result<(), String> {
     }
     let Some(privileges) = &config.privileges else { return Ok(()) };
     let is_first = inherited.is_none();
-    let keep = [needed(config), privileges.keep.clone()].concat();
+    // Like a reload, an upgrade gives up no capability: a rollback may need it again.
+    let keep = if is_first {
+        [needed(config), privileges.keep.clone()].concat()
+    } else {
+        Capability::ALL.to_vec()
+    };
     let (user, group) = if is_first { identity(privileges)? } else { (None, None) };
     if let Some(root) = privileges.chroot.as_ref().filter(|_| is_first) {
         change_root(root).map_err(|error| {

@@ -16,18 +16,24 @@ use crate::shutdown::ShutdownOutcome;
 use crate::startup::error::StartError;
 use crate::startup::info::StartupInfo;
 use crate::startup::options::Options;
-use crate::{process::privileges, startup::serve, upgrade::pid1, upgrade::spawn};
+use crate::upgrade::{early, pid1, program, restart_keys};
+use crate::{process::privileges, startup::serve};
 
 /// Runs a balancer as the whole process, and returns once it has been shut down. With
 /// `[privileges]`, the process must have no other threads yet.
 ///
 /// # Errors
 /// If it cannot start; see [`StartError`].
-pub fn run(config: Config, mut options: Options) -> Result<ShutdownOutcome, StartError> {
-    std::sync::LazyLock::force(&spawn::PROGRAM_PATH);
+pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, StartError> {
+    std::sync::LazyLock::force(&program::PROGRAM);
+    if options.takes_over {
+        let warnings = early::peek(|old| restart_keys::keep_in_force(&mut config, old));
+        options.hints.extend(warnings.unwrap_or_default());
+    }
     privileges::confine(&config).map_err(StartError::Privileges)?;
-    if let Some(Err(error)) =
-        options.file.as_ref().filter(|_| privileges::are_dropped()).map(|file| load_file(file))
+    // After an upgrade, the file has just been loaded with these privileges.
+    let are_new = privileges::are_dropped() && privileges::inherited_fingerprint().is_none();
+    if let Some(Err(error)) = options.file.as_ref().filter(|_| are_new).map(|file| load_file(file))
     {
         options.hints.push(format!(
             "with [privileges], reloads and upgrades will fail: {}",

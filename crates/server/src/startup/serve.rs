@@ -39,8 +39,10 @@ use crate::startup::error::StartError;
 use crate::startup::info::StartupInfo;
 use crate::startup::options::Options;
 use crate::telemetry::Telemetry;
+use crate::upgrade::preserved::PreservedState;
 use crate::upgrade::protocol::InheritedState;
 use crate::upgrade::receive::OldProcess;
+use crate::upgrade::{carry_over, early};
 use crate::worker::agent_listeners::AgentIdentity;
 use crate::worker::event_loop::{self, TunnelHandles, WorkerCommand, WorkerDeps, WorkerHandles};
 use crate::worker::heartbeat::Heartbeat;
@@ -125,10 +127,8 @@ async fn start(
         if options.signals { signals::install_handlers() } else { Default::default() };
     let manager = ServiceManager::new(options.service_manager);
     capabilities::check(&config).map_err(StartError::Privileges)?;
-    let received = options
-        .takes_over
-        .then(|| InheritedState::receive(|warning| logger.warn(warning)))
-        .transpose();
+    let received =
+        options.takes_over.then(|| early::receive(|warning| logger.warn(warning))).transpose();
     let (mut inherited, handover) = received.map_err(StartError::Inherited)?.unwrap_or_default();
     let (admin_socket, mut admin) = bind_admin(&config, &options, &mut inherited)?.unzip();
     let admin_copy =
@@ -137,6 +137,7 @@ async fn start(
         .as_ref()
         .map(|admin| admin.address.clone())
         .zip(admin_copy.map_err(StartError::Control)?);
+    let preserved = std::mem::take(&mut inherited.preserved);
     let seed = seed();
     let dirs = discovery_dirs(options.file.as_deref());
     let trimmer = Arc::new(MemoryTrimmer::new(options.release_memory));
@@ -144,7 +145,7 @@ async fn start(
         assemble(config, &options, inherited, admin_copy, logger, seed, &trimmer).await?;
     let registry = Arc::clone(&balancer.registry);
 
-    let (sources, discovery) = start_discovery(&balancer, dirs).await;
+    let (sources, discovery) = start_discovery(&balancer, dirs, preserved).await;
     let cluster =
         cluster::join(&balancer, router.clone(), handover.is_some(), &mut shutdown).await?;
     let old_process = match handover {
@@ -208,13 +209,16 @@ async fn start(
     Ok(server)
 }
 
-/// Gets the first targets from discovery sources and DNS, waiting a limited time for each.
+/// Gets the first targets from discovery sources and DNS, waiting a limited time for each. What the
+/// old process of an upgrade has `preserved` is applied first, so that their results replace it.
 async fn start_discovery(
     balancer: &Balancer,
     dirs: DiscoveryPaths,
+    preserved: PreservedState,
 ) -> (DiscoverySources, DnsWatcher) {
     // Start the discovery sources first, since they may list names to resolve.
     let mut sources = DiscoverySources::new(Arc::clone(&balancer.registry), dirs);
+    sources.set_changed_sources(carry_over::apply(balancer, preserved).await);
     tokio::spawn(balancer.logger.clone().log_warnings(sources.subscribe_warnings()));
     sources.start(INITIAL_RESOLVE_TIMEOUT).await;
     let mut discovery = DnsWatcher::new(Arc::clone(&balancer.registry));
@@ -249,7 +253,8 @@ async fn assemble(
     if let Some(file) = &mut pid_file {
         file.move_to(config.pid_file.as_deref())?;
     }
-    let logs = Arc::new(Logs::start(&config, logger.clone()).await.map_err(StartError::Log)?);
+    let logs = Logs::start(&config, logger.clone(), std::mem::take(&mut inherited.logs)).await;
+    let logs = Arc::new(logs.map_err(StartError::Log)?);
     let registry = Arc::new(Registry::with_key(count, config, seed, inherited.cookie_key.take()));
     let tickets = inherited.ticket_keys.take().map(SessionTickets::from).unwrap_or_default();
     let heartbeats: Vec<Arc<Heartbeat>> = (0..count).map(|_| Arc::default()).collect();
@@ -458,8 +463,11 @@ fn bind_admin(
     // The API stays where the old process had moved it.
     let moved = handed.as_ref().filter(|_| options.admin_may_move).map(|(at, _)| at.clone());
     let bind = moved.unwrap_or_else(|| admin.bind.clone());
-    let activated =
-        inherited.activated(&ListenAddr { transport: Transport::Stream, address: bind.clone() });
+    let stream = |at: &BindAddr| ListenAddr { transport: Transport::Stream, address: at.clone() };
+    let port = stream(&bind).port();
+    let overlaps =
+        port.is_some() && handed.as_ref().is_some_and(|(at, _)| stream(at).port() == port);
+    let activated = inherited.activated(&stream(&bind));
     let handed = match activated {
         Some(socket) => Some(socket.as_fd().try_clone_to_owned().map_err(StartError::Inherited)?),
         None => handed.filter(|(address, _)| *address == bind).map(|(_, socket)| socket),
@@ -474,6 +482,8 @@ fn bind_admin(
         return Ok(Some((BoundSocket::inherited(Transport::Stream, &bind, socket), at)));
     }
     let bound = match evenkeel_net::bind_with_mode(&bind, admin.mode.bits()) {
+        // The old process listens on this port, with another address.
+        Err(_) if overlaps => evenkeel_net::bind(Transport::Stream, &bind, 1, true, false),
         Err(error) if options.admin_may_move && error.source.kind() == ErrorKind::AddrInUse => {
             let any_port = BindAddr::Ip((Ipv4Addr::LOCALHOST, 0).into());
             evenkeel_net::bind_with_mode(&any_port, admin.mode.bits())

@@ -1,7 +1,12 @@
 //! Hot upgrade: replacing the running process with a new one without losing clients.
 
+pub(crate) mod carry_over;
+pub(crate) mod early;
 pub(crate) mod pid1;
+pub(crate) mod preserved;
+pub(crate) mod program;
 pub(crate) mod protocol;
 pub(crate) mod receive;
+pub(crate) mod restart_keys;
 pub(crate) mod send;
 pub(crate) mod spawn;

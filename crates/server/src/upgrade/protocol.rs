@@ -20,6 +20,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use evenkeel_net::{ActivatedSocket, BoundSocket, FdChannel};
@@ -27,6 +28,7 @@ use evenkeel_tls::{TicketKeys, TokenKey};
 use evenkeel_types::{BindAddr, ListenerName};
 
 use crate::listen_addr::ListenAddr;
+use crate::upgrade::preserved::PreservedState;
 
 /// Set for a new process that should read the upgrade state from its standard input.
 pub(crate) const UPGRADE_ENV_VAR: &str = "EVENKEEL_TAKES_OVER";
@@ -40,6 +42,8 @@ const WORKERS: &str = "workers";
 const ACTIVATED: &str = "activated";
 const ADMIN: &str = "admin";
 const SYNC: &str = "sync";
+/// An open log file; followed by its configured path.
+const LOG: &str = "log";
 /// Followed by the name of a virtual router whose addresses are on this machine.
 pub(crate) const ROUTER: &str = "router";
 /// Followed by the name of a virtual router that gave up its addresses on request.
@@ -88,6 +92,9 @@ pub(crate) struct InheritedState {
     /// For cookies without a configured secret.
     pub(crate) cookie_key: Option<TokenKey>,
     pub(crate) ticket_keys: Option<TicketKeys>,
+    /// The open log files, in case they cannot be opened again.
+    pub(crate) logs: Vec<(PathBuf, OwnedFd)>,
+    pub(crate) preserved: PreservedState,
 }
 
 impl InheritedState {
@@ -106,6 +113,9 @@ impl InheritedState {
         let from = FdChannel::from(io::stdin().as_fd().try_clone_to_owned()?);
         loop {
             let (label, mut sockets) = from.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+            if inherited.preserved.receive(&label) {
+                continue;
+            }
             let label = String::from_utf8_lossy(&label);
             let parts: Vec<&str> = label.split('\n').collect();
             match *parts.as_slice() {
@@ -130,6 +140,7 @@ impl InheritedState {
                 }
                 [ADMIN, at] => inherited.admin = Some(parsed(at)?).zip(sockets.pop()),
                 [SYNC, at] => inherited.sync = Some(parsed(at)?).zip(sockets.pop()),
+                [LOG, path] => inherited.logs.extend(Some(PathBuf::from(path)).zip(sockets.pop())),
                 [WORKERS, count] => inherited.workers = Some(parsed(count)?),
                 [ACTIVATED] => inherited.activate(sockets)?,
                 [COOKIES, key] => inherited.cookie_key = Some(parsed(key)?),
@@ -188,6 +199,10 @@ impl InheritedState {
                 to.send(format!("{label}\n{at}"), &[socket.as_fd()])
             })?;
         }
+        for (path, file) in &self.logs {
+            to.send(format!("{LOG}\n{}", path.display()), &[file.as_fd()])?;
+        }
+        self.preserved.send(to)?;
         let workers = self.workers.map(|count| format!("{WORKERS}\n{count}"));
         let cookies = self.cookie_key.map(|key| format!("{COOKIES}\n{}", key.reveal()));
         let tickets = self.ticket_keys.map(|TicketKeys { period, keys }| {

@@ -60,7 +60,7 @@ impl NewProcess {
         let new_process = Self { process, registry, last_update: Mutex::new(None), outbox };
         state.send(&to)?;
         expect(PREPARED)?;
-        new_process.send_records(&new_process.registry.snapshot().export_states());
+        new_process.send_records(&new_process.registry.export_states());
         new_process.send_records(&new_process.registry.metric_history().records());
         new_process.send_update();
         new_process.send_roles();
@@ -87,7 +87,7 @@ impl NewProcess {
         for batch in tables.batches(since, now) {
             self.send([CLIENTS, &batch].concat(), None);
         }
-        self.send_records(&snapshot.export_counters());
+        self.send_records(&self.registry.export_counters());
     }
 
     /// Sends all UDP flows.

@@ -5,10 +5,10 @@
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use evenkeel_net::FdChannel;
@@ -16,24 +16,11 @@ use evenkeel_state::Registry;
 use tokio::sync::oneshot;
 
 use crate::balancer::Balancer;
+use crate::upgrade::carry_over;
+use crate::upgrade::program::{PROGRAM, PROGRAM_ENV_VAR};
 use crate::upgrade::protocol::{InheritedState, UPGRADE_ENV_VAR};
 use crate::upgrade::send::NewProcess;
 use crate::{process::privileges, upgrade::pid1};
-
-/// The path of our binary, where a newer version may be installed later. It is determined at
-/// startup, because Linux would follow the running file if it were renamed.
-pub(crate) static PROGRAM_PATH: LazyLock<PathBuf> = LazyLock::new(|| {
-    // Prefer the path as invoked, because it may be a symbolic link that an installation changes.
-    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    match std::env::current_exe() {
-        Ok(running)
-            if !called.is_absolute() || called.canonicalize().ok().as_ref() != Some(&running) =>
-        {
-            running
-        }
-        _ => called,
-    }
-});
 
 /// How long the new process may take to serve: as long as a large configuration takes on a busy
 /// machine.
@@ -80,6 +67,7 @@ async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
 }
 
 async fn collect_state(balancer: &Balancer) -> Result<InheritedState, String> {
+    let preserved = carry_over::collect(balancer).await.map_err(failed)?;
     let sockets = balancer.clone_sockets().await.map_err(failed)?;
     Ok(InheritedState {
         workers: Some(balancer.workers),
@@ -87,6 +75,8 @@ async fn collect_state(balancer: &Balancer) -> Result<InheritedState, String> {
         sync: balancer.affinity_sync().socket().map_err(failed)?,
         cookie_key: Some(balancer.registry.own_key().clone()),
         ticket_keys: balancer.tickets.keys(),
+        logs: balancer.logs.open_files(),
+        preserved,
         ..sockets
     })
 }
@@ -97,18 +87,20 @@ fn start(
 ) -> Result<(NewProcess, impl FnOnce()), String> {
     let (ours, theirs) = FdChannel::pair().map_err(failed)?;
     ours.set_timeout(STARTUP_TIMEOUT).map_err(failed)?;
-    let mut child = spawn(theirs, &registry)
-        .map_err(|error| failed(format!("{}: {error}", PROGRAM_PATH.display())))?;
+    let program = PROGRAM.path(&registry.snapshot().config);
+    let mut child = spawn(program, theirs, &registry)
+        .map_err(|error| failed(format!("{}: {error}", program.display())))?;
     // If the connection closes, the new process is exiting.
     NewProcess::handshake(child.id(), ours, state, registry)
         .map_err(|error| describe_failure(&mut child, error.kind() == ErrorKind::WouldBlock))
 }
 
-fn spawn(input: FdChannel, registry: &Registry) -> io::Result<Child> {
-    let mut command = Command::new(&*PROGRAM_PATH);
+fn spawn(program: &Path, input: FdChannel, registry: &Registry) -> io::Result<Child> {
+    let mut command = Command::new(program);
     command
         .args(std::env::args_os().skip(1))
         .env(UPGRADE_ENV_VAR, "1")
+        .env(PROGRAM_ENV_VAR, program)
         .stdin(Stdio::from(OwnedFd::from(input)));
     // From now on, systemd's watchdog is meant for the new process.
     command.env_remove("WATCHDOG_PID");

@@ -50,6 +50,8 @@ impl SourceWatcher {
         let Some(mut source) = source else { return };
         let mut store = TargetStore::new(&self.pool, &self.discover.discovery_source);
         let mut listed = self.discovered_targets();
+        // The previous process may have had another `state_dir`, or none.
+        let mut is_inherited = first.is_some() && !listed.is_empty() && !self.source_changed;
         if listed.is_empty()
             && let Some(dir) = self.state_dir()
         {
@@ -70,7 +72,7 @@ impl SourceWatcher {
                     let update = self.limit_removals(&mut source, &listed, targets).await;
                     let is_changed = self.apply_update(&mut listed, update);
                     drop(first.take());
-                    if is_changed {
+                    if std::mem::take(&mut is_inherited) || is_changed {
                         self.store(&mut store, &listed).await;
                     }
                     reported = self.report_skipped(skipped, &reported).await;

@@ -6,7 +6,10 @@ mod privileges;
 mod seccomp;
 mod stack;
 
+use std::ffi::{CStr, OsStr, c_char};
 use std::os::fd::{FromRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use rustix::io::Errno;
@@ -33,6 +36,18 @@ pub fn take_activated_sockets() -> Vec<OwnedFd> {
         is_passed.then(|| OwnedFd::from_raw_fd(fd))
     };
     (FIRST..).take(number("LISTEN_FDS").unwrap_or(0) as usize).map_while(own).collect()
+}
+
+/// The path that was passed to execve(2) to start this program. Unlike `/proc/self/exe`, it has its
+/// symbolic links, and unlike the first argument, it is the result of the search in `PATH`.
+pub fn executed_path() -> Option<PathBuf> {
+    // SAFETY: the value of AT_EXECFN is 0, or the address of a terminated string on the initial
+    // stack, which lasts as long as the process.
+    let path = unsafe {
+        let address = libc::getauxval(libc::AT_EXECFN) as *const c_char;
+        (!address.is_null()).then(|| CStr::from_ptr(address))
+    };
+    path.map(|path| OsStr::from_bytes(path.to_bytes()).into())
 }
 
 /// Sends a signal to the processes of a group, if there are any.

@@ -176,6 +176,11 @@ impl KeySet {
         self.current.load().as_ref().map(|version| version.number)
     }
 
+    /// The keys in use.
+    pub(crate) fn keys(&self) -> Option<Arc<VerifyingKeys>> {
+        self.current.load().as_ref().map(|version| Arc::clone(&version.keys))
+    }
+
     /// Replaces the keys. Returns whether they differ from those before.
     pub(crate) fn put(&self, keys: Arc<VerifyingKeys>) -> bool {
         let is_other = self.current.load().as_ref().is_none_or(|version| version.keys != keys);

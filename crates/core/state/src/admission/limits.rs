@@ -2,16 +2,25 @@
 //! all workers, and outlives snapshots and reloads.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use evenkeel_config::{ClientKey, RateLimit};
-use evenkeel_rate_limit::{BudgetTable, GcraClock, KeyHasher, Quota, RateLimitKey};
+use evenkeel_rate_limit::{BudgetTable, GcraClock, KeyHasher, Quota, RateLimitKey, UsedBudget};
 
 use crate::atomic::AtomicU32;
 use crate::counters::CachePadded;
 use crate::snapshot::pool::take_below;
+
+/// The secret seed of the keys of all rate limits in this process. The first call decides it:
+/// budgets from the old process of an upgrade are valid only with its seed, `inherited`.
+pub fn rate_limit_seed(inherited: Option<u64>) -> u64 {
+    static SEED: OnceLock<u64> = OnceLock::new();
+    // Do not use the store's random generator: some of its output can be derived from values that
+    // peers see.
+    *SEED.get_or_init(|| inherited.unwrap_or_else(|| RandomState::new().build_hasher().finish()))
+}
 
 /// A rate limit with the budgets of its clients.
 #[derive(Debug, Clone)]
@@ -39,9 +48,7 @@ impl RateLimiter {
                 Self { by, pace, budgets: Arc::clone(&old.budgets) }
             }
             None => {
-                // Do not use the store's random generator: some of its output can be derived from
-                // values that peers see.
-                let seed = RandomState::new().build_hasher().finish();
+                let seed = rate_limit_seed(None);
                 let budgets =
                     ClientBudgets { keys: KeyHasher::new(seed), table: BudgetTable::default() };
                 Self { by, pace: GcraClock::new(config.quota, now), budgets: Arc::new(budgets) }
@@ -79,6 +86,16 @@ impl RateLimiter {
     /// If the budget is used up: the time until the next request is allowed.
     pub fn left(&self, client: RateLimitKey, now: Duration) -> Result<u32, Duration> {
         self.budgets.table.remaining(&self.pace, client, now)
+    }
+
+    /// The clients that have used some of their budgets.
+    pub(crate) fn used(&self, now: Duration) -> Vec<UsedBudget> {
+        self.budgets.table.used(&self.pace, now)
+    }
+
+    /// Enters a budget from the old process of an upgrade.
+    pub(crate) fn restore(&self, used: UsedBudget, now: Duration) {
+        self.budgets.table.restore(&self.pace, used, now);
     }
 
     /// How many clients were forgotten, with what they had used, because there were too many at

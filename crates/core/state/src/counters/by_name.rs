@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, HashMap};
 use evenkeel_config::Cipher;
 use evenkeel_types::Reason;
 
-use super::{Counter, ListenerCounters, TargetCounters};
+use super::{Counter, Histogram, ListenerCounters, TargetCounters};
 
 /// Is called with the name of each counter, in two parts.
-type CounterVisitor<'v> = &'v mut dyn FnMut(&str, &dyn std::fmt::Display, &Counter);
+pub(crate) type CounterVisitor<'v> = &'v mut dyn FnMut(&str, &dyn std::fmt::Display, &Counter);
 
 /// Counters that carry over to the new process in an upgrade. Those from which gauges are computed
 /// do not.
@@ -59,19 +59,29 @@ impl NamedCounters for TargetCounters {
         visit("connects", &"", &self.connects);
         visit("retries", &"", &self.retries);
         visit("failed_calls", &"", &self.failed_calls);
-        visit("sum_us", &"", &self.latency.sum_us);
         numbered(visit, "answers.", &self.responses);
-        numbered(visit, "latency.", &self.latency.buckets);
-        visit("timeouts", &"", &self.latency.timeouts);
-        visit("timeouts_us", &"", &self.latency.timeouts_us);
-        for (bucket, counter) in self.latency.distribution.buckets() {
+        self.latency.each(visit);
+    }
+
+    fn allocate(&self, name: &str) {
+        self.latency.allocate(name);
+    }
+}
+
+impl NamedCounters for Histogram {
+    fn each(&self, visit: CounterVisitor<'_>) {
+        visit("sum_us", &"", &self.sum_us);
+        numbered(visit, "latency.", &self.buckets);
+        visit("timeouts", &"", &self.timeouts);
+        visit("timeouts_us", &"", &self.timeouts_us);
+        for (bucket, counter) in self.distribution.buckets() {
             visit("distribution.", &bucket, counter);
         }
     }
 
     fn allocate(&self, name: &str) {
         if let Some(Ok(bucket)) = name.strip_prefix("distribution.").map(str::parse) {
-            self.latency.distribution.counter(bucket);
+            self.distribution.counter(bucket);
         }
     }
 }
@@ -81,6 +91,7 @@ impl NamedCounters for ListenerCounters {
         visit("accepted", &"", &self.accepted);
         visit("http2", &"", &self.http2);
         visit("requests", &"", &self.requests);
+        numbered(visit, "answers.", &self.responses);
         visit("bytes_in", &"", &self.bytes_in);
         visit("bytes_out", &"", &self.bytes_out);
         visit("compressed_from", &"", &self.compressed_from);
@@ -102,7 +113,7 @@ impl NamedCounters for ListenerCounters {
     }
 }
 
-fn numbered(visit: CounterVisitor<'_>, name: &str, counters: &[Counter]) {
+pub(crate) fn numbered(visit: CounterVisitor<'_>, name: &str, counters: &[Counter]) {
     counters.iter().enumerate().for_each(|(index, counter)| visit(name, &index, counter));
 }
 

@@ -12,7 +12,7 @@ use evenkeel_types::{IdMap, PoolName, Reason, TargetAddr, TargetId, WorkerId};
 use tokio::sync::{Notify, mpsc};
 
 use crate::atomic::{AtomicU32, AtomicU64};
-use crate::counters::{CachePadded, PoolCounters};
+use crate::counters::{CachePadded, Counter, PoolCounters};
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
 use crate::snapshot::discovery_status::DiscoveryState;
@@ -323,6 +323,8 @@ pub struct PoolLive {
     pub(crate) limited: CachePadded<AtomicU32>,
     /// See [`PoolLive::hedge_after`]; 0: unknown.
     hedge_after_us: AtomicU64,
+    /// The hedged attempts of earlier processes.
+    pub(crate) inherited_hedges: Counter,
     /// The limit on leases that their latency suggests.
     adaptive: AtomicU32,
     /// See [`PoolLive::exempt_leases`].
@@ -360,6 +362,7 @@ impl PoolLive {
             sequence: CachePadded::default(),
             limited: CachePadded::default(),
             hedge_after_us: AtomicU64::new(0),
+            inherited_hedges: Counter::default(),
             adaptive: AtomicU32::new(AdaptiveLimit::default().limit()),
             exempt: CachePadded::default(),
             waiting: CachePadded::default(),
@@ -413,7 +416,13 @@ impl PoolLive {
 
     /// The number of hedged attempts.
     pub fn hedges(&self) -> u64 {
-        self.worker_counters.iter().map(|counters| counters.hedges.read()).sum()
+        let own: u64 = self.worker_counters.iter().map(|counters| counters.hedges.read()).sum();
+        own + self.inherited_hedges.read()
+    }
+
+    /// The adaptive limit on leases.
+    pub fn adaptive_limit(&self) -> u32 {
+        self.adaptive.load(Relaxed)
     }
 
     /// Sets the adaptive limit on leases. If it has risen, queued requests try again.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Mutex;
 
 use tokio::sync::watch;
 
@@ -22,4 +23,6 @@ pub struct ProcessStats {
     pub unmatched: Counter,
     /// Connections of others that did not know the secret.
     pub unauthenticated_connections: Counter,
+    /// How much of each shared counter comes from the old process of an upgrade, by name.
+    pub(crate) inherited: Mutex<BTreeMap<String, u64>>,
 }

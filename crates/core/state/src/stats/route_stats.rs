@@ -6,7 +6,9 @@ use std::sync::Arc;
 use evenkeel_config::Route;
 use evenkeel_types::WorkerId;
 
-use crate::counters::{CachePadded, Counter, Histogram, TargetTotals};
+use crate::counters::{
+    CachePadded, Counter, CounterVisitor, Histogram, NamedCounters, TargetTotals, numbered,
+};
 
 /// How many routes of a listener have stats of their own. Each takes 384 bytes per worker, up to
 /// 8.5 KiB more once it is used, and 29 metric series.
@@ -23,7 +25,7 @@ pub struct RouteStats {
     row_of: Box<[u16]>,
 }
 
-/// One for each worker.
+/// One for each worker, and a last one for what earlier processes have counted.
 type PerWorkerCounters = Arc<[CachePadded<RouteCounters>]>;
 
 #[derive(Debug, Default)]
@@ -32,6 +34,18 @@ struct RouteCounters {
     requests: Counter,
     responses: [Counter; 5],
     latency: Histogram,
+}
+
+impl NamedCounters for RouteCounters {
+    fn each(&self, visit: CounterVisitor<'_>) {
+        visit("requests", &"", &self.requests);
+        numbered(visit, "answers.", &self.responses);
+        self.latency.each(visit);
+    }
+
+    fn allocate(&self, name: &str) {
+        self.latency.allocate(name);
+    }
 }
 
 impl RouteStats {
@@ -51,7 +65,7 @@ impl RouteStats {
         let row = |label: Arc<str>| {
             let worker_counters = known
                 .remove(&label)
-                .unwrap_or_else(|| (0..workers).map(|_| CachePadded::default()).collect());
+                .unwrap_or_else(|| (0..=workers).map(|_| CachePadded::default()).collect());
             (label, worker_counters)
         };
         Self {
@@ -70,6 +84,23 @@ impl RouteStats {
         if status > 0 {
             counters.responses[usize::from((status / 100).clamp(1, 5) - 1)].add(1);
             counters.latency.record(latency_us);
+        }
+    }
+
+    /// The label and the named sums of each route that has been used.
+    pub(crate) fn export(&self) -> impl Iterator<Item = (&str, String)> {
+        self.rows.iter().filter_map(|(label, all)| {
+            let is_used = all.iter().any(|counters| counters.requests.read() > 0);
+            is_used.then(|| (&**label, RouteCounters::sums(all.iter().map(|padded| &padded.0))))
+        })
+    }
+
+    /// Sets what earlier processes have counted; `sums` finds that by label.
+    pub(crate) fn inherit<'s>(&self, sums: impl Fn(&str) -> Option<&'s str>) {
+        for (label, all) in &self.rows {
+            if let Some((inherited, sums)) = all.last().zip(sums(label)) {
+                inherited.0.set(sums);
+            }
         }
     }
 

@@ -232,7 +232,7 @@ mod tests {
         let old = registry("");
         assert_eq!(probe(&old, &[(0, REPLICA), (1, OK), (0, OK)]), [1]);
         let new = registry("");
-        new.inherit(old.snapshot().export_states().iter().map(String::as_str));
+        new.inherit(old.export_states().iter().map(String::as_str));
         assert_eq!(probe(&new, &[(0, OK), (1, OK)]), [1]);
     }
 

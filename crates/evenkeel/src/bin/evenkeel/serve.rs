@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use evenkeel_config::LogFormat;
-use evenkeel_server::{Config, Options, ShutdownOutcome, load_file};
+use evenkeel_server::{Config, Options, ShutdownOutcome, load_file_to_run};
 
 use crate::color;
 use crate::exit::Exit;
@@ -12,7 +12,7 @@ use crate::output::{self, CliError};
 
 /// Serves a configuration file until a signal stops it.
 pub(crate) fn run_file(path: PathBuf) -> Result<Exit, CliError> {
-    match load_file(&path) {
+    match load_file_to_run(&path) {
         Ok((config, hints)) => {
             // A consumer of JSON logs cannot parse any other output.
             let is_json = config.log.format == LogFormat::Json;

@@ -152,6 +152,7 @@ pub(crate) fn authorities<T: Table>(
     }
     let paths: Vec<&str> = files.iter().filter_map(Item::text).collect();
     let last = reader.cx.source.running().and_then(|running| last_authorities(running, &paths));
+    let last = last.or_else(|| reader.cx.source.inherited()?.authorities(&paths));
     let mut all = TrustStore::default();
     let mut is_complete = paths.len() == files.len();
     for (item, path) in files.iter().zip(paths) {
@@ -177,6 +178,13 @@ pub(crate) fn authorities<T: Table>(
 /// The authorities that a pool of the running configuration, or its health check, read from the
 /// same files.
 fn last_authorities(running: &Config, paths: &[&str]) -> Option<Arc<TrustStore>> {
+    all_authorities(running).find(|(ca, _)| *ca == paths)?.1.settings().authorities.clone()
+}
+
+/// Each TLS client of a configuration, with the files of its authorities.
+pub(crate) fn all_authorities(
+    running: &Config,
+) -> impl Iterator<Item = (&Vec<String>, &TlsClient)> {
     let of_pools =
         running.pools.iter().filter_map(|pool| pool.tls.as_ref().map(|tls| (&tls.ca, &tls.client)));
     let checks = running.pools.iter().filter_map(|pool| pool.health.as_ref());
@@ -193,11 +201,6 @@ fn last_authorities(running: &Config, paths: &[&str]) -> Option<Arc<TrustStore>>
             collectors.filter_map(|to| to.endpoint.tls.as_ref()).map(|tls| (&tls.ca, &tls.client)),
         )
         .chain(discovery_sources.map(|tls| (&tls.ca, &tls.client)))
-        .find(|(ca, _)| *ca == paths)?
-        .1
-        .settings()
-        .authorities
-        .clone()
 }
 
 /// Reports a broken file. If its last valid content is in use, that must not prevent a reload.
@@ -240,6 +243,7 @@ pub(crate) fn certificate<T: Table, V>(
 
 fn load(cert: &Item<'_>, key: Option<&Item<'_>>, files: &CertificateFiles) -> Option<Certificate> {
     let last = cert.cx.source.running().and_then(|running| last_certificate(running, files));
+    let last = last.or_else(|| cert.cx.source.inherited()?.client_certificate(files));
     let read = |item: &Item<'_>, path: &str| {
         let read = item.cx.source.key_file(path);
         read.map_err(|cause| {

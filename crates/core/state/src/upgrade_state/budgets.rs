@@ -1,0 +1,71 @@
+//! Records of the budgets that clients have used of rate limits.
+
+use std::cell::LazyCell;
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use evenkeel_balance::hash_bytes;
+use evenkeel_rate_limit::UsedBudget;
+
+use crate::admission::limits::RateLimiter;
+use crate::snapshot::view::Snapshot;
+
+/// Followed by the number of a rate limit, and one budget per line.
+const BUDGETS: &str = "budgets\n";
+/// With at most 32 bytes each, this many fit into one message.
+const BUDGETS_PER_RECORD: usize = 2_000;
+
+pub(super) fn export(snapshot: &Snapshot, now: Duration) -> Vec<String> {
+    let mut records = Vec::new();
+    for (number, limiter) in limiters(snapshot) {
+        for budgets in limiter.used(now).chunks(BUDGETS_PER_RECORD) {
+            let mut record = format!("{BUDGETS}{number}");
+            for UsedBudget { level, key, ticks } in budgets {
+                let _ = write!(record, "\n{level} {key:x} {ticks:x}");
+            }
+            records.push(record);
+        }
+    }
+    records
+}
+
+pub(super) fn inherit(snapshot: &Snapshot, records: &[&str], now: Duration) {
+    let limiters = LazyCell::new(|| limiters(snapshot));
+    for record in records.iter().filter_map(|record| record.strip_prefix(BUDGETS)) {
+        let mut lines = record.split('\n');
+        let number = lines.next().and_then(|number| number.parse::<u64>().ok());
+        if let Some(limiter) = number.and_then(|number| limiters.get(&number)) {
+            lines.filter_map(parse).for_each(|used| limiter.restore(used, now));
+        }
+    }
+}
+
+fn parse(line: &str) -> Option<UsedBudget> {
+    let mut numbers = line.split(' ').map(|word| u64::from_str_radix(word, 16).ok());
+    let level = u8::try_from(numbers.next()??).ok()?;
+    Some(UsedBudget { level, key: numbers.next()??, ticks: numbers.next()?? })
+}
+
+/// All rate limits, each by a hash of what a reload identifies it with: its listener, its route's
+/// label and its client key.
+fn limiters(snapshot: &Snapshot) -> HashMap<u64, RateLimiter> {
+    let mut all = HashMap::new();
+    for (name, view) in &snapshot.listeners {
+        let mut add = |kind: &str, label: &str, limiter: Option<&RateLimiter>| {
+            if let Some(limiter) = limiter {
+                let identity = format!("{name}\n{kind}\n{label}\n{}", limiter.by());
+                all.insert(hash_bytes(identity.as_bytes()), limiter.clone());
+            }
+        };
+        add("dns", "", view.zones.as_ref().and_then(|zones| zones.limiter()));
+        let mut plans = view.default.iter().chain(&view.routes);
+        add("listener", "", plans.find_map(|plan| plan.filters.as_ref()?.rate_limits[0].as_ref()));
+        for (route, plan) in view.config.routes().iter().zip(&view.routes) {
+            let Some(filters) = &plan.filters else { continue };
+            add("route", &route.label, filters.rate_limits[1].as_ref());
+            add("passwords", &route.label, filters.passwords.as_ref().map(|one| one.attempts()));
+        }
+    }
+    all
+}

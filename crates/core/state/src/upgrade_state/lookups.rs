@@ -1,0 +1,97 @@
+//! Records of the last results from name servers, discovery sources and the issuers of tokens. They
+//! stay in use until these respond to the new process.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use evenkeel_config::{DiscoverySource, JwksLocation, Pool, targets_of_json, targets_to_json};
+use evenkeel_types::{PoolName, TargetAddr};
+
+use crate::registry::Registry;
+
+/// Followed by a host name and its addresses.
+const ADDRESSES: &str = "addresses";
+/// Followed by the pool, its source, and the targets in JSON.
+const DISCOVERED: &str = "discovered";
+/// Followed by the URL, and the key set in JSON.
+const KEYS: &str = "keys";
+
+impl Registry {
+    /// Records of resolved names, discovered targets and fetched key sets. They may be large, and
+    /// may contain secrets.
+    pub fn export_lookups(&self) -> Vec<String> {
+        let snapshot = self.snapshot();
+        let mut records = BTreeSet::new();
+        for pool in snapshot.pools.values() {
+            if let Some(source) = source_of(&pool.config) {
+                let targets = self.read(|store| store.discovered_targets(pool.name().as_str()));
+                let json = targets_to_json(&targets, &[]);
+                records.insert(format!("{DISCOVERED}\n{}\n{source}\n{json}", pool.name()));
+            }
+            for target in pool.targets.iter().filter(|target| !target.resolved().is_empty()) {
+                if let TargetAddr::Name { host, .. } = &target.address {
+                    let addresses = target.resolved().iter().map(|at| at.ip().to_string());
+                    let addresses = addresses.collect::<Vec<_>>().join(" ");
+                    records.insert(format!("{ADDRESSES}\n{host}\n{addresses}"));
+                }
+            }
+        }
+        for set in &snapshot.key_sets {
+            if let (JwksLocation::Url(endpoint), Some(keys)) = (&set.source.location, set.keys())
+                && let Some(Ok(json)) = keys.json().map(str::from_utf8)
+            {
+                records.insert(format!("{KEYS}\n{}\n{json}", endpoint.url));
+            }
+        }
+        records.into_iter().collect()
+    }
+
+    /// Applies such records, before any source is queried. Returns the pools whose targets came
+    /// from another source than they have here.
+    pub fn inherit_lookups(&self, records: &[String]) -> Vec<PoolName> {
+        let mut changed_sources = Vec::new();
+        for record in records {
+            match record.splitn(3, '\n').collect::<Vec<_>>()[..] {
+                [ADDRESSES, host, addresses] => {
+                    let addresses = addresses.split(' ').filter_map(|ip| ip.parse().ok());
+                    self.resolved(host, addresses.collect());
+                }
+                [DISCOVERED, pool, rest] => {
+                    changed_sources.extend(self.inherit_targets(pool, rest));
+                }
+                [KEYS, url, json] => self.inherit_keys(url, json),
+                _ => {}
+            }
+        }
+        self.flush();
+        changed_sources
+    }
+
+    /// Returns the pool's name if its source has changed.
+    fn inherit_targets(&self, pool: &str, source_and_json: &str) -> Option<PoolName> {
+        let (before, json) = source_and_json.rsplit_once('\n')?;
+        let config = Arc::clone(&self.snapshot().pools.get(pool)?.config);
+        let source = source_of(&config)?;
+        let targets = targets_of_json(json.as_bytes()).ok().filter(|list| !list.is_empty())?;
+        self.discovered(pool, targets);
+        (source != before).then(|| config.name.clone())
+    }
+
+    fn inherit_keys(&self, url: &str, json: &str) {
+        for set in &self.snapshot().key_sets {
+            let location = &set.source.location;
+            if matches!(location, JwksLocation::Url(endpoint) if endpoint.url == url)
+                && let Ok(keys) = location.read(json.as_bytes())
+            {
+                set.put(Arc::new(keys));
+            }
+        }
+    }
+}
+
+/// Identifies a pool's discovery source; `None` if it has none, or its targets are agents.
+fn source_of(pool: &Pool) -> Option<String> {
+    let source = &pool.discover.as_ref()?.discovery_source;
+    let (key, value) = source.key_and_value();
+    (!matches!(source, DiscoverySource::Agents(_))).then(|| format!("{key} {value}"))
+}

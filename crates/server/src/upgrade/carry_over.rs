@@ -1,0 +1,59 @@
+//! Collects the [`PreservedState`] in the old process, and applies it in the new one.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use evenkeel_config::{Config, diff, export_files, to_toml};
+use evenkeel_types::PoolName;
+use tokio::task::spawn_blocking;
+
+use crate::balancer::Balancer;
+use crate::config::loader::reload_text;
+use crate::upgrade::preserved::PreservedState;
+
+/// Runs on another thread, because ten thousand routes or certificates take a while.
+pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
+    let registry = Arc::clone(&balancer.registry);
+    let revisions = balancer.revisions().earlier.iter().cloned().collect();
+    let collected = spawn_blocking(move || {
+        let config = Arc::clone(&registry.snapshot().config);
+        PreservedState {
+            workers: Some(config.workers),
+            admin_mode: config.admin.as_ref().map(|admin| admin.mode),
+            privileges: config.privileges.clone(),
+            files: export_files(&config),
+            config_text: Some(to_toml(&config)),
+            revisions,
+            lookups: registry.export_lookups(),
+            rate_limit_seed: Some(evenkeel_state::rate_limit_seed(None)),
+            ..PreservedState::default()
+        }
+    });
+    collected.await.map_err(io::Error::other)
+}
+
+/// Applies what the start has not used yet. Returns the pools whose discovery source has changed.
+pub(crate) async fn apply(balancer: &Balancer, preserved: PreservedState) -> Vec<PoolName> {
+    balancer.revisions().earlier = preserved.revisions.into();
+    if let Some((text, file)) = preserved.config_text.zip(balancer.file.clone()) {
+        let config = Arc::clone(&balancer.registry.snapshot().config);
+        let running = Arc::clone(&config);
+        if let Ok(Some(replaced)) = spawn_blocking(move || replaced(&text, file, &running)).await {
+            balancer.revisions().record(&replaced, &diff(&replaced, &config));
+        }
+    }
+    if preserved.lookups.is_empty() {
+        return Vec::new();
+    }
+    balancer.registry.inherit_lookups(&preserved.lookups)
+}
+
+/// The configuration of the old process, unless it is the same, or a rollback could not load it.
+fn replaced(text: &str, mut file: PathBuf, running: &Arc<Config>) -> Option<Config> {
+    if text == to_toml(running) {
+        return None;
+    }
+    file.set_file_name("<earlier>");
+    reload_text(text, &file, running).ok().map(|(config, _)| config)
+}

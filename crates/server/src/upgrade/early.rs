@@ -1,0 +1,59 @@
+//! Receives the first messages of an upgrade before the balancer starts, because loading the
+//! configuration and dropping privileges depend on them.
+
+use std::cell::RefCell;
+use std::io;
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use evenkeel_config::{Config, Hints};
+use evenkeel_net::FdChannel;
+
+use crate::config::loader::{LoadError, load_file_inheriting};
+use crate::upgrade::protocol::{InheritedState, UPGRADE_ENV_VAR};
+
+/// Static, like the standard input that it was read from.
+static RECEIVED: Mutex<Option<Received>> = Mutex::new(None);
+
+/// Problems are reported later, once there is a logger.
+struct Received {
+    result: io::Result<(InheritedState, Option<FdChannel>)>,
+    warnings: Vec<String>,
+}
+
+/// [`load_file`](crate::load_file) for the file that this process is going to [`run`](crate::run).
+/// In an upgrade, broken certificate files keep their last valid content, as in a reload.
+///
+/// # Errors
+/// Like [`load_file`](crate::load_file).
+pub fn load_file_to_run(path: &Path) -> Result<(Config, Hints), LoadError> {
+    load_file_inheriting(path, peek(|state| std::mem::take(&mut state.preserved.files)))
+}
+
+/// Calls `read` with the state from the old process; `None` unless that could be received.
+pub(crate) fn peek<T>(read: impl FnOnce(&mut InheritedState) -> T) -> Option<T> {
+    std::env::var_os(UPGRADE_ENV_VAR)?;
+    let mut received = RECEIVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let (state, _) = received.get_or_insert_with(Received::read).result.as_mut().ok()?;
+    Some(read(state))
+}
+
+/// [`InheritedState::receive`], unless that has been done already.
+pub(crate) fn receive(warn: impl Fn(&str)) -> io::Result<(InheritedState, Option<FdChannel>)> {
+    let received = RECEIVED.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let Received { result, warnings } = received.unwrap_or_else(Received::read);
+    warnings.iter().for_each(|warning| warn(warning));
+    if let Ok((state, _)) = &result {
+        evenkeel_state::rate_limit_seed(state.preserved.rate_limit_seed);
+    }
+    result
+}
+
+impl Received {
+    fn read() -> Self {
+        let warnings = RefCell::new(Vec::new());
+        let result =
+            InheritedState::receive(|warning| warnings.borrow_mut().push(warning.to_owned()));
+        Self { result, warnings: warnings.into_inner() }
+    }
+}
