@@ -77,8 +77,16 @@ fn low_ports_reloads_and_upgrades_work_in_a_jail_with_one_capability() {
     assert_eq!([send(80), send(81)], [b"hello"; 2]);
 
     proxy.write_config(config(&[":80"], ""));
-    assert_ne!(proxy.admin.request("POST", "/api/v1/upgrade", "").status, 200);
-    assert!(proxy.wait_stderr("[privileges] has changed", WAIT_TIMEOUT).is_some());
+    let third = upgrade(&proxy);
+    assert!(proxy.wait_stderr("upgrade: privileges.chroot", WAIT_TIMEOUT).is_some());
+    assert_eq!(fs::read_link(format!("/proc/{}/root", third.pid)).unwrap(), jail.path());
+
+    // The capability stays although the configuration does not need it.
+    proxy.write_config(config(&[":8080"], &root));
+    let fourth = upgrade(&proxy);
+    assert_confined(fourth.pid, 1 << 10);
+    proxy.reload(config(&[":82"], &root));
+    assert_eq!(send(82), b"hello");
 }
 
 #[test]

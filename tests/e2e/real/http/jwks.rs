@@ -78,7 +78,7 @@ impl Issuer {
         self.responses.lock().unwrap().clear();
     }
 
-    fn serve(&self, set: &str) {
+    pub(crate) fn serve(&self, set: &str) {
         let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{set}", set.len());
         self.responses.lock().unwrap().insert("/keys".to_owned(), response);
     }
