@@ -7,6 +7,7 @@
 
 mod capabilities;
 mod dsr;
+mod portless;
 mod system;
 mod vrrp;
 
@@ -80,7 +81,7 @@ pub(crate) async fn warn(balancer: Arc<Balancer>) {
         let more =
             if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
         let line = format!(
-            "source = \"client\" will not work: {}{more}; `evenkeel doctor` shows the remedy",
+            "source = \"client\" will not work fully: {}{more}; `evenkeel doctor` shows the remedy",
             first.what
         );
         balancer.logger.warn(&line);
@@ -111,9 +112,10 @@ fn examine(config: &Config, system: &dyn System) -> Vec<MissingRequirement> {
     });
     let targets: BTreeSet<(SocketAddr, &str)> = targets.collect();
     let mut routed = [false; 2];
-    for (target, transport) in targets {
-        all.extend(check_return_path(target, transport, system, &mut routed));
+    for (target, transport) in &targets {
+        all.extend(check_return_path(*target, transport, system, &mut routed));
     }
+    all.extend(portless::examine(config, &targets, system, &mut routed));
     all
 }
 
@@ -179,15 +181,20 @@ fn check_return_path(
     let mut commands = vec![format!(
         "{ip_command} rule add from {ip} ipproto {transport} sport {port} lookup {ROUTING_TABLE}"
     )];
+    commands.extend(add_local_route(is_ipv6, system, routed));
+    let what = format!("responses of {target} to clients would not come back to this process");
+    Some(MissingRequirement { what, commands })
+}
+
+/// The command that adds the route of [`ROUTING_TABLE`], unless it exists or was already suggested.
+fn add_local_route(is_ipv6: bool, system: &dyn System, routed: &mut [bool; 2]) -> Option<String> {
+    let (family, ip_command) = if is_ipv6 { ("-6", "ip -6") } else { ("-4", "ip") };
     let has_route = || {
         let routes = system.ip(&[family, "route", "show", "table", ROUTING_TABLE, "type", "local"]);
         routes.is_ok_and(|routes| routes.lines().any(|route| route.contains("default")))
     };
-    if !std::mem::replace(&mut routed[usize::from(is_ipv6)], true) && !has_route() {
-        commands.push(format!("{ip_command} route add local default dev lo table {ROUTING_TABLE}"));
-    }
-    let what = format!("responses of {target} to clients would not come back to this process");
-    Some(MissingRequirement { what, commands })
+    (!std::mem::replace(&mut routed[usize::from(is_ipv6)], true) && !has_route())
+        .then(|| format!("{ip_command} route add local default dev lo table {ROUTING_TABLE}"))
 }
 
 /// The word that follows `key`.

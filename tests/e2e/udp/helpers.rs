@@ -36,6 +36,21 @@ pub(crate) fn wait_ended(proxy: &Evenkeel, reason: &str, count: u64) {
     });
 }
 
+/// A socket with this IP address, for a test that plays the server itself.
+pub(crate) fn socket_at(ip: &str) -> UdpSocket {
+    let socket = UdpSocket::bind((ip, 0)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    socket
+}
+
+/// The next datagram at such a socket, and its sender.
+#[track_caller]
+pub(crate) fn receive_from(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
+    let mut space = vec![0; 1 << 16];
+    let (len, from) = socket.recv_from(&mut space).expect("a datagram");
+    (space[..len].to_vec(), from)
+}
+
 /// A server that echoes datagrams. Its port closes when it is dropped.
 pub(crate) struct EchoServer {
     pub(crate) addr: SocketAddr,

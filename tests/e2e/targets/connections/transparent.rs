@@ -1,6 +1,7 @@
 //! `source = "client"`: targets see their clients' addresses, with clients, balancer and target on
 //! hosts of their own.
 
+use std::net::{SocketAddr, UdpSocket};
 use std::process::Output;
 
 use evenkeel_testkit::{
@@ -9,6 +10,7 @@ use evenkeel_testkit::{
 };
 
 use crate::support::{binary, launch};
+use crate::udp::helpers::{EchoServer, UdpClient, receive_from, socket_at};
 
 /// Clients on the left, the balancer in the middle, and a target on the right whose return path
 /// leads through the balancer.
@@ -70,7 +72,8 @@ impl Hosts {
 
     /// What `evenkeel doctor` says on the balancer's host, and whether nothing is missing.
     fn doctor(&self, config: &str) -> (String, bool) {
-        let output = self.balancer.command(binary()).args(["doctor", config]).output().unwrap();
+        let binary = std::env::var("EVENKEEL_BINARY").unwrap_or_else(|_| binary().to_owned());
+        let output = self.balancer.command(&binary).args(["doctor", config]).output().unwrap();
         (output_text(&output), output.status.success())
     }
 }
@@ -159,7 +162,7 @@ print(s.recv(99).decode(), end='')";
 
 #[test]
 fn udp_targets_see_their_clients_addresses() {
-    need!("ip", "python3");
+    need!("ip", "nft", "python3");
     let hosts = match Hosts::new() {
         Ok(hosts) => hosts,
         Err(error) => skip!("no network namespaces: {error}"),
@@ -193,4 +196,56 @@ fn udp_targets_see_their_clients_addresses() {
             hosts.clients.command("python3").args(["-c", UDP_CLIENT]).args(way).output().unwrap();
         assert_eq!(output_text(&response), seen, "{way:?}");
     }
+}
+
+#[test]
+fn fragments_icmp_errors_and_tftp_come_back_after_the_setup_from_doctor() {
+    need!("ip", "nft");
+    let hosts = match Hosts::new() {
+        Ok(hosts) => hosts,
+        Err(error) => skip!("no network namespaces: {error}"),
+    };
+    hosts.target.ip(&["address", "add", "10.78.2.3/32", "dev", "lo"]).unwrap();
+    let _servers = ["10.78.2.2:8000", "[fd78:2::2]:8000"]
+        .map(|at| hosts.target.enter(|| EchoServer::at(at.parse().unwrap(), "a")));
+    // The port of each pool's first target is closed.
+    let pool = "source = 'client'\nalgorithm = 'first'";
+    let config = Config::udp()
+        .bind([":80"])
+        .targets(["10.78.2.2:7999", "10.78.2.2:8000"])
+        .pool(pool)
+        .add_pool("six", ["[fd78:2::2]:7999", "[fd78:2::2]:8000"], pool)
+        .add_pool("tftp", ["10.78.2.3:69"], pool)
+        .append("[listener.six]\nbind = ':81'\nprotocol = 'udp'\npool = 'six'")
+        .append("[listener.tftp]\nbind = ':69'\nprotocol = 'udp'\npool = 'tftp'");
+    let proxy = launch(config).wrap(&hosts.balancer.wrap()).start();
+    let doctor = || hosts.doctor(proxy.config_path().to_str().unwrap());
+    let script = format!("echo 1 > /proc/sys/net/ipv4/ip_forward\n{}", doctor().0);
+    let obeyed = hosts.balancer.command("sh").args(["-ec", &script]).output().unwrap();
+    assert!(obeyed.status.success(), "{script}{}", output_text(&obeyed));
+    assert!(doctor().1, "{}", doctor().0);
+
+    let client =
+        |from, to: &str| hosts.clients.enter(|| UdpClient::from(from, to.parse().unwrap()));
+    for (from, to) in [("10.78.1.2:0", "10.78.1.1:80"), ("[fd78:1::2]:0", "[fd78:1::1]:81")] {
+        let client = client(from, to);
+        for size in [10, 2_000, 30_000] {
+            client.send(&vec![7; size]);
+            assert_eq!(client.receive().len(), size, "{to}");
+        }
+    }
+    let server = hosts.target.enter(|| UdpSocket::bind("10.78.2.3:69").unwrap());
+    server.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let reader = client("10.78.1.2:0", "10.78.1.1:69");
+    reader.send(b"\0\x01file\0octet\0");
+    let transfer = hosts.target.enter(|| socket_at("10.78.2.3"));
+    transfer.send_to(b"data", receive_from(&server).1).unwrap();
+    assert_eq!(reader.receive(), b"data");
+
+    // The first target's own traffic is still forwarded.
+    let outside = hosts.clients.enter(|| socket_at("10.78.1.2"));
+    let inside = hosts.target.enter(|| socket_at("10.78.2.2"));
+    let to: SocketAddr = outside.local_addr().unwrap();
+    inside.send_to(b"own", to).unwrap();
+    assert_eq!(receive_from(&outside), (b"own".to_vec(), inside.local_addr().unwrap()));
 }
