@@ -7,6 +7,7 @@
 //! another name server.
 
 mod connection;
+mod edns;
 mod exchange;
 mod query;
 #[cfg(test)]

@@ -4,16 +4,18 @@ use evenkeel_types::Reason;
 use hickory_proto::op::{
     Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode,
 };
-use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
+use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsOption};
 use hickory_proto::rr::{DNSClass, RecordType};
-use hickory_proto::serialize::binary::BinDecodable;
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use ipnet::IpNet;
+
+use crate::edns::{HEADER_BYTES, OptRecord, Sections};
 
 /// The largest response over UDP, which is not fragmented on any IPv6 path (DNS Flag Day 2020).
 const MAX_UDP_BYTES: u16 = 1232;
 /// The largest one for a client without EDNS (RFC 1035).
 const PLAIN_UDP_BYTES: u16 = 512;
-/// Longer queries are not parsed. Real ones have a few hundred bytes, with padding and a signature.
+/// Longer queries are rejected. Real ones have a few hundred bytes, with padding and a signature.
 pub(crate) const MAX_QUERY_BYTES: usize = 4096;
 
 /// A response under construction.
@@ -50,20 +52,27 @@ impl ResponseBuilder {
         Header { metadata, counts }: &Header,
         bytes: &[u8],
     ) -> Result<(), ResponseCode> {
-        if metadata.op_code != OpCode::Query {
+        // Errors have the question and an OPT record too (RFC 6891 section 7).
+        let mut decoder = BinDecoder::new(bytes);
+        if counts.queries == 1 && decoder.read_slice(HEADER_BYTES).is_ok() {
+            self.message.queries.extend(Query::read(&mut decoder).ok());
+        }
+        let sections = Sections::scan(bytes, counts);
+        if let Some(theirs) = &sections.opt {
+            self.negotiate(theirs)?;
+        }
+        if sections.is_well_formed && metadata.op_code != OpCode::Query {
             return Err(ResponseCode::NotImp);
         }
-        // Before parsing, which reserves memory for as many records as the header claims. A query
-        // may have a SOA record (IXFR), EDNS and a signature.
+        // A query may have a SOA record (IXFR), EDNS and a signature.
         let is_small = counts.answers == 0 && counts.authorities <= 1 && counts.additionals <= 2;
-        if counts.queries != 1 || !is_small || bytes.len() > MAX_QUERY_BYTES {
-            return Err(ResponseCode::FormErr);
+        let is_valid = sections.is_well_formed && is_small && bytes.len() <= MAX_QUERY_BYTES;
+        if !is_valid || self.message.queries.is_empty() {
+            // Other operations may lay out their messages differently.
+            let is_foreign = metadata.op_code != OpCode::Query && sections.opt.is_none();
+            return Err(if is_foreign { ResponseCode::NotImp } else { ResponseCode::FormErr });
         }
-        let query = Message::from_vec(bytes).map_err(|_| ResponseCode::FormErr)?;
-        self.message.queries = query.queries;
-        if let Some(theirs) = &query.edns {
-            self.read_edns(theirs)?;
-        }
+        self.subnet = sections.opt.map_or(Ok(None), |theirs| theirs.client_subnet())?;
         match self
             .message
             .queries
@@ -76,19 +85,13 @@ impl ResponseBuilder {
         }
     }
 
-    fn read_edns(&mut self, theirs: &Edns) -> Result<(), ResponseCode> {
+    /// Adds our OPT record. The options of another version cannot be interpreted, so this comes
+    /// before all other checks.
+    fn negotiate(&mut self, theirs: &OptRecord<'_>) -> Result<(), ResponseCode> {
         let ours = self.message.edns.insert(Edns::new());
-        ours.set_max_payload(MAX_UDP_BYTES).set_dnssec_ok(theirs.flags().dnssec_ok);
-        self.udp_bytes = theirs.max_payload().clamp(PLAIN_UDP_BYTES, MAX_UDP_BYTES);
-        if theirs.version() > 0 {
-            return Err(ResponseCode::BADVERS);
-        }
-        if let Some(EdnsOption::Subnet(option)) = theirs.option(EdnsCode::Subnet) {
-            let subnet = IpNet::new(option.addr(), option.source_prefix()).ok();
-            self.subnet =
-                Some(subnet.filter(|net| net.trunc() == *net).ok_or(ResponseCode::FormErr)?);
-        }
-        Ok(())
+        ours.set_max_payload(MAX_UDP_BYTES).set_dnssec_ok(theirs.dnssec_ok);
+        self.udp_bytes = theirs.max_payload.clamp(PLAIN_UDP_BYTES, MAX_UDP_BYTES);
+        if theirs.version > 0 { Err(ResponseCode::BADVERS) } else { Ok(()) }
     }
 
     /// The question to look up, unless the response is already an error.
