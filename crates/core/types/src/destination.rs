@@ -51,6 +51,8 @@ pub struct OriginalClient {
     pub authority: Option<String>,
     /// Identifies the client's connection.
     pub unique_id: Vec<u8>,
+    /// The TLVs from the PROXY header of a proxy in front.
+    pub tlvs: Vec<u8>,
 }
 
 /// The address to dial.
@@ -217,8 +219,12 @@ mod tests {
     fn forwarded_client_gets_dedicated_connections() {
         let client = "192.0.2.1:9".parse().unwrap();
         let server = "10.0.0.1:80".parse().unwrap();
-        let original_client =
-            OriginalClient { addrs: Some((client, server)), authority: None, unique_id: vec![] };
+        let original_client = OriginalClient {
+            addrs: Some((client, server)),
+            authority: None,
+            unique_id: vec![],
+            tlvs: vec![],
+        };
         let own = Some("10.0.0.1".parse().unwrap());
         let plain = Destination::new(addresses_of(&["10.0.0.2:80"]), own, SECOND);
         let transparent = Destination::new(addresses_of(&["10.0.0.2:80"]), None, SECOND)

@@ -13,8 +13,8 @@ use evenkeel_types::{ByteReader, ProxyVersion, Reason};
 /// The longest header accepted. Most have less than 200 bytes; a client's certificate takes a few
 /// thousand.
 pub const MAX_PROXY_HEADER_BYTES: usize = 8 * 1024;
-/// Longer headers are not sent: common receivers have room for the longest addresses, which are
-/// those of unix sockets, and for nothing else.
+/// Our own TLVs never make a header longer: common receivers have room for the longest addresses,
+/// which are those of unix sockets, and for nothing else.
 const MAX_SENT_BYTES: usize = PREFIX_BYTES + 216;
 
 const V1_SIGNATURE: &[u8] = b"PROXY";
@@ -27,11 +27,15 @@ const PREFIX_BYTES: usize = 16;
 const ALPN: u8 = 0x01;
 const AUTHORITY: u8 = 0x02;
 const CRC32C: u8 = 0x03;
+const NOOP: u8 = 0x04;
 const UNIQUE_ID: u8 = 0x05;
 const SSL: u8 = 0x20;
 const SSL_VERSION: u8 = 0x21;
 /// Within `SSL`: the client uses TLS.
 const CLIENT_SSL: u8 = 1;
+
+/// The checksum TLV as it is summed.
+const ZERO_CHECKSUM: [u8; 7] = [CRC32C, 0, 4, 0, 0, 0, 0];
 
 const MAX_UNIQUE_ID_BYTES: usize = 128;
 const MAX_HOST_BYTES: usize = 255;
@@ -53,6 +57,16 @@ pub struct ProxyHeader<'b> {
     pub unique_id: Option<&'b [u8]>,
     /// The client's TLS version such as `TLSv1.3`, empty if unknown; `None`: no TLS.
     pub tls: Option<&'b str>,
+    /// All TLVs as they were received, known or not.
+    pub tlvs: &'b [u8],
+}
+
+impl ProxyHeader<'_> {
+    /// The TLVs without ALPN, for a target that may be spoken to in another protocol.
+    pub fn tlvs_without_alpn(&self) -> Vec<u8> {
+        let kept = split_tlvs(self.tlvs).filter(|(kind, _)| *kind != ALPN);
+        kept.flat_map(|(_, tlv)| tlv).copied().collect()
+    }
 }
 
 /// What the first bytes of a connection are.
@@ -177,8 +191,12 @@ fn parse_address_block(family: u8, whole: &[u8]) -> Option<ProxyHeader<'_>> {
             None
         }
     };
-    let mut header =
-        ProxyHeader { addresses, is_datagram: transport == 2, ..ProxyHeader::default() };
+    let mut header = ProxyHeader {
+        addresses,
+        is_datagram: transport == 2,
+        tlvs: rest.0,
+        ..ProxyHeader::default()
+    };
     while !rest.0.is_empty() {
         let at = whole.len() - rest.0.len();
         let (kind, value) = read_tlv(&mut rest)?;
@@ -227,6 +245,16 @@ fn read_tlv<'b>(rest: &mut ByteReader<'b>) -> Option<(u8, &'b [u8])> {
     Some((kind, rest.vector::<2>().ok()?))
 }
 
+/// The type and all bytes of each TLV.
+fn split_tlvs(mut tlvs: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let (kind, value) = read_tlv(&mut ByteReader(tlvs))?;
+        let (tlv, rest) = tlvs.split_at(3 + value.len());
+        tlvs = rest;
+        Some((kind, tlv))
+    })
+}
+
 fn host(value: &[u8]) -> Option<&str> {
     let is_name = !value.is_empty()
         && value.len() <= MAX_HOST_BYTES
@@ -257,8 +285,9 @@ fn crc32c(bytes: impl Iterator<Item = u8>) -> u32 {
 }
 
 /// Writes a header. Version 1 has only the addresses of TCP clients. Version 2 also has `alpn`,
-/// `authority` and `unique_id`, as long as they fit into what common receivers accept. Without
-/// `ends`, the header says that nothing is known; see [`write_local_proxy_header`] for our own
+/// `authority` and `unique_id`, as long as they fit into what common receivers accept, followed by
+/// the `tlvs` of other types. Padding is left out, and a checksum is computed anew. Without
+/// addresses, the header says that nothing is known; see [`write_local_proxy_header`] for our own
 /// connections.
 pub fn write_proxy_header(out: &mut Vec<u8>, version: ProxyVersion, header: &ProxyHeader<'_>) {
     match version {
@@ -303,6 +332,7 @@ fn write_v2(out: &mut Vec<u8>, header: &ProxyHeader<'_>) {
         Some(_) => 0x20 | transport,
     };
     out.extend_from_slice(&[0x21, family, 0, 0]);
+    let mut has_checksum = false;
     if let Some((client, server)) =
         header.addresses.map(|(client, server)| same_family(client, server))
     {
@@ -314,6 +344,7 @@ fn write_v2(out: &mut Vec<u8>, header: &ProxyHeader<'_>) {
         }
         [client, server].iter().for_each(|end| out.extend_from_slice(&end.port().to_be_bytes()));
         let authority = header.authority.map(str::as_bytes);
+        let own_begin = out.len();
         for (kind, value) in
             [(UNIQUE_ID, header.unique_id), (AUTHORITY, authority), (ALPN, header.alpn)]
         {
@@ -326,10 +357,33 @@ fn write_v2(out: &mut Vec<u8>, header: &ProxyHeader<'_>) {
                 out.extend_from_slice(value);
             }
         }
+        has_checksum = pass_on_tlvs(out, begin, own_begin, header.tlvs);
     }
-    // At most `MAX_SENT_BYTES`.
+    // At most `MAX_PROXY_HEADER_BYTES`.
     let len = (out.len() - begin - PREFIX_BYTES) as u16;
     out[begin + 14..begin + PREFIX_BYTES].copy_from_slice(&len.to_be_bytes());
+    if has_checksum {
+        let sum = crc32c(out[begin..].iter().copied());
+        out.truncate(out.len() - 4);
+        out.extend_from_slice(&sum.to_be_bytes());
+    }
+}
+
+/// Appends received TLVs to the header at `begin`, except for the types that it has from
+/// `own_begin` on. Returns whether it ends with a checksum, which is still zero.
+fn pass_on_tlvs(out: &mut Vec<u8>, begin: usize, own_begin: usize, tlvs: &[u8]) -> bool {
+    let own_end = out.len();
+    let has_checksum = split_tlvs(tlvs).any(|(kind, _)| kind == CRC32C);
+    let checksum: &[u8] = if has_checksum { &ZERO_CHECKSUM } else { &[] };
+    for (kind, tlv) in split_tlvs(tlvs) {
+        let is_replaced = split_tlvs(&out[own_begin..own_end]).any(|(own, _)| own == kind);
+        let fits = out.len() - begin + tlv.len() + checksum.len() <= MAX_PROXY_HEADER_BYTES;
+        if fits && !is_replaced && !matches!(kind, CRC32C | NOOP) {
+            out.extend_from_slice(tlv);
+        }
+    }
+    out.extend_from_slice(checksum);
+    has_checksum
 }
 
 /// A header has one family for both addresses: if only one is IPv4, it is written as IPv6.

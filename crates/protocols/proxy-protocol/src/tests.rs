@@ -106,6 +106,7 @@ fn v2_carries_addresses_and_tlvs() {
         authority: Some("a.test"),
         unique_id: Some(&[7, 8]),
         tls: Some("TLSv1.3"),
+        tlvs: &bytes[PREFIX_BYTES + IPV4.len()..],
         ..header_with_addresses("192.0.2.1:56324", "10.0.0.1:443")
     };
     assert_eq!(
@@ -206,8 +207,34 @@ fn omits_tlvs_that_common_receivers_cannot_hold() {
     };
     let mut out = Vec::new();
     write_proxy_header(&mut out, ProxyVersion::V2, &header);
-    let expected = ProxyHeader { authority: None, ..header };
+    let expected = ProxyHeader { authority: None, tlvs: b"\x05\0\x031-2", ..header };
     assert_eq!(read(&out), Ok(ProxyHeaderParse::Header(expected, out.len())));
+}
+
+#[test]
+fn received_tlvs_are_passed_on_in_order_with_a_new_checksum() {
+    let large = [&[0xe0, 4, 0][..], &[7; 1024]].concat();
+    let custom: &[u8] = &[0xea, 0, 1, 1, 0xf0, 0, 0, 0xea, 0, 1, 2];
+    let received =
+        [&[CRC32C, 0, 4, 1, 2, 3, 4][..], &large, &[NOOP, 0, 1, 0, UNIQUE_ID, 0, 1, 9], custom]
+            .concat();
+    let plain = header_with_addresses("192.0.2.1:56324", "10.0.0.1:443");
+    let header = ProxyHeader { unique_id: Some(b"x"), tlvs: &received, ..plain };
+    let mut out = Vec::new();
+    write_proxy_header(&mut out, ProxyVersion::V2, &header);
+    let unsummed = with_tlvs(&[&[UNIQUE_ID, 0, 1, b'x'], &large, custom, &ZERO_CHECKSUM]);
+    let sum = crc32c(unsummed.iter().copied()).to_be_bytes();
+    assert_eq!(out, [&unsummed[..unsummed.len() - 4], &sum].concat());
+}
+
+#[test]
+fn passed_on_tlvs_never_exceed_the_limit_or_change_the_protocol() {
+    let received = [&[ALPN, 0, 2, b'h', b'2', 0xe0, 0x1f, 0xd8][..], &[7; 0x1fd8]].concat();
+    let header = ProxyHeader { tlvs: &received, ..header_with_addresses("[::1]:1", "[::1]:2") };
+    let mut out = Vec::new();
+    write_proxy_header(&mut out, ProxyVersion::V2, &header);
+    assert_eq!(out[PREFIX_BYTES + 36..], received[..5]);
+    assert_eq!(header.tlvs_without_alpn(), received[5..]);
 }
 
 fn any_address(is_ipv4: bool) -> impl Strategy<Value = SocketAddr> {
@@ -235,6 +262,9 @@ proptest! {
         {
             let mut out = Vec::new();
             write_proxy_header(&mut out, version, &header);
+            let address_bytes = if addresses.is_some_and(|(client, _)| client.is_ipv4()) { 12 } else { 36 };
+            let tlvs = if version == ProxyVersion::V2 { &out[PREFIX_BYTES + address_bytes..] } else { &[][..] };
+            let expected = ProxyHeader { tlvs, ..expected };
             prop_assert_eq!(read(&out), Ok(ProxyHeaderParse::Header(expected, out.len())));
         }
     }

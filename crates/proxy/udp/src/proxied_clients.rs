@@ -53,7 +53,10 @@ impl ProxiedClients {
     pub(crate) fn read(&mut self, port: &FlowKey, header: &ProxyHeader<'_>) -> Rc<ProxiedClient> {
         let plain = |client: SocketAddr| SocketAddr::new(client.ip().to_canonical(), client.port());
         let client = header.addresses.map_or(port.client(), |(client, _)| plain(client));
-        if let Some(known) = self.latest(port).filter(|known| known.client == client) {
+        let is_same = |known: &Rc<ProxiedClient>| {
+            known.client == client && known.proxy_header_info.tlvs == header.tlvs
+        };
+        if let Some(known) = self.latest(port).filter(is_same) {
             return known;
         }
         // If the new client is rejected, its next datagrams must not pass as those of the previous
@@ -63,6 +66,7 @@ impl ProxiedClients {
             proxy: ClientAddr::Ip(port.client()),
             to: header.addresses.map(|(_, to)| to),
             unique_id: header.unique_id.map(<[u8]>::to_vec),
+            tlvs: header.tlvs.to_vec(),
         });
         let branch = self.by_flow.hasher().hash_one(client) as u32;
         Rc::new(ProxiedClient {

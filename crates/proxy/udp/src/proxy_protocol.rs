@@ -101,6 +101,7 @@ impl SocketHandler {
             is_datagram: true,
             authority: proxied.and_then(|proxied| proxied.authority.as_deref()),
             unique_id: info.and_then(|info| info.unique_id.as_deref()).or(Some(id)),
+            tlvs: info.map_or(&[], |info| info.tlvs.as_slice()),
             ..ProxyHeader::default()
         };
         self.header.clear();

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_config::Protocol;
 use evenkeel_net::{Stream, receive_proxy_header, rt};
 use evenkeel_proxy_protocol::ProxyHeader;
 use evenkeel_state::{AcceptedConnection, ProxyHeaderInfo, TlsInfo};
@@ -58,7 +59,10 @@ impl WorkerContext {
         proxy: ClientAddr,
         is_required: bool,
     ) {
-        let read = receive_proxy_header(&stream, self.buffers(), |header| describe(header, proxy));
+        let is_relayed = entered.view().config.protocol() == Protocol::Tcp;
+        let read = receive_proxy_header(&stream, self.buffers(), |header| {
+            describe(header, proxy, is_relayed)
+        });
         // An HTTP listener may have a shorter header timeout.
         let timeout = entered.view().http.settings.header_timeout.min(HEADER_TIMEOUT);
         let reason = match rt::timeout(timeout, read).await {
@@ -85,13 +89,14 @@ impl WorkerContext {
 }
 
 /// Extracts the client from a header. If the header has no addresses, the proxy's own address
-/// applies.
-fn describe(header: &ProxyHeader<'_>, proxy: ClientAddr) -> ClientDetails {
+/// applies. `is_relayed`: the target gets the client's bytes, and so its protocol.
+fn describe(header: &ProxyHeader<'_>, proxy: ClientAddr, is_relayed: bool) -> ClientDetails {
     let client = header.addresses.map_or(proxy, |(client, _)| ClientAddr::from_socket(client));
     let proxy_header_info = ProxyHeaderInfo {
         proxy,
         to: header.addresses.map(|(_, server)| server),
         unique_id: header.unique_id.map(<[u8]>::to_vec),
+        tlvs: if is_relayed { header.tlvs.to_vec() } else { header.tlvs_without_alpn() },
     };
     let has_tls_info = header.tls.is_some() || header.authority.is_some() || header.alpn.is_some();
     let tls_info = has_tls_info.then(|| {

@@ -1,11 +1,12 @@
 //! The PROXY protocol, as HAProxy and nginx speak it: both in front of us, and both behind.
 
-use std::net::{IpAddr, SocketAddr};
+use std::io::{Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::Path;
 
 use evenkeel_testkit::{
-    Client, Config, ExternalProcess, Nginx, ReadyCheck, ReservedPort, TempDir, command, need,
-    reserve_port, skip,
+    Client, Config, ExternalProcess, Nginx, ReadyCheck, ReservedPort, TempDir, WAIT_TIMEOUT,
+    command, need, reserve_port, skip,
 };
 
 use crate::support::start;
@@ -64,11 +65,7 @@ fn proxy_protocol_works_from_haproxy_to_nginx() {
         assert_eq!(seen, format!("{CLIENT} {CLIENT}"), "{version}");
         let is_up =
             || proxy.admin.target("app", &behind).state == evenkeel_admin_api::TargetState::Up;
-        evenkeel_testkit::wait_until(
-            "nginx to take our health check",
-            evenkeel_testkit::WAIT_TIMEOUT,
-            is_up,
-        );
+        evenkeel_testkit::wait_until("nginx to take our health check", WAIT_TIMEOUT, is_up);
     }
 }
 
@@ -114,5 +111,62 @@ fn proxy_protocol_works_from_nginx_to_haproxy() {
             format!("{CLIENT} {}", front.addr().port()),
             "{version}"
         );
+    }
+}
+
+/// A header of version 2 for 192.0.2.1, with these TLVs and a checksum.
+fn header_with(tlvs: &[u8]) -> Vec<u8> {
+    let len = u16::try_from(12 + 7 + tlvs.len()).unwrap().to_be_bytes();
+    let addresses = [192, 0, 2, 1, 10, 0, 0, 1, 0, 9, 0, 80];
+    let parts: [&[u8]; 5] =
+        [b"\r\n\r\n\0\r\nQUIT\n\x21\x11", &len, &addresses, &[3, 0, 4, 0, 0, 0, 0], tlvs];
+    let mut header = parts.concat();
+    let shift = |sum: u32, _| (sum >> 1) ^ ((sum & 1) * 0x82f6_3b78);
+    let sum = !header.iter().fold(!0, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), shift));
+    header[31..35].copy_from_slice(&sum.to_be_bytes());
+    header
+}
+
+#[test]
+fn tlvs_are_passed_on_with_a_checksum_that_haproxy_accepts() {
+    need!("haproxy");
+    let dir = TempDir::new();
+    let behind = reserve_port();
+    let conf = format!(
+        "frontend f\n mode http\n bind {behind} accept-proxy\n http-request return status 200 \
+         content-type text/plain lf-string \"%ci %[fc_pp_authority] %[fc_pp_unique_id]\"\n"
+    );
+    let _haproxy = haproxy(&dir, &conf, behind.addr());
+    let recorder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let alpn = b"\x01\0\x08http/1.1";
+    let ssl = b"\x20\0\x0f\x01\0\0\0\0\x21\0\x07TLSv1.3";
+    let unknown = [&b"\xea\0\x07\x01vpce-1\xe0\x04\0"[..], &[7; 1024], ssl].concat();
+    let header = header_with(&[&b"\x05\0\x02id\x02\0\x06a.test"[..], alpn, &unknown].concat());
+    for (config, keeps_alpn) in [(Config::tcp(), true), (Config::http(), false)] {
+        let proxy = start(
+            config
+                .target(recorder.local_addr().unwrap())
+                .listener("proxy_protocol = 'require'\ntrusted = '127.0.0.1'")
+                .pool("send_proxy_protocol = 'v2'"),
+        );
+        let request = b"GET / HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n";
+        let mut client = TcpStream::connect(proxy.web()).unwrap();
+        client.write_all(&[&header[..], request].concat()).unwrap();
+        let (mut accepted, _) = recorder.accept().unwrap();
+        accepted.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        let mut sent = vec![0; 16];
+        accepted.read_exact(&mut sent).unwrap();
+        sent.resize(16 + usize::from(u16::from_be_bytes([sent[14], sent[15]])), 0);
+        accepted.read_exact(&mut sent[16..]).unwrap();
+        let has = |part: &[u8]| sent.windows(part.len()).any(|window| window == part);
+        assert!(has(&[&unknown[..], &[3, 0, 4]].concat()), "{sent:?}");
+        assert_eq!(has(alpn), keeps_alpn);
+
+        let mut checker = TcpStream::connect(behind.addr()).unwrap();
+        checker.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        checker.write_all(&[&sent[..], request].concat()).unwrap();
+        let mut response = String::new();
+        checker.read_to_string(&mut response).unwrap();
+        assert!(response.ends_with("192.0.2.1 a.test id"), "{response}");
     }
 }

@@ -77,6 +77,7 @@ pub fn encode_proxy_header(
                 addresses: client.addrs,
                 authority: client.authority.as_deref(),
                 unique_id: Some(&client.unique_id),
+                tlvs: &client.tlvs,
                 ..ProxyHeader::default()
             };
             write_proxy_header(&mut bytes, version, &header);
@@ -166,7 +167,7 @@ mod tests {
         let plain =
             Destination::new(DialAddr::Addresses(Arc::new([at])), None, Duration::from_secs(5));
         let addrs = Some(("192.0.2.1:9".parse().unwrap(), "10.0.0.1:80".parse().unwrap()));
-        let client = OriginalClient { addrs, authority: None, unique_id: vec![] };
+        let client = OriginalClient { addrs, authority: None, unique_id: vec![], tlvs: vec![] };
         let shown = plain.clone().with_client_forwarding(false, Some(ProxyVersion::V1));
         for (to, expected) in [
             (shown.for_client(client), "PROXY TCP4 192.0.2.1 10.0.0.1 9 80\r\n".to_owned()),

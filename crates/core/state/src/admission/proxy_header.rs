@@ -16,6 +16,8 @@ pub struct ProxyHeaderInfo {
     pub to: Option<SocketAddr>,
     /// The proxy's id for the client's connection.
     pub unique_id: Option<Vec<u8>>,
+    /// The TLVs to pass on to targets.
+    pub tlvs: Vec<u8>,
 }
 
 /// Our own id for a client's connection in PROXY headers, if no proxy in front has given it one. It

@@ -41,6 +41,7 @@ impl AdmittedConnection {
             proxy_header_info.and_then(|proxy_header_info| proxy_header_info.unique_id.clone());
         let unique_id = from_proxy
             .unwrap_or_else(|| generate_unique_id(self.live.id()).to_string().into_bytes());
-        OriginalClient { addrs, authority, unique_id }
+        let tlvs = proxy_header_info.map(|info| info.tlvs.clone()).unwrap_or_default();
+        OriginalClient { addrs, authority, unique_id, tlvs }
     }
 }
