@@ -6,7 +6,7 @@ mod cluster;
 mod credentials;
 mod forward;
 mod health;
-mod helpers;
+pub(crate) mod helpers;
 mod intermediaries;
 mod key_rotation;
 mod native_agent;

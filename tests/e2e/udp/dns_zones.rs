@@ -25,12 +25,12 @@ fn config(at: &str, dns: &str, pool: &str) -> String {
     )
 }
 
-fn serve(dns: &str, pool: &str) -> Evenkeel {
+pub(super) fn serve(dns: &str, pool: &str) -> Evenkeel {
     start(config(&non_ephemeral_address(), dns, pool))
 }
 
 /// What `dig` prints, with single spaces between all words.
-fn dig(proxy: &Evenkeel, words: &str) -> String {
+pub(super) fn dig(proxy: &Evenkeel, words: &str) -> String {
     let mut dig = command("dig");
     // From another address, for the reason given in `dns.rs`.
     dig.args([

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use evenkeel_testkit::{Config, WAIT_TIMEOUT, signal, wait_until};
 
+use crate::agents::helpers::{listener, start_agent};
 use crate::support::start;
-use crate::udp::helpers::{EchoServer, UdpClient, non_ephemeral_address};
+use crate::udp::helpers::{EchoServer, UdpClient, non_ephemeral_address, receive_from, socket_at};
 
 #[test]
 fn flow_ends_after_its_reply_or_when_idle() {
@@ -113,4 +114,56 @@ fn shutdown_waits_for_replies_but_not_for_idle_clients() {
     proxy.signal(signal::SIGTERM);
     assert!(proxy.wait_exit(Duration::from_secs(30)).success());
     assert!(begun.elapsed() < Duration::from_secs(30));
+}
+
+#[test]
+fn shutdown_waits_for_a_slow_reply() {
+    let target = socket_at("127.0.0.1");
+    let proxy =
+        start(Config::udp().target(target.local_addr().unwrap()).top_level("grace = '60s'"));
+    let client = UdpClient::new(proxy.web());
+    client.send(b"question");
+    let (_, flow) = receive_from(&target);
+    proxy.signal(signal::SIGTERM);
+    std::thread::sleep(Duration::from_millis(1500));
+    target.send_to(b"answer", flow).unwrap();
+    assert_eq!(client.receive(), b"answer");
+}
+
+/// The default of 30 s cannot be shortened, so one wait serves all cases.
+#[test]
+fn a_configured_idle_timeout_applies_from_the_first_datagram_even_behind_an_agent() {
+    let target = socket_at("127.0.0.1");
+    let at = target.local_addr().unwrap();
+    let config = Config::udp()
+        .target(at)
+        .pool("passive = false")
+        .add_listener("hour", "udp", "app", "idle_timeout = '1h'")
+        .add_listener("written", "udp", "app", "idle_timeout = '10m'")
+        .add_listener("far", "udp", "far", "idle_timeout = '1h'")
+        .append("[pool.far]\ndiscover.agents = 'shop'")
+        .append(listener(""));
+    let proxy = start(config);
+    let _agent = start_agent(&proxy, "udp", "far", at);
+    let begin = |name: &str, is_answered: bool| {
+        let client = UdpClient::new(proxy.listener_addr(name));
+        client.send(b"question");
+        let (_, flow) = receive_from(&target);
+        if is_answered {
+            target.send_to(b"answer", flow).unwrap();
+            assert_eq!(client.receive(), b"answer");
+        }
+        (client, flow)
+    };
+    let kept = ["hour", "written", "far"].map(|name| [begin(name, true), begin(name, false)]);
+    let _default = begin("web", true);
+    std::thread::sleep(Duration::from_secs(30));
+    wait_until("the default to end its flow", WAIT_TIMEOUT, || {
+        proxy.admin.listener("web").open == 0
+    });
+    for (client, flow) in kept.iter().flatten() {
+        target.send_to(b"late", flow).unwrap();
+        assert_eq!(client.receive(), b"late");
+    }
+    assert!(proxy.admin.config().contains("idle_timeout = \"10m\""));
 }

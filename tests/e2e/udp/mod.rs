@@ -3,8 +3,10 @@ pub(crate) mod helpers;
 
 mod addresses;
 mod balance;
+mod broadcast;
 mod dns;
 mod dns_zones;
+mod edns;
 mod failover;
 mod floods;
 mod flow_lifetime;
@@ -13,3 +15,5 @@ mod health;
 mod link_faults;
 mod proxy_protocol;
 mod relay;
+mod reply_ports;
+mod upgrade;

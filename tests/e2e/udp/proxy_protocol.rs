@@ -9,11 +9,11 @@ use crate::udp::helpers::{EchoServer, UdpClient, non_ephemeral_address, wait_end
 
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const SEND_HEADER: &str = "send_proxy_protocol = 'v2'";
-const REQUIRE_HEADER: &str =
+pub(super) const REQUIRE_HEADER: &str =
     "proxy_protocol = 'require'\ntrusted = '127.0.0.1'\nudp.trusted_header = 'every'";
 
 /// A datagram from 192.0.2.`host`:9 to 10.0.0.1:53, with the id `x`.
-fn from(host: u8, payload: &str) -> Vec<u8> {
+pub(super) fn from(host: u8, payload: &str) -> Vec<u8> {
     let rest = [0x21, 0x12, 0, 16, 192, 0, 2, host, 10, 0, 0, 1, 0, 9, 0, 53, 5, 0, 1, b'x'];
     [SIGNATURE, &rest, payload.as_bytes()].concat()
 }
@@ -75,6 +75,19 @@ fn a_listener_behind_a_proxy_counts_the_same_bytes_as_its_flows() {
     let listener = proxy.admin.listener("web");
     let flows = proxy.admin.connections();
     assert_eq!((listener.bytes_in, flows[0].bytes_in), (4, 4));
+}
+
+#[test]
+fn each_datagram_passes_its_tlvs_on() {
+    let server = EchoServer::start("a");
+    let config = Config::udp().target(&server).pool(SEND_HEADER).listener(REQUIRE_HEADER);
+    let proxy = start(config.listener("udp.proxy_header = 'every'"));
+    let front = UdpClient::new(proxy.web());
+    for value in ['a', 'b'] {
+        let mut datagram = from(1, &format!("\x70\0\x01{value}payload"));
+        datagram[15] += 4;
+        assert_eq!(echoed(&front, &datagram), datagram);
+    }
 }
 
 #[test]

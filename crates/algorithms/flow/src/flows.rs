@@ -6,7 +6,7 @@
 //!     │
 //!     ▼       another datagram after a reply, or ESTABLISHED_DATAGRAMS in total
 //! new flow ──────────────────────────────────────────▶ established flow
-//!     ├─▶ idle for NEW_FLOW_IDLE_TIMEOUT                   ├─▶ idle for the configured timeout
+//!     ├─▶ idle for that, or NEW_FLOW_IDLE_TIMEOUT          ├─▶ idle for the configured timeout
 //!     ├─▶ evicted, longest idle first                      └─▶ evicted, only if few flows are new
 //!     └─▶ all expected replies arrived
 //! ```
@@ -23,6 +23,7 @@ mod simulation;
 mod tests;
 
 use std::fmt;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use evenkeel_types::Reason;
@@ -35,8 +36,8 @@ use records::{FlowRecord, FlowRecords};
 pub use key::FlowKey;
 pub use listing::FlowSummary;
 
-/// A new flow ends after this time without a datagram, if `idle` is not shorter. Linux's connection
-/// tracking uses the same time for the same purpose (`nf_conntrack_udp_timeout`).
+/// See [`FlowConfig::expires_new_early`]. Linux's connection tracking uses the same time for the
+/// same purpose (`nf_conntrack_udp_timeout`).
 const NEW_FLOW_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A flow with this many datagrams from the client is established even without a reply: media
 /// streams get none.
@@ -49,6 +50,8 @@ const NEW_FLOW_SHARE_DIVISOR: u32 = 8;
 pub struct FlowConfig {
     /// After this time without a datagram; `None`: never.
     pub idle: Option<Duration>,
+    /// New flows end after 30 seconds without a datagram, if `idle` is not shorter.
+    pub expires_new_early: bool,
     /// End after this many replies to each datagram; `None`: any number may come. With 0, none is
     /// expected, and all flows share a socket.
     pub replies: Option<u32>,
@@ -337,6 +340,11 @@ impl<T> FlowTable<T> {
         self.mappings.flow(&by, socket).map(FlowId)
     }
 
+    /// The targets of a group that have this IP address, and have or recently had flows.
+    pub fn peers_at(&self, group: u16, ip: IpAddr) -> impl Iterator<Item = TargetPeer> {
+        self.mappings.peers_at(group, ip)
+    }
+
     /// How long the client's last datagram was, in bytes.
     pub fn last_len(&self, flow: FlowId) -> usize {
         usize::from(self.records.at(flow.0).last_len)
@@ -432,7 +440,8 @@ impl<T> FlowTable<T> {
             let oldest = order.oldest()?;
             Some((self.records.at(oldest).last_seen_ns.saturating_add(nanos(idle)), oldest))
         };
-        let new = due(self.new, idle.min(NEW_FLOW_IDLE_TIMEOUT));
+        let limit = if self.config.expires_new_early { NEW_FLOW_IDLE_TIMEOUT } else { idle };
+        let new = due(self.new, idle.min(limit));
         let established = due(self.established, idle);
         new.into_iter().chain(established).min()
     }

@@ -5,7 +5,7 @@
 //! single flow. Flows to the same target need separate sockets.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::lru_list::NIL;
 
@@ -285,6 +285,13 @@ impl SocketMappings {
     pub(crate) fn flow(&self, peer: &TargetPeer, socket: u32) -> Option<u32> {
         let target = &self.targets[*self.by_peer.get(peer)? as usize];
         target.flows.get(socket as usize).copied().filter(|flow| *flow < RETIRED)
+    }
+
+    /// The targets of a group that have this IP address.
+    pub(crate) fn peers_at(&self, group: u16, ip: IpAddr) -> impl Iterator<Item = TargetPeer> {
+        let first = TargetPeer { group, address: SocketAddr::new(ip, 0) };
+        let following = self.by_peer.range(first..).map(|(peer, _)| *peer);
+        following.take_while(move |peer| peer.group == group && peer.address.ip() == ip)
     }
 
     /// Records a reply that belongs to no flow.

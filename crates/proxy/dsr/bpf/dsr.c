@@ -5,6 +5,8 @@
 
 // How long a flow is remembered after a single packet, or after the client's FIN or RST.
 #define BRIEF_SECONDS 30
+// A flag in `idle_seconds`: they apply to a UDP flow after a single packet too.
+#define IDLE_IS_SET (1u << 31)
 // How long a closing flow counts as open after a packet: its client may still be acknowledging an answer.
 #define CLOSING_SECONDS 2
 #define FRAGMENT_SECONDS 3
@@ -85,10 +87,11 @@ INLINE struct target *target_of(const struct service *service, u64 key) {
     return map_lookup(&targets, &key);
 }
 
-INLINE void prolong(struct flow *flow, const struct service *service, u8 tcp_flags, u32 now) {
-    if (tcp_flags & (FIN | RST)) flow->state = CLOSING;
-    u32 seconds = service->idle_seconds;
-    if (flow->state != ESTABLISHED && seconds > BRIEF_SECONDS) seconds = BRIEF_SECONDS;
+INLINE void prolong(struct flow *flow, const struct service *service, const struct member *member, u32 now) {
+    if (member->tcp_flags & (FIN | RST)) flow->state = CLOSING;
+    u32 seconds = service->idle_seconds & ~IDLE_IS_SET;
+    int is_kept = (service->idle_seconds & IDLE_IS_SET) && member->key.to.protocol == UDP;
+    if (flow->state != ESTABLISHED && !is_kept && seconds > BRIEF_SECONDS) seconds = BRIEF_SECONDS;
     flow->expires = now + seconds;
     flow->open_until = now + (flow->state == CLOSING ? CLOSING_SECONDS : seconds);
 }
@@ -102,7 +105,7 @@ INLINE struct target *choose(const struct service *service, const struct member 
     if (target) {
         if (member->only_follows) return target;
         if (known->state == NEW && !is_syn) known->state = ESTABLISHED;
-        prolong(known, service, member->tcp_flags, now);
+        prolong(known, service, member, now);
         return target;
     }
     struct table *table = map_lookup(&tables, &service->index);
@@ -112,7 +115,7 @@ INLINE struct target *choose(const struct service *service, const struct member 
     struct flow flow = { .target = table->targets[entry], .state = NEW };
     target = target_of(service, flow.target);
     if (!target || member->only_follows) return target;
-    prolong(&flow, service, member->tcp_flags, now);
+    prolong(&flow, service, member, now);
     // If this fails, the table still gives the same answer for the next packet.
     map_update(&flows, &member->key, &flow, 0);
     struct counter *counter = map_lookup(&counters, &target->counter);

@@ -19,6 +19,8 @@ pub(crate) const REASONS: [Reason; 5] = [
 ];
 /// In seconds: 34 years, which can be added to the clock.
 const NO_TIMEOUT_SECONDS: u32 = 1 << 30;
+/// A flag in the idle timeout: it applies to a UDP flow after a single packet too.
+const IDLE_IS_SET: u32 = 1 << 31;
 /// The length of both kinds of [`TriePrefix`].
 const PREFIX_BITS: u32 = 160;
 
@@ -82,7 +84,8 @@ pub(crate) fn service(
         service.idle_timeout.and_then(|time| u32::try_from(time.as_millis().div_ceil(1000)).ok());
     [
         index,
-        idle.unwrap_or(NO_TIMEOUT_SECONDS),
+        idle.unwrap_or(NO_TIMEOUT_SECONDS)
+            | if service.is_idle_timeout_set { IDLE_IS_SET } else { 0 },
         hashes_port.into(),
         (*access != AccessList::default()).into(),
     ]

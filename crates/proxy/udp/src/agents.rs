@@ -5,6 +5,7 @@
 //! has the number of a socket.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -12,14 +13,16 @@ use std::time::Duration;
 
 use evenkeel_flow::TargetPeer;
 use evenkeel_net::datagram::{Batch, DatagramStream};
-use evenkeel_net::{BufferPool, Dial};
+use evenkeel_net::{BufferPool, Dial, rt};
 use evenkeel_state::uptime;
-use evenkeel_tunnel_transport::FlowAddrs;
+use evenkeel_tunnel_transport::{DatagramControl, FlowAddrs, SessionOffer};
 use evenkeel_types::{AgentId, Destination, DialAddr, Reason};
 
 /// A stream that ends sooner than this after its dial counts as failed, and rejects datagrams for
 /// the same time.
 const REDIAL_DELAY: Duration = Duration::from_secs(1);
+/// The pause before a session is offered again, after an agent's old process has rejected it.
+const REOFFER_DELAY: Duration = Duration::from_millis(10);
 /// 100::/64 is the discard-only prefix (RFC 6666).
 const AGENT_ADDR_PREFIX: u128 = 0x100 << 112;
 
@@ -40,11 +43,27 @@ pub(crate) struct AgentStreams {
     dial: Rc<dyn Dial>,
     buffers: BufferPool,
     pub(crate) streams: BTreeMap<TargetPeer, AgentStream>,
+    /// The sessions of the old process, by agent, until they have a stream again.
+    pub(crate) inherited: HashMap<SocketAddr, u64>,
+    /// See [`SessionOffer::idle_timeout_ms`].
+    idle_timeout_ms: u64,
+}
+
+/// Opens the streams of one session.
+#[derive(Debug)]
+struct SessionDialer {
+    dial: Rc<dyn Dial>,
+    buffers: BufferPool,
+    to: Destination,
+    offer: SessionOffer,
 }
 
 #[derive(Debug)]
 pub(crate) struct AgentStream {
     pub(crate) stream: DatagramStream,
+    /// The stream to the agent's old process, which still carries replies.
+    previous: Option<DatagramStream>,
+    dialer: SessionDialer,
     /// When it was dialled, or has failed.
     since: Duration,
     has_failed: bool,
@@ -59,7 +78,23 @@ pub(crate) struct AgentStream {
 
 impl AgentStreams {
     pub(crate) fn new(dial: Rc<dyn Dial>, buffers: BufferPool) -> Self {
-        Self { dial, buffers, streams: BTreeMap::new() }
+        Self {
+            dial,
+            buffers,
+            streams: BTreeMap::new(),
+            inherited: HashMap::new(),
+            idle_timeout_ms: 0,
+        }
+    }
+
+    /// Tells the agents how long flows last.
+    pub(crate) fn set_idle_timeout_ms(&mut self, idle_timeout_ms: u64) {
+        if std::mem::replace(&mut self.idle_timeout_ms, idle_timeout_ms) != idle_timeout_ms {
+            for agent in self.streams.values_mut() {
+                agent.dialer.offer.idle_timeout_ms = idle_timeout_ms;
+                agent.stream.send_control(DatagramControl::Offer(agent.dialer.offer));
+            }
+        }
     }
 
     /// Opens a stream, unless there is one, or one has just failed.
@@ -67,16 +102,26 @@ impl AgentStreams {
         if self.streams.get(&peer).is_some_and(|known| !known.is_expired(now)) {
             return;
         }
-        // PROXY headers belong in front of datagrams, not of the stream.
-        let dial = Rc::clone(&self.dial);
-        let to = Destination::new(target.addr().clone(), None, target.timeout());
-        let stream =
-            DatagramStream::new(Box::pin(async move { dial.dial(&to).await }), &self.buffers);
+        let inherited = self.inherited.remove(&peer.address);
+        let dialer = SessionDialer {
+            dial: Rc::clone(&self.dial),
+            buffers: self.buffers.clone(),
+            // PROXY headers belong in front of datagrams, not of the stream.
+            to: Destination::new(target.addr().clone(), None, target.timeout()),
+            offer: SessionOffer {
+                id: inherited.unwrap_or_else(|| RandomState::new().hash_one(now)),
+                is_resumed: inherited.is_some(),
+                idle_timeout_ms: self.idle_timeout_ms,
+            },
+        };
+        let stream = dialer.open(Duration::ZERO, None);
         let (owners, sockets) = Default::default();
         self.streams.insert(
             peer,
             AgentStream {
                 stream,
+                previous: None,
+                dialer,
                 since: now,
                 has_failed: false,
                 is_unreported: false,
@@ -117,18 +162,69 @@ impl AgentStreams {
         slot: usize,
     ) -> Result<(), Reason> {
         let agent = self.streams.get_mut(&peer).ok_or(Reason::AgentGone)?;
-        if let Some(before) = agent.owners.insert(socket, ends).filter(|before| *before != ends)
-            && agent.sockets.get(&before) == Some(&socket)
-        {
-            agent.sockets.remove(&before);
-        }
-        agent.sockets.insert(ends, socket);
+        agent.assign(socket, ends);
         (agent.is_unreported, agent.has_sent) = (false, true);
         agent.stream.send(batch, slot, ends)
     }
 }
 
+impl SessionDialer {
+    /// Dials after `delay`, and offers the session.
+    fn open(&self, delay: Duration, previous: Option<&mut DatagramStream>) -> DatagramStream {
+        let dial = Rc::clone(&self.dial);
+        let to = self.to.clone();
+        let dialling = async move {
+            if !delay.is_zero() {
+                rt::sleep(delay).await;
+            }
+            dial.dial(&to).await
+        };
+        let mut stream = DatagramStream::new(Box::pin(dialling), &self.buffers);
+        stream.send_control(DatagramControl::Offer(self.offer));
+        if self.offer.is_resumed {
+            stream.hold_until_accepted(previous);
+        }
+        stream
+    }
+}
+
 impl AgentStream {
+    /// Records which flow has a socket number.
+    pub(crate) fn assign(&mut self, socket: u32, ends: FlowAddrs) {
+        if let Some(before) = self.owners.insert(socket, ends).filter(|before| *before != ends)
+            && self.sockets.get(&before) == Some(&socket)
+        {
+            self.sockets.remove(&before);
+        }
+        self.sockets.insert(ends, socket);
+    }
+
+    /// The session's id, unless the agent has lost its flows or does not support sessions.
+    pub(crate) fn session(&self) -> Option<u64> {
+        let is_known = self.dialer.offer.is_resumed || self.stream.peer().has_accepted;
+        (is_known && !self.has_failed).then_some(self.dialer.offer.id)
+    }
+
+    /// Like [`DatagramStream::flush`].
+    pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
+        self.previous.iter_mut().for_each(|previous| previous.flush(cx));
+        self.stream.flush(cx);
+    }
+
+    /// Continues the session on a new stream, which is to reach the agent's new process.
+    #[cold]
+    fn follow_agent(&mut self) {
+        let was_served = self.stream.peer().has_accepted;
+        let delay = if was_served { Duration::ZERO } else { REOFFER_DELAY };
+        self.dialer.offer.is_resumed = true;
+        let next = self.dialer.open(delay, Some(&mut self.stream));
+        let mut previous = std::mem::replace(&mut self.stream, next);
+        if was_served {
+            previous.finish();
+            self.previous = Some(previous);
+        }
+    }
+
     /// Like [`DatagramStream::poll_receive`], but reports the end only once.
     pub(crate) fn poll_receive(
         &mut self,
@@ -138,7 +234,17 @@ impl AgentStream {
         if self.has_failed {
             return Poll::Pending;
         }
-        self.stream.poll_receive(cx, batch).map_err(|reason| {
+        match self.previous.as_mut().map(|previous| previous.poll_receive(cx, batch)) {
+            Some(Poll::Ready(Ok(count))) => return Poll::Ready(Ok(count)),
+            Some(Poll::Ready(Err(_))) => self.previous = None,
+            Some(Poll::Pending) | None => {}
+        }
+        let received = self.stream.poll_receive(cx, batch);
+        if self.stream.peer().is_moving {
+            self.follow_agent();
+            return Poll::Ready(Ok(if let Poll::Ready(Ok(count)) = received { count } else { 0 }));
+        }
+        received.map_err(|reason| {
             self.has_failed = true;
             // After a long life, it has only lost its tunnel, and the next datagram may dial again.
             if reason != Reason::StreamReset {

@@ -13,6 +13,7 @@ use evenkeel_types::ClientAddr;
 
 use crate::agents::leads_to;
 use crate::proxied_clients::ProxiedClient;
+use crate::reply_port::TargetPorts;
 
 /// What belongs to a flow for as long as it lasts.
 #[derive(Debug)]
@@ -21,12 +22,13 @@ pub(crate) struct FlowState {
     pub(crate) permit: ListenerPermit,
     /// The snapshot generation for which `affinity` was evaluated; only its lowest bits, which are
     /// enough to detect a change.
-    pub(crate) checked_generation: u32,
+    pub(crate) checked_generation: u16,
     pub(crate) affinity: FlowAffinity,
     /// How often its last datagram was rejected and resent elsewhere.
     pub(crate) repeats: u8,
     /// A PROXY header has been sent to its target.
     pub(crate) has_sent_header: bool,
+    pub(crate) ports: TargetPorts,
 }
 
 /// Whether a flow may stay with its target.

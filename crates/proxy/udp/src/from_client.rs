@@ -5,25 +5,25 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use evenkeel_config::{FlowKeyMode, OnDown};
+use evenkeel_config::{FlowKeyMode, OnDown, ReplyPort};
 use evenkeel_flow::{FlowConfig, FlowId, FlowKey, TargetPeer};
 use evenkeel_net::datagram::{Batch, RecvMeta, Transmit, is_own_socket};
 use evenkeel_net::socket::failed_addrs;
 use evenkeel_state::{Lease, TargetSelector, flow_affinity_key};
 use evenkeel_tunnel_transport::FlowAddrs;
-use evenkeel_types::{ClientAddr, Reason, TargetId};
+use evenkeel_types::{ClientAddr, Destination, Reason, TargetId};
 
 use crate::agents::leads_to;
 use crate::flow::{FlowAffinity, FlowState};
-use crate::handler::SocketHandler;
+use crate::handler::{REPLY_TIMEOUT, SocketHandler};
 use crate::listener::CloseMode;
+use crate::reply_port::{TargetPorts, is_tftp_request};
 use crate::upstream::SocketId;
 
-/// A draining or removed target counts as unresponsive once a reply has been outstanding for this
-/// long.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// An active client's affinity entry is refreshed about this often, well before it expires.
+/// A flow's affinity entry is refreshed about this often, well before it expires.
 const AFFINITY_REFRESH_INTERVAL: Duration = Duration::from_secs(900);
+/// How many targets with one IP address can reply from other ports.
+const MAX_LANES: u16 = 256;
 
 impl SocketHandler {
     /// Receives and forwards the datagrams of clients.
@@ -54,6 +54,9 @@ impl SocketHandler {
         }
         let now = evenkeel_state::uptime();
         for slot in 0..count {
+            if self.is_copy(batch, slot) {
+                continue;
+            }
             if batch.meta(slot).segment > 0 && self.settings.splits {
                 batch.for_each_segment(slot, |batch| {
                     self.handle_datagram(batch, slot, now);
@@ -67,7 +70,18 @@ impl SocketHandler {
         Poll::Ready(())
     }
 
-    fn handle_datagram(&mut self, batch: &mut Batch, slot: usize, now: Duration) {
+    /// The socket of every worker gets a broadcast, and only the first worker handles it.
+    pub(crate) fn is_copy(&self, batch: &Batch, slot: usize) -> bool {
+        batch.meta(slot).is_broadcast && self.worker.id.0 != 0
+    }
+
+    pub(crate) fn handle_datagram(&mut self, batch: &mut Batch, slot: usize, now: Duration) {
+        if let Some(awaited) = &mut self.awaited {
+            let pool = self.view.as_ref().and_then(|view| view.default_pool());
+            if awaited.hold(batch, slot, pool.is_some_and(|pool| pool.awaits_agents)) {
+                return;
+            }
+        }
         let flow = self.flow_of(batch, slot, now);
         // Measure only now that the PROXY header is stripped, to match what the flow counts.
         let arrived = batch.meta(slot);
@@ -87,10 +101,11 @@ impl SocketHandler {
         if is_truncated {
             return Err(Reason::DatagramTooLarge);
         }
-        let Some(proxied) = self.take_header(batch, slot)? else {
-            return self.flow_for(FlowKey::new(from, to), 0, from, now);
-        };
-        let flow = self.flow_for(FlowKey::new(from, to), proxied.branch, proxied.client, now)?;
+        let proxied = self.take_header(batch, slot)?;
+        let sender = FlowKey::new(from, to);
+        let datagram = batch.bytes(slot);
+        let Some(proxied) = proxied else { return self.flow_for(sender, 0, from, datagram, now) };
+        let flow = self.flow_for(sender, proxied.branch, proxied.client, datagram, now)?;
         self.proxied.attach(self.flows.key(flow), proxied);
         Ok(flow)
     }
@@ -102,6 +117,7 @@ impl SocketHandler {
         sender: FlowKey,
         branch: u32,
         client: SocketAddr,
+        datagram: &[u8],
         now: Duration,
     ) -> Result<FlowId, Reason> {
         if self.settings.flow == FlowKeyMode::Datagram {
@@ -110,7 +126,7 @@ impl SocketHandler {
             let key = sender.subflow(branch ^ lease.id().0);
             return match self.find_flow(&key, now)? {
                 Some(flow) => self.follow(flow, lease, now),
-                None => self.begin(key, lease, now),
+                None => self.begin(key, lease, datagram, now),
             };
         }
         let key = sender.subflow(branch);
@@ -119,7 +135,7 @@ impl SocketHandler {
         }
         self.admit(sender.client(), client)?;
         let lease = self.choose(client, None)?;
-        self.begin(key, lease, now)
+        self.begin(key, lease, datagram, now)
     }
 
     /// The flow with this key. One that began under `answers = 0` gets a socket of its own once
@@ -203,16 +219,65 @@ impl SocketHandler {
         }
     }
 
-    pub(crate) fn begin(
+    /// Refreshes the affinity of idle flows, whose `idle_timeout` may be longer than an entry lasts.
+    /// `before`: the time of the previous call.
+    pub(crate) fn refresh_idle_affinity(&self, before: Duration, now: Duration) {
+        let period = |time: Duration| time.as_secs() / AFFINITY_REFRESH_INTERVAL.as_secs();
+        if period(before) == period(now) {
+            return;
+        }
+        for flow in self.flows.ids() {
+            if now.saturating_sub(self.flows.last_seen(flow)) >= AFFINITY_REFRESH_INTERVAL {
+                self.remember(self.client(flow), self.flows.payload(flow).lease.id());
+            }
+        }
+    }
+
+    /// How to reach a target. With `needs_lane`, it shares no sockets with another port of its
+    /// address.
+    fn peer(&mut self, to: &Destination, needs_lane: bool) -> Option<TargetPeer> {
+        let shared = self.upstream.peer(to, 0)?;
+        if !needs_lane || self.upstream.is_for_agents(shared.group) {
+            return Some(shared);
+        }
+        let lanes = (1..=MAX_LANES).filter_map(|lane| self.upstream.peer(to, lane));
+        let is_alone = |peer: &TargetPeer| {
+            self.flows.peers_at(peer.group, peer.address.ip()).all(|other| other == *peer)
+        };
+        lanes.filter(is_alone).chain([shared]).next()
+    }
+
+    /// Whether a flow needs a lane at its next target too.
+    fn has_lane(&self, flow: FlowId) -> bool {
+        self.upstream.lane(self.flows.mapping(flow).1.group) > 0
+    }
+
+    /// Begins a flow whose first datagram is this one.
+    fn begin(
         &mut self,
         key: FlowKey,
         lease: Lease,
+        datagram: &[u8],
         now: Duration,
     ) -> Result<FlowId, Reason> {
-        let peer = self.upstream.peer(lease.destination()).ok_or_else(|| {
+        let needs_lane = match self.settings.reply_port {
+            Some(mode) => mode != ReplyPort::Same,
+            None => is_tftp_request(datagram),
+        };
+        let peer = self.peer(lease.destination(), needs_lane).ok_or_else(|| {
             lease.failed(Reason::NotResolved);
             Reason::NotResolved
         })?;
+        self.begin_at(key, lease, peer, now)
+    }
+
+    pub(crate) fn begin_at(
+        &mut self,
+        key: FlowKey,
+        lease: Lease,
+        peer: TargetPeer,
+        now: Duration,
+    ) -> Result<FlowId, Reason> {
         let view = self.view.clone().ok_or(Reason::Draining)?;
         if view.live.open() >= view.config.max_connections
             && let Some(ended) = self.flows.evict(now)
@@ -228,6 +293,7 @@ impl SocketHandler {
             affinity: FlowAffinity::Good,
             repeats: 0,
             has_sent_header: false,
+            ports: TargetPorts::default(),
         };
         let (flow, replaced) = self.flows.begin(key, peer, state, now);
         replaced.into_iter().for_each(|ended| self.close(ended));
@@ -338,9 +404,12 @@ impl SocketHandler {
     /// Another address of the flow's target, if its own has failed more recently.
     pub(crate) fn better_address(&mut self, flow: FlowId) -> Option<TargetPeer> {
         let current = self.flows.mapping(flow).1.address;
-        let best = self.upstream.peer(self.flows.payload(flow).lease.destination())?;
-        (best.address != current && failed_addrs::sorted(&[current, best.address])[0] != current)
-            .then_some(best)
+        let best = self.upstream.peer(self.flows.payload(flow).lease.destination(), 0)?;
+        if best.address == current || failed_addrs::sorted(&[current, best.address])[0] == current {
+            return None;
+        }
+        let to = self.flows.payload(flow).lease.destination().clone();
+        self.peer(&to, self.has_lane(flow))
     }
 
     pub(crate) fn redirect(
@@ -349,7 +418,8 @@ impl SocketHandler {
         lease: Lease,
         now: Duration,
     ) -> Result<FlowId, Reason> {
-        let peer = self.upstream.peer(lease.destination()).ok_or(Reason::NotResolved)?;
+        let peer =
+            self.peer(lease.destination(), self.has_lane(flow)).ok_or(Reason::NotResolved)?;
         let generation = self.generation();
         let state = self.flows.payload_mut(flow);
         (state.lease, state.affinity, state.checked_generation) =
@@ -363,7 +433,9 @@ impl SocketHandler {
         peer: TargetPeer,
         now: Duration,
     ) -> Result<FlowId, Reason> {
-        self.flows.payload_mut(flow).has_sent_header = false;
+        let state = self.flows.payload_mut(flow);
+        state.has_sent_header = false;
+        state.ports.reset();
         let (flow, replaced) = self.flows.redirect(flow, peer, now);
         replaced.into_iter().for_each(|ended| self.close(ended));
         self.open_socket(flow, now)
@@ -378,6 +450,8 @@ impl SocketHandler {
         let replies = self.flows.config().replies;
         let state = self.flows.payload_mut(flow);
         state.repeats = 0;
+        let is_strict = self.settings.reply_port == Some(ReplyPort::Same);
+        state.ports.handle_request(!is_strict && is_tftp_request(batch.bytes(slot)));
         state.lease.counters().bytes_to.add(len as u64);
         if let Some(replies @ 1..) = replies {
             state.lease.expect_replies(replies.saturating_mul(datagrams));
@@ -402,9 +476,11 @@ impl SocketHandler {
             self.send_to_targets(batch, now);
             self.through = through;
         }
+        let mut to = peer.address;
+        to.set_port(self.flows.payload(flow).ports.followed().unwrap_or(to.port()));
         self.transmits.push(Transmit {
             slot,
-            to: peer.address,
+            to,
             from: from.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         });
     }
@@ -418,12 +494,19 @@ impl SocketHandler {
         if state.affinity != FlowAffinity::Ending {
             self.agents.ensure(peer, state.lease.destination(), now);
         }
-        let ends = FlowAddrs { client: self.client(flow), local: self.flows.key(flow).local() };
+        let ends = self.flow_addrs(flow);
         // Behind a new stream, the service sees a new flow.
         if self.settings.proxy_header.is_some() && !self.agents.knows(peer, ends) {
             self.flows.payload_mut(flow).has_sent_header = false;
         }
         ends
+    }
+
+    /// What identifies a flow in a stream, which does not carry the scope of a link-local client.
+    pub(crate) fn flow_addrs(&self, flow: FlowId) -> FlowAddrs {
+        let client = self.client(flow);
+        let local = self.flows.key(flow).local();
+        FlowAddrs { client: SocketAddr::new(client.ip(), client.port()), local }
     }
 
     fn enqueue_for_agent(

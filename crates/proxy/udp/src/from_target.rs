@@ -20,6 +20,10 @@ const MAX_DATAGRAMS_PER_TURN: usize = 16;
 impl SocketHandler {
     /// Receives the replies of targets and relays them to the clients.
     pub(crate) fn poll_targets(&mut self, cx: &mut Context<'_>, batch: &mut Batch) -> Poll<()> {
+        // Replies wait in the kernel until there is a stream for them again.
+        if !self.listener.socket.can_send() {
+            return Poll::Pending;
+        }
         if self.ready.is_empty() {
             match self.upstream.poll_ready(cx, &mut self.ready) {
                 Poll::Pending | Poll::Ready(Err(_)) => return Poll::Pending,
@@ -44,13 +48,13 @@ impl SocketHandler {
                 .socket(from)
                 .map_or(0, |socket| socket.receive(batch, filled, MAX_DATAGRAMS_PER_TURN));
             for slot in filled..filled + count {
-                self.deliver(
-                    batch,
-                    TargetPeer { group: from.group, address: batch.meta(slot).from },
-                    from.number,
-                    slot,
-                    now,
-                );
+                let sender = TargetPeer { group: from.group, address: batch.meta(slot).from };
+                match self.target_of_reply(sender, from.number, now) {
+                    Some(peer) => self.deliver(batch, peer, from.number, slot, now),
+                    None => {
+                        self.drop_datagrams(Reason::UnexpectedAnswer, batch.meta(slot).datagrams());
+                    }
+                }
             }
             filled += count;
             if count < MAX_DATAGRAMS_PER_TURN {
@@ -71,7 +75,7 @@ impl SocketHandler {
         let mut polled = Poll::Pending;
         let now = uptime();
         for (peer, agent) in &mut streams {
-            agent.stream.flush(cx);
+            agent.flush(cx);
             let Poll::Ready(received) = agent.poll_receive(cx, batch) else { continue };
             let received = received
                 .inspect_err(|reason| self.drop_datagrams(*reason, agent.stream.take_unsent()));
@@ -87,6 +91,31 @@ impl SocketHandler {
         }
         self.agents.streams = streams;
         polled
+    }
+
+    /// The target that a reply counts as coming from. `None` if its flow rejects the sender's port.
+    fn target_of_reply(
+        &mut self,
+        sender: TargetPeer,
+        number: u32,
+        now: Duration,
+    ) -> Option<TargetPeer> {
+        if let Some(flow) = self.flows.flow_at(sender, number) {
+            self.flows.payload_mut(flow).ports.handle_own_reply();
+            return Some(sender);
+        }
+        let Some(peer) = self.only_target_at(sender) else { return Some(sender) };
+        let Some(flow) = self.flows.flow_at(peer, number) else { return Some(peer) };
+        let is_waiting = !self.flows.waiting_time(flow, now + Duration::from_nanos(1)).is_zero();
+        let ports = &mut self.flows.payload_mut(flow).ports;
+        ports.accept(sender.address.port(), self.settings.reply_port, is_waiting).then_some(peer)
+    }
+
+    /// The target with the sender's IP address. `None` if its group has several, since a reply must
+    /// never reach the wrong client.
+    fn only_target_at(&self, sender: TargetPeer) -> Option<TargetPeer> {
+        let mut peers = self.flows.peers_at(sender.group, sender.address.ip());
+        peers.next().filter(|_| peers.next().is_none())
     }
 
     /// Finds the flow that a reply belongs to, and queues the reply for its client.
@@ -150,6 +179,15 @@ impl SocketHandler {
                 continue;
             }
             let peer = TargetPeer { group: from.group, address: rejection.peer };
+            if let Some(target) = self.only_target_at(peer).filter(|target| *target != peer)
+                && let Some(flow) = self.flows.flow_at(target, from.number)
+            {
+                // A followed port has closed, which does not count against the target.
+                let ports = &mut self.flows.payload_mut(flow).ports;
+                if ports.followed() == Some(peer.address.port()) {
+                    ports.reset();
+                }
+            }
             // ICMP errors contain only the beginning of a long datagram.
             let is_whole = self.flows.flow_at(peer, from.number).is_some_and(|flow| {
                 self.remove_header(batch, flow, 0) && self.flows.last_len(flow) == batch.meta(0).len

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use evenkeel_config::{FlowKeyMode, OnDown, ProxyHeaderMode, UdpService};
+use evenkeel_config::{FlowKeyMode, OnDown, ProxyHeaderMode, ReplyPort, UdpService};
 use evenkeel_flow::{EndedFlow, FlowConfig, FlowTable};
 use evenkeel_net::datagram::{Batch, Readiness, Transmit};
 use evenkeel_net::{DrainWatch, rt};
@@ -14,6 +14,7 @@ use evenkeel_types::Reason;
 
 use crate::agents::AgentStreams;
 use crate::flow::{FlowState, close};
+use crate::handover::AwaitedFlows;
 use crate::listener::{CloseMode, UdpListener};
 use crate::proxied_clients::ProxiedClients;
 use crate::upstream::{SocketId, UpstreamSockets};
@@ -24,6 +25,12 @@ const MAX_ROUNDS: usize = 4;
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// While its socket is closing, a flow ends after so much silence.
 const CLOSING_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often flows are checked for that.
+const CLOSING_TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// A target counts as unresponsive once a reply has been outstanding for this long.
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often flows from the old process look for their agents.
+const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait for the kernel to have memory again.
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A distant deadline, used while there is nothing to do until a datagram arrives.
@@ -39,6 +46,11 @@ pub(crate) struct SocketHandler {
     pub(crate) ending: DrainWatch,
     /// When its remaining flows are closed.
     end: Option<Duration>,
+    /// When they were last checked for outstanding replies.
+    drain_checked: Duration,
+    /// They continue in a new process.
+    pub(crate) has_handed_over: bool,
+    pub(crate) awaited: Option<AwaitedFlows>,
     /// The listener, as soon as it is known.
     pub(crate) view: Option<CachedView>,
     generation: u64,
@@ -77,7 +89,11 @@ pub(crate) struct ListenerSettings {
     pub(crate) proxy_header: Option<ProxyHeaderMode>,
     /// Datagrams that the kernel has joined (GRO) must be handled one by one.
     pub(crate) splits: bool,
+    /// `None`: it depends on the flow.
+    pub(crate) reply_port: Option<ReplyPort>,
     max_sockets: u32,
+    /// What a balancer had offered when the settings were made.
+    offered_idle_timeout_ms: u64,
 }
 
 impl SocketHandler {
@@ -87,13 +103,16 @@ impl SocketHandler {
         responder: Responder,
         agents: AgentStreams,
     ) -> io::Result<Self> {
-        let terms = FlowConfig { idle: None, replies: None, sockets: 1 };
+        let terms = FlowConfig { idle: None, expires_new_early: true, replies: None, sockets: 1 };
         let view = worker.view(&listener.name());
         let mut handler = Self {
             responder,
             worker: Rc::clone(worker),
             ending: listener.ending.signal().watch(),
             end: None,
+            drain_checked: Duration::ZERO,
+            has_handed_over: false,
+            awaited: None,
             view,
             generation: 0,
             settings: ListenerSettings {
@@ -101,7 +120,9 @@ impl SocketHandler {
                 on_down: OnDown::Move,
                 proxy_header: None,
                 splits: false,
+                reply_port: None,
                 max_sockets: 1,
+                offered_idle_timeout_ms: 0,
             },
             flows: FlowTable::new(terms, worker.random()),
             upstream: UpstreamSockets::new()?,
@@ -129,10 +150,11 @@ impl SocketHandler {
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, batch: &mut Batch) -> Poll<()> {
         self.refresh();
         self.ending.register_waker(cx);
-        self.move_flows();
+        self.resume_flows(batch);
         let mut rounds = MAX_ROUNDS;
         loop {
             let requests = self.poll_clients(cx, batch);
+            self.hand_over_flows();
             let replies = self.poll_targets(cx, batch);
             let agents = self.poll_agents(cx, batch);
             self.listener.socket.flush(cx);
@@ -145,6 +167,9 @@ impl SocketHandler {
                 rt::wake_next_turn(cx.waker());
                 break;
             }
+        }
+        if self.listener.socket.offered_idle_timeout_ms() != self.settings.offered_idle_timeout_ms {
+            self.apply_config();
         }
         self.poll_commands(cx);
         self.poll_timers(cx);
@@ -173,7 +198,10 @@ impl SocketHandler {
         }
     }
 
-    pub(crate) fn close(&mut self, ended: EndedFlow<FlowState>) {
+    pub(crate) fn close(&mut self, mut ended: EndedFlow<FlowState>) {
+        if self.has_handed_over && ended.reason != Reason::Finished {
+            ended.reason = Reason::HandedOver;
+        }
         let key = ended.key;
         let proxied = self.proxied.of(&key);
         if let Some(view) = &self.view {
@@ -185,8 +213,8 @@ impl SocketHandler {
     }
 
     /// The lowest bits of the snapshot's number.
-    pub(crate) fn generation(&self) -> u32 {
-        self.generation as u32
+    pub(crate) fn generation(&self) -> u16 {
+        self.generation as u16
     }
 
     /// Picks up a new configuration or listener.
@@ -223,9 +251,30 @@ impl SocketHandler {
             udp.proxy_header
         });
         let splits = flow == FlowKeyMode::Datagram || has_header || view.config.proxies.is_some();
-        self.settings = ListenerSettings { flow, on_down, proxy_header, splits, max_sockets };
+        let reply_port = udp.reply_port.or(expected_replies.map(|_| ReplyPort::Same));
+        let offered_idle_timeout_ms = self.listener.socket.offered_idle_timeout_ms();
+        self.settings = ListenerSettings {
+            flow,
+            on_down,
+            proxy_header,
+            splits,
+            reply_port,
+            max_sockets,
+            offered_idle_timeout_ms,
+        };
+        // An agent without a setting of its own keeps flows as long as its balancer does.
+        let set_ms = match udp.is_idle_timeout_set {
+            true => idle_timeout.map_or(u64::MAX, |idle| idle.as_millis() as u64),
+            false => offered_idle_timeout_ms,
+        };
+        self.agents.set_idle_timeout_ms(set_ms);
         self.flows.set_config(FlowConfig {
-            idle: idle_timeout,
+            idle: match set_ms {
+                0 => idle_timeout,
+                u64::MAX => None,
+                ms => Some(Duration::from_millis(ms)),
+            },
+            expires_new_early: set_ms == 0,
             replies: expected_replies,
             sockets: max_sockets,
         });
@@ -238,7 +287,7 @@ impl SocketHandler {
     fn poll_timers(&mut self, cx: &mut Context<'_>) {
         let is_idle =
             self.flows.is_empty() && self.upstream.open() == 0 && self.agents.streams.is_empty();
-        if is_idle && !self.ending.is_draining() && !self.is_starved {
+        if is_idle && !self.ending.is_draining() && !self.is_starved && self.awaited.is_none() {
             return;
         }
         let now = uptime();
@@ -249,6 +298,7 @@ impl SocketHandler {
             self.close(ended);
         }
         if now.saturating_sub(self.settled) >= TICK_INTERVAL {
+            self.refresh_idle_affinity(self.settled, now);
             self.settled = now;
             self.flows.set_config(FlowConfig {
                 sockets: self.settings.max_sockets,
@@ -264,7 +314,15 @@ impl SocketHandler {
             });
         }
         self.count_sockets();
-        let longest = if self.is_starved { RECEIVE_RETRY_DELAY } else { TICK_INTERVAL };
+        let longest = if self.awaited.is_some() {
+            AGENT_POLL_INTERVAL
+        } else if self.is_starved {
+            RECEIVE_RETRY_DELAY
+        } else if self.ending.is_draining() {
+            CLOSING_TICK_INTERVAL
+        } else {
+            TICK_INTERVAL
+        };
         let next =
             self.flows.next_end().map_or(longest, |end| end.saturating_sub(now).min(longest));
         self.deadline.set(next.max(Duration::from_millis(1)));
@@ -275,13 +333,33 @@ impl SocketHandler {
 
     /// The socket closes: no flow may keep it open for long.
     fn drain_flows(&mut self, now: Duration) {
+        if self.listener.closing() == CloseMode::WhenIdle {
+            return self.end_quiet_flows(now);
+        }
         let terms = self.flows.config();
         let idle = terms.idle.map_or(CLOSING_IDLE_TIMEOUT, |idle| idle.min(CLOSING_IDLE_TIMEOUT));
         self.flows.set_config(FlowConfig { idle: Some(idle), ..terms });
         let end = *self.end.get_or_insert(now + CLOSING_IDLE_TIMEOUT);
-        if self.listener.closing() != CloseMode::WhenIdle && now >= end {
+        if now >= end {
             while let Some(mut ended) = self.flows.evict(now) {
                 ended.reason = Reason::Draining;
+                self.close(ended);
+            }
+        }
+    }
+
+    /// Ends the flows that have been quiet for a moment, unless they wait for a reply.
+    fn end_quiet_flows(&mut self, now: Duration) {
+        if now.saturating_sub(self.drain_checked) < CLOSING_TICK_INTERVAL {
+            return;
+        }
+        self.drain_checked = now;
+        let has_replies = self.flows.config().replies != Some(0);
+        for flow in self.flows.ids() {
+            let waited = self.flows.waiting_time(flow, now);
+            let is_waiting = has_replies && !waited.is_zero() && waited < REPLY_TIMEOUT;
+            if !is_waiting && now >= self.flows.last_seen(flow) + CLOSING_IDLE_TIMEOUT {
+                let ended = self.flows.end(flow, Reason::IdleTimeout, now);
                 self.close(ended);
             }
         }

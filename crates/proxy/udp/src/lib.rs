@@ -12,12 +12,15 @@ mod flow;
 mod from_client;
 mod from_target;
 mod handler;
+mod handover;
 mod ingress;
 mod listener;
 mod local_reply;
 mod proxied_clients;
 mod proxy;
 mod proxy_protocol;
+mod reply_port;
+mod sessions;
 mod upgrade;
 mod upstream;
 

@@ -3,21 +3,21 @@
 use std::cell::{Cell, RefCell};
 use std::os::fd::OwnedFd;
 
+use evenkeel_net::Drain;
 use evenkeel_net::datagram::{DatagramListener, DatagramStream};
 use evenkeel_net::rt::mpsc;
-use evenkeel_net::{BufferPool, Drain, Stream};
 use evenkeel_types::ListenerName;
 
-use crate::ingress::Ingress;
+use crate::ingress::{Ingress, SessionStreams};
 
 /// A socket towards targets with its flows, on their way to another process.
 #[derive(Debug)]
 pub struct HandoverSocket {
-    /// The socket.
-    pub socket: OwnedFd,
+    /// The socket; `None` for flows to agents.
+    pub socket: Option<OwnedFd>,
     /// Its number among those with its local address.
     pub number: u32,
-    /// A line of less than 250 bytes for each flow.
+    /// The flows, in lines of less than 300 bytes.
     pub flows: Vec<String>,
 }
 
@@ -55,11 +55,10 @@ impl UdpListener {
         Self::at(Ingress::Socket(socket), listener)
     }
 
-    /// Instead of a socket, a stream from a balancer whose agent the listener is. It closes when
-    /// that ends.
-    pub fn of_stream(stream: Stream, listener: ListenerName, buffers: &BufferPool) -> Self {
-        let stream = DatagramStream::new(Box::pin(async { Ok(stream) }), buffers);
-        Self::at(Ingress::Stream(Box::new(stream.into())), listener)
+    /// Instead of a socket, the streams of a session from a balancer whose agent the listener is.
+    /// It closes when the session ends.
+    pub(crate) fn of_session(stream: Option<DatagramStream>, listener: ListenerName) -> Self {
+        Self::at(Ingress::Stream(Box::new(SessionStreams::new(stream).into())), listener)
     }
 
     fn at(socket: Ingress, listener: ListenerName) -> Self {

@@ -13,6 +13,9 @@ impl SocketHandler {
     /// Replies to the datagrams in the first `count` slots.
     pub(crate) fn respond(&mut self, batch: &mut Batch, count: usize) {
         for slot in 0..count {
+            if self.is_copy(batch, slot) {
+                continue;
+            }
             if batch.meta(slot).segment == 0 {
                 self.respond_to(batch, slot);
                 continue;

@@ -1,14 +1,16 @@
 //! The proxy's interface to a worker.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::Poll;
 
 use evenkeel_net::datagram::Batch;
 use evenkeel_net::{BufferPool, Dial};
 use evenkeel_state::Worker;
+use evenkeel_types::ListenerName;
 
 use crate::agents::AgentStreams;
 use crate::handler::{Responder, SocketHandler};
@@ -16,14 +18,18 @@ use crate::listener::UdpListener;
 
 /// The UDP proxy of one worker.
 #[derive(Debug)]
-pub struct UdpProxy(Rc<WorkerContext>);
+pub struct UdpProxy(pub(crate) Rc<WorkerContext>);
 
 #[derive(Debug)]
 pub(crate) struct WorkerContext {
     pub(crate) worker: Rc<Worker>,
     responder: Responder,
     dial: Rc<dyn Dial>,
-    buffers: BufferPool,
+    pub(crate) buffers: BufferPool,
+    /// The sessions that balancers have with this agent, by listener and id.
+    pub(crate) sessions: RefCell<HashMap<(ListenerName, u64), Weak<UdpListener>>>,
+    /// They belong to a new process.
+    pub(crate) has_handed_over: Cell<bool>,
     /// Used by whichever socket has datagrams, and made for the first of them.
     batch: RefCell<Option<Batch>>,
 }
@@ -48,6 +54,8 @@ impl UdpProxy {
             responder,
             dial: Rc::new(dial),
             buffers,
+            sessions: RefCell::default(),
+            has_handed_over: Cell::new(false),
             batch: RefCell::default(),
         }))
     }

@@ -1,117 +1,187 @@
 //! Flows that pass to the new process in an upgrade. Their sockets are passed too, so targets see
-//! the same port, and replies that arrive meanwhile wait in the kernel.
+//! the same port, and replies that arrive meanwhile wait in the kernel. For a flow to an agent, the
+//! agent has the socket, and the id of the session is passed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use evenkeel_config::FlowKeyMode;
-use evenkeel_flow::{FlowKey, TargetPeer};
+use evenkeel_flow::{FlowId, TargetPeer};
+use evenkeel_net::datagram::Batch;
+use evenkeel_proxy_protocol::{ProxyHeader, read_datagram_header, write_proxy_header};
 use evenkeel_state::{TargetSelector, uptime};
-use evenkeel_types::{ClientAddr, Reason, TargetId};
+use evenkeel_tunnel_transport::DatagramControl;
+use evenkeel_types::{ClientAddr, DialAddr, ProxyVersion, Reason, TargetId};
 
+use crate::agents::{AgentStream, address_of};
 use crate::handler::SocketHandler;
+use crate::handover::{AwaitedFlows, HandoverFlow, HeldDatagram};
 use crate::listener::HandoverSocket;
 use crate::upstream::SocketId;
 
-/// A flow between two processes.
-struct HandoverFlow {
-    key: FlowKey,
-    target: SocketAddr,
-    is_proven: bool,
-    replies_due: u32,
-}
-
-impl HandoverFlow {
-    fn line(&self) -> String {
-        let Self { key, target, is_proven, replies_due } = self;
-        format!("{} {} {target} {is_proven} {replies_due}", key.client(), key.local())
-    }
-
-    fn read(line: &str) -> Option<Self> {
-        let mut words = line.split(' ');
-        Some(Self {
-            key: FlowKey::new(words.next()?.parse().ok()?, words.next()?.parse().ok()?),
-            target: words.next()?.parse().ok()?,
-            is_proven: words.next()?.parse().ok()?,
-            replies_due: words.next()?.parse().ok()?,
-        })
-    }
-}
+/// How long flows wait for their agents to connect to the new process, like requests.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl SocketHandler {
-    /// Resumes flows from the old process, and hands over all flows if that was requested.
-    pub(crate) fn move_flows(&mut self) {
+    /// Resumes flows from the old process.
+    pub(crate) fn resume_flows(&mut self, batch: &mut Batch) {
         let arriving = self.listener.arriving.take();
-        if !arriving.is_empty() && self.can_move() {
+        if !arriving.is_empty() {
             self.resume(arriving);
         }
-        // Streams to agents cannot be handed over.
-        if let Some(reply) = self
-            .listener
-            .leaving
-            .take()
-            .filter(|_| self.can_move() && self.agents.streams.is_empty())
+        let generation = Some(self.generation());
+        let is_due = |awaited: &mut AwaitedFlows| {
+            awaited.checked_generation != generation || uptime() >= awaited.until
+        };
+        if let Some(awaited) = self.awaited.take_if(is_due) {
+            self.resume_awaited(awaited, batch);
+        }
+    }
+
+    /// Hands over all flows if that was requested, once no more datagrams arrive.
+    pub(crate) fn hand_over_flows(&mut self) {
+        if self.ending.is_draining()
+            && let Some(reply) = self.listener.leaving.take()
         {
             let _ = reply.try_send(self.leave());
         }
     }
 
-    /// Whether flows can be handed over. The keys of other kinds of flows contain numbers that mean
-    /// nothing in another process, so those flows end with their last replies.
-    fn can_move(&self) -> bool {
-        self.settings.flow != FlowKeyMode::Datagram
-            && self.view.as_ref().is_some_and(|view| view.config.proxies.is_none())
-    }
-
     #[cold]
     fn leave(&mut self) -> Vec<HandoverSocket> {
         let mut by_socket = BTreeMap::<_, Vec<String>>::new();
+        let mut to_agents = Vec::new();
         let now = uptime();
-        while let Some((flow, is_proven)) = self.flows.any() {
+        self.has_handed_over = true;
+        for flow in self.flows.ids() {
             let (number, peer) = self.flows.mapping(flow);
-            let replies_due = self.flows.replies_due(flow);
-            let moved = HandoverFlow {
-                key: self.flows.key(flow),
-                target: peer.address,
-                is_proven,
-                replies_due,
-            };
-            by_socket.entry((peer.group, number)).or_default().push(moved.line());
+            let moved = self.export(flow);
+            if self.upstream.is_for_agents(peer.group) {
+                // It stays for a moment, for the replies that are already in its stream.
+                moved.write(&mut to_agents);
+                continue;
+            }
+            moved.write(by_socket.entry((peer.group, number)).or_default());
             let ended = self.flows.end(flow, Reason::HandedOver, now);
             self.close(ended);
         }
+        let awaited = self.awaited.take();
+        awaited
+            .iter()
+            .flat_map(|awaited| &awaited.flows)
+            .for_each(|flow| flow.write(&mut to_agents));
+        for agent in self.agents.streams.values_mut().filter(|agent| agent.session().is_some()) {
+            agent.stream.send_control(DatagramControl::Moving);
+        }
         let with_socket = |((group, number), flows)| {
-            let socket = self.upstream.release(SocketId { group, number })?;
+            let socket = Some(self.upstream.release(SocketId { group, number })?);
             Some(HandoverSocket { socket, number, flows })
         };
-        by_socket.into_iter().filter_map(with_socket).collect()
+        let mut all: Vec<_> = by_socket.into_iter().filter_map(with_socket).collect();
+        if !to_agents.is_empty() {
+            all.push(HandoverSocket { socket: None, number: 0, flows: to_agents });
+        }
+        all
+    }
+
+    fn export(&self, flow: FlowId) -> HandoverFlow {
+        let key = self.flows.key(flow);
+        let (_, peer) = self.flows.mapping(flow);
+        let state = self.flows.payload(flow);
+        let agent = self.agents.streams.get(&peer);
+        let session = agent.and_then(AgentStream::session);
+        // Without its session, the agent begins a new flow.
+        let is_continued = session.is_some() || !self.upstream.is_for_agents(peer.group);
+        let mut header = Vec::new();
+        if let Some(proxied) = self.proxied.of(&key) {
+            let received = ProxyHeader {
+                addresses: proxied.proxy_header_info.to.map(|to| (proxied.client, to)),
+                is_datagram: true,
+                tlvs: &proxied.proxy_header_info.tlvs,
+                ..ProxyHeader::default()
+            };
+            write_proxy_header(&mut header, ProxyVersion::V2, &received);
+        }
+        HandoverFlow {
+            key,
+            target: peer.address,
+            is_proven: self.flows.is_established(flow),
+            replies_due: self.flows.replies_due(flow),
+            has_sent_header: state.has_sent_header && is_continued,
+            lane: self.upstream.lane(peer.group),
+            ports: state.ports,
+            session,
+            header,
+        }
+    }
+
+    /// The pool's targets by their addresses, except agents that have yet to pass a probe.
+    fn targets_by_address(&self) -> HashMap<SocketAddr, TargetId> {
+        let mut targets = HashMap::new();
+        let pool = self.view.as_ref().and_then(|view| view.default_pool());
+        for target in pool.iter().flat_map(|pool| &pool.targets) {
+            match target.destination.addr() {
+                DialAddr::Agent(_) if target.is_pending() => {}
+                DialAddr::Agent(agent) => targets.extend([(address_of(*agent), target.id)]),
+                _ => targets.extend(target.resolved().iter().map(|at| (*at, target.id))),
+            }
+        }
+        targets
     }
 
     #[cold]
     fn resume(&mut self, sockets: Vec<HandoverSocket>) {
-        let all =
-            self.view.iter().filter_map(|view| view.default_pool()).flat_map(|pool| &pool.targets);
-        let targets: HashMap<_, _> =
-            all.flat_map(|one| one.resolved().iter().map(|at| (*at, one.id))).collect();
+        let targets = self.targets_by_address();
         let mut peers = BTreeSet::new();
+        let mut to_agents = Vec::new();
         let mut last = 0;
         let max = self.flows.config().sockets;
-        for HandoverSocket { socket, number, flows } in
+        for HandoverSocket { mut socket, number, flows } in
             sockets.into_iter().filter(|moved| moved.number <= max)
         {
-            let mut socket = Some(socket);
-            for moved in flows.iter().filter_map(|line| HandoverFlow::read(line)) {
-                let target = targets.get(&moved.target);
-                peers.extend(
-                    target.and_then(|target| self.resume_one(&moved, *target, number, &mut socket)),
-                );
+            for moved in HandoverFlow::read_all(&flows) {
+                // Only the placeholders of agents have port 0.
+                if moved.target.port() == 0 {
+                    self.agents.inherited.extend(moved.session.map(|id| (moved.target, id)));
+                    to_agents.push(moved);
+                } else if let Some(target) = targets.get(&moved.target) {
+                    peers.extend(self.resume_one(&moved, *target, number, &mut socket));
+                }
             }
             last = last.max(number);
         }
         // These sockets may still get late replies for flows that have ended.
         peers.into_iter().for_each(|peer| self.flows.reserve(peer, last + 1, uptime()));
+        self.awaited = AwaitedFlows::new(to_agents, uptime() + AGENT_TIMEOUT);
+    }
+
+    /// Resumes the flows whose agents have connected, and forwards what their clients have sent.
+    #[cold]
+    fn resume_awaited(&mut self, awaited: AwaitedFlows, batch: &mut Batch) {
+        let targets = self.targets_by_address();
+        let until = awaited.until;
+        let now = uptime();
+        let (mut flows, held) = awaited.into_parts();
+        flows.retain(|moved| match targets.get(&moved.target) {
+            Some(target) => {
+                self.resume_one(moved, *target, 0, &mut None);
+                false
+            }
+            None => now < until,
+        });
+        self.awaited = AwaitedFlows::new(flows, until);
+        let generation = self.generation();
+        match &mut self.awaited {
+            Some(awaited) => awaited.checked_generation = Some(generation),
+            None => self.agents.inherited.clear(),
+        }
+        for HeldDatagram { from, to, bytes } in held {
+            batch.put(0, from, to, &bytes);
+            self.handle_datagram(batch, 0, now);
+            self.send_to_targets(batch, now);
+        }
     }
 
     /// If the new configuration does not allow the flow as it was, its next datagram begins another
@@ -123,21 +193,44 @@ impl SocketHandler {
         number: u32,
         socket: &mut Option<OwnedFd>,
     ) -> Option<TargetPeer> {
-        let client = moved.key.client();
+        let view = self.view.clone()?;
+        let sender = moved.key.client();
         let now = uptime();
-        self.admit(client, client).ok()?;
-        let mut selector = TargetSelector::new(
-            self.worker.hold(self.view.as_ref()?.default_pool()?),
-            ClientAddr::Ip(client),
-        );
+        let header = read_datagram_header(&moved.header).ok()?;
+        let proxies = view.config.proxies.as_ref();
+        if header.is_some() && !proxies.is_some_and(|all| all.trusts(Some(sender.ip()))) {
+            return None;
+        }
+        let proxied = header.map(|(header, _)| self.proxied.read(&moved.key, &header));
+        let client = proxied.as_ref().map_or(sender, |proxied| proxied.client);
+        let branch = proxied.as_ref().map_or(0, |proxied| proxied.branch);
+        let is_per_target = self.settings.flow == FlowKeyMode::Datagram;
+        let key = moved.key.subflow(if is_per_target { branch ^ target.0 } else { branch });
+        self.admit(sender, client).ok().filter(|()| self.flows.find(&key).is_none())?;
+        let mut selector =
+            TargetSelector::new(self.worker.hold(view.default_pool()?), ClientAddr::Ip(client));
         selector.prefer(target);
         let lease = selector.try_next(&self.worker, Instant::now()).ok()?;
-        let peer =
-            self.upstream.peer(lease.destination()).filter(|peer| peer.address == moved.target)?;
-        self.upstream.ensure_with(SocketId { group: peer.group, number }, socket.take()).ok()?;
-        self.flows.reserve(peer, number, now);
-        let flow = self.begin(moved.key, lease, now).ok()?;
+        let peer = self.upstream.peer(lease.destination(), moved.lane);
+        let peer = peer.filter(|peer| peer.address == moved.target)?;
+        if self.upstream.is_for_agents(peer.group) {
+            // At once, since the agent may have replies.
+            self.agents.ensure(peer, lease.destination(), now);
+        } else {
+            self.upstream
+                .ensure_with(SocketId { group: peer.group, number }, socket.take())
+                .ok()?;
+            self.flows.reserve(peer, number, now);
+        }
+        let flow = self.begin_at(key, lease, peer, now).ok()?;
         self.flows.resume(flow, moved.is_proven, moved.replies_due);
+        let state = self.flows.payload_mut(flow);
+        (state.has_sent_header, state.ports) = (moved.has_sent_header, moved.ports);
+        proxied.into_iter().for_each(|proxied| self.proxied.attach(key, proxied));
+        let ends = self.flow_addrs(flow);
+        if let Some(agent) = self.agents.streams.get_mut(&peer) {
+            agent.assign(self.flows.mapping(flow).0, ends);
+        }
         self.remember(client, target);
         Some(peer)
     }

@@ -22,6 +22,9 @@ struct SocketGroup {
     is_transparent: bool,
     /// There are none, since the targets are agents.
     is_for_agents: bool,
+    /// Beyond lane 0, a group has only one target per IP address, so that a reply from any port of
+    /// that address can be attributed.
+    lane: u16,
     sockets: Vec<Option<TargetSocket>>,
 }
 
@@ -49,7 +52,7 @@ impl UpstreamSockets {
 
     /// The target that a lease leads to, at an address that has not failed lately; `None` if it has
     /// no address.
-    pub(crate) fn peer(&mut self, to: &Destination) -> Option<TargetPeer> {
+    pub(crate) fn peer(&mut self, to: &Destination, lane: u16) -> Option<TargetPeer> {
         let (address, is_for_agents) = match to.addr() {
             DialAddr::Agent(agent) => (address_of(*agent), true),
             _ => (*failed_addrs::sorted(to.addresses()).first()?, false),
@@ -63,14 +66,15 @@ impl UpstreamSockets {
             to.source().filter(|source| source.is_ipv4() == address.is_ipv4()).unwrap_or(any);
         let is_transparent = to.is_transparent();
         let is_alike = |group: &SocketGroup| {
-            (group.source, group.is_transparent, group.is_for_agents)
-                == (source, is_transparent, is_for_agents)
+            (group.source, group.is_transparent, group.is_for_agents, group.lane)
+                == (source, is_transparent, is_for_agents, lane)
         };
         let group = self.groups.iter().position(is_alike).unwrap_or_else(|| {
             self.groups.push(SocketGroup {
                 source,
                 is_transparent,
                 is_for_agents,
+                lane,
                 sockets: Vec::new(),
             });
             self.groups.len() - 1
@@ -81,6 +85,10 @@ impl UpstreamSockets {
     /// Whether the sockets of a group send from the addresses of clients.
     pub(crate) fn is_transparent(&self, group: u16) -> bool {
         self.groups[usize::from(group)].is_transparent
+    }
+
+    pub(crate) fn lane(&self, group: u16) -> u16 {
+        self.groups[usize::from(group)].lane
     }
 
     pub(crate) fn is_for_agents(&self, group: u16) -> bool {

@@ -46,6 +46,7 @@ use crate::upgrade::{carry_over, early};
 use crate::worker::agent_listeners::AgentIdentity;
 use crate::worker::event_loop::{self, TunnelHandles, WorkerCommand, WorkerDeps, WorkerHandles};
 use crate::worker::heartbeat::Heartbeat;
+use crate::worker::udp_agents;
 use crate::{
     admin_control, cluster, config::certificates, config::watch, doctor, log::dropped,
     process::capabilities, process::fd_limits, process::memory_pressure, worker::watchdog,
@@ -178,6 +179,7 @@ async fn start(
     // Take over before serving the admin API, so that its counters never fall below those that the
     // old process reported.
     if let Some(old_process) = old_process {
+        udp_agents::wait_for_tunnels(&balancer.registry).await;
         old_process.take_over().await;
     }
     for worker in 0..balancer.workers {
@@ -258,7 +260,7 @@ async fn assemble(
     let registry = Arc::new(Registry::with_key(count, config, seed, inherited.cookie_key.take()));
     let tickets = inherited.ticket_keys.take().map(SessionTickets::from).unwrap_or_default();
     let heartbeats: Vec<Arc<Heartbeat>> = (0..count).map(|_| Arc::default()).collect();
-    let identity = AgentIdentity::new(options.file.as_deref());
+    let identity = AgentIdentity::new(options.file.as_deref(), registry.own_key().clone());
     let deps = WorkerDeps {
         registry: Arc::clone(&registry),
         seed,

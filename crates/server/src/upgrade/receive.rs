@@ -41,7 +41,7 @@ pub(crate) struct OldProcess {
     warnings: HashSet<String>,
     tables: SyncTables,
     records: Vec<String>,
-    /// `None`: a socket for which there was no descriptor.
+    /// `None`: a socket whose message could not be read.
     flows: Vec<Option<(usize, ListenAddr, HandoverSocket)>>,
     /// The state of its virtual routers.
     pub(crate) routers: BTreeMap<RouterName, InheritedState>,
@@ -135,12 +135,12 @@ impl OldProcess {
     async fn handle(&mut self, message: &str, socket: Option<OwnedFd>) -> Option<()> {
         match message.split('\n').collect::<Vec<_>>().as_slice() {
             [MAPPING, worker, at, number] => {
-                let read = |socket| {
+                let read = || {
                     let moved =
                         HandoverSocket { socket, number: number.parse().ok()?, flows: Vec::new() };
                     Some((worker.parse().ok()?, at.parse().ok()?, moved))
                 };
-                self.flows.push(socket.and_then(read));
+                self.flows.push(read());
             }
             [label @ (ROUTER | GIVEN_UP), name] => {
                 let before =

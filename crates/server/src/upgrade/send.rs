@@ -93,7 +93,7 @@ impl NewProcess {
     /// Sends all UDP flows.
     pub(crate) fn send_flows(&self, all: Vec<(usize, ListenAddr, HandoverSocket)>) {
         for (worker, at, HandoverSocket { socket, number, flows }) in all {
-            self.send(format!("{MAPPING}\n{worker}\n{at}\n{number}"), Some(socket));
+            self.send(format!("{MAPPING}\n{worker}\n{at}\n{number}"), socket);
             for some in flows.chunks(FLOWS_PER_MESSAGE) {
                 self.send(format!("{FLOWS}\n{}", some.join("\n")), None);
             }

@@ -1,7 +1,7 @@
 //! Listeners whose clients come through another balancer, to which this process connects as an
 //! agent.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -15,18 +15,17 @@ use evenkeel_agent::{
 use evenkeel_config::{Agent, SecretSource, ServiceUrl};
 use evenkeel_net::{BufferPool, Drain, DrainSignal, Stream, rt};
 use evenkeel_state::{ListenerLive, TargetStatus, uptime};
+use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, ClientAddr, ListenerName, NodeName};
-use evenkeel_udp::{CloseMode, UdpListener};
 
 use crate::log::stderr::Logger;
 use crate::worker::accept::WorkerContext;
 use crate::worker::listener::WorkerListener;
 use crate::worker::token_file::TokenFiles;
+use crate::worker::udp_agents;
 
 /// How often an agent checks whether it has a usable target.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long nodes may still start new flows after an agent has announced that it is leaving.
-const LATE_FLOW_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of opened or lost tunnels that a process logs per period. It may have thousands,
 /// or a connection that keeps breaking.
 const MAX_TUNNEL_LOG_LINES: u32 = 20;
@@ -56,6 +55,8 @@ pub fn remote(agent: &Agent) -> RemoteEndpoint {
 pub(crate) struct AgentIdentity {
     /// Derives an unguessable agent ID for each listener.
     id_hasher: RandomState,
+    /// Does that for UDP listeners, whose ID outlasts an upgrade.
+    own_key: TokenKey,
     resume_table: ResumeTable,
     /// The base for relative paths of token files.
     folder: PathBuf,
@@ -66,10 +67,11 @@ pub(crate) struct AgentIdentity {
 
 impl AgentIdentity {
     /// For a process with this configuration file.
-    pub(crate) fn new(file: Option<&Path>) -> Self {
+    pub(crate) fn new(file: Option<&Path>, own_key: TokenKey) -> Self {
         let folder = file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default();
         Self {
             id_hasher: RandomState::new(),
+            own_key,
             resume_table: ResumeTable::default(),
             folder,
             token_files: TokenFiles::default(),
@@ -78,7 +80,10 @@ impl AgentIdentity {
     }
 
     /// The agent ID that this listener claims.
-    fn agent_id(&self, listener: &ListenerName) -> AgentId {
+    fn agent_id(&self, listener: &ListenerName, is_udp: bool) -> AgentId {
+        if is_udp {
+            return udp_agents::agent_id(&self.own_key, listener);
+        }
         AgentId(self.id_hasher.hash_one(listener))
     }
 }
@@ -109,6 +114,8 @@ pub(crate) struct AgentListeners {
     id: AgentIdentity,
     workers: usize,
     active: HashMap<ListenerName, (Arc<Agent>, Drain)>,
+    /// Those of them that relay datagrams.
+    udp: HashSet<ListenerName>,
 }
 
 impl AgentListeners {
@@ -118,15 +125,24 @@ impl AgentListeners {
         id: AgentIdentity,
         workers: usize,
     ) -> Self {
-        Self { shared, logger, id, workers, active: HashMap::new() }
+        Self { shared, logger, id, workers, active: HashMap::new(), udp: HashSet::new() }
+    }
+
+    fn is_udp(&self, listener: &ListenerName) -> bool {
+        self.udp.contains(listener)
     }
 
     /// Keeps tunnels for exactly these listeners. A listener whose settings have changed opens new
     /// tunnels, then drains the old ones.
     pub(crate) fn apply(&mut self, listeners: Vec<(Rc<WorkerListener>, Arc<Agent>)>) {
+        let udp = listeners.iter().map(|(listener, _)| listener.name.clone()).filter(|name| {
+            self.shared.worker.view(name).is_some_and(|view| view.config.udp().is_some())
+        });
+        let udp = udp.collect();
+        let was_udp = std::mem::replace(&mut self.udp, udp);
         let own = listeners.iter().flat_map(|(listener, agent)| {
             let numbers = evenkeel_tunnel_server::agent_ids(
-                self.id.agent_id(&listener.name),
+                self.id.agent_id(&listener.name, self.is_udp(&listener.name)),
                 &agent.endpoint,
             );
             numbers.map(|number| (number, listener.name.clone()))
@@ -135,8 +151,11 @@ impl AgentListeners {
         let mut before = std::mem::take(&mut self.active);
         for (listener, agent) in listeners {
             let name = listener.name.clone();
+            let keeps_id = was_udp.contains(&name) == self.is_udp(&name);
             let active = match before.remove(&name) {
-                Some((same, drain)) if needs_no_new_tunnels(&same, &agent) => (same, drain),
+                Some((same, drain)) if keeps_id && needs_no_new_tunnels(&same, &agent) => {
+                    (same, drain)
+                }
                 old => {
                     let drain = Drain::default();
                     self.start(listener, &agent, drain.signal());
@@ -151,12 +170,17 @@ impl AgentListeners {
 
     /// Keeps this worker's share of the listener's tunnels.
     fn start(&self, listener: Rc<WorkerListener>, agent: &Arc<Agent>, leaves: DrainSignal) {
-        let tunnels = (self.shared.worker.id.0..agent.connections).step_by(self.workers).count();
+        let worker = self.shared.worker.id.0;
+        let tunnels = match self.is_udp(&listener.name) {
+            true if udp_agents::worker_of(&listener.name, self.workers) != usize::from(worker) => 0,
+            true => agent.connections.into(),
+            false => (worker..agent.connections).step_by(self.workers).count(),
+        };
         let Some(view) = self.shared.worker.view(&listener.name).filter(|_| tunnels > 0) else {
             return;
         };
         let agent_listener = AgentListener {
-            id: self.id.agent_id(&listener.name),
+            id: self.id.agent_id(&listener.name, self.is_udp(&listener.name)),
             shared: Rc::clone(&self.shared),
             listener,
             live: Arc::clone(&view.live),
@@ -211,7 +235,8 @@ impl AgentListener {
         resume_table: ResumeTable,
     ) {
         let log = |what| {
-            if self.shared.worker.id.0 == 0 {
+            // One worker logs for all, unless a single one has all tunnels.
+            if self.shared.worker.id.0 == 0 || tunnels == usize::from(self.agent.connections) {
                 self.logger.info(&format!(
                     "listener {}: {what} {}",
                     self.listener.name, self.agent.to.url
@@ -312,21 +337,7 @@ impl AgentRuntime for TunnelHandler {
         if shared.worker.view(&listener.name).is_none_or(|view| view.config.udp().is_none()) {
             return shared.admit(listener, stream, ClientAddr::Unix);
         }
-        let udp_listener =
-            Rc::new(UdpListener::of_stream(stream, listener.name.clone(), shared.buffers()));
-        let withdraws = self.withdraws.clone();
-        let Ok(serving) = shared.udp.serve(Rc::clone(&udp_listener)) else {
-            return shared.worker.accept_failed(&listener.name);
-        };
-        let closing = async move {
-            withdraws.started().await;
-            rt::sleep(LATE_FLOW_TIMEOUT).await;
-            udp_listener.close(CloseMode::Soon);
-            std::future::pending::<()>().await;
-        };
-        shared.track(async move {
-            rt::either(serving, closing).await;
-        });
+        shared.serve_datagram_stream(stream, listener.name.clone(), self.withdraws.clone());
     }
 
     fn track(&self, task: impl Future<Output = ()> + 'static) {

@@ -225,11 +225,7 @@ async fn work(
             WorkerCommand::HandOverFlows(reply) => {
                 drop(reply.send(serving.hand_over_flows().await));
             }
-            WorkerCommand::ResumeFlows(at, moved) => {
-                if let Some(receiving) = serving.receiving.get(&at) {
-                    receiving.udp_listener.resume(moved);
-                }
-            }
+            WorkerCommand::ResumeFlows(at, moved) => serving.resume_flows(&at, moved),
             WorkerCommand::Receive => shared.receive_gate.start(),
             WorkerCommand::Resume(name, socket) => serving.resume(&name, socket),
             WorkerCommand::AcceptForStalled(at, socket, until) => {
@@ -364,7 +360,7 @@ impl WorkerListeners {
     }
 
     async fn hand_over_flows(&mut self) -> Vec<(ListenAddr, HandoverSocket)> {
-        let mut all = Vec::new();
+        let mut all = self.shared.hand_over_sessions().await;
         for (at, receiving) in self.receiving.drain() {
             all.extend(
                 receiving
@@ -376,6 +372,14 @@ impl WorkerListeners {
             );
         }
         all
+    }
+
+    fn resume_flows(&self, at: &ListenAddr, moved: HandoverSocket) {
+        if let Some(listener) = moved.agent_listener().and_then(|name| self.listeners.get(&name)) {
+            self.shared.resume_session(moved, listener.connections.signal());
+        } else if let Some(receiving) = self.receiving.get(at) {
+            receiving.udp_listener.resume(moved);
+        }
     }
 
     fn resume(&self, name: &ListenerName, socket: OwnedFd) {

@@ -8,4 +8,5 @@ pub(crate) mod listener;
 pub(crate) mod proxy_protocol;
 pub(crate) mod sockets;
 pub(crate) mod token_file;
+pub(crate) mod udp_agents;
 pub(crate) mod watchdog;

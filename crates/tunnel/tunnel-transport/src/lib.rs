@@ -7,10 +7,12 @@
 
 mod command;
 mod datagram;
+mod datagram_control;
 pub mod websocket;
 
 pub use command::Command;
 pub use datagram::{Datagram, FlowAddrs};
+pub use datagram_control::{DatagramControl, SessionOffer};
 
 use evenkeel_http1::HeadLimits;
 

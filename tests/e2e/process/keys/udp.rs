@@ -127,6 +127,7 @@ impl Backends {
                     next(&client).is_some()
                 })
             }
+            "udp.reply_port" => case("'same'"),
             "udp.on_down" => case("'keep'"),
             "udp.trusted_header" => case("'every'"),
             "udp.max_sockets" => case("7"),

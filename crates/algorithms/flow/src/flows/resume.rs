@@ -6,10 +6,9 @@ use super::{FlowId, FlowTable, nanos};
 use crate::mappings::TargetPeer;
 
 impl<T> FlowTable<T> {
-    /// Any flow, and whether it is established.
-    pub fn any(&self) -> Option<(FlowId, bool)> {
-        let last = self.len().checked_sub(1)? as u32;
-        Some((FlowId(last), self.records.at(last).is_established))
+    /// Whether a flow is established.
+    pub fn is_established(&self, flow: FlowId) -> bool {
+        self.records.at(flow.0).is_established
     }
 
     /// How many replies a flow is waiting for, if they are counted.

@@ -30,6 +30,7 @@ impl Simulation {
         let has_spare_sockets = seed.is_multiple_of(2);
         let config = FlowConfig {
             idle: Some(Duration::from_secs(1 + random.next_u64() % 60)),
+            expires_new_early: seed.is_multiple_of(3),
             replies: [None, Some(1), Some(2)][(random.next_u64() % 3) as usize],
             sockets: if has_spare_sockets { 100_000 } else { 1 + (random.next_u64() % 8) as u32 },
         };

@@ -1,7 +1,11 @@
 use super::*;
 
-const CONFIG: FlowConfig =
-    FlowConfig { idle: Some(Duration::from_secs(120)), replies: None, sockets: 100 };
+const CONFIG: FlowConfig = FlowConfig {
+    idle: Some(Duration::from_secs(120)),
+    expires_new_early: true,
+    replies: None,
+    sockets: 100,
+};
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(1_000 + ms)
@@ -122,6 +126,16 @@ fn new_flows_expire_sooner_and_are_evicted_first() {
     assert_eq!(flows.next_end(), Some(ms(120_002)));
     assert_eq!(ended(flows.poll_ended(ms(120_002))), Some((1, Reason::IdleTimeout)));
     assert_eq!((flows.next_end(), ended(flows.evict(ms(0)))), (None, None));
+}
+
+#[test]
+fn new_flows_can_have_the_full_idle_timeout() {
+    let mut flows = FlowTable::new(FlowConfig { expires_new_early: false, ..CONFIG }, 1);
+    send_request(&mut flows, 1, 1, ms(0));
+    assert_eq!(flows.next_end(), Some(ms(120_000)));
+    flows.handle_reply(peer(1), 1, 1, 50, ms(60_000)).unwrap();
+    assert!(flows.poll_ended(ms(179_999)).is_none());
+    assert!(flows.poll_ended(ms(180_000)).is_some());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use evenkeel_types::ProxyVersion;
 use crate::checked::{
     Cipher, ClientPolicy, DnsCode, DnsRecord, FlowKeyMode, LineFormat, LogField, LogFormat,
     LogLevel, LogTime, OnDown, OnFilterError, OnNxdomain, PathForm, PoolProtocol, Protocol,
-    ProxyHeaderMode, ReplicationRole, TlsVersion,
+    ProxyHeaderMode, ReplicationRole, ReplyPort, TlsVersion,
 };
 
 /// The type of a key whose value is one of several keywords.
@@ -165,6 +165,18 @@ impl Keyword for OnDown {
         match self {
             Self::Move => "move",
             Self::Keep => "keep",
+        }
+    }
+}
+
+impl Keyword for ReplyPort {
+    const ALL: &'static [Self] = &[Self::Same, Self::Any, Self::Follow];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Same => "same",
+            Self::Any => "any",
+            Self::Follow => "follow",
         }
     }
 }

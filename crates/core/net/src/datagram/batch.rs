@@ -23,8 +23,10 @@ type ControlBuffer = [u64; 16];
 pub struct RecvMeta {
     /// The sender. IPv4 senders have an IPv4 address, even on a dual-stack socket.
     pub from: SocketAddr,
-    /// The local destination address; unspecified if the socket is bound to a single address.
+    /// The local address to reply from; unspecified if the kernel is to choose it.
     pub to: IpAddr,
+    /// It was sent to a broadcast or multicast address, so every socket on the port gets a copy.
+    pub is_broadcast: bool,
     /// Its length in bytes.
     pub len: usize,
     /// The length of each datagram but the last, if there are several; else 0.
@@ -37,6 +39,7 @@ impl RecvMeta {
     const EMPTY: Self = Self {
         from: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
         to: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        is_broadcast: false,
         len: 0,
         segment: 0,
         is_truncated: false,
@@ -165,7 +168,7 @@ impl Batch {
     }
 
     /// Fills a slot as if this datagram had arrived.
-    pub(super) fn put(&mut self, slot: usize, from: SocketAddr, to: IpAddr, bytes: &[u8]) {
+    pub fn put(&mut self, slot: usize, from: SocketAddr, to: IpAddr, bytes: &[u8]) {
         (self.meta[slot], self.dropped) = (RecvMeta { from, to, ..RecvMeta::EMPTY }, None);
         self.replace(slot, 0, bytes);
     }
@@ -219,11 +222,16 @@ impl Batch {
             for_each_cmsg(&header.msg_hdr, |level, kind, data| match (level, kind) {
                 (libc::IPPROTO_IP, libc::IP_PKTINFO) => {
                     // `spec_dst`, which is an address of ours even for a broadcast.
-                    let to = field::<4>(data, 4);
-                    meta.to = to.map_or(meta.to, |to| Ipv4Addr::from(to).into());
+                    if let Some(own) = field::<4>(data, 4).filter(|own| *own != [0; 4]) {
+                        meta.to = Ipv4Addr::from(own).into();
+                        meta.is_broadcast = field::<4>(data, 8) != Some(own);
+                    }
                 }
-                (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO) => {
+                // For IPv4 on a dual-stack socket, this may be a broadcast address, so `IP_PKTINFO`
+                // takes precedence.
+                (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO) if meta.to.is_unspecified() => {
                     let to = field::<16>(data, 0).map(|to| Ipv6Addr::from(to).to_canonical());
+                    meta.is_broadcast = to.is_some_and(|to| to.is_multicast());
                     meta.to = to.filter(|to| !to.is_multicast()).unwrap_or(meta.to);
                 }
                 (libc::SOL_UDP, libc::UDP_GRO) => {

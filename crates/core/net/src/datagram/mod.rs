@@ -9,7 +9,7 @@ mod stream;
 mod tests;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::sys;
 pub use batch::{BATCH_SLOTS, Batch, IcmpError, RecvMeta, Transmit};
 pub use ports::is_own_socket;
 pub use sockets::{Readiness, TargetSocket, TargetSockets};
-pub use stream::DatagramStream;
+pub use stream::{DatagramStream, PeerState};
 
 /// Receive buffer size of a listener. The usual 208 KiB hold 250 small datagrams, which is one
 /// millisecond on a busy server. Without privileges, the kernel caps it at `net.core.rmem_max`.
@@ -57,19 +57,44 @@ pub(crate) fn bind(
     }
     set_listener_options(&socket, address)?;
     socket.bind(&SockAddr::from(address))?;
+    // This fails if there is no route for the group, which another program may still join.
+    let _ = match address {
+        _ if !address.ip().is_multicast() => Ok(()),
+        SocketAddr::V4(group) => socket.join_multicast_v4(group.ip(), &Ipv4Addr::UNSPECIFIED),
+        SocketAddr::V6(group) => socket.join_multicast_v6(group.ip(), group.scope_id()),
+    };
     Ok(socket.into())
 }
 
 /// Sets the options of a listener's socket with this address.
 pub(crate) fn set_listener_options(socket: &Socket, address: SocketAddr) -> io::Result<()> {
     sys::set_receive_buffer(socket.as_fd(), RECEIVE_BUFFER_BYTES);
-    if address.ip().is_unspecified() {
-        // Replies must come from the address that the client sent to.
-        sys::enable_pktinfo(socket.as_fd(), address.is_ipv6())?;
-    }
+    report_destinations(socket.as_fd(), address)?;
     // Older kernels lack these options, which only costs speed or one metric.
     let _ = sys::enable_gro(socket.as_fd());
     let _ = sys::enable_drop_counter(socket.as_fd());
+    Ok(())
+}
+
+/// Replies must come from the address that the client sent to, and broadcasts must be recognized.
+/// A socket with a single unicast address needs neither.
+fn report_destinations(socket: BorrowedFd<'_>, address: SocketAddr) -> io::Result<()> {
+    // Connecting sends nothing, and is denied for the broadcast addresses of local networks.
+    let is_broadcast = || {
+        let connected = open(address).and_then(|probe| probe.connect(&address.into()));
+        connected.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    };
+    let ip = address.ip();
+    let is_shared = ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST;
+    if is_shared || (address.is_ipv4() && is_broadcast()) {
+        // IPv4 datagrams also arrive at dual-stack sockets.
+        sys::enable_pktinfo(socket, false)?;
+        if address.is_ipv6() {
+            sys::enable_pktinfo(socket, true)?;
+            // Receive the machine's IPv4 groups, as an IPv4 socket does by default.
+            let _ = socket2::SockRef::from(&socket).set_multicast_all_v4(true);
+        }
+    }
     Ok(())
 }
 
@@ -88,6 +113,8 @@ impl DatagramListener {
     /// Takes over a UDP socket on this worker.
     pub fn serve(socket: std::net::UdpSocket) -> io::Result<Self> {
         let local = socket.local_addr()?;
+        // The socket may come from an older version.
+        report_destinations(socket.as_fd(), local)?;
         let socket = sys::register_fd(OwnedFd::from(socket), Interest::READABLE)?;
         Ok(Self { socket, local })
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::task::{Context, Poll, ready};
 
-use evenkeel_tunnel_transport::{Datagram, FlowAddrs};
+use evenkeel_tunnel_transport::{Datagram, DatagramControl, FlowAddrs, SessionOffer};
 use evenkeel_types::Reason;
 
 use super::batch::{BATCH_SLOTS, Batch};
@@ -20,7 +20,24 @@ pub struct DatagramStream {
     state: State,
     incoming: Buffer,
     outgoing: Vec<u8>,
+    /// Datagrams that wait until the agent has accepted a resumed session.
+    held: Option<Vec<u8>>,
     unsent: u32,
+    peer: PeerState,
+    /// The sending direction closes once the queue is empty.
+    is_finishing: bool,
+    has_finished: bool,
+}
+
+/// What the other end has said in [`DatagramControl`] messages.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PeerState {
+    /// The balancer's latest offer.
+    pub offer: Option<SessionOffer>,
+    /// The agent has accepted our offer.
+    pub has_accepted: bool,
+    /// The session continues on another stream.
+    pub is_moving: bool,
 }
 
 enum State {
@@ -36,8 +53,50 @@ impl DatagramStream {
             state: State::Dialling(stream),
             incoming: buffers.buffer(),
             outgoing: Vec::new(),
+            held: None,
             unsent: 0,
+            peer: PeerState::default(),
+            is_finishing: false,
+            has_finished: false,
         }
+    }
+
+    /// What the other end has said so far.
+    pub fn peer(&self) -> PeerState {
+        self.peer
+    }
+
+    /// Queues a control message until [`DatagramStream::flush`].
+    pub fn send_control(&mut self, control: DatagramControl) {
+        if !self.is_finishing {
+            control.write(&mut self.outgoing);
+        }
+    }
+
+    /// Holds datagrams back until the agent accepts the session, beginning with those that the
+    /// session's previous stream holds.
+    pub fn hold_until_accepted(&mut self, previous: Option<&mut Self>) {
+        self.held = Some(previous.and_then(|stream| stream.held.take()).unwrap_or_default());
+    }
+
+    /// Makes [`DatagramStream::flush`] close the sending direction after what is queued.
+    pub fn finish(&mut self) {
+        self.is_finishing = true;
+    }
+
+    /// Waits for the first frame, and returns it if it is an offer. A datagram is left unread.
+    pub fn poll_offer(&mut self, cx: &mut Context<'_>) -> Poll<Option<SessionOffer>> {
+        while self.peer.offer.is_none() && !matches!(self.state, State::Ended(_)) {
+            match Datagram::read(self.incoming.filled()) {
+                Ok(None) => ready!(self.poll_fill(cx)),
+                Ok(Some(frame)) => {
+                    let Some(control) = DatagramControl::read(&frame) else { break };
+                    self.take_control(cx, control, frame.payload.len());
+                }
+                Err(_) => break,
+            }
+        }
+        Poll::Ready(self.peer.offer)
     }
 
     /// Queues the datagrams of a slot until [`DatagramStream::flush`].
@@ -48,12 +107,13 @@ impl DatagramStream {
         if let State::Ended(reason) = self.state {
             return Err(reason);
         }
-        if self.outgoing.len() >= MAX_QUEUED_BYTES {
+        let queue = self.held.as_mut().unwrap_or(&mut self.outgoing);
+        if queue.len() >= MAX_QUEUED_BYTES {
             return Err(Reason::DatagramDropped);
         }
         let mut write = |payload| {
             Datagram { addrs, payload }
-                .write(&mut self.outgoing)
+                .write(queue)
                 .map(|()| self.unsent = self.unsent.saturating_add(1))
         };
         match usize::from(batch.meta(slot).segment) {
@@ -65,10 +125,17 @@ impl DatagramStream {
     /// Writes as much as the stream accepts, and wakes the task when it accepts more or has ended.
     pub fn flush(&mut self, cx: &mut Context<'_>) {
         let Poll::Ready(Ok(stream)) = self.state.poll_open(cx) else { return };
+        if self.has_finished {
+            return;
+        }
         match stream.poll_send(cx, &mut self.outgoing) {
-            Poll::Ready(Ok(())) => self.unsent = 0,
+            // After an error, what the other end has sent can still be read.
+            Poll::Ready(_) if self.is_finishing => {
+                self.has_finished = stream.poll_finish(cx).is_ready();
+            }
+            Poll::Ready(Ok(())) if self.held.is_none() => self.unsent = 0,
             Poll::Ready(Err(_)) => self.state.end(cx, Reason::StreamReset),
-            Poll::Pending => {}
+            Poll::Ready(Ok(())) | Poll::Pending => {}
         }
     }
 
@@ -89,26 +156,51 @@ impl DatagramStream {
     ) -> Poll<Result<usize, Reason>> {
         let mut count = 0;
         while count < BATCH_SLOTS {
-            let stream = ready!(self.state.poll_open(cx))?;
+            ready!(self.state.poll_open(cx))?;
             match Datagram::read(self.incoming.filled()) {
-                Ok(Some(Datagram { addrs, payload })) => {
-                    batch.put(count, addrs.client, addrs.local, payload);
+                Ok(Some(frame)) => {
+                    let len = frame.payload.len();
+                    if let Some(control) = DatagramControl::read(&frame) {
+                        self.take_control(cx, control, len);
+                        continue;
+                    }
+                    batch.put(count, frame.addrs.client, frame.addrs.local, frame.payload);
                     count += 1;
-                    self.incoming.consume(Datagram::HEADER_BYTES + payload.len());
+                    self.incoming.consume(Datagram::HEADER_BYTES + len);
                 }
                 _ if count > 0 => break,
                 Err(reason) => self.state.end(cx, reason),
-                Ok(None) => {
-                    if self.incoming.is_full() {
-                        self.incoming.grow(Datagram::HEADER_BYTES + usize::from(u16::MAX));
-                    }
-                    if !matches!(ready!(stream.poll_read(cx, &mut self.incoming)), Ok(1..)) {
-                        self.state.end(cx, Reason::StreamReset);
-                    }
-                }
+                Ok(None) => ready!(self.poll_fill(cx)),
             }
         }
         Poll::Ready(Ok(count))
+    }
+
+    /// Reads more bytes, or notes that the stream has ended.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Ok(stream) = ready!(self.state.poll_open(cx)) else { return Poll::Ready(()) };
+        if self.incoming.is_full() {
+            self.incoming.grow(Datagram::HEADER_BYTES + usize::from(u16::MAX));
+        }
+        if !matches!(ready!(stream.poll_read(cx, &mut self.incoming)), Ok(1..)) {
+            self.state.end(cx, Reason::StreamReset);
+        }
+        Poll::Ready(())
+    }
+
+    /// Consumes a control frame with a payload of `len` bytes, and wakes the task to act on it.
+    fn take_control(&mut self, cx: &Context<'_>, control: DatagramControl, len: usize) {
+        self.incoming.consume(Datagram::HEADER_BYTES + len);
+        match control {
+            DatagramControl::Offer(offer) => self.peer.offer = Some(offer),
+            DatagramControl::Accepted => {
+                self.peer.has_accepted = true;
+                self.outgoing.extend(self.held.take().unwrap_or_default());
+            }
+            DatagramControl::Moving => self.peer.is_moving = true,
+            DatagramControl::Unknown => {}
+        }
+        cx.waker().wake_by_ref();
     }
 }
 

@@ -269,6 +269,21 @@ fn a_pool_that_keeps_clients_ignores_their_ports() {
 }
 
 #[test]
+fn a_configured_idle_timeout_applies_after_one_datagram_but_not_after_one_syn() {
+    let (client, service) = ENDS[0];
+    let set = "idle_timeout = '1h'";
+    for (keys, protocol, seconds) in [(set, UDP, 3600), (set, TCP, 30), ("", UDP, 30)] {
+        let transport = if protocol == UDP { "udp" } else { "tcp" };
+        let mut program = program!("{BIND}\ndsr.transport = '{transport}'\n{keys}");
+        let before = monotonic_seconds();
+        program.target(&ip(client, service, protocol, &segment(client, service, SYN))).unwrap();
+        let (_, flow) = program.flows.lock().unwrap().iter().next().unwrap().unwrap();
+        let seen = crate::map_layout::FlowEntry::from(flow).expires - seconds;
+        assert!((before..=monotonic_seconds()).contains(&seen), "{keys} {transport}");
+    }
+}
+
+#[test]
 fn a_flood_of_flows_is_forwarded_in_bounded_memory() {
     let mut program = program!("{BIND}\nmax_connections = 5000");
     program.set_weights([(1, 1), (2, 1)]);

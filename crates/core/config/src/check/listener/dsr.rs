@@ -79,6 +79,7 @@ pub(crate) fn read(
         addresses,
         pool,
         idle_timeout,
+        is_idle_timeout_set: named.reader.has(LISTENER.idle_timeout),
         announce: reader.flag(DSR.announce),
         // Return early only here, once every key has been checked.
         interface: interface?.to_owned(),

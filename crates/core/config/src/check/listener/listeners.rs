@@ -185,6 +185,7 @@ fn udp(named: &NamedListener<'_>, uses: &mut Vec<PoolReference>) -> UdpService {
     let settings = reader.table_or_defaults(LISTENER.udp);
     UdpService {
         pool: pool_name(reader, LISTENER.pool, uses),
+        is_idle_timeout_set: reader.has(LISTENER.idle_timeout),
         ..udp_settings(&settings, idle_timeout(reader))
     }
 }
@@ -214,7 +215,9 @@ pub(crate) fn udp_settings(
         proxy_header: reader.word(UDP.proxy_header).unwrap_or(ProxyHeaderMode::First),
         trusted_header: reader.word(UDP.trusted_header),
         max_sockets: reader.number(UDP.max_sockets),
+        reply_port: reader.word(UDP.reply_port),
         idle_timeout,
+        is_idle_timeout_set: false,
     }
 }
 

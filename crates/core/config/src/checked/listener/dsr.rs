@@ -30,6 +30,8 @@ pub struct DsrService {
     /// A flow expires after this time without a packet from its client; `None`: only when its slot
     /// is needed.
     pub idle_timeout: Option<Duration>,
+    /// `idle_timeout` is written in the configuration, and so applies after a single datagram too.
+    pub is_idle_timeout_set: bool,
 }
 
 /// An address with one port, a range, or all of them.

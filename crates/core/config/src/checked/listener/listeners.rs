@@ -86,8 +86,23 @@ pub struct UdpService {
     pub trusted_header: Option<ProxyHeaderMode>,
     /// The most sockets per worker towards one target.
     pub max_sockets: u32,
+    /// Which ports of a target may reply; `None`: it depends on the flow.
+    pub reply_port: Option<ReplyPort>,
     /// A flow without a datagram in either direction ends after this time; `None`: never.
     pub idle_timeout: Option<Duration>,
+    /// `idle_timeout` is written in the configuration, and so applies to new flows too.
+    pub is_idle_timeout_set: bool,
+}
+
+/// Which ports of a target's address may reply to a flow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplyPort {
+    /// Only the target's own.
+    Same,
+    /// All of them. The client's datagrams still go to the target's own.
+    Any,
+    /// The first one that replies, which then also gets the client's datagrams.
+    Follow,
 }
 
 /// Which datagrams go to the same target.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::checked::{
-    Cipher, ClientPolicy, FlowKeyMode, OnDown, PathForm, Protocol, ProxyHeaderMode, TlsVersion,
+    Cipher, ClientPolicy, FlowKeyMode, OnDown, PathForm, Protocol, ProxyHeaderMode, ReplyPort,
+    TlsVersion,
 };
 use crate::keys::ProxyMode;
 use crate::keys::keyword::keywords;
@@ -82,7 +83,8 @@ table! {
     defer_accept: bool = flag(false);
     /// A TCP connection, or an upgraded HTTP connection, is closed after this time (plus up to an
     /// eighth) without data in either direction. A UDP flow ends after this time without a
-    /// datagram, and after 30 seconds if its client has sent nothing since the first reply.
+    /// datagram. Unless this key is set, that takes only 30 seconds if the flow's client has sent
+    /// nothing since the first reply, so that single exchanges do not use up the sockets.
     /// Why this default: It is longer than the keep-alive intervals of database pools and SSH
     /// (usually 1 to 5 minutes), and shorter than the two hours of TCP keep-alive.
     idle_timeout: Duration = keep(seconds(600)).zero_is("never");
@@ -299,6 +301,14 @@ table! {
     /// Why this default: Only the protocol determines the number. For port 53, `evenkeel udp` sets
     /// 1.
     answers: Option<u32> = count(0, MAX_UDP_REPLIES);
+    /// Which ports of the target's address may reply; other addresses never may. `same`: only the
+    /// target's own. `any`: all. `follow`: the first one that replies, which then also gets the
+    /// client's datagrams. Without this key, TFTP transfers are followed, and other flows accept
+    /// another port while they wait for a reply, until the target's own port has replied; with
+    /// `answers`, the default is `same`.
+    /// Why this default: TFTP needs no setting, and other programs on the target's machine cannot
+    /// write into a flow whose target replies in the usual way.
+    reply_port: ReplyPort = word();
     /// What happens to a flow whose target goes down, or is ejected. `move`: its next datagram goes
     /// to another target. `keep`: it stays. A flow also leaves a target whose port is unreachable,
     /// and one that was removed and has stopped replying.

@@ -48,8 +48,9 @@ table! {
     source: CustomSyntax = form("an address of this machine such as \"192.168.0.5\", or \"client\"");
     /// Begin each connection to a target with a PROXY header of this version, which passes the
     /// client's address. Targets must expect it. Version 2 also passes the host name that the
-    /// client requested by TLS, and an id of its connection. Health checks send it, too, except to
-    /// another `port`. An HTTP target connection then serves only one client connection.
+    /// client requested by TLS, an id of its connection, and the TLVs of a proxy in front. Health
+    /// checks send it, too, except to another `port`. An HTTP target connection then serves only
+    /// one client connection.
     send_proxy_protocol: ProxyVersion = word();
     /// The longest time to connect to a target, including any TLS handshake.
     /// Why this default: It allows one retransmission of a lost SYN, after 1 s. A longer timeout

@@ -37,6 +37,12 @@ pub(crate) fn listener(listener: &Listener) -> Vec<TableEntries> {
     block.flag(LISTENER.defer_accept, listener.defer_accept);
     if listener.tunnel().is_none() && listener.dns().is_none() {
         block.duration(LISTENER.idle_timeout, listener.idle_timeout().unwrap_or_default());
+        // For UDP, writing the default value is not the same as leaving the key out.
+        let is_set = listener.udp().is_some_and(|udp| udp.is_idle_timeout_set)
+            || listener.dsr().is_some_and(|dsr| dsr.is_idle_timeout_set);
+        if let Some(entry) = block.entries.last_mut().filter(|_| is_set) {
+            entry.is_default = false;
+        }
         block.flag(LISTENER.abort_on_close, listener.abort_on_close);
     }
     if let Some(limit) = listener.http().and_then(|http| http.rate_limit.as_ref()) {
@@ -67,6 +73,9 @@ fn udp(listener: &str, settings: &UdpService) -> TableEntries {
     let mut block = TableEntries::new(&["listener", listener, "udp"]);
     block.word(UDP.flow, settings.flow);
     block.maybe(UDP.answers, settings.expected_replies);
+    if let Some(port) = settings.reply_port {
+        block.word(UDP.reply_port, port);
+    }
     block.word(UDP.on_down, settings.on_down);
     block.word(UDP.proxy_header, settings.proxy_header);
     if let Some(on) = settings.trusted_header {
