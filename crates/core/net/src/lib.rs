@@ -71,4 +71,5 @@ pub use tunnel::driver::Tunnel;
 pub use tunnel::framing::Framing;
 pub use tunnel::resume_deadline::retry_until;
 pub use tunnel::upgraded_stream::upgraded_stream;
+pub use tunnel::window_memory::limit_window_memory;
 pub use work_limiter::WorkLimiter;

@@ -301,6 +301,13 @@ pub(crate) fn tcp_bytes_received(socket: BorrowedFd<'_>) -> io::Result<u64> {
     tcp_info(socket, 128)
 }
 
+/// Bytes written to this TCP connection that the kernel has not sent yet.
+pub(crate) fn tcp_unsent_bytes(socket: BorrowedFd<'_>) -> io::Result<u32> {
+    // `tcpi_notsent_bytes` is the first of two 32-bit fields.
+    let [a, b, c, d, ..] = tcp_info(socket, 144)?.to_ne_bytes();
+    Ok(u32::from_ne_bytes([a, b, c, d]))
+}
+
 /// A field of `struct tcp_info` (uapi/linux/tcp.h): 8 one-byte fields, 24 u32, then u64
 /// pacing_rate, max_pacing_rate, bytes_acked, bytes_received.
 fn tcp_info(socket: BorrowedFd<'_>, offset: usize) -> io::Result<u64> {

@@ -40,6 +40,9 @@ impl ResumeTable {
             rejection.run_on(&transport, attempt, None, buffers).await;
             return;
         };
+        if header.has_window_frames {
+            end.enable_window_frames();
+        }
         if is_new {
             serve(end.stream());
         }

@@ -74,6 +74,12 @@ impl Keepalive {
         }
     }
 
+    /// The peer has responded to a ping that measures the round trip. It may have skipped our
+    /// keep-alive ping for that, since only the latest ping needs a pong.
+    pub(crate) fn handle_other_pong(&mut self) {
+        self.pending_ping = None;
+    }
+
     /// The peer has sent a ping.
     ///
     /// # Errors

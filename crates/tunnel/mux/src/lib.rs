@@ -11,16 +11,23 @@
 //! agents of Piko use it, and this crate.
 
 mod buffer_pool;
+mod burst_size;
 mod byte_queue;
 mod frame;
 mod keepalive;
 mod limits;
 mod mux;
+mod receive_window;
 mod resume;
+mod round_trip;
+mod scheduler;
 mod send_queue;
 mod stream;
+mod window_budget;
 
+pub use burst_size::BurstSize;
 pub use limits::{MuxLimits, Role};
 pub use mux::{GoAwayCode, Mux, ReadOutcome, StreamEvent, StreamId};
 pub use resume::ResumeState;
 pub use send_queue::SharedPayloads;
+pub use window_budget::WindowBudget;

@@ -31,11 +31,11 @@ pub struct MuxLimits {
     /// How many streams the peer may have open at once; more are rejected. With 0, opening one is a
     /// protocol error.
     pub accepted: u32,
-    /// Received bytes that have not been read, of all streams. Above it, streams get [small
-    /// windows](Self::MIN_WINDOW).
+    /// Received bytes that have not been read, of all streams. Above it, the streams that hold
+    /// them get [small windows](Self::MIN_WINDOW).
     pub received_bytes: usize,
-    /// Bytes that have been written but not [flushed](crate::Mux::flush), of all streams. Above it,
-    /// writers wait.
+    /// Bytes that have been written but not [flushed](crate::Mux::flush), of all streams. They
+    /// share it equally, but each may queue at least one frame.
     pub queued_bytes: usize,
     /// After this much silence, the peer is pinged. Vary it a little from tunnel to tunnel.
     pub ping_after: Duration,
@@ -46,8 +46,9 @@ pub struct MuxLimits {
 impl MuxLimits {
     /// The window of every stream at its beginning, in each direction. The protocol fixes it.
     pub const WINDOW: u32 = 256 * 1024;
-    /// The stream window while unread data fills our memory. It keeps every stream moving, so that
-    /// slow readers cannot block the others indefinitely.
+    /// The largest window: enough for 1 Gbit/s at a round trip of 100 ms.
+    pub const MAX_WINDOW: u32 = 16 * 1024 * 1024;
+    /// The smallest window, while unread data fills our memory. It keeps every stream moving.
     pub const MIN_WINDOW: u32 = 16 * 1024;
 
     /// Limits for a tunnel to a cluster node. It times out early, since its streams can resume
@@ -59,15 +60,6 @@ impl MuxLimits {
             ..Self::default()
         }
     }
-
-    /// The largest window while this many bytes are unread.
-    pub(crate) fn window(&self, received_bytes: usize, is_low_memory: bool) -> u32 {
-        if is_low_memory || received_bytes > self.received_bytes {
-            Self::MIN_WINDOW
-        } else {
-            Self::WINDOW
-        }
-    }
 }
 
 impl Default for MuxLimits {
@@ -77,7 +69,7 @@ impl Default for MuxLimits {
             unacknowledged: 256,
             accepted: 0,
             received_bytes: 8 * 1024 * 1024,
-            queued_bytes: 256 * 1024,
+            queued_bytes: 512 * 1024,
             ping_after: Duration::from_secs(15),
             ping_timeout: Duration::from_secs(10),
         }

@@ -10,8 +10,12 @@ use crate::buffer_pool::RingBufferPool;
 use crate::frame::{ACK, Frame, FrameType, PartialHeader, RST, SYN};
 use crate::keepalive::{Keepalive, KeepaliveAction};
 use crate::limits::{MuxLimits, Role};
+use crate::receive_window::{MemoryPressure, WindowContext};
+use crate::round_trip::RoundTripMeter;
+use crate::scheduler::Scheduler;
 use crate::send_queue::SendQueue;
 use crate::stream::{HalfState, OpenState, StreamState};
+use crate::window_budget::WindowBudget;
 
 mod inbound;
 mod outbound;
@@ -83,18 +87,20 @@ pub struct Mux {
     payload: Option<(Frame, u32)>,
     received_bytes: usize,
     is_low_memory: bool,
+    /// What windows may grow by. Without it, they keep their initial size at most.
+    budget: Option<&'static WindowBudget>,
+    /// Exists together with `budget`.
+    round_trip_meter: Option<RoundTripMeter>,
 
     /// Frames that concern no stream, or no longer any. They go first.
     control: Vec<u8>,
     /// The pending response to the peer's latest ping.
     pong: Option<u32>,
-    /// Streams with something to send, in their order.
-    send_queue: VecDeque<u32>,
+    /// Streams with something to send.
+    scheduler: Scheduler,
     queued_bytes: usize,
     /// Since when output has been held back, and how many streams had output at the last check.
     batching: Option<(Duration, usize)>,
-    /// Streams whose writers wait for room in the tunnel.
-    blocked_writers: VecDeque<u32>,
     buffer_pool: RingBufferPool,
 
     events: VecDeque<u32>,
@@ -119,17 +125,30 @@ impl Mux {
             payload: None,
             received_bytes: 0,
             is_low_memory: false,
+            budget: None,
+            round_trip_meter: None,
             control: Vec::new(),
             pong: None,
-            send_queue: VecDeque::new(),
+            scheduler: Scheduler::default(),
             queued_bytes: 0,
             batching: None,
-            blocked_writers: VecDeque::new(),
             buffer_pool: RingBufferPool::default(),
             events: VecDeque::new(),
             is_retired: false,
             error: None,
         }
+    }
+
+    /// Lets windows follow the bandwidth-delay product, as far as `budget` allows. The tunnel then
+    /// sends pings to measure the round-trip time.
+    #[must_use]
+    pub fn with_budget(self, budget: &'static WindowBudget) -> Self {
+        Self { budget: Some(budget), round_trip_meter: Some(RoundTripMeter::default()), ..self }
+    }
+
+    /// Sets the time of the following reads and flushes, which measure rates and round trips.
+    pub fn set_time(&mut self, now: Duration) {
+        self.keepalive.now = self.keepalive.now.max(now);
     }
 
     /// Opens a stream. The peer learns of it with the first data, or on the first read.
@@ -163,7 +182,7 @@ impl Mux {
         }
         let id = std::mem::replace(&mut self.next_id, next_id);
         self.unacknowledged += 1;
-        self.streams.insert(id, StreamState::new(OpenState::Unsent));
+        self.streams.insert(id, StreamState::new(OpenState::Unsent, self.budget));
         Ok(StreamId(id))
     }
 
@@ -211,6 +230,7 @@ impl Mux {
         offered: usize,
         add: impl FnOnce(&mut SendQueue, usize, &mut RingBufferPool),
     ) -> Result<usize, Reason> {
+        let max_unsent = self.max_unsent();
         let stream = self.streams.get_mut(&id.0).ok_or(Reason::Internal)?;
         if self.error.is_some() {
             return Err(Reason::TunnelLost);
@@ -220,15 +240,10 @@ impl Mux {
             HalfState::Reset => return Err(Reason::StreamReset),
             HalfState::Finishing | HalfState::Finished => return Err(Reason::Internal),
         }
-        let shared = self.limits.queued_bytes.saturating_sub(self.queued_bytes);
         stream.touch();
-        let taken = offered.min(stream.room()).min(shared);
+        let taken = offered.min(stream.room(max_unsent));
         if taken == 0 {
             stream.writer_waits = offered > 0;
-            if stream.writer_waits && shared == 0 && !stream.is_blocked {
-                stream.is_blocked = true;
-                self.blocked_writers.push_back(id.0);
-            }
             return Ok(0);
         }
         stream.send_window -= taken as u32;
@@ -244,6 +259,7 @@ impl Mux {
     /// # Errors
     /// If the stream or the tunnel has broken, once everything has been read that came before.
     pub fn read(&mut self, id: StreamId, space: &mut [u8]) -> Result<ReadOutcome, Reason> {
+        let context = self.window_context();
         let stream = self.streams.get_mut(&id.0).ok_or(Reason::Internal)?;
         let is_new = stream.touch();
         if stream.received.is_empty() {
@@ -273,8 +289,7 @@ impl Mux {
         if self.error.is_some() {
             return Ok(ReadOutcome::Bytes(taken));
         }
-        let window = self.limits.window(self.received_bytes, self.is_low_memory);
-        stream.return_window(id.0, taken, window, &mut self.control);
+        stream.return_window(id.0, taken, context, &mut self.control);
         if is_new {
             self.schedule(id.0);
         }
@@ -411,8 +426,8 @@ impl Mux {
         self.error = Some(reason);
         self.control.clear();
         self.pong = None;
-        self.send_queue.clear();
-        self.blocked_writers.clear();
+        self.round_trip_meter = None;
+        self.scheduler = Scheduler::default();
         self.accept_queue.clear();
         self.payload = None;
         self.streams
@@ -455,6 +470,22 @@ impl Mux {
             _ => self.peer_streams -= 1,
         }
         Some(stream)
+    }
+
+    fn window_context(&self) -> WindowContext {
+        let pressure = if self.is_low_memory {
+            MemoryPressure::Process
+        } else if self.received_bytes > self.limits.received_bytes {
+            MemoryPressure::Tunnel
+        } else {
+            MemoryPressure::None
+        };
+        WindowContext {
+            now: self.keepalive.now,
+            round_trip: self.round_trip_meter.as_ref().and_then(RoundTripMeter::min),
+            pressure,
+            is_buffered: true,
+        }
     }
 
     fn is_ours(&self, id: u32) -> bool {

@@ -14,9 +14,18 @@ use evenkeel_types::Reason;
 use crate::byte_queue::ByteQueue;
 use crate::mux::ReadOutcome;
 use crate::send_queue::MIN_SHARED_BYTES;
+use crate::window_budget::{Reservation, WindowBudget};
 
-/// Maximum number of unacknowledged bytes, and therefore of bytes that wait for our reader.
-const WINDOW_BYTES: usize = crate::MuxLimits::WINDOW as usize;
+mod window;
+
+use window::ResumeWindow;
+
+/// How many bytes may be unacknowledged, unless the receiver allows more.
+const WINDOW_BYTES: usize = crate::limits::MuxLimits::WINDOW as usize;
+/// How far a writer may be ahead of the transport stream. On a slow line, more would only wait.
+const MAX_UNSENT_BYTES: usize = 64 * 1024;
+/// From this offset on, acknowledgements are followed by [`WINDOW`]. Short streams need none.
+const WINDOW_THRESHOLD_BYTES: u64 = WINDOW_BYTES as u64 / 2;
 /// This many consumed bytes trigger an acknowledgement of their own; an idle stream keeps fewer.
 const ACK_THRESHOLD_BYTES: u64 = 16 * 1024;
 /// Maximum amount of data copied into a frame. Larger chunks are shared.
@@ -29,6 +38,10 @@ const DATA: u8 = b'D';
 const OFFSET: u8 = b'O';
 /// The reader has taken everything below this offset.
 const ACK: u8 = b'A';
+/// Data may be sent up to this offset. Only for peers that support window frames.
+const WINDOW: u8 = b'W';
+/// All data that the window allows has been sent, up to this offset. Only for such peers, too.
+const BLOCKED: u8 = b'B';
 /// There is no more data.
 const END: u8 = b'E';
 /// The last frame, with a [`CloseKind`]; the peer responds with the same frame.
@@ -51,11 +64,17 @@ pub struct ResumeState {
     /// What the peer has not acknowledged, from the offset `acknowledged` on.
     unacked: ByteQueue,
     acknowledged: u64,
+    /// Covers `unacked`, since the peer must not decide how much memory we use.
+    unacked_reservation: Reservation,
+    /// The highest offset in the peer's [`WINDOW`] frames.
+    peer_limit: u64,
+    peer_has_window_frames: bool,
     is_finished: bool,
     closed: Option<CloseKind>,
     /// What our reader has not taken, from the offset `taken` on.
     received: ByteQueue,
     taken: u64,
+    window: ResumeWindow,
     has_end: bool,
     /// Our reader has seen EOF.
     has_read_end: bool,
@@ -68,6 +87,9 @@ pub struct ResumeState {
 struct TransportState {
     sent: u64,
     acknowledged: u64,
+    /// The offsets in our latest [`WINDOW`] and [`BLOCKED`] frames.
+    limit: u64,
+    blocked_at: u64,
     has_sent_end: bool,
     has_sent_close: bool,
     /// The offset of the next byte that arrives, and how many belong to the current frame.
@@ -78,8 +100,23 @@ struct TransportState {
 }
 
 impl ResumeState {
+    /// A stream whose windows follow the bandwidth-delay product, as far as `budget` allows.
+    pub fn with_budget(budget: &'static WindowBudget) -> Self {
+        Self {
+            unacked_reservation: Reservation::new(Some(budget)),
+            window: ResumeWindow::new(Some(budget)),
+            ..Self::default()
+        }
+    }
+
+    /// The peer has declared that it supports window frames. It learns the same of us from the
+    /// first one that we send.
+    pub fn enable_window_frames(&mut self) {
+        self.peer_has_window_frames = true;
+    }
+
     /// Takes bytes for the peer and returns how many; with 0 there is no room until something was
-    /// fed.
+    /// fed or flushed.
     ///
     /// # Errors
     /// If the peer is gone, or our direction was finished.
@@ -87,7 +124,10 @@ impl ResumeState {
         if self.peer_closed.is_some() || self.is_finished {
             return Err(Reason::StreamReset);
         }
-        let taken = bytes.len().min(WINDOW_BYTES - self.unacked.len());
+        let in_window = (self.send_limit() - self.written()).min(bytes.len() as u64) as usize;
+        let wanted = in_window.min(MAX_UNSENT_BYTES.saturating_sub(self.unsent_bytes()));
+        let kept = self.unacked.len();
+        let taken = wanted.min(self.unacked_reservation.resize(kept + wanted) - kept);
         self.unacked.append(&bytes[..taken]);
         Ok(taken)
     }
@@ -112,6 +152,7 @@ impl ResumeState {
         }
         self.received.discard(count);
         self.taken += count as u64;
+        self.update_window();
         Ok(ReadOutcome::Bytes(count))
     }
 
@@ -174,7 +215,7 @@ impl ResumeState {
 
     /// `known`: how many bytes have been received.
     fn handle_frame(&mut self, kind: u8, number: u64, received_total: u64) -> Result<(), Reason> {
-        let limit = if self.has_end { received_total } else { self.taken + WINDOW_BYTES as u64 };
+        let limit = if self.has_end { received_total } else { self.window.limit() };
         match kind {
             DATA if self.transport.arriving.saturating_add(number) > limit => {
                 return Err(Reason::WindowExceeded);
@@ -184,9 +225,19 @@ impl ResumeState {
             ACK if (self.acknowledged..=self.written()).contains(&number) => {
                 self.unacked.discard((number - self.acknowledged) as usize);
                 self.acknowledged = number;
+                self.unacked_reservation.resize(self.unacked.len());
+            }
+            WINDOW => {
+                self.enable_window_frames();
+                self.peer_limit = self.peer_limit.max(number);
+            }
+            BLOCKED if number <= received_total => {
+                self.enable_window_frames();
+                self.window.handle_blocked(number);
+                self.update_window();
             }
             END if number == received_total => self.has_end = true,
-            OFFSET | ACK | END => return Err(Reason::BadOffset),
+            OFFSET | ACK | BLOCKED | END => return Err(Reason::BadOffset),
             CLOSE => {
                 let how = [CloseKind::Orderly, CloseKind::Untouched]
                     .into_iter()
@@ -203,6 +254,8 @@ impl ResumeState {
         !self.transport.has_sent_close
             && (self.transport.sent < self.written()
                 || self.taken - self.transport.acknowledged >= ACK_THRESHOLD_BYTES
+                || self.has_window_update()
+                || self.has_blocked_report()
                 || self.is_finished != self.transport.has_sent_end
                 || self.closed.or(self.peer_closed).is_some())
     }
@@ -222,6 +275,8 @@ impl ResumeState {
             return None;
         }
         let written = self.written();
+        let has_window_update = self.has_window_update();
+        let has_blocked_report = self.has_blocked_report();
         let transport = &mut self.transport;
         if self.peer_closed.is_some() {
             transport.has_sent_close = true;
@@ -230,6 +285,14 @@ impl ResumeState {
         }
         if std::mem::replace(&mut transport.acknowledged, self.taken) < self.taken {
             frame(out, ACK, self.taken);
+        }
+        if has_window_update {
+            transport.limit = self.window.limit();
+            frame(out, WINDOW, transport.limit);
+        }
+        if has_blocked_report {
+            transport.blocked_at = written;
+            frame(out, BLOCKED, written);
         }
         if transport.sent < self.acknowledged {
             transport.sent = self.acknowledged;
@@ -279,6 +342,11 @@ impl ResumeState {
         self.unacked.len()
     }
 
+    /// How much was written but not yet flushed to the current transport stream.
+    pub fn unsent_bytes(&self) -> usize {
+        (self.written() - self.transport.sent.max(self.acknowledged)) as usize
+    }
+
     /// Whether the peer has reset the stream, or it was abandoned.
     pub fn is_broken(&self) -> bool {
         self.peer_closed == Some(CloseKind::Reset)
@@ -287,6 +355,32 @@ impl ResumeState {
     /// Whether the peer has closed without reading anything, so that it is safe to retry elsewhere.
     pub fn is_unread(&self) -> bool {
         self.peer_closed == Some(CloseKind::Untouched)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.received.len()
+    }
+
+    /// The offset up to which we may send.
+    fn send_limit(&self) -> u64 {
+        self.peer_limit.max(self.acknowledged + WINDOW_BYTES as u64)
+    }
+
+    fn update_window(&mut self) {
+        self.window.update(self.taken, self.received.len());
+    }
+
+    fn has_window_update(&self) -> bool {
+        self.peer_has_window_frames
+            && self.taken >= WINDOW_THRESHOLD_BYTES
+            && self.window.limit() - self.transport.limit >= ACK_THRESHOLD_BYTES
+    }
+
+    fn has_blocked_report(&self) -> bool {
+        self.peer_has_window_frames
+            && self.transport.sent == self.send_limit()
+            && self.transport.blocked_at < self.transport.sent
     }
 
     fn written(&self) -> u64 {

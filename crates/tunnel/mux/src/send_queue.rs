@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::buffer_pool::RingBufferPool;
 
 /// The most payload of one frame, so that a large transfer delays others only briefly.
-const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
+pub(crate) const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
 /// Below this size, copying bytes is cheaper than sharing them.
 pub(crate) const MIN_SHARED_BYTES: usize = 4 * 1024;
 
@@ -92,10 +92,19 @@ impl SendQueue {
         }
     }
 
-    /// The next payload; empty if there is none.
-    pub(crate) fn pop(&mut self) -> Payload {
+    /// The next payload, of at most `max` bytes; empty if there is none.
+    pub(crate) fn pop(&mut self, max: usize) -> Payload {
         let next = self.closed.pop_front();
-        let next = next.unwrap_or_else(|| Payload::Copied(std::mem::take(&mut self.last).into()));
+        let mut next =
+            next.unwrap_or_else(|| Payload::Copied(std::mem::take(&mut self.last).into()));
+        if next.len() > max {
+            let mut rest = match next {
+                Payload::Copied(bytes) => Bytes::from(bytes),
+                Payload::Shared(bytes) => bytes,
+            };
+            next = Payload::Shared(rest.split_to(max));
+            self.closed.push_front(Payload::Shared(rest));
+        }
         self.len -= next.len();
         if self.is_empty() {
             // Most streams are idle most of the time.

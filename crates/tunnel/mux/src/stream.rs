@@ -6,10 +6,10 @@ use evenkeel_types::Reason;
 
 use crate::frame::{ACK, FIN, Frame, FrameType, SYN};
 use crate::limits::MuxLimits;
+use crate::receive_window::{ReceiveWindow, WindowContext};
+use crate::scheduler::Share;
 use crate::send_queue::{Payload, SendQueue};
-
-/// Maximum number of bytes queued for sending.
-const MAX_UNSENT_BYTES: usize = 64 * 1024;
+use crate::window_budget::WindowBudget;
 
 /// How far the opening of a stream has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,11 +47,7 @@ pub(crate) struct StreamState {
     pub(crate) received: VecDeque<u8>,
     /// Written bytes that have not been sent.
     pub(crate) unsent: SendQueue,
-    /// How much the peer may still send.
-    recv_window: u32,
-    /// How much was read since the peer last got a larger window. With `window` and `received`,
-    /// this adds up to the full window.
-    unreturned_window: u32,
+    pub(crate) recv_window: ReceiveWindow,
     /// How much more may be written.
     pub(crate) send_window: u32,
     pub(crate) open_state: OpenState,
@@ -61,33 +57,31 @@ pub(crate) struct StreamState {
     pub(crate) is_released: bool,
     /// It is in the queue of those that have something to send.
     pub(crate) is_scheduled: bool,
+    pub(crate) share: Share,
     /// A reader found nothing.
     pub(crate) reader_waits: bool,
     /// A writer found no room.
     pub(crate) writer_waits: bool,
-    /// It is in the queue of those that wait for room in the tunnel.
-    pub(crate) is_blocked: bool,
     /// The flags of the next event.
     pub(crate) readable: bool,
     pub(crate) writable: bool,
 }
 
 impl StreamState {
-    pub(crate) fn new(open_state: OpenState) -> Self {
+    pub(crate) fn new(open_state: OpenState, budget: Option<&'static WindowBudget>) -> Self {
         Self {
             received: VecDeque::new(),
             unsent: SendQueue::default(),
-            recv_window: MuxLimits::WINDOW,
-            unreturned_window: 0,
+            recv_window: ReceiveWindow::new(budget),
             send_window: MuxLimits::WINDOW,
             open_state,
             send_state: HalfState::None,
             recv_state: HalfState::None,
             is_released: false,
             is_scheduled: false,
+            share: Share::default(),
             reader_waits: false,
             writer_waits: false,
-            is_blocked: false,
             readable: false,
             writable: false,
         }
@@ -102,10 +96,10 @@ impl StreamState {
         is_new
     }
 
-    /// How much it takes now, regardless of others. Only what the peer has room for is taken, so
-    /// nothing that waits for its turn can be held up by a slow reader.
-    pub(crate) fn room(&self) -> usize {
-        (self.send_window as usize).min(MAX_UNSENT_BYTES - self.unsent.len())
+    /// How much it takes now, if it may queue `max` bytes. Only what the peer has room for is
+    /// taken, so nothing that waits for its turn can be held up by a slow reader.
+    pub(crate) fn room(&self, max: usize) -> usize {
+        (self.send_window as usize).min(max.saturating_sub(self.unsent.len()))
     }
 
     /// Charges received bytes to the receive window.
@@ -116,20 +110,33 @@ impl StreamState {
         if self.recv_state != HalfState::None {
             return Err(Reason::BadStream);
         }
-        self.recv_window = self.recv_window.checked_sub(length).ok_or(Reason::WindowExceeded)?;
-        Ok(())
+        self.recv_window.consume(length)
     }
 
-    /// Records that `read` bytes were consumed, and sends a window update, up to a window of
-    /// `most`, if that is worth a frame.
-    pub(crate) fn return_window(&mut self, id: u32, read: usize, max: u32, control: &mut Vec<u8>) {
-        self.unreturned_window += read as u32;
-        let held = self.recv_window + self.received.len() as u32;
-        let length = self.unreturned_window.min(max.saturating_sub(held));
-        if self.recv_state == HalfState::None && length >= max / 2 {
-            self.unreturned_window -= length;
-            self.recv_window += length;
+    /// How much a large transfer would leave in the buffer, which is about to get `more` bytes.
+    pub(crate) fn expected_backlog(&self, more: usize) -> usize {
+        let doubled = (self.received.len() + more).next_power_of_two();
+        doubled.max(MuxLimits::WINDOW as usize).min(self.recv_window.granted() as usize)
+    }
+
+    /// Records that `read` bytes were consumed, and sends a window update if that is worth a frame.
+    pub(crate) fn return_window(
+        &mut self,
+        id: u32,
+        read: usize,
+        context: WindowContext,
+        control: &mut Vec<u8>,
+    ) {
+        if self.recv_state != HalfState::None {
+            return;
+        }
+        if let Some(length) = self.recv_window.handle_read(read as u32, context) {
             Frame { kind: FrameType::Window, flags: 0, stream: id, length }.write(control);
+        }
+        // The buffer follows a window that has shrunk.
+        let needed = self.recv_window.granted().max(MuxLimits::WINDOW) as usize;
+        if self.received.capacity() > 2 * needed {
+            self.received.shrink_to(needed);
         }
     }
 
@@ -181,8 +188,8 @@ impl StreamState {
             || self.open_state == OpenState::Accepted
     }
 
-    /// Writes the header of its next frame, and returns the payload.
-    pub(crate) fn begin_frame(&mut self, id: u32, out: &mut Vec<u8>) -> Payload {
+    /// Writes the header of its next frame, and returns the payload of at most `max` bytes.
+    pub(crate) fn begin_frame(&mut self, id: u32, max: usize, out: &mut Vec<u8>) -> Payload {
         let opens = match self.open_state {
             OpenState::Unsent => SYN,
             OpenState::Accepted => ACK,
@@ -193,7 +200,7 @@ impl StreamState {
             OpenState::Accepted => OpenState::Done,
             other => other,
         };
-        let payload = self.unsent.pop();
+        let payload = self.unsent.pop(max);
         if !payload.is_empty() {
             Frame { kind: FrameType::Data, flags: opens, stream: id, length: payload.len() as u32 }
                 .write(out);

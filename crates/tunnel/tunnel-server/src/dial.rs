@@ -210,7 +210,8 @@ impl TunnelDialer {
         let key = u128::from(node) << 64
             | u128::from(local_agents.worker().0) << 48
             | u128::from(local_agents.next_id());
-        let mut header = StreamHeader { key, attempt: 0, may_be_new: true };
+        let mut header =
+            StreamHeader { key, attempt: 0, may_be_new: true, has_window_frames: true };
         let mut due = started_at + RESUME_TIMEOUT;
         let mut replay_bytes = ReplayBytesGuard {
             counters: local_agents.registry().tunnels().counters(local_agents.worker()),

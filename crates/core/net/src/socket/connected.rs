@@ -28,15 +28,21 @@ pub struct Socket {
     write_failed: Cell<bool>,
     /// Leading bytes, received and sent, that the stream's counters exclude: PROXY headers.
     uncounted: (Cell<u16>, Cell<u16>),
+    /// See [`Socket::limit_unsent`].
+    separates_writes: Cell<bool>,
 }
+
+/// How much the kernel may append to an unsent segment without checking `TCP_NOTSENT_LOWAT`.
+const MAX_SEGMENT_BYTES: usize = 64 * 1024;
 
 const READ_WRITE: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
 impl Socket {
     /// A non-blocking socket that is connected, or about to be.
     pub(crate) fn new(socket: OwnedFd) -> io::Result<Self> {
-        let (resets, write_failed, uncounted) = Default::default();
-        Ok(Self { fd: sys::register_fd(socket, READ_WRITE)?, resets, write_failed, uncounted })
+        let (resets, write_failed, uncounted, separates_writes) = Default::default();
+        let fd = sys::register_fd(socket, READ_WRITE)?;
+        Ok(Self { fd, resets, write_failed, uncounted, separates_writes })
     }
 
     /// A second descriptor, for another process.
@@ -68,18 +74,18 @@ impl Socket {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let mut flags = SendFlags::NOSIGNAL;
+        flags.set(SendFlags::EOR, self.separates_writes.get());
         loop {
             let mut readiness = ready!(self.fd.poll_write_ready(cx))?;
             // Usually there is one slice, and `send` costs the kernel a little less than `sendmsg`.
             let (wanted, sent) = match bytes {
-                [one] => {
-                    (one.len(), rustix::net::send(readiness.get_inner(), one, SendFlags::NOSIGNAL))
-                }
+                [one] => (one.len(), rustix::net::send(readiness.get_inner(), one, flags)),
                 _ => {
                     let mut nothing = SendAncillaryBuffer::default();
                     let wanted = bytes.iter().map(|slice| slice.len()).sum();
                     let socket = readiness.get_inner();
-                    (wanted, rustix::net::sendmsg(socket, bytes, &mut nothing, SendFlags::NOSIGNAL))
+                    (wanted, rustix::net::sendmsg(socket, bytes, &mut nothing, flags))
                 }
             };
             if matches!(sent, Ok(sent) if 0 < sent && sent < wanted) {
@@ -163,6 +169,19 @@ impl Socket {
     pub(crate) fn bytes_acked(&self) -> Option<u64> {
         let acked = sys::tcp_bytes_acked(self.fd.get_ref().as_fd()).ok()?;
         Some(acked.saturating_sub(self.uncounted.1.get().into()))
+    }
+
+    /// Lets the kernel accept writes only while it has fewer unsent bytes than this (TCP). For a
+    /// small limit, each write ends its segment (`MSG_EOR`), or the limit would have no effect.
+    pub(crate) fn limit_unsent(&self, bytes: usize) {
+        let limit = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let is_set = socket2::SockRef::from(self.fd.get_ref()).set_tcp_notsent_lowat(limit).is_ok();
+        self.separates_writes.set(is_set && bytes < MAX_SEGMENT_BYTES);
+    }
+
+    /// Whether the kernel is known to have bytes that it has not sent yet (TCP).
+    pub(crate) fn has_unsent(&self) -> bool {
+        sys::tcp_unsent_bytes(self.fd.get_ref().as_fd()).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Sends the first bytes of a new connection. The kernel has room for them, and no stream

@@ -390,6 +390,11 @@ impl Stream {
         }
     }
 
+    /// The socket, below TLS if there is any.
+    pub(crate) fn transport_socket(&self) -> Option<&Socket> {
+        self.transport().socket()
+    }
+
     /// What a read of 0 bytes means: the end of the stream, or a reset whose error a write has
     /// consumed.
     #[cold]

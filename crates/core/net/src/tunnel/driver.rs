@@ -18,6 +18,7 @@ use crate::rt::{self, Deadline, Instant, Notify, sleep};
 use crate::stream::byte_stream::Stream;
 use crate::stream::transport::{ByteSink, VirtualStream};
 use crate::tunnel::framing::Framing;
+use crate::tunnel::window_memory::WINDOW_BUDGET;
 
 mod framed_io;
 
@@ -56,7 +57,7 @@ impl Tunnel {
     /// For a connection that was just made. Nothing moves until [`Tunnel::drive`] runs.
     pub fn new(role: Role, limits: MuxLimits) -> Self {
         Self(Rc::new(TunnelInner {
-            mux: RefCell::new(Mux::new(role, limits, Duration::ZERO)),
+            mux: RefCell::new(Mux::new(role, limits, Duration::ZERO).with_budget(&WINDOW_BUDGET)),
             wakers: RefCell::default(),
             sinks: RefCell::default(),
             driver: RefCell::default(),
@@ -152,7 +153,7 @@ impl Tunnel {
             }
             if let Err(reason) = self.0.exchange(cx, &mut wire, !is_batching, &mut accept) {
                 // Still try to send the error to the peer.
-                let _ = wire.poll_write(cx, &self.0.mux);
+                let _ = wire.poll_write(cx, &self.0.mux, self.0.started_at.elapsed());
                 return Poll::Ready(reason);
             }
             if self.streams() == 0 {
@@ -167,7 +168,7 @@ impl Tunnel {
                     Err(reason) => return Poll::Ready(reason),
                 }
                 // A ping may have to be sent.
-                if !is_batching && self.0.mux.borrow().has_output() && wire.is_sent() {
+                if !is_batching && self.0.mux.borrow().has_output() && !wire.is_blocked() {
                     cx.waker().wake_by_ref();
                 }
                 ready!(due.poll_expired(cx));
@@ -203,7 +204,8 @@ impl TunnelInner {
     ) -> Result<(), Reason> {
         let end = wire.received() + READ_BUDGET_BYTES;
         loop {
-            let mut has_moved = writes && wire.poll_write(cx, &self.mux)? == Poll::Ready(true);
+            let mut has_moved = writes
+                && wire.poll_write(cx, &self.mux, self.started_at.elapsed())? == Poll::Ready(true);
             // All that has arrived is read at once, so that the larger windows which it earns share
             // a write.
             while wire.received() < end && wire.poll_read(cx, |bytes| self.feed(bytes))?.is_ready()
@@ -302,7 +304,10 @@ impl TunnelStream {
 
 impl VirtualStream for TunnelStream {
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let read = self.tunnel.mux.borrow_mut().read(self.id, space);
+        let mut mux = self.tunnel.mux.borrow_mut();
+        mux.set_time(self.tunnel.started_at.elapsed());
+        let read = mux.read(self.id, space);
+        drop(mux);
         // The peer may be owed a larger window, or learn only now that there is a stream.
         self.wake_driver_for_output();
         match read {

@@ -5,3 +5,4 @@ pub(crate) mod framing;
 pub mod resumable;
 pub(crate) mod resume_deadline;
 pub(crate) mod upgraded_stream;
+pub(crate) mod window_memory;

@@ -21,6 +21,7 @@ use crate::buffer::object_pool::Pooled;
 use crate::rt;
 use crate::stream::byte_stream::Stream;
 use crate::stream::transport::{ByteSink, VirtualStream};
+use crate::tunnel::window_memory::WINDOW_BUDGET;
 
 /// The first byte on a transport stream.
 pub const STREAM_TAG: u8 = b'S';
@@ -39,6 +40,8 @@ pub struct StreamHeader {
     pub attempt: u32,
     /// Whether the agent may treat an unknown key as a new stream.
     pub may_be_new: bool,
+    /// Whether the node supports window frames.
+    pub has_window_frames: bool,
 }
 
 impl StreamHeader {
@@ -46,7 +49,7 @@ impl StreamHeader {
         out.push(STREAM_TAG);
         out.extend_from_slice(&self.key.to_be_bytes());
         out.extend_from_slice(&self.attempt.to_be_bytes());
-        out.push(u8::from(self.may_be_new));
+        out.push(u8::from(self.may_be_new) | (u8::from(self.has_window_frames) << 1));
     }
 
     /// Parses the bytes that follow [`STREAM_TAG`].
@@ -55,6 +58,7 @@ impl StreamHeader {
             key: u128::from_be_bytes(key),
             attempt: u32::from_be_bytes([a, b, c, d]),
             may_be_new: flags & 1 == 1,
+            has_window_frames: flags & 2 == 2,
         }
     }
 }
@@ -73,8 +77,15 @@ pub enum DetachReason {
 }
 
 /// One end of a resumable stream. Clones share the same state.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct ResumableStream(Arc<Mutex<ResumableState>>);
+
+impl Default for ResumableStream {
+    fn default() -> Self {
+        let resume = ResumeState::with_budget(&WINDOW_BUDGET);
+        Self(Arc::new(Mutex::new(ResumableState { resume, ..ResumableState::default() })))
+    }
+}
 
 #[derive(Debug, Default)]
 struct ResumableState {
@@ -111,6 +122,11 @@ impl ResumableStream {
     /// The stream for its user; there must be only one.
     pub fn stream(&self) -> Stream {
         Stream::from_virtual(Box::new(UserHandle { end: self.clone(), resets: Cell::new(false) }))
+    }
+
+    /// Lets the windows grow, since the peer supports window frames.
+    pub fn enable_window_frames(&self) {
+        self.lock().resume.enable_window_frames();
     }
 
     /// Waits until the user has dropped its stream.
@@ -170,7 +186,9 @@ impl ResumableStream {
         if let Some(header) = header {
             let first = outgoing.frames.insert(buffers.byte_vec());
             header.write(first);
-            outgoing.data = self.lock().resume.flush_vectored(first).unwrap_or_default();
+            let mut state = self.lock();
+            outgoing.data = state.resume.flush_vectored(first).unwrap_or_default();
+            state.wake([WRITER]);
         }
         let sink = Rc::new(TransportSink {
             end: self.clone(),
@@ -198,7 +216,12 @@ impl ResumableStream {
                 return Poll::Ready(DetachReason::Violated(reason));
             }
             on_unacked(state.resume.unacked_bytes());
-            match outgoing.poll_send(cx, &mut state.resume, transport, buffers) {
+            let unsent = state.resume.unsent_bytes();
+            let sent = outgoing.poll_send(cx, &mut state.resume, transport, buffers);
+            if state.resume.unsent_bytes() < unsent {
+                state.wake([WRITER]);
+            }
+            match sent {
                 Poll::Ready(_) if state.resume.is_done() => {
                     transport.reset_on_drop(false);
                     Poll::Ready(DetachReason::Done)
@@ -326,12 +349,19 @@ impl VirtualStream for UserHandle {
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        // Once a slice does not fit, nothing of the following ones does.
         self.with(|state| {
-            match slices.iter().map(|slice| state.resume.write(slice)).sum::<Result<usize, _>>() {
-                Ok(0) if slices.iter().any(|slice| !slice.is_empty()) => state.wait(WRITER, cx),
-                written => Poll::Ready(written.map_err(|_| ErrorKind::BrokenPipe.into())),
+            let mut written = 0;
+            for slice in slices {
+                let Ok(taken) = state.resume.write(slice) else {
+                    return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
+                };
+                written += taken;
+                if taken < slice.len() {
+                    break;
+                }
             }
+            let is_full = written == 0 && slices.iter().any(|slice| !slice.is_empty());
+            if is_full { state.wait(WRITER, cx) } else { Poll::Ready(Ok(written)) }
         })
     }
 

@@ -6,6 +6,7 @@ use evenkeel_types::Reason;
 
 use crate::frame::{ACK, FIN, Frame, FrameType, RST, SYN};
 use crate::limits::MuxLimits;
+use crate::receive_window::WindowContext;
 use crate::stream::{HalfState, OpenState, StreamState};
 
 use super::{GoAwayCode, Mux, StreamId};
@@ -72,7 +73,7 @@ impl Mux {
                 self.keepalive.count_ping()?;
                 self.pong = Some(frame.length);
             }
-            FrameType::Ping => self.keepalive.handle_pong(frame.length),
+            FrameType::Ping => self.handle_pong(frame.length),
             FrameType::GoAway if frame.length == 0 => self.is_retired = true,
             FrameType::GoAway => return Err(Reason::TunnelLost),
             FrameType::Data | FrameType::Window => self.handle_stream_frame(frame)?,
@@ -80,10 +81,20 @@ impl Mux {
         Ok(())
     }
 
+    fn handle_pong(&mut self, value: u32) {
+        let now = self.keepalive.now;
+        if self.round_trip_meter.as_mut().is_some_and(|meter| meter.handle_pong(value, now)) {
+            self.keepalive.handle_other_pong();
+        } else {
+            self.keepalive.handle_pong(value);
+        }
+    }
+
     fn handle_stream_frame(&mut self, frame: Frame) -> Result<(), Reason> {
         if frame.has(SYN) && !self.handle_syn(frame)? {
             return self.ignore(frame);
         }
+        let max_unsent = self.max_unsent();
         let Some(stream) = self.streams.get_mut(&frame.stream) else { return self.ignore(frame) };
         if stream.open_state == OpenState::Unsent {
             return Err(Reason::BadStream);
@@ -100,7 +111,7 @@ impl Mux {
         }
         if frame.kind == FrameType::Window && frame.length > 0 {
             stream.send_window = stream.send_window.saturating_add(frame.length);
-            if stream.room() > 0 {
+            if stream.room(max_unsent) > 0 {
                 stream.wake_writer(frame.stream, &mut self.events);
             }
         } else if frame.flags == 0 {
@@ -124,7 +135,7 @@ impl Mux {
             return Ok(false);
         }
         self.peer_streams += 1;
-        self.streams.insert(id, StreamState::new(OpenState::Arrived));
+        self.streams.insert(id, StreamState::new(OpenState::Arrived, self.budget));
         self.accept_queue.push_back(id);
         Ok(true)
     }
@@ -140,7 +151,7 @@ impl Mux {
         }
         self.keepalive.count_idle_frame()?;
         let is_data = frame.kind == FrameType::Data && frame.length > 0;
-        if is_data && frame.length > MuxLimits::WINDOW {
+        if is_data && frame.length > MuxLimits::MAX_WINDOW {
             return Err(Reason::WindowExceeded);
         }
         if is_data {
@@ -162,6 +173,10 @@ impl Mux {
     ) -> usize {
         let taken = bytes.len().min(missing as usize);
         let missing = missing - taken as u32;
+        let context = WindowContext { is_buffered: false, ..self.window_context() };
+        if let Some(meter) = &mut self.round_trip_meter {
+            meter.handle_received(taken, context.now);
+        }
         if let Some(stream) = self.streams.get_mut(&frame.stream)
             && !stream.is_released
             && stream.recv_state == HalfState::None
@@ -169,12 +184,15 @@ impl Mux {
             let is_next = stream.received.is_empty()
                 && !matches!(stream.open_state, OpenState::Arrived | OpenState::Untouched);
             let is_read = is_next && sink(StreamId(frame.stream), &bytes[..taken]);
-            self.received_bytes += if is_read { 0 } else { taken };
-            let window = self.limits.window(self.received_bytes, self.is_low_memory);
             if is_read {
-                stream.return_window(frame.stream, taken, window, &mut self.control);
+                stream.return_window(frame.stream, taken, context, &mut self.control);
             } else {
-                self.buffer_pool.append(&mut stream.received, &bytes[..taken], window as usize);
+                if stream.received.is_empty() {
+                    stream.recv_window.handle_backlog(context.now);
+                }
+                self.received_bytes += taken;
+                let expected = stream.expected_backlog(taken);
+                self.buffer_pool.append(&mut stream.received, &bytes[..taken], expected);
                 stream.wake_reader(frame.stream, &mut self.events);
             }
         }

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use crate::frame::{ACK, Frame, FrameType};
-use crate::send_queue::{Payload, SharedPayloads};
+use crate::frame::{ACK, Frame, FrameType, SYN};
+use crate::round_trip::RoundTripMeter;
+use crate::scheduler::Lane;
+use crate::send_queue::{MAX_PAYLOAD_BYTES, Payload, SharedPayloads};
 use crate::stream::{HalfState, OpenState};
 
 use super::Mux;
 
-/// How much room in the tunnel is enough to wake one more writer.
-const ROOM_PER_WRITER: usize = 16 * 1024;
+/// How many frames of the largest size a stream may queue.
+const MAX_UNSENT_FRAMES: usize = 4;
 /// This much output is worth a write: it fills a TLS record.
 const BATCH_BYTES: usize = 16 * 1024;
 /// How long output waits at most for more to batch with. Batching saves writes and TLS records on a
@@ -19,14 +21,23 @@ const MAX_BATCH_DELAY: Duration = Duration::from_micros(250);
 impl Mux {
     /// Whether [`flush`](Self::flush) would yield anything.
     pub fn has_output(&self) -> bool {
-        !self.control.is_empty() || self.pong.is_some() || !self.send_queue.is_empty()
+        !self.control.is_empty()
+            || self.pong.is_some()
+            || !self.scheduler.is_empty()
+            || self.round_trip_meter.as_ref().is_some_and(RoundTripMeter::is_due)
+    }
+
+    /// Sets how many bytes a stream sends in its turn, 16 KiB at most. On a slow line, small turns
+    /// keep the wait for the next one short.
+    pub fn set_quantum(&mut self, bytes: usize) {
+        self.scheduler.set_quantum(bytes);
     }
 
     /// Whether to yield before the next flush: several streams have a little to send, and more have
     /// joined since the last call. A write and a TLS record cost as much as a dozen small messages
     /// in them. A single message is never delayed, and nothing is while a control frame is queued.
     pub fn should_batch(&mut self, now: Duration) -> bool {
-        let waiting = self.send_queue.len();
+        let waiting = self.scheduler.len();
         if waiting < 2
             || self.queued_bytes >= BATCH_BYTES
             || !self.control.is_empty()
@@ -38,9 +49,9 @@ impl Mux {
         std::mem::replace(before, waiting) < waiting && now < *since + MAX_BATCH_DELAY
     }
 
-    /// Appends frames to `out`: first those that concern the tunnel, then one of each stream in
-    /// turn. No further frame begins once `most` bytes were appended, so that there are at most 16
-    /// KiB more.
+    /// Appends frames to `out`: first those that concern the tunnel, then those of the streams in
+    /// turn. No further frame of a stream begins once `max` bytes were appended, so that there are
+    /// about 16 KiB more at most.
     pub fn flush(&mut self, out: &mut Vec<u8>, max: usize) {
         self.flush_with(out, max, |_, payload| Err(payload));
     }
@@ -67,9 +78,9 @@ impl Mux {
         }
         out.append(&mut self.control);
         while out.len() < end
-            && let Some(id) = self.send_queue.pop_front()
+            && let Some((id, lane)) = self.scheduler.pop()
         {
-            let payload = self.next_frame(id, out);
+            let payload = self.next_frame(id, lane, out);
             let length = payload.len();
             match place(out.len(), payload) {
                 Ok(()) => end = end.saturating_sub(length),
@@ -79,7 +90,18 @@ impl Mux {
                 }
             }
         }
-        self.wake_blocked_writers();
+        if let Some(meter) = &mut self.round_trip_meter
+            && let Some(length) = meter.poll_ping(self.keepalive.now)
+        {
+            Frame { kind: FrameType::Ping, flags: SYN, stream: 0, length }.write(out);
+        }
+    }
+
+    /// How many bytes each stream may queue. No stream waits for room that others use, so each one
+    /// that has data also has a place in the scheduler.
+    pub(super) fn max_unsent(&self) -> usize {
+        let frames = self.limits.queued_bytes / MAX_PAYLOAD_BYTES / self.scheduler.len().max(1);
+        frames.clamp(1, MAX_UNSENT_FRAMES) * MAX_PAYLOAD_BYTES
     }
 
     /// Queues a stream that has something to send.
@@ -88,45 +110,34 @@ impl Mux {
             && let Some(stream) = self.streams.get_mut(&id)
             && !std::mem::replace(&mut stream.is_scheduled, true)
         {
-            self.send_queue.push_back(id);
+            self.scheduler.push(id, &mut stream.share);
         }
     }
 
     /// Writes the header of a stream's next frame, if it has one, and returns the payload.
-    fn next_frame(&mut self, id: u32, out: &mut Vec<u8>) -> Payload {
+    fn next_frame(&mut self, id: u32, lane: Lane, out: &mut Vec<u8>) -> Payload {
+        let max_unsent = self.max_unsent();
         // It may have been reset in the meantime.
         let Some(stream) = self.streams.get_mut(&id) else { return Payload::NONE };
         if !stream.has_output() && stream.open_state != OpenState::Unsent {
             stream.is_scheduled = false;
             return Payload::NONE;
         }
-        let payload = stream.begin_frame(id, out);
+        let payload = stream.begin_frame(id, self.scheduler.quantum(), out);
         self.queued_bytes -= payload.len();
-        if stream.room() > 0 {
+        if let Some(meter) = &mut self.round_trip_meter {
+            meter.handle_sent();
+        }
+        // A writer is woken for a whole frame, not for each small turn on a slow line.
+        if stream.room(max_unsent) > 0 && stream.unsent.len() + MAX_PAYLOAD_BYTES <= max_unsent {
             stream.wake_writer(id, &mut self.events);
         }
-        stream.is_scheduled = stream.has_output();
-        if stream.is_scheduled {
-            self.send_queue.push_back(id);
-        } else if stream.is_released && stream.send_state == HalfState::Finished {
+        let has_more = stream.has_output();
+        stream.is_scheduled = has_more;
+        self.scheduler.handle_frame(id, lane, &mut stream.share, payload.len(), has_more);
+        if stream.is_released && stream.send_state == HalfState::Finished {
             self.remove_stream(id);
         }
         payload
-    }
-
-    /// Wakes writers that found the tunnel's queue full: as many as there is room for, or all if
-    /// nothing is left to send, since no later flush would wake them.
-    fn wake_blocked_writers(&mut self) {
-        let mut room = self.limits.queued_bytes.saturating_sub(self.queued_bytes);
-        while (room > 0 || self.queued_bytes == 0)
-            && let Some(id) = self.blocked_writers.pop_front()
-        {
-            let Some(stream) = self.streams.get_mut(&id) else { continue };
-            stream.is_blocked = false;
-            if stream.writer_waits {
-                room = room.saturating_sub(ROOM_PER_WRITER);
-                stream.wake_writer(id, &mut self.events);
-            }
-        }
     }
 }

@@ -1,9 +1,11 @@
 //! Tests of both sides against each other and against hostile peers. Long random exchanges are in
-//! `simulation`.
+//! `simulation`, and rates and delays in `sharing`.
 
 use super::*;
 use crate::frame::FIN;
 
+mod line;
+mod sharing;
 mod simulation;
 
 const START: Duration = Duration::from_secs(1000);
@@ -367,14 +369,14 @@ fn limits_open_streams_and_queued_bytes() {
     pass(&mut client, &mut server).unwrap();
     assert!(server.open().is_ok());
 
-    let taken: usize = ids.iter().map(|id| server.write(*id, &[0; 10_000]).unwrap()).sum();
-    assert_eq!(taken, MuxLimits::default().queued_bytes);
+    let mut fill = || ids.iter().map(|id| server.write(*id, &[0; 100_000]).unwrap()).collect();
+    let taken: Vec<usize> = fill();
+    assert_eq!((taken[0], taken[255]), (64 * 1024, 16 * 1024), "each takes at least a frame");
+    assert!(taken.iter().sum::<usize>() < 2 * MuxLimits::default().queued_bytes + 256 * 16 * 1024);
+    assert_eq!(fill(), [0; 256]);
     assert_eq!(events(&mut server), []);
-    let mut out = Vec::new();
-    server.flush(&mut out, 50_000);
-    assert_eq!(events(&mut server).len(), 4, "as many as there is room for");
-    server.flush(&mut out, usize::MAX);
-    assert_eq!(events(&mut server).len(), 256 - 27 - 4, "nobody is forgotten");
+    output(&mut server);
+    assert_eq!(events(&mut server).len(), 256, "nobody is forgotten");
 }
 
 #[test]
@@ -423,6 +425,22 @@ fn local_stall_extends_the_ping_timeout_only_once() {
         assert_eq!(server.poll(after(end - 1)), Ok(after(end)));
         assert_eq!(server.poll(after(end + 1)), Err(Reason::TunnelLost));
     }
+}
+
+#[test]
+fn a_keep_alive_ping_that_the_peer_skipped_for_a_later_ping_does_not_time_out() {
+    static BUDGET: WindowBudget = WindowBudget::new(0);
+    let after = |seconds| START + Duration::from_secs(seconds);
+    let (server, mut client) = pair();
+    let mut server = server.with_budget(&BUDGET);
+    assert_eq!(server.poll(after(15)), Ok(after(25)));
+    let id = server.open().unwrap();
+    server.write(id, b"x").unwrap();
+    pass(&mut server, &mut client).unwrap();
+    let pongs = output(&mut client);
+    assert_eq!(pongs.len(), 12, "one pong for two pings");
+    server.feed(&pongs, after(16)).unwrap();
+    assert_eq!(server.poll(after(26)), Ok(after(31)));
 }
 
 #[test]

@@ -76,6 +76,64 @@ fn many_windows_survive_repeated_disconnects() {
     }
 }
 
+/// Writes and flushes as much as possible.
+fn fill(sender: &mut ResumeState, text: &[u8]) -> Vec<u8> {
+    let mut sent = Vec::new();
+    while sender.write(&text[sender.written() as usize..]).unwrap() > 0 || sender.has_output() {
+        sender.flush(&mut sent);
+    }
+    sent
+}
+
+#[test]
+fn windows_grow_only_if_negotiated_and_survive_disconnects() {
+    static BUDGET: WindowBudget = WindowBudget::new(1 << 30);
+    let text: Vec<u8> = (0..40 * WINDOW_BYTES).map(|at| (at % 251) as u8).collect();
+    let mut space = vec![0; text.len()];
+    for seed in 0..12 {
+        let mut random = SplitMix64::new(seed);
+        let mut ends = [(); 2].map(|()| ResumeState::with_budget(&BUDGET));
+        // The sender has learned it from the header, or the receiver, or neither.
+        let is_negotiated =
+            ends.get_mut(seed as usize % 3).map(ResumeState::enable_window_frames).is_some();
+        let [sender, receiver] = &mut ends;
+        let mut read = 0;
+        let mut max_unacked = 0;
+        while read < text.len() {
+            let sent = fill(sender, &text);
+            max_unacked = max_unacked.max(sender.unacked_bytes());
+            let is_cut = random.below(3) == 0;
+            let passed = if is_cut { random.below(sent.len() as u64 + 1) } else { u64::MAX };
+            receiver.feed(&sent[..sent.len().min(passed as usize)]).unwrap();
+            if let Ok(ReadOutcome::Bytes(count)) = receiver.read(&mut space[read..]) {
+                read += count;
+            }
+            let responses = fill(receiver, &[]);
+            if is_cut {
+                sender.attach();
+                receiver.attach();
+            } else {
+                sender.feed(&responses).unwrap();
+            }
+        }
+        assert!(space == text, "seed {seed}");
+        assert_eq!(max_unacked > WINDOW_BYTES, is_negotiated, "seed {seed}");
+        // A peer without window frames would have rejected one.
+        assert_eq!(ends.map(|end| end.peer_has_window_frames), [is_negotiated; 2], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_peer_that_grants_a_huge_window_cannot_exceed_our_budget() {
+    static BUDGET: WindowBudget = WindowBudget::new(8 << 20);
+    let mut sender = ResumeState::with_budget(&BUDGET);
+    let mut grant = Vec::new();
+    frame(&mut grant, WINDOW, u64::MAX);
+    sender.feed(&grant).unwrap();
+    fill(&mut sender, &vec![0; 16 << 20]);
+    assert_eq!(sender.unacked_bytes(), WINDOW_BYTES + (1 << 20));
+}
+
 #[test]
 fn distinguishes_reset_eof_and_rejection() {
     let after = |response: &[u8]| {
@@ -131,6 +189,7 @@ fn protocol_violations_have_their_reasons() {
         (DATA, u64::MAX, Reason::WindowExceeded),
         (OFFSET, 1, Reason::BadOffset),
         (ACK, 1, Reason::BadOffset),
+        (BLOCKED, 1, Reason::BadOffset),
         (END, 1, Reason::BadOffset),
         (0, 0, Reason::BadFrame),
     ] {

@@ -3,19 +3,20 @@
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use evenkeel_mux::{Mux, SharedPayloads};
+use evenkeel_mux::{BurstSize, Mux, SharedPayloads};
 use evenkeel_types::Reason;
 
 use crate::buffer::io_buffer::{Buffer, BufferPool};
 use crate::buffer::object_pool::Pooled;
+use crate::socket::connected::Socket;
 use crate::stream::byte_stream::Stream;
 use crate::tunnel::framing::Framing;
 
-/// How much to hand to the kernel at once; half of it if all must be copied first. Larger writes
-/// gain little.
-const MAX_WRITE_BYTES: usize = 128 * 1024;
-/// Enough for that in large frames. The rest takes another write.
+/// How much to hand to the kernel at once if all of it must be copied first.
+const MAX_COPIED_BYTES: usize = 64 * 1024;
+/// Enough for the largest write in large frames. The rest takes another write.
 const MAX_WRITE_SLICES: usize = 32;
 /// The output capacity that a tunnel without streams keeps.
 const IDLE_CAPACITY_BYTES: usize = 1024;
@@ -28,6 +29,9 @@ pub(super) struct FramedIo<'c> {
     payloads: SharedPayloads,
     /// Bytes sent, counting frames and payloads together.
     sent: usize,
+    burst: BurstSize,
+    /// The limit on unsent bytes that the socket and the multiplexer are set up for.
+    unsent_limit: usize,
 }
 
 impl<'c> FramedIo<'c> {
@@ -45,6 +49,8 @@ impl<'c> FramedIo<'c> {
             frames: buffers.byte_vec(),
             payloads: SharedPayloads::default(),
             sent: 0,
+            burst: BurstSize::default(),
+            unsent_limit: 0,
         }
     }
 
@@ -81,8 +87,36 @@ impl<'c> FramedIo<'c> {
         Poll::Ready(fed)
     }
 
-    /// Sends all that `mux` has to send. Ready with whether there was anything.
+    /// Sends all that `mux` has to send. Ready with whether there was anything. `now` is on the
+    /// clock of `mux`.
     pub(super) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        mux: &RefCell<Mux>,
+        now: Duration,
+    ) -> Poll<Result<bool, Reason>> {
+        let socket = self.connection.transport_socket();
+        self.burst.poll(now, || socket.is_some_and(Socket::has_unsent));
+        if self.unsent_limit != self.burst.unsent_limit() {
+            self.unsent_limit = self.burst.unsent_limit();
+            mux.borrow_mut().set_quantum(self.burst.quantum());
+            if let Some(socket) = socket {
+                socket.limit_unsent(self.unsent_limit);
+            }
+        }
+        mux.borrow_mut().set_time(now);
+        let before = self.connection.mark();
+        let polled = self.poll_bursts(cx, mux);
+        self.burst.handle_write(self.connection.mark() - before, polled.is_pending(), now);
+        polled
+    }
+
+    /// Whether the last write left the connection full.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.burst.is_blocked()
+    }
+
+    fn poll_bursts(
         &mut self,
         cx: &mut Context<'_>,
         mux: &RefCell<Mux>,
@@ -90,11 +124,12 @@ impl<'c> FramedIo<'c> {
         let mut has_written = false;
         loop {
             if self.is_sent() {
+                // Flush first, or bursts would queue up in the TLS session.
+                ready!(self.connection.poll_flush(cx)).map_err(|_| Reason::ClientReset)?;
                 self.refill(&mut mux.borrow_mut());
             }
             if self.is_sent() {
-                let flushed = ready!(self.connection.poll_flush(cx));
-                return Poll::Ready(flushed.map(|()| has_written).map_err(|_| Reason::ClientReset));
+                return Poll::Ready(Ok(has_written));
             }
             let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
             let mut count = 0;
@@ -111,7 +146,7 @@ impl<'c> FramedIo<'c> {
     }
 
     /// Whether the connection has taken all that it was offered.
-    pub(super) fn is_sent(&self) -> bool {
+    fn is_sent(&self) -> bool {
         self.sent == self.frames.len() + self.payloads.bytes()
     }
 
@@ -127,15 +162,16 @@ impl<'c> FramedIo<'c> {
     fn refill(&mut self, mux: &mut Mux) {
         self.frames.clear();
         self.sent = 0;
+        let max = self.burst.bytes();
         if !self.framing.is_none() {
             // A WebSocket may have to mask all of it.
             self.framing.encode(&mut self.frames, |out| {
                 if mux.has_output() {
-                    mux.flush(out, MAX_WRITE_BYTES / 2);
+                    mux.flush(out, max.min(MAX_COPIED_BYTES));
                 }
             });
         } else if mux.has_output() || self.payloads.bytes() > 0 {
-            mux.flush_vectored(&mut self.frames, &mut self.payloads, MAX_WRITE_BYTES);
+            mux.flush_vectored(&mut self.frames, &mut self.payloads, max);
         }
     }
 }

@@ -92,6 +92,7 @@ impl Peer {
     /// Puts some output on the wire, either copied or from where it is, and then in two steps.
     fn flush(&mut self, random: &mut SplitMix64) {
         let max = random.below(100_000) as usize;
+        self.mux.set_quantum(2048 << random.below(4));
         if random.below(2) == 0 {
             return self.mux.flush(&mut self.wire, max);
         }
