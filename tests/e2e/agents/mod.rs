@@ -15,5 +15,6 @@ mod piko;
 mod protocol_violations;
 mod rejections;
 mod sdk;
+mod slow_lines;
 mod tokens;
 mod udp_tunnels;

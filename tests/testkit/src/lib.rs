@@ -50,6 +50,7 @@ pub use http::reader::{MessageReader, raw_exchange, read_response};
 pub use http::server::{ScriptedServer, ServerConnection};
 pub use http::websocket::WebSocket;
 pub use load::{ClientJournal, Load, LoadPlan, RequestOutcome, RequestRecord, is_idempotent};
+pub use net::emulated_line::{EmulatedLine, LinePlan};
 pub use net::link::{Link, LinkFaults, LinkPlan};
 pub use net::ports::{BlackHole, ReservedPort, reserve_port};
 pub use net::stream::{Addr, Stream};

@@ -1,6 +1,7 @@
 //! Sockets, ports, and links that inject faults.
 
 pub(crate) mod corruption;
+pub(crate) mod emulated_line;
 pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod ports;

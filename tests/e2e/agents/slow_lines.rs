@@ -1,0 +1,272 @@
+//! Tunnels and links over slow and distant lines. Exact shares and rates are tested in virtual time,
+//! in `evenkeel-mux`.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use evenkeel_testkit::{
+    Addr, Client, Config, EmulatedLine, Evenkeel, LinePlan, ScriptedServer, ServerConnection,
+    TempDir, WAIT_TIMEOUT, skip, wait_until,
+};
+
+use crate::agents::helpers::agent_count;
+use crate::support::{launch, start};
+
+const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+const SLOW: LinePlan =
+    LinePlan { mbit_per_second: 1, round_trip: Duration::from_millis(20), loss: 0.005 };
+const DISTANT: LinePlan =
+    LinePlan { mbit_per_second: 60, round_trip: Duration::from_millis(200), loss: 0.0 };
+/// Twice what a window of 256 KiB allows in a second on the distant line.
+const FAST_BYTES_PER_SECOND: u64 = 3 << 20;
+
+/// What crosses the line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Path {
+    Tunnel,
+    /// A link between two nodes, with TLS and resumable streams.
+    Link,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Direction {
+    Download,
+    Upload,
+}
+
+/// The bytes that have arrived, for each transfer that has begun to arrive.
+#[derive(Debug, Clone, Default)]
+struct Progress(Arc<Mutex<Vec<Arc<AtomicU64>>>>);
+
+impl Progress {
+    /// Counts what arrives until the stream ends.
+    fn count(&self, mut stream: impl Read) {
+        let counter = Arc::<AtomicU64>::default();
+        self.0.lock().unwrap().push(Arc::clone(&counter));
+        let mut space = vec![0; 64 * 1024];
+        while let Ok(count @ 1..) = stream.read(&mut space) {
+            counter.fetch_add(count as u64, Relaxed);
+        }
+    }
+
+    fn each(&self) -> Vec<u64> {
+        self.0.lock().unwrap().iter().map(|counter| counter.load(Relaxed)).collect()
+    }
+
+    fn total(&self) -> u64 {
+        self.each().iter().sum()
+    }
+}
+
+/// A balancer with its clients at the near end of a line, and an agent with its server at the far
+/// end.
+struct Site {
+    clients: Vec<TcpStream>,
+    balancer: Evenkeel,
+    _far_processes: Vec<Evenkeel>,
+    _server: ScriptedServer,
+    _dir: TempDir,
+    progress: Progress,
+    line: EmulatedLine,
+}
+
+impl Site {
+    fn new(plan: LinePlan, path: Path) -> Result<Self, String> {
+        let line = EmulatedLine::new(plan)?;
+        let near = EmulatedLine::NEAR;
+        let far = EmulatedLine::FAR;
+        let dir = TempDir::new();
+        let progress = Progress::default();
+        let uploads = progress.clone();
+        // A Unix socket buffers little, so paused downloads take little memory.
+        let socket = Addr::Unix(dir.path().join("server.sock"));
+        let server = ScriptedServer::start_on(&socket, move |call| serve(call, &uploads));
+        let node = |address, cluster: &str| {
+            let config =
+                Config::http().workers(1).pool("discover = { agents = 'shop' }").append(format!(
+                    "[listener.agents]\nbind = '{address}:7000'\nprotocol = 'tunnel'\n\
+                     allow = ['{far}']\n{cluster}"
+                ));
+            launch(config)
+                .env("KEY", "the key of a cluster on an emulated line")
+                .timeout(LONG_TIMEOUT)
+                .start()
+        };
+        let cluster = |name: &str, address| {
+            format!(
+                "[cluster]\nnode = '{name}'\nbind = '{address}:7001'\nkey.env = 'KEY'\n\
+                 overload = '100%'\n"
+            )
+        };
+        let mut far_processes = Vec::new();
+        let (balancer, connect) = match path {
+            Path::Tunnel => (line.near.enter(|| node(near, "")), near),
+            Path::Link => {
+                let balancer = line.near.enter(|| node(near, &cluster("near", near)));
+                let joining = format!("{}join = '{near}:7001'\n", cluster("far", far));
+                far_processes.push(line.far.enter(|| node(far, &joining)));
+                (balancer, far)
+            }
+        };
+        let agent = format!(
+            "[workers]\ncount = 1\n[listener.shop]\nprotocol = 'http'\npool = 'app'\n\
+             agent = {{ connect = 'http://{connect}:7000', connections = 1 }}\n\
+             [pool.app]\ntargets = ['{server}']\n"
+        );
+        far_processes.push(line.far.enter(|| start(agent)));
+        wait_until("the agent is a target", LONG_TIMEOUT, || agent_count(&balancer, "app") == 1);
+        Ok(Self {
+            clients: Vec::new(),
+            balancer,
+            _far_processes: far_processes,
+            _server: server,
+            _dir: dir,
+            progress,
+            line,
+        })
+    }
+
+    /// Sends the head of an endless transfer.
+    fn request(&mut self, direction: Direction) -> TcpStream {
+        let web = self.balancer.web();
+        let mut client = self.line.near.enter(|| TcpStream::connect(web)).unwrap();
+        let head = match direction {
+            Direction::Download => "GET /endless HTTP/1.1\r\nHost: shop\r\n\r\n",
+            Direction::Upload => {
+                "POST /endless HTTP/1.1\r\nHost: shop\r\nContent-Length: 1000000000\r\n\r\n"
+            }
+        };
+        client.write_all(head.as_bytes()).unwrap();
+        self.clients.push(client.try_clone().unwrap());
+        client
+    }
+
+    /// Starts an endless transfer that runs as fast as it can.
+    fn transfer(&mut self, direction: Direction) {
+        let client = self.request(direction);
+        let progress = self.progress.clone();
+        thread::spawn(move || match direction {
+            Direction::Download => progress.count(client),
+            Direction::Upload => write_endlessly(client),
+        });
+    }
+
+    /// Waits for one fast second. A busy machine only delays that.
+    #[track_caller]
+    fn wait_until_fast(&self) {
+        wait_until("a fast second", 3 * WAIT_TIMEOUT, || {
+            let begun = Instant::now();
+            let before = self.progress.total();
+            thread::sleep(Duration::from_millis(950));
+            let bytes = self.progress.total() - before;
+            bytes as f64 > FAST_BYTES_PER_SECOND as f64 * begun.elapsed().as_secs_f64()
+        });
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        self.clients.iter().for_each(|client| drop(client.shutdown(Shutdown::Both)));
+    }
+}
+
+fn serve(call: ServerConnection, uploads: &Progress) {
+    call.stream.set_write_timeout(None);
+    let mut reader = call.into_reader();
+    while let Ok(head) = reader.head() {
+        let stream = reader.stream();
+        if head.first_line.starts_with("POST /endless") {
+            return uploads.count(stream);
+        }
+        if head.first_line.starts_with("GET /endless") {
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n");
+            return write_endlessly(stream);
+        }
+        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok");
+    }
+}
+
+fn write_endlessly(mut stream: impl Write) {
+    while stream.write_all(&[0; 32 * 1024]).is_ok() {}
+}
+
+/// Counts bytes instead of time, so that the machine's speed does not matter.
+fn assert_line_is_shared(mut site: Site, direction: Direction) {
+    const TRANSFERS: u64 = 16;
+    const SHARE_BYTES: u64 = 32 * 1024;
+    (0..TRANSFERS).for_each(|_| site.transfer(direction));
+    wait_until("some progress", LONG_TIMEOUT, || site.progress.total() > TRANSFERS * SHARE_BYTES);
+    let each = site.progress.each();
+    let served = each.iter().filter(|bytes| **bytes > SHARE_BYTES / 4).count();
+    assert_eq!(served as u64, TRANSFERS, "{each:?}");
+
+    let web = site.balancer.web();
+    let mut client = site.line.near.enter(|| Client::connect(web)).with_timeout(LONG_TIMEOUT);
+    let overtaking: Vec<u64> = (0..3)
+        .map(|_| {
+            let before = site.progress.total();
+            assert_eq!(client.get("/small").status, 200);
+            site.progress.total() - before
+        })
+        .collect();
+    // The line's own queue holds 48 KiB.
+    assert!(overtaking.iter().any(|bytes| *bytes < 128 * 1024), "{overtaking:?}");
+}
+
+/// Creates a site, or skips the test.
+macro_rules! site {
+    ($plan:expr, $path:expr) => {
+        match Site::new($plan, $path) {
+            Ok(site) => site,
+            Err(why) => skip!("{why}"),
+        }
+    };
+}
+
+#[test]
+fn downloads_share_a_slow_tunnel_and_a_small_request_overtakes_them() {
+    assert_line_is_shared(site!(SLOW, Path::Tunnel), Direction::Download);
+}
+
+#[test]
+fn uploads_share_a_slow_tunnel_and_a_small_request_overtakes_them() {
+    assert_line_is_shared(site!(SLOW, Path::Tunnel), Direction::Upload);
+}
+
+#[test]
+fn downloads_share_a_slow_link_and_a_small_request_overtakes_them() {
+    assert_line_is_shared(site!(SLOW, Path::Link), Direction::Download);
+}
+
+#[test]
+fn the_window_of_a_download_grows_in_a_distant_tunnel() {
+    let mut site = site!(DISTANT, Path::Tunnel);
+    site.transfer(Direction::Download);
+    site.wait_until_fast();
+}
+
+#[test]
+fn the_windows_of_a_resumable_upload_grow_on_a_distant_link() {
+    let mut site = site!(DISTANT, Path::Link);
+    site.transfer(Direction::Upload);
+    site.wait_until_fast();
+}
+
+#[test]
+fn paused_downloads_do_not_shrink_the_window_of_another() {
+    let plan = LinePlan { mbit_per_second: 200, round_trip: Duration::from_millis(40), loss: 0.0 };
+    let mut site = site!(plan, Path::Tunnel);
+    // In groups, so that the first ones have filled their whole windows.
+    let mut paused = 0;
+    for group in [30, 30, 40] {
+        (0..group).for_each(|_| drop(site.request(Direction::Download)));
+        paused += group;
+        site.line.wait_until_quiet(paused * 256 * 1024);
+    }
+    site.transfer(Direction::Download);
+    site.wait_until_fast();
+}
