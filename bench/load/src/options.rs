@@ -12,7 +12,8 @@ const REQUIREMENTS_HELP: &str = "\
 Needs two cores, and taskset and setpriv (util-linux), nginx (origin) and wrk; for single rows
 libnginx-mod-stream (nginx as TCP relay), pen, nghttp2-client (h2), iperf3 (tcp-bulk) and strace (--syscalls). On Debian:
   apt-get install nginx-light libnginx-mod-stream haproxy pen wrk nghttp2-client iperf3 strace
-Row dsr needs root, clang and ethtool. For the rows about tunnels: cargo install rathole
+Row dsr needs root, clang and ethtool; row tunnel-rtt needs root and python3.
+For the rows about tunnels: cargo install rathole
 Example:
   cargo xtask bench http1 --only nginx,haproxy --runs 5";
 

@@ -117,6 +117,7 @@ impl Peer {
             // The others need a socket for each flow.
             _ if work.flows > 0 => self.is_ours(),
             _ if work.dsr.is_some() => self.is_ours(),
+            _ if work.round_trip_ms > 0 => self.is_ours(),
             _ if work.viewers.is_some() => self.is_ours(),
             "rathole" => {
                 work.tunnel == Some(true)

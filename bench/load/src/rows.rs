@@ -47,6 +47,7 @@ pub(crate) enum RunKind {
     Mixed,
     Viewers,
     Agents,
+    Distant,
     Paired,
 }
 
@@ -87,6 +88,10 @@ pub(crate) struct Workload {
     pub(crate) tunnel_tls: bool,
     /// How many further agents connect, if their memory is measured.
     pub(crate) agents: u32,
+    /// The round-trip time of an emulated line between agent and proxy; 0 for no such line.
+    pub(crate) round_trip_ms: u64,
+    /// How many other downloads on that line have a client that reads nothing.
+    pub(crate) paused: u32,
     /// It is a node of a cluster, whose streams can be resumed.
     pub(crate) cluster: bool,
     /// Clients speak TLS.
@@ -183,6 +188,8 @@ impl Default for Workload {
             tunnel: None,
             tunnel_tls: false,
             agents: 0,
+            round_trip_ms: 0,
+            paused: 0,
             cluster: false,
             tls: false,
             rsa: false,

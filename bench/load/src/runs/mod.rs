@@ -4,6 +4,7 @@ mod bulk;
 pub(crate) mod closed_loop;
 mod dashboards;
 mod datagrams;
+mod distant;
 mod handshakes;
 mod idle;
 mod latency;
@@ -35,6 +36,7 @@ pub(crate) fn measure(run: RunKind, setup: &RunSetup<'_>) -> Result<Sample> {
         RunKind::Flows => datagrams::flows(setup),
         RunKind::Viewers => dashboards::measure(setup),
         RunKind::Agents => tunnel::idle(setup),
+        RunKind::Distant => distant::measure(setup),
         RunKind::Paired => paired::measure(setup),
         RunKind::Mixed => handshakes::measure(setup),
     }
