@@ -177,7 +177,7 @@ impl Line {
             {
                 end.resume.feed(&self.space[..count]).unwrap();
             }
-            while side == self.plan.sender {
+            while side == self.plan.sender && transfer.unwritten > 0 {
                 let bytes = &ZEROS[..transfer.unwritten.min(ZEROS.len() as u64) as usize];
                 let taken =
                     if is_resumable { end.resume.write(bytes) } else { mux.write(id, bytes) };
@@ -187,7 +187,7 @@ impl Line {
                 }
             }
             let mut wanted = transfer.read_bytes_per_ms.min(transfer.pause_at - transfer.received);
-            while side != self.plan.sender {
+            while side != self.plan.sender && wanted > 0 {
                 let space = &mut self.space[..wanted.min(ZEROS.len() as u64) as usize];
                 let read = if is_resumable { end.resume.read(space) } else { mux.read(id, space) };
                 let ReadOutcome::Bytes(count @ 1..) = read.unwrap() else { break };
