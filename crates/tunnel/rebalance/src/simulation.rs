@@ -13,7 +13,7 @@ use crate::{
 };
 
 const POLICY: RebalancePolicy =
-    RebalancePolicy { start: 0.2, stop: 0.05, rate: 0.005, burst: 8, min_tunnels: 50 };
+    RebalancePolicy { start: 0.2, stop: 0.05, rate: 0.005, burst: 8, min_tunnels: 0 };
 const USAGE_LIMIT: f64 = 0.8;
 
 #[derive(Clone, Copy, Default)]
@@ -323,7 +323,7 @@ fn heavy_agents_are_not_passed_from_one_hot_node_to_the_next() {
             world.moved_twice()
         );
         assert_eq!(world.moved(), moved, "seed {seed}: moves go on when agents have rested");
-        // Some have an agent that no node can bear, and keep `min_tunnels`.
+        // Some have an agent that no node can bear.
         assert!(world.hot() <= hot / 2, "seed {seed}: {} of {hot} are still hot", world.hot());
     }
 }
@@ -347,6 +347,38 @@ fn the_agents_of_a_hundred_dead_nodes_are_spread_from_where_they_arrived() {
         world.run(139);
         world.assert_even();
         world.assert_settles(307, 9_800);
+    }
+}
+
+#[test]
+fn small_clusters_even_out_and_then_rest() {
+    let clusters: [&[(usize, u32)]; 9] = [
+        &[(3, 40), (2, 0)],
+        &[(3, 4), (2, 0)],
+        &[(4, 2), (1, 0)],
+        &[(10, 9), (1, 0)],
+        &[(1, 7), (1, 0)],
+        &[(1, 2), (1, 0)],
+        &[(1, 1), (4, 0)],
+        &[(3, 2), (2, 1)],
+        &[(1, 30), (5, 0)],
+    ];
+    for (groups, seed) in clusters.iter().flat_map(|groups| (0..16).map(move |at| (groups, at))) {
+        let mut world = SimulatedCluster::new(seed, groups);
+        let counts = |world: &SimulatedCluster| -> Vec<f64> {
+            world.nodes.iter().map(|node| f64::from(node.tunnels)).collect()
+        };
+        let before = counts(&world);
+        let mean = before.iter().sum::<f64>() / before.len() as f64;
+        let needed: f64 = before.iter().map(|count| (mean.ceil() - count).max(0.0)).sum();
+        world.run(120);
+        let after = counts(&world);
+        let case = format!("seed {seed}: {before:?} became {after:?} in {} moves", world.moved());
+        assert!(after.iter().all(|count| (count - mean).abs() <= (mean * 0.2).max(1.0)), "{case}");
+        assert!(f64::from(world.moved()) <= needed + 1.0, "{case}");
+        let moved = world.moved();
+        world.run(MOVE_COOLDOWN.as_secs() + 120);
+        assert_eq!(world.moved(), moved, "{case}");
     }
 }
 

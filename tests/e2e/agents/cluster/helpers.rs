@@ -71,7 +71,9 @@ impl TestCluster {
     }
 
     pub(super) fn node(&self, number: usize, lines: &str) -> Evenkeel {
-        self.launch(self.config(number, lines)).start()
+        // Unless rebalancing is the subject, agents stay where they are, however slow the test is.
+        let policy = if lines.contains("rebalance") { "" } else { "rebalance.even_out = false" };
+        self.launch(self.config(number, &format!("{policy}\n{lines}"))).start()
     }
 
     /// Starts `N` nodes that know each other. The first accepts no agents, so all its traffic goes

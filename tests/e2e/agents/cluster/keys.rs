@@ -23,6 +23,7 @@ const RELOADABLE_KEYS: &[(&str, &str)] = &[
     ("cluster.rebalance.shed_rate", "rebalance.shed_rate = '1%'"),
     ("cluster.rebalance.burst", "rebalance.burst = 1"),
     ("cluster.rebalance.min_tunnels", "rebalance.min_tunnels = 1"),
+    ("cluster.rebalance.even_out", "rebalance.even_out = false"),
 ];
 
 /// Whether a node shows an effect.

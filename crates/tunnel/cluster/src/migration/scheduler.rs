@@ -276,6 +276,7 @@ impl MigrationScheduler {
             tunnels.iter().filter(|tunnel| !tunnel.agent.is_movable() && !self.is_free(tunnel));
         let mut busy: HashSet<PoolName> =
             leaving.map(|tunnel| &tunnel.endpoint).chain(self.stuck.keys()).cloned().collect();
+        let has_few = rebalance.is_some_and(|settings| view.own.tunnels <= settings.min_tunnels);
         for tunnel in after.iter().chain(before) {
             let cause = match () {
                 () if !self.is_free(tunnel) => continue,
@@ -284,6 +285,7 @@ impl MigrationScheduler {
                 () if tunnel.agent.is_movable() && !seen.insert(tunnel.agent) => {
                     MoveCause::Redundancy
                 }
+                () if !tunnel.agent.is_movable() && has_few => continue,
                 () if self.cooldowns.contains_key(&tunnel.agent) => continue,
                 () => MoveCause::Balance(view.own.cost(
                     view.pressure,
@@ -428,13 +430,13 @@ impl MigrationScheduler {
 }
 
 fn policy(settings: &Rebalance) -> RebalancePolicy {
-    let Rebalance { start, stop, shed_rate, burst, min_tunnels, .. } = *settings;
+    let Rebalance { start, stop, shed_rate, burst, min_tunnels, even_out, .. } = *settings;
     RebalancePolicy {
         start: start.fraction(),
         stop: stop.fraction(),
         rate: shed_rate.fraction(),
         burst,
-        min_tunnels,
+        min_tunnels: if even_out { 0 } else { min_tunnels },
     }
 }
 

@@ -133,6 +133,10 @@ fn rebalance(reader: &Reader<'_, keys::Rebalance>) -> Option<Rebalance> {
     let rebalance = Rebalance {
         burst: reader.number(REBALANCE.burst),
         min_tunnels: reader.number(REBALANCE.min_tunnels),
+        even_out: match reader.has(REBALANCE.even_out) {
+            true => reader.flag(REBALANCE.even_out),
+            false => !reader.has(REBALANCE.min_tunnels),
+        },
         warm_up: reader.duration(REBALANCE.warm_up),
         start: start?,
         stop: stop?,

@@ -72,6 +72,8 @@ pub struct Rebalance {
     pub burst: u8,
     /// The minimum number of tunnels that a node keeps.
     pub min_tunnels: u32,
+    /// Whether `min_tunnels` applies only to agents that cannot be directed to a node.
+    pub even_out: bool,
     /// How long a new node has no share.
     pub warm_up: Duration,
 }

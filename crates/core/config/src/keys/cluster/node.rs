@@ -79,9 +79,12 @@ table! {
     /// A node far above its share sheds tunnels up to this many times as fast.
     /// Why this default: It roughly halves the time to even out a cluster that has doubled in size.
     burst: u8 = count(1, 100).or(8);
-    /// A node with no more tunnels than this sheds none.
-    /// Why this default: So few tunnels are no burden for any node.
+    /// A node with no more tunnels than this sheds none, except as `even_out` allows.
+    /// Why this default: So few tunnels are no reason to make a Piko agent reconnect.
     min_tunnels: u32 = count(0, 1_000_000).or(50);
+    /// Move Evenkeel agents regardless of `min_tunnels`, so that small clusters even out too. Their
+    /// moves interrupt nothing. Without this key, that is done unless `min_tunnels` is set.
+    even_out: bool = inherited_flag();
     /// A node gets its share only after it has run for this time, so that one in a crash loop
     /// attracts no agents.
     /// Why this default: A node that crashes at startup has usually done so by then.

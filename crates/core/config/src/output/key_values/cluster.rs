@@ -41,6 +41,7 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<TableEntries> {
     rebalance.text(REBALANCE.shed_rate, &policy.shed_rate);
     rebalance.number(REBALANCE.burst, policy.burst);
     rebalance.number(REBALANCE.min_tunnels, policy.min_tunnels);
+    rebalance.flag(REBALANCE.even_out, policy.even_out);
     rebalance.duration(REBALANCE.warm_up, policy.warm_up);
     vec![block, rebalance]
 }
