@@ -95,6 +95,12 @@ fn probes_do_not_take_an_agent_down_because_its_tunnel_is_full() {
     );
     assert_eq!(busy.response("GET").status, 101);
     wait_target(&balancer, "app", Unknown);
+    // It sends pongs, but acknowledges no stream.
+    std::thread::spawn(move || {
+        while busy.send([0, 2, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0]) {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    });
     // A tunnel takes no more than these until the agent acknowledges one.
     let _clients: Vec<_> = (0..256).map(|_| Client::connect(balancer.web())).collect();
     wait_until("the tunnel to be full", 3 * WAIT_TIMEOUT, || {

@@ -35,6 +35,8 @@ fn agent_with_pending_request(balancer: &Evenkeel, endpoint: &str) -> (Client, C
     );
     assert_eq!(agent.response("GET").status, 101);
     client.send(format!("POST / HTTP/1.1\r\nHost: {endpoint}\r\nContent-Length: 0\r\n\r\n"));
+    assert_eq!(agent.reader().bytes(12).unwrap(), frame(PING, SYN, 0, 0));
+    agent.send(frame(PING, ACK, 0, 0));
     assert_eq!(agent.reader().bytes(8).unwrap()[3..], [SYN, 0, 0, 0, 2]);
     (agent, client)
 }

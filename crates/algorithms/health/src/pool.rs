@@ -112,7 +112,10 @@ impl<K: Copy + Ord> PoolHealth<K> {
         let taken =
             self.update_target(key, |target, policy| target.handle_outcome(outcome, policy, now));
         let evaluated = match outcome {
-            Outcome::ProbeOk | Outcome::ProbeFailed(_) | Outcome::Trial { .. } => None,
+            Outcome::ProbeOk
+            | Outcome::ProbeFailed(_)
+            | Outcome::Trial { .. }
+            | Outcome::Reconnected => None,
             // Check the breaker first: a target with an open breaker need not be ejected.
             _ => self
                 .update_target(key, |target, policy| target.trip(policy, now))

@@ -123,6 +123,9 @@ pub enum Outcome {
     /// Like `ConnectErrors`, but the last connection was not attempted, because the target leads
     /// back to us. A successful probe does not disprove that either.
     Loops(u32),
+    /// The target had stopped responding, and has connected anew, as agents do. That ends an
+    /// ejection.
+    Reconnected,
     /// Response counts since the last such report.
     Responses {
         /// How many there were.

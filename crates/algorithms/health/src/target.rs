@@ -126,6 +126,7 @@ impl TargetHealth {
             Outcome::ConnectErrors(streak) => self.record_streak(streak, Reason::ConnectErrors),
             Outcome::BrokenResponses(streak) => self.record_streak(streak, Reason::BrokenAnswers),
             Outcome::Loops(streak) => self.record_streak(streak, Reason::Loop),
+            Outcome::Reconnected => self.release(Reason::Recovered, now),
             Outcome::Responses { requests, failures_5xx } => {
                 self.ejector.record_responses(requests, failures_5xx, now);
                 self.breaker.as_mut()?.record_responses(requests, failures_5xx, now);

@@ -49,7 +49,7 @@ fn status(reason: Reason) -> StatusCode {
         R::BadChunk | R::BadTrailer | R::MissingHost | R::BadHost | R::BadExpect | R::HeadTooLarge |
         R::TooManyHeaders | R::TargetTooLong | R::HeaderTimeout | R::MethodRefused | R::AddressDenied |
         R::RouteResponse | R::NoRoute | R::ListenerFull | R::NoTarget | R::BreakerOpen | R::SlowAnswers | R::Trial | R::TrialsServed | R::TrialsFailed | R::QueueFull | R::QueueTimeout | R::RateLimited | R::RouteFull | R::CredentialsMissing | R::CredentialsRefused | R::AuthRefused | R::AuthFailed | R::FilterAnswered | R::FilterFailed |
-        R::AgentGone | R::AgentRefused | R::TooManyTunnels | R::AgentTooHeavy | R::EndpointDenied | R::EndpointMissing | R::EndpointUnknown | R::NodeJoined | R::NodeLeft | R::NodeNameTaken | R::Moved |
+        R::AgentGone | R::LinkFailed | R::AgentRefused | R::TooManyTunnels | R::AgentTooHeavy | R::EndpointDenied | R::EndpointMissing | R::EndpointUnknown | R::NodeJoined | R::NodeLeft | R::NodeNameTaken | R::Moved |
         R::NodeDrained | R::NodeStopping | R::NodeRefuses | R::NodeSilent | R::CpuShort | R::MemoryShort | R::NetworkShort | R::NoListener | R::WarmingUp | R::RebalanceOff |
         R::CredentialsRepeated | R::TokenMalformed | R::TokenUntrusted | R::TokenKeyUnknown | R::TokenExpired |
         R::TokenEarly | R::TokenMisdirected | R::ClaimsMissing | R::KeysMissing | R::KeysRenewed | R::KeysFailed |

@@ -38,8 +38,13 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
     for _ in 0..=MAX_STALL_RETRIES {
         // Done before the timeout starts: the time spent locating an agent says nothing about its
         // server.
-        let streams = open_streams(spec, dialer).await?;
-        let waited = timeout_excluding_stalls(spec.health.timeout, run_checks(spec, streams)).await;
+        let streams = match open_streams(spec, dialer).await {
+            Ok(streams) => Ok(streams),
+            Err(Reason::ConnectTimeout) => Err(ProbeError::from(Reason::ProbeTimeout)),
+            Err(_) => return None,
+        };
+        let checking = async { run_checks(spec, streams?).await };
+        let waited = timeout_excluding_stalls(spec.health.timeout, checking).await;
         let timeout_error = spec.take_timeout_error();
         let has_switched_tls = spec.take_switched_tls();
         let (reason, detail) = match waited.output.unwrap_or(Err(timeout_error)) {
@@ -76,16 +81,18 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
     None
 }
 
-/// Opens one stream per check for an agent, and none for other targets. `None` if the agent is
-/// currently unreachable.
-async fn open_streams(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> Option<Vec<RelayedStream>> {
+/// Opens one stream per check for an agent, and none for other targets.
+async fn open_streams(
+    spec: &TargetProbeSpec,
+    dialer: &WorkerDialer,
+) -> Result<Vec<RelayedStream>, Reason> {
     let mut streams = Vec::new();
     if spec.is_agent() {
         for call in &spec.destinations {
             streams.push(dialer.dial(&call.destination).await?);
         }
     }
-    Some(streams)
+    Ok(streams)
 }
 
 /// Whether a probe can fail for this reason without any response from the server.

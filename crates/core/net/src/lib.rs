@@ -41,7 +41,7 @@ pub use relay::{RelayDirection, RelayError, RelayTimeouts, relay, relay_unlimite
 pub use socket::activation::ActivatedSocket;
 pub use socket::connected::Socket;
 pub use socket::dial::{
-    Dial, DialError, DialFuture, DirectDialer, connect, is_local, may_use_any_address,
+    Dial, DialError, DialFuture, DirectDialer, connect, is_local, may_use_any_address, source_ip,
 };
 pub use socket::fd_passing::FdChannel;
 pub use socket::listen::{
@@ -69,7 +69,9 @@ pub use tls::session::NegotiatedTls;
 pub use tls::tickets::{SessionTickets, random_bytes};
 pub use tunnel::driver::Tunnel;
 pub use tunnel::framing::Framing;
+pub use tunnel::liveness::Liveness;
 pub use tunnel::resume_deadline::retry_until;
+pub use tunnel::unconfirmed::{Unconfirmed, unconfirmed_stream};
 pub use tunnel::upgraded_stream::upgraded_stream;
 pub use tunnel::window_memory::limit_window_memory;
 pub use work_limiter::WorkLimiter;

@@ -236,6 +236,23 @@ impl Registry {
         let _ = self.change(Command::Registered(endpoints), ChangeOrigin::Operator);
     }
 
+    /// Ends the ejection of agents that did not respond, and have opened a new tunnel since.
+    pub fn readmit_agents(&self, has_new_tunnel: impl Fn(AgentId) -> bool) {
+        for pool in self.snapshot().pools.values() {
+            let returned = pool.targets.iter().filter(|target| {
+                matches!(target.address, TargetAddr::Agent(agent)
+                    if target.live.failures_in_a_row() > 0
+                        && target.live.last_failure() == Some(Reason::ConnectTimeout)
+                        && has_new_tunnel(agent))
+            });
+            let outcomes: Vec<_> =
+                returned.map(|target| (target.id, Outcome::Reconnected)).collect();
+            if !outcomes.is_empty() {
+                self.handle(pool.name().as_str(), &outcomes);
+            }
+        }
+    }
+
     /// Sets how many tenths of their weights count for agents that are reached through a node with
     /// little headroom. For all others, the whole weight counts.
     pub fn set_headroom(&self, tenths: HashMap<AgentId, u8>) {

@@ -146,6 +146,7 @@ reasons! {
     ProtocolMismatch "protocol-mismatch" "The target does not support HTTP/2, although its pool is configured for it.";
     TargetBusy "target-busy" "The target asked for fewer HTTP/2 requests (ENHANCE_YOUR_CALM).";
     AgentGone "agent-gone" "The agent has lost its connection to the balancer.";
+    LinkFailed "link-failed" "This node cannot reach another node, although that one is running. It does not count against the agents there.";
     LocalPortsExhausted "local-ports-exhausted" "No local port was free for a connection to the target.";
     RequestTimeout "request-timeout" "The target did not respond within the response timeout.";
     DeadlineExceeded "deadline-exceeded" "The deadline of the client's gRPC call has passed.";
@@ -275,6 +276,7 @@ impl Reason {
                 | Self::SourceForbidden
                 | Self::SourceNotLocal
                 | Self::NotResolved
+                | Self::LinkFailed
                 | Self::TlsVerifyFailed
                 | Self::TlsHandshakeFailed
                 | Self::ProtocolMismatch

@@ -70,6 +70,15 @@ impl Handshake<'_> {
     /// Upgrades the connection. The path prefix belongs to the configured address, and a node's own
     /// address may or may not be behind the same kind of proxy, so both forms are tried there.
     pub(crate) async fn perform(&self) -> Result<UpgradedConnection, String> {
+        self.perform_reporting(|| {}).await
+    }
+
+    /// Like [`perform`](Self::perform), and calls `on_connect` once the address has accepted a
+    /// connection.
+    pub(crate) async fn perform_reporting(
+        &self,
+        on_connect: impl Fn(),
+    ) -> Result<UpgradedConnection, String> {
         use UpgradeError::{Fatal, MaybeUnsupported, WrongPath};
         let RemoteEndpoint { address, path_prefix, .. } = self.remote;
         let prefix = path_prefix.as_str();
@@ -78,8 +87,10 @@ impl Handshake<'_> {
             own if port_of(own) == port_of(address) => (prefix, Some("")),
             _ => ("", Some(prefix)),
         };
-        let upgraded = match (self.negotiate(likely).await, other) {
-            (Err(MaybeUnsupported(_) | WrongPath(_)), Some(other)) => self.negotiate(other).await,
+        let upgraded = match (self.negotiate(likely, &on_connect).await, other) {
+            (Err(MaybeUnsupported(_) | WrongPath(_)), Some(other)) => {
+                self.negotiate(other, &on_connect).await
+            }
             (upgraded, _) => upgraded,
         };
         upgraded.map_err(|(MaybeUnsupported(what) | WrongPath(what) | Fatal(what))| what)
@@ -87,12 +98,18 @@ impl Handshake<'_> {
 
     /// An agent upgrades without framing if possible, and otherwise to a WebSocket, which Piko
     /// servers and all proxies support. A client prefers a WebSocket, in which it can half-close.
-    async fn negotiate(&self, prefix: &str) -> Result<UpgradedConnection, UpgradeError> {
+    async fn negotiate(
+        &self,
+        prefix: &str,
+        on_connect: impl Fn(),
+    ) -> Result<UpgradedConnection, UpgradeError> {
         let key = websocket::key([random(), random()]);
         let key = Some(key.as_bytes());
         let [first, second] = if self.path == FORWARD_PATH { [key, None] } else { [None, key] };
-        match self.upgrade(prefix, first).await {
-            Err(UpgradeError::MaybeUnsupported(_)) => self.upgrade(prefix, second).await,
+        match self.upgrade(prefix, first, &on_connect).await {
+            Err(UpgradeError::MaybeUnsupported(_)) => {
+                self.upgrade(prefix, second, &on_connect).await
+            }
             upgraded => upgraded,
         }
     }
@@ -102,8 +119,10 @@ impl Handshake<'_> {
         &self,
         prefix: &str,
         key: Option<&[u8]>,
+        on_connect: impl Fn(),
     ) -> Result<UpgradedConnection, UpgradeError> {
         let connection = self.connect().await.map_err(UpgradeError::Fatal)?;
+        on_connect();
         let mut received = self.buffers.buffer();
         connection.reset_on_drop(true);
         let is_right = |head: &ResponseHead<'_>| match key {

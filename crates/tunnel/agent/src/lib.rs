@@ -7,6 +7,8 @@
 //! Does not know: configuration files, pools, or what is done with a stream.
 
 mod backoff;
+mod connector;
+mod fallbacks;
 mod forward;
 mod handshake;
 mod register;
@@ -14,6 +16,7 @@ mod remote;
 mod resume_table;
 mod token;
 mod uplink;
+mod watchdog;
 
 pub use forward::{dial, forward_connections, forward_datagrams};
 pub use remote::{HttpProxy, RemoteEndpoint};

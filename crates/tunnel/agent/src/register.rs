@@ -1,10 +1,11 @@
 //! One tunnel of an agent, from its handshake to its end.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use evenkeel_http1::write_field;
 use evenkeel_mux::{GoAwayCode, MuxLimits, Role};
-use evenkeel_net::{BufferPool, Stream, Tunnel, rt};
+use evenkeel_net::{BufferPool, Liveness, Stream, Tunnel, rt};
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, FEATURES_HEADER, NAME_HEADER, NODE_HEADER,
     RENEW_FEATURE, WEIGHT_HEADER,
@@ -23,6 +24,7 @@ const MAX_STREAMS: u32 = 10_000;
 #[derive(Debug)]
 pub(crate) struct RegisteredTunnel {
     pub(crate) tunnel: Tunnel,
+    pub(crate) liveness: Liveness,
     /// The token that was current when the handshake began.
     pub(crate) sent_token: Option<String>,
     upgraded: UpgradedConnection,
@@ -36,6 +38,8 @@ pub(crate) struct NodeSelector<'v> {
     pub(crate) address: Option<&'v TargetAddr>,
     /// The required node; any other node rejects the handshake.
     pub(crate) node: Option<&'v NodeName>,
+    /// Set once the address has accepted a connection.
+    pub(crate) is_connected: Option<&'v Cell<bool>>,
 }
 
 /// Connects to another balancer as an agent.
@@ -64,11 +68,13 @@ pub(crate) async fn register(
         .iter()
         .for_each(|node| write_field(&mut fields, NODE_HEADER, node.as_str().as_bytes()));
     let sent_token = remote.token.current();
-    let upgraded =
-        Handshake { remote, address, path: AGENT_PATH, fields: &fields, buffers }.perform().await?;
+    let handshake = Handshake { remote, address, path: AGENT_PATH, fields: &fields, buffers };
+    let on_connect = || via.is_connected.iter().for_each(|is_connected| is_connected.set(true));
+    let upgraded = handshake.perform_reporting(on_connect).await?;
     let limits = if upgraded.is_clustered { MuxLimits::of_cluster() } else { MuxLimits::default() };
     Ok(RegisteredTunnel {
         tunnel: Tunnel::new(Role::Client, MuxLimits { accepted: MAX_STREAMS, ..limits }),
+        liveness: Liveness::default(),
         sent_token,
         upgraded,
     })
@@ -78,6 +84,11 @@ impl RegisteredTunnel {
     /// Whether it leads to a node of a cluster, whose streams are commands, or can be resumed.
     pub(crate) fn is_clustered(&self) -> bool {
         self.upgraded.is_clustered
+    }
+
+    /// The connection below the tunnel.
+    pub(crate) fn connection(&self) -> &Stream {
+        &self.upgraded.connection
     }
 
     /// The name of that node.
@@ -108,8 +119,10 @@ impl RegisteredTunnel {
             rt::timeout(GO_AWAY_TIMEOUT, self.tunnel.go_away_received()).await;
             self.tunnel.shut_down().await;
         };
+        let driving = rt::either(driving, self.liveness.monitor(&self.tunnel, &connection));
         match rt::either(driving, draining).await {
-            rt::Either::Left(reason) => reason,
+            rt::Either::Left(rt::Either::Left(reason)) => reason,
+            rt::Either::Left(rt::Either::Right(())) => Reason::TunnelLost,
             rt::Either::Right(()) => {
                 // No streams are left, so a clean close cannot hide a truncated one.
                 connection.reset_on_drop(false);

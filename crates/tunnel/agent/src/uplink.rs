@@ -10,19 +10,17 @@ use evenkeel_mux::GoAwayCode;
 use evenkeel_net::rt::{self, Either, mpsc};
 use evenkeel_net::stream::preamble::{receive, receive_line, send};
 use evenkeel_net::tunnel::resumable::{STREAM_TAG, StreamHeader};
-use evenkeel_net::{BufferPool, Stream, Tunnel};
+use evenkeel_net::{BufferPool, Liveness, Stream, Tunnel};
 use evenkeel_tunnel_transport::Command;
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
 
 use crate::backoff::{Backoff, random};
-use crate::register::{NodeSelector, RegisteredTunnel, register};
+use crate::connector::Connector;
+use crate::register::RegisteredTunnel;
 use crate::remote::RemoteEndpoint;
 use crate::resume_table::ResumeTable;
+use crate::watchdog::{RouteWatch, unresponsive};
 
-/// How long one node may take to accept an agent that knows of others.
-const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many times a shared address is tried in order to reach a specific node behind it.
-const MAX_NODE_ATTEMPTS: usize = 8;
 /// After a move, the old node retires its tunnel within this time, or the move has failed.
 const MOVE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// A tunnel that ends sooner counts as a failed attempt.
@@ -64,11 +62,11 @@ pub trait AgentRuntime: 'static {
 #[derive(Debug)]
 pub struct TunnelSupervisor<H> {
     runtime: H,
-    remote: Rc<RemoteEndpoint>,
-    id: AgentId,
+    connector: Connector,
     resume_table: ResumeTable,
-    /// Other nodes of the cluster.
-    fallbacks: RefCell<Vec<TargetAddr>>,
+    route: RouteWatch,
+    /// Why there is no tunnel, as last reported.
+    error: RefCell<Option<String>>,
     /// Notified when a new tunnel has opened.
     tunnel_opened: rt::Notify,
 }
@@ -79,9 +77,21 @@ type MoveCommand = (NodeName, TargetAddr, Stream);
 /// A tunnel that is being served.
 struct ActiveTunnel {
     tunnel: Tunnel,
+    liveness: Liveness,
     node: Option<NodeName>,
+    is_clustered: bool,
     ended: mpsc::Receiver<Reason>,
     moves: mpsc::Receiver<MoveCommand>,
+    /// Makes it take no further streams, and end with the last one.
+    retire: Rc<rt::Notify>,
+}
+
+/// Why another tunnel is needed.
+enum Interruption {
+    /// The last one has ended for this reason, or is about to.
+    Ended(Option<Reason>),
+    /// This one may be dead.
+    Suspect(ActiveTunnel),
 }
 
 impl<H: AgentRuntime> TunnelSupervisor<H> {
@@ -92,121 +102,113 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         id: AgentId,
         resume_table: ResumeTable,
     ) {
-        let fallbacks = RefCell::default();
-        let tunnel_opened = rt::Notify::new();
+        let buffers = runtime.buffers().clone();
+        let connector = Connector { remote, id, buffers, fallbacks: RefCell::default() };
+        let (route, error, tunnel_opened) = Default::default();
         let supervisor =
-            Rc::new(Self { runtime, remote, id, resume_table, fallbacks, tunnel_opened });
+            Rc::new(Self { runtime, connector, resume_table, route, error, tunnel_opened });
         rt::either(supervisor.runtime.leaving(), supervisor.reconnect()).await;
     }
 
     async fn reconnect(self: &Rc<Self>) {
         let mut backoff = Backoff::default();
-        let mut error = None;
-        let mut was_silent = false;
+        let mut current = self.run(self.connect(&mut backoff, false).await);
         loop {
-            match self.connect(std::mem::take(&mut was_silent)).await {
-                Ok(registered) => {
-                    if error.take().is_some() {
-                        self.runtime.report_error(None);
-                    }
-                    let begun = rt::Instant::now();
-                    was_silent =
-                        self.follow_moves(self.run(registered)).await == Some(Reason::TunnelLost);
-                    if begun.elapsed() > MIN_TUNNEL_LIFETIME {
-                        backoff.reset();
-                    }
-                }
-                Err(cause) if error.as_ref() != Some(&cause) => {
-                    self.runtime.report_error(Some(error.insert(cause)));
-                }
-                Err(_) => {}
+            if self.error.take().is_some() {
+                self.runtime.report_error(None);
             }
-            rt::sleep(backoff.next_delay(random())).await;
+            let begun = rt::Instant::now();
+            let interruption = self.follow_moves(current).await;
+            if begun.elapsed() > MIN_TUNNEL_LIFETIME {
+                backoff.reset();
+            }
+            current = match interruption {
+                Interruption::Ended(reason) => {
+                    rt::sleep(backoff.next_delay(random())).await;
+                    let was_silent = reason == Some(Reason::TunnelLost);
+                    self.run(self.connect(&mut backoff, was_silent).await)
+                }
+                Interruption::Suspect(suspect) => self.replace(suspect, &mut backoff).await,
+            };
         }
     }
 
-    /// Connects to the configured address, or else to one of two other nodes. With `others_first`,
-    /// the other way round.
-    async fn connect(&self, others_first: bool) -> Result<RegisteredTunnel, String> {
-        let fallbacks = self.fallbacks.borrow().clone();
-        let Some(first) = (random() as usize).checked_rem(fallbacks.len()) else {
-            return self.register(NodeSelector::default()).await;
-        };
-        let mut addresses: Vec<_> =
-            fallbacks.iter().cycle().skip(first).take(fallbacks.len().min(2)).map(Some).collect();
-        addresses.insert(usize::from(others_first), None);
-        let mut error = String::new();
-        for address in addresses {
-            match with_node_timeout(self.register(NodeSelector { address, node: None })).await {
-                Ok(registered) => return Ok(registered),
-                Err(cause) if address.is_none() => error = cause,
-                Err(_) => {}
+    /// Connects, for as long as it takes. If the route changes, it starts again at once.
+    async fn connect(&self, backoff: &mut Backoff, was_silent: bool) -> RegisteredTunnel {
+        let report = |cause: String| {
+            if self.error.replace(Some(cause.clone())).as_ref() != Some(&cause) {
+                self.runtime.report_error(Some(&cause));
             }
-        }
-        Err(error)
-    }
-
-    /// Connects to a specific node: at its own address, or else through the configured one, which
-    /// all nodes may share.
-    async fn connect_to_node(
-        &self,
-        node: &NodeName,
-        address: &TargetAddr,
-    ) -> Result<RegisteredTunnel, String> {
-        let error = match with_node_timeout(
-            self.register(NodeSelector { address: Some(address), node: Some(node) }),
-        )
-        .await
-        {
-            Ok(registered) => return Ok(registered),
-            Err(cause) => format!("{address}: {cause}"),
         };
-        let by_chance = async {
-            for _ in 0..MAX_NODE_ATTEMPTS {
-                if let Ok(registered) =
-                    self.register(NodeSelector { address: None, node: Some(node) }).await
-                {
-                    return Some(registered);
-                }
-            }
-            None
-        };
-        rt::timeout(NODE_TIMEOUT, by_chance).await.flatten().ok_or(error)
-    }
-
-    async fn register(&self, via: NodeSelector<'_>) -> Result<RegisteredTunnel, String> {
-        // Boxed, since an agent that is connected has no use for its memory.
-        Box::pin(register(&self.remote, via, self.id, self.runtime.buffers())).await
-    }
-
-    /// Follows move commands from node to node until a new tunnel is needed. Returns why the last
-    /// one ended, if it has.
-    async fn follow_moves(self: &Rc<Self>, mut current: ActiveTunnel) -> Option<Reason> {
         loop {
-            let (node, address, command_stream) = match rt::either(
+            // Boxed, since an agent that is connected has no use for its memory.
+            let connecting = Box::pin(self.connector.connect(backoff, was_silent, report));
+            if let Either::Left(registered) = rt::either(connecting, self.route.changed()).await {
+                return registered;
+            }
+            backoff.reset();
+        }
+    }
+
+    /// Opens another tunnel, unless `suspect` responds first. On a line that is only slow, or after
+    /// an outage, that keeps its streams.
+    async fn replace(
+        self: &Rc<Self>,
+        mut suspect: ActiveTunnel,
+        backoff: &mut Backoff,
+    ) -> ActiveTunnel {
+        let since = rt::Instant::now();
+        let mut has_ended = false;
+        let responding = async {
+            if !suspect.liveness.wait_heard(since).await {
+                has_ended = true;
+                if let Some(reason) = suspect.ended.recv().await {
+                    self.report_end(suspect.node.as_ref(), reason);
+                }
+                pending::<()>().await;
+            }
+        };
+        let outcome = rt::either(responding, self.connect(backoff, true)).await;
+        let Either::Right(registered) = outcome else { return suspect };
+        if !has_ended {
+            self.report_end(suspect.node.as_ref(), Reason::TunnelLost);
+        }
+        if suspect.is_clustered {
+            // Its streams resume in the new one.
+            suspect.liveness.close();
+        } else {
+            suspect.retire.notify_one();
+        }
+        self.run(registered)
+    }
+
+    /// Follows move commands from node to node until a new tunnel is needed.
+    async fn follow_moves(self: &Rc<Self>, mut current: ActiveTunnel) -> Interruption {
+        let ended = |node: Option<&NodeName>, reason: Option<Reason>| {
+            Interruption::Ended(reason.inspect(|reason| self.report_end(node, *reason)))
+        };
+        loop {
+            let suspected = rt::either(unresponsive(&current.liveness), self.route.changed());
+            let event = rt::either(
                 closing(&current.tunnel, &mut current.ended),
-                current.moves.recv(),
+                rt::either(current.moves.recv(), suspected),
             )
-            .await
-            {
-                Either::Right(move_command) => move_command?,
-                Either::Left(reason) => {
-                    return reason
-                        .inspect(|reason| self.report_end(current.node.as_ref(), *reason));
-                }
+            .await;
+            let (node, address, command_stream) = match event {
+                Either::Left(reason) => return ended(current.node.as_ref(), reason),
+                Either::Right(Either::Left(Some(move_command))) => move_command,
+                Either::Right(Either::Left(None)) => return Interruption::Ended(None),
+                Either::Right(Either::Right(_)) => return Interruption::Suspect(current),
             };
             // Once the old tunnel is gone, streams cannot wait for a destination node that hangs.
             let connected = match rt::either(
-                self.connect_to_node(&node, &address),
+                Box::pin(self.connector.connect_to_node(&node, &address)),
                 closing(&current.tunnel, &mut current.ended),
             )
             .await
             {
                 Either::Left(connected) => connected.map(|registered| self.run(registered)),
-                Either::Right(reason) => {
-                    return reason
-                        .inspect(|reason| self.report_end(current.node.as_ref(), *reason));
-                }
+                Either::Right(reason) => return ended(current.node.as_ref(), reason),
             };
             respond(command_stream, connected.as_ref().err().map(String::as_str)).await;
             let Ok(mut next) = connected else { continue };
@@ -242,6 +244,10 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         let (move_command, moves) = mpsc::channel(1);
         let supervisor = Rc::clone(self);
         let tunnel = registered.tunnel.clone();
+        let liveness = registered.liveness.clone();
+        let retire = Rc::new(rt::Notify::new());
+        let outdated = Rc::clone(&retire);
+        self.route.follow(registered.connection());
         let is_clustered = registered.is_clustered();
         self.runtime.track(async move {
             let accept = |stream| match is_clustered {
@@ -252,26 +258,27 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
             };
             supervisor.runtime.count_tunnel(true);
             // The receiver is gone if the tunnel has been replaced.
-            let _ = end.try_send(supervisor.serve(registered, accept, &end).await);
+            let _ = end.try_send(supervisor.serve(registered, accept, &end, &outdated).await);
             supervisor.runtime.count_tunnel(false);
         });
-        ActiveTunnel { tunnel, node, ended, moves }
+        ActiveTunnel { tunnel, liveness, node, is_clustered, ended, moves, retire }
     }
 
     /// Serves a tunnel until it ends, and sends each new token in it. If it does not support
-    /// renewal, its `end` is signalled early, so that another tunnel is opened.
+    /// renewal, its `end` is signalled early, so that another tunnel is opened. It drains once
+    /// `outdated` is notified.
     async fn serve(
         &self,
         mut registered: RegisteredTunnel,
         accept: impl FnMut(Stream),
         end: &mpsc::Sender<Reason>,
+        outdated: &rt::Notify,
     ) -> Reason {
-        let token = &self.remote.token;
+        let token = &self.connector.remote.token;
         let buffers = self.runtime.buffers();
         let tunnel = registered.tunnel.clone();
         let renews = registered.renews();
         let sent_token = registered.sent_token.take();
-        let outdated = rt::Notify::new();
         let renewing = async {
             if renews {
                 let report = |error: Option<&str>| self.runtime.report_renewal(error);
@@ -306,7 +313,9 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
             let header = StreamHeader::read(receive(&stream, &mut buffers.buffer()).await?);
             let serve = |client| self.runtime.serve(client);
             self.resume_table
-                .attach(self.id, header, stream, buffers, serve, || self.runtime.stopping())
+                .attach(self.connector.id, header, stream, buffers, serve, || {
+                    self.runtime.stopping()
+                })
                 .await;
         } else if kind == Command::STREAM_TAG {
             // Boxed: it is rare, and every request has this future.
@@ -321,7 +330,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         match Command::parse(&line) {
             Some(Command::Move(node, address)) => moves.try_send((node, address, stream)).ok()?,
             Some(Command::Nodes(addresses)) => {
-                self.fallbacks.replace(addresses);
+                self.connector.fallbacks.borrow_mut().set(addresses);
                 respond(stream, None).await;
             }
             None => respond(stream, Some("the agent does not know this command")).await,
@@ -337,14 +346,6 @@ async fn closing(tunnel: &Tunnel, ended: &mut mpsc::Receiver<Reason>) -> Option<
         Either::Left(()) => None,
         Either::Right(reason) => reason,
     }
-}
-
-async fn with_node_timeout(
-    registering: impl Future<Output = Result<RegisteredTunnel, String>>,
-) -> Result<RegisteredTunnel, String> {
-    rt::timeout(NODE_TIMEOUT, registering)
-        .await
-        .unwrap_or_else(|| Err("there was no response in time".to_owned()))
 }
 
 /// Responds to a command. `fault` is the error, if it failed.

@@ -24,6 +24,7 @@ mod liveness;
 mod membership;
 mod migration;
 mod node;
+mod reachability;
 mod rpc;
 mod seeds;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_state::NodeState;
-use evenkeel_types::{NodeId, NodeName};
+use evenkeel_types::{NodeId, NodeName, Reason};
 
 use crate::membership::{Member, NodePhase};
 
@@ -38,7 +38,23 @@ pub(crate) struct TrackedNode {
     /// Its port has refused a connection since it was last alive. Dead nodes are dialled too rarely
     /// to rely on the latest attempt alone.
     pub(crate) has_refused: bool,
+    /// This node cannot connect to it, whatever others can.
+    is_cut_off: bool,
     heartbeat_increases: u8,
+}
+
+impl TrackedNode {
+    /// Why it is unreachable.
+    pub(crate) fn unreachable_reason(&self) -> Reason {
+        // A firewall may refuse connections too, but the heartbeats of a dead node end.
+        let is_still_heard = self.last_heard > self.since + SILENCE_TIMEOUT;
+        match (self.is_cut_off, self.has_refused) {
+            (true, false) => Reason::LinkFailed,
+            (true, true) if is_still_heard => Reason::LinkFailed,
+            (_, true) => Reason::NodeRefuses,
+            (false, false) => Reason::NodeSilent,
+        }
+    }
 }
 
 /// A node, with its state before and now.
@@ -95,6 +111,7 @@ impl FailureDetector {
                 since: now,
                 last_heard: now,
                 has_refused: false,
+                is_cut_off: false,
                 heartbeat_increases: 0,
             };
             let entry = self.entries.entry(member.identity.id).or_insert_with(new);
@@ -126,6 +143,7 @@ impl FailureDetector {
         for entry in self.entries.values_mut() {
             let Member { identity, report, .. } = &entry.member;
             let state = match entry.state {
+                _ if is_alive(entry) && entry.is_cut_off => Some(NodeState::Unreachable),
                 _ if is_alive(entry) => Some(report.state()),
                 _ if restarted.contains(&identity.name) => {
                     // It was restarted, which the new entry reports.
@@ -146,6 +164,21 @@ impl FailureDetector {
             }
         }
         transitions
+    }
+
+    /// Sets which nodes this one cannot connect to, for the next update.
+    pub(crate) fn set_cut_off(&mut self, is_cut_off: impl Fn(SocketAddr) -> bool) {
+        for entry in self.entries.values_mut() {
+            entry.is_cut_off = is_cut_off(entry.member.identity.address);
+        }
+    }
+
+    /// The addresses of the nodes whose heartbeats arrive, by any way.
+    pub(crate) fn heard(&self, now: Duration) -> impl Iterator<Item = SocketAddr> {
+        let heard = self.nodes().filter(move |(entry, state)| {
+            *state != NodeState::Left && now.saturating_sub(entry.last_heard) <= SILENCE_TIMEOUT
+        });
+        heard.map(|(entry, _)| entry.member.identity.address)
     }
 
     /// The nodes that are alive, or were so lately.

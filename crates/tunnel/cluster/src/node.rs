@@ -150,6 +150,7 @@ impl<M: Membership> LocalNode<M> {
         if self.membership.publish(&self.own.report, &self.own.agents).await {
             self.gossip_with_some(self.running().collect());
         }
+        self.test_connections(now);
         let heard = self.membership.members().await;
         for transition in self.failure_detector.update(
             heard,
@@ -183,8 +184,7 @@ impl<M: Membership> LocalNode<M> {
             let mut other = node(&entry.member, state, entry.since, entry.last_heard, &survey);
             // The reason that it last reported no longer applies.
             if state == NodeState::Unreachable {
-                other.reason =
-                    Some(if entry.has_refused { Reason::NodeRefuses } else { Reason::NodeSilent });
+                other.reason = Some(entry.unreachable_reason());
             }
             (other.id, other)
         });
@@ -200,6 +200,17 @@ impl<M: Membership> LocalNode<M> {
         );
         self.registry.nodes().publish(Arc::clone(&directory));
         ClusterView { directory, survey, own, pressure: self.headroom.pressure() }
+    }
+
+    /// Finds out which of the nodes that are alive this one cannot connect to.
+    fn test_connections(&mut self, now: Duration) {
+        let own = self.own.identity.address;
+        let alive = self.failure_detector.heard(now).filter(|address| *address != own);
+        let mut reachability = self.transport.reachability();
+        for address in reachability.poll(alive, &mut self.random, now) {
+            self.transport.test_connection(address);
+        }
+        self.failure_detector.set_cut_off(|address| reachability.is_cut_off(address));
     }
 
     /// The address of another node that serves under the name of this one.
@@ -329,8 +340,20 @@ impl<M: Membership> LocalNode<M> {
 
     fn emit_transition(&self, transition: StateTransition) {
         let StateTransition { name, from, to } = transition;
+        let cut_off = self.failure_detector.nodes().find(|(entry, _)| {
+            to == Some(NodeState::Unreachable)
+                && entry.member.identity.name == name
+                && entry.unreachable_reason() == Reason::LinkFailed
+        });
+        let detail = cut_off.map(|(entry, _)| {
+            format!(
+                ": it is running, but {} cannot be reached from here",
+                entry.member.identity.address
+            )
+        });
         let reason = match (from, to) {
             (_, None) => Reason::Removed,
+            (_, Some(NodeState::Unreachable)) if detail.is_some() => Reason::LinkFailed,
             (_, Some(NodeState::Unreachable)) => Reason::NodeUnreachable,
             (_, Some(NodeState::Left)) => Reason::NodeLeft,
             (_, Some(NodeState::Draining)) => Reason::Draining,
@@ -341,7 +364,10 @@ impl<M: Membership> LocalNode<M> {
         };
         let [from, to] = [from, to].map(|state| state.map_or("absent", NodeState::as_str));
         self.registry.events().emit(
-            EventKind::Node { node: name.to_string(), what: format!("{from} → {to}") },
+            EventKind::Node {
+                node: name.to_string(),
+                what: format!("{from} → {to}{}", detail.unwrap_or_default()),
+            },
             reason,
         );
     }

@@ -1,7 +1,7 @@
 //! How a node joins and leaves.
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -224,17 +224,13 @@ fn listen(socket: BoundSocket) -> io::Result<TcpListener> {
 /// The address that was bound, or else the one that the kernel would use towards a seed or the
 /// internet. Nothing is sent.
 fn own_ip(bound: IpAddr, seeds: &[SocketAddr]) -> Option<IpAddr> {
-    let source = |to: SocketAddr| {
-        let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-        socket.connect(to).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
-    };
     let far =
         ["192.0.2.1:9", "[2001:db8::1]:9"].into_iter().filter_map(|address| address.parse().ok());
     // A machine's own name, which may be among the seeds, often stands for a loopback address.
     let (near, seeds): (Vec<SocketAddr>, Vec<_>) =
         seeds.iter().partition(|seed| seed.ip().is_loopback());
     if bound.is_unspecified() {
-        seeds.into_iter().chain(far).chain(near).find_map(source)
+        seeds.into_iter().chain(far).chain(near).find_map(evenkeel_net::source_ip)
     } else {
         Some(bound)
     }

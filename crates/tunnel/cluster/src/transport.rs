@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_net::{GOSSIP_PREFACE, LINK_PREFACE, PreAuthLimiter, PreAuthPermit, RPC_PREFACE};
-use evenkeel_state::{ApiCall, EventKind, Registry};
+use evenkeel_state::{ApiCall, EventKind, Registry, uptime};
 use evenkeel_tls::ClusterKeys;
 use evenkeel_types::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,10 +24,13 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream, rustls};
 
 use crate::admission::{HandshakeAdmission, HandshakePermit};
 use crate::gossip::engine::{GossipIncident, Packet};
+use crate::reachability::Reachability;
 use crate::rpc;
 
 /// For connecting and the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A timeout that is this late shows a stall of this process, and says nothing about the peer.
+const STALL_THRESHOLD: Duration = Duration::from_millis(300);
 /// A connection on which nothing arrives for so long is closed. After a partition, a new one is
 /// faster than TCP's next attempt.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,6 +61,7 @@ pub(crate) struct ClusterTransport {
     /// By [`MessageKind`].
     readers: [mpsc::Sender<Packet>; 2],
     peers: Mutex<PeerTable>,
+    reachability: Mutex<Reachability>,
 }
 
 /// A connection to another node, and the keys with which it was made.
@@ -80,7 +84,12 @@ struct PeerTable {
 
 impl ClusterTransport {
     pub(crate) fn new(registry: Arc<Registry>, readers: [mpsc::Sender<Packet>; 2]) -> Arc<Self> {
-        Arc::new(Self { registry, readers, peers: Mutex::default() })
+        Arc::new(Self {
+            registry,
+            readers,
+            peers: Mutex::default(),
+            reachability: Mutex::default(),
+        })
     }
 
     /// Sends a message, and connects for it if necessary.
@@ -98,6 +107,22 @@ impl ClusterTransport {
     /// Whether a connection to this address was recently refused.
     pub(crate) fn recently_refused(&self, address: SocketAddr) -> bool {
         self.peers().refused.get(&address).is_some_and(|at| at.elapsed() < REFUSED_TTL)
+    }
+
+    /// The outcomes of connections to other nodes.
+    pub(crate) fn reachability(&self) -> MutexGuard<'_, Reachability> {
+        self.reachability.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Connects to a node in the background, only to learn whether that is possible.
+    pub(crate) fn test_connection(self: &Arc<Self>, to: SocketAddr) {
+        let transport = Arc::clone(self);
+        tokio::spawn(async move {
+            let (mut stream, _) = transport.connect(to, GOSSIP_PREFACE).await?;
+            // A reset could overtake the end of the handshake, which would count as a wrong key.
+            stream.shutdown().await?;
+            timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await?
+        });
     }
 
     /// Counts a gossip incident of the node at `own`, and emits a rate-limited event.
@@ -277,7 +302,16 @@ impl ClusterTransport {
                 keys,
             ))
         };
-        timeout(HANDSHAKE_TIMEOUT, connecting).await?
+        let begun = uptime();
+        let connected: io::Result<TlsConnection> =
+            timeout(HANDSHAKE_TIMEOUT, connecting).await.unwrap_or_else(|late| Err(late.into()));
+        let now = uptime();
+        if connected.is_ok() {
+            self.reachability().handle_success(to, now);
+        } else if now < begun + HANDSHAKE_TIMEOUT + STALL_THRESHOLD {
+            self.reachability().handle_failure(to, begun, now);
+        }
+        connected
     }
 
     /// Until the connection ends, or the key with which it was made is no longer accepted.
@@ -309,6 +343,7 @@ impl ClusterTransport {
                 if !self.keys()?.still_accepts(&key, &keys) {
                     return Ok(());
                 }
+                self.reachability().handle_success(peer, uptime());
                 // Later versions may have further kinds.
                 if let Some(reader) = self.readers.get(usize::from(kind)) {
                     let _ = reader.try_send((peer, message));

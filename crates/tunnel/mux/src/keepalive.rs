@@ -22,6 +22,8 @@ pub(crate) struct Keepalive {
     last_received: Duration,
     /// The id of our outstanding ping, and when it was queued.
     pending_ping: Option<(u32, Duration)>,
+    /// A ping without a deadline is outstanding.
+    is_probing: bool,
     /// The pong deadline, if it has been extended during this silence.
     extended: Option<Duration>,
     pings: u32,
@@ -38,6 +40,7 @@ impl Keepalive {
             now,
             last_received: now,
             pending_ping: None,
+            is_probing: false,
             extended: None,
             pings: 0,
             round_trip: None,
@@ -65,7 +68,14 @@ impl Keepalive {
         self.pings
     }
 
+    /// Whether to send a ping without a deadline. A second one would add nothing, and many could
+    /// arrive at once and look like a flood.
+    pub(crate) fn start_probe(&mut self) -> bool {
+        self.pending_ping.is_none() && !std::mem::replace(&mut self.is_probing, true)
+    }
+
     pub(crate) fn handle_pong(&mut self, number: u32) {
+        self.is_probing = false;
         if let Some((ping_id, at)) = self.pending_ping
             && ping_id == number
         {
@@ -77,6 +87,7 @@ impl Keepalive {
     /// The peer has responded to a ping that measures the round trip. It may have skipped our
     /// keep-alive ping for that, since only the latest ping needs a pong.
     pub(crate) fn handle_other_pong(&mut self) {
+        self.is_probing = false;
         self.pending_ping = None;
     }
 

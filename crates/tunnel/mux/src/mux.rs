@@ -370,6 +370,31 @@ impl Mux {
         Frame { kind: FrameType::Ping, flags: SYN, stream: 0, length }.write(&mut self.control);
     }
 
+    /// Makes the peer send something. Unlike [`ping`](Self::ping), this starts no timeout.
+    pub fn probe(&mut self) {
+        if self.error.is_none() && self.keepalive.start_probe() {
+            Frame { kind: FrameType::Ping, flags: SYN, stream: 0, length: 0 }
+                .write(&mut self.control);
+        }
+    }
+
+    /// Shows the peer that we are alive, with a pong that it has not asked for.
+    pub fn heartbeat(&mut self) {
+        if self.error.is_none() {
+            self.pong.get_or_insert(0);
+        }
+    }
+
+    /// The peer has shown that it is alive, other than by sending.
+    pub fn record_progress(&mut self, now: Duration) {
+        self.keepalive.handle_activity(now);
+    }
+
+    /// Frees the memory that is kept for further streams.
+    pub fn release_buffers(&mut self) {
+        self.buffer_pool.clear();
+    }
+
     /// The round-trip time of the latest acknowledged ping.
     pub fn round_trip(&self) -> Option<Duration> {
         self.keepalive.round_trip

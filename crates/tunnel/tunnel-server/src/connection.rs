@@ -10,16 +10,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use evenkeel_mux::{GoAwayCode, MuxLimits, Role};
-use evenkeel_net::Tunnel;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::stream::preamble::{receive_line, send};
+use evenkeel_net::{Liveness, Tunnel};
 use evenkeel_state::{EventKind, NodeState, RetiredStreams, TunnelCommand, TunnelLive};
 use evenkeel_tunnel_transport::Command;
 use evenkeel_types::{AgentId, ClientAddr, Reason};
 
 use crate::admission::EventDetail;
 use crate::handshake::AcceptedHandshake;
-use crate::local_agents::{ConnectionGuard, CrossWorkerStreams, LocalAgents};
+use crate::local_agents::{ConnectionGuard, CrossWorkerStreams, LocalAgents, LocalTunnel};
 use crate::registration::Registration;
 use crate::token_renewal::MAX_RENEWAL_STREAMS;
 
@@ -49,6 +49,7 @@ pub(crate) struct RegistrationGuards {
 pub(crate) struct AgentConnection {
     local_agents: LocalAgents,
     pub(crate) tunnel: Tunnel,
+    pub(crate) liveness: Liveness,
     pub(crate) cross_worker: CrossWorkerStreams,
     pub(crate) live: Arc<TunnelLive>,
 }
@@ -87,6 +88,7 @@ impl AgentConnection {
             Self {
                 local_agents: local_agents.clone(),
                 tunnel,
+                liveness: Liveness::default(),
                 cross_worker: CrossWorkerStreams::default(),
                 live,
             },
@@ -96,8 +98,13 @@ impl AgentConnection {
 
     /// Makes the tunnel available for requests; `None` if the control plane is too busy.
     pub(crate) async fn register(&self) -> Option<RegistrationGuards> {
-        let connected =
-            self.local_agents.connect(self.live.agent, &self.tunnel, &self.cross_worker);
+        let tunnel = LocalTunnel {
+            id: self.local_agents.next_id(),
+            tunnel: self.tunnel.clone(),
+            liveness: self.liveness.clone(),
+            cross_worker: self.cross_worker.clone(),
+        };
+        let connected = self.local_agents.connect(self.live.agent, tunnel, self.live.client.ip());
         let registration = self.local_agents.agent_registry().register(&self.live).await?;
         Some(RegistrationGuards { connected, registration })
     }

@@ -1,51 +1,38 @@
 //! Connects to targets, whether they are agents or not.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
 use std::io::IoSlice;
-use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_net::tunnel::resumable::{DetachReason, OFFER_TIMEOUT, ResumableStream, StreamHeader};
 use evenkeel_net::{
-    Dial, DialError, DialFuture, DialRequest, DirectDialer, Stream, encode_proxy_header,
-    retry_until, rt,
+    Dial, DialError, DialFuture, DialRequest, DirectDialer, Liveness, Stream, Unconfirmed,
+    encode_proxy_header, retry_until, rt, unconfirmed_stream,
 };
 use evenkeel_state::ResumeCounters;
-use evenkeel_types::{AgentId, Destination, DialAddr, NodeId, Reason};
+use evenkeel_types::{AgentId, Destination, DialAddr, Reason};
 
-use crate::link::NodeLinks;
-use crate::local_agents::{LocalAgents, relay_to_agent};
+use crate::local_agents::{LocalAgents, recently, relay_to_agent};
+use crate::path_finder::{POOL_UPDATE_DELAY, PathFinder, PathSearch};
 
-/// Within this time, pools learn that an agent has lost its connection.
-const POOL_UPDATE_DELAY: Duration = Duration::from_millis(20);
-/// How long a new stream waits for an agent that has lost its node to appear at another one.
+/// How long a new stream waits for an agent that has lost its node to appear at another one, unless
+/// the connect timeout is shorter.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an open stream waits for that, not counting stalls of its worker.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
-/// If a node takes longer to respond and the agent is on another node too, that node is tried.
-const SLOW_NODE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a slow node is tried last. Gossip routes around a broken link, so it still reports the
-/// node as healthy.
-const SLOW_NODE_PENALTY: Duration = Duration::from_secs(10);
 /// How long a stream may take to deliver its remaining data after its user has dropped it.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a control plane stream may take to close; then it is reset, so that it does not block a
 /// tunnel from draining.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
-/// Maximum delay between two attempts to find an agent.
-const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Dials agents through their own connections or through other nodes, and all other targets
 /// directly.
 #[derive(Debug, Clone)]
 pub struct TunnelDialer {
     local_agents: LocalAgents,
-    links: NodeLinks,
-    /// When each node was last too slow.
-    slow: Rc<RefCell<HashMap<NodeId, rt::Instant>>>,
+    paths: PathFinder,
     /// Set when dialling for the control plane. A stopping worker does not wait for such streams:
     /// probes continue meanwhile, so there might never be a moment without one.
     is_control_plane: bool,
@@ -63,16 +50,22 @@ impl Dial for TunnelDialer {
             DialAddr::Addresses(_) | DialAddr::Unix(_) => DirectDialer.dial(to),
         }
     }
+
+    fn dial_early<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
+        let stream = match to.addr() {
+            DialAddr::Agent(agent) => self.open_early(*agent, to.timeout()),
+            DialAddr::Addresses(_) | DialAddr::Unix(_) => None,
+        };
+        match stream {
+            Some(stream) => Box::pin(async { Ok(send_proxy_header(stream, to)?) }),
+            None => self.dial(to),
+        }
+    }
 }
 
 impl TunnelDialer {
     pub(crate) fn new(local_agents: LocalAgents) -> Self {
-        Self {
-            local_agents,
-            links: NodeLinks::default(),
-            slow: Rc::default(),
-            is_control_plane: false,
-        }
+        Self { paths: PathFinder::new(local_agents.clone()), local_agents, is_control_plane: false }
     }
 
     /// Dials for the control plane over the same paths as for clients, and relays until the
@@ -81,9 +74,10 @@ impl TunnelDialer {
         let DialRequest { to, duplex, connected } = request;
         self.is_control_plane = true;
         let relaying = async {
-            let Ok(stream) = self.dial(&to).await else { return };
+            let dialled = self.dial(&to).await;
             // The requester may have stopped waiting.
-            let _ = connected.try_send(());
+            let _ = connected.try_send(dialled.as_ref().map(drop).map_err(|error| error.reason));
+            let Ok(stream) = dialled else { return };
             let reject_handle = duplex.reject_handle();
             relay_to_agent(
                 self.local_agents.buffers().clone(),
@@ -100,19 +94,71 @@ impl TunnelDialer {
         rt::either(relaying, left).await;
     }
 
+    /// Opens a stream once the agent has shown that it can be reached, as the TCP handshake does
+    /// for other targets. A busy tunnel shows that all the time.
     async fn open(&self, agent: AgentId, timeout: Duration) -> Result<Stream, Reason> {
-        let transport = match self.local_agents.open(agent) {
-            Ok(near) => near,
-            Err(_) => {
-                let timeout =
-                    if agent.is_movable() { timeout.max(RESUME_TIMEOUT) } else { timeout };
-                Box::pin(rt::timeout(timeout, self.find_transport(agent, RECONNECT_TIMEOUT)))
-                    .await
-                    .ok_or(Reason::ConnectTimeout)??
+        let since = recently();
+        let is_ready = |liveness: &Liveness| {
+            let is_heard = liveness.is_heard_since(since);
+            if !is_heard {
+                // Otherwise one busy tunnel would get all streams.
+                liveness.ask();
             }
+            is_heard
         };
+        let ready =
+            if self.is_control_plane { None } else { self.local_agents.open_if(agent, is_ready) };
+        let transport = match ready {
+            Some(transport) => transport,
+            None => Box::pin(self.paths.find(self.search(agent, timeout))).await?,
+        };
+        Ok(self.make_resumable(agent, transport))
+    }
+
+    /// Opens a stream in a tunnel to this process without waiting for the agent, unless all of them
+    /// are late with a pong.
+    fn open_early(&self, agent: AgentId, timeout: Duration) -> Option<Stream> {
+        let since = recently();
+        let mut quiet = None;
+        let transport = self.local_agents.open_if(agent, |liveness| {
+            quiet = (!liveness.is_heard_since(since)).then(|| liveness.clone());
+            !liveness.is_overdue()
+        })?;
+        let stream = self.make_resumable(agent, transport);
+        let Some(liveness) = quiet else { return Some(stream) };
+        let paths = self.paths.clone();
+        let search = self.search(agent, timeout / 2);
+        Some(unconfirmed_stream(stream, async move {
+            let other_path = async {
+                rt::sleep(timeout / 2).await;
+                Box::pin(paths.find(search)).await
+            };
+            match rt::either(liveness.wait_heard(since), other_path).await {
+                rt::Either::Right(found) if !liveness.is_heard_since(since) => {
+                    Err(found.map_or(Unconfirmed::TimedOut, |_| Unconfirmed::Stale))
+                }
+                // If the tunnel has ended, the stream fails or resumes by itself.
+                _ => Ok(()),
+            }
+        }))
+    }
+
+    fn search(&self, agent: AgentId, timeout: Duration) -> PathSearch {
+        // A client moves on to another agent if a tunnel is full, but a probe would count that as a
+        // failure.
+        let checks_room = self.is_control_plane;
+        PathSearch {
+            agent,
+            timeout,
+            reconnect_timeout: timeout.min(RECONNECT_TIMEOUT),
+            checks_room,
+        }
+    }
+
+    /// Lets the stream outlive its transport stream, if the agent supports that.
+    fn make_resumable(&self, agent: AgentId, transport: Stream) -> Stream {
         if !agent.is_movable() {
-            return Ok(transport);
+            return transport;
         }
         let end = ResumableStream::default();
         let keeping = self.clone().supervise(agent, end.clone(), transport);
@@ -121,37 +167,7 @@ impl TunnelDialer {
         } else {
             self.local_agents.track(keeping);
         }
-        Ok(end.stream())
-    }
-
-    /// Opens a stream to the agent over the best working path.
-    async fn find_transport(&self, agent: AgentId, timeout: Duration) -> Result<Stream, Reason> {
-        let started_at = rt::Instant::now();
-        loop {
-            // A client moves on to another agent if a tunnel is full, but a probe would count that
-            // as a failure.
-            let opened = match self.is_control_plane {
-                true => self.local_agents.open_confirmed(agent).await,
-                false => self.local_agents.open_in_process(agent),
-            };
-            let reason = match opened {
-                Ok(stream) => return Ok(stream),
-                Err(reason) => reason,
-            };
-            if let Some(stream) = self.open_at_other_node(agent).await {
-                return Ok(stream);
-            }
-            // Unmovable agents get a new id when they reconnect, so only wait until we learn that
-            // they are gone.
-            let is_awaited = agent.is_movable()
-                || self.local_agents.directory().is_some_and(|all| all.agents.contains_key(&agent));
-            let is_over = !is_awaited || started_at.elapsed() >= timeout;
-            // Sleep after the last search too, so that the pool is up to date for the next attempt.
-            rt::sleep(started_at.elapsed().clamp(POOL_UPDATE_DELAY, MAX_RETRY_DELAY)).await;
-            if is_over {
-                return Err(reason);
-            }
-        }
+        end.stream()
     }
 
     /// Finds the next transport stream for a stream that has lost the one it had since `attached`.
@@ -166,29 +182,10 @@ impl TunnelDialer {
                 // The path may be full, or about to close.
                 rt::sleep(POOL_UPDATE_DELAY).await;
             }
-            self.find_transport(agent, timeout).await.ok()
+            let search = PathSearch { reconnect_timeout: timeout, ..self.search(agent, timeout) };
+            self.paths.find(search).await.ok()
         };
         retry_until(due, search).await
-    }
-
-    async fn open_at_other_node(&self, agent: AgentId) -> Option<Stream> {
-        let directory = self.local_agents.directory()?;
-        self.slow.borrow_mut().retain(|_, since| since.elapsed() < SLOW_NODE_PENALTY);
-        let mut nodes: Vec<_> = directory.nodes_of(agent).collect();
-        nodes.sort_by_key(|node| self.slow.borrow().get(&node.id).copied());
-        for (left, node) in (0..nodes.len()).rev().zip(nodes) {
-            match rt::timeout(
-                if left > 0 { SLOW_NODE_TIMEOUT } else { RESUME_TIMEOUT },
-                self.links.open(&self.local_agents, node, agent),
-            )
-            .await
-            {
-                Some(Some(stream)) => return Some(stream),
-                Some(None) => {}
-                None => drop(self.slow.borrow_mut().insert(node.id, rt::Instant::now())),
-            }
-        }
-        None
     }
 
     /// Runs a resumable stream until it ends. Once the client is gone, the agent cannot delay that

@@ -23,6 +23,7 @@ mod dial;
 mod handshake;
 mod link;
 mod local_agents;
+mod path_finder;
 mod reauthorize;
 mod registration;
 mod rejection;

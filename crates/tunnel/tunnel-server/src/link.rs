@@ -1,7 +1,7 @@
 //! Links: connections between nodes, whose streams lead to the agents of the node that has accepted
 //! them.
 //!
-//! A stream starts with an agent's id, and gets a one-byte response if that agent is connected. A
+//! A stream starts with an agent's id, and gets a one-byte response once that agent responds. A
 //! rejection, or a node that has just died, therefore loses no request. The rest is relayed
 //! unparsed, and never to a third node.
 
@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use evenkeel_mux::{MuxLimits, Role};
 use evenkeel_net::stream::preamble::{receive, send};
 use evenkeel_net::{
-    Dial, DirectDialer, Framing, LINK_PREFACE, Stream, Tunnel, link_handshake, relay_unlimited, rt,
-    stream_from_std,
+    Dial, DirectDialer, Framing, LINK_PREFACE, Liveness, Stream, Tunnel, link_handshake,
+    relay_unlimited, rt, stream_from_std,
 };
 use evenkeel_state::{LinkLive, Node};
 use evenkeel_tls::ClusterKeys;
@@ -30,45 +30,72 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a link is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A link that works is never silent for this long, since it is pinged after a second.
+const MAX_SILENCE: Duration = Duration::from_millis(1500);
 const MAX_STREAMS: u32 = 65_536;
 /// The agent is there, and its tunnel has room.
 const AGENT_FOUND: [u8; 1] = *b"+";
 
 /// The links that one worker has opened. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct NodeLinks(Rc<RefCell<HashMap<NodeId, Tunnel>>>);
+pub(crate) struct NodeLinks(Rc<RefCell<HashMap<NodeId, Link>>>);
+
+#[derive(Debug, Clone)]
+struct Link {
+    tunnel: Tunnel,
+    liveness: Liveness,
+}
+
+impl Link {
+    fn new(role: Role, accepted: u32) -> Self {
+        Self { tunnel: Tunnel::new(role, limits(accepted)), liveness: Liveness::default() }
+    }
+}
 
 impl NodeLinks {
-    /// Opens a stream to an agent through another node; `None` if that fails, in which case nothing
-    /// has reached the agent.
+    /// Opens a stream to an agent through another node; pending while that node or the agent is
+    /// silent. If it fails, nothing has reached the agent.
     pub(crate) async fn open(
         &self,
         local_agents: &LocalAgents,
-        node: &Node,
+        node: NodeId,
         agent: AgentId,
-    ) -> Option<Stream> {
-        let stream = self
-            .0
-            .borrow_mut()
-            .entry(node.id)
-            .or_insert_with(|| self.start(local_agents, node))
-            .open()
-            .ok()?;
+    ) -> Result<Stream, Reason> {
+        let link = self.link_to(local_agents, node).ok_or(Reason::AgentGone)?;
+        let stream = link.tunnel.open().map_err(|_| Reason::LinkFailed)?;
         send(&stream, &agent.0.to_be_bytes()).await;
         let lost = async {
             // Gossip knows of a silent node before the link does.
-            while local_agents.directory().is_some_and(|now| now.is_running(node.id)) {
+            while local_agents.directory().is_some_and(|now| now.is_running(node)) {
                 rt::sleep(POLL_INTERVAL).await;
             }
         };
         let response =
             rt::either(receive(&stream, &mut local_agents.buffers().buffer()), lost).await;
-        matches!(response, rt::Either::Left(Some(AGENT_FOUND))).then_some(stream)
+        match response {
+            rt::Either::Left(Some(AGENT_FOUND)) => Ok(stream),
+            _ if link.liveness.is_closed() => Err(Reason::LinkFailed),
+            _ => Err(Reason::AgentGone),
+        }
+    }
+
+    /// Whether a node has responded since this time, and still does.
+    pub(crate) fn has_responded(&self, node: NodeId, since: rt::Instant) -> bool {
+        self.0.borrow().get(&node).is_some_and(|link| {
+            link.liveness.is_heard_since(since) && link.liveness.silence() < MAX_SILENCE
+        })
+    }
+
+    fn link_to(&self, local_agents: &LocalAgents, node: NodeId) -> Option<Link> {
+        let directory = local_agents.directory()?;
+        let node = directory.others.get(&node)?;
+        let mut links = self.0.borrow_mut();
+        Some(links.entry(node.id).or_insert_with(|| self.start(local_agents, node)).clone())
     }
 
     /// Streams can be opened at once; they wait in the link until it is connected.
-    fn start(&self, local_agents: &LocalAgents, node: &Node) -> Tunnel {
-        let link = Tunnel::new(Role::Client, limits(0));
+    fn start(&self, local_agents: &LocalAgents, node: &Node) -> Link {
+        let link = Link::new(Role::Client, 0);
         let links = self.clone();
         let local_agents = local_agents.clone();
         let node = node.clone();
@@ -79,11 +106,12 @@ impl NodeLinks {
             {
                 rt::either(
                     drive(&local_agents, &driven, &connection, drop),
-                    update_stats(&local_agents, &node, &driven, &connection.stream),
+                    update_stats(&local_agents, &node, &driven.tunnel, &connection.stream),
                 )
                 .await;
             }
-            driven.fail();
+            driven.tunnel.fail();
+            driven.liveness.close();
             links.0.borrow_mut().remove(&node.id);
         });
         link
@@ -104,7 +132,7 @@ pub(crate) async fn accept(
         return;
     };
     drop(permit);
-    let link = Tunnel::new(Role::Server, limits(MAX_STREAMS));
+    let link = Link::new(Role::Server, MAX_STREAMS);
     drive(&local_agents, &link, &connection, |stream| {
         local_agents.track(forward(local_agents.clone(), stream));
     })
@@ -156,7 +184,7 @@ fn keys(local_agents: &LocalAgents) -> Option<ClusterKeys> {
 /// Drives the link until it ends, or the other node's certificate is no longer accepted.
 async fn drive(
     local_agents: &LocalAgents,
-    link: &Tunnel,
+    link: &Link,
     connection: &TlsConnection,
     accept: impl FnMut(Stream),
 ) {
@@ -172,16 +200,17 @@ async fn drive(
             rt::sleep(POLL_INTERVAL).await;
         }
     };
-    let driving = link.drive(
+    let driving = link.tunnel.drive(
         &connection.stream,
         Framing::none(),
         local_agents.buffers().buffer(),
         local_agents.buffers(),
         accept,
     );
-    let end = match rt::either(driving, revoked).await {
+    let monitoring = link.liveness.monitor(&link.tunnel, &connection.stream);
+    let end = match rt::either(driving, rt::either(monitoring, revoked)).await {
         rt::Either::Left(reason) => reason,
-        rt::Either::Right(()) => Reason::NodeUnreachable,
+        rt::Either::Right(_) => Reason::NodeUnreachable,
     };
     local_agents.registry().tunnels().count_link_end(end);
 }
@@ -215,9 +244,10 @@ async fn update_stats(local_agents: &LocalAgents, node: &Node, link: &Tunnel, co
 async fn forward(local_agents: LocalAgents, requester: Stream) {
     let buffers = local_agents.buffers();
     let Some(number) = receive(&requester, &mut buffers.buffer()).await else { return };
-    let Ok(agent) = local_agents.open_confirmed(AgentId(u64::from_be_bytes(number))).await else {
-        return;
-    };
+    let opening = local_agents.open_responsive(AgentId(u64::from_be_bytes(number)), true);
+    // Before our response, the requester sends nothing but the end of its stream.
+    let given_up = async { receive::<1>(&requester, &mut buffers.buffer()).await };
+    let rt::Either::Left(Ok(agent)) = rt::either(opening, given_up).await else { return };
     if send(&requester, &AGENT_FOUND).await {
         relay_unlimited(&requester, &agent, buffers).await;
     }

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::Poll;
@@ -9,8 +10,8 @@ use std::time::Duration;
 
 use evenkeel_net::rt::oneshot;
 use evenkeel_net::{
-    BufferPool, DuplexStream, RejectHandle, RelayDirection, RelayError, RelayTimeouts, Stream,
-    Tunnel, WorkLimiter, relay, rt,
+    BufferPool, DuplexStream, Liveness, RejectHandle, RelayDirection, RelayError, RelayTimeouts,
+    Stream, Tunnel, WorkLimiter, relay, rt,
 };
 use evenkeel_state::{ClientInfo, NodeDirectory, Registry};
 use evenkeel_types::{AgentId, Reason, WorkerId};
@@ -18,17 +19,30 @@ use evenkeel_types::{AgentId, Reason, WorkerId};
 use crate::admission::TunnelAdmission;
 use crate::registration::AgentRegistry;
 use crate::rejection_log::RejectionLog;
-use crate::worker_router::{RouteGuard, WorkerRouter};
+use crate::worker_router::{RouteGuard, TunnelRoute, WorkerRouter};
 
 /// How often a stopping worker checks whether its streams have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A tunnel on which something has arrived within this time is used without a ping. That is at most
+/// 40 pings per second, and agents allow 100.
+const RECENT_WINDOW: Duration = Duration::from_millis(25);
+/// How often a stream that waits for a silent agent looks for new tunnels.
+const NEW_TUNNEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the tunnels of an agent have to respond once it has connected from another address.
+const REPLACED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The agents connected to one worker. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(crate) struct LocalAgents(Rc<LocalAgentsInner>);
 
-/// The tunnels of one agent, each with its id.
-type AgentTunnels = Vec<(u64, Tunnel, CrossWorkerStreams)>;
+/// One tunnel of an agent to this worker.
+#[derive(Debug)]
+pub(crate) struct LocalTunnel {
+    pub(crate) id: u64,
+    pub(crate) tunnel: Tunnel,
+    pub(crate) liveness: Liveness,
+    pub(crate) cross_worker: CrossWorkerStreams,
+}
 
 #[derive(Debug)]
 struct LocalAgentsInner {
@@ -37,7 +51,7 @@ struct LocalAgentsInner {
     router: WorkerRouter,
     agent_registry: AgentRegistry,
     /// The connections of each agent to this worker.
-    agents: RefCell<HashMap<AgentId, AgentTunnels>>,
+    agents: RefCell<HashMap<AgentId, Vec<LocalTunnel>>>,
     last_id: Cell<u64>,
     registry: Arc<Registry>,
     /// Held by every task that still has bytes to deliver.
@@ -107,12 +121,17 @@ impl LocalAgents {
     pub(crate) fn transfer(
         &self,
         agent: AgentId,
+        preferred: u64,
         duplex: DuplexStream,
         opened: Option<oneshot::Sender<()>>,
     ) {
         let reject_handle = duplex.reject_handle();
         let requester = Stream::from_virtual(Box::new(duplex));
-        match self.open_with(agent, CrossWorkerStreams::add) {
+        let open = |is_suitable: &dyn Fn(&LocalTunnel) -> bool| {
+            self.open_with(agent, is_suitable, CrossWorkerStreams::add)
+        };
+        match open(&|one| one.id == preferred).or_else(|_| open(&|one| !one.liveness.is_overdue()))
+        {
             Ok((stream, counted)) => {
                 if let Some(opened) = opened {
                     // The requester may have stopped waiting.
@@ -174,35 +193,93 @@ impl LocalAgents {
         &self.0.agent_registry
     }
 
-    /// A stream to an agent that is connected to any worker.
-    pub(crate) fn open_in_process(&self, agent: AgentId) -> Result<Stream, Reason> {
-        // A connection to another worker may still have room.
-        self.open(agent).or_else(|_| {
-            self.0.router.open(agent, None).map(|duplex| Stream::from_virtual(Box::new(duplex)))
-        })
+    /// Whether all tunnels of an agent to this process are late with a pong; `None` if it has none.
+    pub(crate) fn is_overdue(&self, agent: AgentId) -> Option<bool> {
+        self.0
+            .router
+            .with_routes(agent, |routes| routes.iter().all(|one| one.liveness.is_overdue()))
     }
 
-    /// Like [`LocalAgents::open_in_process`], but waits until the other worker has found room in
-    /// its tunnel. Otherwise a tunnel that is full looks like an agent without a server.
-    pub(crate) async fn open_confirmed(&self, agent: AgentId) -> Result<Stream, Reason> {
-        if let Ok(stream) = self.open(agent) {
-            return Ok(stream);
+    /// A stream in a suitable tunnel of this worker, or else of another one. The last tunnel for
+    /// which `is_suitable` was called has taken it.
+    pub(crate) fn open_if(
+        &self,
+        agent: AgentId,
+        mut is_suitable: impl FnMut(&Liveness) -> bool,
+    ) -> Option<Stream> {
+        if let Ok((stream, ())) = self.open_with(agent, |one| is_suitable(&one.liveness), |_| ()) {
+            return Some(stream);
         }
-        let (opened, opened_rx) = oneshot::channel();
-        let duplex = self.0.router.open(agent, Some(opened))?;
-        opened_rx.await.map_err(|_| Reason::TunnelFull)?;
+        let route = self.0.router.next_route(agent, |route| {
+            route.worker != self.0.worker && is_suitable(&route.liveness)
+        })?;
+        let duplex = self.0.router.open(agent, &route, None).ok()?;
+        Some(Stream::from_virtual(Box::new(duplex)))
+    }
+
+    /// A stream in the first tunnel to this process that responds; pending while all are silent.
+    /// With `checks_room`, waits until another worker has found room in its tunnel. Otherwise a
+    /// tunnel that is full looks like an agent without a server.
+    pub(crate) async fn open_responsive(
+        &self,
+        agent: AgentId,
+        checks_room: bool,
+    ) -> Result<Stream, Reason> {
+        let since = recently();
+        loop {
+            let routes = self.0.router.with_routes(agent, |routes| {
+                routes.rotate_left(1);
+                routes.to_vec()
+            });
+            let mut routes = routes.unwrap_or_default();
+            routes.sort_by_key(|route| route.worker != self.0.worker);
+            let mut reason = Reason::AgentGone;
+            let mut silent = Vec::new();
+            for route in routes.iter().filter(|route| !route.liveness.is_closed()) {
+                if !route.liveness.is_heard_since(since) {
+                    route.liveness.ask();
+                    silent.push(Box::pin(route.liveness.wait_heard(since)));
+                    continue;
+                }
+                match self.open_at(agent, route, checks_room).await {
+                    Ok(stream) => return Ok(stream),
+                    Err(cause) => reason = cause,
+                }
+            }
+            if silent.is_empty() {
+                return Err(reason);
+            }
+            let any_heard = std::future::poll_fn(|cx| {
+                let is_heard = silent.iter_mut().any(|one| one.as_mut().poll(cx).is_ready());
+                if is_heard { Poll::Ready(()) } else { Poll::Pending }
+            });
+            rt::timeout(NEW_TUNNEL_POLL_INTERVAL, any_heard).await;
+        }
+    }
+
+    async fn open_at(
+        &self,
+        agent: AgentId,
+        route: &TunnelRoute,
+        checks_room: bool,
+    ) -> Result<Stream, Reason> {
+        if route.worker == self.0.worker {
+            let opened = self.open_with(agent, |one| one.id == route.id, |_| ());
+            return opened.map(|(stream, ())| stream);
+        }
+        let (opened, opened_rx) = checks_room.then(oneshot::channel).unzip();
+        let duplex = self.0.router.open(agent, route, opened)?;
+        if let Some(opened_rx) = opened_rx {
+            opened_rx.await.map_err(|_| Reason::TunnelFull)?;
+        }
         Ok(Stream::from_virtual(Box::new(duplex)))
     }
 
-    /// A stream to an agent that is connected to this worker.
-    pub(crate) fn open(&self, agent: AgentId) -> Result<Stream, Reason> {
-        self.open_with(agent, |_| ()).map(|(stream, ())| stream)
-    }
-
-    /// Like `open`, and also returns the result of `count` for the tunnel that took the stream.
+    /// A stream in the next suitable tunnel of this worker, and the result of `count` for it.
     fn open_with<T>(
         &self,
         agent: AgentId,
+        mut is_suitable: impl FnMut(&LocalTunnel) -> bool,
         count: impl Fn(&CrossWorkerStreams) -> T,
     ) -> Result<(Stream, T), Reason> {
         let mut agents = self.0.agents.borrow_mut();
@@ -210,35 +287,63 @@ impl LocalAgents {
         let mut last_error = Reason::AgentGone;
         for _ in 0..tunnels.len() {
             tunnels.rotate_left(1);
-            match tunnels.last().map(|(_, tunnel, cross_worker)| (tunnel.open(), cross_worker)) {
-                Some((Ok(stream), cross_worker)) => return Ok((stream, count(cross_worker))),
-                Some((Err(reason), _)) => last_error = reason,
-                None => {}
+            let Some(next) = tunnels.last().filter(|next| is_suitable(next)) else { continue };
+            match next.tunnel.open() {
+                Ok(stream) => return Ok((stream, count(&next.cross_worker))),
+                Err(reason) => last_error = reason,
             }
         }
         Err(last_error)
     }
 
-    /// Lets requests reach an agent through this connection until the result is dropped.
+    /// Lets requests reach an agent through this tunnel until the result is dropped.
     pub(crate) fn connect(
         &self,
         agent: AgentId,
-        tunnel: &Tunnel,
-        cross_worker: &CrossWorkerStreams,
+        tunnel: LocalTunnel,
+        client: Option<IpAddr>,
     ) -> ConnectionGuard {
-        let number = self.next_id();
-        self.0.agents.borrow_mut().entry(agent).or_default().push((
-            number,
-            tunnel.clone(),
-            cross_worker.clone(),
-        ));
+        self.close_replaced(agent, client);
+        let number = tunnel.id;
+        let liveness = tunnel.liveness.clone();
+        let route = TunnelRoute { worker: self.0.worker, id: number, client, liveness };
+        self.0.agents.borrow_mut().entry(agent).or_default().push(tunnel);
         ConnectionGuard {
-            _entry: self.0.router.register(agent, self.0.worker),
+            _entry: self.0.router.register(agent, route),
             local_agents: self.clone(),
             agent,
             number,
         }
     }
+
+    /// Closes the tunnels that an agent has left at its previous address, unless they respond.
+    /// Those from the same address may only be recovering from an outage, so they are closed only
+    /// if their streams can resume.
+    fn close_replaced(&self, agent: AgentId, client: Option<IpAddr>) {
+        let routes = self.0.router.with_routes(agent, |routes| routes.to_vec());
+        for TunnelRoute { client: before, liveness, .. } in routes.unwrap_or_default() {
+            if before == client && !(agent.is_movable() && liveness.is_overdue()) {
+                continue;
+            }
+            rt::spawn_local(async move {
+                let since = rt::Instant::now();
+                // In two parts, so that a stall of this process leaves time to read the pong.
+                for _ in 0..2 {
+                    if rt::timeout(REPLACED_TIMEOUT / 2, liveness.wait_heard(since)).await.is_some()
+                    {
+                        return;
+                    }
+                }
+                liveness.close();
+            });
+        }
+    }
+}
+
+/// The earliest sign of life that lets a tunnel take a new stream now.
+pub(crate) fn recently() -> rt::Instant {
+    let now = rt::Instant::now();
+    now.checked_sub(RECENT_WINDOW).unwrap_or(now)
 }
 
 /// Keeps an agent's connection available for requests until dropped.
@@ -254,7 +359,7 @@ impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let mut agents = self.local_agents.0.agents.borrow_mut();
         if let Some(tunnels) = agents.get_mut(&self.agent) {
-            tunnels.retain(|(number, ..)| *number != self.number);
+            tunnels.retain(|tunnel| tunnel.id != self.number);
             if tunnels.is_empty() {
                 agents.remove(&self.agent);
             }

@@ -1,12 +1,12 @@
 //! The control plane's view of which agents serve which endpoint, in this process and on other
 //! nodes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use evenkeel_config::Target;
 use evenkeel_net::rt::{self, mpsc};
-use evenkeel_state::{LinkLive, Registry, TunnelLive};
+use evenkeel_state::{LinkLive, NodeDirectory, Registry, TunnelLive};
 use evenkeel_types::{AgentId, PoolName, TargetAddr, TargetName, Weight};
 
 /// How many changes may be queued. Beyond that, agents are rejected and must retry.
@@ -106,6 +106,7 @@ pub async fn publish_registrations(registry: Arc<Registry>, mut changes: Registr
     let mut sent = EndpointAgents::new();
     let mut batch = Vec::new();
     let mut published_headroom = HashMap::new();
+    let mut directory = None;
     loop {
         let updates = rt::either(
             changes.0.recv_many(&mut batch, MAX_PENDING_CHANGES),
@@ -116,9 +117,11 @@ pub async fn publish_registrations(registry: Arc<Registry>, mut changes: Registr
             return;
         }
         let started_at = rt::Instant::now();
+        let mut arrived = HashSet::new();
         for (change, _) in &batch {
             match change {
                 RegistrationChange::Added(tunnel) => {
+                    arrived.insert(tunnel.agent);
                     drop(tunnels.insert(Arc::as_ptr(tunnel).addr(), Arc::clone(tunnel)));
                 }
                 RegistrationChange::Removed(tunnel) => {
@@ -144,6 +147,12 @@ pub async fn publish_registrations(registry: Arc<Registry>, mut changes: Registr
             registry.registered(updates);
         }
         sent = now;
+        let before = std::mem::replace(&mut directory, registry.nodes().directory());
+        registry.readmit_agents(|agent| {
+            let both = before.as_deref().zip(directory.as_deref());
+            arrived.contains(&agent)
+                || both.is_some_and(|(before, now)| has_new_tunnel(agent, before, now))
+        });
         let tenths = headroom(&registry);
         if tenths != published_headroom {
             published_headroom.clone_from(&tenths);
@@ -154,6 +163,15 @@ pub async fn publish_registrations(registry: Arc<Registry>, mut changes: Registr
         // With many agents this takes a while, and gossip, probes and the API need the same thread.
         rt::sleep(started_at.elapsed() * 2).await;
     }
+}
+
+/// Whether an agent has more tunnels at some other node than before.
+fn has_new_tunnel(agent: AgentId, before: &NodeDirectory, now: &NodeDirectory) -> bool {
+    now.nodes_of(agent).any(|node| {
+        let [before, now] =
+            [before, now].map(|all| Some(all.others.get(&node.id)?.agents.get(&agent)?.tunnels));
+        now > before
+    })
 }
 
 fn endpoints(registry: &Registry) -> EndpointAgents {

@@ -217,8 +217,11 @@ impl AgentSession {
             self.monitor(local_agents, &connection, handshake, &reauthorizer, revoke),
             renewals.serve(local_agents, renew, refresh_keys),
         );
+        let driving =
+            rt::either(driving, connection.liveness.monitor(&connection.tunnel, &self.agent));
         let ended = match rt::either(driving, rt::either(serving, watching)).await {
-            rt::Either::Left(reason) => reason,
+            rt::Either::Left(rt::Either::Left(reason)) => reason,
+            rt::Either::Left(rt::Either::Right(())) => Reason::TunnelLost,
             rt::Either::Right(_) => Reason::Draining,
         };
         drain_reason.or(revoked.get()).unwrap_or(ended)

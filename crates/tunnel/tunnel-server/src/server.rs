@@ -70,8 +70,8 @@ impl TunnelServer {
     pub async fn serve_handoffs(self, mut handoffs: HandoffReceiver) {
         while let Some(transfer) = handoffs.0.recv().await {
             match transfer {
-                WorkerHandoff::Stream(agent, duplex, opened) => {
-                    self.0.transfer(agent, duplex, opened);
+                WorkerHandoff::Stream(agent, tunnel, duplex, opened) => {
+                    self.0.transfer(agent, tunnel, duplex, opened);
                 }
                 WorkerHandoff::Dial(request) => {
                     drop(rt::spawn_local(self.dialer().serve_dial_request(*request)));

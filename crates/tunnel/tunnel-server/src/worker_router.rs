@@ -1,12 +1,12 @@
 //! Routes streams to the workers that each agent is connected to.
 
 use std::collections::HashMap;
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_net::rt::{mpsc, oneshot};
-use evenkeel_net::{DialRequest, DuplexStream};
+use evenkeel_net::{DialRequest, DuplexStream, Liveness};
 use evenkeel_types::{AgentId, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;
@@ -16,13 +16,24 @@ const MAX_PENDING_HANDOFFS: usize = 4096;
 
 /// Work that is handed to a worker.
 pub(crate) enum WorkerHandoff {
-    /// Another worker requests a stream to this agent, and holds the other end of the duplex
-    /// stream. The optional sender confirms that the stream is open.
-    Stream(AgentId, DuplexStream, Option<oneshot::Sender<()>>),
+    /// Another worker requests a stream to this agent, preferably in the tunnel with this id, and
+    /// holds the other end of the duplex stream. The optional sender confirms that it is open.
+    Stream(AgentId, u64, DuplexStream, Option<oneshot::Sender<()>>),
     /// Another node opens a link; the second part is to be held until its handshake is over.
     Link(TcpStream, Box<dyn Send>),
     /// The control plane requests a stream to an agent, wherever it is connected.
     Dial(Box<DialRequest>),
+}
+
+/// One tunnel of an agent, as all workers see it.
+#[derive(Debug, Clone)]
+pub(crate) struct TunnelRoute {
+    pub(crate) worker: WorkerId,
+    /// Unique within its worker.
+    pub(crate) id: u64,
+    /// Where it comes from.
+    pub(crate) client: Option<IpAddr>,
+    pub(crate) liveness: Liveness,
 }
 
 /// What a worker receives from the others.
@@ -34,8 +45,8 @@ pub struct HandoffReceiver(pub(crate) mpsc::Receiver<WorkerHandoff>);
 #[derive(Debug, Clone)]
 pub struct WorkerRouter {
     senders: Arc<[mpsc::Sender<WorkerHandoff>]>,
-    /// The workers that each agent is connected to, once per connection.
-    agents: Arc<Mutex<HashMap<AgentId, Vec<WorkerId>>>>,
+    /// The tunnels of each agent.
+    agents: Arc<Mutex<HashMap<AgentId, Vec<TunnelRoute>>>>,
     /// Round-robin counter for links and dial requests.
     next_worker: Arc<AtomicUsize>,
     pub(crate) admission: TunnelAdmission,
@@ -80,35 +91,52 @@ impl WorkerRouter {
         }
     }
 
-    /// Records a connection of the agent to this worker, until the result is dropped.
-    pub(crate) fn register(&self, agent: AgentId, worker: WorkerId) -> RouteGuard {
-        self.with(|agents| agents.entry(agent).or_default().push(worker));
-        RouteGuard { router: self.clone(), agent, worker }
+    /// Records a tunnel of the agent, until the result is dropped.
+    pub(crate) fn register(&self, agent: AgentId, route: TunnelRoute) -> RouteGuard {
+        let guard = RouteGuard { router: self.clone(), agent, worker: route.worker, id: route.id };
+        self.with(|agents| agents.entry(agent).or_default().push(route));
+        guard
     }
 
-    /// Opens a stream to an agent that is connected to another worker. That worker signals `opened`
-    /// once its tunnel has taken the stream.
+    /// Calls `act` with the tunnels of an agent; `None` if it has none.
+    pub(crate) fn with_routes<T>(
+        &self,
+        agent: AgentId,
+        act: impl FnOnce(&mut [TunnelRoute]) -> T,
+    ) -> Option<T> {
+        self.with(|agents| agents.get_mut(&agent).map(|routes| act(routes)))
+    }
+
+    /// The next suitable tunnel of an agent, in round robin.
+    pub(crate) fn next_route(
+        &self,
+        agent: AgentId,
+        mut is_suitable: impl FnMut(&TunnelRoute) -> bool,
+    ) -> Option<TunnelRoute> {
+        self.with_routes(agent, |routes| {
+            let at = routes.iter().position(&mut is_suitable)?;
+            routes.rotate_left(at + 1);
+            routes.last().cloned()
+        })?
+    }
+
+    /// Opens a stream in a tunnel of another worker. That worker signals `opened` once the tunnel
+    /// has taken the stream.
     pub(crate) fn open(
         &self,
         agent: AgentId,
+        route: &TunnelRoute,
         opened: Option<oneshot::Sender<()>>,
     ) -> Result<DuplexStream, Reason> {
-        // Round robin over the agent's connections.
-        let next = self.with(|agents| {
-            let workers = agents.get_mut(&agent)?;
-            workers.rotate_left(1);
-            workers.last().copied()
-        });
-        let worker = next.ok_or(Reason::AgentGone)?;
         let (ours, theirs) = DuplexStream::pair();
-        let sender = self.senders.get(usize::from(worker.0)).ok_or(Reason::AgentGone)?;
+        let sender = self.senders.get(usize::from(route.worker.0)).ok_or(Reason::AgentGone)?;
         sender
-            .try_send(WorkerHandoff::Stream(agent, theirs, opened))
+            .try_send(WorkerHandoff::Stream(agent, route.id, theirs, opened))
             .map_err(|_| Reason::Overloaded)?;
         Ok(ours)
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut HashMap<AgentId, Vec<WorkerId>>) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut HashMap<AgentId, Vec<TunnelRoute>>) -> T) -> T {
         act(&mut self.agents.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -119,16 +147,15 @@ pub(crate) struct RouteGuard {
     router: WorkerRouter,
     agent: AgentId,
     worker: WorkerId,
+    id: u64,
 }
 
 impl Drop for RouteGuard {
     fn drop(&mut self) {
         self.router.with(|agents| {
-            if let Some(workers) = agents.get_mut(&self.agent) {
-                if let Some(at) = workers.iter().position(|worker| *worker == self.worker) {
-                    workers.remove(at);
-                }
-                if workers.is_empty() {
+            if let Some(routes) = agents.get_mut(&self.agent) {
+                routes.retain(|route| (route.worker, route.id) != (self.worker, self.id));
+                if routes.is_empty() {
                     agents.remove(&self.agent);
                 }
             }
@@ -144,9 +171,16 @@ mod tests {
     fn rotates_over_an_agents_connections_until_they_are_gone() {
         let (router, mut handoffs) = WorkerRouter::new(2);
         let agent = AgentId(7);
-        assert_eq!(router.open(agent, None).err(), Some(Reason::AgentGone));
-        let entries = [0, 1].map(|worker| router.register(agent, WorkerId(worker)));
-        let conduits: Vec<_> = (0..4).map(|_| router.open(agent, None).unwrap()).collect();
+        let open = || {
+            let route = router.next_route(agent, |_| true).ok_or(Reason::AgentGone)?;
+            router.open(agent, &route, None)
+        };
+        assert_eq!(open().err(), Some(Reason::AgentGone));
+        let entries = [0, 1].map(WorkerId).map(|worker| {
+            let route = TunnelRoute { worker, id: 0, client: None, liveness: Liveness::default() };
+            router.register(agent, route)
+        });
+        let conduits: Vec<_> = (0..4).map(|_| open().unwrap()).collect();
         for received in &mut handoffs {
             assert!((0..2).all(|_| {
                 received
@@ -158,9 +192,9 @@ mod tests {
         }
         let [first, second] = entries;
         drop((conduits, first));
-        assert!(router.open(agent, None).is_ok() && handoffs[1].0.try_recv().is_ok());
+        assert!(open().is_ok() && handoffs[1].0.try_recv().is_ok());
         drop(second);
-        assert_eq!(router.open(agent, None).err(), Some(Reason::AgentGone));
+        assert_eq!(open().err(), Some(Reason::AgentGone));
         assert!(router.with(|agents| agents.is_empty()));
     }
 }

@@ -8,6 +8,7 @@ mod membership;
 mod migration;
 mod migration_crashes;
 mod names;
+mod network_loss;
 mod partitions;
 mod piko;
 mod rebalancing;

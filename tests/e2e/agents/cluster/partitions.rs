@@ -12,21 +12,26 @@ use super::helpers::{
 use super::traffic::without_loss;
 
 /// The group of node 0; the agents have that of root.
-const FIRST_GROUP: usize = 1000;
+pub(super) const FIRST_GROUP: usize = 1000;
 
-fn nft(rules: &str) {
+pub(super) fn nft(rules: &str) {
     assert!(command("nft").arg(rules).status().unwrap().success(), "{rules}");
 }
 
+pub(super) fn prepare_firewall() {
+    nft("table ip cuts { chain out { type filter hook output priority 0; }; \
+         chain in { type filter hook input priority 0; meta mark 1 drop; }; }");
+}
+
 /// Packets are dropped on their way in, so that the sender gets no error.
-fn cut(group: usize, to: &ReservedPort) {
+pub(super) fn cut(group: usize, to: &ReservedPort) {
     nft(&format!(
         "add rule ip cuts out meta skgid {group} tcp dport {} meta mark set 1",
         to.addr().port()
     ));
 }
 
-fn heal() {
+pub(super) fn heal() {
     nft("flush chain ip cuts out");
 }
 
@@ -37,8 +42,7 @@ fn run_scenario(scenario: impl FnOnce(&TestCluster, &[Evenkeel; 3], usize) + Sen
     need!("setpriv");
     let Ok(netns) = Netns::new() else { skip!("network namespaces need root") };
     netns.enter(|| {
-        nft("table ip cuts { chain out { type filter hook output priority 0; }; \
-             chain in { type filter hook input priority 0; meta mark 1 drop; }; }");
+        prepare_firewall();
         let site = TestCluster::new();
         let all = [0, 1, 2].map(|number| {
             let config =

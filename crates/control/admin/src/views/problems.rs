@@ -8,7 +8,7 @@ use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use evenkeel_config::{Action, Config, DiscoverySource, expiries};
 use evenkeel_state::{NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target};
-use evenkeel_types::PoolName;
+use evenkeel_types::{PoolName, Reason};
 
 use crate::app::AppState;
 use crate::control::FileStatus;
@@ -196,7 +196,11 @@ impl Problems {
                 _ => continue,
             };
             let reason = node.reason.map(|why| format!(" ({why})")).unwrap_or_default();
-            let message = format!("Node {name} is {}{reason}", node.state.as_str());
+            let mut message = format!("Node {name} is {}{reason}", node.state.as_str());
+            if node.reason == Some(Reason::LinkFailed) {
+                let advice = "other nodes reach it; check the firewall and routes to";
+                message = format!("{message}: {advice} {}", node.address);
+            }
             self.add(severity, kind, Some(name), &message);
         }
     }

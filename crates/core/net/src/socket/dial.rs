@@ -82,6 +82,13 @@ pub type DialFuture<'d> = Pin<Box<dyn Future<Output = Result<Stream, DialError>>
 pub trait Dial: std::fmt::Debug {
     /// Connects within the destination's timeout.
     fn dial<'d>(&'d self, to: &'d Destination) -> DialFuture<'d>;
+
+    /// Like [`Dial::dial`], for a request that may be sent twice. The stream may be returned before
+    /// the target has responded; if it never does, reading fails with
+    /// [`Unconfirmed`](crate::Unconfirmed).
+    fn dial_early<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
+        self.dial(to)
+    }
 }
 
 /// Dials directly from this machine.
@@ -178,15 +185,17 @@ fn route_error(error: io::Error, to: SocketAddr) -> DialError {
 /// Whether this machine currently has this address: packets sent to it then come from the same
 /// address.
 pub fn is_local(ip: IpAddr) -> bool {
+    ip.is_loopback() || ip.is_unspecified() || source_ip((ip, 9).into()) == Some(ip)
+}
+
+/// The address from which this machine would connect to another; `None` if there is no route.
+pub fn source_ip(to: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr =
-        if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     // Connecting a UDP socket sends nothing; the kernel only finds the route.
-    let source_ip = || -> io::Result<IpAddr> {
-        let socket = UdpSocket::bind((any, 0))?;
-        socket.connect((ip, 9))?;
-        Ok(socket.local_addr()?.ip())
-    };
-    ip.is_loopback() || ip.is_unspecified() || source_ip().is_ok_and(|from| from == ip)
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// Whether this process may connect from addresses that this machine does not have.

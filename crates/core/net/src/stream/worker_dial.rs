@@ -6,15 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use evenkeel_types::Destination;
+use evenkeel_types::{Destination, Reason};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::rt::{self, mpsc};
 use crate::stream::duplex::DuplexStream;
 use crate::stream::transport::VirtualStream;
 
-/// How long a worker may take to reach the target. It normally gives up sooner, unless it is
-/// stalled.
+/// How much longer than the destination's timeout a worker may take, in case it is stalled.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request for a worker to dial and relay. Dropping it reports that the target is unreachable.
@@ -24,9 +23,8 @@ pub struct DialRequest {
     pub to: Destination,
     /// The worker's end of the connection.
     pub duplex: DuplexStream,
-    /// Takes one message once the target is reached. The channel closes when the requester drops
-    /// its stream.
-    pub connected: mpsc::Sender<()>,
+    /// Takes the outcome of the dial. The channel closes when the requester drops its stream.
+    pub connected: mpsc::Sender<Result<(), Reason>>,
 }
 
 /// Like a [`Dial`](crate::Dial), but usable from any thread. Clones share the same dialer.
@@ -39,13 +37,17 @@ impl WorkerDialer {
         Self(Arc::new(deliver))
     }
 
-    /// Connects through a worker; `None` if the target is currently unreachable.
-    pub async fn dial(&self, to: &Destination) -> Option<RelayedStream> {
+    /// Connects through a worker.
+    ///
+    /// # Errors
+    /// Why the target is currently unreachable.
+    pub async fn dial(&self, to: &Destination) -> Result<RelayedStream, Reason> {
         let (ours, duplex) = DuplexStream::pair();
         let (connected, mut connected_rx) = mpsc::channel(1);
         (self.0)(DialRequest { to: to.clone(), duplex, connected });
-        rt::timeout(DIAL_TIMEOUT, connected_rx.recv()).await.flatten()?;
-        Some(RelayedStream { duplex: Arc::new(ours), _connected_rx: Arc::new(connected_rx) })
+        let outcome = rt::timeout(to.timeout() + DIAL_TIMEOUT, connected_rx.recv()).await;
+        outcome.flatten().unwrap_or(Err(Reason::Overloaded))?;
+        Ok(RelayedStream { duplex: Arc::new(ours), _connected_rx: Arc::new(connected_rx) })
     }
 }
 
@@ -54,7 +56,7 @@ impl WorkerDialer {
 pub struct RelayedStream {
     duplex: Arc<DuplexStream>,
     /// See [`DialRequest::connected`].
-    _connected_rx: Arc<mpsc::Receiver<()>>,
+    _connected_rx: Arc<mpsc::Receiver<Result<(), Reason>>>,
 }
 
 impl RelayedStream {

@@ -110,6 +110,28 @@ impl Tunnel {
         self.0.mux.borrow().round_trip()
     }
 
+    /// See [`Mux::probe`].
+    pub(crate) fn probe(&self) {
+        self.0.mux.borrow_mut().probe();
+        self.0.wake_driver();
+    }
+
+    /// See [`Mux::heartbeat`].
+    pub(crate) fn heartbeat(&self) {
+        self.0.mux.borrow_mut().heartbeat();
+        self.0.wake_driver();
+    }
+
+    /// See [`Mux::record_progress`].
+    pub(crate) fn record_progress(&self) {
+        self.0.mux.borrow_mut().record_progress(self.0.started_at.elapsed());
+    }
+
+    /// See [`Mux::release_buffers`].
+    pub(crate) fn release_buffers(&self) {
+        self.0.mux.borrow_mut().release_buffers();
+    }
+
     /// Sends GoAway: there will be no new streams.
     pub fn go_away(&self, code: GoAwayCode) {
         self.0.mux.borrow_mut().go_away(code);

@@ -222,8 +222,9 @@ impl Lease {
 
     fn record_failure(&self, streak: &AtomicU32, reason: Reason) {
         self.counters().failures.add(1);
-        // Running out of our own file descriptors or ports says nothing about the target.
-        if reason.is_local_exhaustion() {
+        // Running out of our own file descriptors or ports says nothing about the target, and
+        // neither does a failed link to its node.
+        if reason.is_local_exhaustion() || reason == Reason::LinkFailed {
             return;
         }
         self.counters().own_failures.add(1);

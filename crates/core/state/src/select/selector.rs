@@ -216,7 +216,7 @@ impl TargetSelector {
     #[cold]
     fn has_other_agents(&self, worker: &Worker) -> bool {
         let is_new = |target: &Arc<Target>| self.pool.target(target.id).is_none();
-        self.last_failure == Some(Reason::AgentGone)
+        matches!(self.last_failure, Some(Reason::AgentGone | Reason::LinkFailed))
             && worker.pool(self.pool.name()).is_some_and(|now| {
                 now.awaits_agents && !self.pool.awaits_agents || now.targets.iter().any(is_new)
             })

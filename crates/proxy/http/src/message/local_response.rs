@@ -45,7 +45,7 @@ statuses! {
     501: UnsupportedCoding;
     502: TargetClosedEarly BadResponse AnswerHeadTooLarge AnswerTooManyHeaders TargetReset TargetFailed
          TlsVerifyFailed TlsHandshakeFailed TlsBroken ProtocolMismatch TunnelLost StreamReset TargetDown;
-    503: NoTarget AgentGone EndpointUnknown ListenerFull QueueFull QueueTimeout ConnectRefused ConnectFailed Unreachable ConnectForbidden SourceForbidden SourceNotLocal BreakerOpen RouteFull KeysMissing
+    503: NoTarget AgentGone LinkFailed EndpointUnknown ListenerFull QueueFull QueueTimeout ConnectRefused ConnectFailed Unreachable ConnectForbidden SourceForbidden SourceNotLocal BreakerOpen RouteFull KeysMissing
          AuthFailed FilterFailed
          NotResolved LocalPortsExhausted Overloaded Starting Draining TargetBusy TunnelRetired TunnelFull DatagramDropped;
     504: RequestTimeout DeadlineExceeded ConnectTimeout WriteTimeout;
@@ -96,7 +96,9 @@ impl ErrorFormat {
         match (reason, status_of(reason)) {
             (Reason::EndpointMissing, _) => Some((400, "missing endpoint id")),
             (Reason::EndpointDenied, _) => Some((401, "endpoint not permitted")),
-            (Reason::NoTarget | Reason::AgentGone, _) => Some((502, "no available upstreams")),
+            (Reason::NoTarget | Reason::AgentGone | Reason::LinkFailed, _) => {
+                Some((502, "no available upstreams"))
+            }
             (_, 504) => Some((504, "upstream timeout")),
             (_, status) => (status == 502 || is_unreached).then_some((502, "upstream unreachable")),
         }

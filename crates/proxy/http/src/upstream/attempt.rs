@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use evenkeel_config::RequestTimeouts;
 use evenkeel_http1::{ParseProgress, ResponseDefect, Version, response_error_reason};
 use evenkeel_net::rt::Instant;
-use evenkeel_net::{Buffer, DrainSignal};
+use evenkeel_net::{Buffer, DrainSignal, Unconfirmed};
 use evenkeel_state::{AttemptFailure, Lease};
 use evenkeel_types::Reason;
 
@@ -262,6 +262,9 @@ impl<'a> Attempt<'a> {
                 }
                 Ok(_) => {}
                 Err(error) => {
+                    if let Some(cause) = Unconfirmed::of(&error) {
+                        return Poll::Ready(Err(unconfirmed_error(cause)));
+                    }
                     let reason = read_error_reason(error.kind());
                     // Only this request was cancelled, so the connection was not stale.
                     self.target.reused &= error.kind() != io::ErrorKind::ConnectionAborted
@@ -489,6 +492,17 @@ impl<'a> Attempt<'a> {
     fn upload_has_ended(&self) -> bool {
         self.upload.is_done() || self.upload.write_error().is_some()
     }
+}
+
+/// The request went into a tunnel that does not respond, which is what a connect timeout is to
+/// other targets. Only requests that may be repeated are sent that early.
+#[cold]
+fn unconfirmed_error(cause: Unconfirmed) -> AttemptError {
+    let failure = match cause {
+        Unconfirmed::TimedOut => AttemptFailure::Dial,
+        Unconfirmed::Stale => AttemptFailure::Stale,
+    };
+    AttemptError::Target { reason: Reason::ConnectTimeout, failure, is_unread: false }
 }
 
 pub(crate) fn read_error_reason(error: io::ErrorKind) -> Reason {

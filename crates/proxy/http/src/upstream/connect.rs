@@ -45,6 +45,14 @@ impl WorkerContext {
         }
         if lease.pool().config.protocol == PoolProtocol::Http1 {
             let peer = lease.target().peer.as_deref();
+            let retry = &lease.pool().config.retry;
+            let is_repeatable = options.reuse_check == ReuseCheck::Runtime
+                && retry.on_connect
+                && retry.on_stale
+                && !options.fresh;
+            if is_repeatable && peer.is_none() {
+                return await_dial(self.dial.dial_early(lease.destination()), lease, client).await;
+            }
             let dialling = dial_with_tls(&*self.dial, lease.destination(), peer, &self.buffers);
             return await_dial(dialling, lease, client).await;
         }

@@ -1,0 +1,117 @@
+//! A stream that is used before its tunnel has shown that it still works, which saves a round trip.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use crate::stream::byte_stream::Stream;
+use crate::stream::transport::{StreamTransport, VirtualStream};
+
+/// The read error of such a stream if its tunnel stays silent. What was written may have arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unconfirmed {
+    /// The agent did not respond within the connect timeout.
+    TimedOut,
+    /// The agent responds on another tunnel.
+    Stale,
+}
+
+impl Unconfirmed {
+    /// The cause of a read error, if it is one of these.
+    pub fn of(error: &io::Error) -> Option<Self> {
+        error.get_ref()?.downcast_ref().copied()
+    }
+}
+
+impl fmt::Display for Unconfirmed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the tunnel does not respond")
+    }
+}
+
+impl std::error::Error for Unconfirmed {}
+
+type Confirmation = Pin<Box<dyn Future<Output = Result<(), Unconfirmed>>>>;
+
+/// Makes a read from a new tunnel stream fail if `confirmation` fails before anything has arrived.
+pub fn unconfirmed_stream(
+    stream: Stream,
+    confirmation: impl Future<Output = Result<(), Unconfirmed>> + 'static,
+) -> Stream {
+    match stream.into_transport() {
+        Ok(StreamTransport::Virtual(inner)) => Stream::from_virtual(Box::new(UnconfirmedStream {
+            inner,
+            confirmation: RefCell::new(Some(Box::pin(confirmation))),
+        })),
+        Ok(StreamTransport::Socket(socket)) => socket.into(),
+        Err(stream) => stream,
+    }
+}
+
+struct UnconfirmedStream {
+    inner: Box<dyn VirtualStream>,
+    confirmation: RefCell<Option<Confirmation>>,
+}
+
+impl VirtualStream for UnconfirmedStream {
+    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        let mut read = self.inner.poll_read(cx, space);
+        let mut confirmation = self.confirmation.borrow_mut();
+        if read.is_pending()
+            && let Some(pending) = confirmation.as_mut()
+            && let Err(cause) = ready!(pending.as_mut().poll(cx))
+        {
+            read = Poll::Ready(Err(io::Error::other(cause)));
+        }
+        *confirmation = None;
+        read
+    }
+
+    fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        self.inner.poll_write(cx, slices)
+    }
+
+    fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.inner.poll_flush(cx)
+    }
+
+    fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.inner.poll_finish(cx)
+    }
+
+    fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.inner.poll_broken(cx)
+    }
+
+    fn is_stale(&self) -> bool {
+        self.inner.is_stale()
+    }
+
+    fn is_lost(&self) -> bool {
+        self.inner.is_lost()
+    }
+
+    fn reset_on_drop(&self, resets: bool) {
+        self.inner.reset_on_drop(resets);
+    }
+
+    fn is_tunnelled(&self) -> bool {
+        self.inner.is_tunnelled()
+    }
+
+    fn is_rejected(&self) -> bool {
+        self.inner.is_rejected()
+    }
+
+    fn delivered(&self) -> Option<u64> {
+        self.inner.delivered()
+    }
+}
+
+impl fmt::Debug for UnconfirmedStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("UnconfirmedStream").field(&self.inner).finish()
+    }
+}
