@@ -110,6 +110,8 @@ pub const MAX_UDP_REPLIES: u64 = 1_000_000;
 
 /// The maximum number of connections that an agent keeps to another balancer.
 pub const MAX_AGENT_CONNECTIONS: u64 = 64;
+/// The default of `cluster.rebalance.min_tunnels`, on which that of `even_out` depends.
+pub(crate) const DEFAULT_MIN_TUNNELS: u32 = 50;
 
 /// The most static tokens of a listener, since the token of every handshake is compared with all of
 /// them.

@@ -70,10 +70,10 @@ impl NodeLoad {
         f64::from(self.weight) * f64::from(self.headroom) / 1000.0
     }
 
-    /// Whether one more tunnel brings the node nearer to this share. Donors use the same test, or
-    /// their requests would be rejected.
+    /// Whether the node is below this share, by more than a rounding error. Donors use the same
+    /// test, or their requests would be rejected.
     pub(crate) fn has_room(&self, share: f64) -> bool {
-        f64::from(self.tunnels) + 0.5 < share
+        f64::from(self.tunnels) + 0.001 < share
     }
 
     fn has_share(&self) -> bool {

@@ -8,11 +8,10 @@ use crate::cluster_load::{AcceptMode, ClusterLoad, NodeLoad, Placement};
 
 /// An agent that was moved to even out loads is not moved for that reason again within this time.
 pub const MOVE_COOLDOWN: Duration = Duration::from_secs(30 * 60);
-/// A donor is more than half a tunnel above its share, and its destination as much below. Other
-/// nodes give only to one that lacks more than a whole tunnel. So however small the shares are,
-/// every move evens out the two nodes, and there is no reason to move back.
-const MIN_EXCESS: f64 = 0.5;
-const MIN_SHORTFALL: f64 = 1.0;
+/// Tunnels move from above a share to below one, and only if one of the two nodes is off by a whole
+/// tunnel (less a rounding error). So however small the shares are, every move evens out the two
+/// nodes, and there is no reason to move back.
+const MIN_DEVIATION: f64 = 0.999;
 
 /// When and how fast tunnels move. Deviations are fractions of a node's share.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -45,9 +44,9 @@ impl RebalancePlanner {
         };
         let excess = f64::from(own.tunnels) - share;
         let limit = |is_on| share * if is_on { policy.stop } else { policy.start };
-        self.is_donor = excess > limit(self.is_donor).max(MIN_EXCESS);
+        self.is_donor = excess > limit(self.is_donor).max(MIN_DEVIATION);
         self.is_underloaded = own.intake == AcceptMode::Open
-            && -excess > limit(self.is_underloaded).max(MIN_SHORTFALL);
+            && -excess > limit(self.is_underloaded).max(MIN_DEVIATION);
         // In a large cluster, a few new nodes put no other node far enough above its share, so they
         // would stay empty.
         if !self.is_donor && survey.underloaded.is_empty() {

@@ -49,7 +49,7 @@ fn pools(members: &str) -> String {
     let settings = format!("{members}\nalgorithm = 'round-robin'\nconnect_timeout = '1500ms'");
     let mut config = format!(
         "workers.count = 2\n[pool.probed]\n{settings}\n\
-         health = {{ check = 'http', interval = '1s', timeout = '1s', fall = 2 }}\n"
+         health = {{ check = 'http', path = '/healthz', interval = '1s', timeout = '1s', fall = 2 }}\n"
     );
     for (name, protocol, _) in TRAFFIC {
         config += &format!(

@@ -15,6 +15,7 @@ use crate::diagnostics::value_error::ValueError;
 use crate::keys::{
     self, CLUSTER, CLUSTER_TLS, DefaultValue, Key, REBALANCE, SECRET, SubTable, TOP, Table,
 };
+use crate::limits::DEFAULT_MIN_TUNNELS;
 use crate::read::{Item, Reader};
 use crate::values::address;
 
@@ -135,7 +136,7 @@ fn rebalance(reader: &Reader<'_, keys::Rebalance>) -> Option<Rebalance> {
         min_tunnels: reader.number(REBALANCE.min_tunnels),
         even_out: match reader.has(REBALANCE.even_out) {
             true => reader.flag(REBALANCE.even_out),
-            false => !reader.has(REBALANCE.min_tunnels),
+            false => reader.number(REBALANCE.min_tunnels) == DEFAULT_MIN_TUNNELS,
         },
         warm_up: reader.duration(REBALANCE.warm_up),
         start: start?,

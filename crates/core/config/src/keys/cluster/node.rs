@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::keys::table_macro::table;
 use crate::keys::value_spec::*;
 use crate::keys::{Secret, ValueKind};
-use crate::limits::{MAX_ENTRIES, MAX_PATH_BYTES};
+use crate::limits::{DEFAULT_MIN_TUNNELS, MAX_ENTRIES, MAX_PATH_BYTES};
 
 table! {
     /// Makes this process a node of a cluster: every node serves the endpoints of all agents,
@@ -81,9 +81,9 @@ table! {
     burst: u8 = count(1, 100).or(8);
     /// A node with no more tunnels than this sheds none, except as `even_out` allows.
     /// Why this default: So few tunnels are no reason to make a Piko agent reconnect.
-    min_tunnels: u32 = count(0, 1_000_000).or(50);
+    min_tunnels: u32 = count(0, 1_000_000).or(DEFAULT_MIN_TUNNELS as u64);
     /// Move Evenkeel agents regardless of `min_tunnels`, so that small clusters even out too. Their
-    /// moves interrupt nothing. Without this key, that is done unless `min_tunnels` is set.
+    /// moves interrupt nothing. Without this key, that is done if `min_tunnels` has its default.
     even_out: bool = inherited_flag();
     /// A node gets its share only after it has run for this time, so that one in a crash loop
     /// attracts no agents.
