@@ -9,7 +9,7 @@ use std::time::Duration;
 use evenkeel_admin_api::{Agent, Node, Upgrade, VirtualRouter};
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Launcher, Load, LoadPlan, Netns, NewProcess, Origin, TempDir,
-    WAIT_TIMEOUT, reconcile, reserve_port, signal, skip, wait_until,
+    WAIT_TIMEOUT, WebSocket, reconcile, reserve_port, signal, skip, wait_until,
 };
 
 use crate::binary;
@@ -57,6 +57,7 @@ fn upgrade_under_load(from: &Path, to: &Path) {
     let assigned = assigned_origins(proxy.web());
     let loads = [true, false].map(|keep_alive| start_load(proxy.listener_addr("load"), keep_alive));
     loads.iter().for_each(|load| load.wait_responses(100));
+    let mut socket = WebSocket::connect(proxy.web(), "/", CONVERGENCE_TIMEOUT).unwrap();
 
     fs::remove_file(&program).unwrap();
     symlink(to, &program).unwrap();
@@ -67,6 +68,11 @@ fn upgrade_under_load(from: &Path, to: &Path) {
         fs::read_link(format!("/proc/{}/exe", new_process.pid)).unwrap(),
         to.canonicalize().unwrap()
     );
+    // It moves only if both versions support that, and works either way.
+    loads.iter().for_each(|load| load.wait_responses(100));
+    socket.send("hello").unwrap();
+    assert_eq!(socket.receive().unwrap(), "hello");
+    socket.close().unwrap();
     wait_until("the old process to exit", CONVERGENCE_TIMEOUT, || proxy.exited().is_some());
     assert_eq!(proxy.exited().unwrap().code(), Some(0));
     loads.iter().for_each(|load| load.wait_responses(100));

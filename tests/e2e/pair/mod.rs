@@ -8,6 +8,7 @@ mod privileges;
 mod reload_parity;
 mod systemd;
 mod upgrade_program;
+mod upgrade_relays;
 mod upgrade_state;
 mod upgrade_under_load;
 mod watchdog;

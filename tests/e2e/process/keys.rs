@@ -187,6 +187,7 @@ impl Backends {
             }
             "watch" => self.reported(top("watch = true")),
             "grace" => self.reported(top("grace = '5s'")),
+            "upgrade_grace" => self.reported(top("upgrade_grace = '5m'")),
             "state_dir" => self.reported(top("state_dir = '{dir}/state'")),
             "pid_file" => self.observable(top("pid_file = '{dir}/moved.pid'"), |world| {
                 world.file("moved.pid").trim() == world.proxy.pid().to_string()

@@ -85,6 +85,7 @@ pub(crate) fn config<'a>(
         privileges: process::privileges::read(file_setting(&tops, first, TOP.privileges)),
         sync,
         grace: file_setting(&tops, first, TOP.grace).duration(TOP.grace),
+        upgrade_grace: file_setting(&tops, first, TOP.upgrade_grace).duration(TOP.upgrade_grace),
         pid_file: file_setting(&tops, first, TOP.pid_file).plain(TOP.pid_file).map(Into::into),
         state_dir: file_setting(&tops, first, TOP.state_dir).plain(TOP.state_dir).map(Into::into),
         watch: file_setting(&tops, first, TOP.watch).flag(TOP.watch),

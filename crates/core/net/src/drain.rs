@@ -4,9 +4,11 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Deref;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use tokio::sync::Notify;
+use evenkeel_types::HandoverRecord;
+use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::stream::byte_stream::Stream;
 
@@ -30,6 +32,25 @@ struct DrainState {
 pub trait HandoverTarget: std::fmt::Debug {
     /// Offers a connection to the new process, and returns whether it was accepted.
     fn take(&self, connection: OwnedFd) -> bool;
+
+    /// A relay holds one of these permits while it is offered, which bounds the descriptors and the
+    /// memory in transit. `None` if the new process cannot resume relays.
+    fn relay_permits(&self) -> Option<Arc<Semaphore>>;
+
+    /// Offers a relay. The result is `true` if the new process accepts it; otherwise, that process
+    /// never uses the sockets.
+    fn offer_relay(&self, relay: PausedRelay) -> oneshot::Receiver<bool>;
+}
+
+/// A relay on its way to another process.
+#[derive(Debug)]
+pub struct PausedRelay {
+    /// The connection from the client.
+    pub client: OwnedFd,
+    /// The connection to the target.
+    pub target: OwnedFd,
+    /// Everything else, including the bytes that were read but not yet written.
+    pub record: HandoverRecord,
 }
 
 /// Tasks to wake when draining starts. A connection registers once, not per request.
@@ -126,6 +147,10 @@ impl DrainSignal {
     /// Whether a new process takes over the listener.
     pub fn is_handing_over(&self) -> bool {
         self.0.handover_target.get().is_some()
+    }
+
+    pub(crate) fn handover_target(&self) -> Option<&dyn HandoverTarget> {
+        self.0.handover_target.get().map(Box::as_ref)
     }
 
     /// Passes a connection to the new process, if there is one and the connection is a plain

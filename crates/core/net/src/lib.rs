@@ -29,7 +29,7 @@ mod work_limiter;
 
 pub use buffer::io_buffer::{Buffer, BufferPool};
 pub use buffer::object_pool::{ObjectPool, Pooled};
-pub use drain::{Drain, DrainSignal, DrainWatch, HandoverTarget};
+pub use drain::{Drain, DrainSignal, DrainWatch, HandoverTarget, PausedRelay};
 pub use fd_reserve::{descriptor_limit, reserve_descriptors, wait_for_descriptor_shortage};
 pub use files::replace_file;
 pub use netlink::interface::InterfaceAddress;
@@ -37,7 +37,9 @@ pub use netlink::link_layer::{
     Interface, PacketSocket, RawIpReceiver, RawIpSender, ReceivedPacket, has_network_capabilities,
 };
 pub use netlink::monitor::{InterfaceChange, InterfaceMonitor};
-pub use relay::{RelayDirection, RelayError, RelayTimeouts, relay, relay_unlimited};
+pub use relay::{
+    Relay, RelayDirection, RelayError, RelayTimeouts, ResumedRelay, relay, relay_unlimited,
+};
 pub use socket::activation::ActivatedSocket;
 pub use socket::connected::Socket;
 pub use socket::dial::{

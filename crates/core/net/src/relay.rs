@@ -1,6 +1,9 @@
 //! Relays bytes between two streams: unchanged, with back-pressure and half-close, and by
 //! `splice(2)` once a flow is sustained.
 
+mod handover;
+mod websocket;
+
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -13,6 +16,8 @@ use crate::buffer::io_buffer::{Buffer, BufferPool};
 use crate::buffer::pipe::PooledPipe;
 use crate::rt::Deadline;
 use crate::stream::byte_stream::Stream;
+pub use handover::ResumedRelay;
+use websocket::WebSocketState;
 
 /// How many consecutive reads must fill the buffer before a direction is spliced. Splicing takes
 /// two calls per piece, like copying, but each costs more, which does not pay off for a short
@@ -41,6 +46,8 @@ pub struct RelayDirection {
     input_ended: bool,
     done: bool,
     moved: u64,
+    /// Set for the direction of a WebSocket that leads to the client.
+    websocket: Option<Box<WebSocketState>>,
 }
 
 /// The error that stopped a direction.
@@ -66,6 +73,7 @@ impl RelayDirection {
             input_ended: false,
             done: false,
             moved: 0,
+            websocket: None,
         }
     }
 
@@ -117,6 +125,10 @@ impl RelayDirection {
                 }
                 self.pipe = None;
                 self.done = true;
+            } else if let Some(last) = self.websocket.as_ref().and_then(|state| state.last_bytes())
+            {
+                self.buffer.replace(0, last);
+                self.input_ended = true;
             } else if let Poll::Ready(read) = self.poll_fill(cx, from, to) {
                 read.map_err(RelayError::Read)?;
             } else {
@@ -153,11 +165,13 @@ impl RelayDirection {
         from: &Stream,
         to: &Stream,
     ) -> Poll<io::Result<()>> {
-        let read = if let (Some(pipe), Some(socket), Some(_)) =
-            (&mut self.pipe, from.socket(), to.socket())
+        // The frame headers of a WebSocket must be read, so only its payloads are spliced.
+        let left = self.websocket.as_ref().map(|state| state.frames.payload_left()).or(self.left);
+        let read = if let (Some(pipe), Some(socket), Some(_), None | Some(1..)) =
+            (&mut self.pipe, from.socket(), to.socket(), left)
         {
-            let max = self.left.map_or(SPLICE_BYTES, |left| left.min(SPLICE_BYTES as u64) as usize);
-            match ready!(pipe.poll_fill(cx, socket, max)) {
+            let max = left.map_or(SPLICE_BYTES, |left| left.min(SPLICE_BYTES as u64) as usize);
+            let read = match ready!(pipe.poll_fill(cx, socket, max)) {
                 // This socket does not support splicing: copy.
                 Err(e) if e.kind() == io::ErrorKind::InvalidInput => {
                     self.pipe = None;
@@ -165,7 +179,11 @@ impl RelayDirection {
                 }
                 Ok(0) => from.check_eof()?,
                 read => read.inspect(|read| from.add_bypassed(*read, 0))?,
+            };
+            if let Some(state) = &mut self.websocket {
+                state.frames.skip_payload(read);
             }
+            read
         } else {
             ready!(self.poll_copy(cx, from, to.socket().is_some()))?
         };
@@ -185,9 +203,13 @@ impl RelayDirection {
         splices: bool,
     ) -> Poll<io::Result<usize>> {
         // Do not read beyond the limit: those bytes are the next request, or an overlong response.
-        let max = self.left.map_or(usize::MAX, |left| usize::try_from(left).unwrap_or(usize::MAX));
+        let left = self.websocket.as_ref().map_or(self.left, |state| state.read_limit());
+        let max = left.map_or(usize::MAX, |left| usize::try_from(left).unwrap_or(usize::MAX));
         let room = self.buffer.capacity();
         let read = ready!(from.poll_read_at_most(cx, &mut self.buffer, max))?;
+        if let Some(state) = &mut self.websocket {
+            state.frames.scan(self.buffer.filled());
+        }
         self.full_reads = if read == room { self.full_reads + 1 } else { 0 };
         if self.full_reads >= FULL_READS_BEFORE_SPLICE
             && self.left.is_none_or(|left| left > 2 * room as u64)
@@ -213,74 +235,117 @@ pub struct RelayTimeouts {
     pub abort_on_close: bool,
 }
 
-/// Relays both ways until both directions are done, one side fails, or a timeout expires, and
-/// returns the close reason. `progress` is called whenever bytes have moved; the streams have the
-/// counts.
-///
-/// Each side's half-close is forwarded separately, so a client that has finished sending still gets
-/// the whole response. If one side fails, the other is reset rather than closed, so that it does
-/// not mistake partial data for complete.
+/// Two streams, and the two directions between them.
+#[derive(Debug)]
+pub struct Relay<'s> {
+    client: &'s Stream,
+    target: &'s Stream,
+    up: RelayDirection,
+    down: RelayDirection,
+    timeout: RelayTimeouts,
+    /// Another process may be using the sockets.
+    is_offered: bool,
+}
+
+impl<'s> Relay<'s> {
+    /// A relay that has not begun. `up` leads from the client to the target.
+    pub fn new(
+        client: &'s Stream,
+        target: &'s Stream,
+        up: RelayDirection,
+        down: RelayDirection,
+        timeout: RelayTimeouts,
+    ) -> Self {
+        Self { client, target, up, down, timeout, is_offered: false }
+    }
+
+    /// The connection from the client.
+    pub fn client(&self) -> &'s Stream {
+        self.client
+    }
+
+    /// The connection to the target.
+    pub fn target(&self) -> &'s Stream {
+        self.target
+    }
+
+    /// Relays both ways until both directions are done, one side fails, or a timeout expires, and
+    /// returns the close reason. `progress` is called whenever bytes have moved; the streams have the
+    /// counts.
+    ///
+    /// Each side's half-close is forwarded separately, so a client that has finished sending still gets
+    /// the whole response. If one side fails, the other is reset rather than closed, so that it does
+    /// not mistake partial data for complete.
+    ///
+    /// No byte is lost if the future is dropped and the relay is run again.
+    pub async fn run(&mut self, mut progress: impl FnMut()) -> Reason {
+        let Self { client, target, ref mut up, ref mut down, timeout, .. } = *self;
+        // If this future is dropped (by an operator, or at the end of the grace period), the transfer
+        // is incomplete, and both sides must notice.
+        client.reset_on_drop(true);
+        target.reset_on_drop(true);
+        let mut idle_timer = timeout.idle.map(IdleTimer::new);
+        let mut reported = up.moved() + down.moved();
+        let mut first_ended = None;
+        let mut ended_side: Option<Pin<Box<dyn Future<Output = ()> + '_>>> = None;
+        let outcome = std::future::poll_fn(|cx| {
+            let polled = poll_both(cx, client, target, up, down);
+            if up.moved() + down.moved() > reported {
+                reported = up.moved() + down.moved();
+                progress();
+                if let Some(idle_timer) = &mut idle_timer {
+                    idle_timer.record_activity();
+                }
+            }
+            if first_ended.is_none() && (up.is_done() || down.is_done()) {
+                first_ended = Some(if up.is_done() && !down.is_done() {
+                    Reason::ClientClosed
+                } else {
+                    Reason::TargetClosed
+                });
+            }
+            if polled.is_ready() {
+                return polled;
+            }
+            if timeout.abort_on_close && first_ended == Some(Reason::ClientClosed) {
+                return Poll::Ready(Err(Reason::ClientClosed));
+            }
+            // We no longer read from a side that has ended, and write nothing to it while the other is
+            // silent. So we must wait for its reset explicitly to notice that it is gone.
+            if let Some(reason) = first_ended {
+                let (side, reset) = match reason {
+                    Reason::ClientClosed => (client, Reason::ClientReset),
+                    _ => (target, Reason::TargetReset),
+                };
+                let broken = ended_side.get_or_insert_with(|| Box::pin(side.broken()));
+                if broken.as_mut().poll(cx).is_ready() {
+                    return Poll::Ready(Err(reset));
+                }
+            }
+            match &mut idle_timer {
+                Some(idle_timer) => idle_timer.poll_expired(cx).map(|()| Err(Reason::IdleTimeout)),
+                None => Poll::Pending,
+            }
+        })
+        .await;
+        if outcome.is_ok() {
+            client.reset_on_drop(false);
+            target.reset_on_drop(false);
+        }
+        outcome.map_or_else(|reason| reason, |()| first_ended.unwrap_or(Reason::Finished))
+    }
+}
+
+/// Runs a [`Relay`] to its end.
 pub async fn relay(
     client: &Stream,
     target: &Stream,
-    mut up: RelayDirection,
-    mut down: RelayDirection,
+    up: RelayDirection,
+    down: RelayDirection,
     timeout: RelayTimeouts,
-    mut progress: impl FnMut(),
+    progress: impl FnMut(),
 ) -> Reason {
-    // If this future is dropped (by an operator, or at the end of the grace period), the transfer
-    // is incomplete, and both sides must notice.
-    client.reset_on_drop(true);
-    target.reset_on_drop(true);
-    let mut idle_timer = timeout.idle.map(IdleTimer::new);
-    let mut reported = 0;
-    let mut first_ended = None;
-    let mut ended_side: Option<Pin<Box<dyn Future<Output = ()> + '_>>> = None;
-    let outcome = std::future::poll_fn(|cx| {
-        let polled = poll_both(cx, client, target, &mut up, &mut down);
-        if up.moved() + down.moved() > reported {
-            reported = up.moved() + down.moved();
-            progress();
-            if let Some(idle_timer) = &mut idle_timer {
-                idle_timer.record_activity();
-            }
-        }
-        if first_ended.is_none() && (up.is_done() || down.is_done()) {
-            first_ended = Some(if up.is_done() && !down.is_done() {
-                Reason::ClientClosed
-            } else {
-                Reason::TargetClosed
-            });
-        }
-        if polled.is_ready() {
-            return polled;
-        }
-        if timeout.abort_on_close && first_ended == Some(Reason::ClientClosed) {
-            return Poll::Ready(Err(Reason::ClientClosed));
-        }
-        // We no longer read from a side that has ended, and write nothing to it while the other is
-        // silent. So we must wait for its reset explicitly to notice that it is gone.
-        if let Some(reason) = first_ended {
-            let (side, reset) = match reason {
-                Reason::ClientClosed => (client, Reason::ClientReset),
-                _ => (target, Reason::TargetReset),
-            };
-            let broken = ended_side.get_or_insert_with(|| Box::pin(side.broken()));
-            if broken.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Err(reset));
-            }
-        }
-        match &mut idle_timer {
-            Some(idle_timer) => idle_timer.poll_expired(cx).map(|()| Err(Reason::IdleTimeout)),
-            None => Poll::Pending,
-        }
-    })
-    .await;
-    if outcome.is_ok() {
-        client.reset_on_drop(false);
-        target.reset_on_drop(false);
-    }
-    outcome.map_or_else(|reason| reason, |()| first_ended.unwrap_or(Reason::Finished))
+    Relay::new(client, target, up, down, timeout).run(progress).await
 }
 
 /// A [`relay`] without limits, between two streams of which nothing was read ahead.

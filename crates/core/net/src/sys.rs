@@ -128,6 +128,11 @@ impl Pipe {
         rustix::pipe::splice(socket, None, &self.write, None, len, SPLICE_FLAGS)
     }
 
+    /// Copies bytes out of the pipe.
+    pub(crate) fn read(&self, space: &mut [u8]) -> rustix::io::Result<usize> {
+        rustix::io::read(&self.read, space)
+    }
+
     /// Distinguishes it from other open pipes.
     #[cfg(test)]
     pub(crate) fn id(&self) -> std::os::fd::RawFd {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_utils::atomic::AtomicCell;
-use evenkeel_types::{ClientAddr, IdMap, ListenerName, TargetId, WorkerId};
+use evenkeel_types::{ClientAddr, HandoverRecord, IdMap, ListenerName, TargetId, WorkerId};
 
 use crate::admission::proxy_header::ProxyHeaderInfo;
 use crate::counters::{ByteMeter, CachePadded, Counter};
@@ -51,8 +51,9 @@ pub struct ConnectionState {
     pub proxy_header_info: Option<Arc<ProxyHeaderInfo>>,
     /// The listener that accepted it.
     pub listener: ListenerName,
-    /// When it was accepted, in nanoseconds after [`Connections::begun`].
-    since_ns: u64,
+    /// When it was accepted, in nanoseconds after [`Connections::begun`]. Negative if an earlier
+    /// process accepted it.
+    since_ns: i64,
     /// Requests read (HTTP). Only the connection's worker writes it.
     pub requests: Counter,
     /// Bytes from and to the client. Only the connection's worker writes it.
@@ -105,12 +106,21 @@ impl ConnectionState {
         }
     }
 
+    fn since(&self, begun: Instant) -> Instant {
+        let offset = Duration::from_nanos(self.since_ns.unsigned_abs());
+        if self.since_ns < 0 { begun.checked_sub(offset).unwrap_or(begun) } else { begun + offset }
+    }
+
     fn end_task(&self) {
         if let Some(close) = self.close.take() {
             close.0();
         }
     }
 }
+
+/// How many IDs are left to the old process of an upgrade, which accepts clients until the new one
+/// does.
+const UPGRADE_ID_GAP: u64 = 1_000_000;
 
 /// Flag: the target no longer serves the connection. Target ids never get this large.
 const IDLE: u32 = 1 << 31;
@@ -169,20 +179,69 @@ impl Connections {
         listener: &ListenerName,
     ) -> ConnectionGuard {
         let count = self.count.fetch_add(1, Relaxed) + 1;
-        let state = Arc::new(ConnectionState {
+        self.insert(self.new_state(worker, count, client, proxy_header_info, listener))
+    }
+
+    /// Registers a connection that the old process of an upgrade has described with
+    /// [`ConnectionGuard::describe`]. It keeps its ID, age and counts.
+    pub(crate) fn resume(
+        self: &Arc<Self>,
+        worker: WorkerId,
+        proxy_header_info: Option<Arc<ProxyHeaderInfo>>,
+        listener: &ListenerName,
+        record: &HandoverRecord,
+    ) -> Option<ConnectionGuard> {
+        let table = &self.workers[usize::from(worker.0)];
+        let count = (record.get::<ConnectionId>("id").map(|id| id.count))
+            .filter(|count| *count <= self.issued() && !lock(table).contains_key(count))
+            .unwrap_or_else(|| self.count.fetch_add(1, Relaxed) + 1);
+        let mut state =
+            self.new_state(worker, count, record.get("client")?, proxy_header_info, listener);
+        state.since_ns -= record.duration("age_us").unwrap_or_default().as_nanos() as i64;
+        let count = |name| record.get(name).unwrap_or(0);
+        state.requests.add(count("requests"));
+        state.meter = ByteMeter::starting_at(count("client.received"), count("client.sent"));
+        Some(self.insert(state))
+    }
+
+    /// The count in the newest ID.
+    pub(crate) fn issued(&self) -> u64 {
+        self.count.load(Relaxed)
+    }
+
+    /// Continues the IDs of the old process of an upgrade, which has issued this many.
+    pub(crate) fn continue_after(&self, issued: u64) {
+        self.count.fetch_max(issued.saturating_add(UPGRADE_ID_GAP), Relaxed);
+    }
+
+    #[inline]
+    fn new_state(
+        &self,
+        worker: WorkerId,
+        count: u64,
+        client: ClientAddr,
+        proxy_header_info: Option<Arc<ProxyHeaderInfo>>,
+        listener: &ListenerName,
+    ) -> ConnectionState {
+        ConnectionState {
             worker: worker.0,
             count,
             client,
             proxy_header_info,
             listener: listener.clone(),
-            since_ns: self.begun.elapsed().as_nanos() as u64,
+            since_ns: self.begun.elapsed().as_nanos() as i64,
             requests: Counter::default(),
             meter: ByteMeter::default(),
             target: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
             close: AtomicCell::new(None),
-        });
-        lock(&self.workers[usize::from(worker.0)]).insert(count, Arc::clone(&state));
+        }
+    }
+
+    #[inline]
+    fn insert(self: &Arc<Self>, state: ConnectionState) -> ConnectionGuard {
+        let state = Arc::new(state);
+        lock(&self.workers[usize::from(state.worker)]).insert(state.count, Arc::clone(&state));
         ConnectionGuard { all: Some(Arc::clone(self)), state }
     }
 
@@ -231,6 +290,17 @@ impl ConnectionGuard {
         Self { all: None, state: Arc::clone(&self.state) }
     }
 
+    /// Records the entry, for [`Connections::resume`].
+    pub(crate) fn describe(&self, record: &mut HandoverRecord) {
+        record.set("id", self.id());
+        record.set("client", self.client);
+        record.set("listener", &self.listener);
+        record.set("requests", self.requests.read());
+        if let Some(all) = &self.all {
+            record.set_duration("age_us", self.since(all.begun).elapsed());
+        }
+    }
+
     /// The shared state, for keeping independently of the guard.
     pub fn state(&self) -> Arc<ConnectionState> {
         Arc::clone(&self.state)
@@ -259,7 +329,7 @@ fn view(state: &ConnectionState, begun: Instant) -> ConnectionView {
         id: state.id(),
         client: state.client,
         listener: state.listener.clone(),
-        since: begun + Duration::from_nanos(state.since_ns),
+        since: state.since(begun),
         requests: state.requests.read(),
         bytes_in: state.meter.received(),
         bytes_out: state.meter.sent(),

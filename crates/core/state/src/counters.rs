@@ -67,7 +67,8 @@ pub(crate) fn in_flight(begun: &Counter, ended: &Counter) -> u64 {
     // `ended` first: in the other order, one could end between the reads and the difference would
     // wrap.
     let ended = ended.read();
-    begun.read().saturating_sub(ended)
+    // `ended` counts down for what began in an earlier process, and may wrap below zero.
+    begun.read().wrapping_sub(ended).cast_signed().max(0).cast_unsigned()
 }
 
 /// Upper limits of the latency buckets, in microseconds. One more bucket holds everything above.
@@ -371,6 +372,13 @@ pub struct ByteMeter {
 }
 
 impl ByteMeter {
+    /// A meter for a stream whose traffic so far has been counted by an earlier process.
+    pub fn starting_at(received: u64, sent: u64) -> Self {
+        let meter = Self::default();
+        meter.update(received, sent);
+        meter
+    }
+
     /// Records new totals and returns the increase. Only for the owning worker.
     #[inline]
     pub(crate) fn update(&self, received: u64, sent: u64) -> (u64, u64) {

@@ -14,6 +14,7 @@ use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_health::{HealthState, Outcome};
 use evenkeel_types::{PoolName, Reason};
 
+use crate::admission::proxy_header::unique_id_prefix;
 use crate::clock::uptime;
 use crate::counters::{ListenerCounters, NamedCounters, TargetCounters};
 use crate::registry::Registry;
@@ -105,6 +106,11 @@ impl Registry {
         records
     }
 
+    /// A record that lets the new process continue the IDs of connections.
+    pub fn export_connection_ids(&self) -> String {
+        format!("connections\n{}\n{}", self.connections().issued(), unique_id_prefix(None))
+    }
+
     /// Applies records from the old process.
     pub fn inherit<'n>(&self, records: impl IntoIterator<Item = &'n str>) {
         let records: Vec<&str> = records.into_iter().collect();
@@ -128,6 +134,10 @@ impl Registry {
                     if let Some(view) = snapshot.listeners.get(*name) {
                         view.live.inherited.get_or_init(Box::default).set(sums);
                     }
+                }
+                ["connections", issued, prefix] => {
+                    self.connections().continue_after(issued.parse().unwrap_or(0));
+                    unique_id_prefix(prefix.parse().ok());
                 }
                 ["endpoint", name] => endpoints.extend(PoolName::endpoint(name)),
                 ["adaptive", pool, limit] => {
@@ -181,7 +191,7 @@ impl Registry {
                 let counters = target.live.inherited.get_or_init(|| {
                     let counters = Box::<TargetCounters>::default();
                     // None of the inherited requests is in flight here, however many have started.
-                    counters.ended.add(u64::MAX);
+                    counters.ended.add(i64::MAX.cast_unsigned());
                     counters
                 });
                 counters.set(sums);

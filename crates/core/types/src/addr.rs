@@ -265,6 +265,14 @@ impl ClientAddr {
     }
 }
 
+impl FromStr for ClientAddr {
+    type Err = std::net::AddrParseError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "unix" { Ok(Self::Unix) } else { text.parse().map(Self::Ip) }
+    }
+}
+
 impl fmt::Display for ClientAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -12,6 +12,7 @@ mod byte_reader;
 mod capability;
 mod content_coding;
 mod destination;
+mod handover;
 mod id_map;
 mod name;
 mod random;
@@ -25,6 +26,7 @@ pub use byte_reader::{ByteReader, Truncated};
 pub use capability::Capability;
 pub use content_coding::ContentCoding;
 pub use destination::{Destination, DialAddr, OriginalClient, ProxyVersion};
+pub use handover::HandoverRecord;
 pub use id_map::{IdHasher, IdMap};
 pub use name::{
     AgentId, ListenerName, MAX_ENDPOINT_BYTES, MAX_NAME_BYTES, NameError, NodeId, NodeName,

@@ -10,7 +10,7 @@ use evenkeel_config::PoolProtocol;
 use evenkeel_http_filters::split_off_body;
 use evenkeel_http1::{Framing, Method, RequestInfo, Version, end_head, write_field};
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{Buffer, DrainSignal, Pooled, RelayDirection, RelayTimeouts, relay};
+use evenkeel_net::{Buffer, DrainSignal, Pooled};
 use evenkeel_state::{
     AdmittedConnection, AffinityKey, AttemptFailure, CachedView, ErrorDetail, FailedAttempt, Lease,
     Pool, PoolRef, RetryDecision, SendState, Target, TargetSelector,
@@ -619,35 +619,6 @@ impl Exchange<'_> {
         if ends_by_close { ConnectionNext::Reset } else { ConnectionNext::Close }
     }
 
-    /// The protocol was switched: relays bytes both ways until both sides have ended. The request's
-    /// deadlines no longer apply, only the idle timeout.
-    async fn relay_upgraded(
-        &mut self,
-        lease: &Lease,
-        response: Response,
-        io: UpstreamIo<'_>,
-    ) -> ConnectionNext {
-        let timeouts = self.timeouts();
-        lease.set_awaits_head(false);
-        if let Err(reason) = self.client.send(&response.head, timeouts.write()).await {
-            return self.close_with(reason);
-        }
-        let buffers = &self.shared.buffers;
-        let up = RelayDirection::new(buffers, self.client.buffer.take(), None, true);
-        let down = RelayDirection::new(buffers, io.recv_buffer.take(), None, true);
-        let client = self.client.stream();
-        let target = &*io.target;
-        let admitted = self.admitted;
-        let idle = timeouts.upgraded_idle(self.view.http.idle_timeout);
-        let timeout = RelayTimeouts { idle, abort_on_close: false };
-        let reason = relay(client, target.stream(), up, down, timeout, || {
-            admitted.count_bytes(client.received(), client.sent());
-            target.count_bytes(lease);
-        })
-        .await;
-        self.close_with(reason)
-    }
-
     /// Applies the route's filters to a response head, whether local or from a target.
     #[inline]
     fn edit_response(&self, head: &mut Vec<u8>) {
@@ -757,3 +728,4 @@ mod target_errors;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod upgraded;

@@ -25,6 +25,7 @@ mod fixture;
 mod message;
 mod proxy;
 mod telemetry;
+mod upgraded_relay;
 mod upstream;
 mod worker_context;
 

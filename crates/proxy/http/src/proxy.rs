@@ -3,13 +3,14 @@
 use std::future::Future;
 use std::rc::Rc;
 
-use evenkeel_net::{BufferPool, Dial, DrainSignal, Stream, rt};
+use evenkeel_net::{BufferPool, Dial, DrainSignal, ResumedRelay, Stream, rt};
 use evenkeel_state::{AdmittedConnection, ClientInfo};
 use evenkeel_types::Reason;
 
 use crate::downstream::connection::{self, Connection};
 use crate::downstream::request_slot::{ClientConnection, SlotPool, new_pool};
 use crate::downstream::task::ConnectionTask;
+use crate::upgraded_relay;
 use crate::worker_context::WorkerContext;
 
 /// The HTTP proxy of one worker.
@@ -50,6 +51,22 @@ impl HttpProxy {
         let connection =
             Connection::new(Rc::clone(&self.shared), admitted, client, drain).resumed();
         ConnectionTask::of(ClientConnection { connection, slots: self.slots.clone() })
+    }
+
+    /// Continues a connection that has switched protocols in the old process of an upgrade.
+    pub fn resume_relay(
+        &self,
+        admitted: AdmittedConnection,
+        resumed: ResumedRelay,
+        drain: DrainSignal,
+    ) -> impl Future<Output = ()> + use<> {
+        upgraded_relay::resume(Rc::clone(&self.shared), admitted, resumed, drain)
+    }
+
+    /// Sends every WebSocket a close frame, and waits until they have ended, which takes at most
+    /// [`Relay::CLOSE_TIMEOUT`](evenkeel_net::Relay::CLOSE_TIMEOUT).
+    pub async fn close_websockets(&self) {
+        upgraded_relay::close_websockets(&self.shared).await;
     }
 
     /// Sends an error response to a client that was not admitted.

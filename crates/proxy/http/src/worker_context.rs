@@ -9,7 +9,7 @@ use evenkeel_auth::DecisionCache;
 use evenkeel_http1::{HeaderScratch, WrittenField, write_field};
 use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::Deadline;
-use evenkeel_net::{BufferPool, Dial, ObjectPool};
+use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
 
 use crate::body::compress::CompressorPool;
 use crate::downstream::h2_window_budget::WindowBudget;
@@ -53,6 +53,10 @@ pub(crate) struct WorkerContext {
     pub(crate) this: Weak<Self>,
     /// Counts mirrored requests in flight: each holds a clone.
     pub(crate) mirrors_in_flight: Rc<()>,
+    /// Counts relayed WebSockets in the same way.
+    pub(crate) open_websockets: Rc<()>,
+    /// Started when the worker is about to exit.
+    pub(crate) stop: Drain,
     /// Cached positive decisions of authentication services.
     pub(crate) auth_cache: RefCell<DecisionCache>,
 }
@@ -79,6 +83,8 @@ impl WorkerContext {
             window_budget: WindowBudget::default(),
             this: Weak::new(),
             mirrors_in_flight: Rc::default(),
+            open_websockets: Rc::default(),
+            stop: Drain::default(),
             auth_cache: RefCell::new(DecisionCache::new([RandomState::new(), RandomState::new()])),
         }
     }

@@ -1,12 +1,12 @@
 //! One TCP connection.
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 
 use evenkeel_net::{
-    Buffer, DialError, RelayDirection, RelayTimeouts, Stream, dial_with_tls, relay, rt,
+    Buffer, DialError, DrainSignal, Relay, RelayDirection, RelayTimeouts, ResumedRelay, Stream,
+    dial_with_tls, rt,
 };
 use evenkeel_state::{
     AdmittedConnection, AttemptFailure, ByteMeter, ClientInfo, ErrorDetail, FailedAttempt, Lease,
@@ -30,6 +30,7 @@ pub(crate) async fn serve(
     admitted: AdmittedConnection,
     client: Stream,
     wanted: Option<Arc<Pool>>,
+    drain: DrainSignal,
 ) {
     let mut connection = ClientConnection {
         admitted,
@@ -70,7 +71,16 @@ pub(crate) async fn serve(
     {
         Ok((lease, target)) => {
             log::record(admitted, pool, stats, begun.elapsed(), Reason::Finished);
-            relay_connection(&shared, admitted, &lease, client, ahead, &target).await
+            let config = &admitted.view.config;
+            let timeout = RelayTimeouts {
+                idle: config.idle_timeout(),
+                abort_on_close: config.abort_on_close,
+            };
+            let direction = |buffer| RelayDirection::new(&shared.buffers, buffer, None, true);
+            let down = direction(shared.buffers.buffer());
+            let mut relay =
+                Relay::new(&connection.client, &target, direction(ahead), down, timeout);
+            connection.relay(&mut relay, Some(&lease), &ByteMeter::default(), &drain).await
         }
         Err(reason) => {
             log::record(admitted, pool, stats, begun.elapsed(), reason);
@@ -78,7 +88,28 @@ pub(crate) async fn serve(
             reason
         }
     };
-    admitted.set_close_reason(reason);
+    connection.admitted.set_close_reason(reason);
+}
+
+/// Continues a connection that the old process of an upgrade has relayed so far.
+pub(crate) async fn resume(
+    shared: Rc<WorkerContext>,
+    admitted: AdmittedConnection,
+    resumed: ResumedRelay,
+    drain: DrainSignal,
+) {
+    let ResumedRelay { client, target, mut record } = resumed;
+    let lease = Lease::resume(&admitted.worker, &record);
+    let now = rt::Instant::now();
+    let started = now.checked_sub(record.duration("total_us").unwrap_or_default()).unwrap_or(now);
+    let mut connection =
+        ClientConnection { admitted, client, stats: ConnectionStats::default(), started };
+    let mut relay = Relay::resume(&connection.client, &target, &mut record, &shared.buffers);
+    connection.stats = ConnectionStats::resume(record);
+    let meter = ByteMeter::starting_at(target.received(), target.sent());
+    let reason = connection.relay(&mut relay, lease.as_ref(), &meter, &drain).await;
+    drop(relay);
+    connection.admitted.set_close_reason(reason);
 }
 
 /// An admitted client. It gets its log line however it ends, even if an operator closes it.
@@ -91,6 +122,10 @@ struct ClientConnection {
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
+        if self.admitted.reason() == Reason::HandedOver {
+            // The new process writes the line.
+            return self.admitted.set_moved();
+        }
         let mut client_info = self.admitted.client_info();
         client_info.tls_info = client_info.tls_info.or(self.stats.hello.take());
         let stats = (&self.stats, self.started.elapsed());
@@ -193,34 +228,37 @@ async fn client_gone(admitted: &AdmittedConnection, client: &Stream, ahead: &mut
     }
 }
 
-/// Relays between client and target. `ahead`: what the client has already sent.
-async fn relay_connection(
-    shared: &WorkerContext,
-    admitted: &AdmittedConnection,
-    lease: &Lease,
-    client: &Stream,
-    ahead: Buffer,
-    target: &Stream,
-) -> Reason {
-    admitted.live.set_target(Some(lease.id()));
-    let direction = |buffer| RelayDirection::new(&shared.buffers, buffer, None, true);
-    let meter = ByteMeter::default();
-    let config = &admitted.view.config;
-    let timeout =
-        RelayTimeouts { idle: config.idle_timeout(), abort_on_close: config.abort_on_close };
-    let up = direction(ahead);
-    let down = direction(shared.buffers.buffer());
-    let mut has_responded = false;
-    let count = || {
-        admitted.count_bytes(client.received(), client.sent());
-        lease.count_bytes(&meter, target.received(), target.sent());
-        if !has_responded && target.received() > 0 {
-            has_responded = true;
-            lease.set_protocol_error(None);
-        }
-    };
-    let reason =
-        match rt::either(relay(client, target, up, down, timeout, count), went_down(lease)).await {
+impl ClientConnection {
+    /// Relays between client and target. There is no lease if the connection has moved here in an
+    /// upgrade that removed its target.
+    async fn relay(
+        &self,
+        relay: &mut Relay<'_>,
+        lease: Option<&Lease>,
+        meter: &ByteMeter,
+        drain: &DrainSignal,
+    ) -> Reason {
+        let Self { admitted, client, .. } = self;
+        let target = relay.target();
+        admitted.live.set_target(lease.map(Lease::id));
+        let mut has_responded = false;
+        let mut count = || {
+            admitted.count_bytes(client.received(), client.sent());
+            let Some(lease) = lease else { return };
+            lease.count_bytes(meter, target.received(), target.sent());
+            if !has_responded && target.received() > 0 {
+                has_responded = true;
+                lease.set_protocol_error(None);
+            }
+        };
+        let describe = || {
+            let mut record = self.stats.describe(self.started.elapsed());
+            admitted.describe(&mut record);
+            lease.iter().for_each(|lease| lease.describe(&mut record));
+            record
+        };
+        let relaying = relay.run_until_moved(drain, &mut count, describe);
+        let reason = match rt::either(relaying, Lease::went_down(lease)).await {
             rt::Either::Left(reason) => reason,
             rt::Either::Right(()) => {
                 client.reset_on_drop(true);
@@ -228,24 +266,19 @@ async fn relay_connection(
                 Reason::TargetDown
             }
         };
-    if target.is_tunnelled() {
-        // The early data may have been all that the client sent.
-        lease.count_bytes(&meter, target.received(), target.sent());
-    }
-    // A TLS 1.3 server reports what is wrong with our certificate only after we consider the
-    // handshake complete.
-    match target.tls_error() {
-        Some(what) => {
-            lease.set_protocol_error(Some(ErrorDetail { reason: Reason::TlsBroken, what }));
-            Reason::TlsBroken
+        let Some(lease) = lease else { return reason };
+        if target.is_tunnelled() {
+            // The early data may have been all that the client sent.
+            lease.count_bytes(meter, target.received(), target.sent());
         }
-        None => reason,
+        // A TLS 1.3 server reports what is wrong with our certificate only after we consider the
+        // handshake complete.
+        match target.tls_error() {
+            Some(what) => {
+                lease.set_protocol_error(Some(ErrorDetail { reason: Reason::TlsBroken, what }));
+                Reason::TlsBroken
+            }
+            None => reason,
+        }
     }
-}
-
-/// Waits until the target goes down, if its pool closes connections then.
-fn went_down(lease: &Lease) -> impl Future<Output = ()> {
-    // Boxed, so that it does not enlarge the state of every connection.
-    let mut signal = lease.pool().closes_on_down.then(|| Box::pin(lease.target().went_down()));
-    poll_fn(move |cx| signal.as_mut().map_or(Poll::Pending, |signal| signal.as_mut().poll(cx)))
 }

@@ -10,7 +10,7 @@ use evenkeel_state::{
     AdmittedConnection, ClientInfo, FailedAttempt, Pool, RequestLine, RequestRecord, Target,
     TlsInfo,
 };
-use evenkeel_types::{PoolName, Reason, TargetId};
+use evenkeel_types::{HandoverRecord, PoolName, Reason, TargetId};
 
 /// What a connection did, for the access log.
 #[derive(Debug, Default)]
@@ -24,6 +24,34 @@ pub(crate) struct ConnectionStats {
     pub(crate) connected: Duration,
     pub(crate) last_target: Option<TargetId>,
     pub(crate) failed_attempts: Vec<FailedAttempt>,
+    /// What the old process knew, if the connection has moved here in an upgrade.
+    pub(crate) inherited: Option<Box<HandoverRecord>>,
+}
+
+impl ConnectionStats {
+    /// The fields of the log line, for the new process of an upgrade.
+    pub(crate) fn describe(&self, total: Duration) -> HandoverRecord {
+        let mut record = self.inherited.as_deref().cloned().unwrap_or_default();
+        record.set("protocol", "tcp");
+        self.hello.iter().for_each(|hello| hello.describe(&mut record));
+        record.set("attempts", self.attempts);
+        record.set_duration("queue_us", self.queued);
+        record.set_duration("connect_us", self.connected);
+        record.set_duration("total_us", total);
+        record
+    }
+
+    /// The reverse of [`ConnectionStats::describe`].
+    pub(crate) fn resume(record: HandoverRecord) -> Self {
+        Self {
+            pool: record.get("pool"),
+            attempts: record.get("attempts").unwrap_or_default(),
+            queued: record.duration("queue_us").unwrap_or_default(),
+            connected: record.duration("connect_us").unwrap_or_default(),
+            inherited: Some(Box::new(record)),
+            ..Self::default()
+        }
+    }
 }
 
 /// Reports the outcome of target selection to the flight recorder, if the sampler wants it.
@@ -71,7 +99,10 @@ pub(crate) fn line(
         }
         match served.and_then(|(stats, _)| stats.target.as_ref()) {
             Some(target) => line.display("target", &target.address),
-            None => line.absent("target"),
+            None => {
+                let inherited = served.and_then(|(stats, _)| stats.inherited.as_ref());
+                line.maybe_bytes("target", inherited.and_then(|record| record.bytes("target")));
+            }
         }
         if let Some((stats, total)) = served {
             line.number("attempts", u64::from(stats.attempts));

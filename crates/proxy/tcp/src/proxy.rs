@@ -4,7 +4,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use evenkeel_net::{BufferPool, Dial, Stream};
+use evenkeel_net::{BufferPool, Dial, DrainSignal, ResumedRelay, Stream};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
 use evenkeel_types::Reason;
 
@@ -35,8 +35,9 @@ impl TcpProxy {
         &self,
         admitted: AdmittedConnection,
         client: Stream,
+        drain: DrainSignal,
     ) -> impl Future<Output = ()> + use<> {
-        connection::serve(Rc::clone(&self.0), admitted, client, None)
+        connection::serve(Rc::clone(&self.0), admitted, client, None, drain)
     }
 
     /// Like [`TcpProxy::serve`], for a client that has requested this pool.
@@ -45,8 +46,19 @@ impl TcpProxy {
         pool: Arc<Pool>,
         admitted: AdmittedConnection,
         client: Stream,
+        drain: DrainSignal,
     ) -> impl Future<Output = ()> + use<> {
-        connection::serve(Rc::clone(&self.0), admitted, client, Some(pool))
+        connection::serve(Rc::clone(&self.0), admitted, client, Some(pool), drain)
+    }
+
+    /// Continues a connection that the old process of an upgrade has relayed so far.
+    pub fn resume(
+        &self,
+        admitted: AdmittedConnection,
+        resumed: ResumedRelay,
+        drain: DrainSignal,
+    ) -> impl Future<Output = ()> + use<> {
+        connection::resume(Rc::clone(&self.0), admitted, resumed, drain)
     }
 
     /// Rejects a client that was not admitted.

@@ -30,9 +30,9 @@ impl steady_state::ProxyUnderTest for TcpFixture {
         &self,
         open: AdmittedConnection,
         client: Stream,
-        _: DrainSignal,
+        drain: DrainSignal,
     ) -> impl Future<Output = ()> + 'static {
-        self.0.serve(open, client)
+        self.0.serve(open, client, drain)
     }
 }
 

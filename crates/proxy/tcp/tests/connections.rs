@@ -27,8 +27,13 @@ const ONE_CONNECTION: &str = "targets = [{ address = '10.0.0.1:1', max_connectio
 struct Tcp(evenkeel_tcp::TcpProxy);
 
 impl memory::ProxyUnderTest for Tcp {
-    fn serve(&self, open: AdmittedConnection, client: Stream, _: DrainSignal) -> ConnectionTask {
-        Box::pin(self.0.serve(open, client))
+    fn serve(
+        &self,
+        open: AdmittedConnection,
+        client: Stream,
+        drain: DrainSignal,
+    ) -> ConnectionTask {
+        Box::pin(self.0.serve(open, client, drain))
     }
 }
 

@@ -131,6 +131,7 @@ async fn start(
     let received =
         options.takes_over.then(|| early::receive(|warning| logger.warn(warning))).transpose();
     let (mut inherited, handover) = received.map_err(StartError::Inherited)?.unwrap_or_default();
+    let offers_relays = inherited.offers_relays;
     let (admin_socket, mut admin) = bind_admin(&config, &options, &mut inherited)?.unzip();
     let admin_copy =
         admin_socket.as_ref().map(|socket| socket.as_fd().try_clone_to_owned()).transpose();
@@ -144,26 +145,23 @@ async fn start(
     let trimmer = Arc::new(MemoryTrimmer::new(options.release_memory));
     let (balancer, workers, threads, router) =
         assemble(config, &options, inherited, admin_copy, logger, seed, &trimmer).await?;
-    let registry = Arc::clone(&balancer.registry);
 
     let (sources, discovery) = start_discovery(&balancer, dirs, preserved).await;
     let cluster =
         cluster::join(&balancer, router.clone(), handover.is_some(), &mut shutdown).await?;
     let old_process = match handover {
-        Some(from) => Some(OldProcess::request_state(from, &balancer, workers.clone()).await),
+        Some(from) => {
+            Some(OldProcess::request_state(from, &balancer, workers.clone(), offers_relays).await)
+        }
         None => None,
     };
     let old_process = old_process.transpose().map_err(StartError::Inherited)?;
     let took_over = old_process.as_ref().map(|one| one.routers.clone()).unwrap_or_default();
     balancer.listen(old_process.is_some()).await?;
-    tokio::spawn(balancer.logger.clone().log_errors_and_events(Arc::clone(&registry)));
+    watch_process(&balancer, trimmer);
     cluster.iter().for_each(Cluster::serve);
-    tokio::spawn(memory_pressure::watch(Arc::clone(&balancer)));
-    tokio::spawn(fd_limits::report_shortage(balancer.logger.clone()));
-    tokio::spawn(dropped::watch(Arc::clone(&balancer)));
-    tokio::spawn(trimmer.watch());
     tokio::spawn(evenkeel_health_check::run(
-        registry,
+        Arc::clone(&balancer.registry),
         seed,
         WorkerDialer::new(move |request| router.send_dial_request(request)),
     ));
@@ -227,6 +225,15 @@ async fn start_discovery(
     tokio::spawn(balancer.logger.clone().log_warnings(discovery.subscribe_warnings()));
     discovery.resolve_once(INITIAL_RESOLVE_TIMEOUT).await;
     (sources, discovery)
+}
+
+/// Starts the tasks that log events, and watch memory, descriptors and dropped log lines.
+fn watch_process(balancer: &Arc<Balancer>, trimmer: Arc<MemoryTrimmer>) {
+    tokio::spawn(balancer.logger.clone().log_errors_and_events(Arc::clone(&balancer.registry)));
+    tokio::spawn(memory_pressure::watch(Arc::clone(balancer)));
+    tokio::spawn(fd_limits::report_shortage(balancer.logger.clone()));
+    tokio::spawn(dropped::watch(Arc::clone(balancer)));
+    tokio::spawn(trimmer.watch());
 }
 
 /// Starts the tasks that watch the configuration and its certificates, and warn of their problems.
@@ -325,7 +332,8 @@ impl RunningServer {
         // machine.
         self.routers.abort();
         let _ = (&mut self.routers).await;
-        let grace = self.balancer.registry.snapshot().config.grace;
+        let Config { grace, upgrade_grace, .. } = *self.balancer.registry.snapshot().config;
+        let grace = self.balancer.new_process_id().map_or(grace, |_| grace.max(upgrade_grace));
         self.cluster
             .iter()
             .for_each(|cluster| cluster.drain(self.balancer.new_process_id().is_some()));

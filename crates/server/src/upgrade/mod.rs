@@ -7,6 +7,7 @@ pub(crate) mod preserved;
 pub(crate) mod program;
 pub(crate) mod protocol;
 pub(crate) mod receive;
+pub(crate) mod relays;
 pub(crate) mod restart_keys;
 pub(crate) mod send;
 pub(crate) mod spawn;

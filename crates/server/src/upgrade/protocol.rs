@@ -8,7 +8,9 @@
 //! roles, health, counters, clients, END  ──────▶ accepts connections
 //!                                        ◀────── READY: until here, the old one keeps everything
 //! counters, clients, UDP flows, END      ──────▶ receives datagrams, serves the admin API
-//! idle connections, counters, clients …  ──────▶ until the old process has exited
+//! idle connections, relays, END          ──────▶ may be upgraded in turn
+//!                                        ◀────── ACCEPTED or REJECTED, for each relay
+//! counters, clients, connections …       ──────▶ until the old process has exited
 //! ```
 //!
 //! A message is a label, and fields on further lines. Unknown labels are skipped, since the
@@ -36,6 +38,9 @@ pub(crate) const UPGRADE_ENV_VAR: &str = "EVENKEEL_TAKES_OVER";
 const FORMAT_VERSION: &str = "1";
 /// The first message; followed by the format version.
 const VERSION: &str = "version";
+/// A further field of `VERSION`, and in response to that, of `PREPARED`: the sender supports
+/// version 1 of the messages about relays.
+pub(crate) const RELAYS: &str = "relays-1";
 /// Followed by the listener, its configured and its actual address.
 const SOCKETS: &str = "sockets";
 const WORKERS: &str = "workers";
@@ -61,6 +66,13 @@ pub(crate) const MAPPING: &str = "outlet";
 pub(crate) const FLOWS: &str = "flows";
 /// A connection; followed by the worker and the listener.
 pub(crate) const IDLE: &str = "idle";
+/// Followed by a part of a relay's record, in binary. The first part has the client's socket.
+pub(crate) const RELAY_PART: &[u8] = b"relay-part\n";
+/// Ends an offer of a relay, and has the target's socket; followed by the worker.
+pub(crate) const RELAY: &str = "relay";
+/// The responses to offers, in their order.
+pub(crate) const ACCEPTED: &str = "accepted";
+pub(crate) const REJECTED: &str = "rejected";
 pub(crate) const END: &str = "end";
 pub(crate) const PREPARED: &str = "prepared";
 pub(crate) const READY: &str = "ready";
@@ -95,6 +107,8 @@ pub(crate) struct InheritedState {
     /// The open log files, in case they cannot be opened again.
     pub(crate) logs: Vec<(PathBuf, OwnedFd)>,
     pub(crate) preserved: PreservedState,
+    /// Whether the old process can hand over relays.
+    pub(crate) offers_relays: bool,
 }
 
 impl InheritedState {
@@ -119,7 +133,9 @@ impl InheritedState {
             let label = String::from_utf8_lossy(&label);
             let parts: Vec<&str> = label.split('\n').collect();
             match *parts.as_slice() {
-                [VERSION, FORMAT_VERSION, ..] => {}
+                [VERSION, FORMAT_VERSION, ref features @ ..] => {
+                    inherited.offers_relays = features.contains(&RELAYS);
+                }
                 [VERSION, version, ..] => return Err(unknown_version(version)),
                 [SOCKETS, name, configured, at] => {
                     let name = or_invalid_data(ListenerName::new(name))?;
@@ -188,7 +204,7 @@ impl InheritedState {
 
     /// Sends all of it to the process at the other end.
     pub(crate) fn send(self, to: &FdChannel) -> io::Result<()> {
-        to.send(format!("{VERSION}\n{FORMAT_VERSION}"), &[])?;
+        to.send(format!("{VERSION}\n{FORMAT_VERSION}\n{RELAYS}"), &[])?;
         for entry in &self.sockets {
             let label = format!("{SOCKETS}\n{}\n{}\n{}", entry.name, entry.configured, entry.at);
             to.send(label, &entry.sockets.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;

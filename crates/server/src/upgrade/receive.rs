@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_affinity_sync::SyncTables;
@@ -19,9 +19,10 @@ use crate::balancer::Balancer;
 use crate::listen_addr::ListenAddr;
 use crate::log::stderr::Logger;
 use crate::upgrade::protocol::{
-    CLIENTS, END, FLOWS, GIVEN_UP, IDLE, MAPPING, Message, NOTE, PREPARED, READY, ROUTER,
-    skipped_warning,
+    ACCEPTED, CLIENTS, END, FLOWS, GIVEN_UP, IDLE, MAPPING, Message, NOTE, PREPARED, READY,
+    REJECTED, RELAY, RELAY_PART, RELAYS, ROUTER, skipped_warning,
 };
+use crate::upgrade::relays::IncomingRelay;
 use crate::worker::event_loop::{WorkerCommand, WorkerHandles};
 
 /// Timeout for each wait on the old process once this one is serving. It usually takes
@@ -35,12 +36,14 @@ pub(crate) struct OldProcess {
     from: Arc<FdChannel>,
     messages: mpsc::Receiver<Message>,
     registry: Arc<Registry>,
+    balancer: Weak<Balancer>,
     workers: WorkerHandles,
     logger: Logger,
     /// Warnings that were already logged, since most messages are repeated.
     warnings: HashSet<String>,
     tables: SyncTables,
     records: Vec<String>,
+    relay: IncomingRelay,
     /// `None`: a socket whose message could not be read.
     flows: Vec<Option<(usize, ListenAddr, HandoverSocket)>>,
     /// The state of its virtual routers.
@@ -51,8 +54,9 @@ impl OldProcess {
     /// Requests the old process's state of targets and clients, and applies it.
     pub(crate) async fn request_state(
         from: FdChannel,
-        balancer: &Balancer,
+        balancer: &Arc<Balancer>,
         workers: WorkerHandles,
+        offers_relays: bool,
     ) -> io::Result<Self> {
         let registry = Arc::clone(&balancer.registry);
         let logger = balancer.logger.clone();
@@ -64,12 +68,16 @@ impl OldProcess {
                 && sender.blocking_send((message, sockets.pop())).is_ok()
             {}
         })?;
-        from.send(PREPARED, &[])?;
+        // An old process that knows nothing of relays accepts no further field.
+        let features = offers_relays.then_some(RELAYS);
+        from.send([&[PREPARED], features.as_slice()].concat().join("\n"), &[])?;
         let (warnings, tables, records, flows, routers) = Default::default();
         let mut old_process = Self {
             from,
             messages,
             registry,
+            balancer: Arc::downgrade(balancer),
+            relay: IncomingRelay::default(),
             workers,
             logger,
             warnings,
@@ -96,10 +104,10 @@ impl OldProcess {
             self.workers.send(worker, WorkerCommand::ResumeFlows(at, moved)).await;
         }
         tokio::spawn(async move {
-            // The next upgrade waits until the idle connections are here.
+            // The next upgrade waits until the connections are here, for as long as they arrive.
             let registry = Arc::clone(&self.registry);
             let guard = registry.lock_changes().await;
-            let _ = timeout(RECEIVE_TIMEOUT, self.receive_until_end()).await;
+            while let Ok(Some(false)) = timeout(RECEIVE_TIMEOUT, self.receive_next()).await {}
             drop(guard);
             while self.receive_until_end().await {
                 // These flows arrive too late: their clients have started new ones.
@@ -110,26 +118,62 @@ impl OldProcess {
 
     /// Handles messages up to the next `END`. Returns whether more may come.
     async fn receive_until_end(&mut self) -> bool {
-        let has_more = loop {
-            let Some((message, socket)) = self.messages.recv().await else { break false };
-            if message == END.as_bytes() {
-                break true;
+        loop {
+            match self.receive_next().await {
+                Some(false) => {}
+                end => return end.is_some(),
             }
-            let is_used = if let Some(batch) = message.strip_prefix(CLIENTS) {
-                self.tables.refresh(&self.registry.snapshot());
-                self.tables.merge(batch, uptime()).is_some()
-            } else {
-                self.handle(&String::from_utf8_lossy(&message), socket).await.is_some()
-            };
-            if !is_used {
-                let warning = skipped_warning(&message);
-                if self.warnings.insert(warning.clone()) {
-                    self.logger.warn(&warning);
-                }
-            }
+        }
+    }
+
+    /// Handles one message, and returns whether it was `END`. `None`: the old process has exited.
+    async fn receive_next(&mut self) -> Option<bool> {
+        let received = self.messages.recv().await;
+        let has_more = received.is_some();
+        let Some((message, socket)) = received.filter(|(message, _)| message != END.as_bytes())
+        else {
+            self.registry.inherit(std::mem::take(&mut self.records).iter().map(String::as_str));
+            return has_more.then_some(true);
         };
-        self.registry.inherit(std::mem::take(&mut self.records).iter().map(String::as_str));
-        has_more
+        let is_used = if let Some(batch) = message.strip_prefix(CLIENTS) {
+            self.tables.refresh(&self.registry.snapshot());
+            self.tables.merge(batch, uptime()).is_some()
+        } else if let Some(part) = message.strip_prefix(RELAY_PART) {
+            self.relay.add(part, socket);
+            true
+        } else {
+            self.handle(&String::from_utf8_lossy(&message), socket).await.is_some()
+        };
+        if !is_used {
+            let warning = skipped_warning(&message);
+            if self.warnings.insert(warning.clone()) {
+                self.logger.warn(&warning);
+            }
+        }
+        Some(false)
+    }
+
+    /// Responds to the offer of a relay that has just ended. The relay stays in the old process if
+    /// its listener does not exist here, or if this process is about to exit.
+    async fn respond_to_offer(&mut self, worker: Option<usize>, target: Option<OwnedFd>) {
+        let paused = self.relay.finish(target);
+        // Wait for room first, so that no other command can get between the check and this one.
+        let room = match worker {
+            Some(worker) => self.workers.reserve(worker).await,
+            None => None,
+        };
+        let is_serving = self.balancer.upgrade().is_some_and(|balancer| !balancer.is_stopping());
+        let command = paused.filter(|_| is_serving).and_then(|paused| {
+            let listener = ListenerName::new(paused.record.text("listener")?).ok()?;
+            let exists = self.registry.snapshot().listeners.contains_key(&listener);
+            exists.then_some(WorkerCommand::ResumeRelay(listener, paused))
+        });
+        let accepted = room.zip(command);
+        // If the old process has exited, nothing else uses the sockets either.
+        let _ = self.from.send(if accepted.is_some() { ACCEPTED } else { REJECTED }, &[]);
+        if let Some((room, command)) = accepted {
+            room.send(command);
+        }
     }
 
     async fn handle(&mut self, message: &str, socket: Option<OwnedFd>) -> Option<()> {
@@ -155,6 +199,7 @@ impl OldProcess {
                     .flows
                     .extend(flows.iter().copied().map(str::to_owned));
             }
+            [RELAY, worker, ..] => self.respond_to_offer(worker.parse().ok(), socket).await,
             [IDLE, worker, listener] => {
                 let worker = worker.parse().ok()?;
                 let listener = ListenerName::new(listener).ok()?;

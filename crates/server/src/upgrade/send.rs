@@ -7,22 +7,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_affinity_sync::SyncTables;
-use evenkeel_net::FdChannel;
+use evenkeel_net::{FdChannel, PausedRelay};
 use evenkeel_state::{Registry, RouterRole, uptime};
 use evenkeel_types::{ListenerName, WorkerId};
 use evenkeel_udp::HandoverSocket;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::humanize::plural;
 use crate::listen_addr::ListenAddr;
+use crate::log::stderr::Logger;
 use crate::upgrade::protocol::{
     CLIENTS, END, FLOWS, GIVEN_UP, IDLE, InheritedState, MAPPING, Message, NOTE, PREPARED, READY,
-    ROUTER,
+    RELAYS, ROUTER,
 };
+use crate::upgrade::relays::RelayOffers;
 
 /// The number of flows that fit into one message.
 const FLOWS_PER_MESSAGE: usize = 200;
-/// By this time, the workers have handed over their idle connections.
-const FIRST_UPDATE_DELAY: Duration = Duration::from_millis(250);
+/// How long workers may take to begin handing over their connections. It is shorter than the new
+/// process's wait for a message.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often this process sends its counters to the new one while it drains.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the last messages may delay the end of this process.
@@ -38,6 +42,10 @@ pub(crate) struct NewProcess {
     /// Unbounded, but holds no more than the connections and flows being handed over. It closes if
     /// the new process stops reading; `None` ends it.
     outbox: mpsc::UnboundedSender<Option<Message>>,
+    /// `None` if the new process cannot resume relays.
+    relay_offers: Option<Arc<RelayOffers>>,
+    /// Gets a permit from each worker that has begun handing over its connections.
+    workers_handing_over: Semaphore,
 }
 
 impl NewProcess {
@@ -52,14 +60,27 @@ impl NewProcess {
         state: InheritedState,
         registry: Arc<Registry>,
     ) -> io::Result<(Self, impl FnOnce())> {
-        let expect = |label: &str| match to.receive()? {
-            Some((received, _)) if received == label.as_bytes() => Ok(()),
-            _ => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
+        // Returns whether the message announces support for relays.
+        let expect = |label: &str| {
+            let (received, _) = to.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+            let mut fields = received.split(|byte| *byte == b'\n');
+            if fields.next() != Some(label.as_bytes()) {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
+            }
+            Ok(fields.any(|field| field == RELAYS.as_bytes()))
         };
         let (outbox, mut waiting) = mpsc::unbounded_channel();
-        let new_process = Self { process, registry, last_update: Mutex::new(None), outbox };
+        let mut new_process = Self {
+            process,
+            registry,
+            last_update: Mutex::new(None),
+            outbox,
+            relay_offers: None,
+            workers_handing_over: Semaphore::new(0),
+        };
         state.send(&to)?;
-        expect(PREPARED)?;
+        let resumes_relays = expect(PREPARED)?;
+        new_process.send_records(&[new_process.registry.export_connection_ids()]);
         new_process.send_records(&new_process.registry.export_states());
         new_process.send_records(&new_process.registry.metric_history().records());
         new_process.send_update();
@@ -69,6 +90,11 @@ impl NewProcess {
             to.send(message, &[])?;
         }
         expect(READY)?;
+        let to = Arc::new(to);
+        if resumes_relays {
+            // Without a thread, the relays stay in this process.
+            new_process.relay_offers = RelayOffers::start(Arc::clone(&to)).ok();
+        }
         Ok((new_process, move || {
             while let Some(Some((message, socket))) = waiting.blocking_recv()
                 && to.send(message, socket.as_ref().map(AsFd::as_fd).as_slice()).is_ok()
@@ -101,9 +127,22 @@ impl NewProcess {
         self.send(END, None);
     }
 
-    /// Sends periodic updates for as long as the new process reads them.
-    pub(crate) async fn send_updates(self: Arc<Self>) {
-        tokio::time::sleep(FIRST_UPDATE_DELAY).await;
+    /// Records that a worker's connections have noticed the upgrade.
+    pub(crate) fn worker_has_begun_handover(&self) {
+        self.workers_handing_over.add_permits(1);
+    }
+
+    /// Waits until the connections that can move have moved, and then sends periodic updates for as
+    /// long as the new process reads them.
+    pub(crate) async fn send_updates(self: Arc<Self>, workers: usize, logger: Logger) {
+        let begun = self.workers_handing_over.acquire_many(workers as u32);
+        drop(tokio::time::timeout(WORKER_TIMEOUT, begun).await);
+        if let Some(offers) = &self.relay_offers
+            && let accepted @ 1.. = offers.settled().await
+        {
+            let moved = plural(accepted, "relayed connection");
+            logger.info(&format!("upgrade: handed over {moved} to process {}", self.process));
+        }
         while !self.outbox.is_closed() {
             self.send_update();
             self.send(END, None);
@@ -139,7 +178,7 @@ impl NewProcess {
     }
 }
 
-/// Hands the idle connections of one listener on one worker to the new process.
+/// Hands the idle connections and the relays of one listener on one worker to the new process.
 #[derive(Debug)]
 pub(crate) struct ConnectionHandover(
     pub(crate) Arc<NewProcess>,
@@ -151,5 +190,15 @@ impl evenkeel_net::HandoverTarget for ConnectionHandover {
     fn take(&self, connection: OwnedFd) -> bool {
         let Self(new_process, WorkerId(worker), listener) = self;
         new_process.send(format!("{IDLE}\n{worker}\n{listener}"), Some(connection))
+    }
+
+    fn relay_permits(&self) -> Option<Arc<Semaphore>> {
+        self.0.relay_offers.as_ref().map(|offers| Arc::clone(&offers.permits))
+    }
+
+    fn offer_relay(&self, relay: PausedRelay) -> oneshot::Receiver<bool> {
+        let Self(new_process, worker, _) = self;
+        let Some(offers) = &new_process.relay_offers else { return oneshot::channel().1 };
+        offers.offer(*worker, relay, |(message, socket)| _ = new_process.send(message, socket))
     }
 }

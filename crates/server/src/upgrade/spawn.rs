@@ -61,7 +61,7 @@ async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
     balancer.replaced_by(&new_process);
     new_process.send_update();
     new_process.send_flows(balancer.take_flows().await);
-    tokio::spawn(Arc::clone(&new_process).send_updates());
+    tokio::spawn(Arc::clone(&new_process).send_updates(balancer.workers, balancer.logger.clone()));
     balancer.stop.notify_one();
     Ok(new_process.process)
 }

@@ -59,7 +59,7 @@ pub(crate) struct WorkerContext {
     pub(crate) receive_gate: Drain,
     buffers: BufferPool,
     tcp: evenkeel_tcp::TcpProxy,
-    http: evenkeel_http::HttpProxy,
+    pub(crate) http: evenkeel_http::HttpProxy,
     pub(crate) udp: evenkeel_udp::UdpProxy,
     tunnel: evenkeel_tunnel_server::TunnelServer,
     tickets: SessionTickets,
@@ -207,7 +207,7 @@ impl WorkerContext {
     fn serve(self: &Rc<Self>, admitted: AdmittedConnection, stream: Stream, drain: DrainSignal) {
         let cell = admitted.live.state();
         let abort = match admitted.view.config.protocol() {
-            Protocol::Tcp => self.track(self.tcp.serve(admitted, stream)),
+            Protocol::Tcp => self.track(self.tcp.serve(admitted, stream, drain)),
             Protocol::Dns => {
                 self.track(evenkeel_dns::serve(admitted, stream, self.buffers.buffer(), drain))
             }
@@ -231,9 +231,9 @@ impl WorkerContext {
         drain: DrainSignal,
     ) {
         if let Some(ForwardedClient { admitted, client, pool }) =
-            self.tunnel.serve(admitted, stream, drain).await
+            self.tunnel.serve(admitted, stream, drain.clone()).await
         {
-            self.tcp.serve_with_pool(pool, admitted, client).await;
+            self.tcp.serve_with_pool(pool, admitted, client, drain).await;
         }
     }
 

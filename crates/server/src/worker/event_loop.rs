@@ -11,7 +11,7 @@ use std::time::Duration;
 use evenkeel_net::datagram::DatagramListener;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{
-    AcceptQueue, BoundSocket, BufferPool, Drain, Listener, SessionTickets, Transport,
+    AcceptQueue, BoundSocket, BufferPool, Drain, Listener, PausedRelay, SessionTickets, Transport,
 };
 use evenkeel_state::{LogBatch, LogWriter, Registry, Worker};
 use evenkeel_tunnel_server::{AgentRegistry, HandoffReceiver, WorkerRouter};
@@ -68,6 +68,8 @@ pub(crate) enum WorkerCommand {
     Receive,
     /// Resume an idle connection of the old process.
     Resume(ListenerName, OwnedFd),
+    /// Resume a relay of the old process.
+    ResumeRelay(ListenerName, PausedRelay),
     /// Also accept from this socket of a stalled worker, until the channel closes.
     AcceptForStalled(BindAddr, OwnedFd, watch::Receiver<()>),
     /// Stop accepting clients, let connections finish, then exit. After an upgrade, the new process
@@ -91,6 +93,11 @@ impl WorkerHandles {
         if let Some(commands) = self.0.get(worker).and_then(|(commands, _)| commands.upgrade()) {
             let _ = commands.send(command).await;
         }
+    }
+
+    /// Waits until a worker's queue has room for a command.
+    pub(crate) async fn reserve(&self, worker: usize) -> Option<mpsc::OwnedPermit<WorkerCommand>> {
+        self.0.get(worker)?.0.upgrade()?.reserve_owned().await.ok()
     }
 
     /// Lets all others accept the clients of a worker, also those that wait already, until the
@@ -228,11 +235,18 @@ async fn work(
             WorkerCommand::ResumeFlows(at, moved) => serving.resume_flows(&at, moved),
             WorkerCommand::Receive => shared.receive_gate.start(),
             WorkerCommand::Resume(name, socket) => serving.resume(&name, socket),
+            WorkerCommand::ResumeRelay(name, paused) => {
+                shared.resume_relay(&serving.listener(&name), paused);
+            }
             WorkerCommand::AcceptForStalled(at, socket, until) => {
                 shared.accept_for_stalled_worker(&at, socket, until);
             }
             WorkerCommand::Drain(new_process) => {
                 serving.stop(new_process.as_ref());
+                if let Some(new_process) = new_process {
+                    // Runs after the tasks of the connections, which have just been woken.
+                    rt::spawn_local(async move { new_process.worker_has_begun_handover() });
+                }
                 // Wait until all connections have closed, or the control plane gives up and closes
                 // the channel.
                 let dropped = async {
@@ -243,6 +257,7 @@ async fn work(
                     }
                 };
                 rt::either(shared.all_closed(), dropped).await;
+                shared.http.close_websockets().await;
                 break;
             }
         }

@@ -6,9 +6,11 @@
 
 mod frames;
 mod handshake;
+mod scanner;
 
 pub use frames::{
     FrameEvent, FrameHeader, FrameReader, MAX_CONTROL_BYTES, Mask, Opcode, ReadStep, apply_mask,
     frame_header,
 };
 pub use handshake::{AcceptKey, accept_key, key};
+pub use scanner::{FrameScanner, GOING_AWAY};

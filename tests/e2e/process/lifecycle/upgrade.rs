@@ -59,18 +59,17 @@ fn a_new_process_that_does_not_start_changes_nothing() {
 }
 
 #[test]
-fn long_lived_connections_stay_with_the_old_process() {
+fn long_lived_connections_move_to_the_new_process() {
     let a = Origin::start("a");
     let proxy = start(Config::tcp().target(&a).top_level("grace = '1h'"));
     let mut old = Client::connect(proxy.web());
     assert_eq!(old.get("/").status, 200);
     proxy.signal(signal::SIGUSR2);
     let _new_process = NewProcess::wait(&proxy.admin, proxy.pid());
+    assert_eq!(proxy.wait_exit(WAIT_TIMEOUT).code(), Some(0));
     assert_eq!(old.get("/").status, 200, "its connection goes on");
     assert!(
         Stream::connect(&proxy.web().into(), WAIT_TIMEOUT).is_ok(),
         "new ones go to the new process"
     );
-    drop(old);
-    assert_eq!(proxy.wait_exit(WAIT_TIMEOUT).code(), Some(0));
 }

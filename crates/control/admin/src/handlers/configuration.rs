@@ -154,9 +154,9 @@ impl AppState {
 }
 
 /// Replaces the process with a new one, started from the executable now at the same path. The new
-/// process inherits the listening sockets, so no connection is refused, and the old one finishes
-/// its connections within `grace`. If the new process fails to start serving, the old one
-/// continues.
+/// process inherits the listening sockets, so no connection is refused, and plain TCP connections
+/// and WebSockets. The old one finishes its other connections within `upgrade_grace`. If the new
+/// process fails to start serving, the old one continues.
 #[cfg_attr(test, utoipa::path(post, path = "/api/v1/upgrade", operation_id = "upgrade", tag = "configuration", responses(
     (status = 200, description = "The new process is serving.", body = Upgrade),
     (status = 500, description = "The new process failed; the old one keeps serving.", body = evenkeel_admin_api::ErrorBody),

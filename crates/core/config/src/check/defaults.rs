@@ -84,6 +84,7 @@ impl Default for Config {
             privileges: None,
             sync: None,
             grace: reader.duration(TOP.grace),
+            upgrade_grace: reader.duration(TOP.upgrade_grace),
             pid_file: None,
             state_dir: None,
             watch: reader.flag(TOP.watch),

@@ -3,7 +3,7 @@
 use std::io;
 use std::task::{Context, Poll, ready};
 
-use crate::buffer::io_buffer::BufferPool;
+use crate::buffer::io_buffer::{Buffer, BufferPool};
 use crate::buffer::object_pool::Pooled;
 use crate::socket::connected::Socket;
 use crate::sys::Pipe;
@@ -33,6 +33,18 @@ impl PooledPipe {
         let read = ready!(from.poll_splice_in(cx, pipe, len))?;
         self.buffered += read;
         Poll::Ready(Ok(read))
+    }
+
+    /// Moves what is in the pipe into an empty buffer.
+    pub(crate) fn read_into(&mut self, buffer: &mut Buffer) -> io::Result<()> {
+        let Some(pipe) = self.pipe.as_ref().filter(|_| self.buffered > 0) else { return Ok(()) };
+        buffer.grow(self.buffered);
+        while self.buffered > 0 {
+            let read = pipe.read(buffer.space())?;
+            buffer.advance(read);
+            self.buffered -= read.min(self.buffered);
+        }
+        Ok(())
     }
 
     /// Moves what is in the pipe to a socket.

@@ -50,6 +50,17 @@ impl Socket {
         self.fd.get_ref().try_clone()
     }
 
+    /// Whether its state is complete without this process's memory. It is not after a failed
+    /// write, which may have consumed the report of a reset.
+    pub(crate) fn is_movable(&self) -> bool {
+        !self.write_failed.get()
+    }
+
+    /// How many received bytes no stream has counted.
+    pub(crate) fn skipped(&self) -> &Cell<u16> {
+        &self.uncounted.0
+    }
+
     /// Reads at most `most` bytes into the buffer, which takes memory only if something has
     /// arrived.
     #[inline]

@@ -3,6 +3,8 @@
 //! Admission has two steps, because the client's identity may be known only after it has sent
 //! something: accepting takes a permit, and identifying the client admits it.
 
+mod handover;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -26,9 +28,18 @@ pub struct ListenerPermit {
     /// same name, which never counted this connection.
     listener: Arc<ListenerLive>,
     reason: Reason,
+    /// The connection continues in another process, which counts its end.
+    has_moved: bool,
 }
 
 impl ListenerPermit {
+    /// For a permit that has just been taken from this listener.
+    fn new(worker: WorkerId, view: &ListenerView) -> Self {
+        // Unless the task names another reason, an operator closed the connection.
+        let reason = Reason::ClosedByAdmin;
+        Self { worker, listener: Arc::clone(&view.live), reason, has_moved: false }
+    }
+
     fn reason(&self) -> Reason {
         if std::thread::panicking() { Reason::Internal } else { self.reason }
     }
@@ -45,7 +56,7 @@ impl Drop for ListenerPermit {
         if std::thread::panicking() {
             counters.panics.add(1);
         }
-        counters.connection_ends.count(self.reason());
+        counters.connection_ends.count_all(self.reason(), u64::from(!self.has_moved));
         self.listener.release();
     }
 }
@@ -218,9 +229,7 @@ impl Worker {
         let rejected = if self.is_short_of_memory() {
             Reason::Overloaded
         } else if view.live.try_acquire(view.config.max_connections) {
-            let listener = Arc::clone(&view.live);
-            // Unless the task names another reason, an operator closed the connection.
-            return Ok(ListenerPermit { worker: self.id, listener, reason: Reason::ClosedByAdmin });
+            return Ok(ListenerPermit::new(self.id, view));
         } else {
             Reason::ListenerFull
         };

@@ -23,9 +23,15 @@ pub struct ProxyHeaderInfo {
 /// Our own id for a client's connection in PROXY headers, if no proxy in front has given it one. It
 /// contains the connection's number in the access log.
 pub fn generate_unique_id(connection: impl Display) -> impl Display {
-    static START: OnceLock<u128> = OnceLock::new();
-    // Connections are counted from 1 again after a restart.
+    let prefix = unique_id_prefix(None);
+    fmt::from_fn(move |f| write!(f, "{prefix:x}-{connection}"))
+}
+
+/// The first part of our own ids, which is needed because connections are counted from 1 again
+/// after a restart. The first call decides: it is `inherited` from the old process of an upgrade,
+/// or else the time.
+pub(crate) fn unique_id_prefix(inherited: Option<u128>) -> u128 {
+    static PREFIX: OnceLock<u128> = OnceLock::new();
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
-    let start = START.get_or_init(now);
-    fmt::from_fn(move |f| write!(f, "{start:x}-{connection}"))
+    *PREFIX.get_or_init(|| inherited.unwrap_or_else(now))
 }

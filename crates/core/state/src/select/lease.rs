@@ -1,20 +1,24 @@
 //! The right to use a target once.
 
 use std::cell::Cell;
+use std::future::{Future, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::task::Poll;
 use std::time::Instant;
 
 use evenkeel_balance::TargetIndex;
 use evenkeel_config::PoolProtocol;
 use evenkeel_health::{Outcome, TimeoutCause};
 use evenkeel_http1::{GrpcStatus, ResponseDefect};
-use evenkeel_types::{Destination, Reason, TargetId, WorkerId};
+use evenkeel_types::{
+    Destination, HandoverRecord, PoolName, Reason, TargetAddr, TargetId, WorkerId,
+};
 
 use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
 use crate::counters::{ByteMeter, TargetCounters};
-use crate::select::selection::{Selection, release_permit};
+use crate::select::selection::{Selection, SelectionCause, release_permit};
 use crate::snapshot::pool::{Observation, Pool, TargetReport, TargetSlot};
 use crate::snapshot::target::{ErrorDetail, Target, TargetLive};
 use crate::worker::{PoolRef, Worker};
@@ -56,6 +60,40 @@ impl Lease {
         let trial =
             Cell::new(if target_slot.is_trial() { TrialState::Running } else { TrialState::No });
         Self { pool, choice, worker, counted, trial, is_exempt: Cell::new(false) }
+    }
+
+    /// Continues a lease of the old process in an upgrade, whatever the target's health and limits.
+    /// `None` if the pool has no such target.
+    pub fn resume(worker: &Worker, record: &HandoverRecord) -> Option<Self> {
+        let pool = worker.pool(&record.get::<PoolName>("pool")?)?;
+        let address: TargetAddr = record.get("target")?;
+        let index = pool.targets.iter().position(|target| target.address == address)?;
+        let target_slot = &pool.target_slots[index];
+        // In flight, although its start is among the inherited counts.
+        target_slot.live.counters(worker.id).ended.add(u64::MAX);
+        pool.live.counters(worker.id).first_attempts.add(1);
+        let counted = (target_slot.is_limited(), pool.is_limited);
+        target_slot.live.limited.fetch_add(counted.0.into(), SeqCst);
+        pool.live.limited.fetch_add(counted.1.into(), SeqCst);
+        let slot = TargetIndex(index as u32);
+        let choice =
+            Selection { slot, by: SelectionCause::Binding, is_retry: false, returning: None };
+        let trial = Cell::new(TrialState::No);
+        Some(Self { pool, choice, worker: worker.id, counted, trial, is_exempt: Cell::new(false) })
+    }
+
+    /// Records the pool and the target, for [`Lease::resume`].
+    pub fn describe(&self, record: &mut HandoverRecord) {
+        record.set("pool", self.pool.name());
+        record.set("target", &self.target().address);
+    }
+
+    /// Waits until the target goes down, if there is a lease and its pool closes connections then.
+    pub fn went_down(lease: Option<&Self>) -> impl Future<Output = ()> {
+        // Boxed, so that it does not enlarge the state of every connection.
+        let mut signal = (lease.filter(|lease| lease.pool.closes_on_down))
+            .map(|lease| Box::pin(lease.target().went_down()));
+        poll_fn(move |cx| signal.as_mut().map_or(Poll::Pending, |signal| signal.as_mut().poll(cx)))
     }
 
     #[inline]

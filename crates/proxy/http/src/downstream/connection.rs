@@ -238,6 +238,10 @@ impl Connection {
                 Reason::Draining
             }
             Reason::RouteResponse => Reason::Finished,
+            Reason::HandedOver => {
+                self.admitted.set_moved();
+                Reason::HandedOver
+            }
             reason => reason,
         })
     }

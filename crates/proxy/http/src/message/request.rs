@@ -112,10 +112,9 @@ impl LoggedRequest {
 }
 
 impl LoggedRequest {
-    /// The configured headers, preformatted as part of a log line in this format.
-    pub(crate) fn headers(&self, format: LineFormat) -> Option<&[u8]> {
-        let (_, begin) = self.headers.filter(|(written, _)| *written == format)?;
-        Some(&self.bytes[begin..])
+    /// The configured headers, preformatted as part of a log line, and its format.
+    pub(crate) fn headers(&self) -> Option<(LineFormat, &[u8])> {
+        self.headers.map(|(format, begin)| (format, &self.bytes[begin..]))
     }
 }
 

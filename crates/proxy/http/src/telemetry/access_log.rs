@@ -1,10 +1,8 @@
-//! Writes one access log line per request. Every line has the same keys, even those without a
-//! value.
+//! Counts and logs each request when it ends.
 
 use evenkeel_config::LogField;
 use evenkeel_http1::Version;
 use evenkeel_state::ClientInfo;
-use evenkeel_telemetry::LineWriter;
 use evenkeel_types::Reason;
 
 use crate::downstream::client::Downstream;
@@ -12,7 +10,9 @@ use crate::exchange::Exchange;
 use crate::message::local_response::status_of;
 use crate::message::malformed::MalformedHead;
 use crate::message::request::{LoggedRequest, header_name};
+use crate::telemetry::log_line::{LogLine, LoggedTarget, Timings};
 use crate::telemetry::span;
+use crate::telemetry::trace::TraceIdHex;
 
 /// Counts and logs a request however it ends, also when an operator closes the connection. After a
 /// panic, the error response that the client gets is counted instead.
@@ -23,9 +23,14 @@ impl Drop for Exchange<'_> {
         }
         let reason = self.stats.reason.unwrap_or_else(|| self.admitted.reason());
         self.record(reason);
-        log_exchange(self, reason);
+        // A request that has moved in an upgrade ends in the new process.
+        if reason != Reason::HandedOver {
+            if self.admitted.worker.log.is_on() {
+                self.with_log_line(|line| line.write(&self.admitted.client_info(), reason));
+            }
+            self.admitted.counters().request_ends.count(reason);
+        }
         span::report(self, reason);
-        self.admitted.counters().request_ends.count(reason);
         self.admitted.counters().count_response(self.stats.status);
         self.admitted.live.set_target(None);
         count_for_route(self);
@@ -49,19 +54,39 @@ fn count_for_route(exchange: &Exchange<'_>) {
     );
 }
 
-/// Logs a finished request, if the access log is on.
-fn log_exchange(exchange: &Exchange<'_>, reason: Reason) {
-    let status = exchange.stats.status;
-    let begin = exchange.start_offsets;
-    if exchange.admitted.worker.log.is_on() {
-        write_line(
-            &exchange.admitted.client_info(),
-            exchange.client,
-            Some(exchange),
-            status,
-            begin,
-            reason,
-        );
+impl Exchange<'_> {
+    /// Calls `use_line` with the values of the request's log line as they are now.
+    pub(crate) fn with_log_line(&self, use_line: impl FnOnce(&LogLine<'_>)) {
+        let Self { request, stats, client, start_offsets, .. } = self;
+        let text = request.logged.as_ref();
+        let trace_id = request.trace.map(|trace| trace.id_hex());
+        use_line(&LogLine {
+            stream: client.stream_number,
+            is_http10: request.version == Version::Http10,
+            forwarded: request.client.forwarded(),
+            method: text.map(LoggedRequest::method),
+            host: text.map(LoggedRequest::host),
+            path: text.map(LoggedRequest::target),
+            fields: LogField::OF_REQUEST.map(|field| text?.field(field)),
+            headers: text.and_then(LoggedRequest::headers),
+            malformed: None,
+            trace_id: trace_id.as_ref().map(TraceIdHex::as_str),
+            route: request.route_match.route(self.view).map(|route| &*route.label),
+            pool: stats.pool.as_ref().map(|pool| pool.name().as_str()),
+            target: stats.target.as_ref().map(|target| LoggedTarget::Address(&target.address)),
+            status: stats.status,
+            timings: Some(Timings {
+                attempts: stats.attempts,
+                reused: stats.reused,
+                queued: stats.queued,
+                connected: stats.connected,
+                first_byte: stats.first_byte,
+                total: self.started.elapsed(),
+            }),
+            bytes_in: client.bytes_consumed() - start_offsets.0,
+            bytes_out: client.stream().sent() - start_offsets.1,
+            detail: stats.detail(stats.reason.unwrap_or_else(|| self.admitted.reason())),
+        });
     }
 }
 
@@ -74,115 +99,22 @@ pub(crate) fn log_rejection(
     reason: Reason,
 ) {
     client_info.count_response(status_of(reason));
-    write_line(client_info, client, None, status_of(reason), begin, reason);
-}
-
-fn write_line(
-    client_info: &ClientInfo,
-    client: &Downstream,
-    exchange: Option<&Exchange<'_>>,
-    status: u16,
-    begin: (u64, u64),
-    reason: Reason,
-) {
-    let fields = client_info.worker.log.fields().unwrap_or_default();
-    client_info.worker.log.line(&client_info.view.live, |out, format| {
-        let protocol = if client.stream_number > 0 { "http2" } else { "http" };
-        let forwarded = exchange.and_then(|exchange| exchange.request.client.forwarded());
-        let mut line = client_info.forwarded_line(out, format, protocol, forwarded);
-        match client.stream_number {
-            0 => line.absent("stream"),
-            number => line.number("stream", u64::from(number)),
-        }
-        line.version(version_of(exchange, client));
-        let text = exchange.and_then(|exchange| exchange.request.logged.as_ref());
-        let malformed =
-            if exchange.is_none() { MalformedHead::of(client.buffer.filled()) } else { None };
-        let malformed_field = |name: &str| malformed.and_then(|malformed| malformed.field(name));
-        for (key, value) in [
-            (
-                "method",
-                text.map(LoggedRequest::method).or(malformed.map(|malformed| malformed.method)),
-            ),
-            ("host", text.map(LoggedRequest::host).or_else(|| malformed_field("host"))),
-            (
-                "path",
-                text.map(LoggedRequest::target).or(malformed.map(|malformed| malformed.target)),
-            ),
-        ] {
-            line.maybe_bytes(key, value);
-        }
-        for field in LogField::OF_REQUEST.into_iter().filter(|field| fields.has(*field)) {
-            let value = text
-                .and_then(|text| text.field(field))
-                .or_else(|| malformed_field(header_name(field)));
-            line.maybe_bytes(field.as_str(), value);
-        }
-        match text.and_then(|text| text.headers(format)) {
-            Some(headers) => line.append_raw(headers),
-            None => {
-                let mut headers = Vec::new();
-                client_info.worker.log.write_headers(&mut headers, malformed_field);
-                line.append_raw(&headers);
-            }
-        }
-        match exchange.and_then(|exchange| exchange.request.trace) {
-            Some(trace) => line.text("trace_id", trace.id_hex().as_str()),
-            None => line.absent("trace_id"),
-        }
-        match exchange.and_then(|exchange| exchange.request.route_match.route(exchange.view)) {
-            Some(route) => line.text("route", &route.label),
-            None => line.absent("route"),
-        }
-        write_upstream(&mut line, exchange);
-        line.number("status", u64::from(status));
-        write_timings(&mut line, exchange);
-        // A malformed request has not been consumed, but counts as received.
-        let unused = if exchange.is_some() { 0 } else { client.buffer.len() as u64 };
-        line.number("bytes_in", client.bytes_consumed() + unused - begin.0);
-        line.number("bytes_out", client.stream().sent() - begin.1);
-        let detail = exchange.and_then(|exchange| exchange.stats.detail(reason));
-        line.maybe_bytes("detail", detail.map(str::as_bytes));
-        line.text("end", reason.as_str());
-        line.end();
-    });
-}
-
-/// The HTTP version in the form that web servers log.
-fn version_of(exchange: Option<&Exchange<'_>>, client: &Downstream) -> &'static str {
-    match exchange.map(|exchange| exchange.request.version) {
-        _ if client.stream_number > 0 => "HTTP/2.0",
-        Some(Version::Http10) => "HTTP/1.0",
-        _ => "HTTP/1.1",
-    }
-}
-
-fn write_upstream(line: &mut LineWriter<'_>, exchange: Option<&Exchange<'_>>) {
-    match exchange.and_then(|exchange| exchange.stats.pool.as_ref()) {
-        Some(pool) => line.text("pool", pool.name().as_str()),
-        None => line.absent("pool"),
-    }
-    match exchange.and_then(|exchange| exchange.stats.target.as_ref()) {
-        Some(target) => line.display("target", &target.address),
-        None => line.absent("target"),
-    }
-}
-
-fn write_timings(line: &mut LineWriter<'_>, exchange: Option<&Exchange<'_>>) {
-    let Some(exchange) = exchange else {
-        for key in ["attempts", "reused", "queue_us", "connect_us", "first_byte_us", "total_us"] {
-            line.absent(key);
-        }
+    if !client_info.worker.log.is_on() {
         return;
-    };
-    let stats = &exchange.stats;
-    line.number("attempts", u64::from(stats.attempts));
-    line.number("reused", u64::from(stats.reused));
-    line.micros("queue_us", stats.queued);
-    line.micros("connect_us", stats.connected);
-    match stats.first_byte.is_zero() {
-        true => line.absent("first_byte_us"),
-        false => line.micros("first_byte_us", stats.first_byte),
     }
-    line.micros("total_us", exchange.started.elapsed());
+    let malformed = MalformedHead::of(client.buffer.filled());
+    let line = LogLine {
+        stream: client.stream_number,
+        method: malformed.map(|head| head.method),
+        host: malformed.and_then(|head| head.field("host")),
+        path: malformed.map(|head| head.target),
+        fields: LogField::OF_REQUEST.map(|field| malformed?.field(header_name(field))),
+        malformed,
+        status: status_of(reason),
+        // A malformed request has not been consumed, but counts as received.
+        bytes_in: client.bytes_consumed() + client.buffer.len() as u64 - begin.0,
+        bytes_out: client.stream().sent() - begin.1,
+        ..LogLine::default()
+    };
+    line.write(client_info, reason);
 }

@@ -1,5 +1,6 @@
 //! Access log lines, trace context and spans for requests.
 
 pub(crate) mod access_log;
+pub(crate) mod log_line;
 pub(crate) mod span;
 pub(crate) mod trace;

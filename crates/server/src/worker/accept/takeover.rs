@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use evenkeel_config::Protocol;
-use evenkeel_net::{BoundSocket, Listener, Stream, Transport, rt};
+use evenkeel_net::{BoundSocket, Listener, PausedRelay, Stream, Transport, rt};
 use evenkeel_types::{BindAddr, ClientAddr};
 use tokio::sync::watch;
 
@@ -31,6 +31,24 @@ impl WorkerContext {
         let admitted = self.worker.accept(&listener.name).ok()?.identify(client).ok()?;
         let cell = admitted.live.state();
         let abort = self.track(self.http.resume(admitted, stream, listener.connections.signal()));
+        cell.on_close(move || abort.abort());
+        Some(())
+    }
+
+    /// Continues relaying a TCP connection, or an HTTP connection that has switched protocols.
+    pub(crate) fn resume_relay(
+        self: &Rc<Self>,
+        listener: &WorkerListener,
+        paused: PausedRelay,
+    ) -> Option<()> {
+        let resumed = paused.resume().ok()?;
+        let admitted = self.worker.resume(&listener.name, &resumed.record)?;
+        let cell = admitted.live.state();
+        let drain = listener.connections.signal();
+        let abort = match resumed.record.text("protocol") {
+            Some("http") => self.track(self.http.resume_relay(admitted, resumed, drain)),
+            _ => self.track(self.tcp.resume(admitted, resumed, drain)),
+        };
         cell.on_close(move || abort.abort());
         Some(())
     }

@@ -13,7 +13,7 @@ use evenkeel_types::Reason;
 /// The maximum payload of a control frame (§5.5).
 pub const MAX_CONTROL_BYTES: usize = 125;
 /// Two bytes, a length of up to eight, and a mask.
-const MAX_HEADER_BYTES: usize = 14;
+pub(super) const MAX_HEADER_BYTES: usize = 14;
 
 const FIN: u8 = 0x80;
 const RESERVED: u8 = 0x70;

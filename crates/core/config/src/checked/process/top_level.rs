@@ -31,6 +31,8 @@ pub struct Config {
     pub sync: Option<Arc<AffinitySyncConfig>>,
     /// How long a graceful stop, or a removed listener, waits for its connections.
     pub grace: Duration,
+    /// How long the old process of an upgrade waits for its connections, if `grace` is shorter.
+    pub upgrade_grace: Duration,
     /// The file for the process id.
     pub pid_file: Option<PathBuf>,
     /// The folder for what should survive a restart.

@@ -32,6 +32,11 @@ table! {
     /// Why this default: Kubernetes kills a process after 30 s by default, so a longer time would
     /// have no effect there.
     grace: Duration = wait(seconds(30)).zero_is("do not wait");
+    /// After an upgrade, the longest time that the old process keeps serving connections that
+    /// cannot move to the new one, such as those with TLS. It is never shorter than `grace`.
+    /// Why this default: Most downloads and sessions end within an hour, and the old version does
+    /// not keep running for days.
+    upgrade_grace: Duration = keep(seconds(3600)).zero_is("as long as `grace`");
     /// A file that contains the process id while the process runs. A relative path starts at the
     /// working directory.
     pid_file: Text = text("a file name", MAX_PATH_BYTES);

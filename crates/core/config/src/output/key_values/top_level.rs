@@ -14,6 +14,7 @@ pub(crate) fn top(config: &Config) -> Vec<TableEntries> {
     let mut top = TableEntries::new(&[]);
     top.flag(TOP.watch, config.watch);
     top.duration(TOP.grace, config.grace);
+    top.duration(TOP.upgrade_grace, config.upgrade_grace);
     top.maybe_text(TOP.pid_file, config.pid_file.as_ref().map(|path| path.display()));
     top.maybe_text(TOP.state_dir, config.state_dir.as_ref().map(|path| path.display()));
 
