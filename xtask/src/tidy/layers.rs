@@ -39,7 +39,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("cluster", "anyhow async-trait chitchat serde serde_json tokio tokio-rustls zstd"),
     (
         "health-check",
-        "aws-lc-rs bytes fallible-iterator hickory-resolver postgres-protocol rustix tokio",
+        "aws-lc-rs bytes curve25519-dalek fallible-iterator hickory-resolver postgres-protocol \
+         rustix tokio",
     ),
     ("discovery", "hickory-resolver http-body-util hyper hyper-util serde_json tokio"),
     ("agent", "data-encoding"),
