@@ -14,9 +14,12 @@ use std::time::SystemTime;
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The path of the `evenkeel` binary, built from the current sources.
+/// The path of the `evenkeel` binary, built from the current sources. `EVENKEEL_BINARY` selects
+/// another build, such as a released or an optimised one.
 pub fn binary() -> &'static str {
-    static PATH: LazyLock<String> = LazyLock::new(|| build("evenkeel", &["-p", "evenkeel"]));
+    static PATH: LazyLock<String> = LazyLock::new(|| {
+        std::env::var("EVENKEEL_BINARY").unwrap_or_else(|_| build("evenkeel", &["-p", "evenkeel"]))
+    });
     &PATH
 }
 

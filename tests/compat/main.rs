@@ -18,14 +18,8 @@ mod traffic;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
 
-/// The binary under test. `EVENKEEL_BINARY` selects another build, such as a released one.
-fn binary() -> &'static str {
-    static BINARY: LazyLock<Option<String>> =
-        LazyLock::new(|| std::env::var("EVENKEEL_BINARY").ok());
-    BINARY.as_deref().unwrap_or_else(|| evenkeel_tests::binary())
-}
+use evenkeel_tests::binary;
 
 /// The path of a file that was frozen at release 0.1.0.
 fn fixture(name: &str) -> PathBuf {

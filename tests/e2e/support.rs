@@ -16,7 +16,7 @@ pub(crate) fn start(config: impl Display) -> Evenkeel {
 /// Runs a command that needs no running process in a folder. Returns whether it succeeded, and all
 /// that it printed.
 pub(crate) fn run_in(folder: &Path, args: &[&str]) -> (bool, String) {
-    let mut command = Command::new(std::env::var("EVENKEEL_BINARY").as_deref().unwrap_or(binary()));
+    let mut command = Command::new(binary());
     let output = command.args(args).current_dir(folder).env("NO_COLOR", "1").output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8_lossy(&printed).into_owned())
@@ -24,6 +24,5 @@ pub(crate) fn run_in(folder: &Path, args: &[&str]) -> (bool, String) {
 
 /// Prepares its start with this configuration, if `start` is not enough.
 pub(crate) fn launch(config: impl Display) -> Launcher {
-    // Can be overridden, for measurements that need an optimised build.
-    Launcher::new(std::env::var("EVENKEEL_BINARY").as_deref().unwrap_or(binary()), config)
+    Launcher::new(binary(), config)
 }

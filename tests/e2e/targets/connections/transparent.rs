@@ -72,8 +72,7 @@ impl Hosts {
 
     /// What `evenkeel doctor` says on the balancer's host, and whether nothing is missing.
     fn doctor(&self, config: &str) -> (String, bool) {
-        let binary = std::env::var("EVENKEEL_BINARY").unwrap_or_else(|_| binary().to_owned());
-        let output = self.balancer.command(&binary).args(["doctor", config]).output().unwrap();
+        let output = self.balancer.command(binary()).args(["doctor", config]).output().unwrap();
         (output_text(&output), output.status.success())
     }
 }
