@@ -64,6 +64,11 @@ when.path = "/c"
 pool = "app"
 jwt = { jwks = "https://127.0.0.1:1/keys", ca = "ca.pem" } # [listener.NAME.jwt]: ca
 
+[listener.database]
+bind = "127.0.0.1:5432"
+protocol = "tcp"
+pool = "database"
+
 [listener.agents]
 bind = "127.0.0.1:8001"
 protocol = "tunnel"
@@ -87,6 +92,12 @@ affinity = { by = "cookie", secret.file = "secret" } # [pool.NAME.affinity.secre
 [pool.found]
 discover = { http = "https://127.0.0.1:1/", ca = "ca.pem" } # [pool.NAME.discover]: ca
 health = { check = "tls", ca = "ca.pem" } # [pool.NAME.health]: ca
+
+[pool.database]
+targets = ["127.0.0.1:2"]
+health.check = "postgres"
+health.certificate = "cert.pem" # [pool.NAME.health]: certificate
+health.key = "key.pem" # [pool.NAME.health]: key
 "#;
 
 /// Keys that name something that is written, or that only a running process reads.
@@ -101,14 +112,16 @@ const OTHER_KEYS: [&str; 7] = [
     "[pool.NAME.discover]: file",
 ];
 
-/// Source files that read only what the kernel or a child process wrote, or that pass the bytes on
-/// to the PEM reader.
-const OTHER_READERS: [&str; 6] = [
+/// Source files that read only what the kernel or a child process wrote, or systemd's unit files,
+/// or that pass the bytes on to the PEM reader.
+const OTHER_READERS: [&str; 8] = [
+    "control/discovery/src/dns/resolv_conf.rs",
     "control/vrrp/src/virtual_mac.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",
     "proxy/dsr/src/pins.rs",
     "sdk/src/client.rs",
-    "server/src/process/memory_pressure.rs",
+    "server/src/doctor/capabilities.rs",
+    "server/src/process/cgroup.rs",
     "tunnel/cluster/src/usage.rs",
 ];
 
