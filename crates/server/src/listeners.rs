@@ -334,6 +334,12 @@ impl ListenerManager {
     /// Commands every worker to stop accepting and to exit once its connections have closed. After
     /// an upgrade, the new process keeps serving the sockets.
     pub(crate) async fn drain(&mut self, new_process: Option<&Arc<NewProcess>>) {
+        if new_process.is_none() {
+            // Before any connection announces a close; see `close_removed`.
+            let mut sockets = self.removed_sockets(&Config::default());
+            sockets.retain(|(_, at)| at.transport == Transport::Stream);
+            wait_until_closed(self.close(sockets).await).await;
+        }
         self.broadcast(|| WorkerCommand::Drain(new_process.cloned())).await;
         let sockets = std::mem::take(&mut self.held)
             .into_values()
