@@ -114,8 +114,7 @@ const OTHER_KEYS: [&str; 7] = [
 
 /// Source files that read only what the kernel or a child process wrote, or systemd's unit files,
 /// or that pass the bytes on to the PEM reader.
-const OTHER_READERS: [&str; 8] = [
-    "control/discovery/src/dns/resolv_conf.rs",
+const OTHER_READERS: [&str; 7] = [
     "control/vrrp/src/virtual_mac.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",
     "proxy/dsr/src/pins.rs",
