@@ -384,14 +384,16 @@ fn slow_agent_delays_only_its_own_clients() {
     let balancer = start(balancer());
     let _sound = start_agent(&balancer, "http", "app:shop", &server);
     let way = Link::start(balancer.listener_addr("agents"), LinkPlan::default());
-    let _slow =
+    let slow =
         start(agent(way.addr().port(), "http", &server).replace("listener.shop", "listener.slow"));
     wait_until("the slow agent", WAIT_TIMEOUT, || agent_count(&balancer, "app:slow") == 1);
-    way.set(|plan| plan.down.bandwidth = Some(1));
     let memory = balancer.rss_bytes();
     let mut upload = TcpStream::connect(balancer.web()).unwrap();
     upload.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
     upload.write_all(b"PUT / HTTP/1.1\r\nHost: slow\r\nContent-Length: 100000000\r\n\r\n").unwrap();
+    // A line this slow answers no ping, so a request that began later would be a connect timeout.
+    wait_until("the upload to begin", WAIT_TIMEOUT, || slow.admin.targets("app")[0].in_flight == 1);
+    way.set(|plan| plan.down.bandwidth = Some(1));
     under_load(&balancer, || {
         assert_eq!(
             upload.write_all(&vec![0; 100_000_000]).unwrap_err().kind(),
