@@ -85,7 +85,8 @@ struct PathNode {
 
 impl RouteTable {
     /// Compiles routes. [`find`](Self::find) returns indices into them.
-    pub fn build(routes: &[RouteConditions]) -> Self {
+    pub fn build<'r>(routes: impl IntoIterator<Item = &'r RouteConditions>) -> Self {
+        let routes: Vec<RouteConditions> = routes.into_iter().cloned().collect();
         let mut levels: BTreeMap<u32, OrderLevel> = BTreeMap::new();
         for (index, route) in routes.iter().enumerate() {
             let order = route.order.map_or(u32::MAX, u32::from);
@@ -96,15 +97,12 @@ impl RouteTable {
             path.regex().is_some()
                 || path.segments().iter().flatten().any(|text| text.bytes().any(is_reserved))
         });
-        let mut table =
-            Self { routes: routes.to_vec(), levels: levels.into_values().collect(), has_reserved };
-        for node in table.levels.iter_mut().flat_map(OrderLevel::trees).flat_map(|tree| &mut tree.0)
-        {
+        for node in levels.values_mut().flat_map(OrderLevel::trees).flat_map(|tree| &mut tree.0) {
             for list in [&mut node.regex, &mut node.here, &mut node.slash, &mut node.below] {
                 list.sort_by_key(|index| (Reverse(routes[*index].further_conditions()), *index));
             }
         }
-        table
+        Self { routes, levels: levels.into_values().collect(), has_reserved }
     }
 
     /// The route for this request, as an index into the routes given to [`build`](Self::build).

@@ -386,6 +386,9 @@ impl Changes {
     }
 
     fn lists(&mut self, name: &str, old: &[Value], new: &[Value], needs_restart: bool) {
+        if old == new {
+            return;
+        }
         let before = self.list.len();
         for value in new.iter().filter(|value| !old.contains(value)) {
             self.add(&format!("{name} {} added", shown(Some(value))), needs_restart);
@@ -393,42 +396,38 @@ impl Changes {
         for value in old.iter().filter(|value| !new.contains(value)) {
             self.add(&format!("{name} {} removed", shown(Some(value))), needs_restart);
         }
-        if self.list.len() == before && old != new {
+        if self.list.len() == before {
             self.add(&format!("{name} reordered"), needs_restart);
         }
     }
 
     fn routes(&mut self, old: &[Route], new: &[Route]) {
-        let by_label = |routes: &[Route]| -> HashMap<Arc<str>, (String, String)> {
-            routes
-                .iter()
-                .map(|route| (Arc::clone(&route.label), (when_text(route), behavior_text(route))))
-                .collect()
-        };
-        let before = by_label(old);
-        let after = by_label(new);
+        let before: HashMap<_, _> = old.iter().map(|route| (&route.label, route)).collect();
+        let after: HashSet<_> = new.iter().map(|route| &route.label).collect();
         for route in new {
-            let (label, Some((when, behavior))) = (&route.label, after.get(&route.label)) else {
-                continue;
-            };
+            let label = &route.label;
             match before.get(label) {
-                None => self.push(format!("route {label} → {behavior} added")),
-                Some((was, old_behavior)) => {
+                None => self.push(format!("route {label} → {} added", behavior_text(route))),
+                // Printing thousands of unchanged routes would take most of a reload's time.
+                Some(old) if *old == route => {}
+                Some(old) => {
+                    let [was, when] = [*old, route].map(when_text);
                     if was != when {
                         self.push(format!("route {label}: when {was} → {when}"));
                     }
-                    if old_behavior != behavior {
-                        self.push(format!("route {label}: {old_behavior} → {behavior}"));
+                    let [was, behavior] = [*old, route].map(behavior_text);
+                    if was != behavior {
+                        self.push(format!("route {label}: {was} → {behavior}"));
                     }
                 }
             }
         }
-        for route in old.iter().filter(|route| !after.contains_key(&route.label)) {
+        for route in old.iter().filter(|route| !after.contains(&route.label)) {
             self.push(format!("route {} removed", route.label));
         }
         let stay = |all: &[Route]| -> Vec<_> {
             let labels = all.iter().map(|route| Arc::clone(&route.label));
-            labels.filter(|label| before.contains_key(label) && after.contains_key(label)).collect()
+            labels.filter(|label| before.contains_key(label) && after.contains(label)).collect()
         };
         if stay(old) != stay(new) {
             self.push("routes reordered");

@@ -20,6 +20,7 @@ mod events;
 mod inheritance;
 mod membership;
 mod primary;
+mod reuse;
 
 pub(crate) use events::error_event;
 pub(crate) use inheritance::{MemberState, MemberStates};

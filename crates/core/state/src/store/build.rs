@@ -62,13 +62,17 @@ impl RoutingState {
             state.built = Some(Arc::clone(&built));
             pools.insert(name.clone(), built);
         }
+        let endpoints = endpoint_pools(&pools);
         let mut before = std::mem::take(&mut self.compiled);
         let mut listeners = HashMap::with_capacity(self.config.listeners.len());
         for config in &self.config.listeners {
             let Some(live) = self.listeners.get(&config.name) else { continue };
             // Do not recompile thousands of routes because a target changed.
             let compiled = match before.remove(&config.name) {
-                Some(old) if Arc::ptr_eq(&old.config, config) || old.config == *config => old,
+                // With the new pointer, so that the next snapshot need not compare the routes.
+                Some(old) if old.config == *config => {
+                    CompiledListener { config: Arc::clone(config), ..old }
+                }
                 old => {
                     CompiledListener::new(config, old.as_ref(), &self.key_sets, self.workers, now)
                 }
@@ -81,7 +85,7 @@ impl RoutingState {
                     zones: zones
                         .and_then(|(dns, live)| DnsPools::new(dns, live, &pools, generation)),
                     tracing: self.config.tracing.as_ref().map(|tracing| tracing.sample),
-                    ..build_listener(config, live, compiled, &pools, self.identity)
+                    ..build_listener(config, live, compiled, &pools, &endpoints, self.identity)
                 }),
             );
         }
@@ -109,24 +113,29 @@ impl TargetLocation {
     }
 }
 
+/// For each wildcard pool, the pools of its endpoints. All routes that lead to it share them.
+fn endpoint_pools(pools: &HashMap<PoolName, Arc<Pool>>) -> HashMap<&PoolName, EndpointPools> {
+    let wildcards = pools.iter().filter(|(_, pool)| {
+        pool.config.discover.as_ref().is_some_and(|discover| discover.is_for_any_endpoint())
+    });
+    let with_endpoints = wildcards.map(|(name, pool)| {
+        let endpoints = pools.values().filter(|other| other.name().is_endpoint_of(name)).cloned();
+        (name, EndpointPools::new(Arc::clone(pool), endpoints.collect()))
+    });
+    with_endpoints.collect()
+}
+
 fn build_listener(
     config: &Arc<evenkeel_config::Listener>,
     live: &Arc<ListenerLive>,
     compiled: CompiledListener,
     pools: &HashMap<PoolName, Arc<Pool>>,
+    endpoints: &HashMap<&PoolName, EndpointPools>,
     identity: u64,
 ) -> ListenerView {
-    let to_pool = |name: &PoolName| {
-        let pool = pools.get(name)?;
-        let is_for_any =
-            pool.config.discover.as_ref().is_some_and(|discover| discover.is_for_any_endpoint());
-        Some(if is_for_any {
-            let endpoints =
-                pools.values().filter(|other| other.name().is_endpoint_of(name)).cloned();
-            RouteAction::EndpointPools(EndpointPools::new(Arc::clone(pool), endpoints.collect()))
-        } else {
-            RouteAction::Pool(Arc::clone(pool))
-        })
+    let to_pool = |name: &PoolName| match endpoints.get(name) {
+        Some(endpoints) => Some(RouteAction::EndpointPools(endpoints.clone())),
+        None => pools.get(name).cloned().map(RouteAction::Pool),
     };
     // The configuration check ensures that pools exist.
     let unavailable = || RouteAction::Respond { status: 503, body: Arc::from("") };

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use evenkeel_config::{JwtRule, Listener, Policies, RateLimit, Route};
 use evenkeel_http_filters::{Template, Variable};
-use evenkeel_route::RouteTable;
 
 use super::CompiledListener;
+use super::reuse::{UnchangedRoutes, route_table};
 use crate::admission::jwt::KeySets;
 use crate::admission::limits::{ConcurrencyLimit, RateLimiter};
 use crate::admission::passwords::PasswordVerifier;
@@ -48,7 +48,14 @@ impl CompiledListener {
             tokens.clone(),
             identity_headers,
         );
+        let unchanged = old.and_then(|old| UnchangedRoutes::find(config, old));
+        let default = unchanged.as_ref().map_or(default, |routes| routes.old.default.clone());
         let compile = |route: &Route| {
+            if let Some(routes) = &unchanged
+                && let Some(index) = routes.index_of(route)
+            {
+                return routes.old.filters[index].clone();
+            }
             if route.policies == nothing {
                 // One copy for thousands of routes stays in the CPU's cache.
                 return default.clone();
@@ -88,8 +95,7 @@ impl CompiledListener {
             )
         };
         let filters = config.routes().iter().map(compile).collect();
-        let whens: Vec<_> = config.routes().iter().map(|route| route.when.clone()).collect();
-        let stats = (config.http().is_some() && !whens.is_empty()).then(|| {
+        let stats = (config.http().is_some() && !config.routes().is_empty()).then(|| {
             RouteStats::new(config.routes(), workers, old.and_then(|old| old.stats.as_deref()))
         });
         Self {
@@ -103,7 +109,7 @@ impl CompiledListener {
             zones: config.dns().map(|dns| {
                 Arc::new(DnsListenerState::new(dns, old.and_then(|old| old.zones.as_deref()), now))
             }),
-            table: Arc::new(RouteTable::build(&whens)),
+            table: route_table(config, old),
             filters,
             default,
             unrouted: RouteFilters::compile(
