@@ -3,8 +3,23 @@
 
 use std::fmt;
 
+/// The value of an optional column.
+macro_rules! optional {
+    () => {
+        None
+    };
+    ($value:literal) => {
+        Some($value)
+    };
+}
+
+/// Declares one reason per row: its variant, name, statuses and meaning.
 macro_rules! reasons {
-    ($($variant:ident $text:literal $meaning:literal;)*) => {
+    ($(
+        $variant:ident $text:literal
+        [$status:literal $(, api = $api:literal)? $(, grpc = $grpc:literal)?]
+        $meaning:literal;
+    )*) => {
         /// A named cause. Its text is the same in logs, metric labels, API bodies, the
         /// `x-evenkeel-reason` header and tests.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -25,242 +40,258 @@ macro_rules! reasons {
             pub const fn meaning(self) -> &'static str {
                 match self { $(Self::$variant => $meaning,)* }
             }
+
+            /// The HTTP status (RFC 9110 §15) of a request that a listener rejects for this reason.
+            /// It is 500 for reasons that clients never see, such as changes of target status.
+            pub const fn status(self) -> u16 {
+                match self { $(Self::$variant => $status,)* }
+            }
+
+            /// The HTTP status in the admin API. `None` is an internal error there.
+            pub const fn api_status(self) -> Option<u16> {
+                match self { $(Self::$variant => optional!($($api)?),)* }
+            }
+
+            /// The gRPC status code, if it is not the one that gRPC derives from the HTTP status.
+            pub const fn grpc_code(self) -> Option<u8> {
+                match self { $(Self::$variant => optional!($($grpc)?),)* }
+            }
         }
     };
 }
 
 reasons! {
     // Normal termination of requests and connections.
-    Finished "finished" "Both sides finished normally.";
-    ClientClosed "client-closed" "The client closed the connection first.";
-    ClientReset "client-reset" "The client reset the connection, or disappeared.";
-    TargetClosed "target-closed" "The target closed the connection first.";
-    TargetReset "target-reset" "The target reset the connection.";
-    IdleTimeout "idle-timeout" "There was no data for the whole idle timeout.";
-    Draining "draining" "The listener, target or process is draining.";
-    HandedOver "handed-over" "The connection or flow was handed over to the new process during an upgrade.";
-    ClosedByAdmin "closed-by-admin" "An operator closed the connection.";
-    FlowReplaced "flow-replaced" "The UDP flow was evicted for a newer one: the listener reached max_connections, or ran out of sockets to targets.";
+    Finished "finished" [500] "Both sides finished normally.";
+    ClientClosed "client-closed" [500] "The client closed the connection first.";
+    ClientReset "client-reset" [500] "The client reset the connection, or disappeared.";
+    TargetClosed "target-closed" [500] "The target closed the connection first.";
+    TargetReset "target-reset" [502] "The target reset the connection.";
+    IdleTimeout "idle-timeout" [500] "There was no data for the whole idle timeout.";
+    Draining "draining" [503, api = 503] "The listener, target or process is draining.";
+    HandedOver "handed-over" [500] "The connection or flow was handed over to the new process during an upgrade.";
+    ClosedByAdmin "closed-by-admin" [500] "An operator closed the connection.";
+    FlowReplaced "flow-replaced" [500] "The UDP flow was evicted for a newer one: the listener reached max_connections, or ran out of sockets to targets.";
 
     // Client errors (HTTP 4xx).
-    BadRequestLine "bad-request-line" "The request line is not METHOD SP TARGET SP HTTP/1.x.";
-    DowngradeRequired "downgrade-required" "NTLM authenticates a connection, so it needs HTTP/1.1 from the client and to the target.";
-    StreamRefused "stream-refused" "An HTTP/2 stream was rejected before it became a request: its head was malformed, it exceeded a limit, or it came after a GOAWAY.";
-    TlsNotExpected "tls-not-expected" "The client uses TLS on a port for plain HTTP.";
-    PlainHttpOnTls "plain-http-on-tls" "The client uses plain HTTP on a port for TLS.";
-    ProxyHeaderBad "proxy-header-bad" "The proxy in front began the connection with a malformed PROXY header, or a UDP flow has a second one.";
-    ProxyHeaderMissing "proxy-header-missing" "The listener requires a PROXY header, but the connection began with something else.";
-    ProxyHeaderTimeout "proxy-header-timeout" "The PROXY header did not arrive in time.";
-    ProxyNotTrusted "proxy-not-trusted" "The listener requires a PROXY header, but does not trust the address that connected.";
-    ProxyNotExpected "proxy-not-expected" "The connection began with a PROXY header, which the listener does not accept from this address.";
-    TlsFailed "tls-failed" "The client does not use TLS, or supports no TLS version or cipher suite of the listener.";
-    TlsTimeout "tls-timeout" "The TLS handshake did not finish in time.";
-    CertificateRejected "certificate-rejected" "The client does not accept the listener's certificate.";
-    ClientCertificateMissing "client-certificate-missing" "The client presented no certificate, but the listener requires one.";
-    ClientCertificateRefused "client-certificate-refused" "The client's certificate is not accepted: its issuer is not trusted, or it is revoked or out of date.";
-    HandshakeFlood "handshake-flood" "Too many TLS handshakes were in progress, and this one had waited longest for its client.";
-    Misdirected "misdirected" "The request's host differs from the server name in the TLS handshake of its connection.";
-    BadFrame "bad-frame" "A connection-level protocol error: from an HTTP/2 client, from an agent on its tunnel, or in the gossip of a node.";
-    PingFlood "ping-flood" "An HTTP/2 client or an agent sent far too many pings.";
-    SettingsFlood "settings-flood" "The client changed its HTTP/2 settings far too often.";
-    PriorityFlood "priority-flood" "The client sent far more HTTP/2 priorities than requests.";
-    WindowFlood "window-flood" "The client sent far more HTTP/2 window updates than its data required.";
-    HeaderFlood "header-flood" "The compressed head of an HTTP/2 request expands to several times the allowed fields or bytes.";
-    ContinuationFlood "continuation-flood" "The client split the head of an HTTP/2 request into too many frames.";
-    DataFlood "data-flood" "The client sent too many empty HTTP/2 data frames.";
-    FrameFlood "frame-flood" "An HTTP/2 client or an agent sent too many frames without effect, such as frames of unknown types.";
-    ResetFlood "reset-flood" "The client cancelled HTTP/2 requests, or caused them to be reset, at an abusive rate.";
-    BadMethod "bad-method" "The method is not a token, or is too long.";
-    BadTarget "bad-target" "The request target has a form or a character that RFC 9112 forbids, or a path that is invalid or that servers may read in different ways.";
-    BadVersion "bad-version" "The protocol version is not HTTP/1.0 or HTTP/1.1.";
-    BadHeaderName "bad-header-name" "A field name is empty or has an invalid character.";
-    BadHeaderValue "bad-header-value" "A field value has a control character.";
-    SpaceBeforeColon "space-before-colon" "There is white space between a field name and its colon.";
-    FoldedHeader "folded-header" "A field continues on a second line (obs-fold).";
-    BareLineFeed "bare-line-feed" "A line ends in LF without CR.";
-    BareCarriageReturn "bare-carriage-return" "A CR is not followed by LF.";
-    ConflictingFraming "conflicting-framing" "Content-Length and Transfer-Encoding are both present.";
-    BadContentLength "bad-content-length" "Content-Length is repeated, signed, a list, too large or not a number.";
-    BadTransferEncoding "bad-transfer-encoding" "Transfer-Encoding does not end in exactly one 'chunked', or is used with HTTP/1.0.";
-    UnsupportedCoding "unsupported-coding" "Transfer-Encoding has codings other than 'chunked'.";
-    BadChunk "bad-chunk" "A chunk size, extension or end is malformed.";
-    BadTrailer "bad-trailer" "A trailer field is malformed, or would change where the message ends.";
-    MissingHost "missing-host" "An HTTP/1.1 request has no Host.";
-    BadHost "bad-host" "Host is repeated, malformed, or contradicts the request target.";
-    BadExpect "bad-expect" "Expect asks for something other than 100-continue.";
-    HeadTooLarge "head-too-large" "The request head exceeds the listener's max_head_bytes.";
-    TooManyHeaders "too-many-headers" "The request has more fields than the listener's max_headers.";
-    TargetTooLong "target-too-long" "The request target exceeds its length limit.";
-    BodyTooLarge "body-too-large" "The body exceeds its size limit.";
-    HeaderTimeout "header-timeout" "The request head did not arrive in time.";
-    BodyTimeout "body-timeout" "The request body stalled for too long.";
-    MethodRefused "method-refused" "CONNECT and TRACE are not proxied.";
-    AddressDenied "address-denied" "The listener or the route does not allow the client's address.";
-    BadSource "bad-source" "The datagram came from a broadcast, multicast or unspecified address, or from port 0.";
-    BadQuery "bad-query" "The DNS message is malformed, is not a query, or asks for something that is not supported.";
-    ZoneUnknown "zone-unknown" "The DNS query is for a name outside of the listener's zones.";
-    NameUnknown "name-unknown" "The DNS query is for a name that its zone does not have.";
-    DatagramTooLarge "datagram-too-large" "The datagram is too large for the network path to its receiver.";
-    RateLimited "rate-limited" "The client has made more requests than its rate limit allows.";
-    CredentialsMissing "credentials-missing" "The route requires a password or a token, and the request has none.";
-    CredentialsRefused "credentials-refused" "The user name or the password is wrong.";
-    AuthRefused "auth-refused" "The route's authentication service denied the request, and its response was sent to the client.";
-    AuthFailed "auth-failed" "The route's authentication service gave no valid response in time, so the request is rejected.";
-    FilterAnswered "filter-answered" "A filter of the route responded to the request itself.";
-    FilterFailed "filter-failed" "A filter of the route gave no valid response in time, so the request is rejected.";
-    CredentialsRepeated "credentials-repeated" "The request has two Authorization fields, and a target might use the one that was not verified.";
-    TokenMalformed "token-malformed" "The token is not a signed JSON Web Token, or is too long.";
-    TokenUntrusted "token-untrusted" "The token is not signed by one of the accepted keys, or with an algorithm that is not allowed.";
-    TokenKeyUnknown "token-key-unknown" "The token names a key that is not among the accepted ones.";
-    TokenExpired "token-expired" "The token has expired, or has no expiry time.";
-    TokenEarly "token-early" "The token is not valid yet.";
-    TokenMisdirected "token-misdirected" "The token comes from another issuer, or is meant for another service.";
-    ClaimsMissing "claims-missing" "The token lacks claims that the route requires.";
-    RouteFull "route-full" "The route has reached max_requests.";
-    AgentRefused "agent-refused" "The agent's token is missing or wrong.";
-    TooManyTunnels "too-many-tunnels" "The agent, or its address, has reached the limit on tunnels to this process.";
-    EndpointDenied "endpoint-denied" "The token, its tenant or the client certificate does not permit this endpoint.";
-    EndpointUnknown "endpoint-unknown" "No pool discovers agents for the endpoint that the agent wants to serve.";
-    EndpointMissing "endpoint-missing" "The request names no endpoint, either in x-piko-endpoint or in its host.";
-    RouteResponse "route-response" "A route responded directly, without a target.";
-    NoRoute "no-route" "No route matches, and the listener has no default pool.";
+    BadRequestLine "bad-request-line" [400] "The request line is not METHOD SP TARGET SP HTTP/1.x.";
+    DowngradeRequired "downgrade-required" [505] "NTLM authenticates a connection, so it needs HTTP/1.1 from the client and to the target.";
+    StreamRefused "stream-refused" [400] "An HTTP/2 stream was rejected before it became a request: its head was malformed, it exceeded a limit, or it came after a GOAWAY.";
+    TlsNotExpected "tls-not-expected" [400] "The client uses TLS on a port for plain HTTP.";
+    PlainHttpOnTls "plain-http-on-tls" [400] "The client uses plain HTTP on a port for TLS.";
+    ProxyHeaderBad "proxy-header-bad" [400] "The proxy in front began the connection with a malformed PROXY header, or a UDP flow has a second one.";
+    ProxyHeaderMissing "proxy-header-missing" [400] "The listener requires a PROXY header, but the connection began with something else.";
+    ProxyHeaderTimeout "proxy-header-timeout" [408] "The PROXY header did not arrive in time.";
+    ProxyNotTrusted "proxy-not-trusted" [403] "The listener requires a PROXY header, but does not trust the address that connected.";
+    ProxyNotExpected "proxy-not-expected" [400] "The connection began with a PROXY header, which the listener does not accept from this address.";
+    TlsFailed "tls-failed" [500] "The client does not use TLS, or supports no TLS version or cipher suite of the listener.";
+    TlsTimeout "tls-timeout" [500] "The TLS handshake did not finish in time.";
+    CertificateRejected "certificate-rejected" [500] "The client does not accept the listener's certificate.";
+    ClientCertificateMissing "client-certificate-missing" [500] "The client presented no certificate, but the listener requires one.";
+    ClientCertificateRefused "client-certificate-refused" [500] "The client's certificate is not accepted: its issuer is not trusted, or it is revoked or out of date.";
+    HandshakeFlood "handshake-flood" [500] "Too many TLS handshakes were in progress, and this one had waited longest for its client.";
+    Misdirected "misdirected" [421] "The request's host differs from the server name in the TLS handshake of its connection.";
+    BadFrame "bad-frame" [500] "A connection-level protocol error: from an HTTP/2 client, from an agent on its tunnel, or in the gossip of a node.";
+    PingFlood "ping-flood" [500] "An HTTP/2 client or an agent sent far too many pings.";
+    SettingsFlood "settings-flood" [500] "The client changed its HTTP/2 settings far too often.";
+    PriorityFlood "priority-flood" [500] "The client sent far more HTTP/2 priorities than requests.";
+    WindowFlood "window-flood" [500] "The client sent far more HTTP/2 window updates than its data required.";
+    HeaderFlood "header-flood" [500] "The compressed head of an HTTP/2 request expands to several times the allowed fields or bytes.";
+    ContinuationFlood "continuation-flood" [500] "The client split the head of an HTTP/2 request into too many frames.";
+    DataFlood "data-flood" [500] "The client sent too many empty HTTP/2 data frames.";
+    FrameFlood "frame-flood" [500] "An HTTP/2 client or an agent sent too many frames without effect, such as frames of unknown types.";
+    ResetFlood "reset-flood" [500] "The client cancelled HTTP/2 requests, or caused them to be reset, at an abusive rate.";
+    BadMethod "bad-method" [400] "The method is not a token, or is too long.";
+    BadTarget "bad-target" [400] "The request target has a form or a character that RFC 9112 forbids, or a path that is invalid or that servers may read in different ways.";
+    BadVersion "bad-version" [505] "The protocol version is not HTTP/1.0 or HTTP/1.1.";
+    BadHeaderName "bad-header-name" [400] "A field name is empty or has an invalid character.";
+    BadHeaderValue "bad-header-value" [400] "A field value has a control character.";
+    SpaceBeforeColon "space-before-colon" [400] "There is white space between a field name and its colon.";
+    FoldedHeader "folded-header" [400] "A field continues on a second line (obs-fold).";
+    BareLineFeed "bare-line-feed" [400] "A line ends in LF without CR.";
+    BareCarriageReturn "bare-carriage-return" [400] "A CR is not followed by LF.";
+    ConflictingFraming "conflicting-framing" [400] "Content-Length and Transfer-Encoding are both present.";
+    BadContentLength "bad-content-length" [400] "Content-Length is repeated, signed, a list, too large or not a number.";
+    BadTransferEncoding "bad-transfer-encoding" [400] "Transfer-Encoding does not end in exactly one 'chunked', or is used with HTTP/1.0.";
+    UnsupportedCoding "unsupported-coding" [501] "Transfer-Encoding has codings other than 'chunked'.";
+    BadChunk "bad-chunk" [400] "A chunk size, extension or end is malformed.";
+    BadTrailer "bad-trailer" [400] "A trailer field is malformed, or would change where the message ends.";
+    MissingHost "missing-host" [400] "An HTTP/1.1 request has no Host.";
+    BadHost "bad-host" [400] "Host is repeated, malformed, or contradicts the request target.";
+    BadExpect "bad-expect" [417] "Expect asks for something other than 100-continue.";
+    HeadTooLarge "head-too-large" [431, grpc = 8] "The request head exceeds the listener's max_head_bytes.";
+    TooManyHeaders "too-many-headers" [431, grpc = 8] "The request has more fields than the listener's max_headers.";
+    TargetTooLong "target-too-long" [414] "The request target exceeds its length limit.";
+    BodyTooLarge "body-too-large" [413, api = 413] "The body exceeds its size limit.";
+    HeaderTimeout "header-timeout" [408] "The request head did not arrive in time.";
+    BodyTimeout "body-timeout" [408, api = 408] "The request body stalled for too long.";
+    MethodRefused "method-refused" [405] "CONNECT and TRACE are not proxied.";
+    AddressDenied "address-denied" [403] "The listener or the route does not allow the client's address.";
+    BadSource "bad-source" [500] "The datagram came from a broadcast, multicast or unspecified address, or from port 0.";
+    BadQuery "bad-query" [500] "The DNS message is malformed, is not a query, or asks for something that is not supported.";
+    ZoneUnknown "zone-unknown" [500] "The DNS query is for a name outside of the listener's zones.";
+    NameUnknown "name-unknown" [500] "The DNS query is for a name that its zone does not have.";
+    DatagramTooLarge "datagram-too-large" [500] "The datagram is too large for the network path to its receiver.";
+    RateLimited "rate-limited" [429] "The client has made more requests than its rate limit allows.";
+    CredentialsMissing "credentials-missing" [401] "The route requires a password or a token, and the request has none.";
+    CredentialsRefused "credentials-refused" [401] "The user name or the password is wrong.";
+    AuthRefused "auth-refused" [403] "The route's authentication service denied the request, and its response was sent to the client.";
+    AuthFailed "auth-failed" [503] "The route's authentication service gave no valid response in time, so the request is rejected.";
+    FilterAnswered "filter-answered" [403] "A filter of the route responded to the request itself.";
+    FilterFailed "filter-failed" [503] "A filter of the route gave no valid response in time, so the request is rejected.";
+    CredentialsRepeated "credentials-repeated" [400] "The request has two Authorization fields, and a target might use the one that was not verified.";
+    TokenMalformed "token-malformed" [401] "The token is not a signed JSON Web Token, or is too long.";
+    TokenUntrusted "token-untrusted" [401] "The token is not signed by one of the accepted keys, or with an algorithm that is not allowed.";
+    TokenKeyUnknown "token-key-unknown" [401] "The token names a key that is not among the accepted ones.";
+    TokenExpired "token-expired" [401] "The token has expired, or has no expiry time.";
+    TokenEarly "token-early" [401] "The token is not valid yet.";
+    TokenMisdirected "token-misdirected" [401] "The token comes from another issuer, or is meant for another service.";
+    ClaimsMissing "claims-missing" [403] "The token lacks claims that the route requires.";
+    RouteFull "route-full" [503] "The route has reached max_requests.";
+    AgentRefused "agent-refused" [401] "The agent's token is missing or wrong.";
+    TooManyTunnels "too-many-tunnels" [409] "The agent, or its address, has reached the limit on tunnels to this process.";
+    EndpointDenied "endpoint-denied" [401] "The token, its tenant or the client certificate does not permit this endpoint.";
+    EndpointUnknown "endpoint-unknown" [503] "No pool discovers agents for the endpoint that the agent wants to serve.";
+    EndpointMissing "endpoint-missing" [400] "The request names no endpoint, either in x-piko-endpoint or in its host.";
+    RouteResponse "route-response" [500] "A route responded directly, without a target.";
+    NoRoute "no-route" [404] "No route matches, and the listener has no default pool.";
 
     // Proxy and target errors (HTTP 5xx, TCP reset).
-    KeysMissing "keys-missing" "The keys for verifying tokens have not been loaded yet.";
-    ListenerFull "listener-full" "The listener has reached max_connections.";
-    NoTarget "no-target" "The pool has no available target.";
-    BreakerOpen "breaker-open" "The circuit breakers of all available targets are open.";
-    QueueFull "queue-full" "All targets are at their limits, and the queue is full.";
-    QueueTimeout "queue-timeout" "No target became free within queue_timeout.";
-    ConnectRefused "connect-refused" "The target refused the connection.";
-    ConnectTimeout "connect-timeout" "The target did not accept the connection or finish the TLS handshake within the connect timeout.";
-    ConnectFailed "connect-failed" "The connection to the target failed with an error that has no more specific reason.";
-    Unreachable "unreachable" "There is no route to the target.";
-    ConnectForbidden "connect-forbidden" "A firewall rule of this machine, or the permissions of a unix socket, forbid the connection.";
-    SourceForbidden "source-forbidden" "The process may not connect from its clients' addresses: it lacks the capability CAP_NET_ADMIN.";
-    SourceNotLocal "source-not-local" "The pool's source is not an address of this machine.";
-    NotResolved "not-resolved" "The target's name has no address.";
-    TlsVerifyFailed "tls-verify-failed" "The target's certificate could not be verified.";
-    TlsHandshakeFailed "tls-handshake-failed" "The target does not support TLS as the pool is configured for it, or rejects the pool's certificate.";
-    TlsBroken "tls-broken" "The target ended TLS with an alert, for example because it requires a client certificate, or its data was corrupted.";
-    ProtocolMismatch "protocol-mismatch" "The target does not support HTTP/2, although its pool is configured for it.";
-    TargetBusy "target-busy" "The target asked for fewer HTTP/2 requests (ENHANCE_YOUR_CALM).";
-    AgentGone "agent-gone" "The agent has lost its connection to the balancer.";
-    LinkFailed "link-failed" "This node cannot reach another node, although that one is running. It does not count against the agents there.";
-    LocalPortsExhausted "local-ports-exhausted" "No local port was free for a connection to the target.";
-    RequestTimeout "request-timeout" "The target did not respond within the response timeout.";
-    DeadlineExceeded "deadline-exceeded" "The deadline of the client's gRPC call has passed.";
-    TargetClosedEarly "target-closed-early" "The target closed the connection before its response was complete.";
-    BadResponse "bad-response" "The target's response is not valid HTTP, or has contradictory framing.";
-    AnswerHeadTooLarge "answer-head-too-large" "The head of the target's response exceeds the pool's max_head_bytes.";
-    AnswerTooManyHeaders "answer-too-many-headers" "The target's response has more fields than the pool's max_headers.";
-    Loop "loop" "A request returned to the listener that had forwarded it, or a TCP or UDP target leads back to a listener of this process.";
-    UnexpectedAnswer "unexpected-answer" "A target sent a datagram that belongs to no flow, such as a late reply.";
-    NodeJoined "node-joined" "A node joined the cluster.";
-    NodeUnreachable "node-unreachable" "A node does not respond, refuses connections, or has a different key.";
-    NodeLeft "node-left" "A node shut down and left the cluster.";
-    NodeNameTaken "node-name-taken" "An older node of the cluster has the same name.";
-    Moved "moved" "A tunnel of an agent was moved to another node.";
-    LandingRefused "landing-refused" "No destination node accepted the agent.";
-    LandingUnreachable "landing-unreachable" "The agent could not connect to the destination node.";
-    LandingUnhealthy "landing-unhealthy" "The destination node did not confirm that it can reach the agent.";
-    AgentTooHeavy "agent-too-heavy" "An agent stays at an overloaded node, because it would overload any other one.";
-    TunnelLost "tunnel-lost" "The tunnel to an agent broke, or its peer stopped responding.";
-    TunnelRetired "tunnel-retired" "The agent accepts no new streams on this tunnel.";
-    TunnelFull "tunnel-full" "The tunnel to an agent has reached its stream limit.";
-    DatagramDropped "datagram-dropped" "The tunnel peer reads datagrams more slowly than they arrive, and the queue is full.";
-    StreamReset "stream-reset" "The tunnel peer reset a stream.";
-    BadStream "bad-stream" "The tunnel peer used a stream that it may not open, that already exists, or that it had finished.";
-    BadOffset "bad-offset" "The tunnel peer acknowledged data that was never sent, or requested data that it had already acknowledged.";
-    BadWebSocket "bad-websocket" "The tunnel peer violated the WebSocket protocol.";
-    TextMessage "text-message" "The tunnel peer sent a WebSocket text message, but tunnels use only binary messages.";
-    WindowExceeded "window-exceeded" "The tunnel peer sent more data than its flow-control window allows.";
-    TargetFailed "target-failed" "The target responded with a server error.";
-    TargetDown "target-down" "Probes marked the target as down, and its pool has `health.close_on_down`.";
-    WriteTimeout "write-timeout" "The receiver accepted no data for too long.";
-    Overloaded "overloaded" "The process has run out of memory, descriptors or another shared resource.";
-    Internal "internal" "A bug in Evenkeel. It aborted this request, but the process continues.";
+    KeysMissing "keys-missing" [503] "The keys for verifying tokens have not been loaded yet.";
+    ListenerFull "listener-full" [503] "The listener has reached max_connections.";
+    NoTarget "no-target" [503] "The pool has no available target.";
+    BreakerOpen "breaker-open" [503] "The circuit breakers of all available targets are open.";
+    QueueFull "queue-full" [503] "All targets are at their limits, and the queue is full.";
+    QueueTimeout "queue-timeout" [503] "No target became free within queue_timeout.";
+    ConnectRefused "connect-refused" [503] "The target refused the connection.";
+    ConnectTimeout "connect-timeout" [504] "The target did not accept the connection or finish the TLS handshake within the connect timeout.";
+    ConnectFailed "connect-failed" [503] "The connection to the target failed with an error that has no more specific reason.";
+    Unreachable "unreachable" [503] "There is no route to the target.";
+    ConnectForbidden "connect-forbidden" [503] "A firewall rule of this machine, or the permissions of a unix socket, forbid the connection.";
+    SourceForbidden "source-forbidden" [503] "The process may not connect from its clients' addresses: it lacks the capability CAP_NET_ADMIN.";
+    SourceNotLocal "source-not-local" [503] "The pool's source is not an address of this machine.";
+    NotResolved "not-resolved" [503] "The target's name has no address.";
+    TlsVerifyFailed "tls-verify-failed" [502] "The target's certificate could not be verified.";
+    TlsHandshakeFailed "tls-handshake-failed" [502] "The target does not support TLS as the pool is configured for it, or rejects the pool's certificate.";
+    TlsBroken "tls-broken" [502] "The target ended TLS with an alert, for example because it requires a client certificate, or its data was corrupted.";
+    ProtocolMismatch "protocol-mismatch" [502] "The target does not support HTTP/2, although its pool is configured for it.";
+    TargetBusy "target-busy" [503] "The target asked for fewer HTTP/2 requests (ENHANCE_YOUR_CALM).";
+    AgentGone "agent-gone" [503] "The agent has lost its connection to the balancer.";
+    LinkFailed "link-failed" [503] "This node cannot reach another node, although that one is running. It does not count against the agents there.";
+    LocalPortsExhausted "local-ports-exhausted" [503] "No local port was free for a connection to the target.";
+    RequestTimeout "request-timeout" [504] "The target did not respond within the response timeout.";
+    DeadlineExceeded "deadline-exceeded" [504, grpc = 4] "The deadline of the client's gRPC call has passed.";
+    TargetClosedEarly "target-closed-early" [502] "The target closed the connection before its response was complete.";
+    BadResponse "bad-response" [502] "The target's response is not valid HTTP, or has contradictory framing.";
+    AnswerHeadTooLarge "answer-head-too-large" [502] "The head of the target's response exceeds the pool's max_head_bytes.";
+    AnswerTooManyHeaders "answer-too-many-headers" [502] "The target's response has more fields than the pool's max_headers.";
+    Loop "loop" [508] "A request returned to the listener that had forwarded it, or a TCP or UDP target leads back to a listener of this process.";
+    UnexpectedAnswer "unexpected-answer" [500] "A target sent a datagram that belongs to no flow, such as a late reply.";
+    NodeJoined "node-joined" [500] "A node joined the cluster.";
+    NodeUnreachable "node-unreachable" [500, api = 502] "A node does not respond, refuses connections, or has a different key.";
+    NodeLeft "node-left" [500] "A node shut down and left the cluster.";
+    NodeNameTaken "node-name-taken" [500] "An older node of the cluster has the same name.";
+    Moved "moved" [500] "A tunnel of an agent was moved to another node.";
+    LandingRefused "landing-refused" [500, api = 409] "No destination node accepted the agent.";
+    LandingUnreachable "landing-unreachable" [500, api = 409] "The agent could not connect to the destination node.";
+    LandingUnhealthy "landing-unhealthy" [500, api = 409] "The destination node did not confirm that it can reach the agent.";
+    AgentTooHeavy "agent-too-heavy" [500] "An agent stays at an overloaded node, because it would overload any other one.";
+    TunnelLost "tunnel-lost" [502] "The tunnel to an agent broke, or its peer stopped responding.";
+    TunnelRetired "tunnel-retired" [503] "The agent accepts no new streams on this tunnel.";
+    TunnelFull "tunnel-full" [503] "The tunnel to an agent has reached its stream limit.";
+    DatagramDropped "datagram-dropped" [503] "The tunnel peer reads datagrams more slowly than they arrive, and the queue is full.";
+    StreamReset "stream-reset" [502] "The tunnel peer reset a stream.";
+    BadStream "bad-stream" [500] "The tunnel peer used a stream that it may not open, that already exists, or that it had finished.";
+    BadOffset "bad-offset" [500] "The tunnel peer acknowledged data that was never sent, or requested data that it had already acknowledged.";
+    BadWebSocket "bad-websocket" [500] "The tunnel peer violated the WebSocket protocol.";
+    TextMessage "text-message" [500] "The tunnel peer sent a WebSocket text message, but tunnels use only binary messages.";
+    WindowExceeded "window-exceeded" [500] "The tunnel peer sent more data than its flow-control window allows.";
+    TargetFailed "target-failed" [502] "The target responded with a server error.";
+    TargetDown "target-down" [502] "Probes marked the target as down, and its pool has `health.close_on_down`.";
+    WriteTimeout "write-timeout" [504] "The receiver accepted no data for too long.";
+    Overloaded "overloaded" [503, api = 503] "The process has run out of memory, descriptors or another shared resource.";
+    Internal "internal" [500] "A bug in Evenkeel. It aborted this request, but the process continues.";
 
     // Changes of target status.
-    ProbeSucceeded "probe-succeeded" "Enough consecutive probes succeeded.";
-    Served "served" "The target served a client for the first time.";
-    ProbeRefused "probe-refused" "Probes found the port closed.";
-    ProbeTimeout "probe-timeout" "Probes got no response in time.";
-    ProbeStatus "probe-status" "Probes got an unexpected HTTP status.";
-    ProbeBody "probe-body" "Probes got a body without the expected text.";
-    ProbeNotServing "probe-not-serving" "The target's health service reports that the gRPC service is not serving.";
-    ProbeUnknownService "probe-unknown-service" "The target's health service does not know the gRPC service that probes ask for.";
-    ProbeUnimplemented "probe-unimplemented" "The target does not implement grpc.health.v1, which probes call.";
-    ProbeNotReady "probe-not-ready" "The target responded to probes that it is not ready: it is starting, loading its data, or full.";
-    ProbeWrongRole "probe-wrong-role" "The target does not have the replication role that its pool's probes expect.";
-    SeveralPrimaries "several-primaries" "Several targets of a pool claim to be the primary; only one of them is used.";
-    PrimariesResolved "primaries-resolved" "At most one target of a pool claims to be the primary again.";
-    ProbeLogin "probe-login" "The target does not accept the user or the password of probes.";
-    ProbeCommand "probe-command" "The program that probes the target reported a failure, or could not be run.";
-    ProbeFailed "probe-failed" "Probes failed in another way.";
-    ConnectErrors "connect-errors" "Too many consecutive connect errors in real traffic.";
-    BrokenAnswers "broken-answers" "Too many consecutive responses in real traffic were incomplete, invalid or missing.";
-    ErrorShare "error-share" "The share of server errors among the responses was too high.";
-    SlowAnswers "slow-answers" "Too many responses of the target were too slow.";
-    Trial "trial" "The target's circuit breaker is half-open: a few trial requests test whether it works again.";
-    TrialsServed "trials-served" "The target served its trial requests, and its circuit breaker closed.";
-    TrialsFailed "trials-failed" "The target failed a trial request, and its circuit breaker is open again.";
-    EjectionOver "ejection-over" "The ejection has ended; the target is tried again.";
-    Recovered "recovered" "The target works again; it had stayed in use while failing in real traffic.";
-    PeerSilent "peer-silent" "The node that held a virtual router's addresses stopped advertising, or left.";
-    PeerPreferred "peer-preferred" "A node with a higher priority has a virtual router's addresses.";
-    Unfit "unfit" "This node cannot serve the clients of a virtual router: a pool lacks targets, a worker is stalled, or the check fails.";
-    InterfaceDown "interface-down" "The network interface of a virtual router is down, or has no carrier.";
-    GivenUp "given-up" "An operator made this node give up a virtual router's addresses.";
-    NodeDrained "node-drained" "An operator is draining a node: its agents move to other nodes.";
-    NodeStopping "node-stopping" "A node is stopping or being upgraded, and asks its agents to reconnect.";
-    NodeRefuses "node-refuses" "A node refused a connection to its cluster port: its process has probably ended.";
-    NodeSilent "node-silent" "A node does not respond: it hangs, is cut off from the network, or has a different key.";
-    CpuShort "cpu-short" "A node is short of CPU.";
-    MemoryShort "memory-short" "A node is short of memory.";
-    NetworkShort "network-short" "A node uses too much of its bandwidth.";
-    NoListener "no-listener" "A node accepts no agents, because it has no listener for them.";
-    WarmingUp "warming-up" "A node started recently, and for now accepts only agents that must move.";
-    RebalanceOff "rebalance-off" "A node accepts only agents that must move, because rebalancing is off.";
-    PolicyChanged "policy-changed" "The pool's health policy has changed, and the earlier health state no longer applies.";
-    Added "added" "The target was added.";
-    Removed "removed" "The target was removed.";
-    Delisted "delisted" "The pool's discovery source no longer lists the target: it finishes its work in flight, and gets no new work.";
-    Enabled "enabled" "An operator enabled the target.";
-    Disabled "disabled" "An operator disabled the target.";
-    Drained "drained" "An operator is draining the target: it gets no new work.";
-    WeightChanged "weight-changed" "The target's weight changed.";
-    Resolved "resolved" "The target's name has an address again, or a name server confirms its addresses again.";
-    CertificateRenewed "certificate-renewed" "A certificate file has a new certificate, which is now in use.";
-    CertificateBroken "certificate-broken" "A certificate file cannot be used; its last valid content stays in use.";
-    CertificateExpires "certificate-expires" "A certificate in use expires soon, or has expired.";
-    KeysRenewed "keys-renewed" "The keys for verifying tokens were loaded, and are in use.";
-    KeysSkipped "keys-skipped" "Some keys of a key set cannot verify tokens; the others are in use.";
-    KeysFailed "keys-failed" "The keys for verifying tokens cannot be read; the last valid keys, if any, stay in use.";
-    DiscoveryFailed "discovery-failed" "A pool's discovery source cannot be read; the last known targets stay in use.";
-    DiscoveryHeld "discovery-held" "A pool's discovery source lists suspiciously few targets, so none was removed.";
-    DiscoveryRecovered "discovery-recovered" "A pool's discovery source works again.";
-    CollectorFailed "collector-failed" "The collector does not accept traces or metrics; undelivered data is dropped.";
-    CollectorRecovered "collector-recovered" "The collector accepts traces or metrics again.";
-    NameGone "name-gone" "Name servers report that the target's name does not exist or has no address; its last addresses stay in use.";
-    NameUnanswered "name-unanswered" "No name server gives a valid response for the target's name; its last addresses stay in use.";
+    ProbeSucceeded "probe-succeeded" [500] "Enough consecutive probes succeeded.";
+    Served "served" [500] "The target served a client for the first time.";
+    ProbeRefused "probe-refused" [500] "Probes found the port closed.";
+    ProbeTimeout "probe-timeout" [500] "Probes got no response in time.";
+    ProbeStatus "probe-status" [500] "Probes got an unexpected HTTP status.";
+    ProbeBody "probe-body" [500] "Probes got a body without the expected text.";
+    ProbeNotServing "probe-not-serving" [500] "The target's health service reports that the gRPC service is not serving.";
+    ProbeUnknownService "probe-unknown-service" [500] "The target's health service does not know the gRPC service that probes ask for.";
+    ProbeUnimplemented "probe-unimplemented" [500] "The target does not implement grpc.health.v1, which probes call.";
+    ProbeNotReady "probe-not-ready" [500] "The target responded to probes that it is not ready: it is starting, loading its data, or full.";
+    ProbeWrongRole "probe-wrong-role" [500] "The target does not have the replication role that its pool's probes expect.";
+    SeveralPrimaries "several-primaries" [500] "Several targets of a pool claim to be the primary; only one of them is used.";
+    PrimariesResolved "primaries-resolved" [500] "At most one target of a pool claims to be the primary again.";
+    ProbeLogin "probe-login" [500] "The target does not accept the user or the password of probes.";
+    ProbeCommand "probe-command" [500] "The program that probes the target reported a failure, or could not be run.";
+    ProbeFailed "probe-failed" [500] "Probes failed in another way.";
+    ConnectErrors "connect-errors" [500] "Too many consecutive connect errors in real traffic.";
+    BrokenAnswers "broken-answers" [500] "Too many consecutive responses in real traffic were incomplete, invalid or missing.";
+    ErrorShare "error-share" [500] "The share of server errors among the responses was too high.";
+    SlowAnswers "slow-answers" [500] "Too many responses of the target were too slow.";
+    Trial "trial" [500] "The target's circuit breaker is half-open: a few trial requests test whether it works again.";
+    TrialsServed "trials-served" [500] "The target served its trial requests, and its circuit breaker closed.";
+    TrialsFailed "trials-failed" [500] "The target failed a trial request, and its circuit breaker is open again.";
+    EjectionOver "ejection-over" [500] "The ejection has ended; the target is tried again.";
+    Recovered "recovered" [500] "The target works again; it had stayed in use while failing in real traffic.";
+    PeerSilent "peer-silent" [500] "The node that held a virtual router's addresses stopped advertising, or left.";
+    PeerPreferred "peer-preferred" [500] "A node with a higher priority has a virtual router's addresses.";
+    Unfit "unfit" [500] "This node cannot serve the clients of a virtual router: a pool lacks targets, a worker is stalled, or the check fails.";
+    InterfaceDown "interface-down" [500] "The network interface of a virtual router is down, or has no carrier.";
+    GivenUp "given-up" [500] "An operator made this node give up a virtual router's addresses.";
+    NodeDrained "node-drained" [500] "An operator is draining a node: its agents move to other nodes.";
+    NodeStopping "node-stopping" [500] "A node is stopping or being upgraded, and asks its agents to reconnect.";
+    NodeRefuses "node-refuses" [500] "A node refused a connection to its cluster port: its process has probably ended.";
+    NodeSilent "node-silent" [500] "A node does not respond: it hangs, is cut off from the network, or has a different key.";
+    CpuShort "cpu-short" [500] "A node is short of CPU.";
+    MemoryShort "memory-short" [500] "A node is short of memory.";
+    NetworkShort "network-short" [500] "A node uses too much of its bandwidth.";
+    NoListener "no-listener" [500] "A node accepts no agents, because it has no listener for them.";
+    WarmingUp "warming-up" [500] "A node started recently, and for now accepts only agents that must move.";
+    RebalanceOff "rebalance-off" [500] "A node accepts only agents that must move, because rebalancing is off.";
+    PolicyChanged "policy-changed" [500] "The pool's health policy has changed, and the earlier health state no longer applies.";
+    Added "added" [500] "The target was added.";
+    Removed "removed" [500] "The target was removed.";
+    Delisted "delisted" [500] "The pool's discovery source no longer lists the target: it finishes its work in flight, and gets no new work.";
+    Enabled "enabled" [500] "An operator enabled the target.";
+    Disabled "disabled" [500] "An operator disabled the target.";
+    Drained "drained" [500] "An operator is draining the target: it gets no new work.";
+    WeightChanged "weight-changed" [500] "The target's weight changed.";
+    Resolved "resolved" [500] "The target's name has an address again, or a name server confirms its addresses again.";
+    CertificateRenewed "certificate-renewed" [500] "A certificate file has a new certificate, which is now in use.";
+    CertificateBroken "certificate-broken" [500] "A certificate file cannot be used; its last valid content stays in use.";
+    CertificateExpires "certificate-expires" [500] "A certificate in use expires soon, or has expired.";
+    KeysRenewed "keys-renewed" [500] "The keys for verifying tokens were loaded, and are in use.";
+    KeysSkipped "keys-skipped" [500] "Some keys of a key set cannot verify tokens; the others are in use.";
+    KeysFailed "keys-failed" [500] "The keys for verifying tokens cannot be read; the last valid keys, if any, stay in use.";
+    DiscoveryFailed "discovery-failed" [500] "A pool's discovery source cannot be read; the last known targets stay in use.";
+    DiscoveryHeld "discovery-held" [500] "A pool's discovery source lists suspiciously few targets, so none was removed.";
+    DiscoveryRecovered "discovery-recovered" [500] "A pool's discovery source works again.";
+    CollectorFailed "collector-failed" [500] "The collector does not accept traces or metrics; undelivered data is dropped.";
+    CollectorRecovered "collector-recovered" [500] "The collector accepts traces or metrics again.";
+    NameGone "name-gone" [500] "Name servers report that the target's name does not exist or has no address; its last addresses stay in use.";
+    NameUnanswered "name-unanswered" [500] "No name server gives a valid response for the target's name; its last addresses stay in use.";
 
     // Rejections by the control plane.
-    BadConfig "bad-config" "The configuration has problems; nothing was changed.";
-    BindFailed "bind-failed" "An address could not be bound; nothing was changed.";
-    NotFound "not-found" "There is nothing with this name.";
-    AlreadyExists "already-exists" "There is already something with this name.";
-    BadInput "bad-input" "The request's body or parameters are malformed.";
-    Unauthorized "unauthorized" "The admin token is missing or wrong.";
-    Forbidden "forbidden" "The request comes from another web origin.";
-    Conflict "conflict" "The configuration has changed since it was read.";
-    UpgradeFailed "upgrade-failed" "The new process failed to start serving, so this one keeps serving.";
-    SaveFailed "save-failed" "The change is in effect, but could not be written to the file.";
-    NotConfirmed "not-confirmed" "The configuration was not confirmed in time.";
-    NeedsRestart "needs-restart" "The change takes effect only after a restart.";
-    BadContentType "bad-content-type" "The body has the wrong content type.";
-    WrongMethod "wrong-method" "The path exists, but does not support this method.";
-    Starting "starting" "The process is not ready yet.";
+    BadConfig "bad-config" [500, api = 422] "The configuration has problems; nothing was changed.";
+    BindFailed "bind-failed" [500, api = 409] "An address could not be bound; nothing was changed.";
+    NotFound "not-found" [404, api = 404] "There is nothing with this name.";
+    AlreadyExists "already-exists" [409, api = 409] "There is already something with this name.";
+    BadInput "bad-input" [400, api = 400] "The request's body or parameters are malformed.";
+    Unauthorized "unauthorized" [401, api = 401] "The admin token is missing or wrong.";
+    Forbidden "forbidden" [403, api = 403] "The request comes from another web origin.";
+    Conflict "conflict" [409, api = 412] "The configuration has changed since it was read.";
+    UpgradeFailed "upgrade-failed" [500] "The new process failed to start serving, so this one keeps serving.";
+    SaveFailed "save-failed" [500] "The change is in effect, but could not be written to the file.";
+    NotConfirmed "not-confirmed" [500, api = 409] "The configuration was not confirmed in time.";
+    NeedsRestart "needs-restart" [500, api = 409] "The change takes effect only after a restart.";
+    BadContentType "bad-content-type" [415, api = 415] "The body has the wrong content type.";
+    WrongMethod "wrong-method" [405, api = 405] "The path exists, but does not support this method.";
+    Starting "starting" [503, api = 503] "The process is not ready yet.";
 }
 
 impl Reason {
@@ -362,6 +393,8 @@ mod tests {
             assert!(seen.insert(reason.as_str()), "{reason} twice");
             assert!(reason.as_str().bytes().all(|b| b.is_ascii_lowercase() || b == b'-'));
             assert!(reason.meaning().ends_with('.'));
+            assert!((400..600).contains(&reason.status()), "{reason}");
+            assert!(reason.api_status().is_none_or(|status| (400..600).contains(&status)));
         }
     }
 

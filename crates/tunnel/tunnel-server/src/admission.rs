@@ -74,16 +74,12 @@ impl TunnelAdmission {
             // Not 409: agents of Piko would give up.
             return Err(Rejection::new(
                 Reason::TooManyTunnels,
-                429,
                 "too many tunnels from this address",
-            ));
+            )
+            .with_status(429));
         }
         if of_agent >= MAX_TUNNELS_PER_AGENT {
-            return Err(Rejection::new(
-                Reason::TooManyTunnels,
-                409,
-                "too many tunnels of this agent",
-            ));
+            return Err(Rejection::new(Reason::TooManyTunnels, "too many tunnels of this agent"));
         }
         owners.into_iter().for_each(|owner| *tunnels.entry(owner).or_default() += 1);
         Ok(TunnelPermit(self.clone(), owners))

@@ -43,7 +43,7 @@ impl Credentials {
     }
 
     fn token(&self) -> Result<&[u8], Rejection> {
-        self.token.as_deref().map_err(|message| Rejection::new(Reason::AgentRefused, 401, *message))
+        self.token.as_deref().map_err(|message| Rejection::new(Reason::AgentRefused, *message))
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn authorize(
     if !service.certifies(&credentials.names, endpoint) {
         return Err(not_permitted());
     }
-    let unknown = || Rejection::new(Reason::AgentRefused, 401, "unknown tenant");
+    let unknown = || Rejection::new(Reason::AgentRefused, "unknown tenant");
     let signed = |tokens: &Arc<TokenVerifier>| -> Result<Permission, Rejection> {
         let keys = tokens.keys().version();
         let requires_endpoints = service.requires_endpoints;
@@ -129,9 +129,7 @@ pub(crate) fn authorize(
     match (result, &view.tokens) {
         (Some(false), _) => Err(not_permitted()),
         (None, Some(tokens)) => signed(tokens),
-        (None, None) if has_static => {
-            Err(Rejection::new(Reason::AgentRefused, 401, "invalid token"))
-        }
+        (None, None) if has_static => Err(Rejection::new(Reason::AgentRefused, "invalid token")),
         (None, None) if !service.tenants.is_empty() => Err(unknown()),
         (Some(true), _) | (None, None) => Ok(Permission { until: Duration::MAX, inputs: None }),
     }
@@ -178,7 +176,7 @@ pub(crate) async fn with_latest_keys<T, F: Future<Output = Result<T, Rejection>>
     };
     result.map_err(|rejection| match rejection.reason {
         reason @ Reason::TokenKeyUnknown if !are_keys_latest => {
-            Rejection::new(reason, 503, "the key of the token is not known yet")
+            Rejection::new(reason, "the key of the token is not known yet").with_status(503)
         }
         _ => rejection,
     })
@@ -197,7 +195,7 @@ fn check_static_token(token: &[u8], service: &TunnelService, endpoint: &str) -> 
 }
 
 fn not_permitted() -> Rejection {
-    Rejection::new(Reason::EndpointDenied, 401, "endpoint not permitted")
+    Rejection::new(Reason::EndpointDenied, "endpoint not permitted")
 }
 
 /// Verifies a signed token for the endpoint, and returns its expiry.
@@ -212,10 +210,10 @@ fn verify(
             match reason {
                 // After 401, agents of Piko would give up.
                 Reason::KeysMissing => {
-                    Rejection::new(reason, 503, "the keys for tokens are not known yet")
+                    Rejection::new(reason, "the keys for tokens are not known yet")
                 }
-                Reason::TokenExpired => Rejection::new(reason, 401, "expired token"),
-                _ => Rejection::new(reason, 401, "invalid token"),
+                Reason::TokenExpired => Rejection::new(reason, "expired token"),
+                _ => Rejection::new(reason, "invalid token"),
             }
         })?;
     let lacks_endpoints = inputs.requires_endpoints && bearer.endpoints.is_none();

@@ -95,7 +95,7 @@ pub(crate) async fn read_handshake(
         let parsed =
             parse_request(received.filled(), &HANDSHAKE_LIMITS, &mut progress, &mut scratch);
         if let ParseStatus::Complete(request) =
-            parsed.map_err(|reason| Rejection::new(reason, 400, reason.meaning()))?
+            parsed.map_err(|reason| Rejection::new(reason, reason.meaning()).with_status(400))?
         {
             let decide = || check_request(&request, agent, open, local_agents);
             let is_signed = open.view.tokens.is_some() || !open.view.tenants.is_empty();
@@ -114,9 +114,9 @@ pub(crate) async fn read_handshake(
             return Ok(handshake);
         }
         match std::future::poll_fn(|cx| agent.poll_read(cx, received)).await {
-            Ok(0) => return Err(Rejection::new(Reason::ClientClosed, 400, "")),
+            Ok(0) => return Err(Rejection::new(Reason::ClientClosed, "")),
             Ok(_) => {}
-            Err(_) => return Err(Rejection::new(Reason::ClientReset, 400, "")),
+            Err(_) => return Err(Rejection::new(Reason::ClientReset, "")),
         }
     }
 }
@@ -128,8 +128,7 @@ async fn run_limited<T>(
     decide: impl FnOnce() -> Result<T, Rejection>,
 ) -> Result<T, Rejection> {
     let decided = rt::timeout(timeout, limiter.run(decide)).await;
-    decided
-        .unwrap_or_else(|| Err(Rejection::new(Reason::Overloaded, 503, "too many tokens at once")))
+    decided.unwrap_or_else(|| Err(Rejection::new(Reason::Overloaded, "too many tokens at once")))
 }
 
 /// Validates and authorizes the upgrade request.
@@ -139,8 +138,8 @@ fn check_request(
     open: &AdmittedConnection,
     local_agents: &LocalAgents,
 ) -> Result<AcceptedHandshake, Rejection> {
-    let bad = |message: &str| Rejection::new(Reason::BadInput, 400, message);
-    let no_route = |message: &str| Rejection::new(Reason::NoRoute, 404, message);
+    let bad = |message: &str| Rejection::new(Reason::BadInput, message);
+    let no_route = |message: &str| Rejection::new(Reason::NoRoute, message);
     let service =
         open.view.config.tunnel().ok_or_else(|| no_route("this port has another protocol now"))?;
     let path = request
@@ -171,7 +170,7 @@ fn check_request(
         .find(NODE_HEADER)
         .is_some_and(|wanted| node.as_ref().is_none_or(|node| node.as_str().as_bytes() != wanted))
     {
-        return Err(Rejection::new(Reason::Misdirected, 421, "this is another node"));
+        return Err(Rejection::new(Reason::Misdirected, "this is another node"));
     }
     let credentials = Credentials::of(request, sender);
     let permission = authorize(&credentials, &open.worker, &open.view, service, endpoint, None)?;
@@ -185,7 +184,7 @@ fn check_request(
     let pool = pool_of(&local_agents.registry().snapshot(), &endpoint)?
         .filter(|pool| pool.awaits_agents || !pool.targets.is_empty());
     if !is_agent && pool.is_none() {
-        return Err(Rejection::new(Reason::NoTarget, 502, "no available upstreams"));
+        return Err(Rejection::new(Reason::NoTarget, "no available upstreams").with_status(502));
     }
     let weight = request
         .fields
@@ -247,7 +246,6 @@ fn pool_of(snapshot: &Snapshot, endpoint: &PoolName) -> Result<Option<Arc<Pool>>
     let unknown = || {
         Rejection::new(
             Reason::EndpointUnknown,
-            503,
             format!("no pool has discover = {{ agents = '{endpoint}' }}"),
         )
     };
@@ -291,7 +289,7 @@ mod tests {
             // This holds the limiter until it is polled again.
             let mut earlier = pin!(limiter.run(|| ()));
             assert!(earlier.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            let busy = Rejection::new(Reason::Overloaded, 503, "too many tokens at once");
+            let busy = Rejection::new(Reason::Overloaded, "too many tokens at once");
             assert_eq!(run_limited(&limiter, Duration::from_millis(1), || Ok(1)).await, Err(busy));
             earlier.await;
             assert_eq!(run_limited(&limiter, VERIFY_QUEUE_TIMEOUT, || Ok(2)).await, Ok(2));

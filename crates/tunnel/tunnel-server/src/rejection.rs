@@ -15,8 +15,13 @@ pub(crate) struct Rejection {
 }
 
 impl Rejection {
-    pub(crate) fn new(reason: Reason, status: u16, message: impl Into<String>) -> Self {
-        Self { reason, status, message: message.into(), peer: None }
+    pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Self {
+        Self { reason, status: reason.status(), message: message.into(), peer: None }
+    }
+
+    /// Replaces the reason's status, which tells an agent whether and when to try again.
+    pub(crate) fn with_status(self, status: u16) -> Self {
+        Self { status, ..self }
     }
 
     /// The same rejection, of this peer.

@@ -70,7 +70,7 @@ pub(crate) async fn serve(
     // Boxed, since an agent that is connected has no use for its memory.
     let handshake = Box::pin(read_handshake(&agent, &mut received, &open, &local_agents));
     let handshake_result = match rt::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        None => Err(Rejection::new(Reason::HeaderTimeout, 408, "the handshake took too long")),
+        None => Err(Rejection::new(Reason::HeaderTimeout, "the handshake took too long")),
         Some(Ok(ref greeting @ AcceptedHandshake { forward: Some(ref pool), .. })) => {
             // If this fails, so does what follows.
             send(&agent, &greeting.response()).await;
@@ -116,13 +116,13 @@ impl AgentSession {
         drain: &DrainSignal,
     ) -> Result<(AgentId, TunnelPermit), Rejection> {
         if drain.is_draining() {
-            return Err(Rejection::new(Reason::Draining, 503, "this node is draining"));
+            return Err(Rejection::new(Reason::Draining, "this node is draining"));
         }
         let agent =
             handshake.agent.unwrap_or_else(|| AgentId::new(self.open.worker.random(), false));
         self.endpoint = Some((handshake.endpoint.clone(), agent));
         if !agent.is_movable() && local_agents.admission().rejects_reconnect(&handshake.endpoint) {
-            return Err(Rejection::new(Reason::Moved, 503, "try another node"));
+            return Err(Rejection::new(Reason::Moved, "try another node").with_status(503));
         }
         let max = self.open.view.config.tunnel().and_then(|service| service.max_per_address);
         Ok((agent, local_agents.admission().admit(agent, self.open.live.client.ip(), max)?))
@@ -164,7 +164,7 @@ impl AgentSession {
             return self
                 .reject(
                     local_agents,
-                    &Rejection::new(Reason::Overloaded, 503, "too many agents at once"),
+                    &Rejection::new(Reason::Overloaded, "too many agents at once"),
                 )
                 .await;
         }

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use evenkeel_types::Reason;
+
 use crate::head_writer::{push_digits, write_field};
 
 /// The header field with a call's timeout.
@@ -62,6 +64,12 @@ impl GrpcStatus {
             429 | 502..=504 => Self::Unavailable,
             _ => Self::Unknown,
         }
+    }
+
+    /// The status of a call that is rejected for this reason.
+    pub fn of_reason(reason: Reason) -> Self {
+        let listed = reason.grpc_code().and_then(|code| Self::ALL.get(usize::from(code)));
+        listed.copied().unwrap_or(Self::of_http(reason.status()))
     }
 
     /// Parses a value of `grpc-status`. Invalid ones are [`Unknown`](Self::Unknown), as clients

@@ -15,52 +15,6 @@ use crate::message::grpc::GrpcFormat;
 use crate::message::request_context::RouteMatch;
 use crate::worker_context::DateCache;
 
-macro_rules! statuses {
-    ($($status:literal: $($reason:ident)+;)+) => {
-        /// The status for each reason (RFC 9110 §15). Every reason must be listed, so that a new
-        /// one cannot be forgotten.
-        pub(crate) const fn status_of(reason: Reason) -> u16 {
-            match reason { $($(Reason::$reason)|+ => $status,)+ }
-        }
-    };
-}
-
-statuses! {
-    400: StreamRefused BadRequestLine TlsNotExpected PlainHttpOnTls BadMethod BadTarget BadHeaderName BadHeaderValue SpaceBeforeColon FoldedHeader BareLineFeed
-         BareCarriageReturn ConflictingFraming BadContentLength BadTransferEncoding BadChunk BadTrailer MissingHost BadHost
-         BadInput ProxyHeaderBad ProxyHeaderMissing ProxyNotExpected CredentialsRepeated EndpointMissing;
-    401: AgentRefused EndpointDenied Unauthorized CredentialsMissing CredentialsRefused TokenMalformed TokenUntrusted TokenKeyUnknown TokenExpired TokenEarly TokenMisdirected;
-    403: AddressDenied AuthRefused FilterAnswered Forbidden ProxyNotTrusted ClaimsMissing;
-    404: NoRoute NotFound;
-    405: MethodRefused WrongMethod;
-    408: HeaderTimeout BodyTimeout ProxyHeaderTimeout;
-    409: AlreadyExists Conflict TooManyTunnels;
-    413: BodyTooLarge;
-    414: TargetTooLong;
-    415: BadContentType;
-    417: BadExpect;
-    421: Misdirected;
-    429: RateLimited;
-    431: HeadTooLarge TooManyHeaders;
-    501: UnsupportedCoding;
-    502: TargetClosedEarly BadResponse AnswerHeadTooLarge AnswerTooManyHeaders TargetReset TargetFailed
-         TlsVerifyFailed TlsHandshakeFailed TlsBroken ProtocolMismatch TunnelLost StreamReset TargetDown;
-    503: NoTarget AgentGone LinkFailed EndpointUnknown ListenerFull QueueFull QueueTimeout ConnectRefused ConnectFailed Unreachable ConnectForbidden SourceForbidden SourceNotLocal BreakerOpen RouteFull KeysMissing
-         AuthFailed FilterFailed
-         NotResolved LocalPortsExhausted Overloaded Starting Draining TargetBusy TunnelRetired TunnelFull DatagramDropped;
-    504: RequestTimeout DeadlineExceeded ConnectTimeout WriteTimeout;
-    505: BadVersion DowngradeRequired;
-    508: Loop;
-    // Clients never see these: close reasons, target status changes, and control plane errors.
-        500: Internal Finished ClientClosed ClientReset TargetClosed IdleTimeout ClosedByAdmin HandedOver RouteResponse ProbeSucceeded Served ProbeRefused ProbeTimeout ProbeStatus ProbeBody ProbeNotServing ProbeUnknownService ProbeUnimplemented ProbeNotReady ProbeWrongRole ProbeLogin ProbeCommand Delisted KeysRenewed KeysFailed DiscoveryFailed DiscoveryHeld DiscoveryRecovered CollectorFailed CollectorRecovered ProbeFailed ConnectErrors BrokenAnswers ErrorShare EjectionOver Recovered PeerSilent PeerPreferred Unfit InterfaceDown GivenUp PolicyChanged Added Removed Enabled Disabled Drained WeightChanged Resolved NameGone NameUnanswered BadConfig BindFailed UpgradeFailed SaveFailed NotConfirmed NeedsRestart TlsFailed SlowAnswers Trial TrialsServed TrialsFailed FlowReplaced BadSource BadQuery ZoneUnknown NameUnknown DatagramTooLarge UnexpectedAnswer
-         TlsTimeout CertificateRejected ClientCertificateMissing ClientCertificateRefused HandshakeFlood CertificateRenewed
-         KeysSkipped SeveralPrimaries PrimariesResolved
-         CertificateBroken CertificateExpires NodeJoined NodeUnreachable NodeLeft NodeNameTaken Moved LandingRefused LandingUnreachable LandingUnhealthy AgentTooHeavy
-         NodeDrained NodeStopping NodeRefuses NodeSilent CpuShort MemoryShort NetworkShort NoListener WarmingUp RebalanceOff
-         BadFrame PingFlood SettingsFlood PriorityFlood WindowFlood HeaderFlood ContinuationFlood
-         DataFlood FrameFlood ResetFlood BadStream WindowExceeded BadOffset BadWebSocket TextMessage;
-}
-
 /// The format of error responses that a client expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ErrorFormat {
@@ -83,7 +37,7 @@ impl ErrorFormat {
 
     /// The status for a reason.
     pub fn status(self, reason: Reason) -> u16 {
-        self.piko_error(reason).map_or(status_of(reason), |(status, _)| status)
+        self.piko_error(reason).map_or(reason.status(), |(status, _)| status)
     }
 
     /// Piko's status and message for this reason, or `None` if the native format applies.
@@ -93,7 +47,7 @@ impl ErrorFormat {
         }
         let is_unreached =
             matches!(reason, Reason::ConnectRefused | Reason::ConnectFailed | Reason::Unreachable);
-        match (reason, status_of(reason)) {
+        match (reason, reason.status()) {
             (Reason::EndpointMissing, _) => Some((400, "missing endpoint id")),
             (Reason::EndpointDenied, _) => Some((401, "endpoint not permitted")),
             (Reason::NoTarget | Reason::AgentGone | Reason::LinkFailed, _) => {
@@ -210,12 +164,7 @@ pub(crate) fn mark_unsent(out: &mut Vec<u8>, reason: Reason) {
 /// The same as [`write_error`] for gRPC clients: a head only ("Trailers-Only"), with the status of
 /// the call.
 fn write_grpc_error(out: &mut Vec<u8>, reason: Reason, options: ResponseOptions<'_>) {
-    let status = match reason {
-        Reason::DeadlineExceeded => GrpcStatus::DeadlineExceeded,
-        // gRPC servers report oversized metadata with this status.
-        Reason::HeadTooLarge | Reason::TooManyHeaders => GrpcStatus::ResourceExhausted,
-        reason => GrpcStatus::of_http(status_of(reason)),
-    };
+    let status = GrpcStatus::of_reason(reason);
     write_status_line(out, 200, reason_phrase(200).as_bytes());
     write_field(out, "content-type", options.grpc_format.content_type());
     write_grpc_status(out, status, &format!("{reason}: {}", reason.meaning()));
@@ -341,7 +290,7 @@ mod tests {
             let mut out = Vec::new();
             write_error(&mut out, *reason, ResponseOptions::closing(&DateCache::default()));
             let text = String::from_utf8(out).unwrap();
-            assert!(text.starts_with(&format!("HTTP/1.1 {} ", status_of(*reason))), "{text}");
+            assert!(text.starts_with(&format!("HTTP/1.1 {} ", reason.status())), "{text}");
             let (head, body) = text.split_once("\r\n\r\n").unwrap();
             assert!(head.contains(&format!("content-length: {}", body.len())), "{text}");
             assert!(head.contains(&format!("x-evenkeel-reason: {reason}")), "{text}");

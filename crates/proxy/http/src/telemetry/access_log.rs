@@ -7,7 +7,6 @@ use evenkeel_types::Reason;
 
 use crate::downstream::client::Downstream;
 use crate::exchange::Exchange;
-use crate::message::local_response::status_of;
 use crate::message::malformed::MalformedHead;
 use crate::message::request::{LoggedRequest, header_name};
 use crate::telemetry::log_line::{LogLine, LoggedTarget, Timings};
@@ -98,7 +97,7 @@ pub(crate) fn log_rejection(
     begin: (u64, u64),
     reason: Reason,
 ) {
-    client_info.count_response(status_of(reason));
+    client_info.count_response(reason.status());
     if !client_info.worker.log.is_on() {
         return;
     }
@@ -110,7 +109,7 @@ pub(crate) fn log_rejection(
         path: malformed.map(|head| head.target),
         fields: LogField::OF_REQUEST.map(|field| malformed?.field(header_name(field))),
         malformed,
-        status: status_of(reason),
+        status: reason.status(),
         // A malformed request has not been consumed, but counts as received.
         bytes_in: client.bytes_consumed() + client.buffer.len() as u64 - begin.0,
         bytes_out: client.stream().sent() - begin.1,
