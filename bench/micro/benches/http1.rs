@@ -3,9 +3,8 @@
 use divan::counter::BytesCount;
 use divan::{Bencher, black_box};
 use evenkeel_http1::{
-    ChunkDecoder, FieldKinds, HeaderScratch, Method, ParseProgress, ParseStatus, RequestInfo,
-    end_head, parse_request, parse_response, write_fields, write_forwarded, write_request_line,
-    write_response_head,
+    ChunkDecoder, FieldKinds, Head, HeaderScratch, Method, ParseProgress, ParseStatus, RequestInfo,
+    add_forwarded, parse_request, parse_response,
 };
 use evenkeel_microbench::{BROWSER_GET, CHUNK_LIMITS, FORWARDING, LIMITS, RESPONSE, chunks};
 
@@ -62,14 +61,12 @@ fn write_the_forwarded_head(bencher: Bencher<'_, '_>) {
     let mut scratch = HeaderScratch::new();
     let parsed = parse_request(BROWSER_GET, &LIMITS, &mut ParseProgress::new(), &mut scratch);
     let Ok(ParseStatus::Complete(head)) = parsed else { return };
-    let mut out = Vec::with_capacity(4096);
+    let mut out = Head::with_capacity(4096);
     bencher.counter(BytesCount::new(BROWSER_GET.len())).bench_local(|| {
-        out.clear();
-        write_request_line(&mut out, head.method_text, head.target);
-        write_fields(&mut out, &black_box(head).fields, FORWARDING.skip());
-        write_forwarded(&mut out, &head.fields, &FORWARDING);
-        end_head(&mut out);
-        black_box(out.len())
+        out.start_request(head.method_text, head.target);
+        out.add_received(&black_box(head).fields, FORWARDING.skip());
+        add_forwarded(&mut out, &head.fields, &FORWARDING);
+        black_box(out.as_bytes().len())
     });
 }
 
@@ -79,18 +76,11 @@ fn write_the_response_head(bencher: Bencher<'_, '_>) {
     let parsed =
         parse_response(RESPONSE, &LIMITS, GET_REQUEST, &mut ParseProgress::new(), &mut scratch);
     let Ok(ParseStatus::Complete(head)) = parsed else { return };
-    let mut out = Vec::with_capacity(4096);
+    let mut out = Head::with_capacity(4096);
     bencher.counter(BytesCount::new(RESPONSE.len())).bench_local(|| {
-        out.clear();
-        write_response_head(
-            &mut out,
-            head.status,
-            head.reason,
-            &black_box(head).fields,
-            FieldKinds::NONE,
-        );
-        end_head(&mut out);
-        black_box(out.len())
+        out.start_response(head.status, head.reason);
+        out.add_received(&black_box(head).fields, FieldKinds::NONE);
+        black_box(out.as_bytes().len())
     });
 }
 

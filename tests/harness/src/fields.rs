@@ -1,9 +1,9 @@
 //! Properties that hold for any header lines. Run by the fuzz targets `headers::cookies` and
-//! `write_forwarded`, and on seeded mutations by an ordinary test.
+//! `add_forwarded`, and on seeded mutations by an ordinary test.
 
 use evenkeel_http1::{
-    Fields, ForwardingInfo, HeadLimits, HeaderScratch, ParseProgress, ParseStatus, cookie,
-    forwarded_for, is_loop, parse_request, write_fields, write_forwarded,
+    Fields, ForwardingInfo, Head, HeadLimits, HeaderScratch, ParseProgress, ParseStatus,
+    add_forwarded, cookie, forwarded_for, is_loop, parse_request,
 };
 
 const MARK: &str = "_ek0123456789abcdef";
@@ -45,10 +45,10 @@ pub fn forwarding(lines: &[u8]) {
         let forwarding = ForwardingInfo { client, proto: "http", host: "a:1", trust, mark: MARK };
         let sent = with_fields(lines, 1, |fields| {
             let _ = (forwarded_for(fields), is_loop(fields, MARK));
-            let mut out = Vec::new();
-            write_fields(&mut out, fields, forwarding.skip());
-            write_forwarded(&mut out, fields, &forwarding);
-            out
+            let mut out = Head::default();
+            out.add_received(fields, forwarding.skip());
+            add_forwarded(&mut out, fields, &forwarding);
+            out.field_text().to_vec()
         });
         let Some(sent) = sent else { return };
         let check = |fields: &Fields<'_>| {

@@ -10,11 +10,10 @@ use std::net::SocketAddr;
 use evenkeel_types::{ProxyVersion, Reason};
 
 use evenkeel_http1::{
-    BodyPresence, ChunkDecoder, ChunkLimits, FieldKind, FieldKinds, Fields, Framing, HeadLimits,
-    HeaderScratch, LAST_CHUNK, MAX_HEADERS, Method, ParseProgress, ParseStatus, PseudoHeaders,
-    RequestHead, RequestInfo, ResponseHead, Version, end_head, parse_request, parse_response,
-    write_chunk_size, write_chunked, write_field, write_fields, write_request_from_h2,
-    write_request_line, write_response_head,
+    BodyPresence, ChunkDecoder, ChunkLimits, FieldKind, FieldKinds, Fields, Framing, Head,
+    HeadLimits, HeaderScratch, LAST_CHUNK, MAX_HEADERS, Method, ParseProgress, ParseStatus,
+    PseudoHeaders, RequestHead, RequestInfo, ResponseHead, Version, end_head, parse_request,
+    parse_response, write_chunk_size, write_request_from_h2,
 };
 use evenkeel_proxy_protocol::{
     MAX_PROXY_HEADER_BYTES, ProxyHeaderParse, read_proxy_header, write_proxy_header,
@@ -286,31 +285,27 @@ fn origin_form(target: &str) -> String {
 }
 
 fn written_request(head: &RequestHead<'_>) -> Vec<u8> {
-    let mut out = Vec::new();
-    write_request_line(&mut out, head.method_text, origin_form(head.target));
-    write_fields(&mut out, &head.fields, FieldKinds::NONE.with(FieldKind::Host));
-    write_field(
-        &mut out,
-        "host",
-        if head.host.is_empty() { b"none" } else { head.host.as_bytes() },
-    );
+    let mut out = Head::default();
+    out.start_request(head.method_text, origin_form(head.target));
+    out.add_received(&head.fields, FieldKinds::NONE.with(FieldKind::Host));
+    out.add("host", if head.host.is_empty() { b"none" } else { head.host.as_bytes() });
     if head.framing == Framing::Chunked {
-        write_chunked(&mut out);
+        out.add("transfer-encoding", "chunked");
     }
-    end_head(&mut out);
-    out
+    out.as_bytes().to_vec()
 }
 
 fn assert_response_survives(head: &ResponseHead<'_>, request: RequestInfo) {
     if head.status == 101 {
         return;
     }
-    let mut out = Vec::new();
-    write_response_head(&mut out, head.status, head.reason, &head.fields, FieldKinds::NONE);
+    let mut out = Head::default();
+    out.start_response(head.status, head.reason);
+    out.add_received(&head.fields, FieldKinds::NONE);
     if head.framing == Framing::Chunked {
-        write_chunked(&mut out);
+        out.add("transfer-encoding", "chunked");
     }
-    end_head(&mut out);
+    let out = out.as_bytes().to_vec();
     let mut progress = ParseProgress::new();
     let mut scratch = HeaderScratch::new();
     let again = parse_response(&out, &REPARSE_LIMITS, request, &mut progress, &mut scratch);

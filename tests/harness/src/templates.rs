@@ -3,10 +3,8 @@
 
 use std::sync::LazyLock;
 
-use evenkeel_http_filters::{
-    HeaderRules, QueryRules, Rewrite, Template, TemplateValues, Variable, add_fields, edit_fields,
-    may_have_field, split_off_body,
-};
+use evenkeel_http_filters::{HeaderRules, QueryRules, Rewrite, Template, TemplateValues, Variable};
+use evenkeel_http1::Head;
 use evenkeel_types::Regex;
 
 static REGEX: LazyLock<Regex> = LazyLock::new(|| Regex::anywhere("/(a)(?<name>b)?").unwrap());
@@ -34,31 +32,21 @@ pub fn template(data: &[u8]) {
     let set = vec![("x".into(), template.clone())];
 
     let rules = HeaderRules { set: set.clone(), ..HeaderRules::default() };
-    let line = written(|out| rules.write(out, &sent));
+    let mut added = Head::default();
+    rules.add_to(&mut added, &sent);
+    let line = added.field_text();
     assert!(
         line.is_empty() || !line.strip_suffix(b"\r\n").unwrap().iter().any(u8::is_ascii_control)
     );
     let first = &b"PUT / HTTP/1.1\r\n"[..];
     let kept = &b"a-long-name: x\r\n"[..];
-    let body = &b"\r\nx: body\r\n"[..];
-    let mut head = [first, &line, kept, b"X: forged\r\n", body].concat();
-    assert!(may_have_field(&head, "x"));
-    // For any head and body, the fast paths agree with the slow one.
-    let mut quick = data.to_vec();
-    let mut slow = data.to_vec();
-    let mut has_it = false;
-    let mut rest = Vec::new();
-    split_off_body(&mut quick, &mut rest);
-    add_fields(&mut quick, &line);
-    quick.extend(rest);
-    edit_fields(&mut slow, &line, |line| {
-        has_it |= line.is_read_as("x-a");
-        false
-    });
-    assert!(may_have_field(data, "x-a") || !has_it);
-    assert_eq!(quick, slow);
-    edit_fields(&mut head, &line, |line| rules.drops(|name| line.is_named(name)));
-    assert_eq!(head, [first, kept, &line, body].concat());
+    let mut head = Head::from_text([first, line, kept, b"X: forged\r\n"].concat());
+    head.remove_if(|own| rules.drops(|name| own.is(name)));
+    head.append(&added);
+    assert_eq!(head.as_bytes(), [first, kept, line, b"\r\n"].concat());
+    // Whatever is added to a head, its text has exactly the fields of its index.
+    head.add_lines(data);
+    assert_eq!(head.as_bytes().split(|byte| *byte == b'\n').count(), head.iter().len() + 3);
 
     let has_none_of = |text: &[u8], marks: &[u8]| {
         text.iter().all(|byte| byte.is_ascii_graphic() && !marks.contains(byte))

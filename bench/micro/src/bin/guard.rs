@@ -15,8 +15,8 @@ use std::time::Duration;
 use evenkeel_balance::{Algorithm, build, pick};
 use evenkeel_flow::{AffinityTable, ClientKey};
 use evenkeel_http1::{
-    ChunkDecoder, HeaderScratch, Method, ParseProgress, ParseStatus, RequestInfo, end_head,
-    parse_request, parse_response, write_fields, write_forwarded, write_request_line,
+    ChunkDecoder, Head, HeaderScratch, Method, ParseProgress, ParseStatus, RequestInfo,
+    add_forwarded, parse_request, parse_response,
 };
 use evenkeel_microbench::{
     BROWSER_GET, BusyTargets, CHUNK_LIMITS, FORWARDING, LIMITS, PickContexts, RESPONSE, caller,
@@ -84,13 +84,11 @@ fn write_the_forwarded_head() -> Box<dyn FnMut()> {
     else {
         return Box::new(|| unreachable!("a whole head"));
     };
-    let mut out = Vec::with_capacity(4096);
+    let mut out = Head::with_capacity(4096);
     Box::new(move || {
-        out.clear();
-        write_request_line(&mut out, head.method_text, head.target);
-        write_fields(&mut out, &head.fields, FORWARDING.skip());
-        write_forwarded(&mut out, &head.fields, &FORWARDING);
-        end_head(&mut out);
+        out.start_request(head.method_text, head.target);
+        out.add_received(&head.fields, FORWARDING.skip());
+        add_forwarded(&mut out, &head.fields, &FORWARDING);
         black_box(&out);
     })
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use evenkeel_types::ContentCoding;
 
-use crate::headers::{add_fields, edit_fields, fields};
+use evenkeel_http1::Head;
 
 /// Which responses are compressed, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,37 +94,37 @@ impl Compression {
     }
 
     /// Decides whether to compress a response, based on its head.
-    pub fn decide(&self, accepted: AcceptedEncoding, head: &[u8]) -> CompressionDecision {
-        let status = head.get(9..12).unwrap_or_default();
+    pub fn decide(&self, accepted: AcceptedEncoding, head: &Head) -> CompressionDecision {
+        let status = head.status();
         let of_client = accepted
             .coding
             .map_or(CompressionDecision::Uncompressed, CompressionDecision::Compressed);
-        if matches!(status, b"204" | b"205" | [b'1', ..]) {
+        if matches!(status, 204 | 205 | 100..=199) {
             return CompressionDecision::Ineligible;
         }
-        let is_partial = status == b"206";
+        let is_partial = status == 206;
         let mut is_type = None;
         let mut length = None;
-        for (name, value) in fields(head) {
-            let is = |known: &[u8]| name.eq_ignore_ascii_case(known);
-            if is(b"content-type") {
+        for (name, value) in head.iter() {
+            let is = |known: &str| name.is(known);
+            if is("content-type") {
                 // With several ranges, the type is only in the body.
                 is_type = (!value.starts_with(b"multipart/byteranges")).then(|| {
                     self.types.iter().any(|range| range.matches(value)) && !is_grpc(value)
                 });
-            } else if is(b"content-length") {
+            } else if is("content-length") {
                 length =
                     std::str::from_utf8(value).ok().and_then(|value| value.parse::<u64>().ok());
-            } else if is(b"cache-control") && has_token(value, b"no-transform")
+            } else if is("cache-control") && has_token(value, b"no-transform")
                 || EXACT_BODY_HEADERS.iter().any(|name| is(name))
-                    && !(is_partial && is(b"content-range"))
+                    && !(is_partial && is("content-range"))
             {
                 return CompressionDecision::Ineligible;
             }
         }
         // Both need the `Vary` of the full response (RFC 9110 §15.3.7, §15.4.5), whose length, and
         // often type, is unknown.
-        if (is_partial || status == b"304") && is_type != Some(false) {
+        if (is_partial || status == 304) && is_type != Some(false) {
             let is_plain =
                 is_partial || accepted.coding.is_none() || accepted.has_uncompressed_copy;
             return if is_plain {
@@ -142,47 +142,35 @@ impl Compression {
 
 /// With one of these headers, the body must not change: it is already compressed, is a range, or
 /// has a digest that the client will verify.
-const EXACT_BODY_HEADERS: [&[u8]; 6] = [
-    b"content-encoding",
-    b"content-range",
-    b"content-md5",
-    b"digest",
-    b"content-digest",
-    b"repr-digest",
-];
+const EXACT_BODY_HEADERS: [&str; 6] =
+    ["content-encoding", "content-range", "content-md5", "digest", "content-digest", "repr-digest"];
 
 impl CompressionDecision {
-    /// Updates a response head for this decision. The caller handles framing; `head` must not
-    /// contain a body.
-    pub fn update_head(self, head: &mut Vec<u8>) {
+    /// Updates a response head for this decision. The caller handles framing.
+    pub fn update_head(self, head: &mut Head) {
         if self == Self::Ineligible {
             return;
         }
-        let mut lines = Vec::new();
-        let varies = |(name, value): (&[u8], &[u8])| {
-            name.eq_ignore_ascii_case(b"vary")
-                && (has_token(value, b"accept-encoding") || has_token(value, b"*"))
-        };
-        if !fields(head).any(varies) {
-            lines.extend_from_slice(b"vary: accept-encoding\r\n");
+        let varies = |value| has_token(value, b"accept-encoding") || has_token(value, b"*");
+        if !head.get_all("vary").any(varies) {
+            head.add("vary", "accept-encoding");
         }
         if self == Self::Uncompressed {
-            return add_fields(head, &lines);
+            return;
         }
         // A strong ETag would promise the same bytes as without compression (RFC 9110 §8.8.1).
-        let tag = fields(head)
-            .find(|(name, _)| name.eq_ignore_ascii_case(b"etag"))
-            .map(|(_, value)| value);
+        let weaken =
+            |tag: &[u8]| [if tag.starts_with(b"\"") { &b"W/"[..] } else { b"" }, tag].concat();
+        let tag = head.get("etag").map(weaken);
+        head.remove_if(|own| {
+            ["etag", "content-length", "accept-ranges"].iter().any(|name| own.is(name))
+        });
         if let Some(tag) = tag {
-            let weak: &[u8] = if tag.starts_with(b"\"") { b"W/" } else { b"" };
-            lines.extend_from_slice(&[b"etag: ", weak, tag, b"\r\n"].concat());
+            head.add("etag", tag);
         }
         if let Self::Compressed(coding) = self {
-            lines.extend_from_slice(format!("content-encoding: {coding}\r\n").as_bytes());
+            head.add("content-encoding", coding.as_str());
         }
-        edit_fields(head, &lines, |line| {
-            ["etag", "content-length", "accept-ranges"].iter().any(|name| line.is_named(name))
-        });
     }
 }
 

@@ -2,18 +2,15 @@
 //! (<https://fetch.spec.whatwg.org/#http-cors-protocol>).
 
 use std::fmt;
-use std::io::Write as _;
 use std::str::FromStr;
 
-use crate::FieldLine;
-use crate::headers::{edit_fields, fields, has_line, may_have_field, write_line};
+use evenkeel_http1::{FieldName, Head};
 
 /// The prefix of all CORS header names.
 const PREFIX: &str = "access-control-";
 
 const EXPOSE_HEADERS: &str = "access-control-expose-headers";
-const PREFLIGHT_VARY: &[u8] =
-    b"vary: access-control-request-method, access-control-request-headers\r\n";
+const PREFLIGHT_VARY: &str = "access-control-request-method, access-control-request-headers";
 
 /// The headers that tell a script why its request failed, and when to repeat it.
 const ERROR_HEADERS: [&str; 9] = [
@@ -113,31 +110,20 @@ pub struct Preflight<'r> {
 }
 
 impl Cors {
-    /// Whether this line of a target's response is replaced by ours.
+    /// Whether this field of a target's response is replaced by ours.
     #[inline]
-    pub fn replaces(line: FieldLine<'_>) -> bool {
-        line.begins_with(PREFIX)
+    pub fn replaces(name: FieldName<'_>) -> bool {
+        name.begins_with(PREFIX)
     }
 
-    /// Whether `head` may have such a line. There are no false negatives.
-    #[inline]
-    pub fn may_replace(head: &[u8]) -> bool {
-        has_line(head, b'a', PREFIX.len() - 1, b'-')
-    }
-
-    /// Appends the header lines for a response to a request from `origin`, if any.
-    pub fn write(
-        &self,
-        origin: Option<&[u8]>,
-        preflight: Option<Preflight<'_>>,
-        out: &mut Vec<u8>,
-    ) {
+    /// Adds the fields for a response to a request from `origin`, if any.
+    pub fn add_to(&self, origin: Option<&[u8]>, preflight: Option<Preflight<'_>>, out: &mut Head) {
         let is_same_for_all = self.origins.is_empty() && !self.credentials;
         if !is_same_for_all {
-            out.extend_from_slice(b"vary: origin\r\n");
+            out.add("vary", "origin");
         }
         if preflight.is_some() {
-            out.extend_from_slice(PREFLIGHT_VARY);
+            out.add("vary", PREFLIGHT_VARY);
         }
         let allowed: &[u8] = match origin {
             // Also without `Origin`: a cache may use this response for a request that has one.
@@ -145,17 +131,16 @@ impl Cors {
             Some(origin) if self.allows_origin(origin) => origin,
             _ => return,
         };
-        write_line(out, "access-control-allow-origin", |out| out.extend_from_slice(allowed));
+        out.add_with("access-control-allow-origin", |out| out.extend_from_slice(allowed));
         if self.credentials {
-            out.extend_from_slice(b"access-control-allow-credentials: true\r\n");
+            out.add("access-control-allow-credentials", "true");
         }
         let Some(requested) = preflight else {
-            return write_list(out, EXPOSE_HEADERS, &self.expose, "");
+            return add_list(out, EXPOSE_HEADERS, &self.expose, "");
         };
-        write_list(out, "access-control-allow-methods", &self.methods, requested.method);
-        write_list(out, "access-control-allow-headers", &self.headers, requested.headers);
-        // Writing to memory does not fail.
-        let _ = write!(out, "access-control-max-age: {}\r\n", self.max_age_s);
+        add_list(out, "access-control-allow-methods", &self.methods, requested.method);
+        add_list(out, "access-control-allow-headers", &self.headers, requested.headers);
+        out.add_number("access-control-max-age", self.max_age_s);
     }
 
     /// Whether the response to this preflight lets the browser send its request.
@@ -179,21 +164,18 @@ impl Cors {
     }
 
     /// Lets scripts read the headers that explain an error, if they may read the response at all.
-    /// A gRPC error has the HTTP status 200. `head` must have the lines of [`Cors::write`].
+    /// A gRPC error has the HTTP status 200. `head` must have the fields of [`Cors::add_to`].
     #[inline]
-    pub fn expose_error(head: &mut Vec<u8>) {
-        if matches!(head.get(9), Some(b'4' | b'5')) || may_have_field(head, "grpc-status") {
+    pub fn expose_error(head: &mut Head) {
+        if (400..600).contains(&head.status()) || head.get("grpc-status").is_some() {
             expose_error_headers(head);
         }
     }
 }
 
 #[cold]
-fn expose_error_headers(head: &mut Vec<u8>) {
-    let value = |wanted: &str| {
-        let found = fields(head).find(|(name, _)| name.eq_ignore_ascii_case(wanted.as_bytes()));
-        found.map(|(_, value)| value)
-    };
+fn expose_error_headers(head: &mut Head) {
+    let value = |name: &str| head.get(name);
     if value("access-control-allow-origin").is_none() {
         return;
     }
@@ -205,19 +187,19 @@ fn expose_error_headers(head: &mut Vec<u8>) {
             names.push(name.as_bytes());
         }
     }
-    let mut line = Vec::new();
-    write_line(&mut line, EXPOSE_HEADERS, |out| out.extend(names.join(&b", "[..])));
-    edit_fields(head, &line, |line| line.is_named(EXPOSE_HEADERS));
+    let list = names.join(&b", "[..]);
+    head.remove(EXPOSE_HEADERS);
+    head.add_with(EXPOSE_HEADERS, |out| out.extend(list));
 }
 
-/// Writes the allowed list, or what was requested if everything is allowed. Without either, there
-/// is no line.
+/// Adds the allowed list, or what was requested if everything is allowed. Without either, there
+/// is no field.
 #[inline]
-fn write_list(out: &mut Vec<u8>, name: &str, allowed: &[Box<str>], requested: &str) {
+fn add_list(out: &mut Head, name: &str, allowed: &[Box<str>], requested: &str) {
     if allowed.is_empty() && requested.is_empty() {
         return;
     }
-    write_line(out, name, |out| {
+    out.add_with(name, |out| {
         out.extend_from_slice(allowed.first().map_or(requested, |first| first).as_bytes());
         for further in allowed.iter().skip(1) {
             out.extend_from_slice(b", ");
@@ -242,13 +224,13 @@ mod tests {
     }
 
     fn response_headers(cors: &Cors, origin: &str, preflight: Option<Preflight<'_>>) -> String {
-        let mut out = Vec::new();
-        cors.write(
+        let mut out = Head::default();
+        cors.add_to(
             Some(origin.as_bytes()).filter(|origin| !origin.is_empty()),
             preflight,
             &mut out,
         );
-        let text = String::from_utf8(out).unwrap().replace("access-control-", "");
+        let text = str::from_utf8(out.field_text()).unwrap().replace("access-control-", "");
         text.replace("vary: request-method, request-headers", "vary: both").replace("\r\n", "; ")
     }
 
@@ -314,11 +296,10 @@ mod tests {
             ),
         ] {
             let text = lines.replace('@', PREFIX).replace('|', "\r\n");
-            let mut head = format!("HTTP/1.1 {status} X\r\n{text}\r\n\r\n").into_bytes();
+            let mut head = Head::from_text(format!("HTTP/1.1 {status} X\r\n{text}\r\n\r\n"));
             Cors::expose_error(&mut head);
-            let exposed = fields(&head).filter(|(name, _)| *name == EXPOSE_HEADERS.as_bytes());
-            let exposed: Vec<_> =
-                exposed.map(|(_, value)| str::from_utf8(value).unwrap()).collect();
+            let exposed = head.get_all(EXPOSE_HEADERS);
+            let exposed: Vec<_> = exposed.map(|value| str::from_utf8(value).unwrap()).collect();
             assert_eq!(exposed, expected.as_slice(), "{status} {lines}");
         }
     }

@@ -4,8 +4,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use crate::headers::{fields, write_line};
-use crate::{FieldNameError, HeaderRules, edit_fields};
+use evenkeel_http1::Head;
+
+use crate::{FieldNameError, HeaderRules};
 
 /// Inspects the head of each request, and may change it, respond to it, or register a change to its
 /// response head.
@@ -46,39 +47,29 @@ impl FromStr for HeaderName {
 
 /// The header fields of a request or a response.
 #[derive(Debug)]
-pub struct Headers<'h>(&'h mut Vec<u8>);
+pub struct Headers<'h>(&'h mut Head);
 
 impl Headers<'_> {
     /// The values of all fields with this name, whatever its case.
     pub fn values(&self, name: &str) -> impl Iterator<Item = &[u8]> {
-        fields(self.0)
-            .filter(|(own, _)| own.eq_ignore_ascii_case(name.as_bytes()))
-            .map(|(_, value)| value)
+        self.0.get_all(name)
     }
 
     /// Adds a field, unless its value is empty. Control characters become spaces.
     pub fn add(&mut self, name: &HeaderName, value: impl AsRef<[u8]>) {
-        let mut line = Vec::new();
-        write_line(&mut line, &name.0, |out| out.extend_from_slice(value.as_ref()));
-        edit_fields(self.0, &line, |_| false);
+        self.0.add_with(&name.0, |out| out.extend_from_slice(value.as_ref()));
     }
 
     /// Removes all fields with this name, also if they have `_` for `-`, which many programs read
     /// alike.
     pub fn remove(&mut self, name: &HeaderName) {
-        edit_fields(self.0, &[], |line| line.is_read_as(&name.0));
+        self.0.remove_if(|own| own.is_read_as(&name.0));
     }
 
     /// Replaces all fields with this name.
     pub fn set(&mut self, name: &HeaderName, value: impl AsRef<[u8]>) {
         self.remove(name);
         self.add(name, value);
-    }
-
-    /// A word of the first line.
-    fn word(&self, index: usize) -> &str {
-        let word = self.0.split(u8::is_ascii_whitespace).nth(index).unwrap_or_default();
-        std::str::from_utf8(word).unwrap_or_default()
     }
 }
 
@@ -93,12 +84,12 @@ pub struct Request<'r> {
 impl Request<'_> {
     /// Such as `GET`.
     pub fn method(&self) -> &str {
-        self.headers.word(0)
+        self.headers.0.method()
     }
 
     /// Path and query, after the route's `rewrite`.
     pub fn path_and_query(&self) -> &str {
-        self.headers.word(1)
+        self.headers.0.target()
     }
 
     /// The client's address, as access rules see it; `None` on a unix socket.
@@ -130,7 +121,7 @@ pub struct Response<'a> {
 impl Response<'_> {
     /// Such as 200.
     pub fn status(&self) -> u16 {
-        self.headers.word(1).parse().unwrap_or_default()
+        self.headers.0.status()
     }
 }
 
@@ -148,11 +139,11 @@ impl FilterChainState {
         Self { client, edits: Vec::new() }
     }
 
-    /// Passes a valid head, which a body may follow, to each filter in turn, until one responds.
+    /// Passes a head to each filter in turn, until one responds.
     pub fn run_request<'f>(
         &mut self,
         filters: impl Iterator<Item = &'f dyn Filter>,
-        head: &mut Vec<u8>,
+        head: &mut Head,
     ) -> Decision {
         let mut request = Request { headers: Headers(head), filtering: self };
         filters
@@ -162,7 +153,7 @@ impl FilterChainState {
     }
 
     /// Applies the filters' response edits, in reverse order.
-    pub fn response(&self, head: &mut Vec<u8>) {
+    pub fn response(&self, head: &mut Head) {
         let mut response = Response { headers: Headers(head) };
         self.edits.iter().rev().for_each(|edit| edit(&mut response));
     }
@@ -202,15 +193,15 @@ mod tests {
         let filters: [&dyn Filter; 3] =
             [&MarkerFilter("/a"), &MarkerFilter("/b"), &MarkerFilter("/c")];
         let mut filtering = FilterChainState::new(None);
-        let mut head = b"PUT /b HTTP/1.1\r\n\r\n".to_vec();
+        let mut head = Head::from_text("PUT /b HTTP/1.1\r\n\r\n");
         assert_eq!(
             filtering.run_request(filters.into_iter(), &mut head),
             Decision::Respond { status: 403, body: "/b".into() }
         );
-        assert_eq!(head, b"PUT /b HTTP/1.1\r\nx-by: /a PUT\r\nx-by: /b PUT\r\n\r\n");
-        let mut head = b"HTTP/1.1 403 \r\n\r\n".to_vec();
+        assert_eq!(head.as_bytes(), b"PUT /b HTTP/1.1\r\nx-by: /a PUT\r\nx-by: /b PUT\r\n\r\n");
+        let mut head = Head::from_text("HTTP/1.1 403 \r\n\r\n");
         filtering.response(&mut head);
-        assert_eq!(head, b"HTTP/1.1 403 \r\nx-by: /b 403\r\nx-by: /a 403\r\n\r\n");
+        assert_eq!(head.as_bytes(), b"HTTP/1.1 403 \r\nx-by: /b 403\r\nx-by: /a 403\r\n\r\n");
     }
 
     #[test]
@@ -218,10 +209,10 @@ mod tests {
         for name in ["Content-Length", "transfer-encoding", "a: b\r\nc", ""] {
             assert!(name.parse::<HeaderName>().is_err(), "{name}");
         }
-        let mut head = b"PUT / HTTP/1.1\r\nX-A: 1\r\nx_a: 2\r\n\r\nx-a: body\r\n".to_vec();
+        let mut head = Head::from_text("PUT / HTTP/1.1\r\nX-A: 1\r\nx_a: 2\r\n\r\n");
         let mut headers = Headers(&mut head);
         assert_eq!(headers.values("x-a").collect::<Vec<_>>(), [b"1"]);
         headers.set(&"x-a".parse().unwrap(), "3\r\n\r\nGET");
-        assert_eq!(head, b"PUT / HTTP/1.1\r\nx-a: 3    GET\r\n\r\nx-a: body\r\n");
+        assert_eq!(head.as_bytes(), b"PUT / HTTP/1.1\r\nx-a: 3    GET\r\n\r\n");
     }
 }

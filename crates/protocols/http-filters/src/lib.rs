@@ -20,11 +20,8 @@ pub use compression::{
     AcceptedEncoding, Compression, CompressionDecision, MediaRange, MediaRangeError,
 };
 pub use cors::{Cors, CorsOrigin, OriginError, Preflight};
-pub use header_name::{FieldLine, FieldNameError, field_name};
-pub use headers::{
-    HeaderRules, add_fields, add_security_headers, edit_fields, fields, may_have_field,
-    split_off_body,
-};
+pub use header_name::{FieldNameError, field_name};
+pub use headers::{HeaderRules, add_security_headers};
 pub use request_edits::RequestEdits;
 pub use rewrite::{QueryRules, Rewrite};
 pub use template::{Template, TemplateError, TemplatePart, TemplateValues, Variable};

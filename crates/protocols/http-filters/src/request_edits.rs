@@ -1,5 +1,7 @@
 //! The changes to a request that an external filter specifies in its response.
 
+use evenkeel_http1::Head;
+
 use crate::{FieldNameError, HeaderRules};
 
 const SET_HEADER_PREFIX: &[u8] = b"x-evenkeel-set-";
@@ -9,8 +11,8 @@ const RESPOND_HEADER: &[u8] = b"x-evenkeel-answer";
 /// The changes to a request's header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestEdits {
-    /// Lines that are added.
-    pub lines: Vec<u8>,
+    /// Fields that are added.
+    pub added: Head,
     /// Fields that are removed, in lower case; among them all that are added.
     pub removed: Vec<Box<str>>,
     /// The filter's response goes to the client, whatever its status.
@@ -18,23 +20,18 @@ pub struct RequestEdits {
 }
 
 impl RequestEdits {
-    /// Reads the changes from a response head, whose lines must be valid.
+    /// Reads the changes from a response head.
     ///
     /// # Errors
     /// If the filter changes a field that it is not allowed to change.
-    pub fn read(response: &[u8]) -> Result<Self, FieldNameError> {
+    pub fn read(response: &Head) -> Result<Self, FieldNameError> {
         let mut edits = Self::default();
-        let lines = response.split(|byte| *byte == b'\n').skip(1).map(<[u8]>::trim_ascii);
-        for line in lines.take_while(|line| !line.is_empty()) {
-            let colon = line.iter().position(|byte| *byte == b':').unwrap_or(line.len());
-            let name = line[..colon].to_ascii_lowercase();
-            let value = line.get(colon + 1..).unwrap_or_default().trim_ascii();
+        for (name, value) in response.iter() {
+            let name = name.as_bytes().to_ascii_lowercase();
             if let Some(name) = name.strip_prefix(SET_HEADER_PREFIX) {
                 let name = edits.removes(name)?;
                 if !value.is_empty() {
-                    edits
-                        .lines
-                        .extend_from_slice(&[name.as_bytes(), b": ", value, b"\r\n"].concat());
+                    edits.added.add(&name, value);
                 }
             } else if name == REMOVE_HEADER {
                 let names = value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
@@ -62,11 +59,9 @@ mod tests {
     use super::*;
 
     fn read(fields: &str) -> Result<(String, String, bool), FieldNameError> {
-        let edits = RequestEdits::read(
-            format!("HTTP/1.1 200 OK\r\n{fields}\r\nx-evenkeel-answer: body").as_bytes(),
-        )?;
+        let edits = RequestEdits::read(&Head::from_text(format!("HTTP/1.1 200 OK\r\n{fields}")))?;
         Ok((
-            String::from_utf8(edits.lines).unwrap(),
+            String::from_utf8(edits.added.field_text().to_vec()).unwrap(),
             edits.removed.join(" "),
             edits.is_local_response,
         ))

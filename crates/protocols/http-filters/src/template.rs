@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use evenkeel_http1::Head;
 use evenkeel_types::Regex;
 
 /// A text with variables, parsed once.
@@ -183,11 +184,11 @@ impl Template {
         &self.parts
     }
 
-    /// Appends a `Vary` line for each request header that the value depends on.
-    pub fn write_vary(&self, out: &mut Vec<u8>) {
+    /// Adds a `Vary` field for each request header that the value depends on.
+    pub fn add_vary(&self, head: &mut Head) {
         for part in self.parts() {
             if let TemplatePart::Variable(Variable::Header(name)) = part {
-                out.extend([b"vary: ", name.as_bytes(), b"\r\n"].into_iter().flatten());
+                head.add("vary", name.as_bytes());
             }
         }
     }

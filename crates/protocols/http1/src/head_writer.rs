@@ -1,23 +1,9 @@
 //! Writes heads, by appending to a buffer without any further allocation.
 
 use crate::char_class::{QUOTABLE, TOKEN, all_in, first_control};
-use crate::{FieldKinds, Fields};
 
 /// The end of a chunked body without trailers.
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
-
-/// Writes the status line, then the fields as [`write_fields`] does. The caller adds further fields
-/// and calls [`end_head`].
-pub fn write_response_head(
-    out: &mut Vec<u8>,
-    status: u16,
-    reason: &[u8],
-    fields: &Fields<'_>,
-    skip: FieldKinds,
-) {
-    write_status_line(out, status, reason);
-    write_fields(out, fields, skip);
-}
 
 /// Writes `METHOD SP TARGET SP HTTP/1.1 CRLF`. Both parts must come from a parsed head, or be as
 /// strict.
@@ -39,37 +25,6 @@ pub fn write_status_line(out: &mut Vec<u8>, status: u16, reason: &[u8]) {
     out.extend_from_slice(&[digit(100), digit(10), digit(1), b' ']);
     write_text(out, reason);
     out.extend_from_slice(b"\r\n");
-}
-
-/// Writes all fields that may be forwarded and whose kind is not in `skip`, in order, each as
-/// `name: value CRLF`.
-///
-/// Adjacent fields that already have this form are copied as one piece.
-pub fn write_fields(out: &mut Vec<u8>, fields: &Fields<'_>, skip: FieldKinds) {
-    let mut from = 0;
-    let mut to = 0;
-    for entry in fields.entries {
-        let start = entry.name_at as usize;
-        let end = entry.line_end as usize;
-        if entry.hop || skip.has(entry.kind) {
-            continue;
-        }
-        let as_is = entry.value_at == entry.name_end + 2
-            && entry.line_end == entry.value_end + 2
-            && fields.buf[entry.name_end as usize + 1] == b' ';
-        if as_is && start == to {
-            to = end;
-            continue;
-        }
-        out.extend_from_slice(&fields.buf[from..to]);
-        (from, to) = (start, end);
-        if !as_is {
-            // Start over with an empty range, which the next line does not continue.
-            (from, to) = (0, 0);
-            push_line(out, entry.name(fields.buf), entry.value(fields.buf));
-        }
-    }
-    out.extend_from_slice(&fields.buf[from..to]);
 }
 
 /// Writes one field. Control characters in the value become spaces, so that no value can end its
@@ -148,17 +103,13 @@ pub(crate) fn push_digits<const BASE: u64>(out: &mut Vec<u8>, mut number: u64) {
     out.extend_from_slice(&digits[first..]);
 }
 
-fn push_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
-    out.extend_from_slice(name);
-    out.extend_from_slice(b": ");
-    out.extend_from_slice(value);
-    out.extend_from_slice(b"\r\n");
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{FieldKind, HeadLimits, HeaderScratch, ParseProgress, ParseStatus, parse_request};
+    use crate::{
+        FieldKind, FieldKinds, Head, HeadLimits, HeaderScratch, ParseProgress, ParseStatus,
+        parse_request,
+    };
 
     fn copied(fields: &str, skip: FieldKinds) -> String {
         let bytes = format!("GET / HTTP/1.1\r\nHost: a\r\n{fields}\r\n");
@@ -167,9 +118,12 @@ mod tests {
         let mut scratch = HeaderScratch::new();
         match parse_request(bytes.as_bytes(), &limits, &mut progress, &mut scratch) {
             Ok(ParseStatus::Complete(head)) => {
-                let mut out = Vec::new();
-                write_fields(&mut out, &head.fields, skip);
-                String::from_utf8(out).unwrap()
+                let mut out = Head::default();
+                out.add_received(&head.fields, skip);
+                let mut indexed = Head::default();
+                indexed.append_if(&out, |_| true);
+                assert_eq!(indexed.as_bytes(), out.as_bytes(), "the index matches the text");
+                String::from_utf8(out.field_text().to_vec()).unwrap()
             }
             other => panic!("{other:?}"),
         }

@@ -1,7 +1,7 @@
 //! HTTP/1 messages: which are valid, where they end, and which fields may be forwarded.
 //!
 //! Owns: strict parsing of request and response heads (RFC 9112), body framing, the chunked coding,
-//! hop-by-hop fields, writing heads, the conversion of HTTP/2 heads, and the header fields of gRPC.
+//! hop-by-hop fields, the editable [`Head`], the conversion of HTTP/2 heads, and the header fields of gRPC.
 //! Sans-I/O: it takes bytes and returns borrowed views or a [`Reason`](evenkeel_types::Reason),
 //! without an allocation per message.
 //!
@@ -11,6 +11,7 @@
 mod char_class;
 mod chunked;
 mod defect;
+mod editable;
 mod fields;
 mod framing_fields;
 mod from_h2;
@@ -27,6 +28,7 @@ mod to_h2;
 pub use char_class::is_token;
 pub use chunked::{ChunkDecoder, ChunkLimits, ChunkScan, ChunkStep};
 pub use defect::{HeadRules, ResponseDefect};
+pub use editable::{FieldName, Head};
 pub use fields::{
     Field, FieldKind, FieldKinds, Fields, HeaderScratch, MAX_CONNECTION_OPTIONS, MAX_HEADERS,
 };
@@ -36,15 +38,15 @@ pub use from_h2::{
 pub use head::{HeadLimits, ParseProgress, ParseStatus};
 pub use head_writer::{
     LAST_CHUNK, end_head, write_chunk_size, write_chunked, write_content_length, write_field,
-    write_fields, write_request_line, write_response_head, write_status_line,
+    write_request_line, write_status_line,
 };
 pub use headers::cookies::cookie;
 pub use headers::forwarding::{
-    ForwardedClient, ForwardingInfo, forwarded_client, forwarded_for, is_loop, write_forwarded,
+    ForwardedClient, ForwardingInfo, add_forwarded, forwarded_client, forwarded_for, is_loop,
     write_ip,
 };
 pub use headers::grpc::{
-    GRPC_STATUS, GRPC_TIMEOUT, GrpcStatus, is_grpc, read_grpc_timeout, write_grpc_status,
+    GRPC_STATUS, GRPC_TIMEOUT, GrpcStatus, add_grpc_status, is_grpc, read_grpc_timeout,
     write_grpc_timeout,
 };
 pub use headers::trace_context::{TraceContext, hex_digits};

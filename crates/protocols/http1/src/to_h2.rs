@@ -88,8 +88,8 @@ pub fn parse_written_head(
 mod tests {
     use super::*;
     use crate::{
-        FieldKind, FieldKinds, HeadLimits, HeaderScratch, ParseProgress, ParseStatus, RequestInfo,
-        ResponseHead, end_head, parse_response, write_chunked, write_field, write_response_head,
+        FieldKind, FieldKinds, Head, HeadLimits, HeaderScratch, ParseProgress, ParseStatus,
+        RequestInfo, ResponseHead, parse_response,
     };
     use evenkeel_test_support::samples::VALID_RESPONSES;
 
@@ -114,26 +114,19 @@ mod tests {
         for (what, sample, ..) in VALID_RESPONSES {
             for method in [Method::Get, Method::Head] {
                 let text = parsed(sample, method, |head| {
-                    let mut text = Vec::new();
-                    write_response_head(
-                        &mut text,
-                        head.status,
-                        head.reason,
-                        &head.fields,
-                        FieldKinds::NONE,
-                    );
+                    let mut text = Head::default();
+                    text.start_response(head.status, head.reason);
+                    text.add_received(&head.fields, FieldKinds::NONE);
                     if head.framing == Framing::Chunked {
-                        write_chunked(&mut text);
+                        text.add("transfer-encoding", "chunked");
                     }
                     if let Some(protocol) = head.upgrade {
-                        write_field(&mut text, "connection", b"upgrade");
-                        write_field(&mut text, "upgrade", protocol);
+                        text.add("connection", b"upgrade");
+                        text.add("upgrade", protocol);
                     } else {
-                        write_field(&mut text, "connection", b"close");
+                        text.add("connection", b"close");
                     }
-                    end_head(&mut text);
-                    text.extend_from_slice(b"HTTP/1.1 body: x\r\n\r\n");
-                    text
+                    [text.as_bytes(), b"HTTP/1.1 body: x\r\n\r\n"].concat()
                 });
                 let Some(text) = text else { continue };
                 let strict = parsed(&text, method, |head| {

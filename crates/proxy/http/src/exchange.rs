@@ -7,10 +7,9 @@ use std::task::Context;
 use std::time::Duration;
 
 use evenkeel_config::PoolProtocol;
-use evenkeel_http_filters::split_off_body;
-use evenkeel_http1::{Framing, Method, RequestInfo, Version, end_head, write_field};
+use evenkeel_http1::{Framing, Head, Method, RequestInfo, Version};
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{Buffer, DrainSignal, Pooled};
+use evenkeel_net::{Buffer, DrainSignal};
 use evenkeel_state::{
     AdmittedConnection, AffinityKey, AttemptFailure, CachedView, ErrorDetail, FailedAttempt, Lease,
     Pool, PoolRef, RetryDecision, SendState, Target, TargetSelector,
@@ -22,7 +21,9 @@ use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
 use crate::filters;
 use crate::message::grpc::error_trailers;
-use crate::message::local_response::{self, ATTEMPTS_HEADER, ErrorFormat, ResponseOptions};
+use crate::message::local_response::{
+    self, ATTEMPTS_HEADER, ErrorFormat, LocalResponse, ResponseOptions, UNSENT_HEADER,
+};
 use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
 use crate::message::response::{Response, ResponseContext, response_limits};
 use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError, ResponseKind};
@@ -69,8 +70,6 @@ pub(crate) struct RequestStats {
     may_be_read: bool,
     last_target: Option<TargetId>,
     failed_attempts: Vec<FailedAttempt>,
-    /// The head that the last target got. Keeping it costs less than copying anything from it.
-    sent_head: Option<Pooled<Vec<u8>>>,
 }
 
 /// One request in progress.
@@ -277,7 +276,7 @@ impl Exchange<'_> {
             None => {
                 let http1 =
                     self.request.upgrade || (self.is_pinned() && self.request.grpc.is_none());
-                let large = self.request.outgoing.as_ref().is_some_and(|it| has_large_head(it));
+                let large = has_large_head(self.request.outgoing.as_bytes());
                 let fresh = fresh || self.is_pinned();
                 let needs = ConnectOptions { fresh, reuse_check, http1, large_head: large };
                 if lease.destination().forwards_client_addr() {
@@ -314,7 +313,11 @@ impl Exchange<'_> {
     fn start_upload(&mut self, lease: &Lease) -> Transfer {
         let buffers = &self.shared.buffers;
         let allowed = self.request.route_match.max_body_bytes(self.view).unwrap_or(u64::MAX);
-        let head = self.request.outgoing.take().unwrap_or_else(|| buffers.byte_vec());
+        let mut head = buffers.byte_vec();
+        head.extend_from_slice(self.request.outgoing.as_bytes());
+        if let Some(body) = &self.request.body {
+            head.extend_from_slice(body);
+        }
         let rest =
             BodyDecoder::of(self.request.framing, &request_limits(&self.view.http.settings), false);
         let max_replay_bytes = lease.pool().config.retry.body_bytes as usize;
@@ -374,7 +377,6 @@ impl Exchange<'_> {
                     RaceOutcome::HedgedResponse(second, error) => {
                         hedging::record_lost_race(lease, error, begun);
                         self.mirror(&upload);
-                        self.stats.sent_head = Some(upload.into_sent());
                         return AttemptOutcome::Done(Box::pin(self.deliver_hedged(*second)).await);
                     }
                 }
@@ -399,9 +401,7 @@ impl Exchange<'_> {
                 let io = UpstreamIo { target, upload: &mut upload, recv_buffer: &mut recv_buffer };
                 self.add_attempts_header(lease, &mut response);
                 self.set_affinity_cookie(lease, &mut response.head);
-                let next = self.deliver(lease, response, io).await;
-                self.stats.sent_head = Some(upload.into_sent());
-                AttemptOutcome::Done(next)
+                AttemptOutcome::Done(self.deliver(lease, response, io).await)
             }
             Err(error) => {
                 flight_recorder::record_wait(lease, error, clock.phase_since());
@@ -417,17 +417,13 @@ impl Exchange<'_> {
     #[inline]
     fn add_attempts_header(&self, lease: &Lease, response: &mut Response) {
         if !response.is_retried && lease.pool().config.retry.on_status.contains(&response.status) {
-            add_field(&mut response.head, ATTEMPTS_HEADER, &self.stats.attempts.to_string());
+            response.head.add_number(ATTEMPTS_HEADER, self.stats.attempts.into());
         }
     }
 
     /// Restores the request for a retry after a failed attempt, unless part of its body is lost.
     fn restore_request(&mut self, upload: Transfer) {
-        if upload.is_replayable() {
-            self.request.outgoing = upload.into_head(&mut self.client.buffer);
-        } else {
-            self.stats.sent_head = Some(upload.into_sent());
-        }
+        self.request.is_replayable = upload.into_head(&mut self.client.buffer).is_some();
     }
 
     fn response_context(&self, lease: &Lease) -> ResponseContext {
@@ -462,13 +458,13 @@ impl Exchange<'_> {
     }
 
     /// Adds the affinity cookie for this target, unless the client already has it.
-    fn set_affinity_cookie(&self, lease: &Lease, head: &mut Vec<u8>) {
+    fn set_affinity_cookie(&self, lease: &Lease, head: &mut Head) {
         let Some(cookies) = &lease.pool().cookies else { return };
         if self.request.affinity_key == Some(AffinityKey::Target(lease.id())) {
             return;
         }
         if let Some(cookie) = cookies.set_cookie_value(lease.id(), self.request.client.is_secure) {
-            add_field(head, "set-cookie", &cookie);
+            head.add("set-cookie", cookie);
         }
     }
 
@@ -492,7 +488,7 @@ impl Exchange<'_> {
         };
         self.stats.may_be_read |= !is_unread;
         self.record_failed_attempt(lease, reason);
-        let is_complete = self.request.outgoing.is_some() && self.has_time_left();
+        let is_complete = self.request.is_replayable && self.has_time_left();
         let is_idempotent = self.request.method.is_idempotent();
         match selector.failed(
             lease,
@@ -508,14 +504,6 @@ impl Exchange<'_> {
             }
         }
     }
-}
-
-/// Adds a field to a complete head.
-fn add_field(head: &mut Vec<u8>, name: &str, value: &str) {
-    // In front of the empty line.
-    head.truncate(head.len().saturating_sub(2));
-    write_field(head, name, value.as_bytes());
-    end_head(head);
 }
 
 /// Returns a callback that counts the bytes transferred so far on both sides.
@@ -559,7 +547,9 @@ impl Exchange<'_> {
         self.client.response_started = true;
         let Response { framing, mode, close, target_keep_alive, head, .. } = response;
         let rest = BodyDecoder::of(framing, &response_limits(lease), lease.pool().config.lenient);
-        let mut download = Transfer::new(head, rest, mode, u64::MAX, &self.shared.buffers)
+        let mut text = self.shared.buffers.byte_vec();
+        text.extend_from_slice(head.as_bytes());
+        let mut download = Transfer::new(text, rest, mode, u64::MAX, &self.shared.buffers)
             .with_compression(compressor);
         let admitted = self.admitted;
         let timeouts = self.timeouts();
@@ -621,7 +611,7 @@ impl Exchange<'_> {
 
     /// Applies the route's filters to a response head, whether local or from a target.
     #[inline]
-    fn edit_response(&self, head: &mut Vec<u8>) {
+    fn edit_response(&self, head: &mut Head) {
         if let Some(lines) = &self.request.filter_state.response_headers
             && let Some(filters) = self.request.route_match.filters(self.view)
         {
@@ -681,7 +671,7 @@ impl Exchange<'_> {
         self.send_local_response(status, move |out, options| {
             local_response::write_error(out, reason, options);
             if is_unsent {
-                local_response::mark_unsent(out, reason);
+                out.head.add(UNSENT_HEADER, reason.as_str());
             }
         })
         .await
@@ -692,7 +682,7 @@ impl Exchange<'_> {
     async fn send_local_response(
         &mut self,
         status: u16,
-        write: impl FnOnce(&mut Vec<u8>, ResponseOptions<'_>),
+        write: impl FnOnce(&mut LocalResponse, ResponseOptions<'_>),
     ) -> ConnectionNext {
         let close = !self.request.keep_alive
             || self.drain.is_draining()
@@ -700,14 +690,10 @@ impl Exchange<'_> {
             || self.request.upgrade;
         self.stats.status = status;
         self.stats.reason.get_or_insert(Reason::RouteResponse);
-        let mut out = self.shared.buffers.byte_vec();
+        let mut out = LocalResponse::new(&self.shared.buffers);
         write(&mut out, self.response_options(close));
-        if self.request.filter_state.response_headers.is_some() {
-            let mut body = self.shared.buffers.byte_vec();
-            split_off_body(&mut out, &mut body);
-            self.edit_response(&mut out);
-            out.extend_from_slice(&body);
-        }
+        self.edit_response(&mut out.head);
+        let out = out.into_bytes();
         match self.client.send(&out, self.view.http.settings.write_timeout).await {
             Err(reason) => self.close_with(reason),
             Ok(()) if close => ConnectionNext::Linger,

@@ -24,11 +24,10 @@ use std::rc::Rc;
 use evenkeel_config::ClientKey;
 use evenkeel_http_filters::filter::FilterChainState;
 use evenkeel_http_filters::{
-    AcceptedEncoding, Cors, Preflight, TemplateValues, Variable, add_fields, add_security_headers,
-    edit_fields, may_have_field,
+    AcceptedEncoding, Cors, Preflight, TemplateValues, Variable, add_security_headers,
 };
 use evenkeel_http1::{
-    FieldKind, FieldKinds, ForwardingInfo, Method, RequestHead, cookie, write_ip,
+    FieldKind, FieldKinds, ForwardingInfo, Head, Method, RequestHead, cookie, write_ip,
 };
 use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_state::{
@@ -38,7 +37,7 @@ use evenkeel_state::{
 use evenkeel_types::Reason;
 
 pub(crate) use self::ext_auth::{
-    AuthSubrequest, BODY_HEADER, PendingSubrequests, header_lines, replace_headers,
+    AuthSubrequest, BODY_HEADER, PendingSubrequests, named_fields, replace_headers,
 };
 use crate::message::grpc::GrpcCall;
 use crate::message::request_context::{
@@ -57,9 +56,9 @@ pub(crate) struct FilterState {
     pub(crate) rejection: Option<Reason>,
     /// A policy responds with this status and no body.
     pub(crate) local_status: Option<u16>,
-    /// Header lines to add to the response, whether local or from a target. `None` if the response
+    /// Fields to add to the response, whether local or from a target. `None` if the response
     /// is not edited.
-    pub(crate) response_headers: Option<Pooled<Vec<u8>>>,
+    pub(crate) response_headers: Option<Pooled<Head>>,
     /// A copy of the request is to be sent elsewhere.
     pub(crate) is_mirrored: bool,
     /// The subrequests that must succeed before the request continues.
@@ -91,13 +90,13 @@ impl FilterState {
         {
             basic_auth::write_challenge(
                 passwords,
-                self.response_headers.get_or_insert_with(|| buffers.byte_vec()),
+                self.response_headers.get_or_insert_with(|| buffers.head()),
             );
         }
         if let (Some(reason), Some(_)) = (self.rejection, &filters.tokens) {
             jwt::write_challenge(
                 reason,
-                self.response_headers.get_or_insert_with(|| buffers.byte_vec()),
+                self.response_headers.get_or_insert_with(|| buffers.head()),
             );
         }
         self.rejection
@@ -236,12 +235,12 @@ pub(crate) fn prepare(
     let policies = &filters.policies;
     if filters.phases.has(FilterPhases::RESPONSE) {
         let lines =
-            filter_state.response_headers.get_or_insert_with(|| ctx.parse_ctx.buffers.byte_vec());
-        policies.response.write(lines, ctx);
-        policies.response.write_vary(lines);
+            filter_state.response_headers.get_or_insert_with(|| ctx.parse_ctx.buffers.head());
+        policies.response.add_to(lines, ctx);
+        policies.response.add_vary(lines);
         if let Some(cors) = policies.cors.on() {
             let preflight = preflight(ctx.request);
-            cors.write(ctx.request.fields.find("origin"), preflight, lines);
+            cors.add_to(ctx.request.fields.find("origin"), preflight, lines);
             filter_state.local_status = preflight.map(|_| 204);
         }
     }
@@ -272,7 +271,7 @@ pub(crate) fn prepare(
         filter_state.subrequests = PendingSubrequests::new(&policies.subrequests, ctx);
         if !policies.filters.is_empty() {
             filter_state.custom_filters = Some(Box::new(FilterChainState::new(ctx.client_ip())));
-            filter_state.response_headers.get_or_insert_with(|| ctx.parse_ctx.buffers.byte_vec());
+            filter_state.response_headers.get_or_insert_with(|| ctx.parse_ctx.buffers.head());
         }
     }
     filter_state.is_mirrored = policies
@@ -346,18 +345,16 @@ pub(crate) fn edit_request(
     filters: &RouteFilters,
     ctx: &RequestContext<'_>,
     filter_state: &FilterState,
-    head: &mut Vec<u8>,
+    head: &mut Head,
 ) {
     let rules = &filters.policies.request;
     if rules.is_empty() && filters.identity_headers.is_empty() {
         // Only the URL is rewritten.
         return;
     }
-    if drops_header(filters, |name| may_have_field(head, name)) {
-        // The client controls the spelling, so match every variant of a name.
-        edit_fields(head, &[], |line| drops_header(filters, |name| line.is_read_as(name)));
-    }
-    rules.write(head, ctx);
+    // The client controls the spelling, so match every variant of a name.
+    head.remove_if(|own| drops_header(filters, |name| own.is_read_as(name)));
+    rules.add_to(head, ctx);
     if let Some(passwords) = &filters.passwords
         && let Some(header) = &passwords.config.user_header
         // With a token in `x-piko-authorization`, the password was not verified.
@@ -366,7 +363,7 @@ pub(crate) fn edit_request(
         basic_auth::write_user(passwords, header, ctx, head);
     }
     if let Some(bearer) = &filter_state.bearer {
-        head.extend_from_slice(&bearer.lines);
+        head.add_lines(&bearer.lines);
     }
 }
 
@@ -377,25 +374,19 @@ fn drops_header(filters: &RouteFilters, matches_name: impl Fn(&str) -> bool) -> 
         || filters.identity_headers.iter().any(|name| matches_name(name))
 }
 
-/// Edits a response head. `head` must not contain the body.
+/// Edits a response head.
 pub(crate) fn edit_response(
     filters: &RouteFilters,
-    lines: &[u8],
+    lines: &Head,
     is_secure: bool,
-    head: &mut Vec<u8>,
+    head: &mut Head,
 ) {
     let policies = &filters.policies;
     let has_cors = policies.cors.on().is_some();
-    if policies.response.drops(|name| may_have_field(head, name))
-        || (has_cors && Cors::may_replace(head))
-    {
-        edit_fields(head, lines, |line| {
-            policies.response.drops(|name| line.is_named(name))
-                || (has_cors && Cors::replaces(line))
-        });
-    } else if !lines.is_empty() {
-        add_fields(head, lines);
-    }
+    head.remove_if(|own| {
+        policies.response.drops(|name| own.is(name)) || (has_cors && Cors::replaces(own))
+    });
+    head.append(lines);
     if has_cors {
         Cors::expose_error(head);
     }

@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use evenkeel_auth::DecisionCache;
-use evenkeel_http1::{HeaderScratch, WrittenField, write_field};
+use evenkeel_http1::{Head, HeaderScratch, WrittenField};
 use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::Deadline;
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
@@ -98,14 +98,14 @@ pub(crate) struct DateCache {
 }
 
 impl DateCache {
-    /// Writes the `Date` header.
-    pub(crate) fn write_date(&self, out: &mut Vec<u8>) {
+    /// Adds the `Date` header.
+    pub(crate) fn add_date(&self, out: &mut Head) {
         let now = SystemTime::now();
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         if self.second.replace(second) != second {
             *self.text.borrow_mut() = httpdate::fmt_http_date(now);
         }
-        write_field(out, "date", self.text.borrow().as_bytes());
+        out.add("date", self.text.borrow().as_bytes());
     }
 }
 
@@ -120,8 +120,8 @@ mod tests {
             second: Cell::new(now + 3600),
             text: RefCell::new("in an hour".to_owned()),
         };
-        let mut out = Vec::new();
-        clock.write_date(&mut out);
-        assert!(out.ends_with(b" GMT\r\n"), "{}", out.escape_ascii());
+        let mut out = Head::default();
+        clock.add_date(&mut out);
+        assert!(out.field_text().ends_with(b" GMT\r\n"), "{out}");
     }
 }

@@ -32,9 +32,9 @@ impl RedirectLocation {
         self.template.parts().contains(&TemplatePart::Variable(Variable::Host))
     }
 
-    /// See [`Template::write_vary`].
-    pub fn write_vary(&self, out: &mut Vec<u8>) {
-        self.template.write_vary(out);
+    /// The template that it is made from.
+    pub fn template(&self) -> &Template {
+        &self.template
     }
 
     /// The location for a request.

@@ -1,9 +1,11 @@
-//! Per-worker pools of buffers, pipes and byte vectors, borrowed only while data is in transit.
-//! Idle connections hold none.
+//! Per-worker pools of buffers, pipes, byte vectors and heads, borrowed only while data is in
+//! transit. Idle connections hold none.
 
 use std::io;
 use std::rc::Rc;
 use std::task::Poll;
+
+use evenkeel_http1::Head;
 
 use crate::buffer::object_pool::{ObjectPool, Pooled};
 use crate::sys::Pipe;
@@ -15,7 +17,7 @@ const BUFFER_BYTES: usize = 32 * 1024;
 const MAX_FREE_BUFFERS: usize = 512;
 /// How many free pipes a worker keeps for reuse.
 const MAX_FREE_PIPES: usize = 64;
-/// How many free byte vectors a worker keeps for reuse, and the largest capacity worth keeping.
+/// How many free byte vectors, and heads, a worker keeps, and the largest capacity worth keeping.
 const MAX_FREE_VECS: usize = 256;
 const MAX_POOLED_VEC_BYTES: usize = 64 * 1024;
 /// Initial capacity of a byte vector; most heads fit.
@@ -183,6 +185,7 @@ struct Pools {
     blocks: ObjectPool<Block>,
     pipes: ObjectPool<Option<Pipe>>,
     byte_vecs: ObjectPool<Vec<u8>>,
+    heads: ObjectPool<Head>,
 }
 
 impl Default for Pools {
@@ -195,6 +198,10 @@ impl Default for Pools {
                 text.clear();
                 (1..=MAX_POOLED_VEC_BYTES).contains(&text.capacity())
             }),
+            heads: ObjectPool::new(MAX_FREE_VECS, |head| {
+                head.clear();
+                (1..=MAX_POOLED_VEC_BYTES).contains(&head.capacity())
+            }),
         }
     }
 }
@@ -205,10 +212,16 @@ impl BufferPool {
         Buffer { bytes: Box::default(), start: 0, end: 0, pool: self.0.blocks.clone() }
     }
 
-    /// An empty byte vector from the pool, for example for a head.
+    /// An empty byte vector from the pool.
     #[inline]
     pub fn byte_vec(&self) -> Pooled<Vec<u8>> {
         self.0.byte_vecs.get_or_create(|| Vec::with_capacity(INITIAL_VEC_BYTES))
+    }
+
+    /// An empty HTTP head from the pool.
+    #[inline]
+    pub fn head(&self) -> Pooled<Head> {
+        self.0.heads.get_or_create(|| Head::with_capacity(INITIAL_VEC_BYTES))
     }
 
     /// Takes a pipe from the pool; `None` if file descriptors have run out.
@@ -222,6 +235,7 @@ impl BufferPool {
         self.0.blocks.tick();
         self.0.pipes.tick();
         self.0.byte_vecs.tick();
+        self.0.heads.tick();
     }
 
     /// Frees all pooled objects that are not in use.
@@ -229,6 +243,7 @@ impl BufferPool {
         self.0.blocks.clear();
         self.0.pipes.clear();
         self.0.byte_vecs.clear();
+        self.0.heads.clear();
     }
 
     /// How many free buffers there are.

@@ -75,14 +75,14 @@ fn long_texts_are_compressed_unless_something_forbids_it() {
         (304, "", CompressionDecision::NotModified),
     ] {
         let head = format!("HTTP/1.1 {status} X\r\n{TEXT}{fields}\r\n");
-        assert_eq!(compression().decide(takes_gzip, head.as_bytes()), decision, "{head}");
+        assert_eq!(compression().decide(takes_gzip, &Head::from_text(&head)), decision, "{head}");
         let expected = if decision == CompressionDecision::Ineligible {
             CompressionDecision::Ineligible
         } else {
             CompressionDecision::Uncompressed
         };
         assert_eq!(
-            compression().decide(AcceptedEncoding::default(), head.as_bytes()),
+            compression().decide(AcceptedEncoding::default(), &Head::from_text(&head)),
             expected,
             "{head}"
         );
@@ -97,14 +97,21 @@ fn long_texts_are_compressed_unless_something_forbids_it() {
     ] {
         let head = format!("HTTP/1.1 200 OK\r\ncontent-type: {content_type}\r\n\r\n");
         let decision = if is_text { compressed } else { CompressionDecision::Ineligible };
-        assert_eq!(compression().decide(takes_gzip, head.as_bytes()), decision, "{content_type}");
+        assert_eq!(
+            compression().decide(takes_gzip, &Head::from_text(&head)),
+            decision,
+            "{content_type}"
+        );
     }
     let short = b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\ncontent-type: text/plain\r\n\r\n";
     let needs_gzip = AcceptedEncoding { needs_coding: true, ..takes_gzip };
-    assert_eq!(compression().decide(needs_gzip, short), compressed);
+    assert_eq!(compression().decide(needs_gzip, &Head::from_text(short)), compressed);
     let everything = Compression { types: vec!["application/*".parse().unwrap()], ..compression() };
     let grpc = b"HTTP/1.1 200 OK\r\ncontent-type: application/grpc+proto\r\n\r\n";
-    assert_eq!(everything.decide(takes_gzip, grpc), CompressionDecision::Ineligible);
+    assert_eq!(
+        everything.decide(takes_gzip, &Head::from_text(grpc)),
+        CompressionDecision::Ineligible
+    );
 }
 
 #[test]
@@ -140,13 +147,9 @@ fn heads_reflect_the_decision() {
             "vary: accept-encoding\r\netag: W/\"a\"\r\ncontent-encoding: br\r\n",
         ),
     ] {
-        let mut out = format!("HTTP/1.1 200 OK\r\n{fields}\r\n").into_bytes();
+        let mut out = Head::from_text(format!("HTTP/1.1 200 OK\r\n{fields}\r\n"));
         decision.update_head(&mut out);
-        assert_eq!(
-            String::from_utf8(out).unwrap(),
-            format!("HTTP/1.1 200 OK\r\n{expected}\r\n"),
-            "{decision:?}"
-        );
+        assert_eq!(out.to_string(), format!("HTTP/1.1 200 OK\r\n{expected}\r\n"), "{decision:?}");
     }
 }
 

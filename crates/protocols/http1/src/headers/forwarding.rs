@@ -1,12 +1,12 @@
 //! The headers that identify the client to the target: `X-Forwarded-…`, and `Forwarded` (RFC 7239).
 
 use std::io::Write as _;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::char_class::{QUOTABLE, TOKEN, classes_of};
 use crate::fields::FieldKind;
 use crate::head_writer::write_text;
-use crate::{FieldKinds, Fields};
+use crate::{FieldKinds, Fields, Head};
 
 /// The client information to forward to the target.
 #[derive(Debug, Clone, Copy)]
@@ -124,8 +124,8 @@ fn is_secure_scheme(scheme: &[u8]) -> Option<bool> {
 }
 
 impl ForwardingInfo<'_> {
-    /// The fields that [`write_fields`](crate::write_fields) must skip: those that
-    /// [`write_forwarded`] writes and, without trust, all related ones (`X-Forwarded-Port`,
+    /// The fields that [`Head::add_received`] must skip: those that
+    /// [`add_forwarded`] adds and, without trust, all related ones (`X-Forwarded-Port`,
     /// `X-Forwarded-Prefix`, `X-Real-IP`, …).
     pub fn skip(&self) -> FieldKinds {
         const WRITTEN: FieldKinds = FieldKinds::NONE
@@ -137,109 +137,121 @@ impl ForwardingInfo<'_> {
     }
 }
 
-/// Appends `X-Forwarded-For`, `-Proto`, `-Host` and `Forwarded`, each as one line.
+/// Adds `X-Forwarded-For`, `-Proto`, `-Host` and `Forwarded`, each as one line.
 ///
 /// With trust, `X-Forwarded-For` and `Forwarded` get one more element, while `X-Forwarded-Proto`
 /// and `-Host` keep the value of the last such line, which the nearest proxy wrote.
-pub fn write_forwarded(out: &mut Vec<u8>, fields: &Fields<'_>, forwarding: &ForwardingInfo<'_>) {
-    out.extend_from_slice(b"X-Forwarded-For: ");
-    write_received_values(out, fields, FieldKind::XForwardedFor, forwarding.trust);
-    match forwarding.client {
-        Some(client) => write_ip(out, client),
-        // Many applications read the last element, and the previous proxy's value is more useful
-        // than `unknown`.
-        None if out.ends_with(b", ") => out.truncate(out.len() - 2),
-        None => out.extend_from_slice(b"unknown"),
+pub fn add_forwarded(head: &mut Head, fields: &Fields<'_>, forwarding: &ForwardingInfo<'_>) {
+    let ForwardingInfo { proto, host, trust, mark, .. } = *forwarding;
+    let client = forwarding.client.map(|client| client.to_canonical());
+    let ipv4 = if let Some(IpAddr::V4(v4)) = client { Some(Ipv4Text::of(v4)) } else { None };
+    let [proto, host] = [proto, host].map(ClassifiedText::of);
+    let received = |kind| if trust { last_value(fields, kind) } else { None };
+    head.add_unchecked("X-Forwarded-For", |out| {
+        if trust {
+            write_received_values(out, fields, FieldKind::XForwardedFor);
+        }
+        match (&ipv4, client) {
+            (Some(text), _) => text.write(out),
+            (None, Some(client)) => write_ip(out, client),
+            // Many applications read the last element, and the previous proxy's value is more
+            // useful than `unknown`.
+            (None, None) if out.ends_with(b", ") => out.truncate(out.len() - 2),
+            (None, None) => out.extend_from_slice(b"unknown"),
+        }
+    });
+    head.add_unchecked("X-Forwarded-Proto", |out| match received(FieldKind::XForwardedProto) {
+        Some(value) => out.extend_from_slice(value),
+        None => match trust.then(|| forwarded_proto(fields, 1)).flatten() {
+            Some(is_secure) => out.extend_from_slice(if is_secure { b"https" } else { b"http" }),
+            None => proto.write(out),
+        },
+    });
+    if !host.text.is_empty() || (trust && fields.get(FieldKind::XForwardedHost).is_some()) {
+        head.add_unchecked("X-Forwarded-Host", |out| match received(FieldKind::XForwardedHost) {
+            Some(value) => out.extend_from_slice(value),
+            None => host.write(out),
+        });
     }
-    out.extend_from_slice(b"\r\nX-Forwarded-Proto: ");
-    let proto = match forwarding.trust.then(|| forwarded_proto(fields, 1)).flatten() {
-        Some(true) => "https",
-        Some(false) => "http",
-        None => forwarding.proto,
-    };
-    write_received_or_own(out, fields, FieldKind::XForwardedProto, proto, forwarding.trust);
-    if !forwarding.host.is_empty()
-        || (forwarding.trust && fields.get(FieldKind::XForwardedHost).is_some())
-    {
-        out.extend_from_slice(b"\r\nX-Forwarded-Host: ");
-        write_received_or_own(
-            out,
-            fields,
-            FieldKind::XForwardedHost,
-            forwarding.host,
-            forwarding.trust,
-        );
-    }
-    out.extend_from_slice(b"\r\nForwarded: ");
-    write_received_values(out, fields, FieldKind::Forwarded, forwarding.trust);
-    write_element(out, fields, forwarding);
-    out.extend_from_slice(b"\r\n");
+    // One more `forwarded-element` (RFC 7239 §4); addresses with colons are quoted (§6).
+    head.add_unchecked("Forwarded", |out| {
+        if trust {
+            write_received_values(out, fields, FieldKind::Forwarded);
+        }
+        out.extend_from_slice(b"for=");
+        match (&ipv4, client) {
+            (Some(text), _) => text.write(out),
+            // Writing to a vector does not fail.
+            (None, Some(client)) => drop(write!(out, "\"[{client}]\"")),
+            (None, None) => out.extend_from_slice(b"unknown"),
+        }
+        if !host.text.is_empty() {
+            out.extend_from_slice(b";host=");
+            host.write_token_or_quoted(out);
+        }
+        out.extend_from_slice(b";proto=");
+        proto.write_token_or_quoted(out);
+        if !mark.is_empty() {
+            out.extend_from_slice(b";by=");
+            if !trust {
+                marks(fields).for_each(|mark| out.extend_from_slice(mark));
+            }
+            out.extend_from_slice(mark.as_bytes());
+        }
+    });
 }
 
 /// The received values, each followed by `, `.
-fn write_received_values(out: &mut Vec<u8>, fields: &Fields<'_>, kind: FieldKind, trust: bool) {
-    if !trust {
-        return;
-    }
+fn write_received_values(out: &mut Vec<u8>, fields: &Fields<'_>, kind: FieldKind) {
     for value in fields.values(kind).filter(|value| !value.is_empty()) {
         out.extend_from_slice(value);
         out.extend_from_slice(b", ");
     }
 }
 
-fn write_received_or_own(
-    out: &mut Vec<u8>,
-    fields: &Fields<'_>,
-    kind: FieldKind,
-    own: &str,
-    trust: bool,
-) {
-    let received = if trust { fields.values(kind).next_back() } else { None };
-    match received.filter(|value| !value.is_empty()) {
-        Some(value) => out.extend_from_slice(value),
-        None => write_text(out, own.as_bytes()),
-    }
+fn last_value<'b>(fields: &Fields<'b>, kind: FieldKind) -> Option<&'b [u8]> {
+    fields.values(kind).next_back().filter(|value| !value.is_empty())
 }
 
-/// One `forwarded-element` (RFC 7239 §4); addresses with colons are quoted (§6).
-fn write_element(out: &mut Vec<u8>, fields: &Fields<'_>, forwarding: &ForwardingInfo<'_>) {
-    out.extend_from_slice(b"for=");
-    match forwarding.client.map(|client| client.to_canonical()) {
-        Some(client @ IpAddr::V4(_)) => write_ip(out, client),
-        Some(client @ IpAddr::V6(_)) => {
-            out.extend_from_slice(b"\"[");
-            write_ip(out, client);
-            out.extend_from_slice(b"]\"");
-        }
-        None => out.extend_from_slice(b"unknown"),
-    }
-    if !forwarding.host.is_empty() {
-        out.extend_from_slice(b";host=");
-        write_token_or_quoted(out, forwarding.host);
-    }
-    out.extend_from_slice(b";proto=");
-    write_token_or_quoted(out, forwarding.proto);
-    if !forwarding.mark.is_empty() {
-        out.extend_from_slice(b";by=");
-        if !forwarding.trust {
-            marks(fields).for_each(|mark| out.extend_from_slice(mark));
-        }
-        out.extend_from_slice(forwarding.mark.as_bytes());
-    }
+/// A text that is written several times, but scanned only once.
+#[derive(Clone, Copy)]
+struct ClassifiedText<'t> {
+    text: &'t str,
+    classes: u8,
 }
 
-fn write_token_or_quoted(out: &mut Vec<u8>, text: &str) {
-    let classes = classes_of(text.as_bytes());
-    if !text.is_empty() && classes & TOKEN != 0 {
-        return out.extend_from_slice(text.as_bytes());
+impl<'t> ClassifiedText<'t> {
+    #[inline]
+    fn of(text: &'t str) -> Self {
+        let is_scheme = matches!(text, "http" | "https");
+        Self {
+            text,
+            classes: if is_scheme { TOKEN | QUOTABLE } else { classes_of(text.as_bytes()) },
+        }
     }
-    out.push(b'"');
-    if classes & QUOTABLE != 0 {
-        out.extend_from_slice(text.as_bytes());
-    } else {
-        write_escaped(out, text);
+
+    #[inline]
+    fn write(self, out: &mut Vec<u8>) {
+        if self.classes & QUOTABLE != 0 {
+            out.extend_from_slice(self.text.as_bytes());
+        } else {
+            write_text(out, self.text.as_bytes());
+        }
     }
-    out.push(b'"');
+
+    #[inline]
+    fn write_token_or_quoted(self, out: &mut Vec<u8>) {
+        if !self.text.is_empty() && self.classes & TOKEN != 0 {
+            return out.extend_from_slice(self.text.as_bytes());
+        }
+        out.push(b'"');
+        if self.classes & QUOTABLE != 0 {
+            out.extend_from_slice(self.text.as_bytes());
+        } else {
+            write_escaped(out, self.text);
+        }
+        out.push(b'"');
+    }
 }
 
 #[cold]
@@ -258,22 +270,7 @@ fn write_escaped(out: &mut Vec<u8>, text: &str) {
 /// The address as text; an IPv4-mapped IPv6 address is written as IPv4.
 pub fn write_ip(out: &mut Vec<u8>, ip: IpAddr) {
     match ip.to_canonical() {
-        // Every request needs this, and it is many times as fast as `Display`.
-        IpAddr::V4(v4) => {
-            for octet in v4.octets() {
-                let digits = u32::from_le_bytes([
-                    b'0' + octet / 100,
-                    b'0' + octet / 10 % 10,
-                    b'0' + octet % 10,
-                    b'.',
-                ]);
-                let zeros = usize::from(octet < 100) + usize::from(octet < 10);
-                // A copy of a fixed size is a single instruction.
-                out.extend_from_slice(&(digits >> (8 * zeros)).to_le_bytes());
-                out.truncate(out.len() - zeros);
-            }
-            out.pop();
-        }
+        IpAddr::V4(v4) => Ipv4Text::of(v4).write(out),
         IpAddr::V6(v6) => {
             // Writing to a vector does not fail.
             let _ = write!(out, "{v6}");
@@ -281,13 +278,53 @@ pub fn write_ip(out: &mut Vec<u8>, ip: IpAddr) {
     }
 }
 
+/// An IPv4 address as text. Every request needs this, and it is many times as fast as `Display`.
+struct Ipv4Text {
+    bytes: [u8; 20],
+    len: usize,
+}
+
+impl Ipv4Text {
+    /// For each octet: its digits and a dot, and their number.
+    const OCTETS: [([u8; 4], u8); 256] = {
+        let mut table = [([0; 4], 0); 256];
+        let mut index = 0;
+        while index < table.len() {
+            let octet = index as u8;
+            let digits = [b'0' + octet / 100, b'0' + octet / 10 % 10, b'0' + octet % 10, b'.'];
+            let zeros = (octet < 100) as u8 + (octet < 10) as u8;
+            table[index] = ((u32::from_le_bytes(digits) >> (8 * zeros)).to_le_bytes(), 4 - zeros);
+            index += 1;
+        }
+        table
+    };
+
+    #[inline]
+    fn of(address: Ipv4Addr) -> Self {
+        let mut bytes = [0; 20];
+        let mut len = 0;
+        for octet in address.octets() {
+            let (digits, count) = Self::OCTETS[usize::from(octet)];
+            // The mask changes nothing, and saves a bounds check.
+            bytes[len & 15..][..4].copy_from_slice(&digits);
+            len += usize::from(count);
+        }
+        Self { bytes, len: len - 1 }
+    }
+
+    #[inline]
+    fn write(&self, out: &mut Vec<u8>) {
+        let end = out.len() + self.len;
+        // A copy of a fixed size is a single instruction.
+        out.extend_from_slice(&self.bytes[..16]);
+        out.truncate(end);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        HeadLimits, HeaderScratch, ParseProgress, ParseStatus, end_head, parse_request,
-        write_fields, write_request_line,
-    };
+    use crate::{HeadLimits, HeaderScratch, ParseProgress, ParseStatus, parse_request};
 
     /// What is forwarded of a request with `fields`, except `Host`.
     fn forwarded_lines(fields: &str, forwarding: &ForwardingInfo<'_>) -> Vec<String> {
@@ -295,16 +332,16 @@ mod tests {
         let limits = HeadLimits { head_bytes: 4_096, headers: 100, target_bytes: 100 };
         let mut progress = ParseProgress::new();
         let mut scratch = HeaderScratch::new();
-        let mut out = Vec::new();
+        let mut out = Head::default();
         match parse_request(bytes.as_bytes(), &limits, &mut progress, &mut scratch) {
             Ok(ParseStatus::Complete(head)) => {
-                write_request_line(&mut out, head.method_text, head.target);
-                write_fields(&mut out, &head.fields, forwarding.skip());
-                write_forwarded(&mut out, &head.fields, forwarding);
-                end_head(&mut out);
+                out.start_request(head.method_text, head.target);
+                out.add_received(&head.fields, forwarding.skip());
+                add_forwarded(&mut out, &head.fields, forwarding);
             }
             other => panic!("{other:?}"),
         }
+        let out = out.as_bytes().to_vec();
         let mut again = HeaderScratch::new();
         assert!(matches!(
             parse_request(&out, &limits, &mut progress, &mut again),

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use evenkeel_types::Reason;
 
-use crate::head_writer::{push_digits, write_field};
+use crate::Head;
+use crate::head_writer::push_digits;
 
 /// The header field with a call's timeout.
 pub const GRPC_TIMEOUT: &str = "grpc-timeout";
@@ -117,21 +118,19 @@ pub fn write_grpc_timeout(out: &mut Vec<u8>, left: Duration) {
     out.push(unit);
 }
 
-/// Appends `grpc-status` and `grpc-message`, percent-encoded as gRPC requires.
-pub fn write_grpc_status(out: &mut Vec<u8>, status: GrpcStatus, message: &str) {
-    let mut number = Vec::with_capacity(2);
-    push_digits::<10>(&mut number, status as u64);
-    write_field(out, GRPC_STATUS, &number);
-    let mut encoded = Vec::with_capacity(message.len());
-    for byte in message.bytes() {
-        if matches!(byte, b' '..=b'~') && byte != b'%' {
-            encoded.push(byte);
-        } else {
-            const HEX: &[u8; 16] = b"0123456789ABCDEF";
-            encoded.extend([b'%', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
+/// Adds `grpc-status` and `grpc-message`, percent-encoded as gRPC requires.
+pub fn add_grpc_status(head: &mut Head, status: GrpcStatus, message: &str) {
+    head.add_number(GRPC_STATUS, status as u64);
+    head.add_unchecked("grpc-message", |out| {
+        for byte in message.bytes() {
+            if matches!(byte, b' '..=b'~') && byte != b'%' {
+                out.push(byte);
+            } else {
+                const HEX: &[u8; 16] = b"0123456789ABCDEF";
+                out.extend([b'%', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
+            }
         }
-    }
-    write_field(out, "grpc-message", &encoded);
+    });
 }
 
 #[cfg(test)]
@@ -233,9 +232,9 @@ mod tests {
 
     #[test]
     fn messages_are_percent_encoded() {
-        let mut out = Vec::new();
-        write_grpc_status(&mut out, GrpcStatus::Unavailable, "50 % – no\n");
+        let mut out = Head::default();
+        add_grpc_status(&mut out, GrpcStatus::Unavailable, "50 % – no\n");
         let expected = "grpc-status: 14\r\ngrpc-message: 50 %25 %E2%80%93 no%0A\r\n";
-        assert_eq!(String::from_utf8(out).unwrap(), expected);
+        assert_eq!(out.field_text(), expected.as_bytes());
     }
 }

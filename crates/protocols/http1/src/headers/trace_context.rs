@@ -1,7 +1,7 @@
 //! Which trace a request belongs to: `traceparent` and `tracestate`
 //! (<https://www.w3.org/TR/trace-context/>).
 
-use crate::fields::Fields;
+use crate::{Fields, Head};
 
 /// A parsed `traceparent` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,19 +53,18 @@ impl TraceContext {
         self.flags & Self::SAMPLED != 0
     }
 
-    /// Writes `traceparent`, and `tracestate` as it was received with `fields`, if there are any.
-    pub fn write(&self, out: &mut Vec<u8>, fields: Option<&Fields<'_>>) {
-        out.extend_from_slice(b"traceparent: 00-");
-        out.extend(hex_digits(&self.trace_id));
-        out.push(b'-');
-        out.extend(hex_digits(&self.parent_id));
-        out.push(b'-');
-        out.extend(hex_digits(&[self.flags]));
-        out.extend_from_slice(b"\r\n");
+    /// Adds `traceparent`, and `tracestate` as it was received with `fields`, if there are any.
+    pub fn add_to(&self, head: &mut Head, fields: Option<&Fields<'_>>) {
+        head.add_unchecked("traceparent", |out| {
+            out.extend_from_slice(b"00-");
+            out.extend(hex_digits(&self.trace_id));
+            out.push(b'-');
+            out.extend(hex_digits(&self.parent_id));
+            out.push(b'-');
+            out.extend(hex_digits(&[self.flags]));
+        });
         for state in fields.iter().flat_map(|fields| fields.find_all("tracestate")) {
-            out.extend_from_slice(b"tracestate: ");
-            out.extend_from_slice(state);
-            out.extend_from_slice(b"\r\n");
+            head.add("tracestate", state);
         }
     }
 }
@@ -112,8 +111,9 @@ mod tests {
             panic!("{lines}");
         };
         assert_eq!(head.kinds.has(FieldKind::Trace), lines.to_lowercase().contains("trace"));
-        let mut out = Vec::new();
-        TraceContext::of(&head.fields)?.write(&mut out, Some(&head.fields));
+        let mut out = Head::default();
+        TraceContext::of(&head.fields)?.add_to(&mut out, Some(&head.fields));
+        let out = out.field_text().to_vec();
         Some(String::from_utf8(out).unwrap())
     }
 

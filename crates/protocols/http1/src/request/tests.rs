@@ -508,7 +508,7 @@ fn cost_of_a_head() {
         (0..RUNS).map(one).min().unwrap()
     };
     let mut scratch = HeaderScratch::new();
-    let mut out = Vec::with_capacity(4_096);
+    let mut out = crate::Head::with_capacity(4_096);
     for name in
         ["smallest", "wrk", "curl", "browser", "body with a length", "websocket", "proxied before"]
     {
@@ -537,10 +537,9 @@ fn cost_of_a_head() {
         };
         let written = best(&mut || {
             out.clear();
-            crate::write_request_line(&mut out, head.method_text, head.target);
-            crate::write_fields(&mut out, &head.fields, forwarding.skip());
-            crate::write_forwarded(&mut out, &head.fields, &forwarding);
-            crate::end_head(&mut out);
+            out.start_request(head.method_text, head.target);
+            out.add_received(&head.fields, forwarding.skip());
+            crate::add_forwarded(&mut out, &head.fields, &forwarding);
             std::hint::black_box(&out);
         });
         let httparse = best(&mut || {

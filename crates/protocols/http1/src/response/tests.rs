@@ -226,15 +226,10 @@ fn strips_hop_by_hop_headers() {
     let text = "HTTP/1.1 200 OK\r\nConnection: close, X-A\r\nX-A: b\r\nKeep-Alive: x\r\nTransfer-Encoding: chunked\r\n\
                 Set-Cookie: a\r\nTrailer: X-Sum\r\nProxy-Authenticate: x\r\nUpgrade: h2c\r\n\r\n";
     let kept = accept(text.as_bytes(), GET, |head| {
-        let mut out = Vec::new();
-        crate::write_response_head(
-            &mut out,
-            head.status,
-            head.reason,
-            &head.fields,
-            FieldKinds::NONE,
-        );
-        out
+        let mut out = crate::Head::default();
+        out.start_response(head.status, head.reason);
+        out.add_received(&head.fields, FieldKinds::NONE);
+        out.as_bytes().strip_suffix(b"\r\n").unwrap().to_vec()
     });
     assert_eq!(
         kept.escape_ascii().to_string(),

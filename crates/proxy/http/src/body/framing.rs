@@ -4,8 +4,7 @@
 //! unchanged: it is fast, but requires the same framing on both sides. Reframing extracts the
 //! payload piece by piece and frames it again, which works for every combination.
 
-use evenkeel_http_filters::edit_fields;
-use evenkeel_http1::{ChunkDecoder, ChunkLimits, Framing, HeadLimits, LAST_CHUNK};
+use evenkeel_http1::{ChunkDecoder, ChunkLimits, Framing, Head, HeadLimits, LAST_CHUNK};
 use evenkeel_net::Buffer;
 use evenkeel_state::RouteFilters;
 use evenkeel_types::Reason;
@@ -173,16 +172,16 @@ pub(crate) fn filter_trailers(filters: &RouteFilters, text: &mut Vec<u8>) {
     let policies = &filters.policies;
     // Filters may protect any name, and never see trailers.
     let is_filtered = policies.subrequests.external.is_some() || !policies.filters.is_empty();
-    // `edit_fields` expects a start line before the fields.
-    text.insert(0, b'\n');
-    edit_fields(text, &[], |line| {
+    let mut trailers = Head::default();
+    trailers.add_lines(text);
+    trailers.remove_if(|line| {
         let copied =
             policies.subrequests.forward_auth.iter().flat_map(|auth| auth.copy_headers.iter());
-        (is_filtered && !line.is_named("content-digest"))
+        (is_filtered && !line.is("content-digest"))
             || policies.request.drops(|name| line.is_read_as(name))
             || filters.identity_headers.iter().chain(copied).any(|name| line.is_read_as(name))
     });
-    text.remove(0);
+    *text = trailers.as_bytes().to_vec();
 }
 
 /// Passes chunks on unchanged, but removes forbidden trailers. Also returns whether the body is

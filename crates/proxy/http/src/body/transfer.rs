@@ -258,11 +258,6 @@ impl Transfer {
         Some(self.prefix)
     }
 
-    /// The head, unless the framing of chunks has taken its place.
-    pub(crate) fn into_sent(self) -> Pooled<Vec<u8>> {
-        self.prefix
-    }
-
     /// Removes from the sender's buffer what has been forwarded.
     fn consume(&mut self, buffer: &mut Buffer, n: usize) {
         self.body_taken = true;

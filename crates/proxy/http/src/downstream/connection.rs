@@ -15,7 +15,7 @@ use crate::downstream::client::Downstream;
 use crate::downstream::unix_host::replace_socket_path;
 use crate::exchange::{ConnectionNext, Exchange, PinnedUpstream, RequestStats};
 use crate::message::grpc::GrpcFormat;
-use crate::message::local_response::{self, ResponseOptions};
+use crate::message::local_response::{self, LocalResponse, ResponseOptions};
 use crate::message::malformed::MalformedHead;
 use crate::message::request::Request;
 use crate::message::request_context::{KeyWait, ParseContext};
@@ -388,7 +388,7 @@ impl Connection {
         if self.is_stream() && reason != Reason::Internal {
             self.client.read_rest_of_stream_head();
         }
-        let mut out = self.shared.buffers.byte_vec();
+        let mut out = LocalResponse::new(&self.shared.buffers);
         let content_type = MalformedHead::of(self.client.buffer.filled())
             .and_then(|head| head.field("content-type"));
         // There is no gRPC over HTTP/1, and a malformed HTTP/1 request must never get status 200.
@@ -400,10 +400,10 @@ impl Connection {
             ResponseOptions { grpc, grpc_format, ..ResponseOptions::closing(&self.shared.clock) },
         );
         if let Some(head) = MalformedHead::of(self.client.buffer.filled()) {
-            head.add_cors(&self.admitted.view, self.admitted.live.client, &mut out);
+            head.add_cors(&self.admitted.view, self.admitted.live.client, &mut out.head);
         }
         let timeout = self.admitted.view.http.settings.write_timeout;
-        let sent = self.client.send(&out, timeout).await;
+        let sent = self.client.send(&out.into_bytes(), timeout).await;
         access_log::log_rejection(&self.admitted.client_info(), &self.client, begin, reason);
         if sent.is_ok() { ConnectionNext::Linger } else { ConnectionNext::Close }
     }
@@ -424,7 +424,7 @@ pub(crate) async fn reject(
     stream: Stream,
     reason: Reason,
 ) {
-    let mut out = shared.buffers.byte_vec();
+    let mut out = LocalResponse::new(&shared.buffers);
     local_response::write_error(&mut out, reason, ResponseOptions::closing(&shared.clock));
     let mut client = Downstream::new(
         stream,
@@ -432,7 +432,7 @@ pub(crate) async fn reject(
         Deadline::after(DRAIN_IDLE_TIMEOUT),
         false,
     );
-    let sent = client.send(&out, DRAIN_IDLE_TIMEOUT).await;
+    let sent = client.send(&out.into_bytes(), DRAIN_IDLE_TIMEOUT).await;
     client_info.count_bytes(client.stream().received(), client.stream().sent());
     access_log::log_rejection(&client_info, &client, (0, 0), reason);
     if sent.is_ok() {

@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use evenkeel_http_filters::edit_fields;
 use evenkeel_http1::Framing;
 use evenkeel_net::rt::Instant;
 use evenkeel_types::Reason;
@@ -29,12 +28,7 @@ impl Exchange<'_> {
     ) -> Result<(Vec<u8>, bool), ConnectionNext> {
         if self.request.framing == Framing::None {
             // All of it arrived with the head.
-            let text = self.request.outgoing.as_deref().map(Vec::as_slice).unwrap_or_default();
-            let end = text
-                .windows(4)
-                .position(|part| part == b"\r\n\r\n")
-                .map_or(text.len(), |end| end + 4);
-            let body = &text[end..];
+            let body = self.request.body.as_deref().map(Vec::as_slice).unwrap_or_default();
             return Ok((body[..body.len().min(max)].to_vec(), body.len() <= max));
         }
         if max == 0 {
@@ -45,9 +39,7 @@ impl Exchange<'_> {
             let sent = self.client.send(b"HTTP/1.1 100 Continue\r\n\r\n", http.write_timeout).await;
             self.client.response_started = false;
             sent.map_err(|reason| self.close_with(reason))?;
-            if let Some(head) = &mut self.request.outgoing {
-                edit_fields(head, &[], |line| line.is_named("expect"));
-            }
+            self.request.outgoing.remove("expect");
         }
         let rest = BodyDecoder::of(self.request.framing, &request_limits(http), false);
         let mut peek = BodyPeek { rest, offset: 0, body: Vec::new() };

@@ -65,12 +65,11 @@ impl Exchange<'_> {
         {
             return;
         }
-        let head = self.request.outgoing.as_deref().or(stats.sent_head.as_deref());
         let record = RequestRecord {
             ended: SystemTime::now(),
             listener: admitted.live.listener.clone(),
             client: self.request.client.addr(admitted.live.client),
-            line: RequestLine::of(head.map(Vec::as_slice).unwrap_or_default()),
+            line: RequestLine::of(self.request.outgoing.as_bytes()),
             status: stats.status,
             reason,
             detail: stats.detail(reason).map(str::to_owned),

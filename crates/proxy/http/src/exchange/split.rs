@@ -4,7 +4,7 @@
 //! taken out, because only requests can show that it has recovered.
 
 use evenkeel_config::PoolProtocol;
-use evenkeel_http1::{HeadLimits, HeaderScratch, ParseProgress, ParseStatus, parse_request};
+use evenkeel_http1::HeaderScratch;
 use evenkeel_state::{RouteAction, TargetSelector};
 use evenkeel_types::{ClientAddr, Reason};
 
@@ -26,7 +26,7 @@ impl Exchange<'_> {
             reason.is_dial_failure() && reason != Reason::Loop && !reason.is_local_exhaustion();
         let may_move = matches!(reason, Reason::NoTarget | Reason::BreakerOpen)
             || (is_unreached && retry.on_connect && retry.attempts > 0);
-        if !may_move || self.stats.may_be_read {
+        if !may_move || !self.request.is_replayable || self.stats.may_be_read {
             return false;
         }
         self.select_other_pool().map(|other| *selector = other).is_some()
@@ -42,13 +42,9 @@ impl Exchange<'_> {
             return None;
         }
         // The client's head is gone, but the target's has the same cookies and affinity headers.
-        let head = request.outgoing.as_deref()?;
-        let size = head.len();
-        let limits = HeadLimits { head_bytes: size, headers: size, target_bytes: size };
         let mut scratch = HeaderScratch::new();
-        let parsed = parse_request(head, &limits, &mut ParseProgress::new(), &mut scratch);
-        let Ok(ParseStatus::Complete(head)) = parsed else { return None };
-        let index = split.choose(request.filter_state.split_draw, &head.fields, client.ip())?;
+        let fields = request.outgoing.as_fields(&mut scratch);
+        let index = split.choose(request.filter_state.split_draw, &fields, client.ip())?;
         let pool = action.pool(index).filter(|pool| request.filter_state.permits_pool(pool))?;
         // A head for an HTTP/1 pool lacks the `TE` that gRPC servers require.
         let [had_te, needs_te] =
@@ -57,7 +53,7 @@ impl Exchange<'_> {
             return None;
         }
         request.pool_index = index;
-        request.affinity_key = pool.affinity_key(&head.fields);
+        request.affinity_key = pool.affinity_key(&fields);
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), client);
         if let Some(affinity_key) = request.affinity_key {
             selector.set_affinity_key(affinity_key);

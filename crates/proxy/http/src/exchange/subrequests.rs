@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel_config::{ExternalFilter, ForwardAuth, OnFilterError, Subrequests};
 use evenkeel_http_filters::RequestEdits;
 use evenkeel_http_filters::filter::Decision;
-use evenkeel_http1::{Method, end_head, write_content_length, write_field};
+use evenkeel_http1::{Head, Method};
 use evenkeel_net::{Pooled, rt};
 use evenkeel_state::{PasswordCheck, RouteFilters, uptime};
 use evenkeel_types::{PoolName, Reason};
@@ -15,7 +15,7 @@ use evenkeel_types::{PoolName, Reason};
 use super::{ConnectionNext, Exchange};
 use crate::body::transfer::Transfer;
 use crate::filters::{
-    AuthSubrequest, BODY_HEADER, PendingSubrequests, header_lines, replace_headers,
+    AuthSubrequest, BODY_HEADER, PendingSubrequests, named_fields, replace_headers,
 };
 use crate::message::local_response;
 use crate::upstream::subrequest::{Subrequest, SubrequestResponse};
@@ -23,6 +23,8 @@ use crate::upstream::subrequest::{Subrequest, SubrequestResponse};
 /// The maximum body size of a subrequest response. At most it is an error or login page for the
 /// client.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
+/// Marks a mirrored request.
+const MIRROR_HEADER: &str = "x-evenkeel-mirror";
 /// The maximum number of mirrored requests in flight per worker.
 const MAX_MIRRORED_REQUESTS: usize = 64;
 /// How long to wait for the response to a mirrored request, and how much of it to read before
@@ -54,13 +56,13 @@ impl Exchange<'_> {
                 Err(next) => return Some(next),
                 Ok(lines) => {
                     // The external filter gets the user's identity headers, too.
-                    let heads = self.request.outgoing.iter_mut().chain(&mut external);
+                    let heads = [&mut self.request.outgoing].into_iter().chain(&mut external);
                     heads.for_each(|head| replace_headers(&rule.copy_headers, &lines, head));
                 }
             }
         }
         match (&config.external, external) {
-            (Some(rule), Some(text)) => self.run_external_filter(rule, text).await.err(),
+            (Some(rule), Some(head)) => self.run_external_filter(rule, head).await.err(),
             _ => None,
         }
     }
@@ -73,7 +75,7 @@ impl Exchange<'_> {
             .filter_state
             .custom_filters
             .as_mut()?
-            .run_request(filters, self.request.outgoing.as_mut()?)
+            .run_request(filters, &mut self.request.outgoing)
         {
             Decision::Pass => None,
             Decision::Respond { status: status @ 200..=599, body } => {
@@ -89,33 +91,41 @@ impl Exchange<'_> {
         }
     }
 
-    /// Returns the header lines that identify the user to the target.
+    /// Returns the fields that identify the user to the target.
     async fn authenticate(
         &mut self,
         auth: &ForwardAuth,
         subrequest: AuthSubrequest,
-    ) -> Result<Vec<u8>, ConnectionNext> {
+    ) -> Result<Head, ConnectionNext> {
         let shared = self.shared;
-        let AuthSubrequest { text, cache_key } = subrequest;
+        let AuthSubrequest { head, cache_key } = subrequest;
         let cached = cache_key.as_ref().and_then(|cache_key| {
             let permits = shared.auth_cache.borrow();
-            permits.find(cache_key, uptime()).map(<[u8]>::to_vec)
+            let mut fields = Head::default();
+            fields.add_lines(permits.find(cache_key, uptime())?);
+            Some(fields)
         });
         if let Some(lines) = cached {
             return Ok(lines);
         }
-        let received =
-            match self.send_subrequest(&auth.pool, Method::Get, &text, auth.timeout).await? {
-                Some(received) => received,
-                None => return Err(self.reject(Reason::AuthFailed).await),
-            };
+        let received = match self
+            .send_subrequest(&auth.pool, Method::Get, head.as_bytes(), auth.timeout)
+            .await?
+        {
+            Some(received) => received,
+            None => return Err(self.reject(Reason::AuthFailed).await),
+        };
         if !(200..300).contains(&received.response.status) {
             return Err(self.forward_subrequest_response(received, Reason::AuthRefused).await);
         }
         self.forward_set_cookie(&received);
-        let lines = header_lines(&received.response.head, &auth.copy_headers);
+        let lines = named_fields(&received.response.head, &auth.copy_headers);
         if let (Some(cache_key), Some(cache)) = (cache_key, &auth.cache) {
-            shared.auth_cache.borrow_mut().add(&cache_key, &lines, uptime() + cache.ttl);
+            shared.auth_cache.borrow_mut().add(
+                &cache_key,
+                lines.field_text(),
+                uptime() + cache.ttl,
+            );
         }
         Ok(lines)
     }
@@ -124,13 +134,12 @@ impl Exchange<'_> {
     async fn run_external_filter(
         &mut self,
         external: &ExternalFilter,
-        mut text: Pooled<Vec<u8>>,
+        mut head: Pooled<Head>,
     ) -> Result<(), ConnectionNext> {
         let (body, is_complete) = self.peek_body(external.body_bytes as usize).await?;
-        write_field(&mut text, BODY_HEADER, if is_complete { b"whole" } else { b"part" });
-        write_content_length(&mut text, body.len() as u64);
-        end_head(&mut text);
-        text.extend_from_slice(&body);
+        head.add(BODY_HEADER, if is_complete { "whole" } else { "part" });
+        head.add_number("content-length", body.len() as u64);
+        let text = [head.as_bytes(), &body].concat();
         let received =
             self.send_subrequest(&external.pool, Method::Post, &text, external.timeout).await?;
         let read = received.and_then(|received| {
@@ -148,9 +157,7 @@ impl Exchange<'_> {
             return Err(self.forward_subrequest_response(received, Reason::FilterAnswered).await);
         }
         self.forward_set_cookie(&received);
-        if let Some(head) = &mut self.request.outgoing {
-            replace_headers(&edits.removed, &edits.lines, head);
-        }
+        replace_headers(&edits.removed, &edits.added, &mut self.request.outgoing);
         Ok(())
     }
 
@@ -176,14 +183,14 @@ impl Exchange<'_> {
 
     /// Forwards `Set-Cookie` to the client, so that the service can renew a session.
     fn forward_set_cookie(&mut self, received: &SubrequestResponse) {
-        let cookies = header_lines(&received.response.head, &["set-cookie"]);
-        if !cookies.is_empty() {
+        let cookies = named_fields(&received.response.head, &["set-cookie"]);
+        if cookies.has_fields() {
             let lines = self
                 .request
                 .filter_state
                 .response_headers
-                .get_or_insert_with(|| self.shared.buffers.byte_vec());
-            lines.extend_from_slice(&cookies);
+                .get_or_insert_with(|| self.shared.buffers.head());
+            lines.append(&cookies);
         }
     }
 
@@ -229,11 +236,15 @@ impl Exchange<'_> {
         let is_free = Rc::strong_count(&self.shared.mirrors_in_flight) <= MAX_MIRRORED_REQUESTS
             && !worker.is_short_of_memory();
         let text = if is_free && !self.request.upgrade { sent.copy() } else { None };
-        let (Some(shared), Some(mirror), Some(mut text)) = (shared, mirror, text) else {
+        let (Some(shared), Some(mirror), Some(sent)) = (shared, mirror, text) else {
             return cell.mirror_skipped.add(1);
         };
         cell.mirrored.add(1);
-        replace_headers(&["x-evenkeel-mirror".into()], b"x-evenkeel-mirror: 1\r\n", &mut text);
+        let mut head = self.request.outgoing.clone();
+        let body = &sent[head.as_bytes().len()..];
+        head.remove_if(|name| name.is_read_as(MIRROR_HEADER));
+        head.add(MIRROR_HEADER, "1");
+        let text = [head.as_bytes(), body].concat();
         let worker = Rc::clone(worker);
         let pool = mirror.pool.clone();
         let method = self.request.method;

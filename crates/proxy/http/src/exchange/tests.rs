@@ -41,7 +41,9 @@ fn outcome_of(method: Method, is_complete: bool, error: AttemptError) -> Outcome
             route_match: RouteMatch::Default,
             pool_index: 0,
             affinity_key: None,
-            outgoing: is_complete.then(|| scene.shared.buffers.byte_vec()),
+            outgoing: scene.shared.buffers.head(),
+            body: None,
+            is_replayable: is_complete,
             trace: None,
             logged: None,
         };

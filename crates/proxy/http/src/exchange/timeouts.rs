@@ -80,10 +80,11 @@ impl<'a> Exchange<'a> {
 
     /// Updates the timeout in the request head to what is left of it, if the client has sent one.
     pub(super) fn update_grpc_timeout(&mut self) {
-        if let (Some(until), Some(head)) =
-            (&self.client.client_deadline, &mut self.request.outgoing)
-        {
-            write_remaining_timeout(head, until.saturating_duration_since(Instant::now()));
+        if let Some(until) = &self.client.client_deadline {
+            write_remaining_timeout(
+                &mut self.request.outgoing,
+                until.saturating_duration_since(Instant::now()),
+            );
         }
     }
 }

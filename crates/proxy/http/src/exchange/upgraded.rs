@@ -1,6 +1,5 @@
 //! The rest of an exchange whose target has switched protocols.
 
-use evenkeel_http_filters::fields;
 use evenkeel_net::{Relay, RelayDirection, RelayTimeouts};
 use evenkeel_state::Lease;
 use evenkeel_types::HandoverRecord;
@@ -20,7 +19,7 @@ impl Exchange<'_> {
     ) -> ConnectionNext {
         let timeouts = self.timeouts();
         lease.set_awaits_head(false);
-        if let Err(reason) = self.client.send(&response.head, timeouts.write()).await {
+        if let Err(reason) = self.client.send(response.head.as_bytes(), timeouts.write()).await {
             return self.close_with(reason);
         }
         let buffers = &self.shared.buffers;
@@ -30,7 +29,7 @@ impl Exchange<'_> {
         let idle = timeouts.upgraded_idle(self.view.http.idle_timeout);
         let timeout = RelayTimeouts { idle, abort_on_close: false };
         let mut relay = Relay::new(self.client.stream(), target.stream(), up, down, timeout);
-        if is_websocket(&response.head) {
+        if response.head.get_all("upgrade").any(|name| name.eq_ignore_ascii_case(b"websocket")) {
             relay.expect_websocket();
         }
         let upgraded = UpgradedRelay {
@@ -49,11 +48,4 @@ impl Exchange<'_> {
         let reason = upgraded.run(relay, || target.count_bytes(lease), describe).await;
         self.close_with(reason)
     }
-}
-
-/// Whether the head of a 101 response switches to WebSocket.
-fn is_websocket(head: &[u8]) -> bool {
-    fields(head).any(|(name, value)| {
-        name.eq_ignore_ascii_case(b"upgrade") && value.eq_ignore_ascii_case(b"websocket")
-    })
 }

@@ -3,11 +3,12 @@
 //! keyed by a token claim must wait until the token is verified.
 
 use std::borrow::Cow;
+use std::fmt::Arguments;
 use std::io::Write as _;
 use std::time::Duration;
 
 use evenkeel_config::ClientKey;
-use evenkeel_http1::{FieldKind, cookie};
+use evenkeel_http1::{FieldKind, Head, cookie};
 use evenkeel_rate_limit::{Quota, RateLimitKey};
 use evenkeel_state::{RateLimiter, RouteFilters, uptime};
 use evenkeel_types::Reason;
@@ -121,7 +122,7 @@ fn consume_budget(
     };
     taken.map_err(|wait| {
         let lines =
-            filter_state.response_headers.get_or_insert_with(|| ctx.parse_ctx.buffers.byte_vec());
+            filter_state.response_headers.get_or_insert_with(|| ctx.parse_ctx.buffers.head());
         write_rate_limit_headers(lines, scope, limit.quota(), wait, ctx.is_grpc());
         Reason::RateLimited
     })
@@ -153,7 +154,7 @@ pub(super) fn rate_limit_key(
 /// Writes the headers that state the quota and when to retry
 /// (draft-ietf-httpapi-ratelimit-headers-10).
 fn write_rate_limit_headers(
-    lines: &mut Vec<u8>,
+    head: &mut Head,
     scope: &str,
     quota: Quota,
     wait: Duration,
@@ -165,13 +166,13 @@ fn write_rate_limit_headers(
     let seconds = wait.as_millis().div_ceil(1_000).max(1);
     let millis = wait.as_millis() + 1;
     // Writing to memory does not fail.
-    let _ = write!(
-        lines,
-        "ratelimit-policy: \"{scope}\";q={count};w={window}\r\nratelimit: \"{scope}\";r=0;t={seconds}\r\n\
-         retry-after: {seconds}\r\n"
-    );
+    let mut add =
+        |name, value: Arguments<'_>| head.add_with(name, |out| drop(out.write_fmt(value)));
+    add("ratelimit-policy", format_args!("\"{scope}\";q={count};w={window}"));
+    add("ratelimit", format_args!("\"{scope}\";r=0;t={seconds}"));
+    add("retry-after", format_args!("{seconds}"));
     if grpc {
         // For clients that retry calls automatically (gRFC A6).
-        let _ = write!(lines, "grpc-retry-pushback-ms: {millis}\r\n");
+        add("grpc-retry-pushback-ms", format_args!("{millis}"));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use data_encoding::BASE64;
-use evenkeel_http1::FieldKind;
+use evenkeel_http1::{FieldKind, Head};
 use evenkeel_state::{PasswordCheck, PasswordVerifier};
 use evenkeel_types::Reason;
 
@@ -51,26 +51,21 @@ pub(super) fn write_user(
     passwords: &PasswordVerifier,
     header: &str,
     ctx: &RequestContext<'_>,
-    lines: &mut Vec<u8>,
+    head: &mut Head,
 ) {
     let Ok(Some(credentials)) = credentials(ctx) else { return };
     // The users file only contains names that are valid in a header.
     if let Some((name, _)) =
         split(&credentials).filter(|(name, _)| passwords.config.users.has(name))
     {
-        for part in [header, ": ", name, "\r\n"] {
-            lines.extend_from_slice(part.as_bytes());
-        }
+        head.add(header, name);
     }
 }
 
 /// Writes the `WWW-Authenticate` challenge.
-pub(super) fn write_challenge(passwords: &PasswordVerifier, lines: &mut Vec<u8>) {
-    let line = format!(
-        "www-authenticate: Basic realm=\"{}\", charset=\"UTF-8\"\r\n",
-        passwords.config.realm
-    );
-    lines.extend_from_slice(line.as_bytes());
+pub(super) fn write_challenge(passwords: &PasswordVerifier, head: &mut Head) {
+    let realm = &passwords.config.realm;
+    head.add("www-authenticate", format!("Basic realm=\"{realm}\", charset=\"UTF-8\""));
 }
 
 /// Decoded credentials, `NAME:PASSWORD`.

@@ -2,10 +2,8 @@
 //! responses.
 
 use evenkeel_config::{AuthCache, ForwardAuth, Subrequests};
-use evenkeel_http_filters::{TemplateValues as _, Variable, edit_fields};
-use evenkeel_http1::{
-    FieldKind, end_head, write_field, write_fields, write_forwarded, write_request_line,
-};
+use evenkeel_http_filters::{TemplateValues as _, Variable};
+use evenkeel_http1::{FieldKind, Head, add_forwarded};
 use evenkeel_net::Pooled;
 
 use super::RequestContext;
@@ -15,15 +13,14 @@ use super::RequestContext;
 pub(crate) struct PendingSubrequests {
     /// For `forward_auth`.
     pub(crate) auth: Option<AuthSubrequest>,
-    /// For `external`: an unterminated request head.
-    pub(crate) external: Option<Pooled<Vec<u8>>>,
+    /// For `external`: the request head, without the fields about the body.
+    pub(crate) external: Option<Pooled<Head>>,
 }
 
 /// A subrequest to an authentication service.
 #[derive(Debug)]
 pub(crate) struct AuthSubrequest {
-    /// The serialized request.
-    pub(crate) text: Pooled<Vec<u8>>,
+    pub(crate) head: Pooled<Head>,
     /// Everything that the decision may depend on, if it may be cached.
     pub(crate) cache_key: Option<Pooled<Vec<u8>>>,
 }
@@ -43,13 +40,9 @@ impl PendingSubrequests {
         if forward_auth.is_none() && external.is_none() {
             return None;
         }
-        let auth = forward_auth.as_ref().map(|auth| {
-            let mut text = write_subrequest_head(ctx, "GET", &auth.path);
-            end_head(&mut text);
-            AuthSubrequest {
-                text,
-                cache_key: auth.cache.as_ref().and_then(|cache| cache_key(auth, cache, ctx)),
-            }
+        let auth = forward_auth.as_ref().map(|auth| AuthSubrequest {
+            head: write_subrequest_head(ctx, "GET", &auth.path),
+            cache_key: auth.cache.as_ref().and_then(|cache| cache_key(auth, cache, ctx)),
         });
         let external =
             external.as_ref().map(|external| write_subrequest_head(ctx, "POST", &external.path));
@@ -57,35 +50,35 @@ impl PendingSubrequests {
     }
 }
 
-/// Writes a subrequest head that describes the client's request, without the final empty line.
-fn write_subrequest_head(ctx: &RequestContext<'_>, method: &str, path: &str) -> Pooled<Vec<u8>> {
-    let mut text = ctx.parse_ctx.buffers.byte_vec();
-    let out = &mut *text;
-    write_request_line(out, method, path);
+/// Writes a subrequest head that describes the client's request.
+fn write_subrequest_head(ctx: &RequestContext<'_>, method: &str, path: &str) -> Pooled<Head> {
+    let mut head = ctx.parse_ctx.buffers.head();
+    let out = &mut *head;
+    out.start_request(method, path);
     let request = ctx.request;
     let (forwarding, skip) = ctx.forwarding();
     if request.fields.get(FieldKind::Host).is_none() {
-        write_field(out, "host", request.host.as_bytes());
+        out.add("host", request.host.as_bytes());
     }
     let skip = skip.with(FieldKind::ContentLength).with(FieldKind::Expect).with(FieldKind::Trailer);
-    write_fields(out, &request.fields, skip);
+    out.add_received(&request.fields, skip);
     let parts = ctx.route_match.filters(ctx.parse_ctx.view);
-    edit_fields(out, &[], |line| {
-        CONDITIONAL_HEADERS.iter().any(|name| line.is_named(name))
+    out.remove_if(|line| {
+        CONDITIONAL_HEADERS.iter().any(|name| line.is(name))
             || [METHOD_HEADER, URI_HEADER, BODY_HEADER].iter().any(|name| line.is_read_as(name))
             || parts.is_some_and(|parts| {
                 parts.identity_headers.iter().any(|name| line.is_read_as(name))
             })
     });
-    write_forwarded(out, &request.fields, &forwarding);
+    add_forwarded(out, &request.fields, &forwarding);
     if let Some(identity) = ctx.parse_ctx.tls.and_then(|tls| tls.identity.as_ref()) {
-        out.extend_from_slice(identity.as_bytes());
+        out.add_lines(identity.as_bytes());
     }
-    write_field(out, METHOD_HEADER, request.method_text.as_bytes());
+    out.add(METHOD_HEADER, request.method_text.as_bytes());
     let query = ctx.target.query.map(|query| format!("?{query}")).unwrap_or_default();
     // The path by which the route was chosen, however it was written.
-    write_field(out, URI_HEADER, format!("{}{query}", ctx.target.path).as_bytes());
-    text
+    out.add(URI_HEADER, format!("{}{query}", ctx.target.path).as_bytes());
+    head
 }
 
 /// Returns `None` if the request has none of the headers that identify its user: any other key
@@ -123,20 +116,15 @@ fn cache_key(
     has_identity.then_some(out)
 }
 
-/// The header lines of a response head that have one of these names.
-pub(crate) fn header_lines(response: &[u8], names: &[impl AsRef<str>]) -> Vec<u8> {
-    let lines =
-        response.split_inclusive(|byte| *byte == b'\n').skip(1).take_while(|line| *line != b"\r\n");
-    let is_wanted = |line: &&[u8]| {
-        let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
-        names.iter().any(|wanted| name.eq_ignore_ascii_case(wanted.as_ref().as_bytes()))
-    };
-    lines.filter(is_wanted).flatten().copied().collect()
+/// The fields of a response head that have one of these names.
+pub(crate) fn named_fields(response: &Head, names: &[impl AsRef<str>]) -> Head {
+    let mut fields = Head::default();
+    fields.append_if(response, |own| names.iter().any(|name| own.is(name.as_ref())));
+    fields
 }
 
-/// Removes all headers with these names from a head, regardless of their origin, and adds `lines`.
-pub(crate) fn replace_headers(names: &[Box<str>], lines: &[u8], head: &mut Vec<u8>) {
-    if !names.is_empty() {
-        edit_fields(head, lines, |line| names.iter().any(|name| line.is_read_as(name)));
-    }
+/// Removes all headers with these names from a head, regardless of their origin, and adds `fields`.
+pub(crate) fn replace_headers(names: &[Box<str>], fields: &Head, head: &mut Head) {
+    head.remove_if(|own| names.iter().any(|name| own.is_read_as(name)));
+    head.append(fields);
 }

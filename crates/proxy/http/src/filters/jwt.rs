@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::rc::Rc;
 
 use evenkeel_config::TokenLocation;
-use evenkeel_http1::{FieldKind, cookie};
+use evenkeel_http1::{FieldKind, Head, cookie};
 use evenkeel_state::{KeyRefresh, TokenVerifier, VerifiedToken};
 use evenkeel_types::Reason;
 
@@ -59,7 +59,7 @@ fn bearer_token(credentials: &[u8]) -> Option<&[u8]> {
 }
 
 /// Writes the `WWW-Authenticate` challenge, including what is wrong with the request's token.
-pub(super) fn write_challenge(reason: Reason, lines: &mut Vec<u8>) {
+pub(super) fn write_challenge(reason: Reason, head: &mut Head) {
     let error = match reason {
         Reason::CredentialsMissing => None,
         Reason::CredentialsRepeated => Some("invalid_request"),
@@ -72,10 +72,11 @@ pub(super) fn write_challenge(reason: Reason, lines: &mut Vec<u8>) {
         | Reason::TokenMisdirected => Some("invalid_token"),
         _ => return,
     };
-    lines.extend_from_slice(b"www-authenticate: Bearer realm=\"restricted\"");
-    if let Some(error) = error {
-        // Writing to memory does not fail.
-        let _ = write!(lines, ", error=\"{error}\", error_description=\"{reason}\"");
-    }
-    lines.extend_from_slice(b"\r\n");
+    head.add_with("www-authenticate", |out| {
+        out.extend_from_slice(b"Bearer realm=\"restricted\"");
+        if let Some(error) = error {
+            // Writing to memory does not fail.
+            let _ = write!(out, ", error=\"{error}\", error_description=\"{reason}\"");
+        }
+    });
 }

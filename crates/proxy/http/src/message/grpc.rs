@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use evenkeel_http1::{
-    GRPC_STATUS, GRPC_TIMEOUT, GrpcStatus, Method, RequestHead, end_head, is_grpc,
-    read_grpc_timeout, write_chunk_size, write_grpc_status, write_grpc_timeout,
+    GRPC_STATUS, GRPC_TIMEOUT, GrpcStatus, Head, Method, RequestHead, add_grpc_status, is_grpc,
+    read_grpc_timeout, write_grpc_timeout,
 };
 use evenkeel_types::Reason;
 
@@ -62,15 +62,12 @@ impl GrpcCall {
 }
 
 /// Replaces the value of `grpc-timeout` in a request head by the time that is left.
-pub(crate) fn write_remaining_timeout(head: &mut Vec<u8>, left: Duration) {
-    let name = format!("\r\n{GRPC_TIMEOUT}:");
-    let is_name = |found: &[u8]| found.eq_ignore_ascii_case(name.as_bytes());
-    let Some(line) = head.windows(name.len()).position(is_name) else { return };
-    let begin = line + name.len();
-    let length = head[begin..].iter().position(|byte| *byte == b'\r').unwrap_or(0);
-    let mut value = vec![b' '];
-    write_grpc_timeout(&mut value, left);
-    head.splice(begin..begin + length, value);
+pub(crate) fn write_remaining_timeout(head: &mut Head, left: Duration) {
+    head.map_values(GRPC_TIMEOUT, |_| {
+        let mut value = Vec::new();
+        write_grpc_timeout(&mut value, left);
+        Some(value)
+    });
 }
 
 /// The last chunk and trailers for a call whose response has failed midway; `None` if the client is
@@ -82,11 +79,9 @@ pub(crate) fn error_trailers(reason: Reason) -> Option<Vec<u8>> {
         Reason::Internal => GrpcStatus::Internal,
         _ => GrpcStatus::Unavailable,
     };
-    let mut end = Vec::new();
-    write_chunk_size(&mut end, 0);
-    write_grpc_status(&mut end, status, reason.as_str());
-    end_head(&mut end);
-    Some(end)
+    let mut trailers = Head::default();
+    add_grpc_status(&mut trailers, status, reason.as_str());
+    Some([b"0\r\n", trailers.as_bytes()].concat())
 }
 
 /// The gRPC status in the trailers of a chunked body.
@@ -108,14 +103,14 @@ mod tests {
                 "POST / HTTP/1.1\r\nGrpc-Timeout: 4000000u\r\na: b\r\n\r\n",
             ),
             (
-                "POST / HTTP/1.1\r\ngrpc-timeout:99999999n\r\n\r\nx",
-                "POST / HTTP/1.1\r\ngrpc-timeout: 4000000u\r\n\r\nx",
+                "POST / HTTP/1.1\r\ngrpc-timeout:99999999n\r\n\r\n",
+                "POST / HTTP/1.1\r\ngrpc-timeout: 4000000u\r\n\r\n",
             ),
             ("POST / HTTP/1.1\r\na: b\r\n\r\n", "POST / HTTP/1.1\r\na: b\r\n\r\n"),
         ] {
-            let mut head = before.as_bytes().to_vec();
+            let mut head = Head::from_text(before);
             write_remaining_timeout(&mut head, Duration::from_secs(4));
-            assert_eq!(String::from_utf8(head).unwrap(), after);
+            assert_eq!(head.to_string(), after);
         }
     }
 

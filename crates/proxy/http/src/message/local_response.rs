@@ -1,13 +1,9 @@
 //! Local responses, which the proxy generates itself: short, stable, and with a machine-readable
 //! reason.
 
-use std::io::Write as _;
-
 use evenkeel_config::RedirectLocation;
-use evenkeel_http_filters::edit_fields;
-use evenkeel_http1::{
-    GrpcStatus, end_head, write_content_length, write_field, write_grpc_status, write_status_line,
-};
+use evenkeel_http1::{GrpcStatus, Head, add_grpc_status};
+use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_state::{ListenerView, RouteAction};
 use evenkeel_types::Reason;
 
@@ -110,8 +106,29 @@ impl<'m> ResponseOptions<'m> {
     }
 }
 
+/// A response that is complete in memory.
+#[derive(Debug)]
+pub(crate) struct LocalResponse {
+    pub(crate) head: Pooled<Head>,
+    body: Pooled<Vec<u8>>,
+}
+
+impl LocalResponse {
+    pub(crate) fn new(buffers: &BufferPool) -> Self {
+        Self { head: buffers.head(), body: buffers.byte_vec() }
+    }
+
+    /// Head and body as HTTP/1 text.
+    pub(crate) fn into_bytes(mut self) -> Pooled<Vec<u8>> {
+        let length = self.head.as_bytes().len();
+        self.body.extend_from_slice(self.head.as_bytes());
+        self.body.rotate_right(length);
+        self.body
+    }
+}
+
 /// Writes a complete error response.
-pub(crate) fn write_error(out: &mut Vec<u8>, reason: Reason, options: ResponseOptions<'_>) {
+pub(crate) fn write_error(out: &mut LocalResponse, reason: Reason, options: ResponseOptions<'_>) {
     if options.grpc {
         return write_grpc_error(out, reason, options);
     }
@@ -133,73 +150,66 @@ pub(crate) fn write_error(out: &mut Vec<u8>, reason: Reason, options: ResponseOp
         format!("{{\"error\":{{\"reason\":\"{name}\",\"message\":\"{meaning}\"}}}}\n")
     };
     let kind = if is_html { "text/html; charset=utf-8" } else { "application/json" };
-    write_status_line(out, status, reason_phrase(status).as_bytes());
-    write_field(out, "content-type", kind.as_bytes());
-    write_field(out, "x-evenkeel-reason", reason.as_str().as_bytes());
+    out.head.start_response(status, reason_phrase(status).as_bytes());
+    out.head.add("content-type", kind.as_bytes());
+    out.head.add("x-evenkeel-reason", reason.as_str().as_bytes());
     if piko_error.is_some() {
-        write_field(out, "x-content-type-options", b"nosniff");
+        out.head.add("x-content-type-options", b"nosniff");
     } else {
         // `Accept` chooses between HTML and JSON, and caches may store a 404 unasked.
-        write_field(out, "vary", b"accept");
+        out.head.add("vary", b"accept");
     }
     if options.attempts > 0 {
-        write_field(out, ATTEMPTS_HEADER, options.attempts.to_string().as_bytes());
+        out.head.add(ATTEMPTS_HEADER, options.attempts.to_string().as_bytes());
     }
     if status == 503 {
-        write_field(out, "retry-after", b"1");
+        out.head.add("retry-after", b"1");
     }
     if status == 405 {
-        write_field(out, "allow", ALLOWED_METHODS);
+        out.head.add("allow", ALLOWED_METHODS);
     }
     finish_with_body(out, body.as_bytes(), options);
 }
 
-/// Adds [`UNSENT_HEADER`] to a complete error response.
-pub(crate) fn mark_unsent(out: &mut Vec<u8>, reason: Reason) {
-    let rest = out.split_off(out.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1));
-    write_field(out, UNSENT_HEADER, reason.as_str().as_bytes());
-    out.extend_from_slice(&rest);
-}
-
 /// The same as [`write_error`] for gRPC clients: a head only ("Trailers-Only"), with the status of
 /// the call.
-fn write_grpc_error(out: &mut Vec<u8>, reason: Reason, options: ResponseOptions<'_>) {
+fn write_grpc_error(out: &mut LocalResponse, reason: Reason, options: ResponseOptions<'_>) {
     let status = GrpcStatus::of_reason(reason);
-    write_status_line(out, 200, reason_phrase(200).as_bytes());
-    write_field(out, "content-type", options.grpc_format.content_type());
-    write_grpc_status(out, status, &format!("{reason}: {}", reason.meaning()));
-    write_field(out, "x-evenkeel-reason", reason.as_str().as_bytes());
+    out.head.start_response(200, reason_phrase(200).as_bytes());
+    out.head.add("content-type", options.grpc_format.content_type());
+    add_grpc_status(&mut out.head, status, &format!("{reason}: {}", reason.meaning()));
+    out.head.add("x-evenkeel-reason", reason.as_str().as_bytes());
     finish_with_body(out, b"", options);
 }
 
 /// Writes the fixed response of a route.
 pub(crate) fn write_route_response(
-    out: &mut Vec<u8>,
+    out: &mut LocalResponse,
     status: u16,
     body: &str,
     options: ResponseOptions<'_>,
 ) {
-    write_status_line(out, status, reason_phrase(status).as_bytes());
+    out.head.start_response(status, reason_phrase(status).as_bytes());
     if matches!(status, 204 | 304) {
         // Neither has a body, and Content-Length would suggest one (RFC 9110 §8.6).
         return finish_head(out, options);
     }
-    write_field(out, "content-type", b"text/plain; charset=utf-8");
+    out.head.add("content-type", b"text/plain; charset=utf-8");
     finish_with_body(out, body.as_bytes(), options);
 }
 
 /// Writes the response to a subrequest, whose head and body have been read completely.
 pub(crate) fn write_subrequest_response(
-    out: &mut Vec<u8>,
+    out: &mut LocalResponse,
     status: u16,
-    head: &[u8],
+    head: &Head,
     body: &[u8],
     options: ResponseOptions<'_>,
 ) {
     const REGENERATED_FIELDS: [&str; 4] =
         ["connection", "content-length", "date", "transfer-encoding"];
-    out.extend_from_slice(head.strip_suffix(b"\r\n").unwrap_or(head));
-    edit_fields(out, &[], |line| REGENERATED_FIELDS.iter().any(|name| line.is_named(name)));
+    (*out.head).clone_from(head);
+    out.head.remove_if(|own| REGENERATED_FIELDS.iter().any(|name| own.is(name)));
     if matches!(status, 204 | 304) {
         return finish_head(out, options);
     }
@@ -208,45 +218,43 @@ pub(crate) fn write_subrequest_response(
 
 /// Writes a redirect to `location`, which was made from `template`.
 pub(crate) fn write_redirect(
-    out: &mut Vec<u8>,
+    out: &mut LocalResponse,
     status: u16,
     location: &str,
     template: &RedirectLocation,
     options: ResponseOptions<'_>,
 ) {
-    write_status_line(out, status, reason_phrase(status).as_bytes());
-    write_field(out, "location", location.as_bytes());
-    template.write_vary(out);
+    out.head.start_response(status, reason_phrase(status).as_bytes());
+    out.head.add("location", location.as_bytes());
+    template.template().add_vary(&mut out.head);
     finish_with_body(out, b"", options);
 }
 
 /// Responds with the allowed methods to an `OPTIONS` request that must not be forwarded any further
 /// (RFC 9110 §7.6.2).
-pub(crate) fn write_options(out: &mut Vec<u8>, options: ResponseOptions<'_>) {
-    write_status_line(out, 204, reason_phrase(204).as_bytes());
-    write_field(out, "allow", ALLOWED_METHODS);
+pub(crate) fn write_options(out: &mut LocalResponse, options: ResponseOptions<'_>) {
+    out.head.start_response(204, reason_phrase(204).as_bytes());
+    out.head.add("allow", ALLOWED_METHODS);
     finish_head(out, options);
 }
 
 const ALLOWED_METHODS: &[u8] = b"GET, HEAD, POST, PUT, DELETE, OPTIONS, PATCH";
 
-fn finish_with_body(out: &mut Vec<u8>, body: &[u8], options: ResponseOptions<'_>) {
-    write_content_length(out, body.len() as u64);
+fn finish_with_body(out: &mut LocalResponse, body: &[u8], options: ResponseOptions<'_>) {
+    out.head.add_number("content-length", body.len() as u64);
     finish_head(out, options);
     if !options.head_only {
-        // Writing to memory does not fail.
-        let _ = out.write_all(body);
+        out.body.extend_from_slice(body);
     }
 }
 
-fn finish_head(out: &mut Vec<u8>, options: ResponseOptions<'_>) {
-    options.clock.write_date(out);
+fn finish_head(out: &mut LocalResponse, options: ResponseOptions<'_>) {
+    options.clock.add_date(&mut out.head);
     if options.close {
-        write_field(out, "connection", b"close");
+        out.head.add("connection", b"close");
     } else if options.is_http10 {
-        write_field(out, "connection", b"keep-alive");
+        out.head.add("connection", b"keep-alive");
     }
-    end_head(out);
 }
 
 fn reason_phrase(status: u16) -> &'static str {
@@ -287,9 +295,9 @@ mod tests {
     #[test]
     fn every_reason_has_a_parseable_response() {
         for reason in Reason::ALL {
-            let mut out = Vec::new();
+            let mut out = LocalResponse::new(&BufferPool::default());
             write_error(&mut out, *reason, ResponseOptions::closing(&DateCache::default()));
-            let text = String::from_utf8(out).unwrap();
+            let text = String::from_utf8(out.into_bytes().to_vec()).unwrap();
             assert!(text.starts_with(&format!("HTTP/1.1 {} ", reason.status())), "{text}");
             let (head, body) = text.split_once("\r\n\r\n").unwrap();
             assert!(head.contains(&format!("content-length: {}", body.len())), "{text}");
@@ -308,7 +316,7 @@ mod tests {
             (Reason::RequestTimeout, 504, r#"{"error":"upstream timeout"}"#),
             (Reason::QueueFull, 503, r#"{"error":{"reason":"queue-full""#),
         ] {
-            let mut out = Vec::new();
+            let mut out = LocalResponse::new(&BufferPool::default());
             write_error(
                 &mut out,
                 reason,
@@ -317,7 +325,7 @@ mod tests {
                     ..ResponseOptions::closing(&DateCache::default())
                 },
             );
-            let text = String::from_utf8(out).unwrap();
+            let text = String::from_utf8(out.into_bytes().to_vec()).unwrap();
             assert!(
                 text.starts_with(&format!("HTTP/1.1 {status} ")) && text.contains(body),
                 "{text}"
@@ -328,13 +336,13 @@ mod tests {
     #[test]
     fn every_reason_maps_to_a_grpc_status() {
         let render = |reason| {
-            let mut out = Vec::new();
+            let mut out = LocalResponse::new(&BufferPool::default());
             write_error(
                 &mut out,
                 reason,
                 ResponseOptions { grpc: true, ..ResponseOptions::closing(&DateCache::default()) },
             );
-            String::from_utf8(out).unwrap()
+            String::from_utf8(out.into_bytes().to_vec()).unwrap()
         };
         for reason in Reason::ALL {
             let text = render(*reason);

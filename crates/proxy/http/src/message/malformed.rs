@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use evenkeel_http_filters::{Cors, add_fields, split_off_body};
+use evenkeel_http_filters::Cors;
+use evenkeel_http1::Head;
 use evenkeel_state::ListenerView;
 use evenkeel_types::ClientAddr;
 
@@ -47,19 +48,14 @@ impl<'b> MalformedHead<'b> {
         None
     }
 
-    /// Adds the CORS headers of the request's likely route to its complete error response, so that
+    /// Adds the CORS headers of the request's likely route to its error response, so that
     /// a script can read it. Browsers do send heads that exceed a limit.
-    pub(crate) fn add_cors(self, view: &ListenerView, peer: ClientAddr, response: &mut Vec<u8>) {
+    pub(crate) fn add_cors(self, view: &ListenerView, peer: ClientAddr, response: &mut Head) {
         let found = view.table.find(&MalformedRequest { head: self, client: peer.ip() });
         let filters = RouteMatch::of(found, view).filters(view);
         let Some(cors) = filters.and_then(|filters| filters.policies.cors.on()) else { return };
-        let mut lines = Vec::new();
-        cors.write(self.field("origin"), None, &mut lines);
-        let mut body = Vec::new();
-        split_off_body(response, &mut body);
-        add_fields(response, &lines);
+        cors.add_to(self.field("origin"), None, response);
         Cors::expose_error(response);
-        response.extend_from_slice(&body);
     }
 }
 

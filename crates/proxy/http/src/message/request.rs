@@ -14,10 +14,9 @@ mod upstream_head;
 use std::ops::Range;
 
 use evenkeel_config::{HttpSettings, LineFormat, LogField, LogFields};
-use evenkeel_http_filters::{fields, may_have_field};
 use evenkeel_http1::{
-    FieldKind, Framing, HeadLimits, HeaderScratch, Method, ParseProgress, ParseStatus, RequestHead,
-    Version, parse_request,
+    FieldKind, Framing, Head, HeadLimits, HeaderScratch, Method, ParseProgress, ParseStatus,
+    RequestHead, Version, parse_request,
 };
 use evenkeel_net::{Buffer, Pooled};
 use evenkeel_state::{AffinityKey, Pool};
@@ -63,9 +62,12 @@ pub(crate) struct Request {
     pub(crate) filter_state: FilterState,
     /// The redirect location, if it depends on the request.
     pub(crate) location: Option<String>,
-    /// What is sent to the target: the head, and the body if all of it arrived with the head.
-    /// `None` once any of the body has been consumed, since the request can then not be repeated.
-    pub(crate) outgoing: Option<Pooled<Vec<u8>>>,
+    /// The head for the target.
+    pub(crate) outgoing: Pooled<Head>,
+    /// The body, if all of it arrived with the head.
+    pub(crate) body: Option<Pooled<Vec<u8>>>,
+    /// Nothing of the body is lost, so the request can be sent again.
+    pub(crate) is_replayable: bool,
     /// The request's trace, if tracing or the access log needs it.
     pub(crate) trace: Option<Trace>,
     /// Set if the access log is on or the request is reported as a span.
@@ -165,7 +167,7 @@ impl ParseContext<'_> {
         if filter_state.rejection.is_some() && self.key_wait.is_pending() {
             return Ok(None);
         }
-        let mut outgoing = self.buffers.byte_vec();
+        let mut outgoing = self.buffers.head();
         if filter_state.rejection.is_none() {
             upstream_head::write_upstream_head(
                 &mut outgoing,
@@ -175,7 +177,9 @@ impl ParseContext<'_> {
                 rewritten.as_ref(),
             );
         }
-        let (framing, taken) = take_whole_body(&request, buffer.filled(), &mut outgoing);
+        let whole_body = whole_body(&request, buffer.filled());
+        let framing = if whole_body.is_some() { Framing::None } else { request.framing };
+        let taken = request.head_len + whole_body.map_or(0, <[u8]>::len);
         let parsed = Request {
             method: request.method,
             version: request.version,
@@ -198,7 +202,13 @@ impl ParseContext<'_> {
             affinity_key: affinity_key_of(route_match.pool(self.view, pool_index), &request),
             filter_state,
             location,
-            outgoing: Some(outgoing),
+            outgoing,
+            body: whole_body.map(|bytes| {
+                let mut body = self.buffers.byte_vec();
+                body.extend_from_slice(bytes);
+                body
+            }),
+            is_replayable: true,
             trace,
             logged: trace::fields_to_keep(self.log_fields, trace)
                 .map(|fields| logged_request(self.buffers.byte_vec(), &ctx, fields)),
@@ -225,13 +235,8 @@ impl Request {
     /// Credentials added by a header rule, a filter or an external service pin the upstream
     /// connection to the client, just as the client's own credentials do.
     pub(crate) fn detect_added_connection_auth(&mut self) {
-        const NAME: &str = "authorization";
-        if let Some(head) = self.outgoing.as_ref().filter(|head| may_have_field(head, NAME)) {
-            let credentials =
-                fields(head).filter(|(name, _)| name.eq_ignore_ascii_case(NAME.as_bytes()));
-            self.connection_auth =
-                self.connection_auth.max(connection_auth(credentials.map(|(_, value)| value)));
-        }
+        let added = connection_auth(self.outgoing.get_all("authorization"));
+        self.connection_auth = self.connection_auth.max(added);
     }
 }
 
@@ -257,20 +262,10 @@ fn websocket_accept_of(request: &RequestHead<'_>) -> Option<AcceptKey> {
 }
 
 /// A body that has arrived completely goes out with the head in one write, and can be sent again if
-/// need be. Returns the framing of what is left, and how many of the `received` bytes are used up.
-fn take_whole_body(
-    request: &RequestHead<'_>,
-    received: &[u8],
-    outgoing: &mut Vec<u8>,
-) -> (Framing, usize) {
-    match request.framing {
-        Framing::Length(length) if length <= (received.len() - request.head_len) as u64 => {
-            let end = request.head_len + length as usize;
-            outgoing.extend_from_slice(&received[request.head_len..end]);
-            (Framing::None, end)
-        }
-        framing => (framing, request.head_len),
-    }
+/// need be.
+fn whole_body<'b>(request: &RequestHead<'_>, received: &'b [u8]) -> Option<&'b [u8]> {
+    let Framing::Length(length) = request.framing else { return None };
+    received[request.head_len..].get(..usize::try_from(length).ok()?)
 }
 
 fn logged_request(

@@ -1,10 +1,9 @@
 //! Parses a target's response and writes the head for the client.
 
-use evenkeel_http_filters::edit_fields;
 use evenkeel_http1::{
-    FieldKind, FieldKinds, Framing, GRPC_STATUS, GrpcStatus, HeadLimits, ParseProgress,
-    ParseStatus, RepairOutcome, RequestInfo, ResponseHead, Version, end_head, parse_response,
-    repair_response_head, response_error_reason, write_chunked, write_field, write_response_head,
+    FieldKind, FieldKinds, Framing, GRPC_STATUS, GrpcStatus, Head, HeadLimits, ParseProgress,
+    ParseStatus, RepairOutcome, RequestInfo, ResponseHead, Version, parse_response,
+    repair_response_head, response_error_reason,
 };
 use evenkeel_net::{Buffer, Pooled};
 use evenkeel_state::Lease;
@@ -37,7 +36,7 @@ pub(crate) struct Response {
     /// The status of a gRPC call, if the head has it already.
     pub(crate) grpc_status: Option<GrpcStatus>,
     /// The head for the client.
-    pub(crate) head: Pooled<Vec<u8>>,
+    pub(crate) head: Pooled<Head>,
 }
 
 impl Response {
@@ -143,7 +142,7 @@ impl ResponseContext {
             is_piko_unreachable: upstream.status == 502
                 && is_piko_unreachable(&upstream, buffer.filled()),
             grpc_status: None,
-            head: shared.buffers.byte_vec(),
+            head: shared.buffers.head(),
         };
         if self.grpc {
             reply.grpc_status = upstream.fields.find(GRPC_STATUS).map(GrpcStatus::from_bytes);
@@ -154,7 +153,7 @@ impl ResponseContext {
             && let Some(value) = upstream.fields.find(UNSENT_HEADER)
         {
             reply.unsent = Some(unsent_reason(value));
-            edit_fields(&mut reply.head, &[], |line| line.is_named(UNSENT_HEADER));
+            reply.head.remove(UNSENT_HEADER);
         }
         let head_len = upstream.head_len;
         buffer.consume(head_len);
@@ -166,16 +165,14 @@ impl Response {
     /// Prepares the head for a body whose length is not known in advance.
     pub(crate) fn reframe(&mut self, version: Version) {
         let chunked = version != Version::Http10;
-        let mut lines = Vec::new();
+        self.head
+            .remove_if(|name| name.is("transfer-encoding") || (!chunked && name.is("connection")));
         if chunked {
-            write_chunked(&mut lines);
+            self.head.add("transfer-encoding", "chunked");
         } else {
             self.close = true;
-            write_persistence(&mut lines, true, version);
+            write_persistence(&mut self.head, true, version);
         }
-        edit_fields(&mut self.head, &lines, |line| {
-            line.is_named("transfer-encoding") || (!chunked && line.is_named("connection"))
-        });
         self.mode = FramingMode::Reframe { chunked };
     }
 }
@@ -217,34 +214,34 @@ fn write_downstream_head(
     clock: &DateCache,
 ) {
     let out = &mut *reply.head;
-    write_response_head(out, upstream.status, upstream.reason, &upstream.fields, FieldKinds::NONE);
+    out.start_response(upstream.status, upstream.reason);
+    out.add_received(&upstream.fields, FieldKinds::NONE);
     let is_chunked = match reply.mode {
         FramingMode::PassThrough => upstream.framing == Framing::Chunked,
         FramingMode::Reframe { chunked } => chunked,
     };
     if is_chunked {
-        write_chunked(out);
+        out.add("transfer-encoding", "chunked");
     }
     if let Some(protocol) = upstream.upgrade {
-        write_field(out, "connection", b"upgrade");
-        write_field(out, "upgrade", protocol);
+        out.add("connection", b"upgrade");
+        out.add("upgrade", protocol);
     } else if upstream.status >= 200 {
         if !upstream.kinds.has(FieldKind::Date) {
             // A proxy with a clock adds a missing `Date` (RFC 9110 §6.6.1).
-            clock.write_date(out);
+            clock.add_date(out);
         }
         if upstream.status == 426 {
-            write_field(out, "connection", b"upgrade");
+            out.add("connection", b"upgrade");
         }
         write_persistence(out, reply.close, version);
     }
-    end_head(out);
 }
 
-fn write_persistence(out: &mut Vec<u8>, close: bool, version: Version) {
+fn write_persistence(out: &mut Head, close: bool, version: Version) {
     if close {
-        write_field(out, "connection", b"close");
+        out.add("connection", b"close");
     } else if version == Version::Http10 {
-        write_field(out, "connection", b"keep-alive");
+        out.add("connection", b"keep-alive");
     }
 }

@@ -2,7 +2,7 @@
 //! as a span.
 
 use evenkeel_config::{LogField, LogFields};
-use evenkeel_http1::{FieldKind, Fields, RequestHead, TraceContext, hex_digits};
+use evenkeel_http1::{FieldKind, Fields, Head, RequestHead, TraceContext, hex_digits};
 
 use crate::message::request_context::ParseContext;
 
@@ -61,10 +61,10 @@ impl Trace {
         self.is_propagated && self.context.is_sampled()
     }
 
-    /// Writes the headers for the target. `fields`: those of the client.
-    pub(crate) fn write(&self, out: &mut Vec<u8>, fields: &Fields<'_>) {
+    /// Adds the headers for the target. `fields`: those of the client.
+    pub(crate) fn add_to(&self, out: &mut Head, fields: &Fields<'_>) {
         // Without a valid `traceparent`, `tracestate` is meaningless.
-        self.context.write(out, self.parent.is_some().then_some(fields));
+        self.context.add_to(out, self.parent.is_some().then_some(fields));
     }
 
     /// The trace id, as tools show it.

@@ -166,7 +166,7 @@ impl<'a> Attempt<'a> {
             self.expects_continue &= response.status != 100;
             // HTTP/1.0 has no interim responses (RFC 9110 §15.2).
             if response_ctx.version == Version::Http11 {
-                let sent = self.client.send(&response.head, self.timeouts.write()).await;
+                let sent = self.client.send(response.head.as_bytes(), self.timeouts.write()).await;
                 sent.map_err(AttemptError::ClientGone)?;
             }
             self.clock.restart();

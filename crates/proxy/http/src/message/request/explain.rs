@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_config::Mirror;
 use evenkeel_http_filters::{AcceptedEncoding, Compression};
-use evenkeel_http1::{HeaderScratch, ParseProgress, ParseStatus, parse_request};
+use evenkeel_http1::{Head, HeaderScratch, ParseProgress, ParseStatus, parse_request};
 use evenkeel_net::BufferPool;
 use evenkeel_route::RouteMismatches;
 use evenkeel_state::{AffinityKey, ListenerView, Pool, TlsInfo, Worker};
@@ -116,12 +116,10 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
     let ctx =
         RequestContext::new(&parse_ctx, &request, &target, parsed.client, parsed.route_match, None);
     let requirements = parts.map(|parts| filters::requirements(parts, &ctx, &parsed.filter_state));
-    let first_line = b"\n";
-    let mut response = first_line.to_vec();
+    let mut response = Head::default();
     if let (Some(parts), Some(lines)) = (parts, &parsed.filter_state.response_headers) {
         filters::edit_response(parts, lines, parsed.client.is_secure, &mut response);
     }
-    response.drain(..first_line.len());
     let action = match parsed.action(view) {
         Action::Forward(pool) => ExplainedAction::Pool(Arc::clone(pool), parsed.affinity_key),
         Action::Respond(status, _) => ExplainedAction::LocalResponse(status, None),
@@ -140,8 +138,12 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         mismatches: if route == own { mismatches } else { RouteMismatches::default() },
         shadowed: shadowed_guards(view, &routed, route.filter(|_| route == own)),
         requirements: requirements.unwrap_or_default(),
-        request: parsed.outgoing.map(|head| head.to_vec()).unwrap_or_default(),
-        response,
+        request: if parsed.outgoing.has_fields() {
+            parsed.outgoing.as_bytes().to_vec()
+        } else {
+            Vec::new()
+        },
+        response: response.field_text().to_vec(),
         mirror: parts.and_then(|parts| {
             Some(describe_mirror(parts.policies.subrequests.mirror.as_ref()?, parsed.upgrade))
         }),

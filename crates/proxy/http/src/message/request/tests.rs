@@ -120,7 +120,7 @@ fn forwards_all_but_hop_by_hop_headers() {
             "OPTIONS / HTTP/1.1\r\nhost: api.example\r\nmax-forwards: 2\r\n[forwarded]\r\n",
         ),
     ] {
-        let sent = String::from_utf8(read(input).unwrap().outgoing.unwrap().to_vec()).unwrap();
+        let sent = read(input).unwrap().outgoing.to_string();
         let (before, rest) = sent.split_once("X-Forwarded-For: ").unwrap();
         let (forwarded, after) =
             rest.split_once("Forwarded: for=192.0.2.7;host=api.example;proto=http;by=_ek").unwrap();
@@ -135,14 +135,14 @@ fn forwards_all_but_hop_by_hop_headers() {
 
 #[test]
 fn missing_host_defaults_to_the_pool_name() {
-    let sent = read("GET /static/a HTTP/1.0\r\n\r\n").unwrap().outgoing.unwrap();
+    let sent = read("GET /static/a HTTP/1.0\r\n\r\n").unwrap().outgoing.as_bytes().to_vec();
     assert!(sent.starts_with(b"GET /static/a HTTP/1.1\r\nhost: files\r\n"));
 }
 
 #[test]
 fn route_rules_edit_the_request_and_variables_use_the_original() {
     let input = "GET /rules/./a?b HTTP/1.1\r\nhost: b.example:80\r\nX-A: 1\r\ncookie: c\r\nx-kept: 2\r\n\r\n";
-    let sent = String::from_utf8(read(input).unwrap().outgoing.unwrap().to_vec()).unwrap();
+    let sent = read(input).unwrap().outgoing.to_string();
     let begin = "GET /rules/a?b HTTP/1.1\r\nhost: b.example:80\r\nx-kept: 2\r\n";
     let end = "x-a: GET b.example/rules/a?b\r\nx-b: 1\r\n\r\n";
     assert!(sent.starts_with(begin) && sent.ends_with(end), "{sent}");

@@ -1,10 +1,7 @@
 //! Writes the request head that is sent to the target.
 
 use evenkeel_config::PoolProtocol;
-use evenkeel_http1::{
-    FieldKind, Framing, Method, RequestHead, end_head, write_chunked, write_field, write_fields,
-    write_forwarded, write_request_line,
-};
+use evenkeel_http1::{FieldKind, Framing, Head, Method, RequestHead, add_forwarded};
 use evenkeel_state::FilterPhases;
 
 use super::routing::forwards_left;
@@ -13,7 +10,7 @@ use crate::message::request_context::RequestTarget;
 
 /// `share` is the index of the pool within the route.
 pub(super) fn write_upstream_head(
-    out: &mut Vec<u8>,
+    out: &mut Head,
     ctx: &RequestContext<'_>,
     pool_index: usize,
     filter_state: &FilterState,
@@ -29,10 +26,10 @@ pub(super) fn write_upstream_head(
     }
     match rewritten {
         None => write_target_line(out, request, target),
-        Some(new) => write_request_line(out, request.method_text, new.target()),
+        Some(new) => out.start_request(request.method_text, new.target()),
     }
     if let Some(host) = rewritten.and_then(RewrittenUrl::host) {
-        write_field(out, "host", host);
+        out.add("host", host);
         skip = skip.with(FieldKind::Host);
     } else if request.fields.get(FieldKind::Host).is_none() {
         // HTTP/1.0 clients may omit Host, but HTTP/1.1 requires it: take it from the request
@@ -42,18 +39,18 @@ pub(super) fn write_upstream_head(
         } else {
             request.host
         };
-        write_field(out, "host", host.as_bytes());
+        out.add("host", host.as_bytes());
     }
-    write_fields(out, &request.fields, skip);
+    out.add_received(&request.fields, skip);
     if request.kinds.has(FieldKind::MaxForwards) {
         write_max_forwards(out, request);
     }
-    write_forwarded(out, &request.fields, &forwarding);
+    add_forwarded(out, &request.fields, &forwarding);
     if let Some(trace) = trace {
-        trace.write(out, &request.fields);
+        trace.add_to(out, &request.fields);
     }
     if let Some(identity) = parse_ctx.tls.and_then(|tls| tls.identity.as_ref()) {
-        out.extend_from_slice(identity.as_bytes());
+        out.add_lines(identity.as_bytes());
     }
     if let Some(parts) =
         route_match.filters(view).filter(|parts| parts.phases.has(FilterPhases::REQUEST))
@@ -63,8 +60,8 @@ pub(super) fn write_upstream_head(
     let may_use_http2 = || pool.is_some_and(|pool| pool.config.protocol != PoolProtocol::Http1);
     if request.kinds.has(FieldKind::Te) && accepts_trailers(request) && may_use_http2() {
         // gRPC servers require `TE: trailers`.
-        write_field(out, "connection", b"te");
-        write_field(out, "te", b"trailers");
+        out.add("connection", b"te");
+        out.add("te", b"trailers");
     }
     finish_head(out, request);
 }
@@ -77,37 +74,36 @@ fn accepts_trailers(request: &RequestHead<'_>) -> bool {
 
 /// Decrements `Max-Forwards` for `OPTIONS`. For other methods it has no meaning and is passed on
 /// (RFC 9110 §7.6.2).
-fn write_max_forwards(out: &mut Vec<u8>, request: &RequestHead<'_>) {
+fn write_max_forwards(out: &mut Head, request: &RequestHead<'_>) {
     let value = request.fields.get(FieldKind::MaxForwards).unwrap_or_default();
     match forwards_left(request).filter(|_| request.method == Method::Options) {
         Some(left) => {
-            write_field(out, "max-forwards", left.saturating_sub(1).to_string().as_bytes());
+            out.add("max-forwards", left.saturating_sub(1).to_string().as_bytes());
         }
-        None => write_field(out, "max-forwards", value),
+        None => out.add("max-forwards", value),
     }
 }
 
-/// Writes the hop-by-hop headers and ends the head.
-fn finish_head(out: &mut Vec<u8>, request: &RequestHead<'_>) {
+/// Adds the hop-by-hop headers.
+fn finish_head(out: &mut Head, request: &RequestHead<'_>) {
     if request.framing == Framing::Chunked {
-        write_chunked(out);
+        out.add("transfer-encoding", "chunked");
     }
     if let Some(protocol) = request.upgrade {
-        write_field(out, "connection", b"upgrade");
-        write_field(out, "upgrade", protocol);
+        out.add("connection", b"upgrade");
+        out.add("upgrade", protocol);
     }
-    end_head(out);
 }
 
-fn write_target_line(out: &mut Vec<u8>, request: &RequestHead<'_>, target: &RequestTarget<'_>) {
+fn write_target_line(out: &mut Head, request: &RequestHead<'_>, target: &RequestTarget<'_>) {
     let path = target.forwarded();
     let query_len = target.query.map_or(0, |query| query.len() + 1);
     let is_unchanged = request.target.len() == path.len() + query_len
         && request.target.as_bytes()[..path.len()] == *path.as_bytes();
     if is_unchanged {
-        write_request_line(out, request.method_text, request.target);
+        out.start_request(request.method_text, request.target);
     } else {
         let (mark, query) = target.query.map_or(("", ""), |query| ("?", query));
-        write_request_line(out, request.method_text, format!("{path}{mark}{query}"));
+        out.start_request(request.method_text, format!("{path}{mark}{query}"));
     }
 }
