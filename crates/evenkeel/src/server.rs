@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use evenkeel_server::ServerHandle;
+use evenkeel_telemetry::log::inherit;
 use tokio::sync::oneshot;
 
 use crate::{Config, Error};
@@ -31,9 +32,10 @@ impl Server {
         let config = self.config.0.clone()?;
         let (sender, started) = oneshot::channel();
         // Starting waits for names and sockets, which would block the caller's runtime.
-        let thread = std::thread::Builder::new().name("start-evenkeel".into()).spawn(move || {
-            let _ = sender.send(evenkeel_server::Server::start(config));
-        });
+        let thread =
+            std::thread::Builder::new().name("start-evenkeel".into()).spawn(inherit(move || {
+                let _ = sender.send(evenkeel_server::Server::start(config));
+            }));
         thread.map_err(|error| Error(error.to_string()))?;
         let started =
             started.await.map_err(|_| Error("a bug in Evenkeel; please report it".to_owned()))?;

@@ -16,6 +16,7 @@ use evenkeel_config::{Change, Check, Config, Hints, effective_config};
 use evenkeel_net::{BoundSocket, replace_file};
 use evenkeel_state::Registry;
 use evenkeel_types::Reason;
+use tracing::error;
 
 use crate::balancer::{Balancer, ReloadError};
 use crate::config::check::unwritable;
@@ -62,7 +63,7 @@ pub(crate) async fn serve(balancer: Arc<Balancer>, api: AdminApi, socket: BoundS
     if let Err(error) =
         evenkeel_admin::serve(vec![listening], api.router(), max_api_connections(), relieved).await
     {
-        balancer.logger.error(&format!("the admin API has stopped: {error}"));
+        error!("the admin API has stopped: {error}");
     }
 }
 

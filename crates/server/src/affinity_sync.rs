@@ -16,7 +16,6 @@ use tokio::net::TcpListener;
 use tokio::task::AbortHandle;
 
 use crate::listen_addr::ListenAddr;
-use crate::log::stderr::Logger;
 
 const QUEUE: AcceptQueue = AcceptQueue { backlog: 128, defer: false };
 
@@ -59,12 +58,7 @@ impl AffinitySync {
         evenkeel_net::bind(Transport::Stream, &sync.bind, 1, false, false).map(drop)
     }
 
-    pub(crate) fn commit(
-        &mut self,
-        prepared: PreparedSync,
-        registry: &Arc<Registry>,
-        logger: &Logger,
-    ) {
+    pub(crate) fn commit(&mut self, prepared: PreparedSync, registry: &Arc<Registry>) {
         if self.running.as_ref().zip(prepared.as_ref()).is_some_and(|(old, new)| old.0 == new.0) {
             return;
         }
@@ -75,7 +69,6 @@ impl AffinitySync {
             Arc::clone(registry),
             Arc::clone(&sync),
             listener,
-            logger.warning_sender(),
         ));
         *self = Self {
             socket: Some((sync.bind.clone(), socket)),

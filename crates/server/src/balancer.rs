@@ -14,9 +14,11 @@ use evenkeel_admin::ApiRejection;
 use evenkeel_config::{Change, Config, Hints, Problems, effective_config};
 use evenkeel_net::{BindError, SessionTickets};
 use evenkeel_state::Registry;
+use evenkeel_telemetry::log::{LogError, Logs, OpenedLogs, ProcessLog, inherit};
 use evenkeel_types::{BindAddr, ListenerName, Reason};
 use evenkeel_udp::HandoverSocket;
 use tokio::sync::Notify;
+use tracing::warn;
 
 use crate::affinity_sync::AffinitySync;
 use crate::config::file_state::FileState;
@@ -24,9 +26,6 @@ use crate::config::loader::{LoadError, reload_file};
 use crate::config::revisions::Revisions;
 use crate::listen_addr::ListenAddr;
 use crate::listeners::ListenerManager;
-use crate::log::file::LogError;
-use crate::log::sinks::{Logs, OpenedLogs};
-use crate::log::stderr::Logger;
 use crate::process::capabilities;
 use crate::process::pid_file::PidFile;
 use crate::startup::error::StartError;
@@ -107,7 +106,6 @@ pub(crate) struct Balancer {
     pub(crate) workers: usize,
     /// Start time, by the wall clock.
     pub(crate) started: SystemTime,
-    pub(crate) logger: Logger,
     pub(crate) logs: Arc<Logs>,
     pub(crate) dsr: evenkeel_dsr::DsrController,
     /// Notified to make the balancer stop.
@@ -149,27 +147,19 @@ impl Balancer {
         workers: usize,
         listeners: ListenerManager,
         resources: ProcessResources,
-        logger: Logger,
         logs: Arc<Logs>,
     ) -> Self {
         let ProcessResources { file, pid_file, admin, affinity_sync, tickets } = resources;
-        let log = logger.clone();
-        let report = move |report| match report {
-            evenkeel_dsr::LogMessage::Info(line) => log.info(&line),
-            evenkeel_dsr::LogMessage::Warning(line) => log.warn(&line),
-        };
         Self {
             dsr: evenkeel_dsr::DsrController::new(
                 Arc::clone(&registry),
                 evenkeel_vrrp::announcement,
-                report,
             ),
             file_state: Mutex::new(FileState::new(Arc::clone(&registry.snapshot().config))),
             registry,
             file,
             workers,
             started: SystemTime::now(),
-            logger,
             logs,
             stop: Notify::new(),
             draining: AtomicBool::new(false),
@@ -193,7 +183,7 @@ impl Balancer {
         let programs = self.dsr.prepare(&config, takes_over).await.map_err(StartError::Dsr)?;
         let prepared = listeners.prepare(&config).map_err(StartError::Listener)?;
         let affinity_sync = self.affinity_sync().prepare(&config).map_err(StartError::Listener)?;
-        self.affinity_sync().commit(affinity_sync, &self.registry, &self.logger);
+        self.affinity_sync().commit(affinity_sync, &self.registry);
         listeners.commit(&config, prepared).await;
         listeners.forget_inherited();
         self.dsr.start(programs).await;
@@ -260,7 +250,7 @@ impl Balancer {
     ) -> Result<(Vec<Change>, Hints), ReloadError> {
         let applied = match self.load().await {
             Ok((config, hints)) => {
-                hints.list.iter().for_each(|hint| self.logger.warn(&hint.to_string()));
+                hints.list.iter().for_each(|hint| warn!("{hint}"));
                 self.apply_from(config, true).await.map(|changes| (changes, hints))
             }
             Err(rejected) => Err(rejected),
@@ -305,7 +295,7 @@ impl Balancer {
         listeners.close_removed(&config, &prepared).await;
         let before = Arc::clone(&self.registry.snapshot().config);
         let changes = self.registry.apply(config);
-        self.affinity_sync().commit(affinity_sync, &self.registry, &self.logger);
+        self.affinity_sync().commit(affinity_sync, &self.registry);
         let config = Arc::clone(&self.registry.snapshot().config);
         if is_from_file {
             // Before the next await, so that the API never reports the reload as an unsaved change.
@@ -314,7 +304,9 @@ impl Balancer {
         if self.logs.commit(logs) {
             listeners.log_to(self.logs.access()).await;
         }
-        self.logger.apply(&config.log);
+        if let Some(log) = ProcessLog::current() {
+            log.apply(&config.log);
+        }
         let gone = listeners.commit(&config, prepared).await;
         self.dsr.commit(programs).await;
         self.record_bound(&listeners);
@@ -427,10 +419,10 @@ async fn load_in_background(
     running: Arc<Config>,
 ) -> Result<(Config, Hints), ReloadError> {
     let (sender, loaded) = tokio::sync::oneshot::channel();
-    let thread = std::thread::Builder::new().name("load-config".into()).spawn(move || {
+    let thread = std::thread::Builder::new().name("load-config".into()).spawn(inherit(move || {
         evenkeel_net::lower_thread_priority();
         let _ = sender.send(reload_file(&path, &running));
-    });
+    }));
     let unreadable =
         |cause: String| ReloadError::File(format!("cannot read the configuration: {cause}"));
     thread.map_err(|error| unreadable(error.to_string()))?;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use evenkeel_cluster::{Cluster, ClusterDeps};
 use evenkeel_tunnel_server::WorkerRouter;
 use evenkeel_types::BindAddr;
+use tracing::info;
 
 use crate::balancer::Balancer;
+use crate::log::events;
 use crate::process::signals::ShutdownSignal;
 use crate::startup::error::StartError;
 
@@ -28,12 +30,11 @@ pub(crate) async fn join(
         takes_over,
     };
     if settings.require_join {
-        balancer.logger.info("waiting for another node of the cluster (require_join)");
+        info!("waiting for another node of the cluster (require_join)");
     }
     // Log events while joining, so that errors are visible although the balancer is not serving
     // yet.
-    let event_logger =
-        tokio::spawn(balancer.logger.clone().log_events(Arc::clone(&balancer.registry)));
+    let event_logger = tokio::spawn(events::log_events(Arc::clone(&balancer.registry)));
     tokio::task::yield_now().await;
     let joined = tokio::select! {
         joined = Cluster::join(Arc::clone(&balancer.registry), &settings, deps) => joined,

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use evenkeel_config::{Config, SourceAddr};
 use evenkeel_types::PoolName;
+use tracing::warn;
 
 pub use self::dsr::advice_for_targets;
 use self::system::{LocalSystem, System};
@@ -84,7 +85,7 @@ pub(crate) async fn warn(balancer: Arc<Balancer>) {
             "source = \"client\" will not work fully: {}{more}; `evenkeel doctor` shows the remedy",
             first.what
         );
-        balancer.logger.warn(&line);
+        warn!("{line}");
     }
 }
 

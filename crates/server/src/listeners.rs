@@ -15,7 +15,7 @@ use std::time::Duration;
 use evenkeel_config::{Config, Listener};
 use evenkeel_net::rt::mpsc;
 use evenkeel_net::{AcceptQueue, ActivatedSocket, BindError, BoundSocket, Transport, bind};
-use evenkeel_state::LogWriter;
+use evenkeel_telemetry::access_log::LogWriter;
 use evenkeel_types::{BindAddr, ListenerName};
 use evenkeel_udp::HandoverSocket;
 use tokio::sync::oneshot;

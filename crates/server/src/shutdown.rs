@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::Reason;
+use tracing::{info, warn};
 
 use crate::balancer::Balancer;
-use crate::humanize::plural;
 use crate::process::signals::ShutdownSignal;
 
 /// How a balancer ended.
@@ -36,7 +37,7 @@ pub(crate) async fn drain(
 ) -> ShutdownOutcome {
     let again = tokio::spawn(second_stop_request(Arc::clone(balancer), shutdown));
     let open = plural(balancer.registry.connections().len(), "connection");
-    balancer.logger.info(&format!("stopping: {open} open"));
+    info!("stopping: {open} open");
     balancer.drain().await;
     let mut joined = tokio::task::spawn_blocking(move || {
         for worker in workers {
@@ -60,7 +61,7 @@ pub(crate) async fn drain(
         } else {
             "the grace period has expired"
         };
-        balancer.logger.warn(&format!("{why}: closing {left} ({})", Reason::Draining));
+        warn!("{why}: closing {left} ({})", Reason::Draining);
     }
     balancer.close_connections().await;
     // All that workers still have to do is drop their tasks.

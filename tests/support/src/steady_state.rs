@@ -18,7 +18,8 @@ use evenkeel_net::rt;
 use evenkeel_net::{
     AcceptQueue, BoundSocket, BufferPool, Drain, DrainSignal, Listener, Stream, Transport, bind,
 };
-use evenkeel_state::{AdmittedConnection, LogBatch, Registry, Worker};
+use evenkeel_state::{AdmittedConnection, Registry, Worker};
+use evenkeel_telemetry::access_log::LogBatch;
 use evenkeel_types::{BindAddr, ListenerName, WorkerId};
 use tokio::runtime::{Handle, RuntimeMetrics};
 

@@ -26,7 +26,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("config admin-api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
-    ("telemetry", "jiff tokio"),
+    ("telemetry", "arc-swap jiff libc rustix tokio tracing-subscriber"),
     (
         "net",
         "backtrace bytes libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls",
@@ -50,6 +50,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("admin", "axum http-body-util hyper hyper-util jiff serde serde_json subtle tokio"),
     ("server", "inotify jiff libc sd-notify tokio"),
 ];
+/// The logging macros, which every crate above [`MAX_PURE_LAYER`] may use.
+const LOGGING: &str = "tracing";
 /// The highest layer: the binary.
 const TOP_LAYER: u8 = 7;
 /// The crates outside the layers that may link any product crate; the other tools only read the
@@ -145,6 +147,8 @@ pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
             });
             let why = "only lower layers may be used, by tests also testkit; tasks read the product, and never link it";
             (!is_fine).then(|| ("layer", why.to_owned()))
+        } else if need.name == LOGGING && mine.is_some_and(|mine| *mine > MAX_PURE_LAYER) {
+            None
         } else {
             check_external(by, mine.is_none_or(|mine| *mine == TOP_LAYER), &need.name, files)
                 .map(|why| ("external", why))

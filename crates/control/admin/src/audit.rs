@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::SystemTime;
 
+use evenkeel_telemetry::log::Logs;
 use evenkeel_types::{ClientAddr, is_unsafe_char};
 use serde::Serialize;
 
@@ -19,6 +20,19 @@ pub trait AuditLog: Send + Sync + 'static {
 
     /// How many entries were lost, because they could not be written.
     fn dropped(&self) -> u64;
+}
+
+/// Without an audit file, changes go to the process log.
+impl AuditLog for Logs {
+    fn record(&self, entry: &AuditEntry<'_>) {
+        if !self.audit(entry.line()) {
+            tracing::info!("{entry}");
+        }
+    }
+
+    fn dropped(&self) -> u64 {
+        self.audit_dropped()
+    }
 }
 
 /// One requested change and its result. `Display` gives a human-readable form.

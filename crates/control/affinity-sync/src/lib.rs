@@ -23,27 +23,21 @@ use std::sync::Arc;
 use evenkeel_config::AffinitySyncConfig;
 use evenkeel_state::Registry;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use node::LocalNode;
 pub use tables::SyncTables;
 
-/// Sends entries to the peers and receives theirs, until dropped. `warnings` gets a line when a
+/// Sends entries to the peers and receives theirs, until dropped. Logs a warning when a
 /// peer is lost or comes back.
-pub async fn run(
-    registry: Arc<Registry>,
-    config: Arc<AffinitySyncConfig>,
-    listener: TcpListener,
-    warnings: mpsc::Sender<String>,
-) {
+pub async fn run(registry: Arc<Registry>, config: Arc<AffinitySyncConfig>, listener: TcpListener) {
     // Without random numbers, no connection can be opened either, which is reported.
     let identity = evenkeel_net::random_bytes().unwrap_or_default();
     registry
         .process_stats()
         .peers
         .send_replace(config.peers.iter().map(|peer| (*peer, false)).collect());
-    let node = Arc::new(LocalNode { registry, config, identity, warnings });
+    let node = Arc::new(LocalNode { registry, config, identity });
     let _senders: JoinSet<()> =
         node.config.peers.iter().map(|peer| send::sync_to_peer(Arc::clone(&node), *peer)).collect();
     receive::accept(&node, &listener).await;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use evenkeel_config::AffinitySyncConfig;
 use evenkeel_state::Registry;
-use tokio::sync::mpsc;
 
 /// What all connections of this machine share.
 pub(crate) struct LocalNode {
@@ -12,5 +11,4 @@ pub(crate) struct LocalNode {
     pub(crate) config: Arc<AffinitySyncConfig>,
     /// A random ID by which it recognises itself in the list of peers.
     pub(crate) identity: [u8; 8],
-    pub(crate) warnings: mpsc::Sender<String>,
 }

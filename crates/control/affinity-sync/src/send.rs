@@ -8,6 +8,7 @@ use std::time::Duration;
 use evenkeel_state::uptime;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
+use tracing::warn;
 
 use crate::connection::{PeerConnection, Side, WANT_ALL, with_timeout};
 use crate::node::LocalNode;
@@ -83,12 +84,12 @@ impl PeerSender<'_> {
             .peers
             .send_modify(|peers| peers.extend([(self.address, error.is_none())]));
         if error != self.error {
-            let _ = self.node.warnings.try_send(match &error {
+            match &error {
                 Some(error) => {
-                    format!("sync: cannot replicate affinity tables to {}: {error}", self.address)
+                    warn!("sync: cannot replicate affinity tables to {}: {error}", self.address);
                 }
-                None => format!("sync: replicating affinity tables to {}", self.address),
-            });
+                None => warn!("sync: replicating affinity tables to {}", self.address),
+            }
             self.error = error;
         }
     }

@@ -73,7 +73,6 @@ pub struct DiscoverySources {
     keys: Vec<KeySetTask>,
     /// Notifies the watchers that `state_dir` has changed.
     state_dir_changed: watch::Sender<()>,
-    warnings: Option<mpsc::Sender<String>>,
     random: SplitMix64,
 }
 
@@ -116,17 +115,8 @@ impl DiscoverySources {
             changed_sources: Vec::new(),
             keys: Vec::new(),
             state_dir_changed: watch::Sender::new(()),
-            warnings: None,
             random,
         }
-    }
-
-    /// Messages for people about targets that cannot be stored or loaded, and entries that are left
-    /// out.
-    pub fn subscribe_warnings(&mut self) -> mpsc::Receiver<String> {
-        let (warnings, warning_receiver) = mpsc::channel(16);
-        self.warnings = Some(warnings);
-        warning_receiver
     }
 
     /// Names the pools whose inherited targets came from another source, so that the removal limit
@@ -224,7 +214,6 @@ impl DiscoverySources {
             paths: self.paths.clone(),
             state_dir_changed: self.state_dir_changed.subscribe(),
             lookups: Arc::clone(&self.lookups),
-            warnings: self.warnings.clone(),
             random: SplitMix64::new(self.random.next_u64()),
             source_changed,
             has_confirmed_removal: false,

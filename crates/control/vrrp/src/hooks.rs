@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use evenkeel_config::VirtualRouter;
 use evenkeel_state::RouterRole;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
+use tracing::warn;
 
 /// How long `on_change` may take: the APIs of clouds need several seconds.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,8 +24,6 @@ type ConfigReceiver = watch::Receiver<Arc<VirtualRouter>>;
 pub struct HookRunner {
     /// Runs a program with its arguments, and returns why it failed. Dropping the future kills it.
     pub run: fn(Vec<String>) -> HookFuture,
-    /// Gets warnings for the log, such as a line for each failure of `on_change`.
-    pub errors: mpsc::Sender<String>,
 }
 
 impl HookRunner {
@@ -76,11 +75,10 @@ impl HookRunner {
                     outdated.notify_one();
                 }
                 let Err(error) = outcome else { break };
-                let line = format!(
+                warn!(
                     "vrrp {}: on_change has failed for {role}, and is tried again: {error}",
                     router.name
                 );
-                let _ = self.errors.try_send(line);
                 let _ = timeout(pause, roles.changed()).await;
                 pause = (pause * 2).min(HOOK_TIMEOUT);
             }

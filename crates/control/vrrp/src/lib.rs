@@ -57,8 +57,7 @@ pub async fn run(
         for router in &config.routers {
             let Some(sender) = running.get(&router.name) else {
                 let (sender, receiver) = watch::channel(Arc::clone(router));
-                let node =
-                    RouterNode::new(Arc::clone(&registry), receiver, programs.errors.clone());
+                let node = RouterNode::new(Arc::clone(&registry), receiver);
                 tasks.spawn(node.run(programs.clone(), before.remove(&router.name)));
                 running.insert(router.name.clone(), sender);
                 continue;

@@ -11,7 +11,7 @@ use evenkeel_config::VirtualRouter;
 use evenkeel_net::InterfaceMonitor;
 use evenkeel_state::{EventKind, Registry, RouterLive, RouterRole, uptime};
 use evenkeel_types::{Reason, RouterName};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::addresses::{self, Renewal};
@@ -96,7 +96,6 @@ impl RouterNode {
     pub(crate) fn new(
         registry: Arc<Registry>,
         mut configs: watch::Receiver<Arc<VirtualRouter>>,
-        log: mpsc::Sender<String>,
     ) -> Self {
         let router = Arc::clone(&configs.borrow_and_update());
         let live = registry.routers().add(&router.name, router.priority);
@@ -104,7 +103,7 @@ impl RouterNode {
             registry,
             name: router.name.clone(),
             configs,
-            warnings: Warnings::new(router.name.clone(), Arc::clone(&live), log),
+            warnings: Warnings::new(router.name.clone(), Arc::clone(&live)),
             router,
             live,
             check_error: watch::Sender::new(None),

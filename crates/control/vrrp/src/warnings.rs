@@ -8,7 +8,7 @@ use std::time::Duration;
 use evenkeel_config::VirtualRouter;
 use evenkeel_state::{DropCause, RouterLive, uptime};
 use evenkeel_types::RouterName;
-use tokio::sync::mpsc;
+use tracing::warn;
 
 use crate::advertisement::{Advertisement, PRIORITY_RESIGN, Version};
 use crate::own_address::is_link_local;
@@ -21,14 +21,13 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct Warnings {
     name: RouterName,
     live: Arc<RouterLive>,
-    log: mpsc::Sender<String>,
     /// When each kind was last logged.
     logged: BTreeMap<&'static str, Duration>,
 }
 
 impl Warnings {
-    pub(crate) fn new(name: RouterName, live: Arc<RouterLive>, log: mpsc::Sender<String>) -> Self {
-        Self { name, live, log, logged: BTreeMap::new() }
+    pub(crate) fn new(name: RouterName, live: Arc<RouterLive>) -> Self {
+        Self { name, live, logged: BTreeMap::new() }
     }
 
     /// An advertisement was dropped.
@@ -94,9 +93,8 @@ impl Warnings {
 
     fn warn(&mut self, kind: &'static str, line: impl FnOnce() -> String) {
         let now = uptime();
-        if self.logged.get(kind).is_none_or(|last| now >= *last + REPEAT_INTERVAL)
-            && self.log.try_send(format!("vrrp {}: {}", self.name, line())).is_ok()
-        {
+        if self.logged.get(kind).is_none_or(|last| now >= *last + REPEAT_INTERVAL) {
+            warn!("vrrp {}: {}", self.name, line());
             self.logged.insert(kind, now);
         }
     }

@@ -59,7 +59,7 @@ pub use stream::worker_dial::{DialRequest, RelayedStream, WorkerDialer};
 pub use sys::release_heap;
 pub use sys::{
     cpu_count, disable_huge_pages, host_name, ignore_signals, lower_thread_priority,
-    raise_descriptor_limit, register_fd, set_blocking,
+    raise_descriptor_limit, register_fd,
 };
 pub use tls::client::{TlsSocket, connect_tls, dial_with_tls};
 pub use tls::cluster::{

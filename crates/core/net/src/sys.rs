@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 use rustix::pipe::{PipeFlags, SpliceFlags};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -54,12 +54,6 @@ pub fn ignore_signals(signals: &[i32]) {
         // SAFETY: no handler is installed, so none of our code runs when a signal arrives.
         unsafe { libc::signal(*signal, libc::SIG_IGN) };
     }
-}
-
-/// Makes writes to a file block as usual. It was opened non-blocking only so that opening it could
-/// not block.
-pub fn set_blocking(file: impl AsFd) -> io::Result<()> {
-    Ok(rustix::io::ioctl_fionbio(file, false)?)
 }
 
 /// Raises the soft limit of open file descriptors to the hard one, and returns the new limit

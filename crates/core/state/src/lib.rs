@@ -9,7 +9,6 @@
 //! Does not know: sockets, HTTP, probes, the admin API's wire form, or how a configuration was
 //! written.
 
-mod access_log;
 mod admission;
 mod atomic;
 mod clock;
@@ -28,7 +27,6 @@ mod tests;
 mod upgrade_state;
 mod worker;
 
-pub use access_log::{LogBatch, LogLines, LogWriter};
 pub use admission::connection::{
     AcceptedConnection, AdmittedConnection, ClientInfo, ListenerPermit, TlsInfo,
 };

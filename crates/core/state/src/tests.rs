@@ -9,11 +9,12 @@ use std::task::{Context, Poll, Waker};
 
 use evenkeel_config::{Config, EmptySource, load};
 use evenkeel_health::Outcome;
+use evenkeel_telemetry::access_log::LogBatch;
 use evenkeel_types::{ClientAddr, ListenerName, Reason, TargetAddr, Weight, WorkerId};
 
 use crate::{
-    AdminState, Availability, EventKind, Lease, LeaseGrant, LogBatch, MEMORY_FULL_PERCENT, PoolRef,
-    Registry, RegistryError, SelectionContext, Snapshot, TargetEdit, TargetSelector, TargetStatus,
+    AdminState, Availability, EventKind, Lease, LeaseGrant, MEMORY_FULL_PERCENT, PoolRef, Registry,
+    RegistryError, SelectionContext, Snapshot, TargetEdit, TargetSelector, TargetStatus,
     TriedTargets, Worker,
 };
 

@@ -10,7 +10,6 @@ use std::time::Instant;
 use evenkeel_config::Config;
 use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, WorkerId};
 
-use crate::access_log::LogBatch;
 use crate::admission::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
 use crate::clock::uptime_at;
 use crate::connections::Connections;
@@ -21,6 +20,7 @@ use crate::snapshot::pool::Pool;
 use crate::snapshot::view::{ListenerView, SnapshotHolder};
 use crate::stats::flight_recorder::FlightRecorder;
 use evenkeel_telemetry::SpanBatch;
+use evenkeel_telemetry::access_log::LogBatch;
 
 /// Counts as one shared reference per worker, so that connections clone it without an atomic.
 #[derive(Debug)]

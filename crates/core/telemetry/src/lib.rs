@@ -1,13 +1,14 @@
-//! Formats and buffers for logs and traces.
+//! Logs, traces and exported metrics.
 //!
-//! Owns: the formats of log lines, the queue that takes spans from the workers, and the OTLP
-//! encoding of spans and metrics.
+//! Owns: the process log, the formats, files and writer threads of all logs, the queue that takes
+//! spans from the workers, and the OTLP encoding of spans and metrics.
 //!
-//! Does not know: which requests are logged or traced, or how bytes reach a file or a collector.
+//! Does not know: what is logged or traced, or how bytes reach a collector.
 
-mod log_line;
+pub mod access_log;
+pub mod humanize;
+pub mod log;
 pub mod otlp;
 mod spans;
 
-pub use log_line::LineWriter;
 pub use spans::{SpanBatch, SpanQueue};

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::device::{AnnouncementFn, NEIGHBOUR_POLL_INTERVAL, XdpDevice};
-use crate::error::{DsrError, LogMessage};
+use crate::error::DsrError;
 use crate::next_hops::NEIGHBOUR_TIMEOUT;
 use crate::program::ServiceSpec;
 
@@ -30,7 +30,6 @@ pub struct DsrController(Arc<ControllerState>);
 struct ControllerState {
     registry: Arc<Registry>,
     announcement: AnnouncementFn,
-    report: Box<dyn Fn(LogMessage) + Send + Sync>,
     /// By the name of the interface.
     devices: Mutex<BTreeMap<String, XdpDevice>>,
     is_used: watch::Sender<bool>,
@@ -45,21 +44,11 @@ pub struct PreparedPrograms {
 }
 
 impl DsrController {
-    /// `report` gets the lines for the log.
-    pub fn new(
-        registry: Arc<Registry>,
-        announcement: AnnouncementFn,
-        report: impl Fn(LogMessage) + Send + Sync + 'static,
-    ) -> Self {
+    /// Creates a controller without programs.
+    pub fn new(registry: Arc<Registry>, announcement: AnnouncementFn) -> Self {
         let devices = Mutex::default();
         let is_used = watch::Sender::new(false);
-        Self(Arc::new(ControllerState {
-            registry,
-            announcement,
-            report: Box::new(report),
-            devices,
-            is_used,
-        }))
+        Self(Arc::new(ControllerState { registry, announcement, devices, is_used }))
     }
 
     /// Commits the first programs, and follows the registry's pools from now on.
@@ -187,7 +176,6 @@ impl ControllerState {
                 device.tick();
             }
             device.sync(&self.registry.snapshot());
-            device.reports.drain(..).for_each(&self.report);
         }
         devices.values().any(|device| device.next_hops.is_resolving(NEIGHBOUR_TIMEOUT))
     }

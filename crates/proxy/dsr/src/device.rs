@@ -12,8 +12,9 @@ use evenkeel_config::{DsrService, SourceAddr};
 use evenkeel_net::Interface;
 use evenkeel_net::netlink::route::{InterfaceState, monotonic_seconds};
 use evenkeel_state::{Pool, Snapshot, Target};
+use tracing::{info, warn};
 
-use crate::error::{DsrError, LogMessage};
+use crate::error::DsrError;
 use crate::flow_stats::{FlowScan, FlowStats};
 use crate::next_hops::{NEIGHBOUR_RETRY_TIMEOUT, NEIGHBOUR_TIMEOUT, NextHopCache, pick_address};
 use crate::pins::{PinDirectory, RemoveOnDrop};
@@ -46,8 +47,6 @@ pub(crate) struct XdpDevice {
     groups: Option<UdpSocket>,
     /// The errors reported up to the last tick, and those seen since.
     errors: [BTreeSet<String>; 2],
-    /// For the log.
-    pub(crate) reports: Vec<LogMessage>,
 }
 
 impl XdpDevice {
@@ -70,7 +69,7 @@ impl XdpDevice {
         if pins.mode(link).is_none() {
             pins.attach(program.xdp()?, &settings, link)?;
         }
-        let (flow_stats, next_hops, groups, errors, reports) = Default::default();
+        let (flow_stats, next_hops, groups, errors) = Default::default();
         Ok(Self {
             program,
             pins,
@@ -82,7 +81,6 @@ impl XdpDevice {
             announcements_left: 0,
             groups,
             errors,
-            reports,
         })
     }
 
@@ -107,10 +105,10 @@ impl XdpDevice {
             self.sync(snapshot);
         }
         for map in self.pins.migrate_flows(max_flows(&self.program.services)) {
-            self.reports.push(LogMessage::Warning(format!(
+            warn!(
                 "direct server return: cannot copy the pinned flow map {}; it is removed, and its flows are balanced again",
                 map.display()
-            )));
+            );
         }
         let mut result =
             self.renew_lease().and_then(|()| self.attach()).and_then(|()| self.announce());
@@ -183,8 +181,7 @@ impl XdpDevice {
         self.pins.attach(self.program.xdp()?, &settings, self.link)?;
         let name = settings.interface;
         let mode = self.pins.mode(self.link).unwrap_or_default();
-        self.reports
-            .push(LogMessage::Info(format!("direct server return on {name}: XDP in {mode} mode")));
+        info!("direct server return on {name}: XDP in {mode} mode");
         self.announcements_left = ANNOUNCEMENT_COUNT;
         Ok(())
     }
@@ -250,7 +247,7 @@ impl XdpDevice {
     fn report_error(&mut self, result: Result<(), DsrError>) {
         let Err(line) = result.map_err(|error| error.to_string()) else { return };
         if self.errors[1].insert(line.clone()) && !self.errors[0].contains(&line) {
-            self.reports.push(LogMessage::Warning(line));
+            warn!("{line}");
         }
     }
 }

@@ -11,15 +11,6 @@ pub struct DsrError {
     pub commands: Vec<String>,
 }
 
-/// A line for the log.
-#[derive(Debug)]
-pub enum LogMessage {
-    /// Normal operation.
-    Info(String),
-    /// Something does not work. Reported once while it lasts.
-    Warning(String),
-}
-
 impl DsrError {
     pub(crate) fn new(what: impl Into<String>) -> Self {
         Self { what: what.into(), commands: Vec::new() }

@@ -23,5 +23,5 @@ mod requirements;
 
 pub use controller::{DsrController, PreparedPrograms};
 pub use device::AnnouncementFn;
-pub use error::{DsrError, LogMessage};
+pub use error::DsrError;
 pub use requirements::check_requirements;

@@ -12,8 +12,9 @@ use std::sync::mpsc::sync_channel;
 
 use evenkeel_config::{LineFormat, LogField, LogFields};
 use evenkeel_net::{BufferPool, DirectDialer, DrainSignal, Stream};
-use evenkeel_state::{AdmittedConnection, LogBatch, LogLines, LogWriter};
+use evenkeel_state::AdmittedConnection;
 
+use evenkeel_telemetry::access_log::{LogBatch, LogLines, LogWriter};
 use evenkeel_test_support::steady_state::{ProxyUnderTest, RunCost, WorkerPeers};
 
 const WARM_UP: usize = 1_000;

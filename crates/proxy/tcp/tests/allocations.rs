@@ -8,8 +8,9 @@ use std::future::Future;
 use std::io::{Read, Write};
 
 use evenkeel_net::{BufferPool, DirectDialer, DrainSignal, Stream};
-use evenkeel_state::{AdmittedConnection, LogBatch};
+use evenkeel_state::AdmittedConnection;
 
+use evenkeel_telemetry::access_log::LogBatch;
 use evenkeel_test_support::steady_state::{RunCost, WorkerPeers};
 
 const WARM_UP: usize = 1_000;

@@ -70,9 +70,9 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
                 continue;
             }
             Some(watcher) => watcher,
-            None => match FileWatcher::new(balancer.logger.clone()) {
+            None => match FileWatcher::new() {
                 Ok(watcher) => watcher,
-                Err(error) => return log_watch_error(&balancer.logger, &beside, &error),
+                Err(error) => return log_watch_error(&beside, &error),
             },
         };
         let path = beside.clone();

@@ -7,7 +7,7 @@ use evenkeel_config::{Config, Hints, Problems, load_with_hints};
 
 use crate::config::loader::{FileSource, LoadError, read_config_text, read_regular};
 use crate::config::relative_paths;
-use crate::{log::sinks, process::pid_file};
+use crate::process::pid_file;
 
 /// Loads a configuration like [`load_file`](crate::load_file), or from standard input for `-`. Logs
 /// and a pid file that could not be written on this machine are problems, too. Hints at paths
@@ -49,7 +49,7 @@ pub fn check(path: &Path) -> Result<(Config, Hints), LoadError> {
 /// and the error.
 pub(crate) fn unwritable(config: &Config) -> Vec<(&'static str, String)> {
     let pid_file = config.pid_file.as_deref().and_then(|path| pid_file::check(path).err());
-    sinks::check(config)
+    evenkeel_telemetry::log::check(config)
         .map(|(key, error)| (key, error.to_string()))
         .chain(pid_file.map(|error| ("pid_file", error.to_string())))
         .collect()

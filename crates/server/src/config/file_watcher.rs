@@ -15,12 +15,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use evenkeel_telemetry::humanize::cause;
+use evenkeel_telemetry::log::inherit;
 use inotify::{EventMask, Inotify, WatchDescriptor, WatchMask};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-
-use crate::humanize::cause;
-use crate::log::stderr::Logger;
+use tracing::warn;
 
 /// A file is often written in several steps, so it is read only after being left alone for this
 /// long.
@@ -43,10 +43,10 @@ pub(crate) async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
     let (sender, done) = tokio::sync::oneshot::channel();
-    let thread = std::thread::Builder::new().name("watch-files".into()).spawn(move || {
+    let thread = std::thread::Builder::new().name("watch-files".into()).spawn(inherit(move || {
         evenkeel_net::lower_thread_priority();
         let _ = sender.send(work());
-    });
+    }));
     thread.ok()?;
     done.await.ok()
 }
@@ -59,16 +59,15 @@ pub(crate) struct FileWatcher {
     watched: HashMap<WatchDescriptor, WatchedPath>,
     /// Paths that could not be watched; each is reported once.
     failed: BTreeSet<PathBuf>,
-    logger: Logger,
 }
 
 impl FileWatcher {
-    pub(crate) fn new(logger: Logger) -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let events = Inotify::init()?;
         let readiness =
             evenkeel_net::register_fd(events.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
         let (watched, failed) = Default::default();
-        Ok(Self { events, readiness, watched, failed, logger })
+        Ok(Self { events, readiness, watched, failed })
     }
 
     /// Waits for a relevant event. Most are irrelevant, since every folder on the path to a file is
@@ -152,7 +151,7 @@ impl FileWatcher {
                 Err(error) if is_missing(&error) => {}
                 Err(error) => {
                     if entry.is_required && self.failed.insert(path.clone()) {
-                        log_watch_error(&self.logger, &path, &error);
+                        log_watch_error(&path, &error);
                     }
                 }
             }
@@ -172,9 +171,9 @@ fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-pub(crate) fn log_watch_error(logger: &Logger, path: &Path, error: &io::Error) {
+pub(crate) fn log_watch_error(path: &Path, error: &io::Error) {
     let path = path.display();
-    logger.warn(&format!("cannot watch {path}: {}; reload with SIGHUP", cause(error)));
+    warn!("cannot watch {path}: {}; reload with SIGHUP", cause(error));
 }
 
 /// By path without symbolic links.

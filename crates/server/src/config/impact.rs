@@ -7,9 +7,9 @@ use evenkeel_config::{
     AffinitySource, ClientKey, Config, Listener, Pool, Route, duration_text, route_texts,
 };
 use evenkeel_state::{ListenerView, Snapshot};
+use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, TargetAddr};
 
-use crate::humanize::plural;
 use crate::listen_addr::ListenAddr;
 
 /// The effects in the order in which a request meets them: addresses, listeners, pools.

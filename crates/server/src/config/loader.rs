@@ -19,10 +19,9 @@ use evenkeel_config::limits::{
 use evenkeel_config::{
     Config, Extensions, Hints, InheritedFiles, Problems, Source, load_with_hints,
 };
+use evenkeel_telemetry::humanize::cause;
 use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;
-
-use crate::humanize::cause;
 
 /// Why a configuration file could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]

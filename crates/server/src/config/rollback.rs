@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evenkeel_admin::ApiRejection;
 use evenkeel_config::{Change, Config, Hints};
+use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::Reason;
 use tokio::time::{Instant, sleep_until};
 
@@ -14,7 +15,6 @@ use crate::balancer::{Balancer, ReloadError};
 use crate::config::file_watcher::run_in_background;
 use crate::config::loader::reload_text;
 use crate::config::revisions::UnconfirmedReload;
-use crate::humanize::plural;
 
 /// The delay before retrying a failed rollback, for example if another program holds one of the
 /// ports.

@@ -39,8 +39,8 @@ fn is_enabled(balancer: &Balancer) -> bool {
 /// Starts watching. Failures are reported on standard error; SIGHUP still works.
 async fn start(balancer: &Arc<Balancer>) -> Option<JoinHandle<()>> {
     let path = balancer.file.clone()?;
-    let files = FileWatcher::new(balancer.logger.clone());
-    let files = files.map_err(|error| log_watch_error(&balancer.logger, &path, &error)).ok()?;
+    let files = FileWatcher::new();
+    let files = files.map_err(|error| log_watch_error(&path, &error)).ok()?;
     let mut watch = ConfigWatcher { path: path.clone(), files, contents: Vec::new() };
     let in_force = Arc::clone(&balancer.registry.snapshot().config);
     let scanned = run_in_background(move || {

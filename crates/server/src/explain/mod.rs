@@ -20,10 +20,11 @@ use evenkeel_http::{ErrorFormat, ExplainRequest, ExplainedAction};
 use evenkeel_http1::Method;
 use evenkeel_route::{RouteConditions, RouteMismatches};
 use evenkeel_state::{
-    AffinityKey, ListenerView, LogBatch, Pool, PoolSplit, Registry, RouteAction, TlsInfo, Worker,
+    AffinityKey, ListenerView, Pool, PoolSplit, Registry, RouteAction, TlsInfo, Worker,
 };
 use evenkeel_types::{BindAddr, ClientAddr, ListenerName, Reason, TargetAddr, WorkerId};
 
+use evenkeel_telemetry::access_log::LogBatch;
 use input::{ExplainInput, HttpRequest};
 use pool::SelectionInput;
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_telemetry::humanize::plural;
+use tracing::warn;
+
 use crate::balancer::Balancer;
-use crate::humanize::plural;
 
 /// How often the counters are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,14 +25,14 @@ pub(crate) async fn watch(balancer: Arc<Balancer>) {
     let mut audit = DroppedLines::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let of_audit = evenkeel_admin::AuditLog::dropped(&*balancer.logs);
+        let of_audit = balancer.logs.audit_dropped();
         for (log, losses, total) in
             [("access log", &mut access, of_access()), ("audit log", &mut audit, of_audit)]
         {
             if let Some(lost) = losses.update(total, begun.elapsed()) {
                 let lines = plural(usize::try_from(lost).unwrap_or(usize::MAX), "line");
                 let why = "its disk is full or too slow, or it is not being read";
-                balancer.logger.warn(&format!("the {log} has lost {lines}: {why}"));
+                warn!("the {log} has lost {lines}: {why}");
             }
         }
     }

@@ -1,9 +1,4 @@
-//! Writing logs: messages on standard error, the access log and the audit log.
+//! Tasks that write to the process log: the events of the registry, and lost log lines.
 
 pub(crate) mod dropped;
-pub(crate) mod file;
-pub(crate) mod format;
-pub(crate) mod sink;
-pub(crate) mod sinks;
-pub(crate) mod stderr;
-pub(crate) mod writer;
+pub(crate) mod events;

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use evenkeel_net::{descriptor_limit, reserve_descriptors, wait_for_descriptor_shortage};
-
-use crate::log::stderr::Logger;
+use tracing::warn;
 
 /// A shortage is reported at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -29,14 +28,14 @@ fn api_connections(limit: u64) -> u64 {
 }
 
 /// Reports when clients have to wait for descriptors.
-pub(crate) async fn report_shortage(logger: Logger) {
+pub(crate) async fn report_shortage() {
     loop {
         wait_for_descriptor_shortage().await;
         let limit = descriptor_limit();
-        logger.warn(&format!(
+        warn!(
             "the limit of {limit} descriptors is reached: new connections wait; raise LimitNOFILE= of the \
              service, or `ulimit -n`"
-        ));
+        );
         tokio::time::sleep(REPORT_INTERVAL).await;
     }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_state::MEMORY_FULL_PERCENT;
+use evenkeel_telemetry::humanize::bytes;
+use tracing::{info, warn};
 
 use crate::balancer::Balancer;
-use crate::humanize::bytes;
 use crate::process::cgroup::{Cgroup, MemoryUsage};
 
 /// From this usage on, check more often.
@@ -34,7 +35,7 @@ pub(crate) async fn watch(balancer: Arc<Balancer>) {
         let Some(fullest) = fullest else {
             balancer.registry.published().set_memory_percent(0);
             if std::mem::take(&mut was_short) {
-                balancer.logger.info("no memory limit is known: new work is accepted again");
+                info!("no memory limit is known: new work is accepted again");
             }
             tokio::time::sleep(DISCOVERY_INTERVAL).await;
             continue;
@@ -52,7 +53,7 @@ pub(crate) async fn watch(balancer: Arc<Balancer>) {
                 "new work is accepted again"
             };
             let message = format!("{used} of {limit} of memory are in use: {then}");
-            if is_short { balancer.logger.warn(&message) } else { balancer.logger.info(&message) }
+            if is_short { warn!("{message}") } else { info!("{message}") }
         }
         tokio::time::sleep(if fullest.percent() > BUSY_PERCENT {
             FAST_POLL_INTERVAL

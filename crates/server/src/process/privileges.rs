@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use evenkeel_config::{Config, Privileges, SourceAddr};
 use evenkeel_net::process;
+use evenkeel_telemetry::humanize::cause;
 use evenkeel_types::{BindAddr, Capability};
-
-use crate::humanize::cause;
 
 /// Passes the restrictions already in force to the new process of an upgrade, since they can be
 /// neither repeated nor undone.

@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tracing::{error, info};
 
 use crate::balancer::Balancer;
 use crate::process::systemd::ServiceManager;
@@ -80,11 +81,11 @@ impl ControlSignals {
                 }
                 () = next(&mut self.reopen) => {
                     balancer.logs.reopen().await;
-                    balancer.logger.info("log files reopened (SIGUSR1)");
+                    info!("log files reopened (SIGUSR1)");
                 }
                 () = next(&mut self.upgrade) => {
                     if let Err(why) = replace_process(&balancer).await {
-                        balancer.logger.error(&format!("this process keeps serving: {why}"));
+                        error!("this process keeps serving: {why}");
                     }
                 }
             }

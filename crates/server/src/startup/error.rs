@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::{fmt, io};
 
 use evenkeel_net::BindError;
-
-use crate::log::file::{LogError, with_advice};
+use evenkeel_telemetry::log::{LogError, with_advice};
 
 /// Why a balancer did not start. Displayed as one line: what failed, and what to do. Nothing is
 /// left behind.

@@ -7,6 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::thread::JoinHandle;
 
 use evenkeel_config::{Change, Config};
+use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{BindAddr, ListenerName};
 use tokio::sync::oneshot;
 
@@ -82,10 +83,11 @@ impl Server {
         let (started, serves) = sync_channel(1);
         let (alive, ended) = oneshot::channel::<()>();
         // The name shown by `top` and debuggers.
-        let thread = std::thread::Builder::new().name("evenkeel".into()).spawn(move || {
-            let _alive = alive;
-            serve::run(config, options, &started)
-        });
+        let thread =
+            std::thread::Builder::new().name("evenkeel".into()).spawn(inherit(move || {
+                let _alive = alive;
+                serve::run(config, options, &started)
+            }));
         let thread = thread.map_err(StartError::Control)?;
         // If nothing was sent, the thread panicked.
         match serves.recv().unwrap_or(Err(StartError::Panic)) {

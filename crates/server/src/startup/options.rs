@@ -9,7 +9,8 @@ pub struct Options {
     /// restart are written to it. Without it, both are rejected.
     pub file: Option<PathBuf>,
     /// Log what an operator should see to standard error: health changes, reloads, and panics, for
-    /// which a panic hook is installed.
+    /// which a panic hook is installed. Without it, events go to the `tracing` subscriber of the
+    /// thread that starts the balancer.
     pub log_events: bool,
     /// Hints about the configuration, to be reported first.
     pub hints: Vec<String>,

@@ -16,19 +16,20 @@ use evenkeel_discovery::{DiscoveryPaths, DiscoverySources, DnsWatcher};
 use evenkeel_net::rt::mpsc;
 use evenkeel_net::{AcceptQueue, BindError, BoundSocket, SessionTickets, Transport, WorkerDialer};
 use evenkeel_state::Registry;
+use evenkeel_telemetry::log::{Logs, ProcessLog, inherit_in_runtime};
 use evenkeel_tunnel_server::{AgentRegistry, WorkerRouter, publish_registrations};
 use evenkeel_types::{BindAddr, WorkerId};
 use evenkeel_vrrp::HookRunner;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
+use tracing::{info, warn};
 
 use crate::affinity_sync::AffinitySync;
 use crate::balancer::{Balancer, ProcessResources};
 use crate::health_socket;
 use crate::listen_addr::ListenAddr;
 use crate::listeners::ListenerManager;
-use crate::log::sinks::Logs;
-use crate::log::stderr::{Logger, StandardError};
+use crate::log::events;
 use crate::process::memory_trim::MemoryTrimmer;
 use crate::process::pid_file::PidFile;
 use crate::process::signals::{self, ShutdownSignal};
@@ -67,12 +68,8 @@ pub(crate) fn run(
     options: Options,
     started: &SyncSender<Result<StartupInfo, StartError>>,
 ) -> ShutdownOutcome {
-    let stderr = if options.log_events {
-        StandardError::open(&config.log)
-    } else {
-        StandardError::default()
-    };
-    options.hints.iter().for_each(|hint| stderr.logger().warn(hint));
+    let _log = options.log_events.then(|| ProcessLog::open(&config.log));
+    options.hints.iter().for_each(|hint| warn!("{hint}"));
     if options.raise_limits {
         evenkeel_net::disable_huge_pages();
         // If it fails, the current limit stays; running out of descriptors is handled where it
@@ -84,7 +81,8 @@ pub(crate) fn run(
     let report = |result| {
         let _ = started.send(result);
     };
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = match inherit_in_runtime(&mut runtime).enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             report(Err(StartError::Control(error)));
@@ -92,7 +90,7 @@ pub(crate) fn run(
         }
     };
     let outcome = runtime.block_on(async {
-        match start(config, options, stderr.logger()).await {
+        match start(config, options).await {
             Ok(server) => {
                 report(Ok(server.started()));
                 server.until_stopped().await
@@ -119,17 +117,12 @@ struct RunningServer {
     cluster: Option<Cluster>,
 }
 
-async fn start(
-    config: Config,
-    options: Options,
-    logger: Logger,
-) -> Result<RunningServer, StartError> {
+async fn start(config: Config, options: Options) -> Result<RunningServer, StartError> {
     let (mut shutdown, control_signals) =
         if options.signals { signals::install_handlers() } else { Default::default() };
     let manager = ServiceManager::new(options.service_manager);
     capabilities::check(&config).map_err(StartError::Privileges)?;
-    let received =
-        options.takes_over.then(|| early::receive(|warning| logger.warn(warning))).transpose();
+    let received = options.takes_over.then(early::receive).transpose();
     let (mut inherited, handover) = received.map_err(StartError::Inherited)?.unwrap_or_default();
     let offers_relays = inherited.offers_relays;
     let (admin_socket, mut admin) = bind_admin(&config, &options, &mut inherited)?.unzip();
@@ -144,7 +137,7 @@ async fn start(
     let dirs = discovery_dirs(options.file.as_deref());
     let trimmer = Arc::new(MemoryTrimmer::new(options.release_memory));
     let (balancer, workers, threads, router) =
-        assemble(config, &options, inherited, admin_copy, logger, seed, &trimmer).await?;
+        assemble(config, &options, inherited, admin_copy, seed, &trimmer).await?;
 
     let (sources, discovery) = start_discovery(&balancer, dirs, preserved).await;
     let cluster =
@@ -167,10 +160,7 @@ async fn start(
     ));
     tokio::spawn(discovery.run());
     tokio::spawn(sources.run());
-    let programs = HookRunner {
-        run: |words| Box::pin(evenkeel_health_check::run_program(words)),
-        errors: balancer.logger.warning_sender(),
-    };
+    let programs = HookRunner { run: |words| Box::pin(evenkeel_health_check::run_program(words)) };
     let routers =
         tokio::spawn(evenkeel_vrrp::run(Arc::clone(&balancer.registry), programs, took_over));
     watch_configuration(&balancer).await;
@@ -219,19 +209,17 @@ async fn start_discovery(
     // Start the discovery sources first, since they may list names to resolve.
     let mut sources = DiscoverySources::new(Arc::clone(&balancer.registry), dirs);
     sources.set_changed_sources(carry_over::apply(balancer, preserved).await);
-    tokio::spawn(balancer.logger.clone().log_warnings(sources.subscribe_warnings()));
     sources.start(INITIAL_RESOLVE_TIMEOUT).await;
     let mut discovery = DnsWatcher::new(Arc::clone(&balancer.registry));
-    tokio::spawn(balancer.logger.clone().log_warnings(discovery.subscribe_warnings()));
     discovery.resolve_once(INITIAL_RESOLVE_TIMEOUT).await;
     (sources, discovery)
 }
 
 /// Starts the tasks that log events, and watch memory, descriptors and dropped log lines.
 fn watch_process(balancer: &Arc<Balancer>, trimmer: Arc<MemoryTrimmer>) {
-    tokio::spawn(balancer.logger.clone().log_errors_and_events(Arc::clone(&balancer.registry)));
+    tokio::spawn(events::log_errors_and_events(Arc::clone(&balancer.registry)));
     tokio::spawn(memory_pressure::watch(Arc::clone(balancer)));
-    tokio::spawn(fd_limits::report_shortage(balancer.logger.clone()));
+    tokio::spawn(fd_limits::report_shortage());
     tokio::spawn(dropped::watch(Arc::clone(balancer)));
     tokio::spawn(trimmer.watch());
 }
@@ -251,18 +239,17 @@ async fn assemble(
     options: &Options,
     mut inherited: InheritedState,
     admin: Option<(BindAddr, OwnedFd)>,
-    logger: Logger,
     seed: u64,
     trimmer: &Arc<MemoryTrimmer>,
 ) -> Result<(Arc<Balancer>, WorkerHandles, Vec<thread::JoinHandle<()>>, WorkerRouter), StartError> {
     // Each worker has its own sockets, and none may be left without one.
     let count = inherited.workers.unwrap_or_else(|| worker_count(&config));
-    warn_of_unused(&inherited, &config, &logger);
+    warn_of_unused(&inherited, &config);
     let mut pid_file = options.pid_file.then(PidFile::default);
     if let Some(file) = &mut pid_file {
         file.move_to(config.pid_file.as_deref())?;
     }
-    let logs = Logs::start(&config, logger.clone(), std::mem::take(&mut inherited.logs)).await;
+    let logs = Logs::start(&config, std::mem::take(&mut inherited.logs)).await;
     let logs = Arc::new(logs.map_err(StartError::Log)?);
     let registry = Arc::new(Registry::with_key(count, config, seed, inherited.cookie_key.take()));
     let tickets = inherited.ticket_keys.take().map(SessionTickets::from).unwrap_or_default();
@@ -272,7 +259,6 @@ async fn assemble(
         registry: Arc::clone(&registry),
         seed,
         log: logs.access(),
-        logger: logger.clone(),
         trimmer: Arc::clone(trimmer),
         tickets: tickets.clone(),
     };
@@ -283,19 +269,13 @@ async fn assemble(
     let affinity_sync = AffinitySync::new(inherited.sync.take());
     let resources =
         ProcessResources { file: options.file.clone(), pid_file, admin, affinity_sync, tickets };
-    let balancer = Balancer::new(
-        registry,
-        count,
-        ListenerManager::new(senders, inherited),
-        resources,
-        logger,
-        logs,
-    );
+    let balancer =
+        Balancer::new(registry, count, ListenerManager::new(senders, inherited), resources, logs);
     Ok((Arc::new(balancer), workers, threads, router))
 }
 
 /// Warns about sockets from systemd that no listener uses, since their clients would wait forever.
-fn warn_of_unused(inherited: &InheritedState, config: &Config, logger: &Logger) {
+fn warn_of_unused(inherited: &InheritedState, config: &Config) {
     for activated in &inherited.activated {
         let at = ListenAddr { transport: activated.transport, address: activated.address.clone() };
         let is_used = config.admin.as_ref().is_some_and(|admin| admin.bind == at.address)
@@ -304,10 +284,10 @@ fn warn_of_unused(inherited: &InheritedState, config: &Config, logger: &Logger) 
                 .iter()
                 .any(|listener| ListenAddr::all(listener).any(|listen_addr| listen_addr == at));
         if !is_used {
-            logger.warn(&format!(
+            warn!(
                 "systemd has passed a socket for {at}, but no listener has bind = \"{}\"",
                 at.address
-            ));
+            );
         }
     }
 }
@@ -322,7 +302,7 @@ impl RunningServer {
         self.shutdown.wait(&self.balancer).await;
         match self.balancer.new_process_id() {
             Some(process) => {
-                self.balancer.logger.info(&format!("process {process} has taken over"));
+                info!("process {process} has taken over");
                 self.manager.replaced_by(process);
                 self.admin.iter_mut().for_each(|admin| admin.is_handed_over = true);
             }
@@ -347,7 +327,7 @@ impl RunningServer {
         self.telemetry.finish().await;
         self.balancer.logs.finish();
         self.balancer.remove_pid_file();
-        self.balancer.logger.info("stopped");
+        info!("stopped");
         outcome
     }
 
@@ -376,20 +356,19 @@ impl RunningServer {
         let plural = if workers == 1 { "" } else { "s" };
         let api =
             self.admin.as_ref().map_or_else(|| "off".to_owned(), |admin| url_of(&admin.address));
-        let log = |line: String| self.balancer.logger.info(&line);
-        log(format!("evenkeel {} with {workers} worker{plural}", env!("CARGO_PKG_VERSION")));
-        log(format!("listening: {}", listening.join("; ")));
+        info!("evenkeel {} with {workers} worker{plural}", env!("CARGO_PKG_VERSION"));
+        info!("listening: {}", listening.join("; "));
         let what = if api.starts_with("http") { "dashboard and admin API" } else { "admin API" };
-        log(format!("{what}: {api}"));
+        info!("{what}: {api}");
         if let (Some(admin), Some(BindAddr::Ip(wanted))) =
             (&self.admin, snapshot.config.admin.as_ref().map(|admin| &admin.bind))
             && wanted.port() != 0
             && admin.address != BindAddr::Ip(*wanted)
         {
-            self.balancer.logger.warn(&format!(
+            warn!(
                 "{wanted} is in use by another process; commands reach this one with --api, as in \
                  `evenkeel status --api {api}`"
-            ));
+            );
         }
     }
 }

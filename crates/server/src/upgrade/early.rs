@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 use evenkeel_config::{Config, Hints};
 use evenkeel_net::FdChannel;
+use tracing::warn;
 
 use crate::config::loader::{LoadError, load_file_inheriting};
 use crate::upgrade::protocol::{InheritedState, UPGRADE_ENV_VAR};
@@ -15,7 +16,7 @@ use crate::upgrade::protocol::{InheritedState, UPGRADE_ENV_VAR};
 /// Static, like the standard input that it was read from.
 static RECEIVED: Mutex<Option<Received>> = Mutex::new(None);
 
-/// Problems are reported later, once there is a logger.
+/// Problems are reported later, once the log is open.
 struct Received {
     result: io::Result<(InheritedState, Option<FdChannel>)>,
     warnings: Vec<String>,
@@ -39,10 +40,10 @@ pub(crate) fn peek<T>(read: impl FnOnce(&mut InheritedState) -> T) -> Option<T> 
 }
 
 /// [`InheritedState::receive`], unless that has been done already.
-pub(crate) fn receive(warn: impl Fn(&str)) -> io::Result<(InheritedState, Option<FdChannel>)> {
+pub(crate) fn receive() -> io::Result<(InheritedState, Option<FdChannel>)> {
     let received = RECEIVED.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Received { result, warnings } = received.unwrap_or_else(Received::read);
-    warnings.iter().for_each(|warning| warn(warning));
+    warnings.iter().for_each(|warning| warn!("{warning}"));
     if let Ok((state, _)) = &result {
         evenkeel_state::rate_limit_seed(state.preserved.rate_limit_seed);
     }

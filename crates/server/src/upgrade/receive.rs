@@ -9,15 +9,16 @@ use std::time::Duration;
 use evenkeel_affinity_sync::SyncTables;
 use evenkeel_net::FdChannel;
 use evenkeel_state::{Registry, uptime};
+use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{ListenerName, RouterName};
 use evenkeel_udp::HandoverSocket;
 use evenkeel_vrrp::InheritedState;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tracing::warn;
 
 use crate::balancer::Balancer;
 use crate::listen_addr::ListenAddr;
-use crate::log::stderr::Logger;
 use crate::upgrade::protocol::{
     ACCEPTED, CLIENTS, END, FLOWS, GIVEN_UP, IDLE, MAPPING, Message, NOTE, PREPARED, READY,
     REJECTED, RELAY, RELAY_PART, RELAYS, ROUTER, skipped_warning,
@@ -38,7 +39,6 @@ pub(crate) struct OldProcess {
     registry: Arc<Registry>,
     balancer: Weak<Balancer>,
     workers: WorkerHandles,
-    logger: Logger,
     /// Warnings that were already logged, since most messages are repeated.
     warnings: HashSet<String>,
     tables: SyncTables,
@@ -59,15 +59,14 @@ impl OldProcess {
         offers_relays: bool,
     ) -> io::Result<Self> {
         let registry = Arc::clone(&balancer.registry);
-        let logger = balancer.logger.clone();
         let from = Arc::new(from);
         let (sender, messages) = mpsc::channel(MAX_PENDING_MESSAGES);
         let reading = Arc::clone(&from);
-        std::thread::Builder::new().name("take-over".into()).spawn(move || {
+        std::thread::Builder::new().name("take-over".into()).spawn(inherit(move || {
             while let Ok(Some((message, mut sockets))) = reading.receive()
                 && sender.blocking_send((message, sockets.pop())).is_ok()
             {}
-        })?;
+        }))?;
         // An old process that knows nothing of relays accepts no further field.
         let features = offers_relays.then_some(RELAYS);
         from.send([&[PREPARED], features.as_slice()].concat().join("\n"), &[])?;
@@ -79,7 +78,6 @@ impl OldProcess {
             balancer: Arc::downgrade(balancer),
             relay: IncomingRelay::default(),
             workers,
-            logger,
             warnings,
             tables,
             records,
@@ -96,8 +94,8 @@ impl OldProcess {
         // If it has ended already, nothing is left to do.
         let _ = self.from.send(READY, &[]);
         if timeout(RECEIVE_TIMEOUT, self.receive_until_end()).await.is_err() {
-            self.logger.warn(
-                "upgrade: the old process did not send all its state in time; missing UDP flows are balanced again",
+            warn!(
+                "upgrade: the old process did not send all its state in time; missing UDP flows are balanced again"
             );
         }
         for (worker, at, moved) in std::mem::take(&mut self.flows).into_iter().flatten() {
@@ -147,7 +145,7 @@ impl OldProcess {
         if !is_used {
             let warning = skipped_warning(&message);
             if self.warnings.insert(warning.clone()) {
-                self.logger.warn(&warning);
+                warn!("{warning}");
             }
         }
         Some(false)

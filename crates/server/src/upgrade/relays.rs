@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use evenkeel_net::{FdChannel, PausedRelay};
+use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{HandoverRecord, WorkerId};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -40,7 +41,7 @@ impl RelayOffers {
         });
         let reading = Arc::clone(&offers);
         let thread = std::thread::Builder::new().name("relay-offers".into());
-        thread.spawn(move || reading.read_responses(&channel))?;
+        thread.spawn(inherit(move || reading.read_responses(&channel)))?;
         Ok(offers)
     }
 

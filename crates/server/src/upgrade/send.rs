@@ -9,13 +9,13 @@ use std::time::Duration;
 use evenkeel_affinity_sync::SyncTables;
 use evenkeel_net::{FdChannel, PausedRelay};
 use evenkeel_state::{Registry, RouterRole, uptime};
+use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, WorkerId};
 use evenkeel_udp::HandoverSocket;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tracing::info;
 
-use crate::humanize::plural;
 use crate::listen_addr::ListenAddr;
-use crate::log::stderr::Logger;
 use crate::upgrade::protocol::{
     CLIENTS, END, FLOWS, GIVEN_UP, IDLE, InheritedState, MAPPING, Message, NOTE, PREPARED, READY,
     RELAYS, ROUTER,
@@ -134,14 +134,14 @@ impl NewProcess {
 
     /// Waits until the connections that can move have moved, and then sends periodic updates for as
     /// long as the new process reads them.
-    pub(crate) async fn send_updates(self: Arc<Self>, workers: usize, logger: Logger) {
+    pub(crate) async fn send_updates(self: Arc<Self>, workers: usize) {
         let begun = self.workers_handing_over.acquire_many(workers as u32);
         drop(tokio::time::timeout(WORKER_TIMEOUT, begun).await);
         if let Some(offers) = &self.relay_offers
             && let accepted @ 1.. = offers.settled().await
         {
             let moved = plural(accepted, "relayed connection");
-            logger.info(&format!("upgrade: handed over {moved} to process {}", self.process));
+            info!("upgrade: handed over {moved} to process {}", self.process);
         }
         while !self.outbox.is_closed() {
             self.send_update();

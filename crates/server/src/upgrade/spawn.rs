@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use evenkeel_net::FdChannel;
 use evenkeel_state::Registry;
+use evenkeel_telemetry::log::inherit;
 use tokio::sync::oneshot;
+use tracing::error;
 
 use crate::balancer::Balancer;
 use crate::upgrade::carry_over;
@@ -41,7 +43,7 @@ async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
     let registry = Arc::clone(&balancer.registry);
     let (sender, started) = oneshot::channel();
     // The new process inherits the priority and the capabilities of this thread.
-    let thread = std::thread::Builder::new().name("hand-over".into()).spawn(move || {
+    let thread = std::thread::Builder::new().name("hand-over".into()).spawn(inherit(move || {
         match start(state, registry) {
             Ok((new_process, send_all)) => {
                 let _ = sender.send(Ok(new_process));
@@ -49,19 +51,19 @@ async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
             }
             Err(why) => drop(sender.send(Err(why))),
         }
-    });
+    }));
     thread.map_err(failed)?;
     let new_process =
         Arc::new(started.await.map_err(failed)?.inspect_err(|_| balancer.restore_pid_file())?);
     if pid1::is_pid1()
         && let Err(error) = pid1::supervise(new_process.process)
     {
-        balancer.logger.error(&format!("the container will end with this process: {error}"));
+        error!("the container will end with this process: {error}");
     }
     balancer.replaced_by(&new_process);
     new_process.send_update();
     new_process.send_flows(balancer.take_flows().await);
-    tokio::spawn(Arc::clone(&new_process).send_updates(balancer.workers, balancer.logger.clone()));
+    tokio::spawn(Arc::clone(&new_process).send_updates(balancer.workers));
     balancer.stop.notify_one();
     Ok(new_process.process)
 }

@@ -17,8 +17,8 @@ use evenkeel_net::{BufferPool, Drain, DrainSignal, Stream, rt};
 use evenkeel_state::{ListenerLive, TargetStatus, uptime};
 use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, ClientAddr, ListenerName, NodeName};
+use tracing::{error, info};
 
-use crate::log::stderr::Logger;
 use crate::worker::accept::WorkerContext;
 use crate::worker::listener::WorkerListener;
 use crate::worker::token_file::TokenFiles;
@@ -109,7 +109,6 @@ impl TunnelLogLimiter {
 /// The connections to other balancers that this worker keeps.
 pub(crate) struct AgentListeners {
     shared: Rc<WorkerContext>,
-    logger: Logger,
     /// The identity that this process presents to them.
     id: AgentIdentity,
     workers: usize,
@@ -119,13 +118,8 @@ pub(crate) struct AgentListeners {
 }
 
 impl AgentListeners {
-    pub(crate) fn new(
-        shared: Rc<WorkerContext>,
-        logger: Logger,
-        id: AgentIdentity,
-        workers: usize,
-    ) -> Self {
-        Self { shared, logger, id, workers, active: HashMap::new(), udp: HashSet::new() }
+    pub(crate) fn new(shared: Rc<WorkerContext>, id: AgentIdentity, workers: usize) -> Self {
+        Self { shared, id, workers, active: HashMap::new(), udp: HashSet::new() }
     }
 
     fn is_udp(&self, listener: &ListenerName) -> bool {
@@ -185,7 +179,6 @@ impl AgentListeners {
             listener,
             live: Arc::clone(&view.live),
             agent: Arc::clone(agent),
-            logger: self.logger.clone(),
             log_limiter: Arc::clone(&self.id.log_limiter),
             leaves,
         };
@@ -193,7 +186,7 @@ impl AgentListeners {
         if let Some(SecretSource::File(path)) = &agent.to.token_from {
             let files = self.id.token_files.clone();
             let path = self.id.folder.join(path);
-            drop(rt::spawn_local(files.follow(path, Rc::downgrade(&remote), self.logger.clone())));
+            drop(rt::spawn_local(files.follow(path, Rc::downgrade(&remote))));
         }
         self.shared.track(Rc::new(agent_listener).run(
             remote,
@@ -220,7 +213,6 @@ struct AgentListener {
     listener: Rc<WorkerListener>,
     live: Arc<ListenerLive>,
     agent: Arc<Agent>,
-    logger: Logger,
     log_limiter: Arc<Mutex<TunnelLogLimiter>>,
     leaves: DrainSignal,
 }
@@ -237,10 +229,7 @@ impl AgentListener {
         let log = |what| {
             // One worker logs for all, unless a single one has all tunnels.
             if self.shared.worker.id.0 == 0 || tunnels == usize::from(self.agent.connections) {
-                self.logger.info(&format!(
-                    "listener {}: {what} {}",
-                    self.listener.name, self.agent.to.url
-                ));
+                info!("listener {}: {what} {}", self.listener.name, self.agent.to.url);
             }
         };
         loop {
@@ -272,19 +261,16 @@ impl AgentListener {
 
     /// Logs what has happened to a tunnel, unless there were too many such lines.
     fn log_tunnel_event(&self, what: &str, node: Option<&NodeName>, ending: &str) {
-        let Self { listener, agent, logger, log_limiter, .. } = self;
+        let Self { listener, agent, log_limiter, .. } = self;
         let count = log_limiter.lock().unwrap_or_else(PoisonError::into_inner).add(uptime());
         if count <= MAX_TUNNEL_LOG_LINES {
             let node = node.map(|node| format!("node {node} of ")).unwrap_or_default();
-            logger.info(&format!(
-                "listener {}: {what} a tunnel to {node}{}{ending}",
-                listener.name, agent.to.url
-            ));
+            info!("listener {}: {what} a tunnel to {node}{}{ending}", listener.name, agent.to.url);
         } else if count == MAX_TUNNEL_LOG_LINES + 1 {
             let minutes = TUNNEL_LOG_PERIOD.as_secs() / 60;
-            logger.info(&format!(
+            info!(
                 "more tunnels were opened or lost; only {MAX_TUNNEL_LOG_LINES} in {minutes} minutes are logged"
-            ));
+            );
         }
     }
 
@@ -356,12 +342,11 @@ impl AgentRuntime for TunnelHandler {
     fn report_error(&self, error: Option<&str>) {
         let name = &self.agent_listener.listener.name;
         let url = &self.agent_listener.agent.to.url;
-        let logger = &self.agent_listener.logger;
         match error {
-            Some(cause) => logger.error(&format!(
+            Some(cause) => error!(
                 "listener {name}: cannot connect to {url} as an agent: {cause}; trying again"
-            )),
-            None => logger.info(&format!("listener {name}: connected to {url} again")),
+            ),
+            None => info!("listener {name}: connected to {url} again"),
         }
     }
 
@@ -374,14 +359,14 @@ impl AgentRuntime for TunnelHandler {
     }
 
     fn report_renewal(&self, error: Option<&str>) {
-        let AgentListener { listener, agent, logger, .. } = &*self.agent_listener;
+        let AgentListener { listener, agent, .. } = &*self.agent_listener;
         let name = &listener.name;
         let url = &agent.to.url;
         match error {
-            Some(cause) => logger.error(&format!(
+            Some(cause) => error!(
                 "listener {name}: {url} has not accepted the new token: {cause}; trying again"
-            )),
-            None => logger.info(&format!("listener {name}: {url} has accepted the new token")),
+            ),
+            None => info!("listener {name}: {url} has accepted the new token"),
         }
     }
 

@@ -13,14 +13,16 @@ use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{
     AcceptQueue, BoundSocket, BufferPool, Drain, Listener, PausedRelay, SessionTickets, Transport,
 };
-use evenkeel_state::{LogBatch, LogWriter, Registry, Worker};
+use evenkeel_state::{Registry, Worker};
+use evenkeel_telemetry::access_log::{LogBatch, LogWriter};
+use evenkeel_telemetry::log::inherit;
 use evenkeel_tunnel_server::{AgentRegistry, HandoffReceiver, WorkerRouter};
 use evenkeel_types::{BindAddr, ListenerName, WorkerId};
 use evenkeel_udp::{CloseMode, HandoverSocket, UdpListener};
 use tokio::sync::{oneshot, watch};
+use tracing::error;
 
 use crate::listen_addr::ListenAddr;
-use crate::log::stderr::Logger;
 use crate::process::memory_trim::MemoryTrimmer;
 use crate::upgrade::send::{ConnectionHandover, NewProcess};
 use crate::worker::accept::WorkerContext;
@@ -144,7 +146,6 @@ pub(crate) struct WorkerDeps {
     pub(crate) registry: Arc<Registry>,
     pub(crate) seed: u64,
     pub(crate) log: Option<LogWriter>,
-    pub(crate) logger: Logger,
     pub(crate) trimmer: Arc<MemoryTrimmer>,
     pub(crate) tickets: SessionTickets,
 }
@@ -162,51 +163,42 @@ pub(crate) fn start(
     heartbeat: Arc<Heartbeat>,
 ) -> std::io::Result<(mpsc::Sender<WorkerCommand>, std::thread::JoinHandle<()>)> {
     let (sender, commands) = mpsc::channel(MAX_PENDING_COMMANDS);
-    let WorkerDeps { registry, seed, log, logger, trimmer, tickets } = deps;
-    let thread = std::thread::Builder::new().name(format!("worker-{}", id.0)).spawn(move || {
-        let result = rt::run_worker(async {
-            let worker = Rc::new(Worker::new(id, &registry, seed, LogBatch::new(log)));
-            let buffers = BufferPool::default();
-            let tunnel = evenkeel_tunnel_server::TunnelServer::new(
-                id,
-                buffers.clone(),
-                agents.router,
-                agents.agent_registry,
-                Arc::clone(&registry),
-            );
-            let rejections = logger.clone();
-            tunnel.log_rejections_to(move |level, line| rejections.at_level(level, line));
-            let transferring = rt::spawn_local(tunnel.clone().serve_handoffs(agents.transfers));
-            let shared = Rc::new(WorkerContext::new(worker, trimmer, tickets, tunnel, buffers));
-            let working = work(
-                shared,
-                commands,
-                &logger,
-                Arc::clone(&heartbeat),
-                agents.identity,
-                agents.workers,
-            );
-            rt::either(heartbeat.beat(), working).await;
-            transferring.abort();
-        });
-        if let Err(error) = result {
-            logger.error(&format!("worker {} cannot start its runtime: {error}", id.0));
-        }
-    })?;
+    let WorkerDeps { registry, seed, log, trimmer, tickets } = deps;
+    let thread =
+        std::thread::Builder::new().name(format!("worker-{}", id.0)).spawn(inherit(move || {
+            let result = rt::run_worker(async {
+                let worker = Rc::new(Worker::new(id, &registry, seed, LogBatch::new(log)));
+                let buffers = BufferPool::default();
+                let tunnel = evenkeel_tunnel_server::TunnelServer::new(
+                    id,
+                    buffers.clone(),
+                    agents.router,
+                    agents.agent_registry,
+                    Arc::clone(&registry),
+                );
+                let transferring = rt::spawn_local(tunnel.clone().serve_handoffs(agents.transfers));
+                let shared = Rc::new(WorkerContext::new(worker, trimmer, tickets, tunnel, buffers));
+                let working =
+                    work(shared, commands, Arc::clone(&heartbeat), agents.identity, agents.workers);
+                rt::either(heartbeat.beat(), working).await;
+                transferring.abort();
+            });
+            if let Err(error) = result {
+                error!("worker {} cannot start its runtime: {error}", id.0);
+            }
+        }))?;
     Ok((sender, thread))
 }
 
 async fn work(
     shared: Rc<WorkerContext>,
     mut commands: mpsc::Receiver<WorkerCommand>,
-    logger: &Logger,
     heartbeat: Arc<Heartbeat>,
     identity: AgentIdentity,
     workers: usize,
 ) {
     let ticker = rt::spawn_local(tick(Rc::clone(&shared)));
-    let agent_listeners =
-        AgentListeners::new(Rc::clone(&shared), logger.clone(), identity, workers);
+    let agent_listeners = AgentListeners::new(Rc::clone(&shared), identity, workers);
     let mut serving = WorkerListeners::new(Rc::clone(&shared), agent_listeners, heartbeat);
     while let Some(command) = commands.recv().await {
         match command {
@@ -215,10 +207,7 @@ async fn work(
             }
             WorkerCommand::Serve { name, at, socket: Some(opened), .. } => {
                 if let Err(error) = serving.open(&at, opened, &name) {
-                    logger.error(&format!(
-                        "listener {name}: worker cannot serve {}: {error}",
-                        at.address
-                    ));
+                    error!("listener {name}: worker cannot serve {}: {error}", at.address);
                 }
             }
             WorkerCommand::Close { at } => serving.close(&at),

@@ -14,10 +14,11 @@ use evenkeel_agent::RemoteEndpoint;
 use evenkeel_config::limits::MAX_SECRET_BYTES;
 use evenkeel_config::unwrap_secret;
 use evenkeel_net::rt;
+use evenkeel_telemetry::log::inherit;
 use tokio::sync::watch;
+use tracing::error;
 
 use crate::config::loader::read_regular;
-use crate::log::stderr::Logger;
 
 /// How often the file is read. Tokens last for minutes, and are replaced well before they expire.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,14 +31,9 @@ pub(crate) struct TokenFiles(Arc<Mutex<HashMap<PathBuf, Weak<TokenReader>>>>);
 impl TokenFiles {
     /// Gives `remote` the token in this file for as long as any tunnel uses it. While there is
     /// none, it keeps its last one.
-    pub(crate) async fn follow(
-        self,
-        path: PathBuf,
-        remote: rc::Weak<RemoteEndpoint>,
-        logger: Logger,
-    ) {
+    pub(crate) async fn follow(self, path: PathBuf, remote: rc::Weak<RemoteEndpoint>) {
         while remote.strong_count() > 0 {
-            if let Some((_reader, mut tokens)) = self.join(&path, &logger) {
+            if let Some((_reader, mut tokens)) = self.join(&path) {
                 while tokens.changed().await.is_ok() {
                     let Some(alive) = remote.upgrade() else { return };
                     let token = tokens.borrow_and_update().clone();
@@ -51,7 +47,7 @@ impl TokenFiles {
     }
 
     /// The reader of this file, and what it finds from now on. `None` if no thread can be started.
-    fn join(&self, path: &Path, logger: &Logger) -> Option<(Arc<TokenReader>, TokenReceiver)> {
+    fn join(&self, path: &Path) -> Option<(Arc<TokenReader>, TokenReceiver)> {
         let mut readers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(reader) = readers.get(path).and_then(Weak::upgrade) {
             let mut tokens = reader.tokens.clone();
@@ -59,7 +55,7 @@ impl TokenFiles {
             tokens.mark_unchanged();
             return Some((reader, tokens));
         }
-        let reader = Arc::new(TokenReader::start(path.to_owned(), logger.clone())?);
+        let reader = Arc::new(TokenReader::start(path.to_owned())?);
         readers.retain(|_, other| other.strong_count() > 0);
         readers.insert(path.to_owned(), Arc::downgrade(&reader));
         let tokens = reader.tokens.clone();
@@ -77,28 +73,27 @@ struct TokenReader {
 }
 
 impl TokenReader {
-    fn start(path: PathBuf, logger: Logger) -> Option<Self> {
+    fn start(path: PathBuf) -> Option<Self> {
         let (sender, tokens) = watch::channel(None);
         let (wanted, ends) = mpsc::channel::<Infallible>();
-        let thread = std::thread::Builder::new().name("read-token".into()).spawn(move || {
-            evenkeel_net::lower_thread_priority();
-            let mut failures = 0_u32;
-            loop {
-                let token = read(&path);
-                failures = if token.is_ok() { 0 } else { failures.saturating_add(1) };
-                // The first time, it may just have been in the middle of being written.
-                if let (Err(cause), 2) = (&token, failures) {
-                    let path = path.display();
-                    logger.error(&format!(
-                        "cannot read the token in {path}: {cause}; the last one is used"
-                    ));
+        let thread =
+            std::thread::Builder::new().name("read-token".into()).spawn(inherit(move || {
+                evenkeel_net::lower_thread_priority();
+                let mut failures = 0_u32;
+                loop {
+                    let token = read(&path);
+                    failures = if token.is_ok() { 0 } else { failures.saturating_add(1) };
+                    // The first time, it may just have been in the middle of being written.
+                    if let (Err(cause), 2) = (&token, failures) {
+                        let path = path.display();
+                        error!("cannot read the token in {path}: {cause}; the last one is used");
+                    }
+                    sender.send_replace(token.ok());
+                    if ends.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
+                        return;
+                    }
                 }
-                sender.send_replace(token.ok());
-                if ends.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
-                    return;
-                }
-            }
-        });
+            }));
         thread.ok()?;
         Some(Self { tokens, _wanted: wanted })
     }
@@ -131,7 +126,7 @@ mod tests {
     fn watchers_of_a_file_share_one_thread_that_exits_with_the_last_of_them() {
         let files = TokenFiles::default();
         let dir = TempDir::new();
-        let join = |path: &Path| files.join(path, &Logger::default()).unwrap();
+        let join = |path: &Path| files.join(path).unwrap();
         let path = dir.write("token", "one\n");
         let (first, _) = join(&path);
         let (second, tokens) = join(&path);

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_net::process::Thread;
+use evenkeel_telemetry::log::inherit;
 use tokio::sync::watch;
+use tracing::{error, warn};
 
 use crate::balancer::Balancer;
-use crate::log::stderr::Logger;
 use crate::process::systemd::ServiceManager;
 use crate::worker::event_loop::WorkerHandles;
 
@@ -29,9 +30,8 @@ pub(crate) async fn watch(
     let mut watched: Vec<WorkerMonitor> =
         workers.heartbeats().map(|_| WorkerMonitor::default()).collect();
     let stats = balancer.registry.process_stats();
-    let logger = &balancer.logger;
     let mut ping = Throttle::new(manager.watchdog_interval());
-    let mut tracing = Throttle::new(may_signal.then_some(STACK_TRACE_INTERVAL));
+    let mut stack_traces = Throttle::new(may_signal.then_some(STACK_TRACE_INTERVAL));
     while !balancer.is_stopping() {
         for (number, (worker, heartbeat)) in
             watched.iter_mut().zip(workers.heartbeats()).enumerate()
@@ -46,15 +46,15 @@ pub(crate) async fn watch(
                     } else {
                         ""
                     };
-                    logger.error(&format!("worker {number} is stalled{others}"));
-                    if let Some(thread) = heartbeat.thread.get().filter(|_| tracing.is_due()) {
-                        log_stack(number, *thread, logger.clone());
+                    error!("worker {number} is stalled{others}");
+                    if let Some(thread) = heartbeat.thread.get().filter(|_| stack_traces.is_due()) {
+                        log_stack(number, *thread);
                     }
                 }
                 Some(StallEvent::Recovered) => {
                     stats.stalled.send_modify(|stalled| *stalled -= 1);
                     worker.covered = None;
-                    logger.warn(&format!("worker {number} works again"));
+                    warn!("worker {number} works again");
                 }
                 None => {}
             }
@@ -66,17 +66,15 @@ pub(crate) async fn watch(
     }
 }
 
-fn log_stack(number: usize, thread: Thread, logger: Logger) {
-    let _ = std::thread::Builder::new().name("stack".into()).spawn(move || {
+fn log_stack(number: usize, thread: Thread) {
+    let _ = std::thread::Builder::new().name("stack".into()).spawn(inherit(move || {
         match thread.stack().join(" ← ").as_str() {
             "" => {
-                logger.error(&format!(
-                    "worker {number} shows no stack: it waits in the kernel, or has ended"
-                ));
+                error!("worker {number} shows no stack: it waits in the kernel, or has ended");
             }
-            stack => logger.error(&format!("worker {number} was stalled in {stack}")),
+            stack => error!("worker {number} was stalled in {stack}"),
         }
-    });
+    }));
 }
 
 #[derive(Debug, Default)]

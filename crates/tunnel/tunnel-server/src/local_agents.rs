@@ -1,6 +1,6 @@
 //! The agents that are connected to this worker, and streams to them.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::{Rc, Weak};
@@ -18,7 +18,7 @@ use evenkeel_types::{AgentId, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;
 use crate::registration::AgentRegistry;
-use crate::rejection_log::RejectionLog;
+use crate::rejection_log::RejectionLimiter;
 use crate::worker_router::{RouteGuard, TunnelRoute, WorkerRouter};
 
 /// How often a stopping worker checks whether its streams have ended.
@@ -57,7 +57,7 @@ struct LocalAgentsInner {
     /// Held by every task that still has bytes to deliver.
     task_tracker: Rc<()>,
     signature_limiter: WorkLimiter,
-    rejection_log: OnceCell<RejectionLog>,
+    rejection_limiter: RejectionLimiter,
 }
 
 /// Counts the streams of one tunnel that other workers have requested. Clones share the count.
@@ -85,6 +85,7 @@ impl LocalAgents {
         registry: Arc<Registry>,
     ) -> Self {
         let (agents, last_id, task_tracker, signature_limiter) = Default::default();
+        let rejection_limiter = router.admission.rejection_limiter();
         Self(Rc::new(LocalAgentsInner {
             worker,
             buffers,
@@ -95,16 +96,11 @@ impl LocalAgents {
             registry,
             task_tracker,
             signature_limiter,
-            rejection_log: OnceCell::new(),
+            rejection_limiter,
         }))
     }
 
-    /// Sets where rejections are logged. Only the first call counts.
-    pub(crate) fn set_rejection_log(&self, log: RejectionLog) {
-        let _ = self.0.rejection_log.set(log);
-    }
-
-    /// See [`RejectionLog::log`].
+    /// See [`RejectionLimiter::log`].
     pub(crate) fn log_rejection(
         &self,
         from: &ClientInfo,
@@ -112,9 +108,7 @@ impl LocalAgents {
         reason: Reason,
         detail: &str,
     ) {
-        if let Some(log) = self.0.rejection_log.get() {
-            log.log(from, peer, reason, detail);
-        }
+        self.0.rejection_limiter.log(from, peer, reason, detail);
     }
 
     /// Opens a stream to a local agent on behalf of another worker, and relays it through `duplex`.

@@ -2,31 +2,20 @@
 //! can cause them, and agents retry forever, so they are limited.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use evenkeel_config::LogLevel;
 use evenkeel_state::ClientInfo;
 use evenkeel_types::{PoolName, Reason, TargetName, is_unsafe_char};
+use tracing::{info, warn};
 
 /// How many different lines each reason gets per period. With one limit for all reasons, a port
 /// scanner would hide an agent whose token has expired.
 const MAX_LINES_PER_REASON: usize = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
-type LineSink = Rc<dyn Fn(LogLevel, &str)>;
-
-/// Logs the rejections of one worker.
-#[derive(Clone)]
-pub(crate) struct RejectionLog {
-    pub(crate) limiter: RejectionLimiter,
-    pub(crate) sink: LineSink,
-}
-
-impl RejectionLog {
+impl RejectionLimiter {
     /// Logs that a peer was rejected. `peer` describes it, if more is known than its address.
     /// Neither it nor `detail` may contain credentials.
     pub(crate) fn log(&self, from: &ClientInfo, peer: Option<&str>, reason: Reason, detail: &str) {
@@ -41,21 +30,14 @@ impl RejectionLog {
         let key = (from.client.ip(), format!("{start} {end}"));
         // These only send an agent to another node.
         let is_routine = matches!(reason, Reason::Draining | Reason::Misdirected | Reason::Moved);
-        let level = if is_routine { LogLevel::Info } else { LogLevel::Warn };
-        let line = match self.limiter.count(reason, key, Instant::now()) {
+        let line = match self.count(reason, key, Instant::now()) {
             Verdict::Log => format!("{start} from {}: {end}", from.client),
             Verdict::Summarize => format!(
                 "more tunnel connections were rejected ({reason}); only {MAX_LINES_PER_REASON} a minute are logged"
             ),
             Verdict::Skip => return,
         };
-        (self.sink)(level, &line);
-    }
-}
-
-impl fmt::Debug for RejectionLog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RejectionLog")
+        if is_routine { info!("{line}") } else { warn!("{line}") }
     }
 }
 

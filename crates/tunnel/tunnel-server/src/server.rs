@@ -1,10 +1,8 @@
 //! The tunnel server's interface to a worker.
 
 use std::future::Future;
-use std::rc::Rc;
 use std::sync::Arc;
 
-use evenkeel_config::LogLevel;
 use evenkeel_net::{BufferPool, DrainSignal, Stream, rt};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Registry};
 use evenkeel_types::{Reason, WorkerId};
@@ -12,7 +10,6 @@ use evenkeel_types::{Reason, WorkerId};
 use crate::dial::TunnelDialer;
 use crate::local_agents::LocalAgents;
 use crate::registration::AgentRegistry;
-use crate::rejection_log::RejectionLog;
 use crate::worker_router::{HandoffReceiver, WorkerHandoff, WorkerRouter};
 use crate::{link, serve};
 
@@ -48,12 +45,6 @@ impl TunnelServer {
         agent.reset_on_drop(true);
         serve::log(client_info, agent, None, reason);
         self.log_rejection(client_info, reason, None);
-    }
-
-    /// Passes a line to `sink` when an agent or a client is rejected, at a limited rate.
-    pub fn log_rejections_to(&self, sink: impl Fn(LogLevel, &str) + 'static) {
-        let limiter = self.0.admission().rejection_limiter();
-        self.0.set_rejection_log(RejectionLog { limiter, sink: Rc::new(sink) });
     }
 
     /// Logs a connection that has failed before its handshake, such as in TLS.

@@ -11,7 +11,8 @@ use std::time::Duration;
 use evenkeel_config::{EmptySource, load};
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{Dial, DialFuture, Drain, DrainSignal, Stream};
-use evenkeel_state::{AdmittedConnection, CachedView, LogBatch, Registry, Worker};
+use evenkeel_state::{AdmittedConnection, CachedView, Registry, Worker};
+use evenkeel_telemetry::access_log::LogBatch;
 use evenkeel_types::{ClientAddr, Destination, ListenerName, Reason, WorkerId};
 use tokio::runtime::{Builder, LocalOptions};
 

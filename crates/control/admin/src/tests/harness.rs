@@ -11,9 +11,8 @@ use std::time::{Duration, SystemTime};
 use evenkeel_admin_api::{ErrorBody, ErrorDetail, Explain, Explanation, Plan};
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
 use evenkeel_config::{EmptySource, Secret};
-use evenkeel_state::{
-    AdmittedConnection, Lease, LeaseGrant, LogBatch, Pool, Registry, TriedTargets, Worker,
-};
+use evenkeel_state::{AdmittedConnection, Lease, LeaseGrant, Pool, Registry, TriedTargets, Worker};
+use evenkeel_telemetry::access_log::LogBatch;
 use evenkeel_types::{ClientAddr, ListenerName, Reason, WorkerId};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;

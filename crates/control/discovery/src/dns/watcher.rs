@@ -8,9 +8,10 @@ use std::time::Duration;
 use evenkeel_config::{Config, Resolver as ResolverSettings};
 use evenkeel_state::Registry;
 use evenkeel_types::SplitMix64;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
+use tracing::warn;
 
 use crate::dns::cache::{CachedAddrs, Timestamp};
 use crate::dns::client_cache::DnsClientCache;
@@ -53,8 +54,7 @@ pub struct DnsWatcher {
     resolver: DnsClientCache,
     scheduler: LookupScheduler,
     cache: HashMap<Arc<str>, CachedAddrs>,
-    /// The channel for warnings about unresolved names, and the last warning about each name.
-    warnings: Option<mpsc::Sender<String>>,
+    /// The last warning about each unresolved name.
     reported_errors: HashMap<Arc<str>, &'static str>,
     lookups: JoinSet<LookupOutcome>,
     in_flight: HashMap<Id, RunningLookup>,
@@ -79,19 +79,10 @@ impl DnsWatcher {
             resolver: DnsClientCache::new(),
             scheduler: LookupScheduler::new(SplitMix64::new(seed)),
             cache: HashMap::new(),
-            warnings: None,
             reported_errors: HashMap::new(),
             lookups: JoinSet::new(),
             in_flight: HashMap::new(),
         }
-    }
-
-    /// Returns a channel of warnings about unresolved names: one when the problem begins, and one
-    /// whenever it changes.
-    pub fn subscribe_warnings(&mut self) -> mpsc::Receiver<String> {
-        let (warnings, reported_errors) = mpsc::channel(MAX_LOOKUPS);
-        self.warnings = Some(warnings);
-        reported_errors
     }
 
     /// Looks up every name once. Returns when all have a result, or after `within`, so that
@@ -249,12 +240,8 @@ impl DnsWatcher {
             self.reported_errors.remove(name);
             return;
         };
-        if self.reported_errors.get(name) != Some(&problem)
-            && let Some(warnings) = &self.warnings
-            // If the channel is full, this is reported after the next look-up.
-            && warnings.try_send(format!("{name} does not resolve: {problem}")).is_ok()
-        {
-            self.reported_errors.insert(Arc::clone(name), problem);
+        if self.reported_errors.insert(Arc::clone(name), problem) != Some(problem) {
+            warn!("{name} does not resolve: {problem}");
         }
     }
 

@@ -10,6 +10,7 @@ use evenkeel_state::{ErrorDetail, Registry, TargetOrigin};
 use evenkeel_types::{PoolName, Reason, SplitMix64};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::provider::Provider;
 use super::remote_service::{ListingResult, NameResolver};
@@ -33,7 +34,6 @@ pub(super) struct SourceWatcher {
     /// Changes when `state_dir` does.
     pub(super) state_dir_changed: watch::Receiver<()>,
     pub(super) lookups: Arc<Mutex<DnsClientCache>>,
-    pub(super) warnings: Option<mpsc::Sender<String>>,
     pub(super) random: SplitMix64,
     /// Whether the pool's discovered targets came from a different source.
     pub(super) source_changed: bool,
@@ -57,7 +57,7 @@ impl SourceWatcher {
         {
             match store.read(dir).await {
                 Ok(stored) => listed = stored,
-                Err(message) => self.warn(&message).await,
+                Err(message) => warn!("pool {}: {message}", self.pool),
             }
             if !listed.is_empty() {
                 self.registry.discovered(self.pool.as_str(), listed.clone());
@@ -75,7 +75,7 @@ impl SourceWatcher {
                     if std::mem::take(&mut is_inherited) || is_changed {
                         self.store(&mut store, &listed).await;
                     }
-                    reported = self.report_skipped(skipped, &reported).await;
+                    reported = self.report_skipped(skipped, &reported);
                 }
                 Err(what) => {
                     failures += 1;
@@ -176,14 +176,14 @@ impl SourceWatcher {
     }
 
     /// Reports each skipped entry once for as long as it is listed. Returns those reported.
-    async fn report_skipped(
+    fn report_skipped(
         &self,
         mut skipped: Vec<String>,
         reported: &HashSet<String>,
     ) -> HashSet<String> {
         skipped.truncate(MAX_PROBLEMS);
         for why in skipped.iter().filter(|why| !reported.contains(*why)) {
-            self.warn(&format!("discovery: skipped: {why}")).await;
+            warn!("pool {}: discovery: skipped: {why}", self.pool);
         }
         skipped.into_iter().collect()
     }
@@ -196,15 +196,7 @@ impl SourceWatcher {
     async fn store(&self, store: &mut TargetStore, listed: &[Target]) {
         let Some(dir) = self.state_dir() else { return };
         if let Some(problem) = store.write(dir, listed).await {
-            self.warn(&problem).await;
-        }
-    }
-
-    /// Waits for room in the channel: at startup all pools may report at once, and these messages
-    /// are not repeated.
-    async fn warn(&self, message: &str) {
-        if let Some(warnings) = &self.warnings {
-            let _ = warnings.send(format!("pool {}: {message}", self.pool)).await;
+            warn!("pool {}: {problem}", self.pool);
         }
     }
 }

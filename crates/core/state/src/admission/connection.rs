@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use evenkeel_config::{LineFormat, LogField};
+use evenkeel_telemetry::access_log::LineWriter;
 use evenkeel_types::{ClientAddr, ListenerName, Reason, WorkerId};
 
 use crate::admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
@@ -16,7 +17,6 @@ use crate::connections::{ConnectionGuard, ConnectionId};
 use crate::counters::ListenerCounters;
 use crate::snapshot::view::{ListenerLive, ListenerView};
 use crate::worker::{CachedView, ListenerRef, Worker};
-use evenkeel_telemetry::LineWriter;
 
 /// A permit under a listener's limit on connections or UDP flows. Dropping it releases the permit
 /// and counts the close reason exactly once, whether the task finished, was closed by an operator,

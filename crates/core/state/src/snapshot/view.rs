@@ -11,6 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use evenkeel_config::{Config, Percentage};
 use evenkeel_route::RouteTable;
+use evenkeel_telemetry::access_log::DropCounter;
 use evenkeel_types::{ListenerName, PoolName, WorkerId};
 
 use crate::admission::jwt::KeySet;
@@ -199,9 +200,10 @@ impl ListenerLive {
     pub fn log_dropped(&self) -> u64 {
         self.log_dropped.load(Relaxed)
     }
+}
 
-    /// Counts lines dropped by a worker or by the writer.
-    pub(crate) fn drop_log_lines(&self, lines: u64) {
+impl DropCounter for ListenerLive {
+    fn drop_log_lines(&self, lines: u64) {
         self.log_dropped.fetch_add(lines, Relaxed);
     }
 }

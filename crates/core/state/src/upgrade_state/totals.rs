@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::PoisonError;
 
 use evenkeel_balance::hash_bytes;
+use evenkeel_telemetry::access_log::DropCounter;
 
 use crate::registry::Registry;
 

@@ -1,13 +1,13 @@
 //! Access log lines: batched per worker and handed to the writer without waiting.
 
 use std::cell::RefCell;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError};
 
 use evenkeel_config::{LineFormat, LogField, LogFields, LogHeader};
 
-use crate::snapshot::view::ListenerLive;
-use evenkeel_telemetry::LineWriter;
+use crate::access_log::line::LineWriter;
 
 /// A batch is handed over at this size, or at the worker's next tick.
 const BATCH_BYTES: usize = 32 * 1024;
@@ -33,13 +33,19 @@ pub struct LogWriter {
     pub headers: Arc<[LogHeader]>,
 }
 
+/// Counts the lost lines of a listener.
+pub trait DropCounter: fmt::Debug + Send + Sync + 'static {
+    /// Counts lines dropped by a worker or by the writer.
+    fn drop_log_lines(&self, lines: u64);
+}
+
 /// Lines on their way to the writer.
 #[derive(Debug, Default)]
 pub struct LogLines {
     bytes: Vec<u8>,
     /// How many lines each listener has in here, oldest first, so that dropped lines are counted
     /// where they belong.
-    counts: Vec<(Arc<ListenerLive>, u64)>,
+    counts: Vec<(Arc<dyn DropCounter>, u64)>,
 }
 
 impl LogLines {
@@ -115,15 +121,21 @@ impl LogBatch {
     }
 
     /// Appends one line for a listener; `write` gets the configured format. See [`LineWriter`].
-    pub fn line(&self, listener: &Arc<ListenerLive>, write: impl FnOnce(&mut Vec<u8>, LineFormat)) {
+    pub fn line(
+        &self,
+        listener: &Arc<impl DropCounter>,
+        write: impl FnOnce(&mut Vec<u8>, LineFormat),
+    ) {
         let Some(format) = self.writer.borrow().as_ref().map(|writer| writer.format) else {
             return;
         };
         let mut batch = self.lines.borrow_mut();
         write(&mut batch.bytes, format);
         match batch.counts.last_mut() {
-            Some((last, count)) if Arc::ptr_eq(last, listener) => *count += 1,
-            _ => batch.counts.push((Arc::clone(listener), 1)),
+            Some((last, count)) if std::ptr::addr_eq(Arc::as_ptr(last), Arc::as_ptr(listener)) => {
+                *count += 1;
+            }
+            _ => batch.counts.push((Arc::clone(listener) as _, 1)),
         }
         if batch.bytes.len() >= BATCH_BYTES {
             drop(batch);
@@ -153,7 +165,23 @@ impl LogBatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
     use std::sync::mpsc::sync_channel;
+
+    #[derive(Debug, Default)]
+    struct Listener(AtomicU64);
+
+    impl Listener {
+        fn log_dropped(&self) -> u64 {
+            self.0.load(Relaxed)
+        }
+    }
+
+    impl DropCounter for Listener {
+        fn drop_log_lines(&self, lines: u64) {
+            self.0.fetch_add(lines, Relaxed);
+        }
+    }
 
     fn text(sender: SyncSender<LogLines>) -> Option<LogWriter> {
         Some(LogWriter {
@@ -169,7 +197,7 @@ mod tests {
         let (old, first) = sync_channel(1);
         let (new, second) = sync_channel(1);
         let log = LogBatch::new(text(old));
-        let listener = Arc::new(ListenerLive::new(1));
+        let listener = Arc::new(Listener::default());
         let line = |log: &LogBatch| {
             log.line(&listener, |out, format| {
                 out.extend_from_slice(format!("{format:?}\n").as_bytes());
@@ -191,7 +219,7 @@ mod tests {
     fn a_lagging_writer_drops_lines_and_never_blocks() {
         let (sender, receiver) = sync_channel(1);
         let log = LogBatch::new(text(sender));
-        let listener = Arc::new(ListenerLive::new(1));
+        let listener = Arc::new(Listener::default());
         for _ in 0..3 {
             log.line(&listener, |out, _| out.extend_from_slice(b"x\n"));
             log.flush();
@@ -204,7 +232,7 @@ mod tests {
     fn the_last_lines_are_lost_first_each_by_its_listener() {
         let (sender, receiver) = sync_channel(1);
         let log = LogBatch::new(text(sender));
-        let listeners = [(); 2].map(|()| Arc::new(ListenerLive::new(1)));
+        let listeners = [(); 2].map(|()| Arc::new(Listener::default()));
         for listener in [0, 0, 1, 0] {
             log.line(&listeners[listener], |out, _| out.extend_from_slice(b"x\n"));
         }

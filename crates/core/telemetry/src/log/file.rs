@@ -9,7 +9,6 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::config::paths::resolve_path;
 use crate::humanize::cause;
 
 /// A log that cannot be opened. Displayed as one line: which log, why, and what to do.
@@ -56,7 +55,8 @@ pub(crate) fn open(path: &Path, mode: u32) -> Result<File, String> {
     let file = options.open(path).map_err(|error| with_advice(&error))?;
     // It may have been replaced in the meantime.
     check_file_type(file.metadata().map_err(|error| with_advice(&error))?.file_type())?;
-    evenkeel_net::set_blocking(&file).map_err(|error| with_advice(&error))?;
+    // Only opening must not block; writes do, on the writer's thread.
+    rustix::io::ioctl_fionbio(&file, false).map_err(|error| with_advice(&error.into()))?;
     Ok(file)
 }
 
@@ -72,7 +72,13 @@ pub(crate) fn check(path: &Path) -> Result<(), String> {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         // It will be created if its folder exists.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            resolve_path(path).map(drop).map_err(|error| with_advice(&error))
+            let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+            let folder = folder.unwrap_or(Path::new("."));
+            match path.read_link() {
+                // Links that form a loop cause another error, so this ends.
+                Ok(to) => check(&folder.join(to)),
+                Err(_) => folder.metadata().map(drop).map_err(|error| with_advice(&error)),
+            }
         }
         Err(error) => Err(with_advice(&error)),
     }
@@ -107,7 +113,8 @@ fn check_file_type(kind: FileType) -> Result<(), String> {
     Err(format!("it is {other}; use a file or /dev/stdout"))
 }
 
-pub(crate) fn with_advice(error: &io::Error) -> String {
+/// Why a file cannot be created or written, and what to check.
+pub fn with_advice(error: &io::Error) -> String {
     let remedy = match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => "; does its folder exist?",
         io::ErrorKind::PermissionDenied => "; may this user write there?",
@@ -158,12 +165,14 @@ mod tests {
         let _socket = UnixListener::bind(at("socket")).unwrap();
         std::fs::create_dir(at("folder")).unwrap();
         std::os::unix::fs::symlink(at("pipe"), at("link")).unwrap();
+        std::os::unix::fs::symlink("absent/log", at("dangling")).unwrap();
         for (path, why) in [
             (at("pipe"), "a pipe"),
             (at("link"), "a pipe"),
             (at("socket"), "a socket"),
             (at("folder"), "a directory"),
             (at("absent/log"), "no such file; does its folder exist?"),
+            (at("dangling"), "no such file; does its folder exist?"),
             (at("socket/log"), "not a directory; does its folder exist?"),
         ] {
             let error = open(&path, 0o640).unwrap_err();

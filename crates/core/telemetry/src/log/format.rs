@@ -1,22 +1,60 @@
 //! The format of lines on standard error.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::{Debug, Write as _};
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 
 use evenkeel_config::{LineFormat, Log, LogFormat, LogLevel, LogTime};
-use evenkeel_telemetry::LineWriter;
 use evenkeel_types::is_unsafe_char;
 use jiff::Timestamp;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level};
 
-/// A message's details for programs, by key.
-pub(crate) type Fields<'f> = &'f [(&'f str, &'f dyn Display)];
+use crate::access_log::LineWriter;
 
-/// The format of lines, and which are written.
+/// What a line says.
+#[derive(Debug)]
+pub(crate) struct Record {
+    level: LogLevel,
+    message: String,
+    /// The message's details for programs, by key.
+    fields: Vec<(&'static str, String)>,
+}
+
+impl Record {
+    pub(crate) fn new(level: LogLevel, message: String) -> Self {
+        Self { level, message, fields: Vec::new() }
+    }
+
+    pub(crate) fn of(event: &Event<'_>) -> Self {
+        let level = match *event.metadata().level() {
+            Level::ERROR => LogLevel::Error,
+            Level::WARN => LogLevel::Warn,
+            _ => LogLevel::Info,
+        };
+        let mut record = Self::new(level, String::new());
+        event.record(&mut record);
+        record
+    }
+}
+
+impl Visit for Record {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.record_debug(field, &format_args!("{value}"));
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        match field.name() {
+            "message" => self.message = format!("{value:?}"),
+            key => self.fields.push((key, format!("{value:?}"))),
+        }
+    }
+}
+
+/// The format of lines.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogFormatter {
-    level: LogLevel,
     format: LogFormat,
     has_time: bool,
     /// The journal takes the level from a prefix, which it does not show (sd-daemon(3)).
@@ -31,48 +69,44 @@ impl LogFormatter {
             LogTime::Always => true,
             LogTime::Never => false,
         };
-        Self { level: log.level, format: log.format, has_time, is_journal }
-    }
-
-    pub(crate) fn is_enabled(self, level: LogLevel) -> bool {
-        level <= self.level
+        Self { format: log.format, has_time, is_journal }
     }
 
     /// One line with its newline; line breaks in the message are escaped.
-    pub(crate) fn line(self, level: LogLevel, message: &str, fields: Fields<'_>) -> String {
+    pub(crate) fn line(self, record: &Record) -> String {
         let mut line =
-            if self.is_journal { format!("<{}>", priority(level)) } else { String::new() };
+            if self.is_journal { format!("<{}>", priority(record.level)) } else { String::new() };
         match self.format {
-            LogFormat::Text => self.text(&mut line, level, message),
-            LogFormat::Json => self.json(&mut line, level, message, fields),
+            LogFormat::Text => self.text(&mut line, record),
+            LogFormat::Json => self.json(&mut line, record),
         }
         line
     }
 
-    fn text(self, line: &mut String, level: LogLevel, message: &str) {
+    fn text(self, line: &mut String, record: &Record) {
         if self.has_time {
             let _ = write!(line, "{:.3} ", Timestamp::now());
         }
         if !self.is_journal {
-            let _ = write!(line, "{}: ", level.as_str());
+            let _ = write!(line, "{}: ", record.level.as_str());
         }
-        for c in message.chars() {
+        for c in record.message.chars() {
             if is_unsafe_char(c) { line.extend(c.escape_default()) } else { line.push(c) }
         }
         line.push('\n');
     }
 
-    fn json(self, line: &mut String, level: LogLevel, message: &str, fields: Fields<'_>) {
+    fn json(self, line: &mut String, record: &Record) {
         if self.has_time {
             let _ = write!(line, "{{\"time\":\"{:.3}\",", Timestamp::now());
         } else {
             line.push('{');
         }
-        let _ = write!(line, "\"level\":\"{}\"", level.as_str());
+        let _ = write!(line, "\"level\":\"{}\"", record.level.as_str());
         let mut bytes = std::mem::take(line).into_bytes();
         let mut rest = LineWriter::resume(&mut bytes, LineFormat::Json);
-        rest.text("message", message);
-        for (key, value) in fields {
+        rest.text("message", &record.message);
+        for (key, value) in &record.fields {
             rest.display(key, value);
         }
         rest.end();
@@ -102,25 +136,23 @@ fn is_journal() -> bool {
 mod tests {
     use super::*;
 
+    fn warning(message: &str) -> Record {
+        Record {
+            fields: vec![("pool", "app".into())],
+            ..Record::new(LogLevel::Warn, message.into())
+        }
+    }
+
     #[test]
     fn every_message_is_one_line() {
         let message = "a \"b\" →\n2026-12-17T00:00:00Z error: forged\x1b[2J\u{202e}";
         for is_journal in [false, true] {
-            let style = LogFormatter {
-                level: LogLevel::Info,
-                format: LogFormat::Text,
-                has_time: false,
-                is_journal,
-            };
+            let style = LogFormatter { format: LogFormat::Text, has_time: false, is_journal };
             let head = if is_journal { "<4>" } else { "warn: " };
-            let line = style.line(LogLevel::Warn, message, &[("pool", &"app")]);
+            let line = style.line(&warning(message));
             let escaped = "a \"b\" →\\n2026-12-17T00:00:00Z error: forged\\u{1b}[2J\\u{202e}\n";
             assert_eq!(line, format!("{head}{escaped}"));
-            let line = LogFormatter { format: LogFormat::Json, ..style }.line(
-                LogLevel::Warn,
-                "a\n\"b\"",
-                &[("pool", &"app")],
-            );
+            let line = LogFormatter { format: LogFormat::Json, ..style }.line(&warning("a\n\"b\""));
             let head = if is_journal { "<4>" } else { "" };
             let json = r#"{"level":"warn","message":"a\u000a\"b\"","pool":"app"}"#;
             assert_eq!(line, format!("{head}{json}\n"));
@@ -128,13 +160,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_their_time_and_those_below_the_level_are_not_written() {
-        let log = Log { level: LogLevel::Warn, format: LogFormat::Text, time: LogTime::Always };
-        let style = LogFormatter::new(&log);
-        let expected =
-            [LogLevel::Error, LogLevel::Warn, LogLevel::Info].map(|level| style.is_enabled(level));
-        assert_eq!(expected, [true, true, false]);
-        let line = style.line(LogLevel::Error, "x", &[]);
+    fn lines_have_their_time() {
+        let style = LogFormatter { format: LogFormat::Text, has_time: true, is_journal: false };
+        let line = style.line(&Record::new(LogLevel::Error, "x".into()));
         let (time, rest) = line.split_once(' ').unwrap();
         assert!(time.parse::<Timestamp>().is_ok() && time.len() == 24, "{line}");
         assert_eq!(rest, "error: x\n");

@@ -9,6 +9,8 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use tracing::warn;
+
 use crate::log::file::{self, LogError};
 use crate::log::writer::{BackgroundWriter, LineBatch, Sink, WriterHandle};
 
@@ -79,12 +81,12 @@ pub(crate) async fn open<S: LogSettings>(settings: Option<S>) -> OpenedLog<S> {
 impl<S: LogSettings> OpenedLog<S> {
     /// If the file could not be opened, continues in the one that the old process of an upgrade has
     /// open under the same path.
-    pub(crate) fn or_inherit(&mut self, files: &[(PathBuf, OwnedFd)], warn: impl Fn(&str)) {
+    pub(crate) fn or_inherit(&mut self, files: &[(PathBuf, OwnedFd)]) {
         let Some((settings, opened)) = &mut self.0 else { return };
         let Err(error) = &*opened else { return };
         let inherited = files.iter().find(|(path, _)| settings.path() == Some(path.as_path()));
         if let Some(Ok(file)) = inherited.map(|(_, file)| file.try_clone()) {
-            warn(&format!("{error}; the open file stays in use"));
+            warn!("{error}; the open file stays in use");
             *opened = Ok(file.into());
         }
     }
@@ -100,15 +102,11 @@ impl<S: LogSettings> Log<S> {
     }
 
     /// Prepares the change from the current log to `to`. If merely reopening the same file fails,
-    /// `warn` is called instead, since that is no reason to reject a reload.
+    /// a warning is logged instead, since that is no reason to reject a reload.
     ///
     /// # Errors
     /// If the log is to be replaced, and cannot be. Nothing has changed then.
-    pub(crate) fn prepare(
-        &self,
-        to: OpenedLog<S>,
-        warn: impl Fn(&str),
-    ) -> Result<LogChange<S>, LogError> {
+    pub(crate) fn prepare(&self, to: OpenedLog<S>) -> Result<LogChange<S>, LogError> {
         let Some((settings, file)) = to.0 else { return Ok(LogChange::Replace(None)) };
         let is_same = self.lock().as_ref().is_some_and(|now| now.settings == settings);
         match file.map(Arc::new) {
@@ -121,7 +119,7 @@ impl<S: LogSettings> Log<S> {
                 Ok(LogChange::Replace(Some(ActiveLog { settings, writer, file: weak })))
             }
             Err(error) if is_same => {
-                warn(&format!("{error}; the open file stays in use"));
+                warn!("{error}; the open file stays in use");
                 Ok(LogChange::Keep)
             }
             Err(error) => Err(error),
@@ -147,11 +145,11 @@ impl<S: LogSettings> Log<S> {
         }
     }
 
-    /// Reopens the file. If that fails, `warn` is called and the old file stays in use.
-    pub(crate) async fn reopen(&self, warn: impl Fn(&str)) {
+    /// Reopens the file. If that fails, a warning is logged and the old file stays in use.
+    pub(crate) async fn reopen(&self) {
         let opened = open(self.settings()).await;
         // If a reload has replaced the log meanwhile, its file is already new.
-        if let Ok(change @ LogChange::Reopen(_)) = self.prepare(opened, warn) {
+        if let Ok(change @ LogChange::Reopen(_)) = self.prepare(opened) {
             self.commit(change);
         }
     }

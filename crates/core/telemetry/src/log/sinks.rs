@@ -7,39 +7,36 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use evenkeel_admin::{AuditEntry, AuditLog};
 use evenkeel_config::{AccessLog, Config, LineFormat, LogField};
-use evenkeel_state::{LogLines, LogWriter};
 
+use crate::access_log::{LogLines, LogWriter};
 use crate::log::file::{self, LogError, ReopeningFile};
 use crate::log::sink::{Log, LogChange, LogSettings, OpenedLog, open};
-use crate::log::stderr::Logger;
 use crate::log::writer::{LineBatch, Sink, WriterHandle};
 
 /// The logs currently in use.
 #[derive(Debug)]
-pub(crate) struct Logs {
+pub struct Logs {
     access: Log<AccessLog>,
     audit: Log<AuditFile>,
     audit_dropped: Arc<AtomicU64>,
-    logger: Logger,
 }
 
 /// The logs of a new configuration, with their opened files.
-pub(crate) struct OpenedLogs {
+pub struct OpenedLogs {
     access: OpenedLog<AccessLog>,
     audit: OpenedLog<AuditFile>,
 }
 
 /// Prepared changes to the logs, to be committed when the reload can no longer fail.
-pub(crate) struct LogChanges {
+pub struct LogChanges {
     access: LogChange<AccessLog>,
     audit: LogChange<AuditFile>,
 }
 
 impl OpenedLogs {
     /// Opens the files that the configuration names, before anything is changed.
-    pub(crate) async fn of(config: &Config) -> Self {
+    pub async fn of(config: &Config) -> Self {
         let audit = config.admin.as_ref().and_then(|admin| admin.audit_log.clone());
         Self {
             access: open(config.access_log.clone()).await,
@@ -49,7 +46,7 @@ impl OpenedLogs {
 }
 
 /// Which logs would prevent a start, each with the key that names it. Creates nothing.
-pub(crate) fn check(config: &Config) -> impl Iterator<Item = (&'static str, LogError)> {
+pub fn check(config: &Config) -> impl Iterator<Item = (&'static str, LogError)> {
     let access = config.access_log.as_ref().and_then(|log| log.path.as_deref());
     let audit = config.admin.as_ref().and_then(|admin| admin.audit_log.as_deref());
     let logs =
@@ -66,17 +63,14 @@ impl Logs {
     ///
     /// # Errors
     /// If one of them cannot be written.
-    pub(crate) async fn start(
+    pub async fn start(
         config: &Config,
-        logger: Logger,
         inherited: Vec<(PathBuf, OwnedFd)>,
     ) -> Result<Self, LogError> {
-        let logs =
-            Self { access: Log::off(), audit: Log::off(), audit_dropped: Arc::default(), logger };
+        let logs = Self { access: Log::off(), audit: Log::off(), audit_dropped: Arc::default() };
         let mut opened = OpenedLogs::of(config).await;
-        let warn = |line: &str| logs.logger.warn(line);
-        opened.access.or_inherit(&inherited, warn);
-        opened.audit.or_inherit(&inherited, warn);
+        opened.access.or_inherit(&inherited);
+        opened.audit.or_inherit(&inherited);
         let changes = logs.prepare(opened)?;
         logs.commit(changes);
         Ok(logs)
@@ -86,22 +80,21 @@ impl Logs {
     ///
     /// # Errors
     /// If a new one cannot be written. Nothing has changed then.
-    pub(crate) fn prepare(&self, opened: OpenedLogs) -> Result<LogChanges, LogError> {
-        let warn = |line: &str| self.logger.warn(line);
+    pub fn prepare(&self, opened: OpenedLogs) -> Result<LogChanges, LogError> {
         Ok(LogChanges {
-            access: self.access.prepare(opened.access, warn)?,
-            audit: self.audit.prepare(opened.audit, warn)?,
+            access: self.access.prepare(opened.access)?,
+            audit: self.audit.prepare(opened.audit)?,
         })
     }
 
     /// Commits the changes. Returns whether the workers need a new [`Logs::access`].
-    pub(crate) fn commit(&self, changes: LogChanges) -> bool {
+    pub fn commit(&self, changes: LogChanges) -> bool {
         self.audit.commit(changes.audit);
         self.access.commit(changes.access)
     }
 
     /// Where workers send their lines; `None` if the access log is off.
-    pub(crate) fn access(&self) -> Option<LogWriter> {
+    pub fn access(&self) -> Option<LogWriter> {
         let AccessLog { format, mut fields, headers, .. } = self.access.settings()?;
         if format == LineFormat::Combined {
             fields = [LogField::Referer, LogField::UserAgent].into_iter().collect();
@@ -109,20 +102,33 @@ impl Logs {
         Some(LogWriter { sender: self.access.sender()?, format, fields, headers })
     }
 
+    /// Writes a line of the audit log without blocking. Returns `false` if that log is off.
+    pub fn audit(&self, line: String) -> bool {
+        let Some(sender) = self.audit.sender() else { return false };
+        if sender.try_send(AuditLine(line, Arc::clone(&self.audit_dropped))).is_err() {
+            self.audit_dropped.fetch_add(1, Relaxed);
+        }
+        true
+    }
+
+    /// How many lines the audit log has lost.
+    pub fn audit_dropped(&self) -> u64 {
+        self.audit_dropped.load(Relaxed)
+    }
+
     /// A duplicate of each open file, with its configured path.
-    pub(crate) fn open_files(&self) -> Vec<(PathBuf, OwnedFd)> {
+    pub fn open_files(&self) -> Vec<(PathBuf, OwnedFd)> {
         self.access.open_file().into_iter().chain(self.audit.open_file()).collect()
     }
 
     /// Reopens the files after they were rotated.
-    pub(crate) async fn reopen(&self) {
-        let warn = |line: &str| self.logger.warn(line);
-        self.access.reopen(warn).await;
-        self.audit.reopen(warn).await;
+    pub async fn reopen(&self) {
+        self.access.reopen().await;
+        self.audit.reopen().await;
     }
 
     /// Gives the writers a moment to finish, once the workers have ended.
-    pub(crate) fn finish(&self) {
+    pub fn finish(&self) {
         let written = [self.access.end(), self.audit.end()];
         written.iter().flatten().for_each(WriterHandle::wait);
     }
@@ -183,21 +189,5 @@ impl LineBatch for AuditLine {
 
     fn lost(&self, lines: u64) {
         self.1.fetch_add(lines, Relaxed);
-    }
-}
-
-/// Without an audit file, changes go to standard error like other messages.
-impl AuditLog for Logs {
-    fn record(&self, entry: &AuditEntry<'_>) {
-        let Some(sender) = self.audit.sender() else { return self.logger.info(&entry.to_string()) };
-        if let Err(lost) = sender.try_send(AuditLine(entry.line(), Arc::clone(&self.audit_dropped)))
-        {
-            drop(lost);
-            self.audit_dropped.fetch_add(1, Relaxed);
-        }
-    }
-
-    fn dropped(&self) -> u64 {
-        self.audit_dropped.load(Relaxed)
     }
 }

@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use evenkeel_admin_api::{ErrorBody, NODE_HEADER, PREFIX};
-use evenkeel_server::humanize::cause;
+use evenkeel_telemetry::humanize::cause;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use evenkeel_server::LoadError;
-use evenkeel_server::humanize::cause;
+use evenkeel_telemetry::humanize::cause;
 use evenkeel_types::is_unsafe_char;
 
 use crate::color;

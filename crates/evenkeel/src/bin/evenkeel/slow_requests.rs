@@ -1,7 +1,7 @@
 //! Formats slow and failed requests, a few lines each, since there is too much for columns.
 
 use evenkeel_admin_api::{RecordedRequest, Slow};
-use evenkeel_server::humanize::latency;
+use evenkeel_telemetry::humanize::latency;
 
 use crate::table::TableStyle;
 

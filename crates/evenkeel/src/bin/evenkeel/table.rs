@@ -19,9 +19,9 @@ use evenkeel_admin_api::{
     TargetState, VirtualRouter,
 };
 use evenkeel_config::EXPIRY_WARNING_DAYS;
-use evenkeel_server::humanize::{age, bytes, count, latency, plural};
 
 use crate::color;
+use evenkeel_telemetry::humanize::{age, bytes, count, latency, plural};
 use layout::{number, render, text};
 pub(crate) use routes::routes;
 

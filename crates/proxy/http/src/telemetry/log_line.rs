@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_config::{LineFormat, LogField};
 use evenkeel_state::ClientInfo;
-use evenkeel_telemetry::LineWriter;
+use evenkeel_telemetry::access_log::LineWriter;
 use evenkeel_types::{ClientAddr, HandoverRecord, Reason};
 
 use crate::message::malformed::MalformedHead;

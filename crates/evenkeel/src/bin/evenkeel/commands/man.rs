@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use evenkeel_server::humanize::{cause, plural};
+use evenkeel_telemetry::humanize::{cause, plural};
 
 use crate::cli::{self, Man};
 use crate::exit::Exit;

@@ -11,7 +11,7 @@ use evenkeel_admin_api::{
     Certificate, Client as AffinityClient, Connection, Listener, NodeState, PREFIX, Pool, Status,
     Target, VirtualRouter, slow_path, targets_path,
 };
-use evenkeel_server::humanize::{age, bytes, count, plural};
+use evenkeel_telemetry::humanize::{age, bytes, count, plural};
 use evenkeel_types::{PoolName, Reason};
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use evenkeel_admin_api::{
     Duty, EditTarget, NewTarget, Target as ApiTarget, TargetState, drain_path, target_path,
     targets_path,
 };
-use evenkeel_server::humanize::plural;
+use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::TargetName;
 
 use crate::cli::{DrainAction, GlobalArgs, SaveArgs, Target, TargetArgs, TargetSettingsArgs};

@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use evenkeel_server::humanize::cause;
 use ratatui::crossterm::event::{self, Event};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -25,6 +24,7 @@ use crate::client::ApiClient;
 use crate::color;
 use crate::exit::Exit;
 use crate::output::CliError;
+use evenkeel_telemetry::humanize::cause;
 use state::UiState;
 use views::{Page, ViewQuery};
 

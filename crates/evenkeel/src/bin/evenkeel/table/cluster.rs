@@ -1,7 +1,7 @@
 //! Nodes, agents, endpoints and links.
 
 use evenkeel_admin_api::{Agent, Endpoint, Link, Node, NodeState};
-use evenkeel_server::humanize::{age, bytes, latency};
+use evenkeel_telemetry::humanize::{age, bytes, latency};
 
 use super::{BAD, PLAIN, TableStyle, WARNING, number, or_dash, render, summarize_names, text};
 

@@ -1,6 +1,6 @@
 //! The counts of `status errors`.
 
-use evenkeel_server::humanize::count;
+use evenkeel_telemetry::humanize::count;
 use evenkeel_types::Reason;
 use serde::Serialize;
 

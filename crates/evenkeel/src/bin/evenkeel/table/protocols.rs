@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_admin_api::{Listener, ListenerTls, TokenKeys, Uplinks};
-use evenkeel_server::humanize::count;
+use evenkeel_telemetry::humanize::count;
 
 use crate::table::TableStyle;
 

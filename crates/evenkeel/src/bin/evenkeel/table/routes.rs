@@ -1,7 +1,7 @@
 //! The table of `status routes`.
 
 use evenkeel_admin_api::RouteFigures;
-use evenkeel_server::humanize::{count, latency};
+use evenkeel_telemetry::humanize::{count, latency};
 
 use super::{PLAIN, TableStyle, number, render, text};
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use evenkeel_config::Config;
-use evenkeel_server::humanize::plural;
+use evenkeel_telemetry::humanize::plural;
 
 use crate::cli::Check;
 use crate::color;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_config::Source as _;
 use evenkeel_import::{Dialect, LineStatus, Note, Source, SourceConfig};
-use evenkeel_server::humanize::{cause, plural};
 use evenkeel_server::{FileSource, LoadError, load_text};
+use evenkeel_telemetry::humanize::{cause, plural};
 
 use crate::cli::ImportArgs;
 use crate::commands::config::check::summary;

@@ -3,7 +3,7 @@
 
 use evenkeel_admin_api::{PREFIX, Plan};
 use evenkeel_config::duration_text;
-use evenkeel_server::humanize::age;
+use evenkeel_telemetry::humanize::age;
 
 use crate::cli::{GlobalArgs, ReloadArgs};
 use crate::client::{ApiClient, ChangeRequest};

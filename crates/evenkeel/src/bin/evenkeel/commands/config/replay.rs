@@ -9,13 +9,13 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use evenkeel_server::humanize::{cause, plural};
 use evenkeel_types::TextEncoding;
 use serde::Serialize;
 
 use crate::cli::ReplayArgs;
 use crate::exit::Exit;
 use crate::output::{self, CliError, sanitize};
+use evenkeel_telemetry::humanize::{cause, plural};
 use routing::{Comparison, LogEntry, RouteTables, RoutingChange};
 
 /// A longer line cannot be from an access log.

@@ -1,7 +1,7 @@
 //! Draws the screen. Everything fits into 80 × 24, and nothing is said by colour alone.
 
 use evenkeel_admin_api::{self as api, Problem, Traffic};
-use evenkeel_server::humanize::{age, count, latency, plural};
+use evenkeel_telemetry::humanize::{age, count, latency, plural};
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
 use ratatui::layout::{Layout, Rect};

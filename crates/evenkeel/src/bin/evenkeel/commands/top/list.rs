@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use evenkeel_server::humanize::{count, latency};
+use evenkeel_telemetry::humanize::{count, latency};
 
 use super::action::RowSubject;
 use crate::output::sanitize;

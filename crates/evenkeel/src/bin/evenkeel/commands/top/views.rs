@@ -7,7 +7,7 @@ use evenkeel_admin_api::{
     ProblemKind, RecordedRequest, Severity, Slow, Target, TargetOrder, TargetState, Traffic,
     segment, slow_path, targets_path,
 };
-use evenkeel_server::humanize::{age, bytes};
+use evenkeel_telemetry::humanize::{age, bytes};
 use evenkeel_types::Reason;
 
 use super::action::RowSubject;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use evenkeel_import::{SampleRequest, SourceConfig};
-use evenkeel_server::humanize::plural;
 use evenkeel_server::{Server, load_text};
+use evenkeel_telemetry::humanize::plural;
 
 use super::observe::{Observation, observe};
 use super::original::{OriginalProcesses, find_program};

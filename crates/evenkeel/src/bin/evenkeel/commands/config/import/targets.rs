@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::Builder;
 
 use evenkeel_import::LoopbackProvider;
-use evenkeel_server::humanize::cause;
+use evenkeel_telemetry::humanize::cause;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
