@@ -96,7 +96,7 @@ impl BalancerControl {
         }
         Ok(Plan {
             effects: effects(&now, config),
-            ..plan(&evenkeel_config::diff(&now.config, config), hints)
+            ..plan(&evenkeel_config::diff(&now.running_config(), config), hints)
         })
     }
 
@@ -151,7 +151,7 @@ impl ProcessControl for BalancerControl {
             return self.dry_run(&config, &Hints::default()).await;
         }
         let changes = self.balancer.apply(config).await?;
-        self.balancer.revisions().returned_to(&self.balancer.registry.snapshot().config);
+        self.balancer.revisions().returned_to(&self.balancer.registry.snapshot().running_config());
         Ok(self.applied_plan(&changes, &Hints::default()))
     }
 
@@ -173,7 +173,7 @@ impl ProcessControl for BalancerControl {
             return Err(ApiRejection::new(Reason::Conflict, message));
         }
         let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
-        let now = Arc::clone(&self.balancer.registry.snapshot().config);
+        let now = self.balancer.registry.snapshot().running_config();
         let running = Arc::clone(&now);
         let loaded = run_in_background(move || reload_text(&text, &path, &running))
             .await
@@ -199,7 +199,7 @@ impl ProcessControl for BalancerControl {
         place: RouteLocator,
         change: RouteChange,
     ) -> Result<(Plan, Option<RouteKeys>), ApiRejection> {
-        let now = Arc::clone(&self.balancer.registry.snapshot().config);
+        let now = self.balancer.registry.snapshot().running_config();
         let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
         // With ten thousand routes, checking them takes a while.
         let edited = run_in_background(move || edit_route::edit(&now, &path, &place, change)).await;
@@ -228,7 +228,7 @@ impl ProcessControl for BalancerControl {
             )
         };
         let path = path.clone();
-        let running = Arc::clone(&self.balancer.registry.snapshot().config);
+        let running = self.balancer.registry.snapshot().running_config();
         let saved = run_in_background(move || save(&path, &edit, &running)).await;
         let saved = saved.unwrap_or_else(|| Err("no thread could be started".to_owned()));
         saved.map_err(save_failed)?;

@@ -240,7 +240,7 @@ impl Balancer {
     /// Reads and checks the file.
     pub(crate) async fn load(&self) -> Result<(Config, Hints), ReloadError> {
         let path = self.file.clone().ok_or(ReloadError::NoFile)?;
-        load_in_background(path, Arc::clone(&self.registry.snapshot().config)).await
+        load_in_background(path, self.registry.snapshot().running_config()).await
     }
 
     /// [`Balancer::reload`] for callers that already hold the change lock.

@@ -1,8 +1,10 @@
 //! Warnings about certificates that expire soon.
 
+use std::collections::HashSet;
+
 use evenkeel_tls::Certificate;
 
-use crate::checked::{ClusterKeySource, Config};
+use crate::checked::{CertificateEntry, ClusterKeySource, Config};
 
 /// How many days before a certificate expires a warning is given, and 0 for when it has expired.
 /// Renewal usually happens a month before, so at the first warning it has probably failed.
@@ -23,25 +25,25 @@ pub struct ExpiryWarning {
     pub what: String,
 }
 
-/// All certificates that expire soon, each file once: those shown to clients, to targets, and to
-/// other balancers.
-pub fn expiries(config: &Config, now: i64) -> Vec<ExpiryWarning> {
-    let mut all: Vec<ExpiryWarning> = Vec::new();
-    for (file, certificate) in in_use(config) {
-        if all.iter().all(|known| known.file != file) {
-            all.extend(expiry(file, certificate, now));
-        }
-    }
-    all
+/// All certificates that expire soon, each once: those `of_listeners`, and those that the
+/// configuration shows to targets and to other balancers.
+pub fn expiries<'c>(
+    of_listeners: impl Iterator<Item = &'c CertificateEntry>,
+    config: &'c Config,
+    now: i64,
+) -> Vec<ExpiryWarning> {
+    let of_listeners =
+        of_listeners.filter_map(|entry| Some((entry.name.as_str(), entry.certificate.as_ref()?)));
+    let mut reported = HashSet::new();
+    let all = of_listeners.chain(client_certificates(config));
+    all.filter_map(|(file, certificate)| {
+        expiry(file, certificate, now).filter(|_| reported.insert(file))
+    })
+    .collect()
 }
 
-/// All certificates in use, with their files.
-fn in_use(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
-    let files = config
-        .listeners
-        .iter()
-        .filter_map(|listener| listener.tls.as_ref())
-        .flat_map(|tls| &tls.files);
+/// The certificates that this process presents when it connects, with their files.
+fn client_certificates(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
     let pools = config.pools.iter().flat_map(|pool| pool.own_certificates());
     let agents = config.listeners.iter().filter_map(|listener| {
         let agent = listener.agent.as_ref()?;
@@ -56,11 +58,7 @@ fn in_use(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
         }
         ClusterKeySource::Secrets(..) => None,
     });
-    files
-        .filter_map(|file| Some((file.name.as_str(), file.certificate.as_ref()?)))
-        .chain(pools)
-        .chain(agents)
-        .chain(node)
+    pools.chain(agents).chain(node)
 }
 
 /// The warning for one certificate, if there is a reason for one.

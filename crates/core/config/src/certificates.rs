@@ -4,14 +4,11 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use evenkeel_tls::{
-    Certificate, CertificateLoadError, CertificateResolver, ClientCa, ClientCaError, PemFile,
-    PemKind,
-};
+use evenkeel_tls::{Certificate, CertificateLoadError, ClientCa, ClientCaError, PemFile, PemKind};
 
 use crate::checked::{
-    CertificateFile, CertificateFiles, CertificateLocation, ClientCertificates, ClientPolicy,
-    Config, Tls,
+    CertificateEntry, CertificateFiles, CertificateLocation, ClientCaEntry, ClientCertificates,
+    ClientPolicy, TlsFiles,
 };
 use crate::source::Source;
 use crate::values::unsafe_chars::find_unsafe_char;
@@ -24,7 +21,7 @@ pub(crate) const KEPT_LAST_VALID_HINT: &str = "its last valid content stays in u
 
 /// The result of reading one certificate, with advice if it is broken.
 pub(crate) struct LoadedCertificate {
-    pub(crate) file: CertificateFile,
+    pub(crate) file: CertificateEntry,
     pub(crate) advice: Option<String>,
     /// The file with the key, if that is another one.
     pub(crate) key: Option<String>,
@@ -36,7 +33,8 @@ pub(crate) struct LoadedCertificate {
 
 impl LoadedCertificate {
     fn broken(name: &str, error: String, advice: Option<String>) -> Self {
-        let file = CertificateFile { name: name.to_owned(), certificate: None, error: Some(error) };
+        let file =
+            CertificateEntry { name: name.to_owned(), certificate: None, error: Some(error) };
         Self { file, advice, key: None, is_key_broken: false, is_auxiliary: false }
     }
 }
@@ -45,11 +43,11 @@ impl LoadedCertificate {
 /// broken if it would replace a valid one in `last`.
 pub(crate) fn load_certificates(
     location: &CertificateLocation,
-    last: &[CertificateFile],
+    last: &[CertificateEntry],
     source: &dyn Source,
 ) -> Vec<LoadedCertificate> {
     let now = source.now();
-    let has_expired = |file: &CertificateFile| Some(file.certificate.as_ref()?.not_after() < now?);
+    let has_expired = |file: &CertificateEntry| Some(file.certificate.as_ref()?.not_after() < now?);
     let mut all = read_all(location, source);
     if let CertificateLocation::Directory(_) = location {
         let was_used =
@@ -161,7 +159,7 @@ fn read(cert: &str, key: Option<&str>, source: &dyn Source) -> LoadedCertificate
     let advice =
         error.as_ref().map(|_| "it is ignored; the certificate is used without it".to_owned());
     LoadedCertificate {
-        file: CertificateFile { name: cert.to_owned(), certificate: Some(certificate), error },
+        file: CertificateEntry { name: cert.to_owned(), certificate: Some(certificate), error },
         advice,
         key: key.map(str::to_owned),
         is_key_broken: false,
@@ -235,54 +233,60 @@ pub(crate) fn authority(
     Ok((authority, notes))
 }
 
-impl Tls {
-    /// The same settings with the files' current content. Broken files keep their last good
-    /// content, and are reported as broken.
+impl TlsFiles {
+    /// The files' current content. Broken files keep their last good content, and are reported as
+    /// broken.
     #[must_use]
     pub fn renewed(&self, source: &dyn Source) -> Self {
-        let found = self
-            .locations
-            .iter()
-            .flat_map(|location| load_certificates(location, &self.files, source));
-        let mut files: Vec<CertificateFile> = found.map(|found| found.file).collect();
+        let locations = || self.settings.locations.iter();
+        let found = locations()
+            .flat_map(|location| load_certificates(location, &self.certificates, source));
+        let mut files: Vec<CertificateEntry> = found.map(|found| found.file).collect();
         if files.is_empty() {
             // Every handshake would fail, so the folders count as broken.
-            files.extend(self.locations.iter().filter_map(|location| {
-                match location {
-                    CertificateLocation::Directory(folder) => Some(
-                        LoadedCertificate::broken(
-                            folder,
-                            format!("{folder} has no certificates any more"),
-                            None,
-                        )
-                        .file,
-                    ),
-                    CertificateLocation::Files(_) => None,
-                }
+            files.extend(locations().filter_map(|location| {
+                let CertificateLocation::Directory(folder) = location else { return None };
+                let error = format!("{folder} has no certificates any more");
+                Some(LoadedCertificate::broken(folder, error, None).file)
             }));
         }
-        let certificates = index(&files, source.now());
-        let clients = self.clients.as_ref().map(|clients| clients.renewed(source));
-        let mut now = Self { files, certificates: Arc::new(certificates), clients, ..self.clone() };
-        now.keep_last_valid(&self.files);
-        now
+        let client_ca = self.clients().map(|(clients, last)| {
+            match authority(&clients.ca, &clients.crl, clients.policy, source) {
+                Ok((authority, _)) => ClientCaEntry { authority, error: None },
+                Err(error) => ClientCaEntry { error: Some(error.text), ..last.clone() },
+            }
+        });
+        Self {
+            listener: self.listener.clone(),
+            settings: Arc::clone(&self.settings),
+            certificates: with_last_valid(files, &self.certificates),
+            client_ca,
+        }
     }
 
-    /// For files that are broken now, keeps their last good content.
-    pub(crate) fn keep_last_valid(&mut self, last: &[CertificateFile]) {
-        if self.files.iter().any(|file| file.certificate.is_none() && file.error.is_some()) {
-            self.files = with_last_valid(std::mem::take(&mut self.files), last);
-            self.certificates = Arc::new(index(&self.files, self.certificates.ranked_at()));
+    /// The same, with the content that is `in_use` for files that are broken.
+    #[must_use]
+    pub fn or_last_valid(mut self: Arc<Self>, in_use: &[Arc<Self>]) -> Arc<Self> {
+        if self.certificates.iter().any(|file| file.certificate.is_none()) {
+            let last: Vec<_> = in_use.iter().flat_map(|tls| &tls.certificates).cloned().collect();
+            let files = &mut Arc::make_mut(&mut self).certificates;
+            *files = with_last_valid(std::mem::take(files), &last);
         }
+        self
+    }
+
+    /// The settings for client certificates and the content of their files, if any are requested.
+    pub fn clients(&self) -> Option<(&ClientCertificates, &ClientCaEntry)> {
+        self.settings.clients.as_ref().zip(self.client_ca.as_ref())
     }
 }
 
 /// Fills in the last valid content, if any, for the broken files in `now`.
 pub(crate) fn with_last_valid(
-    now: Vec<CertificateFile>,
-    last: &[CertificateFile],
-) -> Vec<CertificateFile> {
-    let mut files: Vec<CertificateFile> = Vec::with_capacity(now.len());
+    now: Vec<CertificateEntry>,
+    last: &[CertificateEntry],
+) -> Vec<CertificateEntry> {
+    let mut files: Vec<CertificateEntry> = Vec::with_capacity(now.len());
     for mut file in now {
         if file.certificate.is_none() && file.error.is_some() {
             let known = last.iter().filter(|known| known.certificate.is_some());
@@ -292,11 +296,11 @@ pub(crate) fn with_last_valid(
                 .and_then(|known| known.certificate.clone());
             // A folder that cannot be read keeps all its certificates, unless it has them already.
             let within = format!("{}/", file.name.trim_end_matches('/'));
-            let is_within = |known: &CertificateFile| known.name.starts_with(&within);
+            let is_within = |known: &CertificateEntry| known.name.starts_with(&within);
             if !files.last().is_some_and(|before| is_within(before) && before.error == file.error) {
                 let of_folder = known.filter(|known| is_within(known)).cloned();
                 files.extend(
-                    of_folder.map(|known| CertificateFile { error: file.error.clone(), ..known }),
+                    of_folder.map(|known| CertificateEntry { error: file.error.clone(), ..known }),
                 );
             }
         }
@@ -309,29 +313,29 @@ pub(crate) fn with_last_valid(
 pub(crate) fn last_valid(
     location: &CertificateLocation,
     source: &dyn Source,
-) -> Vec<CertificateFile> {
+) -> Vec<CertificateEntry> {
     if let Some(inherited) = source.inherited() {
         return inherited.certificates(location, source.now());
     }
     let Some(running) = source.running() else { return Vec::new() };
     // Only an identical entry counts: an error in a new entry is still rejected.
-    let known = all_tls(running).find(|tls| tls.locations.contains(location));
+    let known = running.tls_files.iter().find(|tls| tls.settings.locations.contains(location));
     known.into_iter().flat_map(|tls| valid_files(tls, location)).cloned().collect()
 }
 
 /// The files at this location that have valid content.
 pub(crate) fn valid_files<'t>(
-    tls: &'t Tls,
+    tls: &'t TlsFiles,
     location: &'t CertificateLocation,
-) -> impl Iterator<Item = &'t CertificateFile> {
-    let is_here = move |file: &&CertificateFile| match location {
+) -> impl Iterator<Item = &'t CertificateEntry> {
+    let is_here = move |file: &&CertificateEntry| match location {
         CertificateLocation::Files(files) => file.name == files.cert,
         CertificateLocation::Directory(folder) => {
             let within = file.name.strip_prefix(folder.trim_end_matches('/'));
             within.is_some_and(|name| name.starts_with('/'))
         }
     };
-    tls.files.iter().filter(is_here).filter(|file| file.certificate.is_some())
+    tls.certificates.iter().filter(is_here).filter(|file| file.certificate.is_some())
 }
 
 /// The verifier that the running configuration made from the same files.
@@ -344,17 +348,10 @@ pub(crate) fn last_authority(
     if let Some(inherited) = source.inherited() {
         return inherited.client_ca(ca, crl, policy);
     }
-    let mut known = all_tls(source.running()?).filter_map(|tls| tls.clients.as_ref());
-    let same = known.find(|known| known.ca == ca && known.crl == crl && known.policy == policy);
-    same.map(|known| known.authority.clone())
-}
-
-/// The usable certificates.
-pub(crate) fn index(files: &[CertificateFile], now: Option<i64>) -> CertificateResolver {
-    CertificateResolver::new(
-        files.iter().filter_map(|file| file.certificate.clone()).collect(),
-        now,
-    )
+    let mut known = source.running()?.tls_files.iter().filter_map(|tls| tls.clients());
+    let same =
+        known.find(|(known, _)| known.ca == ca && known.crl == crl && known.policy == policy);
+    same.map(|(_, content)| content.authority.clone())
 }
 
 /// A certificate file that was renewed, or is broken.
@@ -372,20 +369,25 @@ const MAX_REPORTED_CHANGES: usize = 100;
 /// Which certificate files, and files with authorities for client certificates, were renewed or are
 /// broken. If the configuration now names other files, that change is reported separately, and only
 /// broken files are listed here.
-pub fn certificate_changes(before: &Config, after: &Config) -> Vec<CertificateChange> {
-    let is_known = |tls: &&Arc<Tls>| all_tls(before).any(|known| Arc::ptr_eq(known, tls));
-    let new: Vec<_> = all_tls(after).filter(|tls| !is_known(tls)).collect();
+pub fn certificate_changes(
+    before: &[Arc<TlsFiles>],
+    after: &[Arc<TlsFiles>],
+) -> Vec<CertificateChange> {
+    let is_known = |tls: &&Arc<TlsFiles>| before.iter().any(|known| Arc::ptr_eq(known, tls));
+    let new: Vec<_> = after.iter().filter(|tls| !is_known(tls)).collect();
     if new.is_empty() {
         return Vec::new();
     }
     let mut known: HashMap<&str, FileState<'_>> =
-        all_tls(before).flat_map(|tls| contents(tls)).collect();
+        before.iter().flat_map(|tls| contents(tls)).collect();
     let mut changes = Vec::new();
     for tls in new {
-        let client_settings =
-            |tls: &Tls| tls.clients.as_ref().map(|clients| (clients.crl.clone(), clients.policy));
-        let is_as_written = all_tls(before).any(|known| {
-            known.locations == tls.locations && client_settings(known) == client_settings(tls)
+        let client_settings = |tls: &TlsFiles| {
+            tls.clients().map(|(clients, _)| (clients.crl.clone(), clients.policy))
+        };
+        let is_as_written = before.iter().any(|known| {
+            known.settings.locations == tls.settings.locations
+                && client_settings(known) == client_settings(tls)
         });
         for (name, content) in contents(tls) {
             // Several listeners may use the same file.
@@ -413,31 +415,18 @@ struct FileState<'c> {
     error: Option<&'c str>,
 }
 
-fn all_tls(config: &Config) -> impl Iterator<Item = &Arc<Tls>> {
-    config.listeners.iter().filter_map(|listener| listener.tls.as_ref())
-}
-
-fn contents(tls: &Tls) -> impl Iterator<Item = (&str, FileState<'_>)> {
-    let certificates = tls.files.iter().map(|file| {
+fn contents(tls: &TlsFiles) -> impl Iterator<Item = (&str, FileState<'_>)> {
+    let certificates = tls.certificates.iter().map(|file| {
         let certificate = file.certificate.as_ref();
         let error = file.error.as_deref();
         (file.name.as_str(), FileState { certificate, authority: None, error })
     });
-    let authorities = tls.clients.iter().map(|clients| {
-        let authority = Some(&clients.authority);
-        let error = clients.error.as_deref();
+    let authorities = tls.clients().map(|(clients, content)| {
+        let authority = Some(&content.authority);
+        let error = content.error.as_deref();
         (clients.ca.as_str(), FileState { certificate: None, authority, error })
     });
     certificates.chain(authorities)
-}
-
-impl ClientCertificates {
-    fn renewed(&self, source: &dyn Source) -> Self {
-        match authority(&self.ca, &self.crl, self.policy, source) {
-            Ok((authority, _)) => Self { authority, error: None, ..self.clone() },
-            Err(error) => Self { error: Some(error.text), ..self.clone() },
-        }
-    }
 }
 
 #[cfg(test)]
@@ -446,7 +435,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::{diff, effective_config, load, load_with_hints};
+    use crate::{Config, diff, effective_config, load, load_with_hints};
 
     const A: &str = concat!(
         include_str!("../tests/golden/tls/a.pem"),
@@ -507,10 +496,8 @@ mod tests {
     }
 
     fn renewed(config: &Config, disk: &FakeDisk) -> Config {
-        let mut next = config.clone();
-        let listener = Arc::make_mut(&mut next.listeners[0]);
-        listener.tls = listener.tls.as_ref().map(|tls| Arc::new(tls.renewed(disk)));
-        next
+        let tls_files = config.tls_files.iter().map(|files| Arc::new(files.renewed(disk)));
+        Config { tls_files: tls_files.collect(), ..config.clone() }
     }
 
     /// How many certificates are in use, and what would be reported.
@@ -518,10 +505,11 @@ mod tests {
         before: &Config,
         after: &Config,
     ) -> (usize, Vec<(String, Option<String>)>) {
-        let changes = certificate_changes(before, after)
+        let changes = certificate_changes(&before.tls_files, &after.tls_files)
             .into_iter()
             .map(|changes| (changes.file, changes.error));
-        (after.listeners[0].tls.as_ref().unwrap().certificates.all().len(), changes.collect())
+        let files = after.tls_files[0].certificates.iter();
+        (files.filter(|file| file.certificate.is_some()).count(), changes.collect())
     }
 
     #[test]
@@ -593,9 +581,7 @@ mod tests {
             5,
             "{reported}"
         );
-        assert!(
-            kept.listeners[0].tls.as_ref().unwrap().files.iter().all(|file| file.error.is_some())
-        );
+        assert!(kept.tls_files[0].certificates.iter().all(|file| file.error.is_some()));
 
         // The folder is gone altogether.
         disk.0.borrow_mut().remove("sites/b.pem");

@@ -95,6 +95,7 @@ pub(crate) fn config<'a>(
         tracing: process::telemetry::tracing(file_setting(&tops, first, TOP.tracing)),
         metrics: process::telemetry::metrics(file_setting(&tops, first, TOP.metrics)),
         listeners: valid_values(listeners),
+        tls_files: cx.tls_files.take(),
         pools: valid_values(pools),
         routers: valid_values(routers),
     };

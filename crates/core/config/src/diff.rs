@@ -9,7 +9,7 @@ use std::sync::Arc;
 use evenkeel_types::{ListenerName, PoolName, RouterName};
 
 use crate::checked::{
-    Action, CertificateFiles, CertificateLocation, Config, Listener, Pool, Route, Target, Tls,
+    Action, CertificateFiles, CertificateLocation, Config, Listener, Pool, Route, Target, TlsFiles,
 };
 use crate::keys::{POOL, ROUTE};
 use crate::output::key_values::{self, Entry, TableEntries, Value};
@@ -73,13 +73,18 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
         0,
     );
     changes.secrets(old, new);
+    let tls_files = |name: &ListenerName| old.tls_files_of(name).zip(new.tls_files_of(name));
     paired(
         &old.listeners,
         &new.listeners,
         |l| l.name.as_str(),
         |pair| match pair {
             (Some(old), Some(new)) => {
-                changes.about(ChangeSubject::Listener(new.name.clone())).listener(old, new);
+                changes.about(ChangeSubject::Listener(new.name.clone())).listener(
+                    old,
+                    new,
+                    tls_files(&new.name),
+                );
             }
             (None, Some(new)) => {
                 changes.about(ChangeSubject::Listener(new.name.clone())).push(listener_line(new));
@@ -232,10 +237,12 @@ impl Changes {
         }
     }
 
-    fn listener(&mut self, old: &Listener, new: &Listener) {
+    fn listener(&mut self, old: &Listener, new: &Listener, files: Option<(&TlsFiles, &TlsFiles)>) {
         let wanted = key_values::listener(new);
         self.compare_tables(&key_values::listener(old), &wanted, &wanted, 2);
-        self.certificates(old, new);
+        if let Some((old, new)) = files {
+            self.certificates(old, new);
+        }
         if let (Some(old), Some(new)) = (&old.agent, &new.agent)
             && (&old.to.url, &old.to.token_from) == (&new.to.url, &new.to.token_from)
             && old.to != new.to
@@ -253,19 +260,21 @@ impl Changes {
     }
 
     /// Certificate files may have changed although their names did not.
-    fn certificates(&mut self, old: &Listener, new: &Listener) {
-        let (Some(old), Some(new)) = (&old.tls, &new.tls) else { return };
-        let of = |tls: &Tls| -> HashMap<_, _> {
-            tls.files.iter().map(|file| (file.name.clone(), file.certificate.clone())).collect()
+    fn certificates(&mut self, old: &TlsFiles, new: &TlsFiles) {
+        let of = |tls: &TlsFiles| -> HashMap<_, _> {
+            tls.certificates
+                .iter()
+                .map(|file| (file.name.clone(), file.certificate.clone()))
+                .collect()
         };
         let before = of(old);
         let after = of(new);
         // Files named one by one were already reported, as changes to the list of names.
         let is_named = |name: &str| {
-            let mut places = old.locations.iter().chain(&new.locations);
+            let mut places = old.settings.locations.iter().chain(&new.settings.locations);
             places.any(|table| matches!(table, CertificateLocation::Files(CertificateFiles { cert, .. }) if cert == name))
         };
-        for file in new.files.iter().filter(|file| file.certificate.is_some()) {
+        for file in new.certificates.iter().filter(|file| file.certificate.is_some()) {
             match before.get(&file.name) {
                 Some(Some(was)) if Some(was) != file.certificate.as_ref() => {
                     self.push(format!("tls.certificates {} renewed", file.name));
@@ -276,14 +285,16 @@ impl Changes {
                 _ => {}
             }
         }
-        for file in
-            old.files.iter().filter(|file| !after.contains_key(&file.name) && !is_named(&file.name))
+        for file in old
+            .certificates
+            .iter()
+            .filter(|file| !after.contains_key(&file.name) && !is_named(&file.name))
         {
             self.push(format!("tls.certificates {} gone", file.name));
         }
-        if let (Some(old), Some(new)) = (&old.clients, &new.clients)
+        if let (Some((old, was)), Some((new, now))) = (old.clients(), new.clients())
             && (&old.ca, &old.crl, old.policy) == (&new.ca, &new.crl, new.policy)
-            && old.authority != new.authority
+            && was.authority != now.authority
         {
             self.push("tls.client_ca renewed");
         }

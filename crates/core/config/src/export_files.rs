@@ -2,7 +2,7 @@
 
 use crate::certificates::valid_files;
 use crate::check::all_authorities;
-use crate::checked::{CertificateFile, Config, HealthCheck};
+use crate::checked::{CertificateEntry, Config, HealthCheck};
 use crate::inherited_files::{
     CLIENT_CERTIFICATE, InheritedFile, InheritedFiles, authorities_entry, client_ca_entry,
     files_entry, location_entry,
@@ -12,14 +12,14 @@ use crate::inherited_files::{
 pub fn export_files(running: &Config) -> InheritedFiles {
     let mut files = InheritedFiles::default();
     let single = |pem: String| vec![InheritedFile { pem: pem.into(), ..InheritedFile::default() }];
-    for tls in running.listeners.iter().filter_map(|listener| listener.tls.as_ref()) {
-        for location in &tls.locations {
+    for tls in &running.tls_files {
+        for location in &tls.settings.locations {
             let all = || valid_files(tls, location).filter_map(export_certificate).collect();
             files.0.entry(location_entry(location)).or_insert_with(all);
         }
-        if let Some(clients) = &tls.clients {
+        if let Some((clients, content)) = tls.clients() {
             let entry = client_ca_entry(&clients.ca, &clients.crl, clients.policy);
-            files.0.entry(entry).or_insert_with(|| single(clients.authority.to_pem()));
+            files.0.entry(entry).or_insert_with(|| single(content.authority.to_pem()));
         }
     }
     for (ca, client) in all_authorities(running).filter(|(ca, _)| !ca.is_empty()) {
@@ -42,7 +42,7 @@ pub fn export_files(running: &Config) -> InheritedFiles {
     files
 }
 
-fn export_certificate(file: &CertificateFile) -> Option<InheritedFile> {
+fn export_certificate(file: &CertificateEntry) -> Option<InheritedFile> {
     let certificate = file.certificate.as_ref()?;
     Some(InheritedFile {
         name: file.name.clone(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use evenkeel_tls::{Certificate, ClientCa, TrustStore};
 
-use crate::checked::{CertificateFile, CertificateFiles, CertificateLocation, ClientPolicy};
+use crate::checked::{CertificateEntry, CertificateFiles, CertificateLocation, ClientPolicy};
 
 /// The content of files, by the entry of the configuration that names them. As in a reload, only an
 /// identical entry can use it. The names of entries are part of the upgrade format.
@@ -37,13 +37,13 @@ impl InheritedFiles {
         &self,
         location: &CertificateLocation,
         now: Option<i64>,
-    ) -> Vec<CertificateFile> {
+    ) -> Vec<CertificateEntry> {
         let read = |file: &InheritedFile| {
             let mut certificate = Certificate::read(&file.pem, &file.pem).ok()?;
             // Without a valid response, the certificate is used alone.
             let _ = certificate.staple(&file.ocsp, now);
             let name = file.name.clone();
-            Some(CertificateFile { name, certificate: Some(certificate), error: None })
+            Some(CertificateEntry { name, certificate: Some(certificate), error: None })
         };
         self.0.get(&location_entry(location)).into_iter().flatten().filter_map(read).collect()
     }

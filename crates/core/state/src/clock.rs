@@ -1,11 +1,17 @@
 //! The clock for all sans-I/O crates.
 
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Time since the process started.
 pub fn uptime() -> Duration {
     uptime_at(Instant::now())
+}
+
+/// The wall clock in seconds since 1970, as certificates state their validity.
+pub fn unix_time() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
 }
 
 /// [`uptime`] at a moment that has already been read.

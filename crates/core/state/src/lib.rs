@@ -2,15 +2,16 @@
 //! and what has been counted.
 //!
 //! Owns: the [`Registry`] (the only writer of routing state), the [`Snapshot`] it publishes in one
-//! swap, the per-worker counters, the [`Lease`] that counts one use of a target and reports its
-//! outcome, the queue, the affinity tables, the list of open connections, the flight recorder, and
-//! the stream of events.
+//! swap, the [`CertificateStore`], the per-worker counters, the [`Lease`] that counts one use of a
+//! target and reports its outcome, the queue, the affinity tables, the list of open connections,
+//! the flight recorder, and the stream of events.
 //!
 //! Does not know: sockets, HTTP, probes, the admin API's wire form, or how a configuration was
 //! written.
 
 mod admission;
 mod atomic;
+mod certificates;
 mod clock;
 mod cluster;
 mod connections;
@@ -35,7 +36,8 @@ pub use admission::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
 pub use admission::passwords::{PasswordCheck, PasswordVerifier};
 pub use admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
-pub use clock::uptime;
+pub use certificates::{CertificateRenewal, CertificateStore, ListenerCertificates};
+pub use clock::{unix_time, uptime};
 pub use cluster::nodes::{
     ApiCall, ClusterState, MoveRequest, Node, NodeAgents, NodeDirectory, NodeState, Registration,
     RemoteAgent,
@@ -81,5 +83,5 @@ pub use stats::request_record::{
     FailedAttempt, RequestLine, RequestRecord, RequestSampler, SLOW_THRESHOLD,
 };
 pub use stats::route_stats::RouteStats;
-pub use store::{CertificateRenewal, RegistryError};
+pub use store::RegistryError;
 pub use worker::{CachedView, MEMORY_FULL_PERCENT, PoolRef, Worker};

@@ -19,6 +19,7 @@ use evenkeel_types::{AgentId, PoolName, Reason, TargetAddr, TargetId};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::admission::jwt::KeySet;
+use crate::certificates::CertificateRenewal;
 use crate::clock::uptime;
 use crate::cluster::nodes::ClusterState;
 use crate::cluster::tunnels::TunnelRegistry;
@@ -32,8 +33,7 @@ use crate::snapshot::view::{Snapshot, SnapshotHolder};
 use crate::stats::flight_recorder::FlightRecorder;
 use crate::stats::process_stats::ProcessStats;
 use crate::store::{
-    CertificateRenewal, ChangeOrigin, Command, CommandEffects, MemberStates, RegistryError,
-    RoutingState, error_event,
+    ChangeOrigin, Command, CommandEffects, MemberStates, RegistryError, RoutingState, error_event,
 };
 use evenkeel_telemetry::SpanQueue;
 use evenkeel_telemetry::otlp::MetricHistory;
@@ -189,7 +189,7 @@ impl Registry {
         self.events.emit(EventKind::Config { lines, applied: false }, reason);
     }
 
-    /// Applies certificate files that have changed on disk.
+    /// Applies certificate files that were read again.
     pub fn renew(&self, renewed: &[CertificateRenewal]) {
         // Only commands about a single target can fail.
         let _ = self.change(Command::Renew(renewed), ChangeOrigin::Operator);

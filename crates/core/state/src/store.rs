@@ -7,8 +7,9 @@
 //! DNS ────────┘
 //! ```
 //!
-//! No lock and no clock: the output depends only on the commands and their times, so a run can be
-//! replayed. [`Registry`] adds the lock and publishes the result.
+//! No lock, and no clock except for the validity of certificates: the output depends only on the
+//! commands and their times, so a run can be replayed. [`Registry`] adds the lock and publishes the
+//! result.
 //!
 //! [`Registry`]: crate::Registry
 
@@ -32,7 +33,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_config::edit::{AdminState, TargetEdit};
-use evenkeel_config::{Change, Config, Tls};
+use evenkeel_config::{Change, Config};
 use evenkeel_health::{HealthState, Outcome, PoolHealth, SlowStart, Transition};
 use evenkeel_route::RouteTable;
 use evenkeel_tls::{TlsConnector, TokenKey};
@@ -42,6 +43,8 @@ use evenkeel_types::{
 use tokio::sync::mpsc;
 
 use crate::admission::jwt::KeySets;
+use crate::certificates::{CertificateRenewal, CertificateStore};
+use crate::clock::unix_time;
 use crate::events::EventKind;
 use crate::publish_throttle::PublishThrottle;
 use crate::select::affinity_cookies::AffinityCookies;
@@ -61,10 +64,6 @@ pub(crate) enum ChangeOrigin {
     /// one snapshot.
     Observer,
 }
-
-/// A listener, its TLS settings when its certificate files were checked, and the same settings with
-/// the files' current content.
-pub type CertificateRenewal = (ListenerName, Arc<Tls>, Arc<Tls>);
 
 /// What can be changed.
 #[derive(Debug)]
@@ -197,6 +196,7 @@ pub(crate) struct RoutingState {
     /// The routes compiled last, by listener.
     compiled: HashMap<ListenerName, CompiledListener>,
     key_sets: KeySets,
+    certificates: CertificateStore,
     last_target: u32,
     last_pool: u32,
     /// Distinguishes this process from others.
@@ -277,6 +277,7 @@ impl RoutingState {
             stale: HashMap::new(),
             compiled: HashMap::new(),
             key_sets: KeySets::default(),
+            certificates: CertificateStore::default(),
             last_target: 0,
             last_pool: 0,
             identity: SplitMix64::new(seed).next_u64(),
@@ -287,7 +288,7 @@ impl RoutingState {
             is_changed: false,
             last: Arc::new(Snapshot::empty(Arc::clone(&config))),
         };
-        store.apply(config, now);
+        store.apply(Config::clone(&config), now);
         store.last = Arc::new(store.build(now));
         store.is_changed = false;
         store
@@ -323,10 +324,11 @@ impl RoutingState {
         let mut leaving = None;
         match command {
             Command::Apply(config) => {
-                effects.changes = evenkeel_config::diff(&self.config, &config);
-                self.apply(Arc::new(evenkeel_config::effective_config(&self.config, &config)), now);
+                let running = self.certificates.with_files(&self.config);
+                effects.changes = evenkeel_config::diff(&running, &config);
+                self.apply(evenkeel_config::effective_config(&running, &config), now);
             }
-            Command::Renew(renewed) => self.renew(renewed, now),
+            Command::Renew(files) => self.is_changed |= self.certificates.renew(files, unix_time()),
             Command::Add { pool, target } => self.add(pool, target, now)?,
             Command::Remove { pool, address } => {
                 self.reject_if_discovered(pool, address)?;
@@ -386,30 +388,10 @@ impl RoutingState {
             self.pools.get(pool).and_then(|state| state.transitions.get(&target))
         });
         effects.events.extend(primary::changes(&before, &next));
-        effects.events.extend(events::certificates(&before.config, &next.config));
+        effects.events.extend(events::certificates(&before.certificates, &next.certificates));
         self.pools.values_mut().for_each(|state| state.transitions.clear());
         self.is_changed = false;
         effects.snapshot = Some(next);
-    }
-
-    /// Applies renewed certificate files. A listener whose TLS settings have changed in the
-    /// meantime is skipped, since its files were reread then.
-    fn renew(&mut self, renewed: &[CertificateRenewal], now: Duration) {
-        let mut next = Config::clone(&self.config);
-        let mut has_changed = false;
-        for (name, old, new) in renewed {
-            let is_so = |tls: &Arc<Tls>| Arc::ptr_eq(tls, old);
-            let mut listeners = next.listeners.iter_mut();
-            let found =
-                listeners.find(|one| one.name == *name && one.tls.as_ref().is_some_and(is_so));
-            if let Some(listener) = found {
-                Arc::make_mut(listener).tls = Some(Arc::clone(new));
-                has_changed = true;
-            }
-        }
-        if has_changed {
-            self.apply(Arc::new(next), now);
-        }
     }
 
     fn add(
@@ -493,7 +475,7 @@ impl RoutingState {
         let mut next = Config::clone(&self.config);
         let found = next.pools.iter_mut().find(|p| p.name.as_str() == pool);
         edit(Arc::make_mut(found.ok_or_else(|| RegistryError::NoPool(pool.to_owned()))?))?;
-        self.apply(Arc::new(next), now);
+        self.apply(next, now);
         Ok(())
     }
 

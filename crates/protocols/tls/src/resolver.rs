@@ -18,10 +18,6 @@ type NameIndex = HashMap<String, Vec<Arc<CertifiedKey>>>;
 #[derive(Debug, Default)]
 pub struct CertificateResolver {
     all: Vec<Certificate>,
-    /// The order of preference, as indices into `all`.
-    ranked: Vec<usize>,
-    /// How many are valid; they come first in `ranked`.
-    valid: usize,
     by_name: NameIndex,
     /// For clients that request no host or an unknown one, so that they at least see which server
     /// they have reached.
@@ -35,26 +31,19 @@ impl CertificateResolver {
     /// the one that expires last. A valid wildcard is preferred to a certificate with the exact
     /// name that is not valid, or that the client cannot use.
     pub fn new(all: Vec<Certificate>, now: Option<i64>) -> Self {
-        let is_good = |one: &Certificate| {
-            now.is_none_or(|now| (one.not_before()..one.chain_not_after()).contains(&now))
-        };
-        let mut ranked: Vec<usize> = (0..all.len()).collect();
-        ranked.sort_by_key(|index| {
-            let one = &all[*index];
-            (!is_good(one), one.rank(), Reverse(one.chain_not_after()))
-        });
-        let valid = all.iter().filter(|one| is_good(one)).count();
-        let in_order: Vec<&Certificate> = ranked.iter().map(|index| &all[*index]).collect();
-        let by_name = index_names(&in_order[..valid], &in_order[valid..]);
+        let mut ranked: Vec<&Certificate> = all.iter().collect();
+        ranked.sort_by_key(|one| (!is_valid(one, now), one.rank(), Reverse(one.chain_not_after())));
+        let (valid, invalid) = ranked.split_at(ranked.partition_point(|one| is_valid(one, now)));
+        let by_name = index_names(valid, invalid);
         let first = all.first().and_then(|first| first.names().first());
         let default = first.and_then(|name| by_name.get(name.strip_prefix('*').unwrap_or(name)));
         let default = default.cloned().unwrap_or_default();
-        Self { all, ranked, valid, by_name, default, ranked_at: now }
+        Self { all, by_name, default, ranked_at: now }
     }
 
-    /// The `now` that the order of preference is based on.
-    pub fn ranked_at(&self) -> Option<i64> {
-        self.ranked_at
+    /// Whether a certificate has become valid or has expired since the order of preference was set.
+    pub fn is_outdated(&self, now: i64) -> bool {
+        self.all.iter().any(|one| is_valid(one, self.ranked_at) != is_valid(one, Some(now)))
     }
 
     /// All certificates, in the original order.
@@ -105,6 +94,10 @@ impl Offer<'_> {
     }
 }
 
+fn is_valid(certificate: &Certificate, now: Option<i64>) -> bool {
+    now.is_none_or(|now| (certificate.not_before()..certificate.chain_not_after()).contains(&now))
+}
+
 /// Resolves all preferences up front, so that a handshake only looks up one list.
 fn index_names(valid: &[&Certificate], invalid: &[&Certificate]) -> NameIndex {
     let mut by_name = NameIndex::new();
@@ -126,15 +119,6 @@ fn add(by_name: &mut NameIndex, certificates: &[&Certificate]) {
         }
     }
 }
-
-/// Equal if they are identical from a client's point of view.
-impl PartialEq for CertificateResolver {
-    fn eq(&self, other: &Self) -> bool {
-        self.all == other.all && self.ranked == other.ranked && self.valid == other.valid
-    }
-}
-
-impl Eq for CertificateResolver {}
 
 impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
@@ -226,7 +210,8 @@ pub(crate) mod tests {
                 .unwrap();
             assert!(Arc::ptr_eq(chosen, &all.all[expected].key), "in year {year}");
         }
-        assert_ne!(in_year(5), in_year(10), "a running process would keep its first choice");
+        let outdated = [6, 10].map(|year| in_year(5).is_outdated(year * 31_557_600 + 10_000_000));
+        assert_eq!(outdated, [false, true], "a running process would keep its first choice");
     }
 
     fn certificate(names: &[&str], by: &'static SignatureAlgorithm) -> Certificate {

@@ -4,10 +4,10 @@
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use evenkeel_config::{Config, Tls, expiries};
-use evenkeel_types::ListenerName;
+use evenkeel_config::TlsFiles;
+use evenkeel_state::{CertificateRenewal, Snapshot, unix_time};
 use tokio::sync::watch::Receiver;
 
 use crate::balancer::Balancer;
@@ -26,34 +26,27 @@ pub(crate) async fn warn_of_expiry(balancer: Arc<Balancer>) {
     let mut changes = balancer.registry.subscribe();
     let mut warned: HashMap<String, (i64, i64)> = HashMap::new();
     loop {
-        let current = Arc::clone(&balancer.registry.snapshot().config);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let expiries = expiries(&current, i64::try_from(now).unwrap_or(i64::MAX));
-        warned.retain(|file, _| expiries.iter().any(|expiry| expiry.file == *file));
-        for expiry in expiries {
+        let snapshot = balancer.registry.snapshot();
+        let before = std::mem::take(&mut warned);
+        for expiry in snapshot.expiries(unix_time()) {
             let step = (expiry.ends, expiry.days);
-            if warned.insert(expiry.file.clone(), step) != Some(step) {
+            warned.insert(expiry.file.clone(), step);
+            if before.get(&expiry.file) != Some(&step) {
                 balancer.registry.report_expiry(expiry);
             }
         }
-        let config_changed = async {
-            // Most snapshots have the same configuration.
-            while changes.changed().await.is_ok() {
-                let config = &balancer.registry.snapshot().config;
-                if !Arc::ptr_eq(&current, config) {
-                    return true;
-                }
-            }
-            false
-        };
-        if let Ok(false) = tokio::time::timeout(RECHECK_INTERVAL, config_changed).await {
+        let config = Arc::clone(&snapshot.config);
+        let certificates = snapshot.certificates.clone();
+        drop(snapshot);
+        let changed = wait_for(&balancer, &mut changes, |next| {
+            !Arc::ptr_eq(&config, &next.config)
+                || !are_same(certificates.listeners(), next.certificates.listeners())
+        });
+        if let Ok(false) = tokio::time::timeout(RECHECK_INTERVAL, changed).await {
             return;
         }
     }
 }
-
-/// A listener that speaks TLS, and its settings.
-type TlsListener = (ListenerName, Arc<Tls>);
 
 /// Watches the certificate files of all listeners for the lifetime of the balancer.
 pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
@@ -61,10 +54,10 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
     let beside = balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
     let mut watching: Option<FileWatcher> = None;
     loop {
-        let listeners = tls_listeners(&balancer.registry.snapshot().config);
+        let listeners = balancer.registry.snapshot().certificates.files();
         let mut watcher = match watching.take() {
             _ if listeners.is_empty() => {
-                if !wait_for_tls_change(&balancer, &mut changes, &listeners).await {
+                if !wait_for(&balancer, &mut changes, has_other_files(&listeners)).await {
                     return;
                 }
                 continue;
@@ -77,14 +70,18 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
         };
         let path = beside.clone();
         let loaded = run_in_background(move || {
-            let now = watcher.scan(|| read_certificates(&listeners, &path));
-            (watcher, listeners, now)
+            let renewals = watcher.scan(|| read_certificates(&listeners, &path));
+            (watcher, renewals)
         });
-        let Some((mut watcher, listeners, now)) = loaded.await else { return };
-        let now = renew(&balancer, listeners, now);
+        let Some((mut watcher, renewals)) = loaded.await else { return };
+        balancer.registry.renew(&renewals);
+        // Unless a reload has replaced them meanwhile, which ends the wait at once.
+        let in_use: Vec<_> = renewals.into_iter().map(|renewal| renewal.new).collect();
         tokio::select! {
             changed = watcher.changed() => if changed.is_err() { return },
-            is_alive = wait_for_tls_change(&balancer, &mut changes, &now) => if !is_alive { return },
+            is_alive = wait_for(&balancer, &mut changes, has_other_files(&in_use)) => {
+                if !is_alive { return }
+            }
             () = tokio::time::sleep(RECHECK_INTERVAL) => {}
         }
         watcher.debounce().await;
@@ -92,54 +89,40 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
     }
 }
 
-fn tls_listeners(config: &Config) -> Vec<TlsListener> {
-    let all = config.listeners.iter();
-    all.filter_map(|listener| Some((listener.name.clone(), Arc::clone(listener.tls.as_ref()?))))
-        .collect()
-}
-
-/// Publishes changed files. Returns the listeners with their new settings, which are in force
-/// unless a reload has changed them meanwhile.
-fn renew(balancer: &Balancer, listeners: Vec<TlsListener>, now: Vec<Tls>) -> Vec<TlsListener> {
-    let mut renewed = Vec::new();
-    let mut next = Vec::new();
-    for ((name, old), new) in listeners.into_iter().zip(now) {
-        if *old == new {
-            next.push((name, old));
-        } else {
-            let new = Arc::new(new);
-            next.push((name.clone(), Arc::clone(&new)));
-            renewed.push((name, old, new));
-        }
-    }
-    if !renewed.is_empty() {
-        balancer.registry.renew(&renewed);
-    }
-    next
-}
-
-/// Waits until the listeners' TLS settings differ from `known`; `false` if the balancer is gone.
-async fn wait_for_tls_change(
+/// Waits for a snapshot that `is_wanted`; `false` if the balancer is gone.
+async fn wait_for(
     balancer: &Balancer,
     changes: &mut Receiver<u64>,
-    known: &[TlsListener],
+    is_wanted: impl Fn(&Snapshot) -> bool,
 ) -> bool {
-    loop {
-        let now = tls_listeners(&balancer.registry.snapshot().config);
-        let is_same = |(now, known): (&TlsListener, &TlsListener)| Arc::ptr_eq(&now.1, &known.1);
-        if now.len() != known.len() || !now.iter().zip(known).all(is_same) {
-            return true;
-        }
+    while !is_wanted(&balancer.registry.snapshot()) {
         if changes.changed().await.is_err() {
             return false;
         }
     }
+    true
 }
 
-/// Reads each listener's files. Returns the new settings, and the paths to watch.
-fn read_certificates(listeners: &[TlsListener], beside: &Path) -> (Vec<Tls>, WatchedPaths) {
+fn has_other_files(known: &[Arc<TlsFiles>]) -> impl Fn(&Snapshot) -> bool {
+    |snapshot| !are_same(&snapshot.certificates.files(), known)
+}
+
+fn are_same<T>(one: &[Arc<T>], other: &[Arc<T>]) -> bool {
+    one.iter().map(Arc::as_ptr).eq(other.iter().map(Arc::as_ptr))
+}
+
+/// Reads each listener's files. Returns their content, and the paths to watch.
+fn read_certificates(
+    listeners: &[Arc<TlsFiles>],
+    beside: &Path,
+) -> (Vec<CertificateRenewal>, WatchedPaths) {
     let files = FileSource::beside(beside);
-    let renewed = listeners.iter().map(|(_, tls)| tls.renewed(&files)).collect();
+    let renewal = |old: &Arc<TlsFiles>| {
+        let new = old.renewed(&files);
+        let new = if new == **old { Arc::clone(old) } else { Arc::new(new) };
+        CertificateRenewal { old: Arc::clone(old), new }
+    };
+    let renewed = listeners.iter().map(renewal).collect();
     (renewed, watched_paths(paths_to_watch(&files.into_included())))
 }
 

@@ -37,7 +37,7 @@ pub(crate) async fn earlier(balancer: &Balancer, steps: usize) -> Result<Config,
         .clone()
         .unwrap_or_else(|| PathBuf::from("config"))
         .with_file_name("<earlier>");
-    let now = Arc::clone(&balancer.registry.snapshot().config);
+    let now = balancer.registry.snapshot().running_config();
     let admin = now.admin.clone();
     let loaded = run_in_background(move || reload_text(&text, &path, &now)).await;
     let loaded = loaded
@@ -52,7 +52,7 @@ pub(crate) async fn reload_until_confirmed(
     time: Duration,
 ) -> Result<(Vec<Change>, Hints), ApiRejection> {
     let guard = balancer.registry.lock_changes().await;
-    let before = Arc::clone(&balancer.registry.snapshot().config);
+    let before = balancer.registry.snapshot().running_config();
     if before.watch {
         let message = "with watch = true, the file is applied as soon as it is written; turn that off, or use rollback";
         return Err(ApiRejection::new(Reason::BadInput, message).at("confirm"));

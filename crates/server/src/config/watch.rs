@@ -42,7 +42,7 @@ async fn start(balancer: &Arc<Balancer>) -> Option<JoinHandle<()>> {
     let files = FileWatcher::new();
     let files = files.map_err(|error| log_watch_error(&path, &error)).ok()?;
     let mut watch = ConfigWatcher { path: path.clone(), files, contents: Vec::new() };
-    let in_force = Arc::clone(&balancer.registry.snapshot().config);
+    let in_force = balancer.registry.snapshot().running_config();
     let scanned = run_in_background(move || {
         watch.refresh();
         (watch, has_changed(&path, &in_force))

@@ -17,7 +17,7 @@ pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
     let registry = Arc::clone(&balancer.registry);
     let revisions = balancer.revisions().earlier.iter().cloned().collect();
     let collected = spawn_blocking(move || {
-        let config = Arc::clone(&registry.snapshot().config);
+        let config = registry.snapshot().running_config();
         PreservedState {
             workers: Some(config.workers),
             admin_mode: config.admin.as_ref().map(|admin| admin.mode),
@@ -37,7 +37,7 @@ pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
 pub(crate) async fn apply(balancer: &Balancer, preserved: PreservedState) -> Vec<PoolName> {
     balancer.revisions().earlier = preserved.revisions.into();
     if let Some((text, file)) = preserved.config_text.zip(balancer.file.clone()) {
-        let config = Arc::clone(&balancer.registry.snapshot().config);
+        let config = balancer.registry.snapshot().running_config();
         let running = Arc::clone(&config);
         if let Ok(Some(replaced)) = spawn_blocking(move || replaced(&text, file, &running)).await {
             balancer.revisions().record(&replaced, &diff(&replaced, &config));

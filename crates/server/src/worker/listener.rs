@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_config::{Protocol, Tls, TlsVersion};
 use evenkeel_net::{Drain, Listener, SessionTickets, TlsServer, TlsServerConfig};
-use evenkeel_state::{ListenerView, Worker};
+use evenkeel_state::{ListenerCertificates, ListenerView, Worker};
 use evenkeel_types::{ListenerName, Reason};
 use evenkeel_udp::UdpListener;
 
@@ -17,8 +17,8 @@ pub(crate) struct WorkerListener {
     pub(crate) name: ListenerName,
     /// Signals its connections to drain.
     pub(crate) connections: Drain,
-    /// The protocol and the TLS settings last used, and the server made from both.
-    tls: RefCell<Option<(Protocol, TlsAcceptor)>>,
+    /// The protocol and the certificates last used, and the server made from both.
+    tls: RefCell<Option<(Protocol, Arc<ListenerCertificates>, TlsAcceptor)>>,
 }
 
 /// A listener's TLS settings, and the server made from them.
@@ -49,10 +49,11 @@ impl WorkerListener {
         tickets: &SessionTickets,
     ) -> Result<Option<TlsAcceptor>, Reason> {
         let Some(tls) = &view.config.tls else { return Ok(None) };
+        let certificates = view.certificates.as_ref().ok_or(Reason::Internal)?;
         let protocol = view.config.protocol();
-        if let Some((made_for, cached)) = self.tls.borrow().as_ref()
+        if let Some((made_for, made_from, cached)) = self.tls.borrow().as_ref()
             && *made_for == protocol
-            && Arc::ptr_eq(&cached.tls, tls)
+            && Arc::ptr_eq(made_from, certificates)
         {
             return Ok(Some(cached.clone()));
         }
@@ -62,11 +63,11 @@ impl WorkerListener {
             // Otherwise, a client that offers only HTTP/1.0 would be rejected.
             protocols.push("http/1.0");
         }
-        let authority = tls.clients.as_ref().map(|clients| &clients.authority);
-        let certificates = Arc::clone(&tls.certificates);
+        let authority = certificates.files.client_ca.as_ref().map(|content| &content.authority);
+        let resolver = Arc::clone(&certificates.resolver);
         let offer = TlsServerConfig {
             listener: self.name.as_str(),
-            certificates,
+            certificates: resolver,
             allow_tls12: tls.min_version == TlsVersion::V12,
             ciphers: &ciphers,
             protocols: &protocols,
@@ -77,7 +78,7 @@ impl WorkerListener {
         // Fails only if the system provides no random numbers.
         let secure =
             TlsAcceptor { tls: Arc::clone(tls), server: server.map_err(|_| Reason::Internal)? };
-        *self.tls.borrow_mut() = Some((protocol, secure.clone()));
+        *self.tls.borrow_mut() = Some((protocol, Arc::clone(certificates), secure.clone()));
         Ok(Some(secure))
     }
 }

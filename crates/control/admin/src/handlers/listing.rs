@@ -1,7 +1,5 @@
 //! The current state of the process, its listeners, pools and targets.
 
-use std::time::SystemTime;
-
 use axum::Json;
 use axum::extract::State;
 use evenkeel_admin_api::{Certificate, Listener, Pool, Status, Target, TargetState};
@@ -38,7 +36,7 @@ pub(crate) async fn certificates(
     State(app): SharedState,
     QueryParams(NoParams {}): QueryParams<NoParams>,
 ) -> Json<Vec<Certificate>> {
-    Json(crate::views::certificates::list(&app.registry.snapshot().config, SystemTime::now()))
+    Json(crate::views::certificates::list(&app.registry.snapshot()))
 }
 
 /// Every pool, in the order of the configuration.

@@ -1,7 +1,6 @@
 //! Counters of listeners.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
 use evenkeel_admin_api::Certificate;
 use evenkeel_state::{HandshakeCounters, ListenerView, Snapshot};
@@ -152,7 +151,7 @@ fn tls(text: &mut MetricsWriter, rows: &[Row<'_>]) {
 
 /// When certificates expire, and which of their files, or of the keys for tokens, are broken.
 pub(super) fn certificates(text: &mut MetricsWriter, snapshot: &Snapshot) {
-    let all = list(&snapshot.config, SystemTime::now());
+    let all = list(snapshot);
     let labels = |one: &Certificate| Labels::new().with("file", &one.file);
     let help = "Whole days until the certificate or its chain expires; negative if it has expired.";
     text.family("evenkeel_certificate_expires_days", MetricType::Gauge, help);

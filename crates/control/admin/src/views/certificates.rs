@@ -1,11 +1,11 @@
 //! TLS in the API: certificates by file, and handshakes by listener.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_admin_api as api;
-use evenkeel_config::{Cipher, Config, Tls};
-use evenkeel_state::{HandshakeCounters, ListenerView, uptime};
+use evenkeel_config::{Cipher, Tls};
+use evenkeel_state::{HandshakeCounters, ListenerView, Snapshot, unix_time, uptime};
 use evenkeel_tls::Certificate;
 use evenkeel_types::Reason;
 
@@ -27,25 +27,28 @@ const HANDSHAKE_FAILURES: [Reason; 7] = [
 
 /// Every file once, with the listeners and pools that use it. Broken ones come first, then those
 /// that expire soonest.
-pub(crate) fn list(config: &Config, now: SystemTime) -> Vec<api::Certificate> {
+pub(crate) fn list(snapshot: &Snapshot) -> Vec<api::Certificate> {
+    let now = unix_time();
     let mut by_file: BTreeMap<&str, api::Certificate> = BTreeMap::new();
-    for listener in &config.listeners {
-        for file in listener.tls.iter().flat_map(|tls| &tls.files) {
+    for listener in snapshot.certificates.listeners() {
+        let name = &listener.files.listener;
+        for file in listener.entries() {
             let shown = by_file.entry(&file.name).or_insert_with(|| {
                 certificate(&file.name, file.certificate.as_ref(), file.error.clone(), now)
             });
-            shown.listeners.push(listener.name.to_string());
+            shown.listeners.push(name.to_string());
         }
-        let clients = listener.tls.as_ref().and_then(|tls| tls.clients.as_ref());
-        if let Some(clients) = clients.filter(|clients| clients.error.is_some()) {
+        if let Some((clients, content)) = listener.files.clients()
+            && content.error.is_some()
+        {
             let shown = by_file
                 .entry(&clients.ca)
                 .or_insert_with(|| certificate(&clients.ca, None, None, now));
-            shown.fault.clone_from(&clients.error);
-            shown.listeners.push(listener.name.to_string());
+            shown.fault.clone_from(&content.error);
+            shown.listeners.push(name.to_string());
         }
     }
-    for pool in &config.pools {
+    for pool in &snapshot.config.pools {
         for (file, own) in pool.own_certificates() {
             let shown =
                 by_file.entry(file).or_insert_with(|| certificate(file, Some(own), None, now));
@@ -62,7 +65,7 @@ fn certificate(
     file: &str,
     known: Option<&Certificate>,
     error: Option<String>,
-    now: SystemTime,
+    now: i64,
 ) -> api::Certificate {
     let time = |seconds: i64| {
         rfc3339(UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))
@@ -74,17 +77,12 @@ fn certificate(
         kind: known.map(|known| known.kind().to_owned()).unwrap_or_default(),
         begins: known.map(|known| time(known.not_before())),
         ends: known.map(|known| time(known.chain_not_after())),
-        days_left: known.map(|known| (known.chain_not_after() - seconds(now)).div_euclid(DAY)),
+        days_left: known.map(|known| (known.chain_not_after() - now).div_euclid(DAY)),
         stapled: known.iter().any(|known| known.is_stapled()),
         listeners: Vec::new(),
         pools: Vec::new(),
         fault: error,
     }
-}
-
-fn seconds(now: SystemTime) -> i64 {
-    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    i64::try_from(now).unwrap_or(i64::MAX)
 }
 
 /// How often each cipher suite was negotiated; those that never were are left out.
@@ -113,7 +111,7 @@ pub(crate) fn listener(
     let recent = rates.of(view, uptime());
     api::ListenerTls {
         min_version: tls.min_version.as_str().to_owned(),
-        certificates: tls.certificates.all().len(),
+        certificates: view.certificates.as_ref().map_or(0, |known| known.resolver.all().len()),
         client_certificate: tls.clients.as_ref().map(|clients| clients.policy.as_str().to_owned()),
         handshakes: versions
             .into_iter()

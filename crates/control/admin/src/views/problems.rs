@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
-use evenkeel_config::{Action, Config, DiscoverySource, expiries};
-use evenkeel_state::{NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target};
+use evenkeel_config::{Action, Config, DiscoverySource};
+use evenkeel_state::{NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target, unix_time};
 use evenkeel_types::{PoolName, Reason};
 
 use crate::app::AppState;
@@ -25,7 +24,7 @@ impl AppState {
             found.discovery(pool);
         }
         found.listeners(snapshot);
-        found.certificates(&snapshot.config, SystemTime::now());
+        found.certificates(snapshot);
         found.file(&self.control.file_status());
         if let Some(directory) = self.registry.nodes().directory() {
             found.nodes(&directory);
@@ -147,8 +146,8 @@ impl Problems {
         }
     }
 
-    fn certificates(&mut self, config: &Config, now: SystemTime) {
-        for certificate in certificates::list(config, now) {
+    fn certificates(&mut self, snapshot: &Snapshot) {
+        for certificate in certificates::list(snapshot) {
             if let Some(fault) = &certificate.fault {
                 let file = certificate.file.as_str();
                 let fault = without_file(fault, file);
@@ -156,9 +155,8 @@ impl Problems {
                 self.add(Warning, ProblemKind::CertificateBroken, Some(file), &message);
             }
         }
-        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let now = i64::try_from(now).unwrap_or(i64::MAX);
-        let mut expiring = expiries(config, now);
+        let now = unix_time();
+        let mut expiring = snapshot.expiries(now);
         expiring.sort_by_key(|expiry| expiry.ends);
         for expiry in expiring {
             let (severity, kind) = if expiry.ends < now {

@@ -96,6 +96,7 @@ impl Default for Config {
             metrics: None,
             listeners: Vec::new(),
             pools: Vec::new(),
+            tls_files: Vec::new(),
             routers: Vec::new(),
         })
     }

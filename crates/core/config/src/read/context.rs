@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_tls::TrustStore;
 
+use crate::checked::TlsFiles;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::limits::{MAX_HINTS, MAX_PROBLEMS};
 use crate::source::Source;
@@ -14,6 +15,8 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) source: &'s dyn Source,
     /// A file could not be read, so missing names may be defined in it.
     pub(crate) is_incomplete: Cell<bool>,
+    /// The content of the files of the TLS listeners so far.
+    pub(crate) tls_files: RefCell<Vec<Arc<TlsFiles>>>,
     /// The authorities that the system trusts, read once for all pools.
     authorities: OnceCell<Result<Arc<TrustStore>, String>>,
     problems: DiagnosticList,
@@ -31,8 +34,8 @@ impl<'s> ReadContext<'s> {
     pub(crate) fn new(source: &'s dyn Source) -> Self {
         let problems = DiagnosticList::new(MAX_PROBLEMS);
         let hints = DiagnosticList::new(MAX_HINTS);
-        let (is_incomplete, authorities) = Default::default();
-        Self { source, is_incomplete, authorities, problems, hints }
+        let (is_incomplete, tls_files, authorities) = Default::default();
+        Self { source, is_incomplete, tls_files, authorities, problems, hints }
     }
 
     /// The authorities that the system trusts, or why there are none.

@@ -9,13 +9,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use evenkeel_config::{Config, Percentage};
+use evenkeel_config::{Config, ExpiryWarning, Percentage};
 use evenkeel_route::RouteTable;
 use evenkeel_telemetry::access_log::DropCounter;
 use evenkeel_types::{ListenerName, PoolName, WorkerId};
 
 use crate::admission::jwt::KeySet;
 use crate::admission::limits::RateLimiter;
+use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::{CachePadded, ListenerCounters};
 use crate::select::affinity_table::AffinityTables;
 use crate::select::dns_selection::DnsPools;
@@ -36,9 +37,22 @@ pub struct Snapshot {
     pub pools: HashMap<PoolName, Arc<Pool>>,
     /// The keys for tokens, in the order of the configuration.
     pub key_sets: Vec<Arc<KeySet>>,
+    /// The certificates of listeners.
+    pub certificates: CertificateStore,
 }
 
 impl Snapshot {
+    /// The configuration that a new one is compared with and replaces. It has the content of the
+    /// certificate files in use, which the new one keeps for files that are broken.
+    pub fn running_config(&self) -> Arc<Config> {
+        Arc::new(self.certificates.with_files(&self.config))
+    }
+
+    /// All certificates in use that expire soon. `now` is in seconds since 1970.
+    pub fn expiries(&self, now: i64) -> Vec<ExpiryWarning> {
+        evenkeel_config::expiries(self.certificates.entries(), &self.config, now)
+    }
+
     /// The state before the first snapshot.
     pub(crate) fn empty(config: Arc<Config>) -> Self {
         Self {
@@ -47,6 +61,7 @@ impl Snapshot {
             listeners: HashMap::new(),
             pools: HashMap::new(),
             key_sets: Vec::new(),
+            certificates: CertificateStore::default(),
         }
     }
 
@@ -72,6 +87,8 @@ pub struct ListenerView {
     pub mark: String,
     /// Counters that outlive the snapshot.
     pub live: Arc<ListenerLive>,
+    /// What its TLS handshakes use.
+    pub certificates: Option<Arc<ListenerCertificates>>,
     /// Finds the route of a request.
     pub table: Arc<RouteTable>,
     /// The pools behind the names of a DNS listener.

@@ -15,6 +15,7 @@ use super::agents::Vacancy;
 use super::membership::DiscoveredTargets;
 use super::primary::PrimarySelection;
 use super::{PoolState, RoutingState, TargetState};
+use crate::clock::unix_time;
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
 use crate::snapshot::pool::PoolLive;
@@ -22,7 +23,9 @@ use crate::snapshot::target::TargetLive;
 use crate::snapshot::view::ListenerLive;
 
 impl RoutingState {
-    pub(super) fn apply(&mut self, config: Arc<Config>, now: Duration) {
+    pub(super) fn apply(&mut self, mut config: Config, now: Duration) {
+        let loaded = std::mem::take(&mut config.tls_files);
+        self.certificates.apply(&config.listeners, loaded, unix_time());
         let mut old_pools = std::mem::take(&mut self.pools);
         for pool in &config.pools {
             let old = old_pools.remove(&pool.name);
@@ -36,7 +39,7 @@ impl RoutingState {
             self.listeners.insert(listener.name.clone(), live);
         }
         self.key_sets.apply(&config);
-        self.config = config;
+        self.config = Arc::new(config);
         if !old_pools.is_empty() || !self.agents.is_empty() {
             self.apply_endpoints(old_pools.into_values(), now);
         }

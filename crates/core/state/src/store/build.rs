@@ -65,6 +65,7 @@ impl RoutingState {
         let endpoints = endpoint_pools(&pools);
         let mut before = std::mem::take(&mut self.compiled);
         let mut listeners = HashMap::with_capacity(self.config.listeners.len());
+        let mut certificates = self.certificates.listeners().iter().peekable();
         for config in &self.config.listeners {
             let Some(live) = self.listeners.get(&config.name) else { continue };
             // Do not recompile thousands of routes because a target changed.
@@ -84,6 +85,9 @@ impl RoutingState {
                 Arc::new(ListenerView {
                     zones: zones
                         .and_then(|(dns, live)| DnsPools::new(dns, live, &pools, generation)),
+                    certificates: certificates
+                        .next_if(|next| next.files.listener == config.name)
+                        .cloned(),
                     tracing: self.config.tracing.as_ref().map(|tracing| tracing.sample),
                     ..build_listener(config, live, compiled, &pools, &endpoints, self.identity)
                 }),
@@ -95,6 +99,7 @@ impl RoutingState {
             listeners,
             pools,
             key_sets: self.key_sets.all(),
+            certificates: self.certificates.clone(),
         }
     }
 }
@@ -170,6 +175,7 @@ fn build_listener(
         live: Arc::clone(live),
         table: compiled.table,
         zones: None,
+        certificates: None,
         tokens: compiled.default.as_ref().and_then(|filters| filters.tokens.clone()),
         tenants: compiled.tenants,
         tracing: None,

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use evenkeel_config::Config;
 use evenkeel_health::Transition;
 use evenkeel_types::{IdMap, PoolName, Reason, TargetId};
 
+use crate::certificates::CertificateStore;
 use crate::events::EventKind;
 use crate::snapshot::pool::Pool;
 use crate::snapshot::target::{ErrorDetail, Target, TargetStatus};
@@ -100,8 +100,11 @@ pub(super) fn changes<'v>(
 }
 
 /// Every certificate file that was renewed or is broken.
-pub(super) fn certificates(before: &Config, after: &Config) -> impl Iterator<Item = PendingEvent> {
-    evenkeel_config::certificate_changes(before, after).into_iter().map(|news| {
+pub(super) fn certificates(
+    before: &CertificateStore,
+    after: &CertificateStore,
+) -> impl Iterator<Item = PendingEvent> {
+    evenkeel_config::certificate_changes(&before.files(), &after.files()).into_iter().map(|news| {
         let reason = if news.error.is_some() {
             Reason::CertificateBroken
         } else {

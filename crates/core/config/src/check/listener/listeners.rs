@@ -50,7 +50,7 @@ pub(crate) fn read(
     let max_connections = reader.number(LISTENER.max_connections);
     let backlog = reader.number(LISTENER.backlog);
     let defer_accept = reader.flag(LISTENER.defer_accept);
-    let tls = reader.has(LISTENER.tls).then(|| tls::read(reader, protocol).map(Arc::new));
+    let tls = reader.has(LISTENER.tls).then(|| tls::read(named, protocol));
     // Return early only here, once every key has been checked.
     let abort_on_close = reader.flag(LISTENER.abort_on_close);
     let agent = reader.has(LISTENER.agent).then(|| agent(named, protocol).map(Arc::new));

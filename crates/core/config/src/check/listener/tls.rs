@@ -3,20 +3,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use evenkeel_tls::Certificate;
+use evenkeel_tls::{Certificate, CertificateResolver};
+use evenkeel_types::ListenerName;
 use toml::de::DeValue;
 
 use crate::certificate_expiry::{SECONDS_PER_DAY, expiry};
 use crate::certificates::{
-    AuthorityMessage, KEPT_LAST_VALID_HINT, LoadedCertificate, authority, index, last_authority,
+    AuthorityMessage, KEPT_LAST_VALID_HINT, LoadedCertificate, authority, last_authority,
     last_valid, load_certificates, with_last_valid,
 };
 use crate::checked::{
-    CertificateFile, CertificateFiles, CertificateLocation, Cipher, ClientCertificates,
-    ClientPolicy, Listener, Protocol, Tls, TlsVersion,
+    CertificateEntry, CertificateFiles, CertificateLocation, Cipher, ClientCaEntry,
+    ClientCertificates, ClientPolicy, Listener, Protocol, Tls, TlsFiles, TlsVersion,
 };
 use crate::keys::{self, CERTIFICATE, LISTENER, TLS};
-use crate::read::{Item, Reader};
+use crate::read::{Item, NamedTable, Reader};
 
 type TlsReader<'a> = Reader<'a, keys::Tls>;
 
@@ -29,12 +30,12 @@ struct FileItems<'a> {
     key: Item<'a>,
 }
 
-/// Reads the table and the files that it names.
+/// Reads the table, and the files that it names into the context.
 pub(crate) fn read(
-    listener: &Reader<'_, keys::Listener>,
+    listener: &NamedTable<'_, keys::Listener>,
     protocol: Option<Protocol>,
-) -> Option<Tls> {
-    let reader = listener.table_or_defaults(LISTENER.tls);
+) -> Option<Arc<Tls>> {
+    let reader = listener.reader.table_or_defaults(LISTENER.tls);
     let source = reader.cx.source;
     let problems = reader.cx.count();
     let list = reader.required(TLS.certificates);
@@ -51,28 +52,26 @@ pub(crate) fn read(
         files.extend(with_last_valid(found.into_iter().map(|found| found.file).collect(), &last));
         locations.push(place);
     }
-    let certificates = Arc::new(index(&files, source.now()));
-    if let Some(list) =
-        list.filter(|_| certificates.all().is_empty() && reader.cx.count() == problems)
-    {
+    let certificates: Vec<_> = files.iter().filter_map(|file| file.certificate.as_ref()).collect();
+    if let Some(list) = list.filter(|_| certificates.is_empty() && reader.cx.count() == problems) {
         match files.iter().find_map(|file| file.error.clone()) {
             Some(error) => list.problem(error, Some("there is no other certificate".into())),
             None => list.problem("there is no certificate", Some("add at least one file".into())),
         }
     }
     let min_version = reader.word(TLS.min_version).unwrap_or(TlsVersion::V12);
-    let tls = Tls {
-        alpn: alpn(&reader, protocol),
-        min_version,
-        ciphers: ciphers(&reader, min_version, certificates.all()),
-        timeout: reader.duration(TLS.timeout),
-        max_handshakes: reader.number(TLS.max_handshakes),
-        clients: clients(&reader),
-        locations,
-        files,
-        certificates,
-    };
-    (reader.cx.count() == problems).then_some(tls)
+    let alpn = alpn(&reader, protocol);
+    let ciphers = ciphers(&reader, min_version, &certificates);
+    let timeout = reader.duration(TLS.timeout);
+    let max_handshakes = reader.number(TLS.max_handshakes);
+    let (clients, client_ca) = clients(&reader).unzip();
+    let name = ListenerName::new(listener.name).ok().filter(|_| reader.cx.count() == problems)?;
+    let tls =
+        Arc::new(Tls { alpn, locations, min_version, ciphers, timeout, max_handshakes, clients });
+    let files =
+        TlsFiles { listener: name, settings: Arc::clone(&tls), certificates: files, client_ca };
+    reader.cx.tls_files.borrow_mut().push(Arc::new(files));
+    Some(tls)
 }
 
 /// Reports what is wrong with a certificate file. If its last valid content is in use, that must
@@ -81,7 +80,7 @@ fn report(
     items: &FileItems<'_>,
     location: &CertificateLocation,
     found: &LoadedCertificate,
-    last: &[CertificateFile],
+    last: &[CertificateEntry],
 ) {
     let LoadedCertificate { file, advice, .. } = found;
     let item = if found.is_key_broken { &items.key } else { &items.cert };
@@ -154,7 +153,7 @@ fn location<'a>(item: &Item<'a>, title: &str) -> Option<(CertificateLocation, Fi
 fn ciphers(
     reader: &TlsReader<'_>,
     min_version: TlsVersion,
-    certificates: &[Certificate],
+    certificates: &[&Certificate],
 ) -> Vec<Cipher> {
     let ciphers: Vec<Cipher> = reader.entries(TLS.ciphers).iter().filter_map(Item::word).collect();
     let is_usable =
@@ -172,7 +171,8 @@ fn ciphers(
         cipher.version() == TlsVersion::V13
             || cipher.as_str().contains("_RSA_") == (certificate.kind() == "rsa")
     };
-    let is_shown = |certificate| ciphers.iter().any(|cipher| fits(cipher, certificate));
+    let is_shown =
+        |certificate: &&Certificate| ciphers.iter().any(|cipher| fits(cipher, certificate));
     if ciphers.iter().any(is_usable)
         && !certificates.is_empty()
         && !certificates.iter().any(is_shown)
@@ -189,10 +189,15 @@ fn ciphers(
 
 /// Hints at hosts of routes for which clients would get a certificate with another name.
 pub(crate) fn hint_uncovered(reader: &Reader<'_, keys::Listener>, listener: &Listener) {
-    let Some(tls) = &listener.tls else { return };
+    let all_files = reader.cx.tls_files.borrow();
+    let Some(files) = all_files.last().filter(|files| files.listener == listener.name) else {
+        return;
+    };
+    let usable = files.certificates.iter().filter_map(|file| file.certificate.clone());
+    let resolver = CertificateResolver::new(usable.collect(), None);
     let hosts = listener.routes().iter().filter_map(|route| route.when.host.as_ref()?.exact());
     let uncovered: BTreeSet<_> =
-        hosts.filter(|host| !tls.certificates.covers(host.trim_matches(['[', ']']))).collect();
+        hosts.filter(|host| !resolver.covers(host.trim_matches(['[', ']']))).collect();
     let Some(first) = uncovered.first() else { return };
     let message = match uncovered.len() - 1 {
         0 => format!("there is a route for {first}, but no certificate"),
@@ -203,7 +208,7 @@ pub(crate) fn hint_uncovered(reader: &Reader<'_, keys::Listener>, listener: &Lis
     reader.cx.hint(&reader.key_position(LISTENER.tls), message, advice);
 }
 
-fn clients(reader: &TlsReader<'_>) -> Option<ClientCertificates> {
+fn clients(reader: &TlsReader<'_>) -> Option<(ClientCertificates, ClientCaEntry)> {
     let lists = reader.entries(TLS.client_crl);
     let crl: Vec<String> = lists.iter().filter_map(Item::text).map(str::to_owned).collect();
     let policy = reader.word(TLS.client_certificate);
@@ -257,7 +262,7 @@ fn clients(reader: &TlsReader<'_>) -> Option<ClientCertificates> {
             "it is still used; replace it",
         );
     }
-    Some(ClientCertificates { ca, crl, policy, is_forwarded, authority, error })
+    Some((ClientCertificates { ca, crl, policy, is_forwarded }, ClientCaEntry { authority, error }))
 }
 
 /// Adds a hint for each note about a PEM file.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_tls::{Certificate, CertificateResolver, ClientCa};
+use evenkeel_tls::{Certificate, ClientCa};
+use evenkeel_types::ListenerName;
 
 /// `[listener.NAME.tls]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,10 +13,6 @@ pub struct Tls {
     pub alpn: Vec<String>,
     /// Where the certificates are, as configured.
     pub locations: Vec<CertificateLocation>,
-    /// The files found there.
-    pub files: Vec<CertificateFile>,
-    /// The usable certificates, by host name.
-    pub certificates: Arc<CertificateResolver>,
     /// The oldest TLS version allowed.
     pub min_version: TlsVersion,
     /// The allowed cipher suites; empty: all that are safe.
@@ -46,15 +43,37 @@ pub struct CertificateFiles {
     pub key: Option<String>,
 }
 
-/// A file that contains, or should contain, a certificate.
+/// The content of the files that a listener's TLS settings name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CertificateFile {
-    /// Its path, relative to the configuration's folder.
+pub struct TlsFiles {
+    /// The listener.
+    pub listener: ListenerName,
+    /// Its settings.
+    pub settings: Arc<Tls>,
+    /// The files found at its locations.
+    pub certificates: Vec<CertificateEntry>,
+    /// What verifies clients; set if the settings request client certificates.
+    pub client_ca: Option<ClientCaEntry>,
+}
+
+/// A certificate under a name, whose content may be replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateEntry {
+    /// The path of its file, relative to the configuration's folder.
     pub name: String,
-    /// The certificate in use. If the file is broken, this is its last good content; `None` if
-    /// there never was any.
+    /// The certificate in use. If the content is broken, this is the last good one; `None` if there
+    /// never was any.
     pub certificate: Option<Certificate>,
-    /// What is currently wrong with it, in one sentence that names the file.
+    /// What is currently wrong with it, in one sentence that names it.
+    pub error: Option<String>,
+}
+
+/// The content of `client_ca` and `client_crl`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientCaEntry {
+    /// The verifier made from these files, or from their last good content if one is broken.
+    pub authority: ClientCa,
+    /// What is currently wrong with them, in one sentence that names the file.
     pub error: Option<String>,
 }
 
@@ -69,10 +88,6 @@ pub struct ClientCertificates {
     pub policy: ClientPolicy,
     /// Forward the whole certificate to targets.
     pub is_forwarded: bool,
-    /// The verifier made from these files, or from their last good content if one is broken.
-    pub authority: ClientCa,
-    /// What is currently wrong with them, in one sentence that names the file.
-    pub error: Option<String>,
 }
 
 /// Whether a client needs a certificate. If it presents one, that is always verified.

@@ -8,11 +8,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_types::BindAddr;
+use evenkeel_types::{BindAddr, ListenerName};
 
 use crate::checked::extension::Extensions;
 use crate::checked::{
-    AffinitySyncConfig, Listener, MetricsExport, Pool, Privileges, Tracing, VirtualRouter,
+    AffinitySyncConfig, Listener, MetricsExport, Pool, Privileges, TlsFiles, Tracing, VirtualRouter,
 };
 
 /// A complete and valid configuration.
@@ -51,6 +51,9 @@ pub struct Config {
     pub metrics: Option<Arc<MetricsExport>>,
     /// In the order of the configuration. Names are unique.
     pub listeners: Vec<Arc<Listener>>,
+    /// What was read from the files of each TLS listener, in the same order. Applying the
+    /// configuration moves it to the certificate store, so it is empty in a snapshot.
+    pub tls_files: Vec<Arc<TlsFiles>>,
     /// In the order of the configuration. Names are unique.
     pub pools: Vec<Arc<Pool>>,
     /// In the order of the configuration. Names are unique.
@@ -68,6 +71,11 @@ impl Config {
     /// The listener with this name.
     pub fn listener(&self, name: &str) -> Option<&Arc<Listener>> {
         self.listeners.iter().find(|l| l.name.as_str() == name)
+    }
+
+    /// What was read from the files of this listener.
+    pub(crate) fn tls_files_of(&self, listener: &ListenerName) -> Option<&TlsFiles> {
+        self.tls_files.iter().find(|files| files.listener == *listener).map(Arc::as_ref)
     }
 }
 
