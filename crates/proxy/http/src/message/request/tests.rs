@@ -120,7 +120,9 @@ fn forwards_all_but_hop_by_hop_headers() {
             "OPTIONS / HTTP/1.1\r\nhost: api.example\r\nmax-forwards: 2\r\n[forwarded]\r\n",
         ),
     ] {
-        let sent = read(input).unwrap().outgoing.to_string();
+        let request = read(input).unwrap();
+        let body = request.body.as_deref().map(|body| str::from_utf8(body).unwrap());
+        let sent = format!("{}{}", *request.outgoing, body.unwrap_or_default());
         let (before, rest) = sent.split_once("X-Forwarded-For: ").unwrap();
         let (forwarded, after) =
             rest.split_once("Forwarded: for=192.0.2.7;host=api.example;proto=http;by=_ek").unwrap();
