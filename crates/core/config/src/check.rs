@@ -1,16 +1,14 @@
 //! Checks the parsed files and builds a [`Config`].
 
-mod cluster;
 mod extension;
-mod listener;
-mod pool;
+pub(crate) mod listener;
+pub(crate) mod pool;
 mod process;
-mod route;
+pub(crate) mod route;
 pub use route::jwks_redirect::redirected_url;
 pub use route::labels::conditions_text;
 mod defaults;
 mod networks;
-mod secret;
 mod total_limits;
 
 use std::collections::HashMap;
@@ -22,18 +20,12 @@ use toml::de::DeTable;
 use crate::checked::Config;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::keys::{self, Key, NamedTables, TOP, Table};
-use crate::read::{NamedTable, ReadContext, Reader};
+use crate::read::{NamedSection, NamedTable, ReadContext, Reader};
+use crate::sections::{cluster, secret};
 
 pub(crate) use listener::listeners::{idle_timeout, udp_settings};
 pub(crate) use pool::pool_tls::{Schemes, all_authorities, table as pool_tls_table};
 pub(crate) use pool::pools::target;
-
-/// A named table: its value, if it is valid, and the position of its name.
-pub(crate) struct NamedSection<'a, V> {
-    pub(crate) name: &'a str,
-    pub(crate) position: Position,
-    pub(crate) value: Option<V>,
-}
 
 /// Reads the top-level table of one file.
 type TopReader<'a> = Reader<'a, keys::Top>;
@@ -60,13 +52,15 @@ pub(crate) fn config<'a>(
     let listeners = named(cx, &tops, TOP.listener, |named| {
         listener::listeners::read(named, &mut uses, &mut binds)
     });
-    let routers = named(cx, &tops, TOP.vrrp, |named| cluster::vrrp::read(named, &mut uses));
-    let sync = cluster::affinity_sync::read(file_setting(&tops, first, TOP.sync), &mut binds)
-        .map(Arc::new);
+    let routers = named(cx, &tops, TOP.vrrp, |named| {
+        crate::VirtualRouter::read(&named.reader, named.name(evenkeel_types::RouterName::new))
+    });
+    let sync = file_setting(&tops, first, TOP.sync).get(TOP.sync);
     cluster::vrrp::check(cx, &routers);
     listener::dsr::check(cx, &pools, &listeners, &routers);
-    let cluster =
-        cluster::node::read(file_setting(&tops, first, TOP.cluster), &listeners, &mut binds);
+    let cluster = cluster::node::read(file_setting(&tops, first, TOP.cluster), &listeners);
+    uses.append(&mut cx.pool_references.take());
+    binds.append(&mut cx.binds.take());
     total_limits::check(cx, &pools, &listeners);
     listener::tunnel::check(cx, &pools, &listeners, &mut uses);
     pool::pool_references::check(cx, &tops, &pools, &uses);
@@ -82,14 +76,14 @@ pub(crate) fn config<'a>(
         extensions: cx.source.extensions().cloned().unwrap_or_default(),
         cluster,
         workers: process::top_level::workers(file_setting(&tops, first, TOP.workers)),
-        privileges: process::privileges::read(file_setting(&tops, first, TOP.privileges)),
+        privileges: file_setting(&tops, first, TOP.privileges).get(TOP.privileges),
         sync,
         grace: file_setting(&tops, first, TOP.grace).duration(TOP.grace),
         upgrade_grace: file_setting(&tops, first, TOP.upgrade_grace).duration(TOP.upgrade_grace),
         pid_file: file_setting(&tops, first, TOP.pid_file).plain(TOP.pid_file).map(Into::into),
         state_dir: file_setting(&tops, first, TOP.state_dir).plain(TOP.state_dir).map(Into::into),
         watch: file_setting(&tops, first, TOP.watch).flag(TOP.watch),
-        resolver: process::top_level::resolver(file_setting(&tops, first, TOP.resolver)),
+        resolver: file_setting(&tops, first, TOP.resolver).get(TOP.resolver),
         access_log: process::top_level::access_log(file_setting(&tops, first, TOP.access_log)),
         log: process::top_level::log(file_setting(&tops, first, TOP.log)),
         tracing: process::telemetry::tracing(file_setting(&tops, first, TOP.tracing)),

@@ -1,15 +1,17 @@
 //! The checked configuration: complete and valid, with every default filled in, and without serde.
 
-mod cluster;
 mod extension;
 mod listener;
 mod pool;
 mod process;
 mod route;
 
-pub use cluster::affinity_sync::*;
-pub use cluster::node::*;
-pub use cluster::vrrp::*;
+pub use crate::sections::cluster::affinity_sync::*;
+pub use crate::sections::cluster::node::*;
+pub use crate::sections::cluster::vrrp::*;
+pub use crate::sections::process::privileges::*;
+pub use crate::sections::process::resolver::*;
+pub use crate::sections::secret::{Secret, SecretSource};
 pub use extension::*;
 pub use listener::dns::*;
 pub use listener::dsr::*;
@@ -21,7 +23,6 @@ pub use pool::discovery::*;
 pub use pool::dns_types::*;
 pub use pool::health::*;
 pub use pool::pools::*;
-pub use process::privileges::*;
 pub use process::telemetry::*;
 pub use process::top_level::*;
 pub use route::access_control::*;

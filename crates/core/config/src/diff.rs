@@ -120,8 +120,8 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
         |r| r.name.as_str(),
         |pair| match pair {
             (Some(old), Some(new)) => {
-                let old = [key_values::vrrp(old)];
-                let wanted = [key_values::vrrp(new)];
+                let old = old.tables();
+                let wanted = new.tables();
                 changes
                     .about(ChangeSubject::Router(new.name.clone()))
                     .compare_tables(&old, &wanted, &wanted, 2);

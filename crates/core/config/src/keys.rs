@@ -6,24 +6,22 @@
 //! key, one of another table, or a number read as a duration does not compile. A test of `load`
 //! ensures that every key is read.
 
-mod cluster;
-mod definition;
 mod keyword;
 mod listener;
 mod pool;
 mod process;
 mod route;
-mod secret;
-mod table_macro;
-mod value_spec;
 
-pub(crate) use cluster::affinity_sync::*;
-pub(crate) use cluster::node::*;
-pub(crate) use cluster::vrrp::*;
-pub(crate) use definition::{
+pub(crate) use crate::schema::definition::{
     DefaultValue, KeyDefinition, RATIONALE_MARKER, Section, Table, ValueKind, quoted,
 };
-pub(crate) use keyword::{CheckKind, Keyword, ProxyMode};
+pub(crate) use crate::schema::keyword::Keyword;
+pub(crate) use crate::schema::table::Key;
+pub(crate) use crate::schema::value_spec::{
+    List, Map, NamedTables, SubTable, SwitchTable, TableArray, Text, UnsignedInt,
+};
+pub(crate) use crate::sections::secret::{SECRET, SecretKeys as Secret};
+pub(crate) use keyword::{CheckKind, ProxyMode};
 pub(crate) use listener::dns::*;
 pub(crate) use listener::dsr::*;
 pub(crate) use listener::listeners::*;
@@ -31,7 +29,6 @@ pub(crate) use listener::tunnel::*;
 pub(crate) use pool::discovery::*;
 pub(crate) use pool::health::*;
 pub(crate) use pool::pools::*;
-pub(crate) use process::privileges::*;
 pub(crate) use process::telemetry::*;
 pub(crate) use process::top_level::*;
 pub(crate) use route::access_control::*;
@@ -39,11 +36,6 @@ pub(crate) use route::compress::*;
 pub(crate) use route::jwt::*;
 pub(crate) use route::routes::*;
 pub(crate) use route::subrequests::*;
-pub(crate) use secret::*;
-pub(crate) use table_macro::Key;
-pub(crate) use value_spec::{
-    List, Map, NamedTables, SubTable, SwitchTable, TableArray, Text, UnsignedInt,
-};
 
 /// All sections, parents before children, in the order of the manual. One that several tables have
 /// appears once.

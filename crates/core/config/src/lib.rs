@@ -24,6 +24,8 @@ mod load;
 mod output;
 mod read;
 mod restart;
+mod schema;
+mod sections;
 mod source;
 mod target_list;
 mod values;

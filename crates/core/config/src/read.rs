@@ -7,6 +7,6 @@ mod misplaced_key;
 mod reader;
 mod values;
 
-pub(crate) use context::ReadContext;
+pub(crate) use context::{Bind, PoolReference, ReadContext};
 pub(crate) use item::Item;
-pub(crate) use reader::{NamedTable, Reader};
+pub(crate) use reader::{NamedSection, NamedTable, Reader};

@@ -32,13 +32,6 @@ impl Default for Admin {
     }
 }
 
-impl Default for Resolver {
-    /// As without the table `[resolver]`.
-    fn default() -> Self {
-        from_defaults(top_level::read_resolver)
-    }
-}
-
 impl Default for Log {
     /// As without the table `[log]`.
     fn default() -> Self {

@@ -1,43 +1,11 @@
-//! Keywords: the values of keys that accept one of a fixed set of strings.
-
-use evenkeel_auth::jwt;
-use evenkeel_balance::Algorithm;
-use evenkeel_http1::GrpcStatus;
-use evenkeel_types::ProxyVersion;
+//! The keywords of tables in `keys`.
 
 use crate::checked::{
     Cipher, ClientPolicy, DnsCode, DnsRecord, FlowKeyMode, LineFormat, LogField, LogFormat,
-    LogLevel, LogTime, OnDown, OnFilterError, OnNxdomain, PathForm, PoolProtocol, Protocol,
-    ProxyHeaderMode, ReplicationRole, ReplyPort, TlsVersion,
+    LogLevel, LogTime, OnDown, OnFilterError, PathForm, PoolProtocol, Protocol, ProxyHeaderMode,
+    ReplicationRole, ReplyPort, TlsVersion,
 };
-
-/// The type of a key whose value is one of several keywords.
-pub(crate) trait Keyword: Copy + 'static {
-    /// In the order of the manual.
-    const ALL: &'static [Self];
-
-    fn as_str(self) -> &'static str;
-}
-
-pub(super) fn keywords<W: Keyword>() -> Vec<&'static str> {
-    W::ALL.iter().map(|word| word.as_str()).collect()
-}
-
-impl Keyword for Algorithm {
-    const ALL: &'static [Self] = Self::ALL;
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl Keyword for jwt::Algorithm {
-    const ALL: &'static [Self] = Self::ALL;
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
-    }
-}
+use crate::schema::keyword::Keyword;
 
 impl Keyword for Protocol {
     const ALL: &'static [Self] =
@@ -93,17 +61,6 @@ impl Keyword for ClientPolicy {
 
     fn as_str(self) -> &'static str {
         self.as_str()
-    }
-}
-
-impl Keyword for OnNxdomain {
-    const ALL: &'static [Self] = &[Self::Keep, Self::Drop];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Keep => "keep",
-            Self::Drop => "drop",
-        }
     }
 }
 
@@ -200,14 +157,6 @@ impl Keyword for OnFilterError {
             Self::Reject => "refuse",
             Self::Pass => "pass",
         }
-    }
-}
-
-impl Keyword for GrpcStatus {
-    const ALL: &'static [Self] = Self::ALL;
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
     }
 }
 
@@ -312,13 +261,5 @@ impl Keyword for ProxyMode {
             Self::Accept => "accept",
             Self::Require => "require",
         }
-    }
-}
-
-impl Keyword for ProxyVersion {
-    const ALL: &'static [Self] = &[Self::V1, Self::V2];
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
     }
 }

@@ -27,7 +27,7 @@ pub fn to_toml(config: &Config) -> String {
         }
     }
     for router in &config.routers {
-        write_block(&mut out, &key_values::vrrp(router), "");
+        router.tables().iter().for_each(|block| write_block(&mut out, block, ""));
     }
     out
 }

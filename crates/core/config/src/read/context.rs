@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
 use evenkeel_tls::TrustStore;
+use evenkeel_types::BindAddr;
 
 use crate::checked::TlsFiles;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
@@ -19,8 +20,31 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) tls_files: RefCell<Vec<Arc<TlsFiles>>>,
     /// The authorities that the system trusts, read once for all pools.
     authorities: OnceCell<Result<Arc<TrustStore>, String>>,
+    /// The pools that were named so far, for the checks across tables.
+    pub(crate) pool_references: RefCell<Vec<PoolReference>>,
+    /// The addresses to listen on so far, for the checks across tables.
+    pub(crate) binds: RefCell<Vec<Bind>>,
     problems: DiagnosticList,
     hints: DiagnosticList,
+}
+
+/// Where a pool's name is used.
+pub(crate) struct PoolReference {
+    pub(crate) name: String,
+    pub(crate) position: Position,
+}
+
+/// A listen address and its owner.
+pub(crate) struct Bind {
+    pub(crate) address: BindAddr,
+    /// UDP and TCP ports are independent.
+    pub(crate) is_udp: bool,
+    /// Only listeners bind a virtual address with `IP_FREEBIND`.
+    pub(crate) is_listener: bool,
+    /// For example `listener "web"`.
+    pub(crate) owner: String,
+    /// `None` if the address is a default.
+    pub(crate) position: Option<Position>,
 }
 
 /// As many findings as will be displayed; further ones are only counted.
@@ -34,8 +58,34 @@ impl<'s> ReadContext<'s> {
     pub(crate) fn new(source: &'s dyn Source) -> Self {
         let problems = DiagnosticList::new(MAX_PROBLEMS);
         let hints = DiagnosticList::new(MAX_HINTS);
-        let (is_incomplete, tls_files, authorities) = Default::default();
-        Self { source, is_incomplete, tls_files, authorities, problems, hints }
+        let (is_incomplete, tls_files, authorities, pool_references, binds) = Default::default();
+        Self {
+            source,
+            is_incomplete,
+            tls_files,
+            authorities,
+            pool_references,
+            binds,
+            problems,
+            hints,
+        }
+    }
+
+    /// Records that the pool `name` must exist.
+    pub(crate) fn refer_to_pool(&self, name: &str, position: &Position) {
+        let reference = PoolReference { name: name.to_owned(), position: position.clone() };
+        self.pool_references.borrow_mut().push(reference);
+    }
+
+    /// Records a TCP address that `owner`, which is not a listener, listens on.
+    pub(crate) fn reserve(&self, address: &BindAddr, owner: &str, position: Option<Position>) {
+        self.binds.borrow_mut().push(Bind {
+            address: address.clone(),
+            is_udp: false,
+            is_listener: false,
+            owner: owner.to_owned(),
+            position,
+        });
     }
 
     /// The authorities that the system trusts, or why there are none.

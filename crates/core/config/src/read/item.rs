@@ -22,8 +22,8 @@ pub(crate) struct Item<'a> {
     pub(crate) position: Position,
     /// The name of its key, or of the list that it is in.
     pub(super) name: &'a str,
-    pub(super) kind: &'static ValueKind,
-    pub(super) is_entry: bool,
+    pub(crate) kind: &'static ValueKind,
+    pub(crate) is_entry: bool,
     pub(crate) value: &'a DeValue<'a>,
 }
 
@@ -73,7 +73,7 @@ impl<'a> Item<'a> {
         Some(text)
     }
 
-    pub(super) fn limited_text(&self) -> Option<&'a str> {
+    pub(crate) fn limited_text(&self) -> Option<&'a str> {
         let text = self.text()?;
         let (ValueKind::Text { max, .. } | ValueKind::MultilineText { max }) = self.kind else {
             return Some(text);
@@ -83,6 +83,18 @@ impl<'a> Item<'a> {
                 format!("`{}` is too long", self.name),
                 Some(format!("it can have at most {max} bytes")),
             );
+            return None;
+        }
+        Some(text)
+    }
+
+    /// A text that must not be empty: the name of a file, a variable or a host.
+    pub(crate) fn plain(&self) -> Option<&'a str> {
+        let text = self.limited_text()?;
+        if text.is_empty() {
+            let name = self.name;
+            let advice = format!("remove `{name}`, or write {}", self.kind.expects());
+            self.problem(format!("`{name}` is empty"), Some(advice));
             return None;
         }
         Some(text)
@@ -181,11 +193,11 @@ impl<'a> Item<'a> {
         }
     }
 
-    pub(super) fn flag(&self) -> Option<bool> {
+    pub(crate) fn flag(&self) -> Option<bool> {
         if let DeValue::Boolean(value) = self.value { Some(*value) } else { self.mismatch() }
     }
 
-    pub(super) fn duration(&self) -> Option<Duration> {
+    pub(crate) fn duration(&self) -> Option<Duration> {
         let ValueKind::Duration { min, max, zero } = self.kind else { return None };
         let value = self.read(units::duration)?;
         if value.is_zero() && zero.is_some() || (*min..=*max).contains(&value) {

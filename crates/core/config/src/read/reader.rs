@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 use std::ops::Range;
 
+use evenkeel_types::NameError;
 use toml::de::{DeTable, DeValue};
 
 use super::{Item, ReadContext};
@@ -27,6 +28,24 @@ pub(crate) struct NamedTable<'a, T> {
     /// The position of its name.
     pub(crate) position: Position,
     pub(crate) reader: Reader<'a, T>,
+}
+
+/// A named table: its value, if it is valid, and the position of its name.
+pub(crate) struct NamedSection<'a, V> {
+    pub(crate) name: &'a str,
+    pub(crate) position: Position,
+    pub(crate) value: Option<V>,
+}
+
+impl<T> NamedTable<'_, T> {
+    /// Its name, as `new` checks it.
+    pub(crate) fn name<N>(&self, new: impl Fn(&str) -> Result<N, NameError>) -> Option<N> {
+        let report = |error| {
+            let message = format!("{:?} cannot be a name: {error}", self.name);
+            self.reader.cx.problem(&self.position, message, None);
+        };
+        new(self.name).map_err(report).ok()
+    }
 }
 
 impl<'a, T: Table> Reader<'a, T> {

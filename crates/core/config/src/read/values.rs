@@ -10,10 +10,10 @@ use super::reader::title_within;
 use super::{Item, NamedTable, Reader};
 use crate::diagnostics::problem::Position;
 use crate::keys::{
-    DefaultValue, Key, Keyword, List, Map, NamedTables, SubTable, SwitchTable, Table, TableArray,
-    Text, UnsignedInt,
+    DefaultValue, Key, Keyword, Map, NamedTables, Table, TableArray, Text, UnsignedInt,
 };
 use crate::limits::MAX_ENTRIES;
+use crate::schema::value_spec::Holds;
 
 impl<'a, T: Table> Reader<'a, T> {
     pub(crate) fn flag(&self, key: Key<T, bool>) -> bool {
@@ -73,16 +73,8 @@ impl<'a, T: Table> Reader<'a, T> {
     }
 
     /// A text that must not be empty: the name of a file, a variable or a host.
-    pub(crate) fn plain(&self, key: Key<T, Text>) -> Option<&'a str> {
-        let text = self.text(key)?;
-        if text.is_empty() {
-            let name = key.name();
-            let expected = key.definition.kind.expects();
-            let advice = format!("remove `{name}`, or write {expected}");
-            self.item(key)?.problem(format!("`{name}` is empty"), Some(advice));
-            return None;
-        }
-        Some(text)
+    pub(crate) fn plain<V>(&self, key: Key<T, V>) -> Option<&'a str> {
+        self.item(key).map_or(key.definition.default_value.text(), |item| item.plain())
     }
 
     /// A value with a syntax of its own.
@@ -91,8 +83,13 @@ impl<'a, T: Table> Reader<'a, T> {
     }
 
     /// The entries of a list; empty if it is missing.
-    pub(crate) fn entries(&self, key: Key<T, List>) -> Vec<Item<'a>> {
+    pub(crate) fn entries<V>(&self, key: Key<T, V>) -> Vec<Item<'a>> {
         self.item(key).map(|item| item.entries()).unwrap_or_default()
+    }
+
+    /// Whether a list is set and not empty. Reports nothing.
+    pub(crate) fn has_entries<V>(&self, key: Key<T, V>) -> bool {
+        self.item(key).is_some_and(|list| list.value.as_array().is_none_or(|all| !all.is_empty()))
     }
 
     /// The names and texts of a map, sorted by position.
@@ -123,17 +120,23 @@ impl<'a, T: Table> Reader<'a, T> {
     }
 
     /// An inner table, if it is present.
-    pub(crate) fn table<U: Table>(&self, key: Key<T, SubTable<U>>) -> Option<Reader<'a, U>> {
+    pub(crate) fn table<V: Holds<One: Table>>(&self, key: Key<T, V>) -> Option<Reader<'a, V::One>> {
         self.item(key)?.table(self.title_of(key.name()))
     }
 
     /// An inner table, or its defaults.
-    pub(crate) fn table_or_defaults<U: Table>(&self, key: Key<T, SubTable<U>>) -> Reader<'a, U> {
+    pub(crate) fn table_or_defaults<V: Holds<One: Table>>(
+        &self,
+        key: Key<T, V>,
+    ) -> Reader<'a, V::One> {
         self.table(key).unwrap_or_else(|| Reader::absent(self.cx))
     }
 
     /// A table that can also be `true` or `false`; `None`: off.
-    pub(crate) fn switched<U: Table>(&self, key: Key<T, SwitchTable<U>>) -> Option<Reader<'a, U>> {
+    pub(crate) fn switched<V: Holds<One: Table>>(
+        &self,
+        key: Key<T, V>,
+    ) -> Option<Reader<'a, V::One>> {
         let Some(item) = self.item(key) else {
             return (key.definition.default_value == DefaultValue::Flag(true))
                 .then(|| Reader::absent(self.cx));

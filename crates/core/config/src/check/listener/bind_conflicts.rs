@@ -8,21 +8,9 @@ use evenkeel_types::BindAddr;
 
 use crate::check::{NamedSection, hint_unless_local_address};
 use crate::checked::VirtualRouter;
-use crate::diagnostics::problem::{PendingDiagnostic, Position};
+use crate::diagnostics::problem::PendingDiagnostic;
+pub(crate) use crate::read::Bind;
 use crate::read::ReadContext;
-
-/// A listen address and its owner.
-pub(crate) struct Bind {
-    pub(crate) address: BindAddr,
-    /// UDP and TCP ports are independent.
-    pub(crate) is_udp: bool,
-    /// Only listeners bind a virtual address with `IP_FREEBIND`.
-    pub(crate) is_listener: bool,
-    /// For example `listener "web"`.
-    pub(crate) owner: String,
-    /// `None` if the address is a default.
-    pub(crate) position: Option<Position>,
-}
 
 /// Reports each address that overlaps an earlier one. Otherwise `bind` would fail as if another
 /// process were using the address.

@@ -10,7 +10,7 @@ use toml::de::DeValue;
 use crate::check::extension;
 use crate::check::pool::health_tls::{TLS_CHECKS, own_tls};
 use crate::check::pool::udp_health::{self, expects_only};
-use crate::check::secret::password;
+use crate::check::secret;
 use crate::checked::{Check, HealthCheck, HttpCheck, Login, ProbeSpec, ReplicationRole};
 use crate::keys::{self, CheckKind, DefaultValue, EXPECT, HEALTH, Key, Keyword, POOL, quoted};
 use crate::read::{Item, Reader};
@@ -136,7 +136,8 @@ fn probe(
 }
 
 fn login(reader: &HealthReader<'_>) -> Login {
-    let (password, password_from) = password(reader, HEALTH.password, "PROBE_PASSWORD").unzip();
+    let (password, password_from) =
+        secret::read(reader, HEALTH.password, "PROBE_PASSWORD", secret::password).unzip();
     Login { user: reader.plain(HEALTH.user).map(str::to_owned), password, password_from }
 }
 

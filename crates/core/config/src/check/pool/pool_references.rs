@@ -6,16 +6,10 @@ use evenkeel_types::PoolName;
 
 use crate::check::{NamedSection, TopReader};
 use crate::checked::Pool;
-use crate::diagnostics::problem::Position;
 use crate::diagnostics::suggest::nearest;
 use crate::keys::{Key, Table, Text};
+pub(crate) use crate::read::PoolReference;
 use crate::read::{ReadContext, Reader};
-
-/// Where a pool's name is used.
-pub(crate) struct PoolReference {
-    pub(crate) name: String,
-    pub(crate) position: Position,
-}
 
 /// The pool that a listener or a route names. Whether it exists is checked at the end.
 pub(crate) fn pool_name<T: Table>(

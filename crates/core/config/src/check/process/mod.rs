@@ -1,5 +1,4 @@
 //! Process-wide settings: top-level keys, privileges and telemetry.
 
-pub(crate) mod privileges;
 pub(crate) mod telemetry;
 pub(crate) mod top_level;

@@ -1,6 +1,6 @@
 //! The top level of the file and its small tables.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 
@@ -11,11 +11,10 @@ use crate::check::TopReader;
 use crate::check::listener::bind_conflicts::Bind;
 use crate::check::secret::token;
 use crate::checked::{
-    AccessLog, Admin, FileMode, Log, LogFormat, LogHeader, LogLevel, LogTime, OnNxdomain, Resolver,
-    WorkerCount,
+    AccessLog, Admin, FileMode, Log, LogFormat, LogHeader, LogLevel, LogTime, WorkerCount,
 };
 use crate::diagnostics::problem::PendingDiagnostic;
-use crate::keys::{self, ACCESS_LOG, ADMIN, Key, LOG, RESOLVER, TOP, Table, WORKERS};
+use crate::keys::{self, ACCESS_LOG, ADMIN, Key, LOG, TOP, Table, WORKERS};
 use crate::read::{Item, ReadContext, Reader};
 use crate::values::address;
 
@@ -89,46 +88,6 @@ pub(crate) fn loopback() -> BindAddr {
 pub(crate) fn workers(top: &TopReader<'_>) -> WorkerCount {
     let count = top.table_or_defaults(TOP.workers).maybe(WORKERS.count);
     count.and_then(NonZeroU16::new).map_or(WorkerCount::Auto, WorkerCount::Fixed)
-}
-
-/// `[resolver]`.
-pub(crate) fn resolver(top: &TopReader<'_>) -> Resolver {
-    read_resolver(&top.table_or_defaults(TOP.resolver))
-}
-
-pub(crate) fn read_resolver(reader: &Reader<'_, keys::Resolver>) -> Resolver {
-    let servers = reader.entries(RESOLVER.nameservers);
-    let resolver = Resolver {
-        nameservers: servers.iter().filter_map(nameserver).collect(),
-        timeout: reader.duration(RESOLVER.timeout),
-        min_ttl: reader.duration(RESOLVER.min_ttl),
-        max_ttl: reader.duration(RESOLVER.max_ttl),
-        max_addresses: reader.number(RESOLVER.max_addresses),
-        on_nxdomain: reader.word(RESOLVER.on_nxdomain).unwrap_or(OnNxdomain::Keep),
-        max_stale: Some(reader.duration(RESOLVER.max_stale)).filter(|time| !time.is_zero()),
-    };
-    if resolver.min_ttl > resolver.max_ttl {
-        let key = if reader.has(RESOLVER.min_ttl) { RESOLVER.min_ttl } else { RESOLVER.max_ttl };
-        reader.conflict(
-            key,
-            "`min_ttl` is longer than `max_ttl`",
-            "make `min_ttl` at most `max_ttl`",
-        );
-    }
-    resolver
-}
-
-fn nameserver(item: &Item<'_>) -> Option<SocketAddr> {
-    let text = item.text()?;
-    let bare = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
-    let server =
-        bare.or_else(|_| text.parse::<SocketAddr>()).ok().filter(|server| server.port() != 0);
-    if server.is_none() {
-        let advice =
-            "write an IP address: \"10.0.0.53\", \"10.0.0.53:5353\" or \"[2001:db8::53]:53\"";
-        item.problem(format!("{text:?} is not the address of a name server"), Some(advice.into()));
-    }
-    server
 }
 
 /// `[access_log]`.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::checked::{Secret, SecretSource, ServiceUrl};
+use crate::schema::prelude::*;
 
 /// `[tracing]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +70,8 @@ impl Percentage {
         (u128::from(random) * u128::from(ALL)) >> 64 < u128::from(self.0)
     }
 }
+
+text_value!(Percentage);
 
 impl fmt::Display for Percentage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,7 +1,6 @@
 //! The whole configuration, and the settings of the process.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -12,7 +11,8 @@ use evenkeel_types::{BindAddr, ListenerName};
 
 use crate::checked::extension::Extensions;
 use crate::checked::{
-    AffinitySyncConfig, Listener, MetricsExport, Pool, Privileges, TlsFiles, Tracing, VirtualRouter,
+    AffinitySyncConfig, Listener, MetricsExport, Pool, Privileges, Resolver, Secret, SecretSource,
+    TlsFiles, Tracing, VirtualRouter,
 };
 
 /// A complete and valid configuration.
@@ -137,53 +137,6 @@ impl FromStr for FileMode {
             "these are not file permissions; write them in octal, such as \"0600\" or \"0660\"",
         )
     }
-}
-
-/// A value that is never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(pub String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(…)")
-    }
-}
-
-/// Where a secret is stored.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SecretSource {
-    /// In this environment variable.
-    Env(String),
-    /// In this file; surrounding white space is ignored.
-    File(PathBuf),
-}
-
-/// `[resolver]`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resolver {
-    /// Empty: those in `/etc/resolv.conf`.
-    pub nameservers: Vec<SocketAddr>,
-    /// How long one look-up may take.
-    pub timeout: Duration,
-    /// Names are looked up again no sooner than this, whatever the TTL.
-    pub min_ttl: Duration,
-    /// Names are looked up again no later than this, whatever the TTL.
-    pub max_ttl: Duration,
-    /// Any further addresses in a DNS response are ignored.
-    pub max_addresses: u16,
-    /// What to do if a name no longer exists.
-    pub on_nxdomain: OnNxdomain,
-    /// Addresses that have not been confirmed for this long are dropped; `None`: never.
-    pub max_stale: Option<Duration>,
-}
-
-/// What to do with the last good addresses once name servers say that there are none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OnNxdomain {
-    /// Keep using them.
-    Keep,
-    /// Drop them.
-    Drop,
 }
 
 /// `[access_log]`.

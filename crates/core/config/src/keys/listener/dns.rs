@@ -5,10 +5,10 @@ use std::time::Duration;
 use evenkeel_rate_limit::Rate;
 
 use crate::checked::OnAllDown;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::keys::{Keyword, ValueKind};
 use crate::limits::{MAX_ALPN, MAX_DNS_ANSWERS, MAX_DNS_NAMES, MAX_ENTRIES};
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 const DOMAIN: ValueKind = ValueKind::CustomSyntax { what: "a name such as \"lb.example.com\"" };
 

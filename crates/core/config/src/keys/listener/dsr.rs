@@ -2,9 +2,9 @@
 
 use crate::checked::{DsrMode, DsrTransport, XdpMode};
 use crate::keys::Keyword;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::limits::{MAX_INTERFACE_BYTES, MAX_PATH_BYTES};
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 table! {
     /// Direct server return: a program in the kernel (XDP) forwards packets, and targets reply to

@@ -7,9 +7,6 @@ use crate::checked::{
     TlsVersion,
 };
 use crate::keys::ProxyMode;
-use crate::keys::keyword::keywords;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::keys::{
     Agent, Compress, Cors, Dns, Dsr, Headers, Jwt, RateLimit, Route, Table, Tunnel, ValueKind,
 };
@@ -19,6 +16,9 @@ use crate::limits::{
     MAX_NETWORKS, MAX_PATH_BYTES, MAX_TARGET_BYTES, MAX_TARGET_SOCKETS, MAX_UDP_REPLIES,
     MIN_HEAD_BYTES, MIN_TARGET_BYTES,
 };
+use crate::schema::keyword::keywords;
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 pub(crate) const NETWORK: ValueKind =
     ValueKind::CustomSyntax { what: "a network such as \"10.0.0.0/8\", or an address" };

@@ -2,13 +2,13 @@
 
 use evenkeel_types::TargetName;
 
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::keys::{Jwt, Secret, ValueKind};
 use crate::limits::{
     MAX_AGENT_CONNECTIONS, MAX_CONNECTIONS, MAX_ENDPOINT_BYTES, MAX_ENTRIES, MAX_PATH_BYTES,
     MAX_URL_BYTES,
 };
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 table! {
     /// Who may serve as an agent. Only with `protocol = "tunnel"`.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use crate::keys::Secret;
 use crate::keys::ValueKind;
-use crate::keys::secret::Secret;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::limits::{MAX_ENDPOINT_BYTES, MAX_ENTRIES, MAX_PATH_BYTES, MAX_TARGETS, MAX_URL_BYTES};
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 table! {
     /// Discovers targets in addition to those in `targets`, and follows changes. Set exactly one of

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use crate::checked::{DnsCode, DnsRecord, ReplicationRole};
-use crate::keys::keyword::keywords;
-use crate::keys::secret::Secret;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
+use crate::keys::Secret;
 use crate::keys::{CheckKind, ValueKind};
 use crate::limits::{
     MAX_ENTRIES, MAX_PATH_BYTES, MAX_PROBE_BYTES, MAX_STREAK, MAX_TEXT_BYTES, MAX_URL_BYTES,
 };
+use crate::schema::keyword::keywords;
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 table! {
     /// Active probes. Enabled by this table, by `health = true` in the pool, or by a path: `health

@@ -7,15 +7,15 @@ use evenkeel_http1::GrpcStatus;
 use evenkeel_types::{ProxyVersion, TargetName, Weight};
 
 use crate::checked::{PoolProtocol, TlsVersion};
-use crate::keys::keyword::keywords;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::keys::{Discover, Health, Table, ValueKind};
 use crate::limits::{
     MAX_AFFINITY_CLIENTS, MAX_ATTEMPTS, MAX_CONNECTIONS, MAX_ENTRIES, MAX_HEAD_BYTES,
     MAX_HEADER_FIELDS, MAX_IDLE, MAX_IDLE_TIMEOUT, MAX_MIN_REQUESTS, MAX_PATH_BYTES, MAX_PENDING,
     MAX_PRIORITY, MAX_REPLAY_BYTES, MAX_STREAK, MAX_TARGETS, MIN_HEAD_BYTES,
 };
+use crate::schema::keyword::keywords;
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 const ADDRESS: &str =
     "an address such as \"10.0.0.1:8080\", \"web1:8080\" or \"unix:/run/app.sock\"";

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::keys::{Secret, ValueKind};
 use crate::limits::{MAX_ENTRIES, MAX_URL_BYTES};
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 table! {
     /// Traces HTTP requests across services: targets get a W3C `traceparent`, and some of the

@@ -1,17 +1,17 @@
 //! The top of the file and its small tables.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::checked::{LineFormat, LogField, LogFormat, LogLevel, LogTime, OnNxdomain};
-use crate::keys::keyword::keywords;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
-use crate::keys::{
-    Cluster, Listener, Metrics, Pool, Privileges, Secret, TableSync, Tracing, ValueKind, Vrrp,
+use crate::checked::{
+    AffinitySyncConfig, Cluster, LineFormat, LogField, LogFormat, LogLevel, LogTime, Privileges,
+    Resolver, VrrpKeys,
 };
-use crate::limits::{
-    MAX_ADDRESSES, MAX_ENTRIES, MAX_LOG_HEADERS, MAX_PATH_BYTES, MAX_WORKERS, MIN_TIMEOUT,
-};
+use crate::keys::{Listener, Metrics, Pool, Secret, Tracing, ValueKind};
+use crate::limits::{MAX_ENTRIES, MAX_LOG_HEADERS, MAX_PATH_BYTES, MAX_WORKERS};
+use crate::schema::keyword::keywords;
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 table! {
     /// Keys at the top of the file, before the first `[table]`.
@@ -46,17 +46,17 @@ table! {
     state_dir: Text = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES);
     admin: SubTable<Admin> = one();
     workers: SubTable<Workers> = one();
-    privileges: SubTable<Privileges> = one();
-    sync: SubTable<TableSync> = one();
-    resolver: SubTable<Resolver> = one();
+    privileges: Option<Privileges> = one();
+    sync: Option<Arc<AffinitySyncConfig>> = one();
+    resolver: Resolver = one();
     access_log: SwitchTable<AccessLog> = switch(false);
     log: SubTable<Log> = one();
     tracing: SubTable<Tracing> = one();
     metrics: SubTable<Metrics> = one();
     listener: NamedTables<Listener> = named().required();
     pool: NamedTables<Pool> = named();
-    vrrp: NamedTables<Vrrp> = named();
-    cluster: SubTable<Cluster> = one();
+    vrrp: NamedTables<VrrpKeys> = named();
+    cluster: Option<Arc<Cluster>> = one();
 }
 
 table! {
@@ -91,42 +91,6 @@ table! {
     /// Why this default: Each worker has its own sockets and tables, and more workers would only
     /// compete for the CPUs.
     count: Option<u16> = count_or("auto", 1, MAX_WORKERS).needs_restart();
-}
-
-table! {
-    /// How the names of targets are resolved.
-    RESOLVER: Resolver = "resolver", alone nameservers;
-
-    /// Name servers, with port 53 unless another one is given. Without this key, those in
-    /// `/etc/resolv.conf`. They are queried in order: the next one if a server fails or is silent.
-    nameservers: List = one_or_list(
-        &ValueKind::CustomSyntax { what: "an address such as \"10.0.0.53\" or \"10.0.0.53:5353\"" }, MAX_ENTRIES);
-    /// The longest time for one look-up, shared by all name servers. With search domains, it
-    /// applies to each name that is tried.
-    /// Why this default: A nearby resolver responds in milliseconds, so it is better to try the
-    /// next one. Known addresses stay in use meanwhile.
-    timeout: Duration = time(MIN_TIMEOUT, seconds(60), seconds(2));
-    /// Names are looked up again no sooner than this, even if their TTL is shorter.
-    /// Why this default: A TTL of 0 must not cause a query for every request.
-    min_ttl: Duration = keep(seconds(1));
-    /// Names are looked up again after this time, even if their TTL is longer.
-    /// Why this default: A server that moves is noticed within minutes, even if its record has a
-    /// TTL of a day.
-    max_ttl: Duration = keep(seconds(300));
-    /// The most addresses to use for one name; further ones are ignored.
-    /// Why this default: It is about what a response of 4 KiB holds. One over TCP could list
-    /// thousands, each of which takes memory.
-    max_addresses: u16 = count(1, MAX_ADDRESSES).or(256);
-    /// What to do with known addresses if name servers report twice in a row that the name does not
-    /// exist or has no address. `keep`: continue to use them, and report it. `drop`: drain them.
-    /// Why this default: A missing name is more often a mistake in the zone than the end of a
-    /// service. Use `drop` where names exist only as long as their service, as in Kubernetes.
-    on_nxdomain: OnNxdomain = word().or_text("keep");
-    /// Addresses are dropped if no name server has confirmed them for this long, whatever the
-    /// cause.
-    /// Why this default: The length of a DNS outage is unpredictable, and old addresses are better
-    /// than none.
-    max_stale: Duration = keep(seconds(0)).zero_is("never");
 }
 
 table! {

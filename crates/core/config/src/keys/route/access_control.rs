@@ -1,9 +1,9 @@
 //! Access control for routes and listeners.
 
 use crate::checked::ClientKey;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::limits::MAX_PATH_BYTES;
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 table! {
     /// Limits how many requests each client may make, counted exactly over all workers. Further

@@ -3,10 +3,10 @@
 use evenkeel_types::ContentCoding;
 
 use crate::keys::ValueKind;
-use crate::keys::keyword::keywords;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::limits::{MAX_BODY_BYTES, MAX_ENTRIES};
+use crate::schema::keyword::keywords;
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 const BROTLI: &str = "write \"br\", as clients do";
 const DEFLATE: &str = "write \"gzip\": clients disagree about what `deflate` means";

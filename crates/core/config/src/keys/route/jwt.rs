@@ -5,11 +5,11 @@ use std::time::Duration;
 use evenkeel_auth::jwt::Algorithm;
 
 use crate::checked::TokenLocation;
-use crate::keys::keyword::keywords;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::keys::{Secret, ValueKind};
 use crate::limits::{MAX_ENTRIES, MAX_PATH_BYTES, MAX_URL_BYTES};
+use crate::schema::keyword::keywords;
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 const TEXT: ValueKind =
     ValueKind::Text { what: "a string such as \"https://id.example.com\"", max: MAX_URL_BYTES };

@@ -7,13 +7,13 @@ use evenkeel_types::RouteName;
 
 use crate::checked::ClientKey;
 use crate::keys::listener::listeners::{FILTER, NETWORK};
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::keys::{BasicAuth, Compress, External, ForwardAuth, Jwt, Mirror, RateLimit, ValueKind};
 use crate::limits::{
     MAX_BODY_BYTES, MAX_CONNECTIONS, MAX_ENDPOINT_BYTES, MAX_ENTRIES, MAX_NETWORKS, MAX_ORDER,
     MAX_PATH_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES,
 };
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 const HEADER: ValueKind = ValueKind::CustomSyntax { what: "a header name such as \"server\"" };
 

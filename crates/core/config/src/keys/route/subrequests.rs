@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::checked::OnFilterError;
 use crate::keys::ValueKind;
-use crate::keys::table_macro::table;
-use crate::keys::value_spec::*;
 use crate::limits::{MAX_ENTRIES, MAX_URL_BYTES};
+use crate::schema::table::table;
+use crate::schema::value_spec::*;
 
 const HEADER: ValueKind = ValueKind::CustomSyntax { what: "a header name such as \"x-user\"" };
 

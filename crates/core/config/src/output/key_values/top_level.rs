@@ -2,12 +2,10 @@
 
 use super::{TableEntries, secret};
 use crate::checked::{
-    AccessLog, Admin, AffinitySyncConfig, Collector, Config, Log, LogField, MetricsExport,
-    Privileges, Tracing, WorkerCount,
+    AccessLog, Admin, Collector, Config, Log, LogField, MetricsExport, Tracing, WorkerCount,
 };
 use crate::keys::{
-    self, ACCESS_LOG, ADMIN, Key, LOG, List, METRICS, PRIVILEGES, RESOLVER, SYNC, SubTable, TOP,
-    TRACING, Text, WORKERS,
+    self, ACCESS_LOG, ADMIN, Key, LOG, List, METRICS, SubTable, TOP, TRACING, Text, WORKERS,
 };
 
 pub(crate) fn top(config: &Config) -> Vec<TableEntries> {
@@ -23,24 +21,19 @@ pub(crate) fn top(config: &Config) -> Vec<TableEntries> {
         if let WorkerCount::Fixed(count) = config.workers { Some(count.get()) } else { None };
     workers.maybe(WORKERS.count, count);
 
-    let mut resolver = TableEntries::new(&["resolver"]);
-    let known = &config.resolver;
-    resolver.texts(RESOLVER.nameservers, &known.nameservers);
-    resolver.duration(RESOLVER.timeout, known.timeout);
-    resolver.duration(RESOLVER.min_ttl, known.min_ttl);
-    resolver.duration(RESOLVER.max_ttl, known.max_ttl);
-    resolver.number(RESOLVER.max_addresses, known.max_addresses);
-    resolver.word(RESOLVER.on_nxdomain, known.on_nxdomain);
-    resolver.duration(RESOLVER.max_stale, known.max_stale.unwrap_or_default());
-
-    let mut blocks = vec![top, admin(config.admin.as_ref()), workers, resolver];
-    blocks.extend(config.privileges.as_ref().map(privileges));
-    blocks.extend(config.sync.as_deref().map(sync));
+    let mut blocks = vec![top, admin(config.admin.as_ref()), workers];
+    let mut inner = TableEntries::new(&[]);
+    inner.put(TOP.resolver, &config.resolver);
+    inner.put(TOP.privileges, &config.privileges);
+    inner.put(TOP.sync, &config.sync);
+    blocks.extend(inner.flatten().into_iter().skip(1));
     blocks.extend(config.access_log.as_ref().map(access_log));
     blocks.push(log(config.log));
     blocks.extend(config.tracing.as_deref().map(tracing));
     blocks.extend(config.metrics.as_deref().map(metrics));
-    blocks.extend(config.cluster.as_deref().into_iter().flat_map(super::cluster::cluster));
+    let mut inner = TableEntries::new(&[]);
+    inner.put(TOP.cluster, &config.cluster);
+    blocks.extend(inner.flatten().into_iter().skip(1));
     blocks
 }
 
@@ -57,24 +50,6 @@ fn admin(admin: Option<&Admin>) -> TableEntries {
     }
     block.flag(ADMIN.open_metrics, admin.open_metrics);
     block.maybe_text(ADMIN.audit_log, admin.audit_log.as_ref().map(|path| path.display()));
-    block
-}
-
-fn privileges(privileges: &Privileges) -> TableEntries {
-    let mut block = TableEntries::new(&["privileges"]).always_written();
-    block.maybe_text(PRIVILEGES.user, privileges.user.as_ref());
-    block.maybe_text(PRIVILEGES.group, privileges.group.as_ref());
-    block.maybe_text(PRIVILEGES.chroot, privileges.chroot.as_ref().map(|path| path.display()));
-    block.texts(PRIVILEGES.keep, privileges.keep.iter().map(|kept| kept.as_str()));
-    block.flag(PRIVILEGES.seccomp, privileges.seccomp);
-    block
-}
-
-fn sync(sync: &AffinitySyncConfig) -> TableEntries {
-    let mut block = TableEntries::new(&["sync"]).always_written();
-    block.text(SYNC.bind, &sync.bind);
-    block.texts(SYNC.peers, &sync.peers);
-    block.push(SYNC.secret, secret(&sync.secret_from), false);
     block
 }
 

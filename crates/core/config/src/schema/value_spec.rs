@@ -1,6 +1,7 @@
 //! Building blocks for the definitions of keys, such as `count(0, MAX_PENDING).or(1_000)`.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::definition::{DefaultValue, Table, ValueKind};
@@ -9,9 +10,10 @@ use crate::limits::{MAX_IDLE_TIMEOUT, MAX_TIMEOUT, MIN_TIMEOUT};
 
 /// The syntax and default of a value that is read as a `V`.
 pub(crate) struct ValueSpec<V> {
-    pub(super) kind: ValueKind,
-    pub(super) default_value: DefaultValue,
-    pub(super) needs_restart: bool,
+    pub(crate) kind: ValueKind,
+    pub(crate) default_value: DefaultValue,
+    pub(crate) needs_restart: bool,
+    pub(crate) is_inline: bool,
     read_as: PhantomData<fn() -> V>,
 }
 
@@ -31,6 +33,31 @@ pub(crate) struct SwitchTable<T>(PhantomData<T>);
 pub(crate) struct TableArray<T>(PhantomData<T>);
 /// Tables `T` by name.
 pub(crate) struct NamedTables<T>(PhantomData<T>);
+
+/// The type of a key, which limits the specs that the key can have.
+pub(crate) trait Holds {
+    /// Its value without `Option`, `Arc` and `Vec`; for a table, the type of its keys.
+    type One;
+    /// A missing key has no value unless its spec gives one.
+    const NEEDS_DEFAULT: bool = false;
+}
+
+impl<V: Holds> Holds for Option<V> {
+    type One = V::One;
+}
+impl<V: Holds> Holds for Arc<V> {
+    type One = V::One;
+    const NEEDS_DEFAULT: bool = V::NEEDS_DEFAULT;
+}
+impl<V> Holds for Vec<V> {
+    type One = V;
+}
+impl<T> Holds for SubTable<T> {
+    type One = T;
+}
+impl<T> Holds for SwitchTable<T> {
+    type One = T;
+}
 
 /// The integer types of numeric keys.
 pub(crate) trait UnsignedInt: Copy + Default + Into<u64> + TryFrom<u64> {
@@ -52,73 +79,78 @@ impl UnsignedInt for u64 {
 
 impl<V> ValueSpec<V> {
     const fn new(kind: ValueKind, default_value: DefaultValue) -> Self {
-        Self { kind, default_value, needs_restart: false, read_as: PhantomData }
+        Self { kind, default_value, needs_restart: false, is_inline: false, read_as: PhantomData }
     }
 
-    pub(super) const fn required(self) -> Self {
-        Self::new(self.kind, DefaultValue::Required)
+    pub(crate) const fn required(self) -> Self {
+        Self { default_value: DefaultValue::Required, ..self }
     }
 
     /// The default text.
-    pub(super) const fn or_text(self, text: &'static str) -> Self {
-        Self::new(self.kind, DefaultValue::Text(text))
+    pub(crate) const fn or_text(self, text: &'static str) -> Self {
+        Self { default_value: DefaultValue::Text(text), ..self }
     }
 
     /// The default list.
-    pub(super) const fn or_texts(self, texts: &'static [&'static str]) -> Self {
-        Self::new(self.kind, DefaultValue::Texts(texts))
+    pub(crate) const fn or_texts(self, texts: &'static [&'static str]) -> Self {
+        Self { default_value: DefaultValue::Texts(texts), ..self }
     }
 
     /// A change takes effect only after a restart.
-    pub(super) const fn needs_restart(self) -> Self {
+    pub(crate) const fn needs_restart(self) -> Self {
         Self { needs_restart: true, ..self }
+    }
+
+    /// The table is printed as `key = { … }`, without a header of its own.
+    pub(crate) const fn inline(self) -> Self {
+        Self { is_inline: true, ..self }
     }
 }
 
-pub(super) const fn flag(default_value: bool) -> ValueSpec<bool> {
+pub(crate) const fn flag<V: Holds<One = bool>>(default_value: bool) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Flag, DefaultValue::Flag(default_value))
 }
 
 /// A flag without a default: something else decides, as the key's description says.
-pub(super) const fn inherited_flag() -> ValueSpec<bool> {
+pub(crate) const fn inherited_flag<V: Holds<One = bool>>() -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Flag, DefaultValue::Absent)
 }
 
 /// A flag that is off by default, or a list of the kind `list`.
-pub(super) const fn flag_or(list: &'static ValueKind) -> ValueSpec<List> {
+pub(crate) const fn flag_or<V>(list: &'static ValueKind) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::FlagOr(list), DefaultValue::Flag(false))
 }
 
 /// How long to wait for something.
-pub(super) const fn wait(default_value: Duration) -> ValueSpec<Duration> {
+pub(crate) const fn wait<V: Holds<One = Duration>>(default_value: Duration) -> ValueSpec<V> {
     time(MIN_TIMEOUT, MAX_TIMEOUT, default_value)
 }
 
 /// Like [`wait`], without a default: something else decides, as the key's description says.
-pub(super) const fn inherited_wait() -> ValueSpec<Duration> {
-    ValueSpec::new(wait(Duration::ZERO).kind, DefaultValue::Absent)
+pub(crate) const fn inherited_wait<V: Holds<One = Duration>>() -> ValueSpec<V> {
+    ValueSpec::new(wait::<V>(Duration::ZERO).kind, DefaultValue::Absent)
 }
 
 /// How long to keep something idle.
-pub(super) const fn keep(default_value: Duration) -> ValueSpec<Duration> {
+pub(crate) const fn keep<V: Holds<One = Duration>>(default_value: Duration) -> ValueSpec<V> {
     time(MIN_TIMEOUT, MAX_IDLE_TIMEOUT, default_value)
 }
 
-pub(super) const fn time(
+pub(crate) const fn time<V: Holds<One = Duration>>(
     min: Duration,
     max: Duration,
     default_value: Duration,
-) -> ValueSpec<Duration> {
+) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Duration { min, max, zero: None }, DefaultValue::Time(default_value))
 }
 
-pub(super) const fn seconds(count: u64) -> Duration {
+pub(crate) const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-impl ValueSpec<Duration> {
+impl<V: Holds<One = Duration>> ValueSpec<V> {
     /// Allows "0", with this meaning.
-    pub(super) const fn zero_is(self, meaning: &'static str) -> Self {
+    pub(crate) const fn zero_is(self, meaning: &'static str) -> Self {
         match self.kind {
             ValueKind::Duration { min, max, .. } => {
                 Self::new(ValueKind::Duration { min, max, zero: Some(meaning) }, self.default_value)
@@ -129,133 +161,136 @@ impl ValueSpec<Duration> {
 }
 
 /// A number; optional unless it gets a default.
-pub(super) const fn count<N: UnsignedInt>(min: u64, max: u64) -> ValueSpec<Option<N>> {
+pub(crate) const fn count<V: Holds<One: UnsignedInt>>(min: u64, max: u64) -> ValueSpec<V> {
     number(ValueKind::Count { min, max }, max)
 }
 
 /// A number, or a word for "none".
-pub(super) const fn count_or<N: UnsignedInt>(
+pub(crate) const fn count_or<V: Holds<One: UnsignedInt>>(
     word: &'static str,
     min: u64,
     max: u64,
-) -> ValueSpec<Option<N>> {
-    let ValueSpec { kind, .. } = number::<N>(ValueKind::CountOr { word, min, max }, max);
+) -> ValueSpec<V> {
+    let ValueSpec { kind, .. } = number::<V>(ValueKind::CountOr { word, min, max }, max);
     ValueSpec::new(kind, DefaultValue::Text(word))
 }
 
 /// A size in bytes; optional unless it gets a default.
-pub(super) const fn size<N: UnsignedInt>(min: u64, max: u64) -> ValueSpec<Option<N>> {
+pub(crate) const fn size<V: Holds<One: UnsignedInt>>(min: u64, max: u64) -> ValueSpec<V> {
     number(ValueKind::Size { min, max }, max)
 }
 
 /// A size in bytes, or a word for "no limit".
-pub(super) const fn size_or<N: UnsignedInt>(
+pub(crate) const fn size_or<V: Holds<One: UnsignedInt>>(
     word: &'static str,
     min: u64,
     max: u64,
-) -> ValueSpec<Option<N>> {
-    let ValueSpec { kind, .. } = number::<N>(ValueKind::SizeOr { word, min, max }, max);
+) -> ValueSpec<V> {
+    let ValueSpec { kind, .. } = number::<V>(ValueKind::SizeOr { word, min, max }, max);
     ValueSpec::new(kind, DefaultValue::Text(word))
 }
 
-const fn number<N: UnsignedInt>(kind: ValueKind, max: u64) -> ValueSpec<Option<N>> {
+const fn number<V: Holds<One: UnsignedInt>>(kind: ValueKind, max: u64) -> ValueSpec<V> {
     // Checked at compile time, since definitions are constants.
-    assert!(max <= N::MAX_VALUE, "the maximum does not fit the value's type");
+    assert!(max <= <V::One>::MAX_VALUE, "the maximum does not fit the value's type");
     ValueSpec::new(kind, DefaultValue::Absent)
 }
 
-impl<N: UnsignedInt> ValueSpec<Option<N>> {
+impl<V: Holds<One: UnsignedInt>> ValueSpec<V> {
     /// The default number.
-    pub(super) const fn or(self, number: u64) -> ValueSpec<N> {
-        assert!(number <= N::MAX_VALUE, "the default does not fit the value's type");
+    pub(crate) const fn or(self, number: u64) -> Self {
+        assert!(number <= <V::One>::MAX_VALUE, "the default does not fit the value's type");
         ValueSpec::new(self.kind, DefaultValue::Number(number))
     }
 }
 
-/// One of the keywords of `W`.
-pub(super) const fn word<W: Keyword>() -> ValueSpec<W> {
-    ValueSpec::new(ValueKind::Keyword { words: keywords::<W>, later: &[] }, DefaultValue::Absent)
+/// One of the keywords of the key's type.
+pub(crate) const fn word<V: Holds<One: Keyword>>() -> ValueSpec<V> {
+    ValueSpec::new(
+        ValueKind::Keyword { words: keywords::<V::One>, later: &[] },
+        DefaultValue::Absent,
+    )
 }
 
-impl<W: Keyword> ValueSpec<W> {
+impl<V: Holds<One: Keyword>> ValueSpec<V> {
     /// Known words that are not supported yet, and, with advice, those that are written
     /// differently.
-    pub(super) const fn later(self, later: &'static [(&'static str, &'static str)]) -> Self {
-        Self::new(ValueKind::Keyword { words: keywords::<W>, later }, self.default_value)
+    pub(crate) const fn later(self, later: &'static [(&'static str, &'static str)]) -> Self {
+        Self::new(ValueKind::Keyword { words: keywords::<V::One>, later }, self.default_value)
     }
 }
 
 /// A line of at most `max` bytes; `what` is a phrase such as "a file name".
-pub(super) const fn text(what: &'static str, max: u64) -> ValueSpec<Text> {
+pub(crate) const fn text<V>(what: &'static str, max: u64) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Text { what, max }, DefaultValue::Absent)
 }
 
 /// Any text of at most `max` bytes, including line breaks.
-pub(super) const fn prose(max: u64) -> ValueSpec<Text> {
+pub(crate) const fn prose<V>(max: u64) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::MultilineText { max }, DefaultValue::Absent)
 }
 
 /// Text that is parsed as a `V` or interpreted by the check; `what` is a phrase with an example.
-pub(super) const fn form<V>(what: &'static str) -> ValueSpec<V> {
+pub(crate) const fn form<V>(what: &'static str) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::CustomSyntax { what }, DefaultValue::Absent)
 }
 
 /// A list of at most `max` entries.
-pub(super) const fn list(of: &'static ValueKind, max: usize) -> ValueSpec<List> {
+pub(crate) const fn list<V>(of: &'static ValueKind, max: usize) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::List { of, max, alone: false }, DefaultValue::Absent)
 }
 
 /// A list of at most `max` entries; a single one needs no brackets.
-pub(super) const fn one_or_list(of: &'static ValueKind, max: usize) -> ValueSpec<List> {
+pub(crate) const fn one_or_list<V>(of: &'static ValueKind, max: usize) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::List { of, max, alone: true }, DefaultValue::Absent)
 }
 
-pub(super) const fn map() -> ValueSpec<Map> {
+pub(crate) const fn map<V>() -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Map, DefaultValue::Absent)
 }
 
 /// Names and numbers; `what` is a phrase such as "a table of pools and their shares".
-pub(super) const fn counts(what: &'static str, min: u64, max: u64) -> ValueSpec<Map> {
+pub(crate) const fn counts<V>(what: &'static str, min: u64, max: u64) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Counts { what, min, max }, DefaultValue::Absent)
 }
 
-pub(super) const fn one<T: Table>() -> ValueSpec<SubTable<T>> {
-    ValueSpec::new(ValueKind::Table(T::SECTION), DefaultValue::Absent)
+pub(crate) const fn one<V: Holds<One: Table>>() -> ValueSpec<V> {
+    ValueSpec::new(ValueKind::Table(<V::One>::SECTION), DefaultValue::Absent)
 }
 
 /// A table that can also be `true` or `false`; `default_value` is the default.
-pub(super) const fn switch<T: Table>(default_value: bool) -> ValueSpec<SwitchTable<T>> {
+pub(crate) const fn switch<V: Holds<One: Table>>(default_value: bool) -> ValueSpec<V> {
     ValueSpec::new(
-        ValueKind::Switch { table: T::SECTION, or: None, several: false },
+        ValueKind::Switch { table: <V::One>::SECTION, or: None, several: false },
         DefaultValue::Flag(default_value),
     )
 }
 
 /// A table that can also be `true` or `false`; without it, something else decides, as the key's
 /// description says.
-pub(super) const fn inherited_switch<T: Table>() -> ValueSpec<SwitchTable<T>> {
+pub(crate) const fn inherited_switch<V: Holds<One: Table>>() -> ValueSpec<V> {
     ValueSpec::new(
-        ValueKind::Switch { table: T::SECTION, or: None, several: false },
+        ValueKind::Switch { table: <V::One>::SECTION, or: None, several: false },
         DefaultValue::Absent,
     )
 }
 
-impl<T: Table> ValueSpec<SwitchTable<T>> {
+impl<V: Holds<One: Table>> ValueSpec<V> {
     /// Also allows text; `what` is a phrase with an example.
-    pub(super) const fn or_form(self, what: &'static str) -> Self {
+    pub(crate) const fn or_form(self, what: &'static str) -> Self {
         Self::new(
-            ValueKind::Switch { table: T::SECTION, or: Some(what), several: false },
+            ValueKind::Switch { table: <V::One>::SECTION, or: Some(what), several: false },
             self.default_value,
         )
     }
 
     /// Without this key, the enclosing table's setting applies.
-    pub(super) const fn or_inherited(self) -> Self {
-        Self::new(self.kind, DefaultValue::Absent)
+    pub(crate) const fn or_inherited(self) -> Self {
+        Self { default_value: DefaultValue::Absent, ..self }
     }
 
     /// Also allows a list of such tables.
-    pub(super) const fn or_several(self) -> Self {
+    pub(crate) const fn or_several(self) -> Self {
         match self.kind {
             ValueKind::Switch { table, or, .. } => {
                 Self::new(ValueKind::Switch { table, or, several: true }, self.default_value)
@@ -265,10 +300,10 @@ impl<T: Table> ValueSpec<SwitchTable<T>> {
     }
 }
 
-pub(super) const fn many<T: Table>() -> ValueSpec<TableArray<T>> {
+pub(crate) const fn many<T: Table>() -> ValueSpec<TableArray<T>> {
     ValueSpec::new(ValueKind::Tables(T::SECTION), DefaultValue::Absent)
 }
 
-pub(super) const fn named<T: Table>() -> ValueSpec<NamedTables<T>> {
+pub(crate) const fn named<T: Table>() -> ValueSpec<NamedTables<T>> {
     ValueSpec::new(ValueKind::Named(T::SECTION), DefaultValue::Absent)
 }

@@ -34,12 +34,12 @@ impl<T, V> Clone for Key<T, V> {
 impl<T, V> Copy for Key<T, V> {}
 
 /// The first of an optional macro argument's words.
-pub(super) const fn first(words: &[&'static str]) -> Option<&'static str> {
+pub(crate) const fn first(words: &[&'static str]) -> Option<&'static str> {
     if let [word, ..] = words { Some(word) } else { None }
 }
 
 /// The name of a key whose constant needs an `r#`, since Rust has a keyword of that name.
-pub(super) const fn strip_raw_prefix(name: &'static str) -> &'static str {
+pub(crate) const fn strip_raw_prefix(name: &'static str) -> &'static str {
     if let [b'r', b'#', ..] = name.as_bytes() { name.split_at(2).1 } else { name }
 }
 
@@ -56,28 +56,29 @@ macro_rules! table {
     ) => {
         $(#[doc = $doc])+
         pub(crate) struct $table {
-            $( $(#[doc = $meaning])* pub(crate) $key: $crate::keys::Key<$table, $holds>, )*
-            $( pub(crate) $later: $crate::keys::Key<$table, ()>, )*
+            $( $(#[doc = $meaning])* pub(crate) $key: $crate::schema::table::Key<$table, $holds>, )*
+            $( pub(crate) $later: $crate::schema::table::Key<$table, ()>, )*
         }
 
         pub(crate) const $constant: $table = $table {
             $( $key: {
-                const SPEC: $crate::keys::value_spec::ValueSpec<$holds> = $written;
-                $crate::keys::Key::new(&$crate::keys::KeyDefinition {
-                    name: $crate::keys::table_macro::strip_raw_prefix(stringify!($key)),
+                const SPEC: $crate::schema::value_spec::ValueSpec<$holds> = $written;
+                $crate::schema::table::Key::new(&$crate::schema::definition::KeyDefinition {
+                    name: $crate::schema::table::strip_raw_prefix(stringify!($key)),
                     kind: SPEC.kind,
                     default_value: SPEC.default_value,
                     needs_restart: SPEC.needs_restart,
+                    is_inline: SPEC.is_inline,
                     doc: concat!($($meaning),*).trim_ascii_start(),
                 })
             }, )*
-            $( $later: $crate::keys::Key::new(&$crate::keys::KeyDefinition::later(stringify!($later), $instead)), )*
+            $( $later: $crate::schema::table::Key::new(&$crate::schema::definition::KeyDefinition::later(stringify!($later), $instead)), )*
         };
 
-        impl $crate::keys::Table for $table {
-            const SECTION: &'static $crate::keys::Section = &$crate::keys::Section {
+        impl $crate::schema::definition::Table for $table {
+            const SECTION: &'static $crate::schema::definition::Section = &$crate::schema::definition::Section {
                 path: $path,
-                alone: $crate::keys::table_macro::first(&[$( stringify!($alone), )?]),
+                alone: $crate::schema::table::first(&[$( stringify!($alone), )?]),
                 doc: concat!($($doc),+).trim_ascii_start(),
                 keys: &[
                     $( $constant.$key.definition, )*
@@ -88,4 +89,4 @@ macro_rules! table {
     };
 }
 
-pub(super) use table;
+pub(crate) use table;

@@ -27,6 +27,8 @@ pub(crate) struct KeyDefinition {
     pub(crate) default_value: DefaultValue,
     /// A change takes effect only after a restart.
     pub(crate) needs_restart: bool,
+    /// A table is printed as `key = { … }`, without a header of its own.
+    pub(crate) is_inline: bool,
     pub(crate) doc: &'static str,
 }
 
@@ -138,6 +140,12 @@ pub(crate) enum ValueKind {
     Unsupported,
 }
 
+impl DefaultValue {
+    pub(crate) fn text(self) -> Option<&'static str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+}
+
 impl Section {
     pub(crate) fn key(&self, name: &str) -> Option<&'static KeyDefinition> {
         self.keys.iter().copied().find(|key| key.name == name)
@@ -164,12 +172,13 @@ impl KeyDefinition {
     }
 
     /// A key that is rejected as unsupported, with `doc` as advice.
-    pub(super) const fn later(name: &'static str, doc: &'static str) -> Self {
+    pub(crate) const fn later(name: &'static str, doc: &'static str) -> Self {
         Self {
             name,
             kind: ValueKind::Unsupported,
             default_value: DefaultValue::Absent,
             needs_restart: false,
+            is_inline: false,
             doc,
         }
     }
@@ -217,6 +226,14 @@ impl ValueKind {
             ) => true,
             (Self::List { of, alone: true, .. }, value) => of.accepts(value),
             _ => false,
+        }
+    }
+
+    /// The word that stands for no number, such as `unlimited`.
+    pub(crate) fn word_for_none(&self) -> Option<&'static str> {
+        match self {
+            Self::CountOr { word, .. } | Self::SizeOr { word, .. } => Some(word),
+            _ => None,
         }
     }
 

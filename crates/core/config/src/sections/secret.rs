@@ -1,46 +1,106 @@
 //! Secrets, which are stored outside of the configuration.
 
+use std::fmt;
+use std::path::PathBuf;
+
 use evenkeel_auth::unwrap_secret;
-use toml::de::DeValue;
 
-use crate::checked::{Secret, SecretSource};
-use crate::diagnostics::value_error::ValueError;
-use crate::keys::{self, Key, SECRET, SubTable, Table, Text};
-use crate::read::{Item, Reader};
+use crate::schema::definition::KeyDefinition;
+use crate::schema::field::PrintField;
+use crate::schema::prelude::*;
 
-/// The secret that a key refers to, which can be sent in an HTTP header; and where it is stored.
-/// Problems are reported.
-pub(super) fn token<T: Table>(
-    reader: &Reader<'_, T>,
-    key: Key<T, SubTable<keys::Secret>>,
-    example: &str,
-) -> Option<(Secret, SecretSource)> {
-    let item = reader.item(key)?;
-    let (value, from) =
-        secret(&item, reader.title_of(key.name()), SECRET.env, SECRET.file, example)?;
-    Some((header_safe(&item, &value)?, from))
+table! {
+    /// Where the secret is stored: set exactly one of the two. The configuration never contains the
+    /// secret itself.
+    SECRET: SecretKeys = "admin.token";
+
+    /// The environment variable that contains it.
+    env: Text = text("the name of an environment variable", 256);
+    /// The file that contains it; surrounding white space is ignored. It may be wrapped over
+    /// several lines, as `openssl rand -base64` and `base64` do.
+    file: Text = text("a file name", MAX_PATH_BYTES);
 }
 
-/// Like [`token`], for a password, which may also have spaces and characters outside of ASCII.
-pub(super) fn password<T: Table>(
+/// A value that is never printed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(…)")
+    }
+}
+
+/// Where a secret is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SecretSource {
+    /// In this environment variable.
+    Env(String),
+    /// In this file; surrounding white space is ignored.
+    File(PathBuf),
+}
+
+impl SecretSource {
+    /// What is printed in place of the secret.
+    pub(crate) fn to_value(&self) -> Value {
+        Value::inline(|out| self.print(out))
+    }
+
+    /// Adds `env` or `file`.
+    pub(crate) fn print(&self, out: &mut TableEntries) {
+        match self {
+            Self::Env(name) => out.text(SECRET.env, name),
+            Self::File(path) => out.text(SECRET.file, &path.display()),
+        }
+    }
+}
+
+impl Holds for SecretSource {
+    type One = SecretKeys;
+}
+
+impl PrintField for SecretSource {
+    fn print_field(&self, key: &'static KeyDefinition, _: bool, out: &mut TableEntries) {
+        out.put_value(key, self.to_value());
+    }
+}
+
+/// The secret that a key refers to, as `check` accepts its text, and where it is stored. `example`
+/// is the name of a variable, for advice. Problems are reported.
+pub(crate) fn read<T: Table, V: Holds<One = SecretKeys>, S>(
     reader: &Reader<'_, T>,
-    key: Key<T, SubTable<keys::Secret>>,
+    key: Key<T, V>,
+    example: &str,
+    check: impl FnOnce(&Item<'_>, &str) -> Option<S>,
+) -> Option<(S, SecretSource)> {
+    let item = reader.item(key)?;
+    let (text, from) =
+        secret(&item, reader.title_of(key.name()), SECRET.env, SECRET.file, example)?;
+    Some((check(&item, &text)?, from))
+}
+
+/// [`read`] for a secret that is sent in an HTTP header.
+pub(crate) fn token<T: Table, V: Holds<One = SecretKeys>>(
+    reader: &Reader<'_, T>,
+    key: Key<T, V>,
     example: &str,
 ) -> Option<(Secret, SecretSource)> {
-    let item = reader.item(key)?;
-    let (value, from) =
-        secret(&item, reader.title_of(key.name()), SECRET.env, SECRET.file, example)?;
-    let value = unwrap_secret(&value);
+    read(reader, key, example, header_safe)
+}
+
+/// Accepts a password, which may also have spaces and characters outside of ASCII.
+pub(crate) fn password(item: &Item<'_>, value: &str) -> Option<Secret> {
+    let value = unwrap_secret(value);
     if value.is_empty() || value.contains(char::is_control) {
         let message = "the password is empty, or has several lines or control characters";
         item.problem(message, Some("write a single password, on one line".into()));
         return None;
     }
-    Some((Secret(value), from))
+    Some(Secret(value))
 }
 
 /// The secret that `item` refers to, if it can be sent in an HTTP header.
-pub(super) fn header_safe(item: &Item<'_>, value: &str) -> Option<Secret> {
+pub(crate) fn header_safe(item: &Item<'_>, value: &str) -> Option<Secret> {
     let value = unwrap_secret(value);
     if value.contains('\n') {
         let advice = "write a single secret, on one line";
@@ -60,14 +120,14 @@ pub(super) fn header_safe(item: &Item<'_>, value: &str) -> Option<Secret> {
 
 /// The secret that `item` refers to, by one of the keys `env` and `file` of its table; `title` is
 /// the table's name, and `example` the name of a variable.
-pub(super) fn secret<T: Table>(
+pub(crate) fn secret<T: Table>(
     item: &Item<'_>,
     title: String,
     env: Key<T, Text>,
     file: Key<T, Text>,
     example: &str,
 ) -> Option<(String, SecretSource)> {
-    if let DeValue::String(_) = item.value {
+    if item.value.as_str().is_some() {
         let key = title.rsplit('.').next().unwrap_or_default();
         let advice = format!(
             "store it elsewhere: {key} = {{ env = {example:?} }} or {key} = {{ file = \"/path\" }}"
@@ -83,7 +143,7 @@ pub(super) fn secret<T: Table>(
 }
 
 /// Like [`secret`], for a table that is already open: `reader` is that of `item`.
-pub(super) fn stored<T: Table>(
+pub(crate) fn stored<T: Table>(
     item: &Item<'_>,
     reader: &Reader<'_, T>,
     env: Key<T, Text>,

@@ -1,0 +1,228 @@
+//! A checked configuration as keys and values, to print and to compare.
+
+use std::time::Duration;
+
+use super::definition::{DefaultValue, KeyDefinition, ValueKind};
+use super::keyword::Keyword;
+use super::table::Key;
+use super::value_spec::UnsignedInt;
+use crate::values::units::{duration_text, size_text};
+
+/// A TOML value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Value {
+    Text(String),
+    /// A number or a boolean.
+    Plain(String),
+    List(Vec<Self>),
+    /// `{ a = 1, b = 2 }`.
+    Table(Vec<(String, Self)>),
+}
+
+impl Value {
+    /// The inline table that `print` fills, without defaults.
+    pub(crate) fn inline(print: impl FnOnce(&mut TableEntries)) -> Self {
+        let mut table = TableEntries::inline();
+        print(&mut table);
+        table.table()
+    }
+
+    /// A count or a size, depending on the key.
+    pub(crate) fn number(key: &KeyDefinition, number: u64) -> Self {
+        match key.kind {
+            ValueKind::Size { .. } | ValueKind::SizeOr { .. } => Self::Text(size_text(number)),
+            _ => Self::Plain(number.to_string()),
+        }
+    }
+
+    fn is_default_of(&self, key: &KeyDefinition) -> bool {
+        *self
+            == match key.default_value {
+                DefaultValue::Required | DefaultValue::Absent => return false,
+                DefaultValue::Flag(is_on) => Self::Plain(is_on.to_string()),
+                DefaultValue::Number(number) => Self::number(key, number),
+                DefaultValue::Time(time) => Self::Text(duration_text(time)),
+                DefaultValue::Text(text) => Self::Text(text.to_owned()),
+                DefaultValue::Texts(texts) => Self::texts(texts),
+            }
+    }
+
+    pub(crate) fn texts(values: impl IntoIterator<Item = impl ToString>) -> Self {
+        Self::List(values.into_iter().map(|value| Self::Text(value.to_string())).collect())
+    }
+}
+
+/// One key and its value.
+#[derive(Debug, Clone)]
+pub(crate) struct Entry {
+    pub(crate) key: &'static KeyDefinition,
+    pub(crate) value: Value,
+    /// The value is the key's default.
+    pub(crate) is_default: bool,
+}
+
+/// The keys and values of one table.
+#[derive(Debug)]
+pub(crate) struct TableEntries {
+    /// The parts of its header, such as `["pool", "app", "health"]`; empty for the top level and
+    /// for inline tables.
+    pub(crate) path: Vec<String>,
+    pub(crate) entries: Vec<Entry>,
+    /// An entry of an array of tables, `[[…]]`.
+    pub(crate) is_entry: bool,
+    /// The table must be written even if all its keys have their defaults.
+    pub(crate) is_always_written: bool,
+    /// Written as `{ … }`, like all tables in it.
+    is_inline: bool,
+    /// The tables in it that have headers of their own.
+    inner: Vec<Self>,
+}
+
+impl TableEntries {
+    pub(crate) fn new(path: &[&str]) -> Self {
+        let path = path.iter().map(|part| (*part).to_owned()).collect();
+        Self {
+            path,
+            entries: Vec::new(),
+            is_entry: false,
+            is_always_written: false,
+            is_inline: false,
+            inner: Vec::new(),
+        }
+    }
+
+    /// An inline table.
+    pub(crate) fn inline() -> Self {
+        Self { is_inline: true, ..Self::new(&[]) }
+    }
+
+    pub(crate) fn always_written(mut self) -> Self {
+        self.is_always_written = true;
+        self
+    }
+
+    pub(crate) fn push<T, V>(&mut self, key: Key<T, V>, value: Value, is_default: bool) {
+        self.entries.push(Entry { key: key.definition, value, is_default });
+    }
+
+    /// The table at `path` as `print` fills it, followed by the tables in it.
+    pub(crate) fn all(path: &[&str], print: impl FnOnce(&mut Self)) -> Vec<Self> {
+        let mut table = Self::new(path).always_written();
+        print(&mut table);
+        table.flatten()
+    }
+
+    /// This table, followed by the tables in it.
+    pub(crate) fn flatten(mut self) -> Vec<Self> {
+        let inner = std::mem::take(&mut self.inner);
+        std::iter::once(self).chain(inner.into_iter().flat_map(Self::flatten)).collect()
+    }
+
+    /// Adds a key with its value.
+    pub(crate) fn put_value(&mut self, key: &'static KeyDefinition, value: Value) {
+        self.entries.push(Entry { key, is_default: value.is_default_of(key), value });
+    }
+
+    /// Adds the table that `print` fills. `is_optional`: leaving it out may switch it off.
+    pub(crate) fn put_table(
+        &mut self,
+        key: &'static KeyDefinition,
+        is_optional: bool,
+        print: impl FnOnce(&mut Self),
+    ) {
+        let is_always_written = is_optional && key.default_value != DefaultValue::Flag(true);
+        if key.is_inline || self.is_inline || self.is_entry {
+            let value = Value::inline(print);
+            let is_default = !is_always_written && value == Value::Table(Vec::new());
+            self.entries.push(Entry { key, value, is_default });
+        } else {
+            let path = self.path.iter().cloned().chain([key.name.to_owned()]).collect();
+            let mut table = Self { path, is_always_written, ..Self::new(&[]) };
+            print(&mut table);
+            self.inner.push(table);
+        }
+    }
+
+    /// Calls `print`; this gives its parameters their types.
+    pub(crate) fn put_with<S>(&mut self, section: &S, print: impl FnOnce(&S, &mut Self)) {
+        print(section, self);
+    }
+
+    pub(crate) fn flag<T>(&mut self, key: Key<T, bool>, value: bool) {
+        self.push(
+            key,
+            Value::Plain(value.to_string()),
+            key.definition.default_value == DefaultValue::Flag(value),
+        );
+    }
+
+    pub(crate) fn number<T, N: UnsignedInt>(&mut self, key: Key<T, N>, number: N) {
+        let number = number.into();
+        self.push(
+            key,
+            Value::number(key.definition, number),
+            key.definition.default_value == DefaultValue::Number(number),
+        );
+    }
+
+    /// Adds a number, or the key's word for "none"; without such a word, the key is left out.
+    pub(crate) fn maybe<T, N: UnsignedInt>(&mut self, key: Key<T, Option<N>>, number: Option<N>) {
+        match (number, &key.definition.kind) {
+            (Some(number), _) => {
+                self.push(key, Value::number(key.definition, number.into()), false);
+            }
+            (None, ValueKind::CountOr { word, .. } | ValueKind::SizeOr { word, .. }) => {
+                self.text(key, word);
+            }
+            (None, _) => {}
+        }
+    }
+
+    pub(crate) fn duration<T>(&mut self, key: Key<T, Duration>, time: Duration) {
+        self.push(
+            key,
+            Value::Text(duration_text(time)),
+            key.definition.default_value == DefaultValue::Time(time),
+        );
+    }
+
+    pub(crate) fn maybe_duration<T>(&mut self, key: Key<T, Duration>, time: Option<Duration>) {
+        if let Some(time) = time {
+            self.duration(key, time);
+        }
+    }
+
+    pub(crate) fn word<T, W: Keyword>(&mut self, key: Key<T, W>, word: W) {
+        self.text(key, word.as_str());
+    }
+
+    pub(crate) fn text<T, V>(&mut self, key: Key<T, V>, value: &(impl ToString + ?Sized)) {
+        let value = value.to_string();
+        let is_default =
+            matches!(key.definition.default_value, DefaultValue::Text(text) if text == value);
+        self.push(key, Value::Text(value), is_default);
+    }
+
+    pub(crate) fn maybe_text<T, V>(&mut self, key: Key<T, V>, value: Option<impl ToString>) {
+        if let Some(value) = value {
+            self.text(key, &value);
+        }
+    }
+
+    /// Adds a list, which is left out if empty.
+    pub(crate) fn texts<T, V>(
+        &mut self,
+        key: Key<T, V>,
+        values: impl IntoIterator<Item = impl ToString>,
+    ) {
+        let values = Value::texts(values);
+        let is_empty = matches!(&values, Value::List(list) if list.is_empty());
+        self.push(key, values, is_empty);
+    }
+
+    /// The table as a value, without defaults.
+    pub(crate) fn table(self) -> Value {
+        let written = self.entries.into_iter().filter(|entry| !entry.is_default);
+        Value::Table(written.map(|entry| (entry.key.name.to_owned(), entry.value)).collect())
+    }
+}

@@ -1,0 +1,78 @@
+//! `[sync]`.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use evenkeel_tls::TokenKey;
+use evenkeel_types::BindAddr;
+
+use crate::schema::prelude::*;
+use crate::sections::secret::{self, SecretSource};
+use crate::values::address;
+
+/// An attacker who has recorded a connection can brute-force the secret offline.
+const MIN_SECRET_BYTES: usize = 32;
+
+section! {
+    /// Machines share which client was sent to which target, so that clients keep their targets if
+    /// another machine takes over. This applies to pools with `affinity`, and to UDP flows.
+    SYNC: SyncKeys = "sync";
+    pub struct AffinitySyncConfig, read(reader);
+
+    /// Where the other machines reach this one, by TCP.
+    pub bind?: BindAddr = form("an address such as \"10.0.0.1:9910\" or \":9910\"").required(),
+        read reader.try_get_with(SYNC.bind, reserve);
+    /// The other machines. This one may be listed, too, so that all can have the same file.
+    pub peers: Vec<SocketAddr> = one_or_list(&ValueKind::CustomSyntax { what: "an address such as \"10.0.0.2:9910\"" }, MAX_SYNC_PEERS).required(),
+        read peers(reader);
+    let (key, from) = reader.required(SYNC.secret)
+        .and_then(|_| secret::read(reader, SYNC.secret, "EVENKEEL_SYNC_SECRET", key))
+        .unzip();
+    /// The shared secret for authentication and encryption: at least 32 characters, the same on all
+    /// machines.
+    pub secret as secret_from?: SecretSource = one().required(), read from;
+
+    /// Derived from the secret.
+    pub key: TokenKey => key?;
+}
+
+fn reserve(item: &Item<'_>) -> Option<BindAddr> {
+    let address = item.read(bind)?;
+    item.cx.reserve(&address, "[sync]", Some(item.position.clone()));
+    Some(address)
+}
+
+/// Each peer once, sorted.
+fn peers(reader: &Reader<'_, SyncKeys>) -> Vec<SocketAddr> {
+    if reader.has(SYNC.peers) && !reader.has_entries(SYNC.peers) {
+        let advice = "list the other machines, or remove [sync]";
+        reader.conflict(SYNC.peers, "there are no peers to synchronise with", advice);
+    }
+    let listed = reader.get_with(SYNC.peers, |item| item.read(peer));
+    BTreeSet::from_iter(listed).into_iter().collect()
+}
+
+fn key(item: &Item<'_>, secret: &str) -> Option<TokenKey> {
+    if secret.trim().len() < MIN_SECRET_BYTES {
+        let message = format!("the secret has fewer than {MIN_SECRET_BYTES} characters");
+        item.problem(message, Some("make one with `openssl rand -hex 32`".into()));
+    }
+    Some(TokenKey::of(secret.trim().as_bytes()))
+}
+
+fn bind(text: &str) -> Result<BindAddr, ValueError> {
+    match address::bind(text)? {
+        BindAddr::Unix(_) => Err(ValueError::new(
+            "other machines cannot reach a unix socket",
+            "write an address such as \":9910\"",
+        )),
+        address => Ok(address),
+    }
+}
+
+fn peer(text: &str) -> Result<SocketAddr, ValueError> {
+    text.parse().ok().filter(|peer: &SocketAddr| peer.port() != 0).ok_or_else(|| {
+        let advice = "write its IP address and the port of its `bind`: \"10.0.0.2:9910\"";
+        ValueError::new(format!("{text:?} is not the address of a machine"), advice)
+    })
+}

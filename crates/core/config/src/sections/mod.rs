@@ -1,0 +1,6 @@
+//! The tables of the configuration by subject, each with its keys, its checked form and its
+//! diagnostics.
+
+pub(crate) mod cluster;
+pub(crate) mod process;
+pub(crate) mod secret;

@@ -1,0 +1,4 @@
+//! Process-wide settings.
+
+pub(crate) mod privileges;
+pub(crate) mod resolver;
