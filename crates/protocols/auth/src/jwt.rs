@@ -8,6 +8,7 @@ mod algorithm;
 mod claims;
 mod jwk;
 mod keys;
+mod signature;
 mod strict_json;
 mod token_cache;
 

@@ -323,3 +323,40 @@ fn wrapped_secrets_are_joined_and_separate_ones_stay_valid() {
         assert!(accepted.iter().all(is_valid) && !rejected.iter().any(is_valid), "{file:?}");
     }
 }
+
+#[test]
+fn the_crypto_provider_of_the_process_is_neither_set_nor_used() {
+    use jsonwebtoken::crypto::{CryptoProvider, KeyUtils};
+
+    static OTHER: CryptoProvider = CryptoProvider {
+        signer_factory: |_, _| panic!("the application's provider was used"),
+        verifier_factory: |_, _| panic!("the application's provider was used"),
+        key_utils: KeyUtils::new_unimplemented(),
+    };
+    assert!(verifier().verify(token("RS256"), NOW).is_ok());
+    assert!(OTHER.install_default().is_ok());
+    assert!(verifier().verify(token("RS256"), NOW).is_ok());
+}
+
+#[test]
+fn unusual_headers_dates_and_audiences_keep_their_verdict() {
+    let keys = Arc::new(VerifyingKeys::secret(SECRET).unwrap());
+    let rules = ValidationRules { audiences: vec!["shop".into()], ..ValidationRules::default() };
+    let verifier = Verifier { keys, rules };
+    for (header, claims, rejected) in [
+        (r#","typ":7,"x5c":"x","jwk":{}"#, r#""exp":3e9,"aud":"shop""#, None),
+        ("", r#""exp":2000000000.25,"aud":[7,null,"shop"]"#, None),
+        ("", r#""exp":1e300,"nbf":-1,"aud":"shop""#, None),
+        ("", r#""exp":3e9,"nbf":2000000000.25,"aud":"shop""#, Some(Reason::TokenEarly)),
+        ("", r#""exp":3e9,"aud":[]"#, Some(Reason::TokenMisdirected)),
+        (r#","crit":["b64"],"b64":true"#, r#""exp":3e9"#, Some(Reason::TokenMalformed)),
+    ] {
+        let encode = |part: String| BASE64URL_NOPAD.encode(part.as_bytes());
+        let first = encode(format!(r#"{{"alg":"HS256"{header}}}"#));
+        let signed = format!("{first}.{}", encode(format!("{{{claims}}}")));
+        let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, SECRET);
+        let signature = aws_lc_rs::hmac::sign(&key, signed.as_bytes());
+        let token = format!("{signed}.{}", BASE64URL_NOPAD.encode(signature.as_ref()));
+        assert_eq!(verifier.verify(&token, NOW).err(), rejected, "{header} {claims}");
+    }
+}

@@ -3,20 +3,19 @@
 use std::fmt;
 use std::str::FromStr;
 
-use aws_lc_rs::signature::VerificationAlgorithm;
-use aws_lc_rs::{hmac, signature};
-
-/// How a signature is verified.
-#[derive(Clone, Copy)]
-pub(super) enum VerificationMethod {
-    /// With the shared secret.
-    Secret(hmac::Algorithm),
-    /// With the signer's public key.
-    Public(&'static dyn VerificationAlgorithm),
+/// The types of keys. A key has exactly one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyType {
+    Secret,
+    Rsa,
+    P256,
+    P384,
+    P521,
+    Ed25519,
 }
 
 macro_rules! algorithms {
-    ($($variant:ident $name:literal $proof:expr;)*) => {
+    ($($variant:ident $name:literal $key_type:ident;)*) => {
         /// How a signature is made.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Algorithm {
@@ -32,37 +31,33 @@ macro_rules! algorithms {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            pub(super) fn proof(self) -> VerificationMethod {
-                match self { $(Self::$variant => $proof,)* }
+            /// The only type of key that it may be used with.
+            pub(super) const fn key_type(self) -> KeyType {
+                match self { $(Self::$variant => KeyType::$key_type,)* }
             }
         }
     };
 }
 
 algorithms! {
-    Hs256 "HS256" VerificationMethod::Secret(hmac::HMAC_SHA256);
-    Hs384 "HS384" VerificationMethod::Secret(hmac::HMAC_SHA384);
-    Hs512 "HS512" VerificationMethod::Secret(hmac::HMAC_SHA512);
-    Rs256 "RS256" VerificationMethod::Public(&signature::RSA_PKCS1_2048_8192_SHA256);
-    Rs384 "RS384" VerificationMethod::Public(&signature::RSA_PKCS1_2048_8192_SHA384);
-    Rs512 "RS512" VerificationMethod::Public(&signature::RSA_PKCS1_2048_8192_SHA512);
-    Ps256 "PS256" VerificationMethod::Public(&signature::RSA_PSS_2048_8192_SHA256);
-    Ps384 "PS384" VerificationMethod::Public(&signature::RSA_PSS_2048_8192_SHA384);
-    Ps512 "PS512" VerificationMethod::Public(&signature::RSA_PSS_2048_8192_SHA512);
-    Es256 "ES256" VerificationMethod::Public(&signature::ECDSA_P256_SHA256_FIXED);
-    Es384 "ES384" VerificationMethod::Public(&signature::ECDSA_P384_SHA384_FIXED);
-    Es512 "ES512" VerificationMethod::Public(&signature::ECDSA_P521_SHA512_FIXED);
-    EdDsa "EdDSA" VerificationMethod::Public(&signature::ED25519);
-}
-
-impl Algorithm {
-    pub(super) fn is_rsa(self) -> bool {
-        self.as_str().starts_with(['R', 'P'])
-    }
+    Hs256 "HS256" Secret;
+    Hs384 "HS384" Secret;
+    Hs512 "HS512" Secret;
+    Rs256 "RS256" Rsa;
+    Rs384 "RS384" Rsa;
+    Rs512 "RS512" Rsa;
+    Ps256 "PS256" Rsa;
+    Ps384 "PS384" Rsa;
+    Ps512 "PS512" Rsa;
+    Es256 "ES256" P256;
+    Es384 "ES384" P384;
+    Es512 "ES512" P521;
+    EdDsa "EdDSA" Ed25519;
 }
 
 /// The text is not a supported [`Algorithm`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this is not an algorithm for signed tokens")]
 pub struct UnknownAlgorithm;
 
 impl FromStr for Algorithm {
@@ -83,11 +78,3 @@ impl fmt::Display for Algorithm {
         f.write_str(self.as_str())
     }
 }
-
-impl fmt::Display for UnknownAlgorithm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("this is not an algorithm for signed tokens")
-    }
-}
-
-impl std::error::Error for UnknownAlgorithm {}

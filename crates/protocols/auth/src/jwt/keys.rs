@@ -2,19 +2,16 @@
 
 use std::fmt;
 
-use aws_lc_rs::rsa::PublicEncryptingKey;
-use aws_lc_rs::signature::ParsedPublicKey;
-use aws_lc_rs::{digest, hmac};
+use aws_lc_rs::digest;
 use evenkeel_types::Reason;
 use serde_json::Value;
 
-use super::algorithm::{Algorithm, VerificationMethod};
+use super::algorithm::{Algorithm, KeyType};
 use super::jwk::{Jwk, label};
+use super::signature::{MIN_SECRET_BYTES, VerifyingKey};
 use super::strict_json::JsonObject;
 use crate::wrapped_secret::secret_lines;
 
-/// A shorter secret could be guessed from a single token (RFC 7518 §3.2).
-const MIN_SECRET_BYTES: usize = 32;
 /// The most keys of a set. Large providers have a dozen.
 const MAX_KEYS: usize = 64;
 /// How many public keys are tried for a token that does not name its own: each takes some 50 µs.
@@ -34,24 +31,38 @@ pub struct VerifyingKeys {
 struct Key {
     /// `kid`: its name in tokens.
     id: Option<Box<str>>,
-    verifying_keys: Vec<(Algorithm, VerifyingKey)>,
-}
-
-#[derive(Clone)]
-enum VerifyingKey {
-    Secret(hmac::Key),
-    Public(ParsedPublicKey),
+    /// The algorithm that its issuer has chosen for it.
+    only: Option<Algorithm>,
+    key: VerifyingKey,
 }
 
 /// Why keys cannot be used, in an operator's terms. Contains no secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeySetError(pub &'static str);
-
-/// Unparsed key material.
-enum KeyMaterial<'w> {
-    Secret(&'w [u8]),
-    /// In DER, or just the point of the curve.
-    Public(&'w [u8]),
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum KeySetError {
+    #[error("the secret is empty")]
+    EmptySecret,
+    #[error("a secret needs at least {MIN_SECRET_BYTES} bytes")]
+    ShortSecret,
+    #[error("white space separates secrets, and each needs at least {MIN_SECRET_BYTES} bytes")]
+    ShortSecretInList,
+    #[error(
+        "a key must be RSA with 2048 to 8192 bits, of the curve P-256, P-384 or P-521, or Ed25519"
+    )]
+    UnsupportedKey,
+    #[error("it is not JSON, or has a duplicate member")]
+    NotJson,
+    #[error("it is an OpenID configuration; the key set is at its `jwks_uri`")]
+    OpenIdConfiguration,
+    #[error("it is a single key; write it in a list: {{\"keys\": [KEY]}}")]
+    SingleKey,
+    #[error("it has no list `keys`, as a JSON Web Key Set has")]
+    NoKeyList,
+    #[error("it has no key for signatures that can be used")]
+    NoUsableKey,
+    #[error("it has more than {MAX_KEYS} keys")]
+    TooManyKeys,
 }
 
 impl VerifyingKeys {
@@ -60,7 +71,7 @@ impl VerifyingKeys {
     /// # Errors
     /// If it is too short to be one.
     pub fn secret(secret: &[u8]) -> Result<Self, KeySetError> {
-        Self::new(secret, vec![Key::new(None, None, &KeyMaterial::Secret(secret))?])
+        Self::new(secret, vec![Key::secret(secret)?])
     }
 
     /// Several secrets, separated by white space, so that one can replace the other. A secret may
@@ -69,31 +80,30 @@ impl VerifyingKeys {
     /// # Errors
     /// If there is none, or one is too short.
     pub fn secrets(text: &[u8]) -> Result<Self, KeySetError> {
-        let key = |secret: &[u8]| Key::new(None, None, &KeyMaterial::Secret(secret));
         let words: Vec<_> =
             text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
         if words.is_empty() {
-            return Err(KeySetError("the secret is empty"));
+            return Err(KeySetError::EmptySecret);
         }
         let secrets = secret_lines(std::str::from_utf8(text).unwrap_or_default());
         let is_long = |lines: &Vec<&str>| lines.concat().len() >= MIN_SECRET_BYTES;
         // Lines that are long enough may be separate secrets, even if they look like a wrapped one.
-        let mut keys = match words.iter().map(|word| key(word)).collect::<Result<Vec<_>, _>>() {
+        let mut keys = match words
+            .iter()
+            .map(|word| Key::secret(word))
+            .collect::<Result<Vec<_>, _>>()
+        {
             Ok(keys) => keys,
             Err(error) if words.len() == 1 || secrets.is_empty() => return Err(error),
-            Err(_) if !secrets.iter().all(is_long) => {
-                return Err(KeySetError(
-                    "white space separates secrets, and each needs at least 32 bytes",
-                ));
-            }
+            Err(_) if !secrets.iter().all(is_long) => return Err(KeySetError::ShortSecretInList),
             Err(_) => {
                 let unwrapped = secrets.iter().filter(|lines| lines.len() == 1);
-                unwrapped.map(|lines| key(lines[0].as_bytes())).collect::<Result<_, _>>()?
+                unwrapped.map(|lines| Key::secret(lines[0].as_bytes())).collect::<Result<_, _>>()?
             }
         };
         let spellings = secrets.iter().flat_map(|lines| wrapped_spellings(lines));
         let room = MAX_KEYS.saturating_sub(keys.len());
-        keys.extend(spellings.filter_map(|secret| key(secret.as_bytes()).ok()).take(room));
+        keys.extend(spellings.filter_map(|secret| Key::secret(secret.as_bytes()).ok()).take(room));
         Self::new(text, keys)
     }
 
@@ -102,7 +112,7 @@ impl VerifyingKeys {
     /// # Errors
     /// If one fits no algorithm.
     pub fn public(encoded: &[Vec<u8>]) -> Result<Self, KeySetError> {
-        let keys = encoded.iter().map(|key| Key::new(None, None, &KeyMaterial::Public(key)));
+        let keys = encoded.iter().map(|key| Key::public(key));
         Self::new(&encoded.concat(), keys.collect::<Result<_, _>>()?)
     }
 
@@ -112,20 +122,19 @@ impl VerifyingKeys {
     /// # Errors
     /// If it is no key set, or no key is left.
     pub fn jwks(json: &[u8]) -> Result<Self, KeySetError> {
-        let set = JsonObject::parse(json)
-            .ok_or(KeySetError("it is not JSON, or has a duplicate member"))?;
+        let set = JsonObject::parse(json).ok_or(KeySetError::NotJson)?;
         let Some(Value::Array(all)) = set.0.get("keys") else {
-            return Err(KeySetError(if set.has("jwks_uri") {
-                "it is an OpenID configuration; the key set is at its `jwks_uri`"
+            return Err(if set.has("jwks_uri") {
+                KeySetError::OpenIdConfiguration
             } else if set.has("kty") {
-                "it is a single key; write it in a list: {\"keys\": [KEY]}"
+                KeySetError::SingleKey
             } else {
-                "it has no list `keys`, as a JSON Web Key Set has"
-            }));
+                KeySetError::NoKeyList
+            });
         };
         let keys: Vec<_> = all.iter().filter_map(|key| Key::read(key).ok()).collect();
         if keys.is_empty() {
-            return Err(KeySetError("it has no key for signatures that can be used"));
+            return Err(KeySetError::NoUsableKey);
         }
         Ok(Self { json: Some(json.into()), ..Self::new(json, keys)? })
     }
@@ -160,7 +169,7 @@ impl VerifyingKeys {
 
     fn new(material: &[u8], keys: Vec<Key>) -> Result<Self, KeySetError> {
         if keys.len() > MAX_KEYS {
-            return Err(KeySetError("it has more than 64 keys"));
+            return Err(KeySetError::TooManyKeys);
         }
         let mut digest = [0; 32];
         digest.copy_from_slice(digest::digest(&digest::SHA256, material).as_ref());
@@ -173,7 +182,7 @@ impl VerifyingKeys {
         algorithm: Algorithm,
         id: Option<&str>,
         message: &[u8],
-        signature: &[u8],
+        signature: &Vec<u8>,
     ) -> Result<(), Reason> {
         let is_meant = |key: &&Key| match (id, &key.id) {
             (Some(id), Some(own)) => id == &**own,
@@ -183,12 +192,11 @@ impl VerifyingKeys {
         if meant.peek().is_none() {
             return Err(Reason::TokenKeyUnknown);
         }
-        let verifying_keys =
-            meant.flat_map(|key| &key.verifying_keys).filter(|(fits, _)| *fits == algorithm);
-        let is_secret = matches!(algorithm.proof(), VerificationMethod::Secret(_));
-        let is_valid = verifying_keys
+        let is_secret = algorithm.key_type() == KeyType::Secret;
+        let is_valid = meant
+            .filter(|key| key.fits(algorithm))
             .take(if is_secret { MAX_KEYS } else { MAX_KEYS_TRIED })
-            .any(|(_, verifying_key)| verifying_key.verify(message, signature));
+            .any(|key| key.key.verify(algorithm, message, signature));
         if is_valid { Ok(()) } else { Err(Reason::TokenUntrusted) }
     }
 }
@@ -208,63 +216,30 @@ fn wrapped_spellings(lines: &[&str]) -> Vec<String> {
 }
 
 impl Key {
-    /// `only`: the algorithm that its issuer has chosen for it.
-    fn new(
-        id: Option<&str>,
-        only: Option<Algorithm>,
-        material: &KeyMaterial<'_>,
-    ) -> Result<Self, KeySetError> {
-        let fits =
-            Algorithm::ALL.iter().filter(|algorithm| only.is_none_or(|only| only == **algorithm));
-        let verifying_keys: Vec<_> =
-            fits.filter_map(|&fits| Some((fits, VerifyingKey::new(fits, material)?))).collect();
-        if verifying_keys.is_empty() {
-            return Err(KeySetError(match material {
-                KeyMaterial::Secret(_) => "a secret needs at least 32 bytes",
-                _ => {
-                    "a key must be RSA with 2048 to 8192 bits, of the curve P-256, P-384 or P-521, or Ed25519"
-                }
-            }));
-        }
-        Ok(Self { id: id.map(Into::into), verifying_keys })
+    fn secret(secret: &[u8]) -> Result<Self, KeySetError> {
+        let key = VerifyingKey::secret(secret).ok_or(KeySetError::ShortSecret)?;
+        Ok(Self { id: None, only: None, key })
+    }
+
+    fn public(bytes: &[u8]) -> Result<Self, KeySetError> {
+        let key = VerifyingKey::public(bytes).ok_or(KeySetError::UnsupportedKey)?;
+        Ok(Self { id: None, only: None, key })
     }
 
     /// A key of a key set. The error says why it cannot be used.
     fn read(value: &Value) -> Result<Self, String> {
         let Jwk { id, algorithm, is_secret, bytes } = Jwk::read(value)?;
-        let material =
-            if is_secret { KeyMaterial::Secret(&bytes) } else { KeyMaterial::Public(&bytes) };
-        Self::new(id, algorithm, &material).map_err(|error| match algorithm {
-            Some(algorithm) if Self::new(id, None, &material).is_ok() => {
-                format!("`alg` is \"{algorithm}\", which does not fit this kind of key")
-            }
-            _ => error.to_string(),
-        })
-    }
-}
-
-impl VerifyingKey {
-    /// `None` if this key and this algorithm do not belong together.
-    fn new(algorithm: Algorithm, material: &KeyMaterial<'_>) -> Option<Self> {
-        match (algorithm.proof(), material) {
-            (VerificationMethod::Secret(algorithm), KeyMaterial::Secret(secret)) => (secret.len()
-                >= MIN_SECRET_BYTES)
-                .then(|| Self::Secret(hmac::Key::new(algorithm, secret))),
-            (VerificationMethod::Public(proof), KeyMaterial::Public(key)) => {
-                let parsed = ParsedPublicKey::new(proof, key).ok()?;
-                // Weak keys would otherwise be rejected only when they are used.
-                let is_strong = !algorithm.is_rsa() || PublicEncryptingKey::from_der(key).is_ok();
-                is_strong.then_some(Self::Public(parsed))
-            }
-            _ => None,
+        let key = if is_secret { Self::secret(&bytes) } else { Self::public(&bytes) };
+        let key = key.map_err(|error| error.to_string())?;
+        if let Some(algorithm) = algorithm.filter(|algorithm| !key.fits(*algorithm)) {
+            return Err(format!("`alg` is \"{algorithm}\", which does not fit this kind of key"));
         }
+        Ok(Self { id: id.map(Into::into), only: algorithm, ..key })
     }
 
-    fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        match self {
-            Self::Secret(key) => hmac::verify(key, message, signature).is_ok(),
-            Self::Public(key) => key.verify_sig(message, signature).is_ok(),
-        }
+    /// Whether it may be used with this algorithm, which an attacker can choose.
+    fn fits(&self, algorithm: Algorithm) -> bool {
+        algorithm.key_type() == self.key.key_type && self.only.is_none_or(|only| only == algorithm)
     }
 }
 
@@ -281,11 +256,3 @@ impl fmt::Debug for VerifyingKeys {
         write!(f, "VerifyingKeys({})", self.keys.len())
     }
 }
-
-impl fmt::Display for KeySetError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for KeySetError {}
