@@ -161,9 +161,9 @@ async fn send_metrics(mut exporter: Exporter, api: AdminApi, balancer: Arc<Balan
             let resource = exporter.resource(&export.collector);
             let registry = Arc::clone(&exporter.registry);
             let write = move || {
-                let page = api.metrics();
+                let mut history = registry.metric_history();
                 let now = nanoseconds(SystemTime::now());
-                metrics(&resource, &page, &mut registry.metric_history(), now)
+                metrics(&resource, &mut history, now, |sink| api.collect_metrics(sink))
             };
             for body in tokio::task::spawn_blocking(write).await.unwrap_or_default() {
                 exporter.send(&export.collector, body).await;

@@ -26,7 +26,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("config admin-api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
-    ("telemetry", "arc-swap jiff libc rustix tokio tracing-subscriber"),
+    ("telemetry", "arc-swap jiff libc opentelemetry-proto prost rustix tokio tracing-subscriber"),
     (
         "net",
         "backtrace bytes libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls",

@@ -1,7 +1,7 @@
 //! The admin API of a running process, with its metrics and event stream.
 //!
 //! Owns: the registry's HTTP interface, who may use it ([`AdminAccess`], and checks against other
-//! origins and DNS rebinding), the content of the audit log, the Prometheus text, and the OpenAPI
+//! origins and DNS rebinding), the content of the audit log, which metrics exist, and the OpenAPI
 //! description.
 //!
 //! Does not know: the proxies, files (including where the audit log is), signals, or how a

@@ -9,6 +9,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
 use axum::routing::MethodRouter;
 use evenkeel_state::Registry;
+use evenkeel_telemetry::metrics::MetricSink;
 use evenkeel_types::Reason;
 
 use crate::access::AdminAccess;
@@ -71,9 +72,9 @@ impl AdminApi {
         .await;
     }
 
-    /// The text of `/metrics`. With ten thousand targets, this takes a while.
-    pub fn metrics(&self) -> String {
-        metrics::page(&self.0)
+    /// Reports all metrics. With ten thousand targets, this takes a while.
+    pub fn collect_metrics(&self, sink: &mut dyn MetricSink) {
+        metrics::collect(&self.0, &self.0.registry.snapshot(), sink);
     }
 }
 

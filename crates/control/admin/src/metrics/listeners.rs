@@ -2,29 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_admin_api::Certificate;
 use evenkeel_state::{HandshakeCounters, ListenerView, Snapshot};
+use evenkeel_telemetry::metrics::{Label, MetricSink, MetricType};
 use evenkeel_types::Reason;
 
-use super::writer::{Labels, MetricType, MetricsWriter};
 use crate::views::certificates::{ciphers, list};
 use crate::views::convert::{ListenerCounts, combined_reasons, listener_counts};
 
-type Row<'s> = (Labels, &'s ListenerView, ListenerCounts);
+type Row<'s> = (Label<'s>, &'s ListenerView, ListenerCounts);
 
-pub(super) fn write(text: &mut MetricsWriter, snapshot: &Snapshot) {
+pub(super) fn collect(sink: &mut dyn MetricSink, snapshot: &Snapshot) {
     let views =
         snapshot.config.listeners.iter().filter_map(|config| snapshot.listeners.get(&config.name));
-    let row = |view| {
-        let view: &ListenerView = view;
-        (Labels::new().with("listener", view.config.name.as_str()), view, listener_counts(view))
-    };
-    let rows: Vec<Row<'_>> = views.map(|view| row(view)).collect();
+    let rows: Vec<Row<'_>> = views
+        .map(|view| (("listener", view.config.name.as_str()), &**view, listener_counts(view)))
+        .collect();
     let mut each =
-        |name: &'static str, kind: MetricType, help: &str, value: fn(&Row<'_>) -> u64| {
-            text.family(name, kind, help);
+        |name: &'static str, kind: MetricType, help: &'static str, value: fn(&Row<'_>) -> u64| {
+            sink.family(name, kind, help);
             for row in &rows {
-                text.sample(&row.0, value(row));
+                sink.sample(&[row.0], value(row));
             }
         };
     each(
@@ -92,82 +89,82 @@ pub(super) fn write(text: &mut MetricsWriter, snapshot: &Snapshot) {
     each("evenkeel_mirror_skipped_total", MetricType::Counter, help, |row| {
         row.1.live.worker_counters().map(|cell| cell.mirror_skipped.read()).sum()
     });
-    tls(text, &rows);
-    close_reasons(text, &rows);
+    tls(sink, &rows);
+    close_reasons(sink, &rows);
 }
 
 /// Why connections and requests have ended.
-fn close_reasons(text: &mut MetricsWriter, rows: &[Row<'_>]) {
-    let mut ends = |name: &'static str, help: &str, of: fn(&ListenerCounts) -> &[(Reason, u64)]| {
-        text.family(name, MetricType::Counter, help);
-        for (labels, _, counts) in rows {
-            for (reason, count) in of(counts) {
-                text.sample(&labels.clone().with("reason", reason.as_str()), *count);
+fn close_reasons(sink: &mut dyn MetricSink, rows: &[Row<'_>]) {
+    let mut ends =
+        |name: &'static str, help: &'static str, of: fn(&ListenerCounts) -> &[(Reason, u64)]| {
+            sink.family(name, MetricType::Counter, help);
+            for (label, _, counts) in rows {
+                for (reason, count) in of(counts) {
+                    sink.sample(&[*label, ("reason", reason.as_str())], *count);
+                }
             }
-        }
-    };
+        };
     let help = "Ended client connections, by reason.";
     ends("evenkeel_connections_ended_total", help, |counts| &counts.connection_ends);
     let help = "Ended requests (HTTP) or dropped datagrams (UDP), by the reason in the access log.";
     ends("evenkeel_requests_ended_total", help, |counts| &counts.request_ends);
     let help = "Deprecated: use evenkeel_connections_ended_total and evenkeel_requests_ended_total. \
                 Closed connections and rejected requests, by reason.";
-    text.family("evenkeel_ends_total", MetricType::Counter, help);
-    for (labels, view, _) in rows {
+    sink.family("evenkeel_ends_total", MetricType::Counter, help);
+    for (label, view, _) in rows {
         for (reason, count) in combined_reasons(view) {
-            text.sample(&labels.clone().with("reason", reason.as_str()), count);
+            sink.sample(&[*label, ("reason", reason.as_str())], count);
         }
     }
 }
 
 /// Failed handshakes are counted with the close reasons of connections instead.
-fn tls(text: &mut MetricsWriter, rows: &[Row<'_>]) {
+fn tls(sink: &mut dyn MetricSink, rows: &[Row<'_>]) {
     let rows: Vec<_> = rows.iter().filter(|(_, view, _)| view.config.tls.is_some()).collect();
     let cells = |view: &'_ ListenerView, of: &dyn Fn(&HandshakeCounters) -> u64| {
         view.live.worker_counters().map(|cell| of(&cell.handshakes)).sum::<u64>()
     };
-    text.family("evenkeel_tls_handshakes_total", MetricType::Counter, "Successful TLS handshakes.");
-    for (labels, view, _) in &rows {
-        for (version, label) in ["1.2", "1.3"].into_iter().enumerate() {
+    sink.family("evenkeel_tls_handshakes_total", MetricType::Counter, "Successful TLS handshakes.");
+    for (label, view, _) in &rows {
+        for (version, name) in ["1.2", "1.3"].into_iter().enumerate() {
             for (resumed, is_resumed) in ["false", "true"].into_iter().enumerate() {
-                let labels = labels.clone().with("version", label).with("resumed", is_resumed);
-                text.sample(&labels, cells(view, &|cell| cell.completed[version][resumed].read()));
+                let labels = [*label, ("version", name), ("resumed", is_resumed)];
+                sink.sample(&labels, cells(view, &|cell| cell.completed[version][resumed].read()));
             }
         }
     }
     let help = "Successful TLS handshakes, by cipher suite.";
-    text.family("evenkeel_tls_ciphers_total", MetricType::Counter, help);
-    for (labels, view, _) in &rows {
+    sink.family("evenkeel_tls_ciphers_total", MetricType::Counter, help);
+    for (label, view, _) in &rows {
         for (cipher, count) in ciphers(view) {
-            text.sample(&labels.clone().with("cipher", cipher), count);
+            sink.sample(&[*label, ("cipher", cipher)], count);
         }
     }
     let help = "Time that workers have spent on TLS handshakes.";
-    text.family("evenkeel_tls_handshake_work_seconds_total", MetricType::Counter, help);
-    for (labels, view, _) in &rows {
-        text.sample(labels, cells(view, &|cell| cell.cpu_us.read()) as f64 / 1e6);
+    sink.family("evenkeel_tls_handshake_work_seconds_total", MetricType::Counter, help);
+    for (label, view, _) in &rows {
+        sink.sample(&[*label], cells(view, &|cell| cell.cpu_us.read()) as f64 / 1e6);
     }
 }
 
 /// When certificates expire, and which of their files, or of the keys for tokens, are broken.
-pub(super) fn certificates(text: &mut MetricsWriter, snapshot: &Snapshot) {
+pub(super) fn certificates(sink: &mut dyn MetricSink, snapshot: &Snapshot) {
     let all = list(snapshot);
-    let labels = |one: &Certificate| Labels::new().with("file", &one.file);
     let help = "Whole days until the certificate or its chain expires; negative if it has expired.";
-    text.family("evenkeel_certificate_expires_days", MetricType::Gauge, help);
+    sink.family("evenkeel_certificate_expires_days", MetricType::Gauge, help);
     for one in &all {
         if let Some(days) = one.days_left {
             let name = one.names.first().map_or("", String::as_str);
-            text.sample(&labels(one).with("name", name), days);
+            sink.sample(&[("file", &one.file), ("name", name)], days);
         }
     }
     let help = "1 while a certificate file is broken; its last valid content stays in use.";
-    text.family("evenkeel_certificate_broken", MetricType::Gauge, help);
+    sink.family("evenkeel_certificate_broken", MetricType::Gauge, help);
     for one in &all {
-        text.sample(&labels(one), u64::from(one.fault.is_some()));
+        sink.sample(&[("file", &one.file)], one.fault.is_some());
     }
     let help = "1 while the JWT keys cannot be read from this file or URL; the last valid keys stay in use.";
-    text.family("evenkeel_token_keys_broken", MetricType::Gauge, help);
+    sink.family("evenkeel_token_keys_broken", MetricType::Gauge, help);
     let mut by_source = BTreeMap::new();
     for set in &snapshot.key_sets {
         if let Some(source) = set.source.location.watched_name() {
@@ -176,6 +173,6 @@ pub(super) fn certificates(text: &mut MetricsWriter, snapshot: &Snapshot) {
         }
     }
     for (source, is_broken) in by_source {
-        text.sample(&Labels::new().with("source", source), u64::from(is_broken));
+        sink.sample(&[("source", source)], is_broken);
     }
 }

@@ -1,4 +1,4 @@
-//! `/metrics`: the Prometheus text exposition format, version 0.0.4.
+//! Collects the metrics, and serves them at `/metrics`.
 
 mod cluster;
 mod listeners;
@@ -10,7 +10,6 @@ mod targets;
 mod totals;
 mod transitions;
 mod vrrp;
-mod writer;
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +20,8 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
-use evenkeel_state::uptime;
+use evenkeel_state::{Snapshot, uptime};
+use evenkeel_telemetry::metrics::{MetricSink, MetricType, PrometheusText};
 use evenkeel_types::Reason;
 use http_body_util::channel::{Channel, Sender};
 use tokio::sync::OwnedSemaphorePermit;
@@ -29,7 +29,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::app::{ApiResult, AppState, SharedState};
 use crate::control::ApiRejection;
 use crate::stats::process;
-use writer::{Labels, MetricType, MetricsWriter};
 
 /// How much to send at a time: about the size of a socket's buffer.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -74,49 +73,51 @@ async fn send(mut page: Bytes, mut sender: Sender<Bytes, io::Error>, permit: Own
     drop(permit);
 }
 
-/// All metrics, in one pass over one snapshot.
-pub(crate) fn page(app: &Arc<AppState>) -> String {
+fn page(app: &AppState) -> String {
     let snapshot = app.registry.snapshot();
     let targets = snapshot.pools.values().map(|pool| pool.targets.len()).sum::<usize>();
     let mut text =
-        MetricsWriter::with_capacity(16_384 + targets.saturating_mul(targets::BYTES_PER_TARGET));
-    process_metrics(app, &mut text, snapshot.generation);
-    process_stats::write(&mut text, app.registry.process_stats());
-    listeners::write(&mut text, &snapshot);
-    listeners::certificates(&mut text, &snapshot);
-    routes::write(&mut text, &snapshot);
-    pools::write(&mut text, &snapshot);
-    problems::write(&mut text, app, &snapshot);
-    cluster::write(&mut text, &app.registry);
-    vrrp::write(&mut text, app.registry.routers());
-    targets::write(&mut text, &snapshot);
-    app.transitions.catch_up(app.registry.events());
-    transitions::write(&mut text, &app.transitions, &snapshot);
+        PrometheusText::with_capacity(16_384 + targets.saturating_mul(targets::BYTES_PER_TARGET));
+    collect(app, &snapshot, &mut text);
     text.finish()
 }
 
-fn process_metrics(app: &AppState, text: &mut MetricsWriter, generation: u64) {
+/// Reports all metrics, in one pass over one snapshot.
+pub(crate) fn collect(app: &AppState, snapshot: &Snapshot, sink: &mut dyn MetricSink) {
+    process_metrics(app, sink, snapshot.generation);
+    process_stats::collect(sink, app.registry.process_stats());
+    listeners::collect(sink, snapshot);
+    listeners::certificates(sink, snapshot);
+    routes::collect(sink, snapshot);
+    pools::collect(sink, snapshot);
+    problems::collect(sink, app, snapshot);
+    cluster::collect(sink, &app.registry);
+    vrrp::collect(sink, app.registry.routers());
+    targets::collect(sink, snapshot);
+    app.transitions.catch_up(app.registry.events());
+    transitions::collect(sink, &app.transitions, snapshot);
+}
+
+fn process_metrics(app: &AppState, sink: &mut dyn MetricSink, generation: u64) {
     let process_info = app.control.process_info();
-    let ready = u64::from(process_info.ready && !process_info.draining);
-    let version = Labels::new().with("version", &process_info.version);
-    text.family(
+    let ready = process_info.ready && !process_info.draining;
+    sink.family(
         "evenkeel_build_info",
         MetricType::Gauge,
         "Always 1, with the running version as a label.",
     );
-    text.sample(&version, 1);
-    let one =
-        |text: &mut MetricsWriter, name: &'static str, kind: MetricType, help: &str, value: u64| {
-            text.family(name, kind, help);
-            text.sample(&Labels::new(), value);
-        };
-    text.family("evenkeel_uptime_seconds", MetricType::Gauge, "Time since the process started.");
-    text.sample(&Labels::new(), uptime().as_secs_f64());
-    one(text, "evenkeel_ready", MetricType::Gauge, "1 while the process accepts work.", ready);
-    one(text, "evenkeel_workers", MetricType::Gauge, "Data workers.", process_info.workers as u64);
+    sink.sample(&[("version", &process_info.version)], 1_u64);
+    sink.single(
+        "evenkeel_uptime_seconds",
+        MetricType::Gauge,
+        "Time since the process started.",
+        uptime().as_secs_f64(),
+    );
+    sink.single("evenkeel_ready", MetricType::Gauge, "1 while the process accepts work.", ready);
+    sink.single("evenkeel_workers", MetricType::Gauge, "Data workers.", process_info.workers);
     let help = "Number of the current routing state.";
-    one(text, "evenkeel_config_generation", MetricType::Gauge, help, generation);
-    text.family(
+    sink.single("evenkeel_config_generation", MetricType::Gauge, help, generation);
+    sink.family(
         "evenkeel_admin_refused_total",
         MetricType::Counter,
         "Requests to the admin API rejected by access control.",
@@ -124,29 +125,26 @@ fn process_metrics(app: &AppState, text: &mut MetricsWriter, generation: u64) {
     for (reason, count) in
         [(Reason::Unauthorized, &app.unauthorized), (Reason::Forbidden, &app.forbidden)]
     {
-        text.sample(&Labels::new().with("reason", reason.as_str()), count.load(Relaxed));
+        sink.sample(&[("reason", reason.as_str())], count.load(Relaxed));
     }
     let help = "Audit log lines lost because the writer could not keep up or failed.";
-    one(text, "evenkeel_audit_log_dropped_total", MetricType::Counter, help, app.audit.dropped());
+    sink.single("evenkeel_audit_log_dropped_total", MetricType::Counter, help, app.audit.dropped());
     let help = "Spans of traced requests that a collector has accepted.";
-    one(
-        text,
+    sink.single(
         "evenkeel_spans_exported_total",
         MetricType::Counter,
         help,
         app.registry.spans().exported(),
     );
     let help = "Spans dropped because the collector did not accept them, or not fast enough.";
-    one(
-        text,
+    sink.single(
         "evenkeel_spans_dropped_total",
         MetricType::Counter,
         help,
         app.registry.spans().dropped(),
     );
     if let Some(bytes) = process::resident_bytes() {
-        one(
-            text,
+        sink.single(
             "process_resident_memory_bytes",
             MetricType::Gauge,
             "Resident memory of the process.",
@@ -154,6 +152,6 @@ fn process_metrics(app: &AppState, text: &mut MetricsWriter, generation: u64) {
         );
     }
     if let Some(count) = process::open_descriptors() {
-        one(text, "process_open_fds", MetricType::Gauge, "Open file descriptors.", count);
+        sink.single("process_open_fds", MetricType::Gauge, "Open file descriptors.", count);
     }
 }

@@ -1,29 +1,32 @@
 //! Metrics of the worker watchdog and of affinity table synchronization.
 
 use evenkeel_state::ProcessStats;
+use evenkeel_telemetry::metrics::{MetricSink, MetricType};
 
-use super::writer::{Labels, MetricType, MetricsWriter};
-
-pub(super) fn write(text: &mut MetricsWriter, vitals: &ProcessStats) {
-    text.family("evenkeel_workers_stalled", MetricType::Gauge, "Data workers that do not respond.");
-    text.sample(&Labels::new(), *vitals.stalled.borrow());
-    text.family(
+pub(super) fn collect(sink: &mut dyn MetricSink, vitals: &ProcessStats) {
+    sink.single(
+        "evenkeel_workers_stalled",
+        MetricType::Gauge,
+        "Data workers that do not respond.",
+        *vitals.stalled.borrow(),
+    );
+    sink.single(
         "evenkeel_worker_stalls_total",
         MetricType::Counter,
         "How often a data worker has stalled.",
+        vitals.stalls.read(),
     );
-    text.sample(&Labels::new(), vitals.stalls.read());
     let peers = vitals.peers.borrow().clone();
     if peers.is_empty() {
         return;
     }
-    text.family(
+    sink.family(
         "evenkeel_sync_peer_up",
         MetricType::Gauge,
         "1 while this machine's affinity tables are being replicated to the peer.",
     );
     for (peer, is_up) in peers {
-        text.sample(&Labels::new().with("peer", &peer.to_string()), u8::from(is_up));
+        sink.sample(&[("peer", &peer.to_string())], is_up);
     }
     for (name, help, counter) in [
         (
@@ -42,7 +45,6 @@ pub(super) fn write(text: &mut MetricsWriter, vitals: &ProcessStats) {
             &vitals.unauthenticated_connections,
         ),
     ] {
-        text.family(name, MetricType::Counter, help);
-        text.sample(&Labels::new(), counter.read());
+        sink.single(name, MetricType::Counter, help, counter.read());
     }
 }

@@ -1,9 +1,9 @@
 //! Counters of targets.
 
 use evenkeel_state::{Snapshot, Target, TargetStatus, TargetTotals};
+use evenkeel_telemetry::metrics::{Label, MetricSink, MetricType};
 
-use super::totals::{latencies, response_counts};
-use super::writer::{Labels, MetricType, MetricsWriter};
+use super::totals::{latency, response_counts};
 use crate::views::convert::ordered_pools;
 
 /// The space for one target on the page, including its histogram, so that the page is allocated
@@ -11,54 +11,65 @@ use crate::views::convert::ordered_pools;
 pub(super) const BYTES_PER_TARGET: usize = 5_500;
 
 struct Row<'s> {
-    labels: Labels,
+    pool: &'s str,
+    address: String,
     target: &'s Target,
     totals: TargetTotals,
 }
 
-pub(super) fn write(text: &mut MetricsWriter, snapshot: &Snapshot) {
+impl Row<'_> {
+    fn labels(&self) -> [Label<'_>; 2] {
+        [("pool", self.pool), ("target", &self.address)]
+    }
+}
+
+pub(super) fn collect(sink: &mut dyn MetricSink, snapshot: &Snapshot) {
     let mut rows = Vec::new();
     for pool in ordered_pools(snapshot) {
-        let of_pool = Labels::new().with("pool", pool.name().as_str());
         for target in &pool.targets {
-            let labels = of_pool.clone().with("target", &target.address.to_string());
-            rows.push(Row { labels, target, totals: target.live.totals() });
+            let address = target.address.to_string();
+            rows.push(Row {
+                pool: pool.name().as_str(),
+                address,
+                target,
+                totals: target.live.totals(),
+            });
         }
     }
-    states(text, &rows);
-    counters(text, &rows);
-    let totals = || rows.iter().map(|row| (&row.labels, &row.totals));
-    text.family(
+    states(sink, &rows);
+    counters(sink, &rows);
+    let totals = || rows.iter().map(|row| (row.labels(), &row.totals));
+    sink.family(
         "evenkeel_target_answers_total",
         MetricType::Counter,
         "Responses by status class (HTTP).",
     );
-    response_counts(text, totals());
+    response_counts(sink, totals());
     let help = "Time to the response head (HTTP), to connect (TCP), or to the first reply (UDP).";
-    text.family("evenkeel_target_latency_seconds", MetricType::Histogram, help);
-    latencies(text, totals());
+    sink.family("evenkeel_target_latency_seconds", MetricType::Histogram, help);
+    totals().for_each(|(labels, totals)| latency(sink, &labels, totals));
 }
 
 fn each(
-    text: &mut MetricsWriter,
+    sink: &mut dyn MetricSink,
     rows: &[Row<'_>],
-    family: (&'static str, MetricType, &str),
+    family: (&'static str, MetricType, &'static str),
     value: fn(&Row<'_>) -> u64,
 ) {
     let (name, kind, help) = family;
-    text.family(name, kind, help);
+    sink.family(name, kind, help);
     for row in rows {
-        text.sample(&row.labels, value(row));
+        sink.sample(&row.labels(), value(row));
     }
 }
 
-fn states(text: &mut MetricsWriter, rows: &[Row<'_>]) {
+fn states(sink: &mut dyn MetricSink, rows: &[Row<'_>]) {
     let up = (
         "evenkeel_target_up",
         MetricType::Gauge,
         "0 while the target is failing, down, ejected, blocked by its circuit breaker, draining, disabled or unresolved; otherwise 1.",
     );
-    each(text, rows, up, |row| {
+    each(sink, rows, up, |row| {
         u64::from(matches!(row.target.status(), TargetStatus::Available | TargetStatus::Unknown))
     });
     let stale = (
@@ -66,19 +77,19 @@ fn states(text: &mut MetricsWriter, rows: &[Row<'_>]) {
         MetricType::Gauge,
         "1 while no name server confirms the target's addresses.",
     );
-    each(text, rows, stale, |row| u64::from(row.target.stale.is_some()));
+    each(sink, rows, stale, |row| u64::from(row.target.stale.is_some()));
     let weight = ("evenkeel_target_weight", MetricType::Gauge, "The target's weight; 0 drains it.");
-    each(text, rows, weight, |row| u64::from(row.target.weight.as_u16()));
+    each(sink, rows, weight, |row| u64::from(row.target.weight.as_u16()));
     let in_flight = (
         "evenkeel_target_in_flight",
         MetricType::Gauge,
         "Requests (HTTP) or connections (TCP) in flight.",
     );
-    each(text, rows, in_flight, |row| row.totals.in_flight);
+    each(sink, rows, in_flight, |row| row.totals.in_flight);
 }
 
-fn counters(text: &mut MetricsWriter, rows: &[Row<'_>]) {
-    let mut count = |name, help, value| each(text, rows, (name, MetricType::Counter, help), value);
+fn counters(sink: &mut dyn MetricSink, rows: &[Row<'_>]) {
+    let mut count = |name, help, value| each(sink, rows, (name, MetricType::Counter, help), value);
     let help = "Requests (HTTP) or connections (TCP) sent to the target, including retries.";
     count("evenkeel_target_requests_total", help, |row| row.totals.started);
     count("evenkeel_target_connects_total", "Connections opened.", |row| row.totals.connects);

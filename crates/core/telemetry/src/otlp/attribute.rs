@@ -1,6 +1,6 @@
 //! Key-value attributes.
 
-use super::protobuf::MessageWriter;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 
 /// The value of an attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,18 +11,14 @@ pub enum AttributeValue {
     Number(u64),
 }
 
-/// Writes the message `KeyValue`.
-pub(crate) fn attribute(
-    message: &mut MessageWriter,
-    field: u32,
-    name: &str,
-    value: &AttributeValue,
-) {
-    message.message(field, |pair| {
-        pair.text(1, name);
-        pair.message(2, |any| match value {
-            AttributeValue::Text(text) => any.always_text(1, text),
-            AttributeValue::Number(number) => any.always_number(3, *number),
-        });
-    });
+pub(crate) fn attribute(name: &str, value: AttributeValue) -> KeyValue {
+    let value = match value {
+        AttributeValue::Text(text) => any_value::Value::StringValue(text),
+        AttributeValue::Number(number) => any_value::Value::IntValue(number.cast_signed()),
+    };
+    KeyValue {
+        key: name.to_owned(),
+        value: Some(AnyValue { value: Some(value) }),
+        ..KeyValue::default()
+    }
 }

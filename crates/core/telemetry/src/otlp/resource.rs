@@ -1,7 +1,9 @@
 //! The OpenTelemetry resource: the process that reports.
 
+use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
+use opentelemetry_proto::tonic::resource::v1 as proto;
+
 use super::attribute::{AttributeValue, attribute};
-use super::protobuf::MessageWriter;
 
 /// The process that spans and metrics come from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,23 +19,24 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// Writes the message `Resource`.
-    pub(crate) fn write(&self, message: &mut MessageWriter) {
-        for (name, value) in [
+    pub(crate) fn to_proto(&self) -> proto::Resource {
+        let own = [
             ("service.name", &self.service),
             ("service.instance.id", &self.instance),
             ("service.version", &self.version),
-        ] {
-            attribute(message, 1, name, &AttributeValue::Text(value.clone()));
-        }
-        for (name, value) in &self.attributes {
-            attribute(message, 1, name, &AttributeValue::Text(value.clone()));
-        }
+        ];
+        let further = self.attributes.iter().map(|(name, value)| (name.as_str(), value));
+        let attributes = own.into_iter().chain(further);
+        let attributes =
+            attributes.map(|(name, value)| attribute(name, AttributeValue::Text(value.clone())));
+        proto::Resource { attributes: attributes.collect(), ..Default::default() }
     }
 
-    /// Writes the message `InstrumentationScope`.
-    pub(crate) fn write_scope(&self, message: &mut MessageWriter) {
-        message.text(1, "evenkeel");
-        message.text(2, &self.version);
+    pub(crate) fn scope(&self) -> InstrumentationScope {
+        InstrumentationScope {
+            name: "evenkeel".to_owned(),
+            version: self.version.clone(),
+            ..Default::default()
+        }
     }
 }

@@ -1,7 +1,14 @@
 //! Spans.
 
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::trace::v1::span::{Event, SpanKind};
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_proto::tonic::trace::v1::{
+    self as proto, ResourceSpans, ScopeSpans, SpanFlags, Status,
+};
+use prost::Message as _;
+
 use super::attribute::{AttributeValue, attribute};
-use super::protobuf::MessageWriter;
 use super::resource::Resource;
 
 /// One request, as exported to a collector.
@@ -29,60 +36,50 @@ pub struct Span {
     pub is_error: bool,
 }
 
-/// `SPAN_KIND_SERVER`
-const SPAN_KIND_SERVER: u64 = 2;
-/// `SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK`
-const HAS_IS_REMOTE: u32 = 0x100;
-/// `SPAN_FLAGS_CONTEXT_IS_REMOTE_MASK`
-const IS_REMOTE: u32 = 0x200;
-/// `STATUS_CODE_ERROR`
-const STATUS_CODE_ERROR: u64 = 2;
-
 /// The message `ExportTraceServiceRequest` with these spans.
 pub fn traces(resource: &Resource, spans: &[Span]) -> Vec<u8> {
-    let mut request = MessageWriter::default();
-    request.message(1, |of_resource| {
-        of_resource.message(1, |message| resource.write(message));
-        of_resource.message(2, |of_scope| {
-            of_scope.message(1, |message| resource.write_scope(message));
-            spans.iter().for_each(|span| of_scope.message(2, |message| span.write(message)));
-        });
-    });
-    request.into_bytes()
+    let spans = spans.iter().map(Span::to_proto).collect();
+    let of_scope = ScopeSpans { scope: Some(resource.scope()), spans, ..Default::default() };
+    let of_resource = ResourceSpans {
+        resource: Some(resource.to_proto()),
+        scope_spans: vec![of_scope],
+        ..Default::default()
+    };
+    ExportTraceServiceRequest { resource_spans: vec![of_resource] }.encode_to_vec()
 }
 
 impl Span {
-    fn write(&self, message: &mut MessageWriter) {
-        message.text(1, self.trace);
-        message.text(2, self.id);
-        message.text(3, &self.state);
-        if self.parent != [0; 8] {
-            message.text(4, self.parent);
+    fn to_proto(&self) -> proto::Span {
+        let has_parent = self.parent != [0; 8];
+        let is_remote = if has_parent { SpanFlags::ContextIsRemoteMask as u32 } else { 0 };
+        let attributes = self.attributes.iter().map(|(name, value)| attribute(name, value.clone()));
+        let events = self.events.iter().map(|&(name, time)| Event {
+            time_unix_nano: time,
+            name: name.to_owned(),
+            ..Event::default()
+        });
+        let error = Status { code: StatusCode::Error.into(), ..Status::default() };
+        proto::Span {
+            trace_id: self.trace.into(),
+            span_id: self.id.into(),
+            trace_state: self.state.clone(),
+            parent_span_id: if has_parent { self.parent.into() } else { Vec::new() },
+            flags: u32::from(self.flags) | SpanFlags::ContextHasIsRemoteMask as u32 | is_remote,
+            name: self.name.clone(),
+            kind: SpanKind::Server.into(),
+            start_time_unix_nano: self.times.0,
+            end_time_unix_nano: self.times.1,
+            attributes: attributes.collect(),
+            events: events.collect(),
+            status: self.is_error.then_some(error),
+            ..Default::default()
         }
-        message.text(5, &self.name);
-        message.number(6, SPAN_KIND_SERVER);
-        message.fixed(7, self.times.0);
-        message.fixed(8, self.times.1);
-        self.attributes.iter().for_each(|(name, value)| attribute(message, 9, name, value));
-        for (name, time) in &self.events {
-            message.message(11, |event| {
-                event.fixed(1, *time);
-                event.text(2, name);
-            });
-        }
-        if self.is_error {
-            message.message(15, |status| status.number(3, STATUS_CODE_ERROR));
-        }
-        let is_remote = if self.parent == [0; 8] { 0 } else { IS_REMOTE };
-        message.always_fixed32(16, u32::from(self.flags) | HAS_IS_REMOTE | is_remote);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
-    use prost::Message as _;
 
     use super::*;
 
