@@ -8,13 +8,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evenkeel_admin::AdminApi;
 use evenkeel_config::Collector;
-use evenkeel_discovery::{PostClient, PostError};
+use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_discovery::RemoteService;
+use evenkeel_http_client::{Bytes, Error, Response};
 use evenkeel_state::{EventKind, Registry};
 use evenkeel_telemetry::otlp::{PartialSuccess, Resource, Span, metrics, status_message, traces};
 use evenkeel_types::{Reason, SplitMix64, is_unsafe_char};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::balancer::Balancer;
 use crate::seed::seed;
@@ -26,6 +28,8 @@ const FULL_BATCH_SPANS: usize = 512;
 /// The delays between retries. They cover a restart of the collector. Each is up to a fifth
 /// longer, at random.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
+/// The statuses after which the specification of OTLP allows a retry.
+const TEMPORARY_STATUSES: [u16; 4] = [429, 502, 503, 504];
 /// The longest `Retry-After` that is honoured, so that a wrong one cannot end the export for good.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// How much of a collector's message is logged.
@@ -197,7 +201,7 @@ struct Exporter {
     what: &'static str,
     path: &'static str,
     /// The collector of the last request, and its client.
-    to: Option<(Collector, PostClient)>,
+    to: Option<(Collector, RemoteService)>,
     /// The URL that was last reported as failing, until something is accepted.
     failing: Option<String>,
     /// `service.instance.id`.
@@ -218,13 +222,11 @@ impl Exporter {
         if self.to.as_ref().is_none_or(|(known, _)| known != collector) {
             self.to = Some((
                 collector.clone(),
-                PostClient::new(&collector.endpoint, Arc::clone(&self.registry)),
+                RemoteService::new(&collector.endpoint, Arc::clone(&self.registry)),
             ));
             self.throttled_until = Instant::now();
         }
-        let base = &collector.endpoint.path;
-        let path = format!("{}{}", base.strip_suffix(self.path).unwrap_or(base), self.path);
-        let body = body.into();
+        let body = Bytes::from(body);
         let mut pauses = RETRY_DELAYS.into_iter();
         let mut due = Instant::now();
         loop {
@@ -232,36 +234,61 @@ impl Exporter {
             if Instant::now() < self.throttled_until {
                 return None;
             }
-            let (_, post) = self.to.as_ref()?;
-            let own =
-                collector.headers.iter().map(|(name, value)| (name.as_str(), value.0.as_str()));
-            let headers: Vec<_> = [("user-agent", USER_AGENT)]
-                .into_iter()
-                .chain(own)
-                .chain([("content-type", "application/x-protobuf")])
-                .collect();
-            let timeout = environment::timeout(self.what);
-            let sent = post.send(&path, headers.into_iter(), Clone::clone(&body), timeout).await;
-            let PostError { why, is_temporary, retry_after, body } = match sent {
+            let (_, service) = self.to.as_ref()?;
+            let mut wanted = None;
+            let (failure, is_temporary) = match self.post(service, collector, body.clone()).await {
+                Err(error) => (error.to_string(), true),
                 Ok(response) => {
-                    let PartialSuccess { rejected, message } = PartialSuccess::of(&response);
-                    let detail = detail(collector, &message);
-                    let failure =
-                        (rejected > 0).then(|| format!("it rejected {rejected} of them{detail}"));
-                    self.record_result(collector, failure);
-                    return Some(usize::try_from(rejected).unwrap_or(usize::MAX));
+                    let status = response.status;
+                    let retry_after = response.header("retry-after");
+                    wanted = retry_after.and_then(|text| retry_delay(text, SystemTime::now()));
+                    // The status alone tells whether the request was accepted.
+                    let body = response.body(MAX_FILE_BYTES).await.unwrap_or_default();
+                    if status.is_success() {
+                        return Some(self.record_accepted(collector, &body));
+                    }
+                    let detail = detail(collector, &status_message(&body));
+                    let is_temporary = TEMPORARY_STATUSES.contains(&status.as_u16());
+                    (format!("{}{detail}", Error::Status(status)), is_temporary)
                 }
-                Err(failure) => failure,
             };
-            self.record_result(collector, Some(why + &detail(collector, &status_message(&body))));
+            self.record_result(collector, Some(failure));
             if !is_temporary || *self.stopping.borrow() {
                 return None;
             }
-            let wanted = retry_after.and_then(|text| retry_delay(&text, SystemTime::now()));
             self.throttled_until = Instant::now() + wanted.unwrap_or_default();
             let pause = pauses.next()?;
             due = Instant::now() + pause + pause / 1000 * self.random.below(200) as u32;
         }
+    }
+
+    /// Makes one attempt, and waits for the response head.
+    async fn post(
+        &self,
+        service: &RemoteService,
+        collector: &Collector,
+        body: Bytes,
+    ) -> Result<Response, Error> {
+        let base = &collector.endpoint.path;
+        let path = format!("{}{}", base.strip_suffix(self.path).unwrap_or(base), self.path);
+        let own = collector.headers.iter().map(|(name, value)| (name.as_str(), value.0.as_str()));
+        let headers: Vec<_> = [("user-agent", USER_AGENT)]
+            .into_iter()
+            .chain(own)
+            .chain([("content-type", "application/x-protobuf")])
+            .collect();
+        let limit = environment::timeout(self.what);
+        let attempt = async { service.client().await?.post(&path, &headers, body, limit).await };
+        timeout(limit, attempt).await.unwrap_or(Err(Error::Timeout))
+    }
+
+    /// Records the response to an accepted request, and returns how many items it rejects.
+    fn record_accepted(&mut self, collector: &Collector, response: &[u8]) -> usize {
+        let PartialSuccess { rejected, message } = PartialSuccess::of(response);
+        let detail = detail(collector, &message);
+        let failure = (rejected > 0).then(|| format!("it rejected {rejected} of them{detail}"));
+        self.record_result(collector, failure);
+        usize::try_from(rejected).unwrap_or(usize::MAX)
     }
 
     /// Waits until this time, a stop, or a reload that changes the collector.

@@ -42,7 +42,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "aws-lc-rs bytes curve25519-dalek fallible-iterator hickory-resolver postgres-protocol \
          rustix tokio",
     ),
-    ("discovery", "hickory-resolver http-body-util hyper hyper-util serde_json tokio"),
+    ("discovery", "hickory-resolver serde_json thiserror tokio"),
+    ("http-client", "http-body-util hyper hyper-util thiserror tokio"),
     ("agent", "data-encoding"),
     // `openssl-probe` only knows where systems keep their authorities.
     ("sdk", "http openssl-probe tokio"),

@@ -3,8 +3,8 @@
 //!
 //! Owns: when and where each name is looked up (the hosts file, then name servers), when each
 //! discovery source is queried, how responses are interpreted, and the rule that a bad response
-//! never replaces a good one. Also sends reports to HTTP servers, whose names are resolved in the
-//! same way.
+//! never replaces a good one. Also resolves the names of the HTTP servers that the control plane
+//! calls.
 //!
 //! Does not know: which target gets work, probes, the proxies, or the admin API. It reports results
 //! only to the registry.
@@ -16,4 +16,4 @@ pub use dns::scheduler::{INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
 pub use dns::system_files::HOSTS_TTL;
 pub use dns::target_names::target_names;
 pub use dns::watcher::{DnsWatcher, MAX_LOOKUPS};
-pub use sources::{DiscoveryPaths, DiscoverySources, PostClient, PostError};
+pub use sources::{DiscoveryPaths, DiscoverySources, RemoteService};

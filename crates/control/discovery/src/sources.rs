@@ -11,10 +11,8 @@ mod dns;
 mod docker;
 mod file;
 mod http;
-mod http_client;
 mod key_sets;
 mod listing;
-mod post;
 mod provider;
 mod remote_service;
 mod removal_limit;
@@ -35,8 +33,8 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::dns::client_cache::DnsClientCache;
-pub use post::{PostClient, PostError};
 use remote_service::NameResolver;
+pub use remote_service::RemoteService;
 use watcher::SourceWatcher;
 
 /// The directories that discovery uses.

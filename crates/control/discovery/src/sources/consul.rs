@@ -3,13 +3,15 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use evenkeel_config::TargetList;
+use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_http_client::percent_encode;
 use evenkeel_types::{TargetAddr, decode_text};
 use serde_json::Value as Json;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::http_client::percent_encode;
 use super::listing::{self, InstanceId};
-use super::remote_service::{ListingResult, RemoteService};
+use super::remote_service::{FetchError, ListingResult, RemoteService};
 
 /// For how long to let Consul wait for a change. It adds up to a sixteenth, so that not all clients
 /// return at once.
@@ -91,12 +93,12 @@ impl ConsulSource {
         if reply.header("x-consul-results-filtered-by-acls") == Some("true") {
             return None;
         }
-        let body = reply.body().await.ok()?;
+        let body = reply.body(MAX_FILE_BYTES).await.ok()?;
         let entry: Json = serde_json::from_str(&decode_text(&body).ok()?).ok()?;
         Some(entry["Services"].as_object()?.keys().cloned().collect())
     }
 
-    async fn fetch(&mut self) -> ListingResult {
+    async fn fetch(&mut self) -> Result<TargetList, FetchError> {
         let path = self.service.endpoint.as_ref().map_or("", |endpoint| &endpoint.path);
         let (name, query) = path
             .trim_start_matches('/')
@@ -115,7 +117,7 @@ impl ConsulSource {
             .require_ok()?;
         let index =
             reply.header("x-consul-index").and_then(|index| index.parse().ok()).unwrap_or(0);
-        let mut listed = listing::of_consul(&reply.body().await?)?;
+        let mut listed = listing::of_consul(&reply.body(MAX_FILE_BYTES).await?)?;
         // Here too, so that the instances of a rejected list are not remembered.
         listed.list = listing::validate(listed.list)?;
         // The index goes backwards if the servers were restored; start over in that case.

@@ -7,15 +7,16 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{DsrTransport, Listener};
+use evenkeel_http_client::{Error, Response, percent_encode};
 use evenkeel_state::Registry;
 use evenkeel_types::{PoolName, TargetAddr};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::http_client::{HttpResponse, percent_encode};
 use super::listing::json_list;
-use super::remote_service::{ListingResult, RemoteService};
+use super::remote_service::{FetchError, ListingResult, RemoteService};
 use containers::{ContainerReader, PoolContainers};
 
 /// Several containers often start or stop at once.
@@ -49,7 +50,7 @@ pub(super) struct DockerSource {
 
 /// The body of `/events`: one JSON object per line.
 struct EventStream {
-    response: HttpResponse,
+    response: Response,
     partial_line: Vec<u8>,
 }
 
@@ -116,7 +117,7 @@ impl DockerSource {
         false
     }
 
-    async fn fetch(&mut self) -> Result<(), String> {
+    async fn fetch(&mut self) -> Result<(), FetchError> {
         if self.events.is_none() {
             // Before the list, so that no event is missed in between.
             let filters =
@@ -128,16 +129,16 @@ impl DockerSource {
         let label = format!("evenkeel.pool={}", self.pool);
         let response = self.list(&json!({ "label": [label] })).await?;
         let is_podman = response.header("libpod-api-version").is_some();
-        let members = json_list(&response.body().await?)?;
+        let members = json_list(&response.body(MAX_FILE_BYTES).await?)?;
         // Podman before version 6 lists no health status, but can filter by it.
         let mut unhealthy = Vec::new();
         if is_podman && members.iter().all(|container| container["Health"].is_null()) {
             let filters = json!({ "label": [label], "health": ["starting", "unhealthy"] });
-            unhealthy = json_list(&self.list(&filters).await?.body().await?)?;
+            unhealthy = json_list(&self.list(&filters).await?.body(MAX_FILE_BYTES).await?)?;
         }
         let mut all = Vec::new();
         if members.iter().any(|container| containers::network_owner(container).is_some()) {
-            all = json_list(&self.get("/containers/json").await?.body().await?)?;
+            all = json_list(&self.get("/containers/json").await?.body(MAX_FILE_BYTES).await?)?;
         }
         let reader = ContainerReader {
             pool: &self.pool,
@@ -152,12 +153,12 @@ impl DockerSource {
         Ok(())
     }
 
-    async fn list(&self, filters: &Json) -> Result<HttpResponse, String> {
+    async fn list(&self, filters: &Json) -> Result<Response, Error> {
         self.get(&format!("/containers/json?filters={}", percent_encode(&filters.to_string())))
             .await
     }
 
-    async fn get(&self, path: &str) -> Result<HttpResponse, String> {
+    async fn get(&self, path: &str) -> Result<Response, Error> {
         self.service.client().await?.get(path, &[], Duration::ZERO).await?.require_ok()
     }
 

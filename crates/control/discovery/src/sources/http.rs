@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use evenkeel_config::TargetList;
-use hyper::{StatusCode, header};
+use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_http_client::StatusCode;
 use tokio::time::{Instant, sleep_until};
 
-use super::remote_service::{ListingResult, RemoteService};
+use super::remote_service::{FetchError, ListingResult, RemoteService};
 
 /// How long a server is asked to wait for a change. Shorter than the idle timeouts of intermediate
 /// proxies.
@@ -57,16 +58,13 @@ impl HttpSource {
     }
 
     /// The targets, unless they have not changed.
-    async fn fetch(&mut self) -> Result<Option<TargetList>, String> {
+    async fn fetch(&mut self) -> Result<Option<TargetList>, FetchError> {
         let path = self.service.endpoint.as_ref().map_or("/", |endpoint| &endpoint.path).to_owned();
-        let mut headers = Vec::new();
-        if let Some(etag) = &self.etag {
-            headers.push((header::IF_NONE_MATCH, etag.clone()));
-            headers.push((
-                header::HeaderName::from_static("prefer"),
-                format!("wait={}", LONG_POLL_WAIT.as_secs()),
-            ));
-        }
+        let wait = format!("wait={}", LONG_POLL_WAIT.as_secs());
+        let headers = match &self.etag {
+            Some(etag) => vec![("if-none-match", etag.as_str()), ("prefer", wait.as_str())],
+            None => Vec::new(),
+        };
         let reply = self.service.client().await?.get(&path, &headers, LONG_POLL_WAIT).await?;
         if self.etag.is_some() {
             self.supports_long_poll = Some(
@@ -78,7 +76,7 @@ impl HttpSource {
         }
         let reply = reply.require_ok()?;
         let etag = reply.header("etag").map(str::to_owned);
-        let listed = TargetList::of_json(&reply.body().await?)?;
+        let listed = TargetList::of_json(&reply.body(MAX_FILE_BYTES).await?)?;
         // Store the ETag only after parsing succeeds, so that an unreadable list is sent again.
         self.etag = etag;
         Ok(Some(listed))

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::limits::MAX_CERTIFICATE_BYTES;
+use evenkeel_config::limits::{MAX_CERTIFICATE_BYTES, MAX_FILE_BYTES};
 use evenkeel_config::{JwksLocation, redirected_url};
+use evenkeel_http_client::Error;
 use evenkeel_state::{KeySet, Registry};
 use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
@@ -121,15 +122,21 @@ async fn fetch(configured: &RemoteService, set: &KeySet) -> Result<Vec<u8>, Stri
     for _ in 0..=MAX_REDIRECTS {
         let service = redirected.as_ref().unwrap_or(configured);
         let url = service.endpoint.as_ref().ok_or("it has no URL")?;
-        let located = |what: String| match redirected {
+        let located = |what: Error| match redirected {
             Some(_) => format!("it redirects to {}; {what}", url.url),
-            None => what,
+            None => what.to_string(),
         };
         let client = service.client().await.map_err(located)?;
         let reply = client.get(&url.path, &[], Duration::ZERO).await.map_err(located)?;
         let is_redirect = matches!(reply.status.as_u16(), 301..=303 | 307 | 308);
         let Some(location) = reply.header("location").filter(|_| is_redirect) else {
-            return Ok(reply.require_ok().map_err(located)?.body().await.map_err(located)?.into());
+            return Ok(reply
+                .require_ok()
+                .map_err(located)?
+                .body(MAX_FILE_BYTES)
+                .await
+                .map_err(located)?
+                .into());
         };
         let next = redirected_url(url, location, set.source.redirect_tls.as_ref())?;
         redirected = Some(configured.with_url(&next));

@@ -1,20 +1,36 @@
-//! Resolves the address of a discovery source's server.
+//! Resolves the address of an HTTP server that the control plane calls.
 
 use std::sync::Arc;
 
 use evenkeel_config::{Resolver, ServiceUrl, TargetList};
+use evenkeel_http_client::{CONNECT_TIMEOUT, Client, Error};
 use evenkeel_state::Registry;
 use evenkeel_types::{Destination, DialAddr, TargetAddr};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::http_client::{CONNECT_TIMEOUT, HttpClient};
 use crate::dns::client_cache::DnsClientCache;
 use crate::dns::lookup::{DnsClient, WantedFamilies};
 use crate::dns::name_servers::WantedRecords;
 
 /// The listed targets, or a short error message.
 pub(super) type ListingResult = Result<TargetList, String>;
+
+/// Why a server has provided nothing that can be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FetchError {
+    #[error(transparent)]
+    Http(#[from] Error),
+    /// What is wrong with the content of its response.
+    #[error("{0}")]
+    Content(String),
+}
+
+impl From<String> for FetchError {
+    fn from(what: String) -> Self {
+        Self::Content(what)
+    }
+}
 
 /// Resolves names as `[resolver]` says.
 #[derive(Clone)]
@@ -48,13 +64,18 @@ impl NameResolver {
 }
 
 /// An HTTP server and its URL.
-pub(super) struct RemoteService {
+pub struct RemoteService {
     address: TargetAddr,
     pub(super) endpoint: Option<ServiceUrl>,
     names: NameResolver,
 }
 
 impl RemoteService {
+    /// The server of a URL, whose name is resolved as `[resolver]` says. Does not connect yet.
+    pub fn new(endpoint: &ServiceUrl, registry: Arc<Registry>) -> Self {
+        Self::of(endpoint, NameResolver::new(registry, Arc::new(Mutex::new(DnsClientCache::new()))))
+    }
+
     /// A server without a URL.
     pub(super) fn at(address: &TargetAddr, names: NameResolver) -> Self {
         Self { address: address.clone(), endpoint: None, names }
@@ -70,7 +91,10 @@ impl RemoteService {
     }
 
     /// Resolves the server's current address, and returns a client for it.
-    pub(super) async fn client(&self) -> Result<HttpClient, String> {
+    ///
+    /// # Errors
+    /// [`Error::Unresolved`].
+    pub async fn client(&self) -> Result<Client, Error> {
         let way = match &self.address {
             TargetAddr::Ip(address) => DialAddr::Addresses(Arc::new([*address])),
             TargetAddr::Unix(path) => DialAddr::Unix(Arc::from(path.as_path())),
@@ -81,18 +105,16 @@ impl RemoteService {
                     dns.lookup(Arc::clone(host), WantedFamilies::Both, WantedRecords::Any).await;
                 let ips = lookup_result.result.addresses();
                 if ips.is_empty() {
-                    return Err(format!(
-                        "{host} does not resolve: {}",
-                        lookup_result.result.failure_cause()
-                    ));
+                    let cause = lookup_result.result.failure_cause();
+                    return Err(Error::Unresolved { host: host.to_string(), cause });
                 }
                 DialAddr::Addresses(ips.iter().map(|ip| (*ip, *port).into()).collect())
             }
         };
         let token = self.endpoint.as_ref().and_then(|endpoint| endpoint.token.as_ref());
-        Ok(HttpClient {
+        Ok(Client {
             destination: Destination::new(way, None, CONNECT_TIMEOUT),
-            peer: self.endpoint.as_ref().and_then(ServiceUrl::tls_connector),
+            tls: self.endpoint.as_ref().and_then(ServiceUrl::tls_connector),
             host: self.address.authority().unwrap_or_else(|| "localhost".to_owned()),
             token: token.map(|token| token.0.clone()),
         })

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use evenkeel_config::{unwrap_secret, with_default_host};
+use evenkeel_http_client::Uri;
+use evenkeel_http_client::header::HeaderValue;
 use evenkeel_types::BindAddr;
-use hyper::Uri;
-use hyper::header::HeaderValue;
 
 /// The environment variable with the address, if the command line has none.
 const ADDRESS_VARIABLE: &str = "EVENKEEL_ADMIN";

@@ -11,13 +11,9 @@ use std::io;
 use std::time::Duration;
 
 use evenkeel_admin_api::{ErrorBody, NODE_HEADER, PREFIX};
+use evenkeel_http_client::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use evenkeel_http_client::{Bytes, Connection, Error, Method, Request, StatusCode};
 use evenkeel_telemetry::humanize::cause;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
@@ -54,7 +50,7 @@ pub(crate) struct ApiClient {
     timeouts: Timeouts,
     /// Another node of the cluster that should handle the requests.
     node: Option<String>,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    connection: Option<Connection>,
     /// `Some` until dropped.
     runtime: Option<Runtime>,
 }
@@ -173,20 +169,18 @@ impl ApiClient {
 
     async fn exchange(
         &mut self,
-        mut connection: SendRequest<Full<Bytes>>,
+        mut connection: Connection,
         method: &Method,
         path: &str,
         body: Bytes,
     ) -> Result<Bytes, ApiError> {
-        let connection_error = |error: hyper::Error| self.connection_error(&error);
+        let connection_error = |error| self.connection_error(error);
         connection.ready().await.map_err(connection_error)?;
         let request = self.request(method, path, body)?;
-        let response = connection.send_request(request).await.map_err(connection_error)?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
-        let body = body
-            .map_err(|error| self.invalid_response(&format!("its response was cut off: {error}")))?
-            .to_bytes();
+        let response = connection.send(request).await.map_err(connection_error)?;
+        let status = response.status;
+        let (body, connection) =
+            response.finish(MAX_RESPONSE_BYTES).await.map_err(connection_error)?;
         self.connection = Some(connection);
         if status.is_success() { Ok(body) } else { Err(self.rejection_error(status, &body)) }
     }
@@ -196,7 +190,7 @@ impl ApiClient {
         method: &Method,
         path: &str,
         body: Bytes,
-    ) -> Result<Request<Full<Bytes>>, ApiError> {
+    ) -> Result<Request<Bytes>, ApiError> {
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.url.prefix()))
@@ -215,41 +209,24 @@ impl ApiClient {
             request = request.header(AUTHORIZATION, bearer);
         }
         request
-            .body(Full::new(body))
+            .body(body)
             .map_err(|_| self.unreachable("no valid request can be built from the address"))
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, ApiError> {
-        match &self.url {
-            ApiUrl::Tcp { .. } => self.handshake(self.dial_tcp().await?).await,
-            ApiUrl::Unix(path) => {
-                #[expect(
-                    clippy::disallowed_types,
-                    reason = "a client of its own, not the data plane"
-                )]
-                let stream = tokio::net::UnixStream::connect(path).await;
-                self.handshake(stream.map_err(|error| self.unreachable(&cause(&error)))?).await
-            }
-        }
-    }
-
     #[expect(clippy::disallowed_types, reason = "a client of its own, not the data plane")]
-    async fn dial_tcp(&self) -> Result<tokio::net::TcpStream, ApiError> {
-        let stream = tokio::net::TcpStream::connect(self.url.host()).await;
-        stream.map_err(|error| self.unreachable(&cause(&error)))
-    }
-
-    async fn handshake<S>(&self, stream: S) -> Result<SendRequest<Full<Bytes>>, ApiError>
-    where
-        S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
-    {
-        let shaken = http1::handshake(TokioIo::new(stream)).await;
-        let (connection, driver) = shaken.map_err(|error| self.connection_error(&error))?;
-        // It ends with the connection or the runtime. The call in progress gets the same error.
-        tokio::spawn(async move {
-            let _ = driver.await;
-        });
-        Ok(connection)
+    async fn connect(&self) -> Result<Connection, ApiError> {
+        let unreachable = |error: io::Error| self.unreachable(&cause(&error));
+        let connection = match &self.url {
+            ApiUrl::Tcp { host, .. } => {
+                let stream = tokio::net::TcpStream::connect(host).await;
+                Connection::new(stream.map_err(unreachable)?).await
+            }
+            ApiUrl::Unix(path) => {
+                let stream = tokio::net::UnixStream::connect(path).await;
+                Connection::new(stream.map_err(unreachable)?).await
+            }
+        };
+        connection.map_err(|error| self.connection_error(error))
     }
 
     fn rejection_error(&self, status: StatusCode, body: &[u8]) -> ApiError {
@@ -267,11 +244,14 @@ impl ApiClient {
         ApiError::Unreachable { url: self.url.clone(), cause: cause.to_owned() }
     }
 
-    fn connection_error(&self, error: &hyper::Error) -> ApiError {
-        if error.is_parse() {
-            return self.invalid_response("it does not speak HTTP");
+    fn connection_error(&self, error: Error) -> ApiError {
+        match error {
+            Error::NotHttp(_) => self.invalid_response("it does not speak HTTP"),
+            Error::Body(error) => {
+                self.invalid_response(&format!("its response was cut off: {error}"))
+            }
+            _ => ApiError::ConnectionClosed { url: self.url.clone() },
         }
-        ApiError::ConnectionClosed { url: self.url.clone() }
     }
 
     fn invalid_response(&self, cause: &str) -> ApiError {

@@ -3,7 +3,7 @@
 use evenkeel_admin_api::{
     PREFIX, Target, connection_path, connections_path, drain_path, target_path, targets_path,
 };
-use hyper::Method;
+use evenkeel_http_client::Method;
 use serde_json::json;
 
 /// What a row is about, if something can be done with it.
