@@ -11,7 +11,7 @@ use crate::canonical::hex;
 use crate::pattern::{HostMatcher, HostPattern, PathPattern, PathRank};
 
 /// A route's conditions. All of them must be met; an empty set matches every request.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct RouteConditions {
     /// Routes with an order come before all others, the lowest first, however specific they are.
     pub order: Option<u16>,
@@ -42,7 +42,7 @@ pub(crate) type Precedence = (Reverse<u32>, usize, PathRank, usize);
 type Pairs = Vec<(String, ValueMatcher)>;
 
 /// The value that a header, parameter or cookie must have.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ValueMatcher {
     /// Exactly this.
     Exact(String),

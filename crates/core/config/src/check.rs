@@ -15,17 +15,17 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use toml::de::DeTable;
-
-use crate::checked::Config;
+use crate::checked::{Action, Config, Pool, Protocol, Route};
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::keys::{self, Key, NamedTables, TOP, Table};
 use crate::read::{NamedSection, NamedTable, ReadContext, Reader};
 use crate::sections::{cluster, secret};
+use crate::tree;
 
 pub(crate) use listener::listeners::{idle_timeout, udp_settings};
 pub(crate) use pool::pool_tls::{Schemes, all_authorities, table as pool_tls_table};
-pub(crate) use pool::pools::target;
+pub(crate) use pool::pools::{read as read_pool, target};
+pub(crate) use route::routes::{EarlierRoutes, read_route};
 
 /// Reads the top-level table of one file.
 type TopReader<'a> = Reader<'a, keys::Top>;
@@ -34,7 +34,7 @@ type TopReader<'a> = Reader<'a, keys::Top>;
 /// none.
 pub(crate) fn config<'a>(
     cx: &'a ReadContext<'a>,
-    files: &'a [(usize, DeTable<'a>)],
+    files: &'a [(usize, tree::Table)],
 ) -> Option<Config> {
     let tops: Vec<TopReader<'a>> = files
         .iter()
@@ -95,6 +95,28 @@ pub(crate) fn config<'a>(
     };
     total_limits::require_listener(cx, &config);
     Some(config)
+}
+
+/// Checks that a pool suits a contributed route that names it. [`config`] makes the same checks for
+/// a file, once per pool.
+pub(crate) fn check_route_pool(
+    cx: &ReadContext<'_>,
+    position: &Position,
+    protocol: Protocol,
+    route: &Route,
+    pool: &Pool,
+) {
+    if protocol == Protocol::Http {
+        pool::protocol_compat::check_http(cx, position, pool);
+    } else {
+        pool::protocol_compat::check_relayed(cx, position, pool);
+    }
+    if route.policies.subrequests.pools().any(|name| *name == pool.name) {
+        route::subrequests::check_pool(cx, position, pool);
+    }
+    if matches!(&route.action, Action::Endpoint { pool: name, .. } if *name == pool.name) {
+        listener::tunnel::check_endpoint_pool(cx, position, &route.label, pool);
+    }
 }
 
 /// Hints at an address that this machine does not have. That may be intended: the address may be

@@ -412,7 +412,7 @@ impl Changes {
         }
     }
 
-    fn routes(&mut self, old: &[Route], new: &[Route]) {
+    fn routes(&mut self, old: &[Arc<Route>], new: &[Arc<Route>]) {
         let before: HashMap<_, _> = old.iter().map(|route| (&route.label, route)).collect();
         let after: HashSet<_> = new.iter().map(|route| &route.label).collect();
         for route in new {
@@ -422,11 +422,11 @@ impl Changes {
                 // Printing thousands of unchanged routes would take most of a reload's time.
                 Some(old) if *old == route => {}
                 Some(old) => {
-                    let [was, when] = [*old, route].map(when_text);
+                    let [was, when] = [*old, route].map(AsRef::as_ref).map(when_text);
                     if was != when {
                         self.push(format!("route {label}: when {was} → {when}"));
                     }
-                    let [was, behavior] = [*old, route].map(behavior_text);
+                    let [was, behavior] = [*old, route].map(AsRef::as_ref).map(behavior_text);
                     if was != behavior {
                         self.push(format!("route {label}: {was} → {behavior}"));
                     }
@@ -436,7 +436,7 @@ impl Changes {
         for route in old.iter().filter(|route| !after.contains(&route.label)) {
             self.push(format!("route {} removed", route.label));
         }
-        let stay = |all: &[Route]| -> Vec<_> {
+        let stay = |all: &[Arc<Route>]| -> Vec<_> {
             let labels = all.iter().map(|route| Arc::clone(&route.label));
             labels.filter(|label| before.contains_key(label) && after.contains(label)).collect()
         };

@@ -1,19 +1,18 @@
-//! Loads a configuration from text.
+//! Loads a configuration from text or from a value tree.
 
 mod secrets;
 mod syntax;
 
 use std::collections::HashSet;
 
-use toml::de::DeTable;
-
 use crate::check;
 use crate::checked::Config;
-use crate::diagnostics::problem::{Hints, Position, Problems, locate};
+use crate::diagnostics::problem::{Hints, Position, Problems, locate, locate_in_tree};
 use crate::keys::{self, TOP};
 use crate::limits::{MAX_INCLUDED_BYTES, MAX_INCLUDED_FILES};
 use crate::read::{Item, ReadContext, Reader};
-use crate::source::Source;
+use crate::source::{EmptySource, Source};
+use crate::tree::Table;
 
 /// Parses and checks a configuration.
 ///
@@ -57,6 +56,45 @@ pub fn load_with_hints(
     }
 }
 
+/// Checks a configuration that is given as a value tree. Its problems and hints have key paths
+/// instead of lines.
+///
+/// # Errors
+/// Like [`load`]. A tree cannot include files.
+pub fn load_tree(
+    mut tree: Table,
+    origin: &str,
+    source: &dyn Source,
+) -> Result<(Config, Hints), Problems> {
+    tree.number();
+    let cx = ReadContext::new(source);
+    if let Some(include) = tree.member(TOP.include.name()) {
+        let position = Position { file: 0, span: include.span.clone() };
+        cx.problem(&position, "only a file can include others", None);
+    }
+    let files = [(0, tree)];
+    let config = check::config(&cx, &files).filter(|_| !cx.has_problems());
+    let (problems, hints) = cx.into_diagnostics();
+    let (list, omitted) = if config.is_some() { hints } else { problems }.into_parts();
+    let list = locate_in_tree(list, origin, &files[0].1);
+    match config {
+        Some(config) => Ok((config, Hints { list, omitted })),
+        None => Err(Problems { list, omitted }),
+    }
+}
+
+/// Parses TOML without checking its keys, so that values can be added before [`load_tree`].
+///
+/// # Errors
+/// Its syntax errors.
+pub fn parse_tree(text: &str, origin: &str) -> Result<Table, Problems> {
+    let cx = ReadContext::new(&EmptySource);
+    syntax::parse(&cx, 0, text).ok_or_else(|| {
+        let (list, omitted) = cx.into_diagnostics().0.into_parts();
+        Problems { list: locate(list, &[(origin, text)]), omitted }
+    })
+}
+
 /// `suspects` gets the places of values that may be secrets.
 fn load_into(
     cx: &ReadContext<'_>,
@@ -80,11 +118,7 @@ fn load_into(
 }
 
 /// The name and text of each included file, without duplicates.
-fn include<'a>(
-    cx: &'a ReadContext<'a>,
-    main: &'a DeTable<'a>,
-    origin: &str,
-) -> Vec<(String, String)> {
+fn include<'a>(cx: &'a ReadContext<'a>, main: &'a Table, origin: &str) -> Vec<(String, String)> {
     let reader: Reader<'_, keys::Top> =
         Reader::unchecked(cx, main, Position::default(), String::new());
     let mut included =

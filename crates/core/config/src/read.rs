@@ -1,4 +1,4 @@
-//! Reads typed values from parsed TOML according to the definitions in `keys`, and collects every
+//! Reads typed values from a value tree according to the definitions in `keys`, and collects every
 //! problem.
 
 mod context;

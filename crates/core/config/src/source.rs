@@ -21,6 +21,11 @@ pub trait Source {
     /// The value of an environment variable; `None` if it is unset or not valid text.
     fn env(&self, name: &str) -> Option<String>;
 
+    /// Whether the configuration may refer to environment variables at all.
+    fn has_environment(&self) -> bool {
+        true
+    }
+
     /// The time in seconds since 1970; `None` if nothing should depend on it.
     fn now(&self) -> Option<i64> {
         None

@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 
 use evenkeel_types::decode_text;
 use serde_json::{Map, Value as Json, json};
-use toml::de::DeTable;
 
 use crate::check::{Schemes, target};
 use crate::checked::Target;
@@ -15,6 +14,7 @@ use crate::output::key_values::Value;
 use crate::output::print::value_text;
 use crate::read::{Item, ReadContext, Reader};
 use crate::source::EmptySource;
+use crate::tree;
 use crate::values::address::{normalized_key, target_address};
 use crate::values::unsafe_chars::escape_unsafe_chars;
 
@@ -42,9 +42,18 @@ impl TargetList {
         if text.lines().any(|line| line.trim_start().starts_with("[[")) {
             return Err("it must be a single list: targets = [ … ]".to_owned());
         }
-        read(text, |offset| {
+        let locate = |offset| {
             let before = &text[..text.floor_char_boundary(offset)];
             format!("line {}: ", before.matches('\n').count() + 1)
+        };
+        let table = tree::Table::parse(text).map_err(|error| {
+            let place = locate(error.span().map_or(0, |span| span.start));
+            format!("{place}this is not TOML: {}", error.message())
+        })?;
+        read(&table, locate, |_, item| {
+            let address = item.value.as_table().and_then(|entry| entry.get(TARGET.address.name()));
+            let span = address.map_or(&item.position.span, |address| &address.span);
+            text.get(span.clone()).unwrap_or_default().to_owned()
         })
     }
 
@@ -63,15 +72,17 @@ impl TargetList {
         let list = list.ok_or("it has no list `targets`")?;
         // Groups often repeat an address, which must not count towards the limit.
         let mut seen = HashSet::new();
-        let values = list
+        let entries: Vec<&Json> = list
             .iter()
             .flat_map(|entry| group_entries(entry).unwrap_or(std::slice::from_ref(entry)))
             .filter(|entry| entry.as_str().is_none_or(|address| seen.insert(address)))
-            .map(value)
             .collect();
-        // The same reader, with the same messages; their positions would be those of this text.
-        let text = format!("{} = {}", POOL.targets.name(), value_text(&Value::List(values)));
-        read(&text, |_| String::new())
+        let targets: tree::Value = entries.iter().map(|entry| value(entry)).collect();
+        let quote = |index: usize, _: &Item<'_>| {
+            let address = entries[index].get(TARGET.address.name());
+            value_text(&value(address.filter(|json| !json.is_null()).unwrap_or(entries[index])))
+        };
+        read(&tree::Table::new().with(POOL.targets.name(), targets), |_| String::new(), quote)
     }
 
     fn require_all(self) -> Result<Vec<Target>, String> {
@@ -153,26 +164,26 @@ fn group_entries(entry: &Json) -> Option<&[Json]> {
     }
 }
 
-/// Reads a list in TOML. `locate` returns the prefix for a message about a byte offset.
-fn read(text: &str, locate: impl Fn(usize) -> String) -> Result<TargetList, String> {
-    let table = DeTable::parse(text).map_err(|error| {
-        let place = locate(error.span().map_or(0, |span| span.start));
-        format!("{place}this is not TOML: {}", error.message())
-    })?;
-    let table = table.into_inner();
+/// Reads a list. `locate` returns the prefix for a message about an offset, and `quote` the address
+/// of the entry with an index, or else the whole entry.
+fn read(
+    table: &tree::Table,
+    locate: impl Fn(usize) -> String,
+    quote: impl Fn(usize, &Item<'_>) -> String,
+) -> Result<TargetList, String> {
     let describe = |problem: PendingDiagnostic| {
         let advice = problem.advice.map_or(String::new(), |advice| format!("; {advice}"));
         format!("{}{}{advice}", locate(problem.position.span.start), problem.message)
     };
     let cx = ReadContext::new(&EmptySource);
-    let reader: Reader<'_, Listing> = Reader::open(&cx, &table, Position::default(), String::new());
+    let reader: Reader<'_, Listing> = Reader::open(&cx, table, Position::default(), String::new());
     let items = reader.required(LISTING.targets).map(|list| list.entries()).unwrap_or_default();
-    if let Some(problem) = cx.take_first_problem() {
+    if let Some(problem) = cx.take_problems().into_iter().next() {
         return Err(describe(problem));
     }
     let mut list = TargetList::default();
     let mut indexes = HashMap::new();
-    for item in &items {
+    for (number, item) in items.iter().enumerate() {
         let entry = read_entry(item).filter(|_| !cx.has_problems());
         if let Some(entry) = entry {
             let index =
@@ -183,10 +194,10 @@ fn read(text: &str, locate: impl Fn(usize) -> String) -> Result<TargetList, Stri
                 Some(_) => item.problem("its address is listed before with other settings", None),
             }
         }
-        if let Some(problem) = cx.take_first_problem()
+        if let Some(problem) = cx.take_problems().into_iter().next()
             && list.skipped.len() < MAX_PROBLEMS
         {
-            list.skipped.push(describe(problem) + &quoted_entry(text, item));
+            list.skipped.push(describe(problem) + &quoted_entry(&quote(number, item)));
         }
     }
     match list.skipped.first() {
@@ -207,13 +218,12 @@ fn read_entry(item: &Item<'_>) -> Option<Target> {
 }
 
 /// The end of a message that names an entry by its address, unless that may contain a password.
-fn quoted_entry(text: &str, item: &Item<'_>) -> String {
-    let address = item.value.get(TARGET.address.name());
-    let span = address.map_or_else(|| item.position.span.clone(), toml::Spanned::span);
-    text.get(span).filter(|entry| !entry.contains('@')).map_or(String::new(), |entry| {
-        let entry = &entry[..entry.floor_char_boundary(MAX_QUOTED_BYTES)];
-        format!(" (in {})", escape_unsafe_chars(entry))
-    })
+fn quoted_entry(entry: &str) -> String {
+    if entry.contains('@') {
+        return String::new();
+    }
+    let entry = &entry[..entry.floor_char_boundary(MAX_QUOTED_BYTES)];
+    format!(" (in {})", escape_unsafe_chars(entry))
 }
 
 #[cfg(test)]

@@ -248,7 +248,7 @@ impl AppState {
     fn keys(&self, locator: &RouteLocator) -> ApiResult<Option<RouteKeys>> {
         let listener = self.listener(&locator.listener)?;
         let found = listener.config.routes().iter().find(|route| *route.label == *locator.route);
-        Ok(found.map(convert::route_keys))
+        Ok(found.map(|route| convert::route_keys(route)))
     }
 }
 

@@ -90,7 +90,7 @@ pub(crate) fn routes(view: &ListenerView) -> Vec<api::Route> {
         route: route.label.to_string(),
         keys: route_keys(route),
     };
-    view.config.routes().iter().map(route).collect()
+    view.config.routes().iter().map(AsRef::as_ref).map(route).collect()
 }
 
 /// Listener, label and sums of every route that is counted, in the order of the configuration.

@@ -100,6 +100,7 @@ impl Pool {
     pub fn new(name: PoolName) -> Self {
         from_defaults(|reader| Self {
             name,
+            origin: None,
             algorithm: reader.word(POOL.algorithm).unwrap_or(Algorithm::RoundRobin),
             custom_algorithm: None,
             targets: Vec::new(),

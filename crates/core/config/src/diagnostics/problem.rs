@@ -10,7 +10,9 @@ use std::ops::Range;
 use annotate_snippets::renderer::DecorStyle;
 use annotate_snippets::{AnnotationKind, Element, Group, Level, Origin, Renderer, Snippet};
 
-pub(crate) use locate::{PendingDiagnostic, Position, locate};
+pub(crate) use locate::{PendingDiagnostic, Position, locate, locate_in_tree};
+
+use crate::tree::KeyPath;
 
 /// All problems with a configuration, which was therefore not applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,9 +36,11 @@ pub struct Hints {
 /// One problem or hint, with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The file's name, as given by the caller or by `include`; characters that could forge a line
-    /// are escaped.
+    /// The name of the file or value tree, as given by the caller or by `include`; characters that
+    /// could forge a line are escaped.
     pub file: String,
+    /// The position in a value tree without text; `line`, `column` and `span` are then zero.
+    pub path: Option<KeyPath>,
     /// Counted from 1.
     pub line: usize,
     /// Counted from 1, in characters.
@@ -45,7 +49,7 @@ pub struct Problem {
     pub span: Range<usize>,
     /// One sentence, without a full stop.
     pub message: String,
-    /// If two places conflict, the other one, as `FILE:LINE`.
+    /// If two places conflict, the other one, as `FILE:LINE` or as a key path.
     pub other: Option<String>,
     /// What to do about it.
     pub advice: Option<String>,
@@ -122,14 +126,31 @@ fn render(list: &[Problem], omitted: usize, level: &Level<'_>, kind: &str, color
 }
 
 impl fmt::Display for Problem {
-    /// One line: `file:line:column: message (see file:line); advice`.
+    /// One line: `file:line:column: message (see file:line); advice`. For a value tree, it begins
+    /// with `name: key: ` instead.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}: {}", self.file, self.line, self.column, self.title())?;
+        write!(f, "{}: {}", self.place(), self.title())?;
         self.advice.as_ref().map_or(Ok(()), |advice| write!(f, "; {advice}"))
     }
 }
 
 impl Problem {
+    /// The message and the advice, without a position.
+    pub fn text(&self) -> String {
+        let message = &self.message;
+        self.advice
+            .as_ref()
+            .map_or_else(|| message.clone(), |advice| format!("{message}; {advice}"))
+    }
+
+    fn place(&self) -> String {
+        match &self.path {
+            None => format!("{}:{}:{}", self.file, self.line, self.column),
+            Some(path) if path.0.is_empty() => self.file.clone(),
+            Some(path) => format!("{}: {path}", self.file),
+        }
+    }
+
     fn title(&self) -> Cow<'_, str> {
         match &self.other {
             Some(other) => format!("{} (see {other})", self.message).into(),
@@ -140,7 +161,9 @@ impl Problem {
     fn group<'a>(&'a self, level: Level<'a>) -> Group<'a> {
         let Excerpt { text, mark } = &self.excerpt;
         let mut elements: Vec<Element<'_>> = Vec::new();
-        if text.is_empty() {
+        if self.path.is_some() {
+            elements.push(Origin::path(self.place()).into());
+        } else if text.is_empty() {
             elements
                 .push(Origin::path(&*self.file).line(self.line).char_column(self.column).into());
         } else {

@@ -139,7 +139,11 @@ pub fn find_route<'c>(
 ) -> Result<Option<(usize, &'c Route)>, EditError> {
     let found = config.listeners.iter().find(|known| known.name.as_str() == listener);
     let routes = found.ok_or_else(|| EditError::NoListener(listener.to_owned()))?.routes();
-    Ok(routes.iter().enumerate().find(|(_, known)| &*known.label == route))
+    Ok(routes
+        .iter()
+        .map(AsRef::as_ref)
+        .enumerate()
+        .find(|(_, known): &(_, &Route)| &*known.label == route))
 }
 
 /// Writes a route: over the one at this place, or after all others. Comments, and values that stay

@@ -6,17 +6,14 @@
 
 use std::ops::Range;
 
-use toml::Spanned;
-use toml::de::{DeTable, DeValue};
-
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::keys::{self, STATIC_TOKEN, Section, TUNNEL, Table, ValueKind};
+use crate::tree::{self, Data, Value};
 
-type Value<'a> = Spanned<DeValue<'a>>;
 type Spans = Vec<Range<usize>>;
 
 /// The values of a file that may be secrets.
-pub(super) fn find(file: usize, top: &DeTable<'_>) -> Vec<Position> {
+pub(super) fn find(file: usize, top: &tree::Table) -> Vec<Position> {
     in_table(keys::Top::SECTION, top).into_iter().map(|span| Position { file, span }).collect()
 }
 
@@ -38,54 +35,51 @@ pub(super) fn conceal(
     }
 }
 
-fn in_table(section: &Section, table: &DeTable<'_>) -> Spans {
-    table.iter().flat_map(|(name, value)| in_key(section, name.get_ref(), value)).collect()
+fn in_table(section: &Section, table: &tree::Table) -> Spans {
+    table.members().iter().flat_map(|key| in_key(section, &key.name, &key.value)).collect()
 }
 
-fn in_key(section: &Section, name: &str, value: &Value<'_>) -> Spans {
+fn in_key(section: &Section, name: &str, value: &Value) -> Spans {
     let Some(key) = section.key(name) else {
         let is_misplaced_token = name == TUNNEL.token.name() || name == TUNNEL.tokens.name();
         return if is_misplaced_token { suspects(None, value) } else { Vec::new() };
     };
-    match (key.kind.section(), value.get_ref()) {
-        (Some(inner), DeValue::Table(named)) if matches!(key.kind, ValueKind::Named(_)) => {
-            named.iter().flat_map(|(_, one)| in_value(inner, one)).collect()
+    match (key.kind.section(), &value.data) {
+        (Some(inner), Data::Table(named)) if matches!(key.kind, ValueKind::Named(_)) => {
+            named.members().iter().flat_map(|one| in_value(inner, &one.value)).collect()
         }
         (Some(inner), _) => in_value(inner, value),
         (None, _) => Vec::new(),
     }
 }
 
-fn in_value(section: &Section, value: &Value<'_>) -> Spans {
+fn in_value(section: &Section, value: &Value) -> Spans {
     let of_secrets =
         [keys::Secret::SECTION, keys::AffinitySecret::SECTION, keys::StaticToken::SECTION];
     if of_secrets.iter().any(|known| known.path == section.path) {
         return suspects(Some(section), value);
     }
-    match value.get_ref() {
-        DeValue::Table(table) => in_table(section, table),
-        DeValue::Array(entries) => {
-            entries.iter().flat_map(|entry| in_value(section, entry)).collect()
-        }
+    match &value.data {
+        Data::Table(table) => in_table(section, table),
+        Data::Array(entries) => entries.iter().flat_map(|entry| in_value(section, entry)).collect(),
         _ => Vec::new(),
     }
 }
 
 /// Everything in the place of a secret, except for the keys of its `section`. A hash counts, since
 /// it may be the token itself.
-fn suspects(section: Option<&Section>, value: &Value<'_>) -> Spans {
+fn suspects(section: Option<&Section>, value: &Value) -> Spans {
     let is_harmless = |name: &str| {
         name != STATIC_TOKEN.sha256.name() && section.is_some_and(|own| own.key(name).is_some())
     };
-    match value.get_ref() {
-        DeValue::Table(table) => table
+    match &value.data {
+        Data::Table(table) => table
+            .members()
             .iter()
-            .filter(|(name, _)| !is_harmless(name.get_ref()))
-            .flat_map(|(_, inner)| suspects(None, inner))
+            .filter(|key| !is_harmless(&key.name))
+            .flat_map(|key| suspects(None, &key.value))
             .collect(),
-        DeValue::Array(entries) => {
-            entries.iter().flat_map(|entry| suspects(section, entry)).collect()
-        }
-        _ => std::iter::once(value.span()).collect(),
+        Data::Array(entries) => entries.iter().flat_map(|entry| suspects(section, entry)).collect(),
+        _ => std::iter::once(value.span.clone()).collect(),
     }
 }

@@ -7,9 +7,10 @@ use toml::de::DeTable;
 use crate::diagnostics::problem::Position;
 use crate::limits::MAX_FILE_BYTES;
 use crate::read::ReadContext;
+use crate::tree::Table;
 
 /// Parses one file. If it is not TOML, only that is reported, since its meaning is unclear.
-pub(super) fn parse<'t>(cx: &ReadContext<'_>, file: usize, text: &'t str) -> Option<DeTable<'t>> {
+pub(super) fn parse(cx: &ReadContext<'_>, file: usize, text: &str) -> Option<Table> {
     let start = Position { file, span: 0..0 };
     if text.len() > MAX_FILE_BYTES {
         let advice = format!("a configuration can have at most {} MiB", MAX_FILE_BYTES >> 20);
@@ -27,8 +28,8 @@ pub(super) fn parse<'t>(cx: &ReadContext<'_>, file: usize, text: &'t str) -> Opt
         cx.problem(&start, message, Some(advice.into()));
         return None;
     }
-    match DeTable::parse(text) {
-        Ok(table) => Some(table.into_inner()),
+    match Table::parse(text) {
+        Ok(table) => Some(table),
         Err(first) => {
             // Continuing after an error needs memory for each further one, so do it only for small
             // files.

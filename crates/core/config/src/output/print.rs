@@ -7,6 +7,7 @@ use crate::output::key_values::{self, TableEntries, Value};
 
 /// TOML that [`load`](crate::load) reads back as the same configuration. Defaults are left out, and
 /// included files are merged. For a secret, this has the place where it is stored, never its value.
+/// Contributed routes and pools are left out too.
 pub fn to_toml(config: &Config) -> String {
     let mut out = String::new();
     for block in key_values::top(config) {
@@ -16,11 +17,11 @@ pub fn to_toml(config: &Config) -> String {
         for block in key_values::listener(listener) {
             write_block(&mut out, &block, "");
         }
-        for route in listener.routes() {
+        for route in listener.routes().iter().filter(|route| route.origin.is_none()) {
             write_block(&mut out, &key_values::route(listener.name.as_str(), route), "");
         }
     }
-    for pool in &config.pools {
+    for pool in config.pools.iter().filter(|pool| pool.origin.is_none()) {
         let targets = targets_line(pool);
         for (index, block) in key_values::pool(pool).iter().enumerate() {
             write_block(&mut out, block, if index == 0 { &targets } else { "" });

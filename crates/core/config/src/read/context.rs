@@ -29,6 +29,7 @@ pub(crate) struct ReadContext<'s> {
 }
 
 /// Where a pool's name is used.
+#[derive(Debug)]
 pub(crate) struct PoolReference {
     pub(crate) name: String,
     pub(crate) position: Position,
@@ -137,10 +138,10 @@ impl<'s> ReadContext<'s> {
         self.problems.list.borrow().len().saturating_add(self.problems.omitted.get())
     }
 
-    /// Removes all problems so far, and returns the first.
-    pub(crate) fn take_first_problem(&self) -> Option<PendingDiagnostic> {
+    /// Removes and returns all problems so far.
+    pub(crate) fn take_problems(&self) -> Vec<PendingDiagnostic> {
         self.problems.omitted.set(0);
-        self.problems.list.take().into_iter().next()
+        self.problems.list.take()
     }
 
     /// Problems and hints.

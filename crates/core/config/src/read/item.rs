@@ -5,14 +5,12 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use toml::Spanned;
-use toml::de::DeValue;
-
 use super::ReadContext;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::diagnostics::suggest::nearest;
 use crate::diagnostics::value_error::{ValueError, reject_unsafe_chars};
 use crate::keys::{Keyword, LISTENER, POOL, RETRY, Table, Tls, ValueKind, quoted};
+use crate::tree::{Data, Value};
 use crate::values::{lists, units};
 
 /// A value with its position.
@@ -24,7 +22,7 @@ pub(crate) struct Item<'a> {
     pub(super) name: &'a str,
     pub(crate) kind: &'static ValueKind,
     pub(crate) is_entry: bool,
-    pub(crate) value: &'a DeValue<'a>,
+    pub(crate) value: &'a Data,
 }
 
 impl<'a> Item<'a> {
@@ -34,7 +32,7 @@ impl<'a> Item<'a> {
 
     /// If a string in a list, or in place of one, holds several values: how to separate them.
     fn list_advice(&self) -> Option<String> {
-        let DeValue::String(text) = self.value else { return None };
+        let Data::String(text) = self.value else { return None };
         let is_listed = match self.kind {
             ValueKind::List { .. } => true,
             // Their values are entries, too.
@@ -63,7 +61,7 @@ impl<'a> Item<'a> {
     /// The text, or a problem that says what is expected. Most texts eventually appear in a log or
     /// on a terminal, so they must not contain characters that disguise them.
     pub(crate) fn text(&self) -> Option<&'a str> {
-        let DeValue::String(text) = self.value else { return self.mismatch() };
+        let Data::String(text) = self.value else { return self.mismatch() };
         if !matches!(self.kind, ValueKind::MultilineText { .. } | ValueKind::Map)
             && let Err(value_error) = reject_unsafe_chars(&format!("`{}`", self.name), text)
         {
@@ -129,40 +127,40 @@ impl<'a> Item<'a> {
     /// What a value of the wrong type was probably meant to be.
     fn type_advice(&self) -> Option<String> {
         match (self.kind, self.value) {
-            (ValueKind::Duration { .. }, DeValue::Integer(n)) => {
+            (ValueKind::Duration { .. }, Data::Integer(n)) => {
                 Some(format!("write the unit: \"{n}s\" for seconds, \"{n}ms\" for milliseconds"))
             }
             (
                 ValueKind::Count { .. } | ValueKind::Flag | ValueKind::FlagOr(_),
-                DeValue::String(text),
+                Data::String(text),
             ) => {
                 let is_meant = text.replace('_', "").parse::<u64>().is_ok()
                     || *text == "true"
                     || *text == "false";
                 is_meant.then(|| format!("write {text} without quotes"))
             }
-            (ValueKind::Flag | ValueKind::FlagOr(_), DeValue::Integer(n)) => match n.as_str() {
-                "0" => Some("write false".into()),
-                "1" => Some("write true".into()),
+            (ValueKind::Flag | ValueKind::FlagOr(_), Data::Integer(n)) => match n {
+                0 => Some("write false".into()),
+                1 => Some("write true".into()),
                 _ => None,
             },
-            (ValueKind::List { alone: false, .. }, DeValue::String(text)) => {
+            (ValueKind::List { alone: false, .. }, Data::String(text)) => {
                 Some(format!("write [{text:?}]"))
             }
-            (_, DeValue::Integer(n)) if self.name == LISTENER.bind.name() => {
+            (_, Data::Integer(n)) if self.name == LISTENER.bind.name() => {
                 Some(format!("write \":{n}\" for this port on every address"))
             }
-            (_, DeValue::Integer(n)) if self.name == POOL.targets.name() && self.is_entry => {
+            (_, Data::Integer(n)) if self.name == POOL.targets.name() && self.is_entry => {
                 Some(format!("write \"127.0.0.1:{n}\" for this port on this machine"))
             }
-            (_, DeValue::Integer(n)) if self.name == RETRY.on.name() => {
+            (_, Data::Integer(n)) if self.name == RETRY.on.name() => {
                 Some(format!("write \"{n}\" in quotes"))
             }
-            (ValueKind::Tables(section), DeValue::Table(_)) => {
+            (ValueKind::Tables(section), Data::Table(_)) => {
                 Some(format!("write the table with double brackets: [[{}]]", section.path))
             }
             (ValueKind::Named(section), _) => Some(format!("write [{}]", section.path)),
-            (ValueKind::Table(section), DeValue::Boolean(true))
+            (ValueKind::Table(section), Data::Boolean(true))
                 if section.path == Tls::SECTION.path =>
             {
                 let advice = "write tls = { certificates = \"FILE\" }; for a test, `evenkeel http --tls self-signed` \
@@ -194,7 +192,7 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn flag(&self) -> Option<bool> {
-        if let DeValue::Boolean(value) = self.value { Some(*value) } else { self.mismatch() }
+        if let Data::Boolean(value) = self.value { Some(*value) } else { self.mismatch() }
     }
 
     pub(crate) fn duration(&self) -> Option<Duration> {
@@ -217,21 +215,21 @@ impl<'a> Item<'a> {
         match (self.kind, self.value) {
             (
                 ValueKind::CountOr { word, .. } | ValueKind::SizeOr { word, .. },
-                DeValue::String(text),
+                Data::String(text),
             ) if text == word => None,
             (
                 ValueKind::Count { min, max }
                 | ValueKind::CountOr { min, max, .. }
                 | ValueKind::Counts { min, max, .. },
-                DeValue::Integer(_),
+                Data::Integer(_),
             ) => self.within(self.integer(), *min, *max, units::grouped),
             (
                 ValueKind::Size { min, max } | ValueKind::SizeOr { min, max, .. },
-                DeValue::Integer(_),
+                Data::Integer(_),
             ) => self.within(self.integer(), *min, *max, units::size_text),
             (
                 ValueKind::Size { min, max } | ValueKind::SizeOr { min, max, .. },
-                DeValue::String(_),
+                Data::String(_),
             ) => self.within(Some(self.read(units::size)?), *min, *max, units::size_text),
             _ => self.mismatch(),
         }
@@ -239,8 +237,8 @@ impl<'a> Item<'a> {
 
     /// A number that does not fit a u64 is out of range for every key.
     fn integer(&self) -> Option<u64> {
-        let DeValue::Integer(n) = self.value else { return None };
-        u64::from_str_radix(n.as_str(), n.radix()).ok()
+        let Data::Integer(n) = self.value else { return None };
+        u64::try_from(*n).ok()
     }
 
     fn within(
@@ -293,14 +291,14 @@ impl<'a> Item<'a> {
     pub(crate) fn entries(&self) -> Vec<Self> {
         if let ValueKind::FlagOr(list) = self.kind {
             return match self.value {
-                DeValue::Array(_) => Self { kind: list, ..self.clone() }.entries(),
-                DeValue::String(text) if text.parse::<bool>().is_err() => vec![self.clone()],
+                Data::Array(_) => Self { kind: list, ..self.clone() }.entries(),
+                Data::String(text) if text.parse::<bool>().is_err() => vec![self.clone()],
                 _ => self.mismatch().unwrap_or_default(),
             };
         }
         let ValueKind::List { max, alone, .. } = self.kind else { return Vec::new() };
         match self.value {
-            DeValue::Array(array) => {
+            Data::Array(array) => {
                 if array.len() > *max {
                     let message = format!("`{}` has {} entries", self.name, array.len());
                     self.problem(message, Some(format!("it can have at most {max}")));
@@ -314,41 +312,39 @@ impl<'a> Item<'a> {
 
     /// The names and values of a table with arbitrary names, sorted by position.
     pub(super) fn pairs(&self) -> Vec<(&'a str, Self)> {
-        let DeValue::Table(table) = self.value else { return self.mismatch().unwrap_or_default() };
-        let mut pairs: Vec<_> = table.iter().collect();
-        pairs.sort_by_key(|(key, _)| key.span().start);
-        pairs.into_iter().map(|(key, value)| (&**key.get_ref(), self.child(value))).collect()
+        let Data::Table(table) = self.value else { return self.mismatch().unwrap_or_default() };
+        table.in_order().into_iter().map(|one| (&*one.name, self.child(&one.value))).collect()
     }
 
-    pub(crate) fn child(&self, value: &'a Spanned<DeValue<'a>>) -> Self {
-        let position = Position { file: self.position.file, span: value.span() };
+    pub(crate) fn child(&self, value: &'a Value) -> Self {
+        let position = Position { file: self.position.file, span: value.span.clone() };
         let kind = if let ValueKind::List { of, .. } = self.kind { *of } else { self.kind };
-        Self { position, kind, is_entry: true, value: value.get_ref(), ..*self }
+        Self { position, kind, is_entry: true, value: &value.data, ..*self }
     }
 }
 
 /// Text or a number in TOML syntax.
-fn written(value: &DeValue<'_>) -> Option<String> {
+fn written(value: &Data) -> Option<String> {
     match value {
-        DeValue::String(text) => Some(format!("{text:?}")),
-        DeValue::Integer(n) => Some(n.to_string()),
+        Data::String(text) => Some(format!("{text:?}")),
+        Data::Integer(n) => Some(n.to_string()),
         _ => None,
     }
 }
 
-fn described(value: &DeValue<'_>) -> Cow<'static, str> {
+fn described(value: &Data) -> Cow<'static, str> {
     const SHORT_CHARS: usize = 24;
     Cow::Borrowed(match value {
-        DeValue::String(text) if text.chars().nth(SHORT_CHARS).is_none() => {
+        Data::String(text) if text.chars().nth(SHORT_CHARS).is_none() => {
             return Cow::Owned(format!("{text:?}"));
         }
-        DeValue::String(_) => "a string",
-        DeValue::Integer(_) => "an integer",
-        DeValue::Float(_) => "a decimal number",
-        DeValue::Boolean(true) => "true",
-        DeValue::Boolean(false) => "false",
-        DeValue::Datetime(_) => "a date or time",
-        DeValue::Array(_) => "a list",
-        DeValue::Table(_) => "a table",
+        Data::String(_) => "a string",
+        Data::Integer(_) => "an integer",
+        Data::Float => "a decimal number",
+        Data::Boolean(true) => "true",
+        Data::Boolean(false) => "false",
+        Data::Datetime => "a date or time",
+        Data::Array(_) => "a list",
+        Data::Table(_) => "a table",
     })
 }

@@ -1,17 +1,15 @@
 //! Advice for keys in the wrong table.
 
-use toml::Spanned;
-use toml::de::{DeString, DeTable, DeValue};
-
 use super::Reader;
 use crate::diagnostics::suggest::{nearest, rewritten};
 use crate::keys::{Key, KeyDefinition, Section, Table, Top, ValueKind, sections};
+use crate::tree::{self, Data, Member};
 
 impl<'a, T: Table> Reader<'a, T> {
     /// Reports a key that this table does not have, and where it belongs.
-    pub(super) fn unknown(&self, key: &Spanned<DeString<'_>>) {
-        let word = key.get_ref();
-        let position = self.at(key.span());
+    pub(super) fn unknown(&self, key: &Member) {
+        let word = &*key.name;
+        let position = self.at(&key.span);
         if self.cx.is_full() {
             return self.cx.problem(&position, "", None);
         }
@@ -24,11 +22,11 @@ impl<'a, T: Table> Reader<'a, T> {
                 Some(later.doc.to_owned()),
             );
         }
-        let number = self.table.and_then(|table| match table.get(&**word)?.get_ref() {
-            DeValue::Integer(number) => Some(number.as_str()),
+        let number = match key.value.data {
+            Data::Integer(number) => Some(number.to_string()),
             _ => None,
-        });
-        let rewritten = rewritten(word, number, Self::known());
+        };
+        let rewritten = rewritten(word, number.as_deref(), Self::known());
         let advice = rewritten
             .or_else(|| self.inside(word))
             .or_else(|| self.outside(word))
@@ -70,10 +68,8 @@ impl<'a, T: Table> Reader<'a, T> {
     fn outside(&self, word: &str) -> Option<String> {
         let (outer, _) = T::SECTION.path.rsplit_once('.').unwrap_or_default();
         // `headers = "1s"` among timeouts is a misspelt `header`, not a table in the wrong place.
-        let is_table = self
-            .table
-            .and_then(|table| table.get(word))
-            .is_some_and(|value| value.get_ref().is_table());
+        let is_table =
+            self.table.and_then(|table| table.get(word)).is_some_and(|value| value.data.is_table());
         let is_misspelt = !is_table && nearest(word, Self::known()).is_some();
         let is_plain = |section: &Section| {
             let key = section
@@ -104,7 +100,7 @@ impl<'a, T: Table> Reader<'a, T> {
         let mut unknown = self.unknown_keys();
         let inner = T::SECTION.keys.iter().filter_map(|inner| {
             let section = inner.kind.section().filter(|section| section.key(key.name()).is_none());
-            section.and_then(|_| self.table?.get(inner.name)?.get_ref().as_table())
+            section.and_then(|_| self.table?.get(inner.name)?.data.as_table())
         });
         unknown.any(|(name, _)| nearest(name, Self::known()) == Some(key.name()))
             || inner.into_iter().any(|table| table.contains_key(key.name()))
@@ -117,9 +113,9 @@ impl<'a, T: Table> Reader<'a, T> {
         unknown.any(|(_, value)| value.as_table().is_some_and(|table| table.contains_key(name)))
     }
 
-    fn unknown_keys(&self) -> impl Iterator<Item = (&'a str, &'a DeValue<'a>)> {
-        let all = self.table.into_iter().flat_map(DeTable::iter);
-        let all = all.map(|(key, value)| (&**key.get_ref(), value.get_ref()));
+    fn unknown_keys(&self) -> impl Iterator<Item = (&'a str, &'a Data)> {
+        let all = self.table.into_iter().flat_map(tree::Table::members);
+        let all = all.map(|member| (&*member.name, &member.value.data));
         all.filter(|(name, _)| T::SECTION.key(name).is_none())
     }
 }

@@ -4,17 +4,17 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use evenkeel_types::NameError;
-use toml::de::{DeTable, DeValue};
 
 use super::{Item, ReadContext};
 use crate::diagnostics::problem::Position;
 use crate::keys::{Key, KeyDefinition, Table, ValueKind};
+use crate::tree::{self, Data};
 
 /// The values of one table, with the section's defaults for missing keys.
 pub(crate) struct Reader<'a, T> {
     pub(crate) cx: &'a ReadContext<'a>,
     /// `None`: the table is missing, so every key has its default.
-    pub(super) table: Option<&'a DeTable<'a>>,
+    pub(super) table: Option<&'a tree::Table>,
     /// Where to report a missing key.
     pub(crate) position: Position,
     /// As in `[pool.app.health]`, without the brackets.
@@ -52,19 +52,17 @@ impl<'a, T: Table> Reader<'a, T> {
     /// Opens a table, and reports keys that its section does not have.
     pub(crate) fn open(
         cx: &'a ReadContext<'a>,
-        table: &'a DeTable<'a>,
+        table: &'a tree::Table,
         position: Position,
         title: String,
     ) -> Self {
         let reader = Self::unchecked(cx, table, position, title);
-        let mut keys: Vec<_> = table.keys().collect();
-        keys.sort_by_key(|key| key.span().start);
-        for key in keys {
-            match T::SECTION.key(key.get_ref()) {
+        for key in table.in_order() {
+            match T::SECTION.key(&key.name) {
                 None => reader.unknown(key),
                 Some(later @ KeyDefinition { kind: ValueKind::Unsupported, doc, .. }) => {
                     cx.problem(
-                        &reader.at(key.span()),
+                        &reader.at(&key.span),
                         later.unsupported_message(),
                         Some((*doc).to_owned()),
                     );
@@ -78,7 +76,7 @@ impl<'a, T: Table> Reader<'a, T> {
     /// Opens a table whose unknown keys are reported elsewhere.
     pub(crate) fn unchecked(
         cx: &'a ReadContext<'a>,
-        table: &'a DeTable<'a>,
+        table: &'a tree::Table,
         position: Position,
         title: String,
     ) -> Self {
@@ -100,8 +98,8 @@ impl<'a, T: Table> Reader<'a, T> {
         }
     }
 
-    pub(super) fn at(&self, span: Range<usize>) -> Position {
-        Position { file: self.position.file, span }
+    pub(super) fn at(&self, span: &Range<usize>) -> Position {
+        Position { file: self.position.file, span: span.clone() }
     }
 
     /// The name of an inner table, for messages.
@@ -111,17 +109,10 @@ impl<'a, T: Table> Reader<'a, T> {
 
     /// The value of a key, if it is set.
     pub(crate) fn item<V>(&self, key: Key<T, V>) -> Option<Item<'a>> {
-        let (name, value) = self.table?.get_key_value(key.name())?;
-        let position = self.at(value.span());
+        let tree::Member { name, value, .. } = self.table?.member(key.name())?;
+        let position = self.at(&value.span);
         let kind = &key.definition.kind;
-        Some(Item {
-            cx: self.cx,
-            position,
-            name: name.get_ref(),
-            kind,
-            is_entry: false,
-            value: value.get_ref(),
-        })
+        Some(Item { cx: self.cx, position, name, kind, is_entry: false, value: &value.data })
     }
 
     /// Whether a key is set.
@@ -131,8 +122,8 @@ impl<'a, T: Table> Reader<'a, T> {
 
     /// The position of a key, or of the table if the key is missing.
     pub(crate) fn key_position<V>(&self, key: Key<T, V>) -> Position {
-        let found = self.table.and_then(|table| table.get_key_value(key.name()));
-        found.map_or_else(|| self.position.clone(), |(name, _)| self.at(name.span()))
+        let found = self.table.and_then(|table| table.member(key.name()));
+        found.map_or_else(|| self.position.clone(), |member| self.at(&member.span))
     }
 
     /// Like [`item`](Self::item), but reports a missing key.
@@ -165,9 +156,7 @@ impl<'a> Item<'a> {
     /// The value as a table, called `title` in messages.
     pub(crate) fn table<T: Table>(&self, title: String) -> Option<Reader<'a, T>> {
         match self.value {
-            DeValue::Table(table) => {
-                Some(Reader::open(self.cx, table, self.position.clone(), title))
-            }
+            Data::Table(table) => Some(Reader::open(self.cx, table, self.position.clone(), title)),
             _ => self.mismatch(),
         }
     }

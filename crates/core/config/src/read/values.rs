@@ -4,8 +4,6 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use toml::de::DeValue;
-
 use super::reader::title_within;
 use super::{Item, NamedTable, Reader};
 use crate::diagnostics::problem::Position;
@@ -14,6 +12,7 @@ use crate::keys::{
 };
 use crate::limits::MAX_ENTRIES;
 use crate::schema::value_spec::Holds;
+use crate::tree::Data;
 
 impl<'a, T: Table> Reader<'a, T> {
     pub(crate) fn flag(&self, key: Key<T, bool>) -> bool {
@@ -109,7 +108,7 @@ impl<'a, T: Table> Reader<'a, T> {
             self.conflict(key, message, format!("it can have at most {MAX_ENTRIES}"));
         }
         let pair = |(name, item): (&str, Item<'a>)| {
-            if !matches!(item.value, DeValue::String(_)) {
+            if !matches!(item.value, Data::String(_)) {
                 let advice = Some("write it in quotes".to_owned());
                 item.problem(format!("the value of {name:?} must be a string"), advice);
                 return None;
@@ -142,7 +141,7 @@ impl<'a, T: Table> Reader<'a, T> {
                 .then(|| Reader::absent(self.cx));
         };
         match item.value {
-            DeValue::Boolean(is_on) => is_on.then(|| Reader::absent(self.cx)),
+            Data::Boolean(is_on) => is_on.then(|| Reader::absent(self.cx)),
             _ => item.table(self.title_of(key.name())),
         }
     }
@@ -150,7 +149,7 @@ impl<'a, T: Table> Reader<'a, T> {
     /// The entries of an array of tables, `[[…]]`.
     pub(crate) fn tables<U: Table>(&self, key: Key<T, TableArray<U>>) -> Vec<Reader<'a, U>> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        let DeValue::Array(array) = item.value else {
+        let Data::Array(array) = item.value else {
             return item.mismatch().unwrap_or_default();
         };
         array
@@ -182,20 +181,13 @@ impl<'a, T: Table> Reader<'a, T> {
         }
         let mut all = Vec::new();
         for (name, inner) in pairs {
-            let position = self.name_position(key, name);
+            let member = item.value.as_table().and_then(|all| all.member(name));
+            let position = member.map_or_else(Position::default, |member| self.at(&member.span));
             if let Some(mut reader) = inner.table(title_within(&title, name)) {
                 reader.position = position.clone();
                 all.push(NamedTable { name, reader, position });
             }
         }
         all
-    }
-
-    fn name_position<U>(&self, key: Key<T, NamedTables<U>>, name: &str) -> Position {
-        let table = self.table.and_then(|table| table.get(key.name()));
-        let found = table
-            .and_then(|value| value.get_ref().as_table())
-            .and_then(|all| all.get_key_value(name));
-        found.map_or_else(Position::default, |(name, _)| self.at(name.span()))
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use toml::de::DeValue;
+use crate::tree::Data;
 
 /// Begins the last part of a key's doc comment, which gives the reason for its default.
 pub(crate) const RATIONALE_MARKER: &str = "Why this default:";
@@ -215,14 +215,14 @@ impl ValueKind {
     }
 
     /// Whether a value is allowed, judging only by its type and the known words.
-    pub(crate) fn accepts(&self, value: &DeValue<'_>) -> bool {
+    pub(crate) fn accepts(&self, value: &Data) -> bool {
         match (self, value) {
-            (Self::Keyword { words, .. }, DeValue::String(text)) => words().contains(&&**text),
-            (Self::CountOr { word, .. }, DeValue::String(text)) => text == word,
-            (Self::Count { .. } | Self::CountOr { .. }, DeValue::Integer(_)) => true,
+            (Self::Keyword { words, .. }, Data::String(text)) => words().contains(&&**text),
+            (Self::CountOr { word, .. }, Data::String(text)) => text == word,
+            (Self::Count { .. } | Self::CountOr { .. }, Data::Integer(_)) => true,
             (
                 Self::Text { .. } | Self::CustomSyntax { .. } | Self::CustomSyntaxOr { .. },
-                DeValue::String(_),
+                Data::String(_),
             ) => true,
             (Self::List { of, alone: true, .. }, value) => of.accepts(value),
             _ => false,

@@ -6,6 +6,7 @@ use super::definition::{DefaultValue, KeyDefinition, ValueKind};
 use super::keyword::Keyword;
 use super::table::Key;
 use super::value_spec::UnsignedInt;
+use crate::tree::{self, Data};
 use crate::values::units::{duration_text, size_text};
 
 /// A TOML value.
@@ -49,6 +50,21 @@ impl Value {
 
     pub(crate) fn texts(values: impl IntoIterator<Item = impl ToString>) -> Self {
         Self::List(values.into_iter().map(|value| Self::Text(value.to_string())).collect())
+    }
+}
+
+impl From<Value> for tree::Value {
+    fn from(value: Value) -> Self {
+        match value {
+            Value::Text(text) => text.into(),
+            Value::Plain(text) => Self::new(match (text.parse(), text.parse()) {
+                (Ok(flag), _) => Data::Boolean(flag),
+                (_, Ok(number)) => Data::Integer(number),
+                _ => Data::Float,
+            }),
+            Value::List(list) => list.into(),
+            Value::Table(pairs) => tree::Table::from_iter(pairs).into(),
+        }
     }
 }
 

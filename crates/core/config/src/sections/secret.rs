@@ -151,6 +151,11 @@ pub(crate) fn stored<T: Table>(
 ) -> Option<(String, SecretSource)> {
     let cx = reader.cx;
     match (reader.plain(env), reader.plain(file)) {
+        (Some(_), None) if !cx.source.has_environment() => {
+            let message = "a contributed object cannot refer to environment variables";
+            reader.item(env)?.problem(message, None);
+            None
+        }
         (Some(name), None) => {
             let value = cx.source.env(name);
             if value.is_none() {

@@ -50,7 +50,7 @@ impl NamedCounters for RouteCounters {
 
 impl RouteStats {
     /// `old` holds the listener's stats so far.
-    pub(crate) fn new(routes: &[Route], workers: usize, old: Option<&Self>) -> Self {
+    pub(crate) fn new(routes: &[Arc<Route>], workers: usize, old: Option<&Self>) -> Self {
         let mut counted: Vec<usize> =
             (0..routes.len()).filter(|index| !may_show_secret(&routes[*index])).collect();
         // Prefer named routes, which operators are most likely to look for.
@@ -134,15 +134,16 @@ mod tests {
 
     use super::*;
 
-    fn route(label: &str) -> Route {
+    fn route(label: &str) -> Arc<Route> {
         let action = Action::Respond { status: 200, body: "".into() };
-        Route {
+        Arc::new(Route {
             name: label.parse().ok(),
             label: label.into(),
             when: RouteConditions::default(),
             action,
             policies: Policies::default(),
-        }
+            origin: None,
+        })
     }
 
     fn used(stats: &RouteStats) -> Vec<(&str, u64, [u64; 5])> {

@@ -50,7 +50,7 @@ impl CompiledListener {
         );
         let unchanged = old.and_then(|old| UnchangedRoutes::find(config, old));
         let default = unchanged.as_ref().map_or(default, |routes| routes.old.default.clone());
-        let compile = |route: &Route| {
+        let compile = |route: &Arc<Route>| {
             if let Some(routes) = &unchanged
                 && let Some(index) = routes.index_of(route)
             {

@@ -199,7 +199,7 @@ impl RouteMatch {
 
     /// The route, if one matches.
     pub(crate) fn route(self, view: &ListenerView) -> Option<&Route> {
-        view.config.routes().get(self.index()?)
+        view.config.routes().get(self.index()?).map(AsRef::as_ref)
     }
 
     /// The pool that the request goes to, if it goes to one; `share`: which of several.

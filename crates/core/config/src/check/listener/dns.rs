@@ -145,7 +145,7 @@ fn add_name(
 
 fn domains(reader: &Reader<'_, keys::Dns>, key: Key<keys::Dns, List>) -> Vec<String> {
     let Some(item) = reader.required(key) else { return Vec::new() };
-    if item.value.as_array().is_some_and(|all| all.is_empty()) {
+    if item.value.as_array().is_some_and(<[_]>::is_empty) {
         item.problem(format!("`{}` is empty", key.name()), Some("write at least one name".into()));
     }
     item.entries().iter().filter_map(|entry| entry.read(domain)).collect()

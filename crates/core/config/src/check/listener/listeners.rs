@@ -19,6 +19,7 @@ use crate::checked::{
 };
 use crate::keys::{self, HTTP, Key, LISTENER, ProxyMode, TIMEOUTS, UDP};
 use crate::read::{NamedTable, Reader};
+use crate::tree::Data;
 use crate::values::address;
 
 type ListenerReader<'a> = Reader<'a, keys::Listener>;
@@ -306,7 +307,7 @@ fn addresses(
     }
     let Some(item) = named.reader.required(LISTENER.bind) else { return Vec::new() };
     let entries = item.entries();
-    if entries.is_empty() && matches!(item.value, toml::de::DeValue::Array(_)) {
+    if entries.is_empty() && matches!(item.value, Data::Array(_)) {
         item.problem("`bind` is empty", Some("write at least one address, such as \":80\"".into()));
     }
     if protocol == Some(Protocol::Dsr) {
@@ -387,7 +388,7 @@ pub(crate) fn read_settings(
         max_streams: limits.number(HTTP.max_streams),
         path: limits.word(HTTP.path).unwrap_or(PathForm::Canonical),
         trust_forwarded: match limits.item(HTTP.trust_forwarded).map(|item| item.value) {
-            Some(toml::de::DeValue::Boolean(is_on)) => (*is_on).into(),
+            Some(Data::Boolean(is_on)) => (*is_on).into(),
             _ => networks(limits, HTTP.trust_forwarded).into(),
         },
         request_id: limits.flag(HTTP.request_id),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use evenkeel_tls::{Certificate, CertificateResolver};
 use evenkeel_types::ListenerName;
-use toml::de::DeValue;
 
 use crate::certificate_expiry::{SECONDS_PER_DAY, expiry};
 use crate::certificates::{
@@ -18,6 +17,7 @@ use crate::checked::{
 };
 use crate::keys::{self, CERTIFICATE, LISTENER, TLS};
 use crate::read::{Item, NamedTable, Reader};
+use crate::tree::Data;
 
 type TlsReader<'a> = Reader<'a, keys::Tls>;
 
@@ -127,7 +127,7 @@ fn alpn(reader: &Reader<'_, keys::Tls>, protocol: Option<Protocol>) -> Vec<Strin
 
 fn location<'a>(item: &Item<'a>, title: &str) -> Option<(CertificateLocation, FileItems<'a>)> {
     let whole = FileItems { cert: item.clone(), key: item.clone() };
-    let DeValue::Table(_) = item.value else {
+    let Data::Table(_) = item.value else {
         let files = CertificateFiles { cert: item.text()?.to_owned(), key: None };
         return Some((CertificateLocation::Files(files), whole));
     };

@@ -2,7 +2,6 @@
 
 use evenkeel_tls::{ClientTlsConfig, TlsClient, sha256};
 use evenkeel_types::{NameError, PoolName};
-use toml::de::DeValue;
 
 use crate::check::pool::discovery::service_url;
 use crate::check::pool::pool_references::PoolReference;
@@ -13,10 +12,12 @@ use crate::checked::{
     Action, Agent, ClientPolicy, DiscoverySource, ENDPOINT_PLACEHOLDER, Listener, Pool, Protocol,
     Secret, ServiceUrl, StaticToken, Tenant, TunnelService,
 };
+use crate::diagnostics::problem::Position;
 use crate::diagnostics::value_error::ValueError;
 use crate::keys::{self, AGENT, LISTENER, STATIC_TOKEN, TENANT, TLS, TUNNEL};
 use crate::limits::MAX_STATIC_TOKENS;
 use crate::read::{Item, NamedTable, ReadContext, Reader};
+use crate::tree::Data;
 use crate::values::address;
 
 type ListenerReader<'a> = Reader<'a, keys::Listener>;
@@ -63,7 +64,7 @@ pub(crate) fn service(listener: &ListenerReader<'_>) -> TunnelService {
 
 fn static_tokens(tunnel: &Reader<'_, keys::Tunnel>) -> Option<Vec<StaticToken>> {
     let list = tunnel.item(TUNNEL.tokens)?;
-    let DeValue::Array(entries) = list.value else {
+    let Data::Array(entries) = list.value else {
         return if is_bare_token(&list) { None } else { list.mismatch() };
     };
     if entries.len() > MAX_STATIC_TOKENS {
@@ -84,7 +85,7 @@ fn static_tokens(tunnel: &Reader<'_, keys::Tunnel>) -> Option<Vec<StaticToken>> 
 /// Reports a string where a table is expected. It is probably a token, which the usual message
 /// would reveal.
 fn is_bare_token(item: &Item<'_>) -> bool {
-    let is_text = matches!(item.value, DeValue::String(_));
+    let is_text = matches!(item.value, Data::String(_));
     if is_text {
         let advice =
             "write tokens = [{ sha256 = \"ITS HASH\" }], or tokens = [{ file = \"/path\" }]";
@@ -353,45 +354,43 @@ pub(crate) fn check(
     listeners: &[NamedSection<'_, Listener>],
     uses: &mut Vec<PoolReference>,
 ) {
-    let discovery_sources = || {
-        pools.iter().filter_map(|pool| {
-            Some((
-                pool.name,
-                pool.value.as_ref()?.discover.as_ref().map(|discover| &discover.discovery_source),
-            ))
-        })
-    };
+    let pools = || pools.iter().filter_map(|pool| pool.value.as_ref());
     for (position, listener) in
         listeners.iter().filter_map(|one| Some((&one.position, one.value.as_ref()?)))
     {
         if listener.tunnel().is_some_and(|tunnel| tunnel.forwards) {
-            let of_agents = discovery_sources().filter(|(_, discovery_source)| {
-                matches!(discovery_source, Some(DiscoverySource::Agents(_)))
+            let of_agents = pools().filter(|pool| {
+                let source = pool.discover.as_ref().map(|discover| &discover.discovery_source);
+                matches!(source, Some(DiscoverySource::Agents(_)))
             });
-            uses.extend(of_agents.map(|(name, _)| PoolReference {
-                name: name.to_owned(),
+            uses.extend(of_agents.map(|pool| PoolReference {
+                name: pool.name.to_string(),
                 position: position.clone(),
             }));
         }
         for route in listener.routes() {
-            if let Action::Endpoint { pool, .. } = &route.action
-                && discovery_sources().any(|(name, discovery_source)| {
-                    name == pool.as_str()
-                        && discovery_source != Some(&DiscoverySource::Agents(None))
-                })
+            if let Action::Endpoint { pool: name, .. } = &route.action
+                && let Some(pool) = pools().find(|pool| pool.name == *name)
             {
-                let message = format!(
-                    "the route {} has an `endpoint`, but the pool {pool} does not discover the agents of all endpoints",
-                    route.label
-                );
-                cx.problem(
-                    position,
-                    message,
-                    Some(
-                        "give the pool discover = { agents = \"*\" }, or remove `endpoint`".into(),
-                    ),
-                );
+                check_endpoint_pool(cx, position, &route.label, pool);
             }
         }
+    }
+}
+
+/// Checks the pool of a route that has an `endpoint`.
+pub(crate) fn check_endpoint_pool(
+    cx: &ReadContext<'_>,
+    position: &Position,
+    route: &str,
+    pool: &Pool,
+) {
+    if !pool.discover.as_ref().is_some_and(|discover| discover.is_for_any_endpoint()) {
+        let message = format!(
+            "the route {route} has an `endpoint`, but the pool {} does not discover the agents of all endpoints",
+            pool.name
+        );
+        let advice = "give the pool discover = { agents = \"*\" }, or remove `endpoint`";
+        cx.problem(position, message, Some(advice.into()));
     }
 }

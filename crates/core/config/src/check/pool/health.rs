@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use evenkeel_http1::is_token;
 use evenkeel_types::Regex;
-use toml::de::DeValue;
 
 use crate::check::extension;
 use crate::check::pool::health_tls::{TLS_CHECKS, own_tls};
@@ -14,6 +13,7 @@ use crate::check::secret;
 use crate::checked::{Check, HealthCheck, HttpCheck, Login, ProbeSpec, ReplicationRole};
 use crate::keys::{self, CheckKind, DefaultValue, EXPECT, HEALTH, Key, Keyword, POOL, quoted};
 use crate::read::{Item, Reader};
+use crate::tree::Data;
 use crate::values::command::is_script_argument;
 use crate::values::units::statuses;
 
@@ -27,8 +27,8 @@ type ExpectReader<'a> = Reader<'a, keys::Expect>;
 pub(crate) fn health(pool: &Reader<'_, keys::Pool>, uses_tls: bool) -> Option<HealthCheck> {
     let item = pool.item(POOL.health);
     match item.as_ref().map(|item| (item, item.value)) {
-        Some((item, DeValue::String(_))) => by_path(item),
-        Some((item, DeValue::Array(list))) => {
+        Some((item, Data::String(_))) => by_path(item),
+        Some((item, Data::Array(list))) => {
             let title = pool.title_of(POOL.health.name());
             let readers = list.iter().filter_map(|entry| item.child(entry).table(title.clone()));
             check_list(pool, item, &readers.collect::<Vec<_>>(), uses_tls)
@@ -50,7 +50,7 @@ fn check_list(
 ) -> Option<HealthCheck> {
     let Some((first, others)) = readers.split_first() else {
         // Entries that are not tables were already reported.
-        if matches!(item.value, DeValue::Array(list) if list.is_empty()) {
+        if matches!(item.value, Data::Array(list) if list.is_empty()) {
             item.problem(
                 "there is no check in the list",
                 Some("add one, or write health = false".into()),
@@ -342,7 +342,7 @@ fn expected_statuses(expect: &ExpectReader<'_>) -> Vec<(u16, u16)> {
         };
         return statuses(default_value).unwrap_or_default();
     };
-    if matches!(item.value, DeValue::Array(all) if all.is_empty()) {
+    if matches!(item.value, Data::Array(all) if all.is_empty()) {
         expect.conflict(
             EXPECT.status,
             "no status would be accepted",
@@ -355,7 +355,7 @@ fn expected_statuses(expect: &ExpectReader<'_>) -> Vec<(u16, u16)> {
 /// A single status may also be a number.
 fn expected_status(item: &Item<'_>) -> Option<Vec<(u16, u16)>> {
     let text = match item.value {
-        DeValue::Integer(n) => n.to_string(),
+        Data::Integer(n) => n.to_string(),
         _ => item.text()?.to_owned(),
     };
     statuses(&text).map_err(|value_error| item.report(value_error)).ok()

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use evenkeel_balance::Algorithm;
 use evenkeel_http1::GrpcStatus;
 use evenkeel_types::{PoolName, TargetAddr, Weight};
-use toml::de::DeValue;
 
 use crate::check::extension;
 use crate::check::hint_unless_local_address;
@@ -24,6 +23,7 @@ use crate::diagnostics::suggest::nearest;
 use crate::diagnostics::value_error::ValueError;
 use crate::keys::{self, BREAKER, DefaultValue, LIMITS, PASSIVE, POOL, RETRY, TARGET};
 use crate::read::{Item, NamedTable, Reader};
+use crate::tree::Data;
 use crate::values::address;
 
 type PoolReader<'a> = Reader<'a, keys::Pool>;
@@ -93,6 +93,7 @@ pub(crate) fn read(named: &NamedTable<'_, keys::Pool>) -> Option<Pool> {
         // Return early only here, once every key has been checked.
         algorithm: algorithm?,
         name: name.ok()?,
+        origin: None,
     })
 }
 
@@ -190,7 +191,7 @@ pub(crate) fn target<'a>(
     title: &str,
     schemes: &mut Schemes<'a>,
 ) -> Option<Target> {
-    let DeValue::Table(_) = item.value else {
+    let Data::Table(_) = item.value else {
         return schemes.address(item).map(Target::new);
     };
     let reader: Reader<'_, keys::Target> = item.table(title.to_owned())?;

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use crate::check::NamedSection;
 use crate::check::pool::loops::pools_of;
 use crate::checked::{Listener, Pool, PoolProtocol, Service};
+use crate::diagnostics::problem::Position;
 use crate::read::ReadContext;
 
 pub(crate) fn check(
@@ -18,39 +19,45 @@ pub(crate) fn check(
     let (http, tcp): (Vec<_>, Vec<_>) =
         listeners.partition(|listener| matches!(listener.service, Service::Http(_)));
     let relayed: HashSet<&str> = tcp.into_iter().flat_map(pools_of).collect();
-    for pool in pools.iter().filter(|pool| relayed.contains(pool.name)) {
-        if pool.value.as_ref().is_some_and(|pool| pool.limits.adaptive) {
-            let message =
-                format!("the limit of the pool {:?} cannot adapt to a TCP listener", pool.name);
-            let advice = "remove `adaptive`: TCP connections last as long as their clients want";
-            cx.problem(&pool.position, message, Some(advice.into()));
-        }
-    }
-    for pool in pools.iter().filter(|pool| relayed.contains(pool.name)) {
-        let discover = pool.value.as_ref().and_then(|pool| pool.discover.as_ref());
-        if discover.is_some_and(|discover| discover.is_for_any_endpoint()) {
-            let message = format!(
-                "a TCP listener cannot tell which endpoint of the pool {:?} its clients want",
-                pool.name
-            );
-            let advice = "add a pool for this endpoint, with its name instead of \"*\"";
-            cx.problem(&pool.position, message, Some(advice.into()));
-        }
-    }
     // A TCP listener relays whatever its clients speak.
     let http_pools: HashSet<&str> = http.into_iter().flat_map(pools_of).collect();
-    for pool in pools.iter().filter(|pool| http_pools.contains(pool.name)) {
-        let offers_http2 = |pool: &Pool| {
-            let tls = pool.tls.as_ref().filter(|_| pool.protocol == PoolProtocol::Http1);
-            tls.is_some_and(|tls| tls.alpn.iter().any(|name| name == "h2"))
-        };
-        if pool.value.as_ref().is_some_and(offers_http2) {
-            let message = format!(
-                "the pool {:?} offers HTTP/2 to its targets in `alpn`, but uses HTTP/1",
-                pool.name
-            );
-            let advice = "write `protocol = \"http2\"`, or \"auto\", and remove `alpn`";
-            cx.problem(&pool.position, message, Some(advice.into()));
+    for named in pools {
+        let Some(pool) = &named.value else { continue };
+        if relayed.contains(named.name) {
+            check_relayed(cx, &named.position, pool);
         }
+        if http_pools.contains(named.name) {
+            check_http(cx, &named.position, pool);
+        }
+    }
+}
+
+/// Checks a pool of a listener that does not speak HTTP.
+pub(crate) fn check_relayed(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    let name = pool.name.as_str();
+    if pool.limits.adaptive {
+        let message = format!("the limit of the pool {name:?} cannot adapt to a TCP listener");
+        let advice = "remove `adaptive`: TCP connections last as long as their clients want";
+        cx.problem(position, message, Some(advice.into()));
+    }
+    if pool.discover.as_ref().is_some_and(|discover| discover.is_for_any_endpoint()) {
+        let message = format!(
+            "a TCP listener cannot tell which endpoint of the pool {name:?} its clients want"
+        );
+        let advice = "add a pool for this endpoint, with its name instead of \"*\"";
+        cx.problem(position, message, Some(advice.into()));
+    }
+}
+
+/// Checks a pool of an HTTP listener.
+pub(crate) fn check_http(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    let tls = pool.tls.as_ref().filter(|_| pool.protocol == PoolProtocol::Http1);
+    if tls.is_some_and(|tls| tls.alpn.iter().any(|name| name == "h2")) {
+        let message = format!(
+            "the pool {:?} offers HTTP/2 to its targets in `alpn`, but uses HTTP/1",
+            pool.name.as_str()
+        );
+        let advice = "write `protocol = \"http2\"`, or \"auto\", and remove `alpn`";
+        cx.problem(position, message, Some(advice.into()));
     }
 }

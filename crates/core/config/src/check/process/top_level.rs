@@ -5,7 +5,6 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use evenkeel_types::BindAddr;
-use toml::de::DeValue;
 
 use crate::check::TopReader;
 use crate::check::listener::bind_conflicts::Bind;
@@ -16,6 +15,7 @@ use crate::checked::{
 use crate::diagnostics::problem::PendingDiagnostic;
 use crate::keys::{self, ACCESS_LOG, ADMIN, Key, LOG, TOP, Table, WORKERS};
 use crate::read::{Item, ReadContext, Reader};
+use crate::tree::Data;
 use crate::values::address;
 
 /// Ensures that each top-level key and small table is set in only one file.
@@ -49,7 +49,7 @@ pub(crate) fn admin(top: &TopReader<'_>, binds: &mut Vec<Bind>) -> Option<Admin>
     let reader = top.table_or_defaults(TOP.admin);
     let token = token(&reader, ADMIN.token, "EVENKEEL_ADMIN_TOKEN");
     let bind = match reader.item(ADMIN.bind) {
-        Some(item) if matches!(item.value, DeValue::String(text) if text == "off") => return None,
+        Some(item) if matches!(item.value, Data::String(text) if text == "off") => return None,
         Some(item) => item.read(address::bind).unwrap_or_else(loopback),
         None => loopback(),
     };

@@ -1,13 +1,13 @@
 //! What a route does with a request: `pool`, `split`, `respond` or `redirect`.
 
 use evenkeel_types::{PoolName, Regex};
-use toml::de::DeValue;
 
 use crate::check::pool::pool_references::{PoolReference, pool_name};
 use crate::checked::{Action, ClientKey};
 use crate::diagnostics::value_error::ValueError;
 use crate::keys::{self, REDIRECT, RESPOND, ROUTE};
 use crate::read::Reader;
+use crate::tree::Data;
 use crate::values::redirect_location::location;
 
 type RouteReader<'a> = Reader<'a, keys::Route>;
@@ -107,8 +107,8 @@ fn redirect(reader: &Reader<'_, keys::Redirect>, regex: Option<&Regex>) -> Optio
     let to = reader
         .text(REDIRECT.to)
         .and_then(|to| location(to, regex).map_err(|value_error| item.report(value_error)).ok());
-    if let Some(DeValue::Integer(status)) = reader.item(REDIRECT.status).map(|item| item.value)
-        && !["301", "302", "303", "307", "308"].contains(&status.as_str())
+    if let Some(Data::Integer(status)) = reader.item(REDIRECT.status).map(|item| item.value)
+        && ![301, 302, 303, 307, 308].contains(status)
     {
         let advice = "use 301 or 308 (permanent), or 302, 303 or 307 (temporary)";
         reader.conflict(REDIRECT.status, format!("{status} is not a redirect status"), advice);

@@ -7,7 +7,6 @@ use evenkeel_http_filters::HeaderRules;
 use evenkeel_route::ValueMatcher;
 use evenkeel_tls::{PemFile, PemKind};
 use evenkeel_types::TargetAddr;
-use toml::de::DeValue;
 
 use crate::check::listener::tls::hint_notes;
 use crate::check::pool::discovery::{service_url, url};
@@ -16,6 +15,7 @@ use crate::check::secret::secret;
 use crate::checked::{JwksLocation, Jwt, JwtRule, KeySource, TokenLocation};
 use crate::keys::{self, JWT, Key, LISTENER, List, ROUTE, SECRET, SubTable, Table, quoted};
 use crate::read::{Item, Reader};
+use crate::tree::Data;
 
 type JwtReader<'a> = Reader<'a, keys::Jwt>;
 
@@ -50,8 +50,8 @@ pub(crate) fn of_agents<T: Table>(
 pub(crate) fn of_route(route: &Reader<'_, keys::Route>, listener: Option<&Arc<Jwt>>) -> JwtRule {
     let Some(item) = route.item(ROUTE.jwt) else { return JwtRule::Inherited };
     match item.value {
-        DeValue::Boolean(false) => JwtRule::Off,
-        DeValue::Boolean(true) => {
+        Data::Boolean(false) => JwtRule::Off,
+        Data::Boolean(true) => {
             if listener.is_none() {
                 let advice = "write a table with `secret`, `public_key` or `jwks`, or add `jwt` to the listener";
                 route.conflict(ROUTE.jwt, "`jwt` has no key to verify tokens with", advice);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use evenkeel_http_filters::{Cors, HeaderRules, QueryRules, Rewrite, Template, field_name};
 use evenkeel_types::{Regex, RegexError};
-use toml::de::DeValue;
 
 use crate::check::pool::pool_references::PoolReference;
 use crate::check::{extension, route::access_control, route::compress, route::subrequests};
@@ -15,6 +14,7 @@ use crate::keys::{
 };
 use crate::limits::MAX_ENTRIES;
 use crate::read::{Item, Reader};
+use crate::tree::Data;
 
 /// Reads a route's policies. `regex` is the route's path regex, and `jwt` the listener's JWT
 /// configuration.
@@ -190,7 +190,7 @@ fn values<T: Table>(
     }
     let value = |(written, item): (&str, Item<'_>)| {
         let name = name(&item, written);
-        if !matches!(item.value, DeValue::String(_)) {
+        if !matches!(item.value, Data::String(_)) {
             let advice = Some("write it in quotes".to_owned());
             item.problem(format!("the value of {written:?} must be a string"), advice);
             return None;

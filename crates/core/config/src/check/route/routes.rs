@@ -15,7 +15,7 @@ use crate::check::route::labels::{self, RouteNames};
 use crate::check::route::policies;
 use crate::check::route::shadowing;
 use crate::checked::{Jwt, Protocol, Route};
-use crate::diagnostics::problem::PendingDiagnostic;
+use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::keys::{self, Key, LISTENER, Map, ROUTE, WHEN};
 use crate::read::Reader;
 use crate::values::unsafe_chars::find_unsafe_char;
@@ -29,45 +29,65 @@ pub(crate) fn read(
     uses: &mut Vec<PoolReference>,
     protocol: Protocol,
     jwt: Option<&Arc<Jwt>>,
-) -> Vec<Route> {
-    let mut seen = HashMap::new();
-    let mut names = RouteNames::default();
+) -> Vec<Arc<Route>> {
+    let mut earlier = EarlierRoutes::default();
     let mut routes = Vec::new();
     let mut positions = Vec::new();
     for reader in listener.tables(LISTENER.route) {
-        let problems = reader.cx.count();
-        let name = names.read(&reader);
-        let conditions = reader.table_or_defaults(ROUTE.when);
-        if protocol == Protocol::Tcp {
-            reject_http_only(&reader, &conditions);
-        } else if conditions.has(WHEN.alpn) {
-            let advice =
-                "use the condition `path` instead; HTTP routes do not depend on the HTTP version";
-            conditions.conflict(WHEN.alpn, "`alpn` is only for protocol = \"tcp\"", advice);
-        }
-        let when = when(&conditions);
-        // With the same conditions, the same route always wins, so the other is never reached.
-        let is_sure = reader.cx.count() == problems;
-        if is_sure && let Some(other) = seen.insert(format!("{when:?}"), reader.position.clone()) {
-            let message = "this route is never reached: another one has the same conditions";
-            let advice = "remove it, or give it another condition";
-            reader.cx.add(
-                PendingDiagnostic::new(&reader.position, message)
-                    .with_advice(advice)
-                    .with_related(&other),
-            );
-        }
-        let when = RouteConditions { order: reader.maybe(ROUTE.order), ..when };
-        let regex = when.path.as_ref().and_then(PathPattern::regex);
-        let policies = policies::read(&reader, regex, uses, jwt);
-        if let Some(action) = action::read(&reader, regex, uses) {
-            let label = labels::label(name.as_ref(), &when);
-            routes.push(Route { name, label, when, action, policies });
+        if let Some(route) = read_route(&reader, &mut earlier, uses, protocol, jwt) {
+            routes.push(Arc::new(route));
             positions.push(reader.key_position(ROUTE.when));
         }
     }
     shadowing::hint(listener.cx, &routes, &positions);
     routes
+}
+
+/// The names and conditions that a listener's routes have used so far.
+#[derive(Default)]
+pub(crate) struct EarlierRoutes {
+    names: RouteNames,
+    conditions: HashMap<String, Position>,
+}
+
+/// Reads one route, of a file or of a contribution.
+pub(crate) fn read_route(
+    reader: &RouteReader<'_>,
+    earlier: &mut EarlierRoutes,
+    uses: &mut Vec<PoolReference>,
+    protocol: Protocol,
+    jwt: Option<&Arc<Jwt>>,
+) -> Option<Route> {
+    let problems = reader.cx.count();
+    let name = earlier.names.read(reader);
+    let conditions = reader.table_or_defaults(ROUTE.when);
+    if protocol == Protocol::Tcp {
+        reject_http_only(reader, &conditions);
+    } else if conditions.has(WHEN.alpn) {
+        let advice =
+            "use the condition `path` instead; HTTP routes do not depend on the HTTP version";
+        conditions.conflict(WHEN.alpn, "`alpn` is only for protocol = \"tcp\"", advice);
+    }
+    let when = when(&conditions);
+    // With the same conditions, the same route always wins, so the other is never reached.
+    let is_sure = reader.cx.count() == problems;
+    if is_sure
+        && let Some(other) = earlier.conditions.insert(format!("{when:?}"), reader.position.clone())
+    {
+        let message = "this route is never reached: another one has the same conditions";
+        let advice = "remove it, or give it another condition";
+        reader.cx.add(
+            PendingDiagnostic::new(&reader.position, message)
+                .with_advice(advice)
+                .with_related(&other),
+        );
+    }
+    let when = RouteConditions { order: reader.maybe(ROUTE.order), ..when };
+    let regex = when.path.as_ref().and_then(PathPattern::regex);
+    let policies = policies::read(reader, regex, uses, jwt);
+    let action = action::read(reader, regex, uses)?;
+    let label = labels::label(name.as_ref(), &when);
+    Some(Route { name, label, when, action, policies, origin: None })
 }
 
 /// Rejects conditions and actions that exist only for HTTP requests, not for connections.

@@ -1,5 +1,7 @@
 //! Hints at guards that some of their requests never reach.
 
+use std::sync::Arc;
+
 use evenkeel_route::shadowed_routes;
 
 use crate::checked::{Policies, Route};
@@ -8,7 +10,7 @@ use crate::read::ReadContext;
 
 /// Hints once at each guarded route that loses requests to a route without its guards. `positions`
 /// has one entry per route.
-pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Route], positions: &[Position]) {
+pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Position]) {
     let whens: Vec<_> = routes.iter().map(|route| &route.when).collect();
     let nothing = Policies::default();
     let guarded =

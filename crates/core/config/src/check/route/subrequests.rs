@@ -8,6 +8,7 @@ use evenkeel_types::PoolName;
 use crate::check::NamedSection;
 use crate::check::pool::pool_references::{PoolReference, pool_name};
 use crate::checked::{AuthCache, ExternalFilter, ForwardAuth, Listener, Mirror, Pool, Subrequests};
+use crate::diagnostics::problem::Position;
 use crate::keys::{
     self, AUTH_CACHE, DefaultValue, EXTERNAL, FORWARD_AUTH, Key, List, MIRROR, ROUTE, Table, Text,
 };
@@ -106,17 +107,24 @@ pub(crate) fn check(
         .flat_map(Listener::routes)
         .flat_map(|route| route.policies.subrequests.pools())
         .collect();
-    for pool in
-        pools.iter().filter(|pool| pool.value.as_ref().is_some_and(Pool::exposes_client_addr))
-    {
-        if pool.value.as_ref().is_some_and(|value| subrequest_pools.contains(&value.name)) {
-            let message = format!(
-                "the pool {:?} passes the client address per connection, so it cannot receive subrequests",
-                pool.name
-            );
-            let advice = "subrequests carry the client address in X-Forwarded-For: use a pool without \
-             `send_proxy_protocol` and `source = \"client\"`";
-            cx.problem(&pool.position, message, Some(advice.into()));
+    for named in pools {
+        if let Some(pool) = &named.value
+            && subrequest_pools.contains(&pool.name)
+        {
+            check_pool(cx, &named.position, pool);
         }
+    }
+}
+
+/// Checks a pool that receives subrequests.
+pub(crate) fn check_pool(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    if pool.exposes_client_addr() {
+        let message = format!(
+            "the pool {:?} passes the client address per connection, so it cannot receive subrequests",
+            pool.name.as_str()
+        );
+        let advice = "subrequests carry the client address in X-Forwarded-For: use a pool without \
+             `send_proxy_protocol` and `source = \"client\"`";
+        cx.problem(position, message, Some(advice.into()));
     }
 }

@@ -64,7 +64,7 @@ pub struct TcpService {
     /// For connections that match no route. `None` only if there are routes.
     pub pool: Option<PoolName>,
     /// By the host name in the TLS hello and by the client's network. Each route leads to a pool.
-    pub routes: Vec<Route>,
+    pub routes: Vec<Arc<Route>>,
     /// A connection without traffic in either direction is closed after this time; `None`: never.
     pub idle_timeout: Option<Duration>,
 }
@@ -140,7 +140,7 @@ pub struct HttpService {
     /// For requests that match no route. `None` only if there are routes.
     pub pool: Option<PoolName>,
     /// The most specific match wins (see `evenkeel-route`).
-    pub routes: Vec<Route>,
+    pub routes: Vec<Arc<Route>>,
     /// How many requests each client may make, over all routes.
     pub rate_limit: Option<RateLimit>,
     /// The policies for all requests and responses, unless their route overrides them.
@@ -220,7 +220,7 @@ impl Listener {
     }
 
     /// The routes for requests or connections.
-    pub fn routes(&self) -> &[Route] {
+    pub fn routes(&self) -> &[Arc<Route>] {
         match &self.service {
             Service::Tcp(tcp) => &tcp.routes,
             Service::Http(http) => &http.routes,

@@ -24,6 +24,8 @@ pub const DEFAULT_FAILURE_THRESHOLD: u16 = 3;
 pub struct Pool {
     /// The table's name.
     pub name: PoolName,
+    /// The contributed object that it comes from; `None`: the file.
+    pub origin: Option<crate::Origin>,
     /// How a target is chosen.
     pub algorithm: Algorithm,
     /// Takes precedence if it can pick a target; `algorithm` is then round robin.

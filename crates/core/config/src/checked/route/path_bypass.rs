@@ -8,7 +8,8 @@ impl Listener {
     /// Whether the request reaches a target without a check that the other route would have
     /// applied, or misses the destination of a more specific route.
     pub fn is_bypassed_by(&self, bypass: PathBypass) -> bool {
-        let [taken, other] = [bypass.taken, bypass.other].map(|index| self.routes().get(index?));
+        let [taken, other] =
+            [bypass.taken, bypass.other].map(|index| self.routes().get(index?).map(AsRef::as_ref));
         if bypass.is_more_specific && other.is_some_and(|other| self.diverges(taken, other)) {
             return true;
         }

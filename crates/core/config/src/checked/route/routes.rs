@@ -10,6 +10,7 @@ use evenkeel_types::{PoolName, RouteName};
 use crate::checked::{
     AccessControl, ClientKey, InheritedSetting, NamedExtension, RouteTimeouts, Subrequests,
 };
+use crate::origin::Origin;
 use crate::values::redirect_location::RedirectLocation;
 
 /// One rule of `[[listener.NAME.route]]`.
@@ -27,6 +28,8 @@ pub struct Route {
     pub action: Action,
     /// The policies for its requests and responses.
     pub policies: Policies,
+    /// The contributed object that it comes from; `None`: the file or the admin API.
+    pub origin: Option<Origin>,
 }
 
 /// What a route does besides its action. Empty for most routes.

@@ -1,9 +1,8 @@
 //! Problems that only show on the machine, after a configuration was loaded: files that cannot be
 //! written.
 
-use toml::de::{DeTable, DeValue};
-
 use super::{Hints, PendingDiagnostic, Position, Problems, locate};
+use crate::tree::{Data, Table};
 use crate::values::unsafe_chars::escape_unsafe_chars;
 
 impl Problems {
@@ -37,14 +36,14 @@ impl Hints {
 /// Where the value is. It may also stand alone instead of its table: `access_log = "a.log"`.
 fn position(files: &[(&str, &str)], key: &str) -> Position {
     let in_file = |(file, (_, text)): (usize, &(&str, &str))| {
-        let main = DeTable::parse(text).ok()?;
+        let main = Table::parse(text).ok()?;
         let mut parts = key.split('.');
-        let mut value = main.get_ref().get(parts.next()?)?;
+        let mut value = main.get(parts.next()?)?;
         for part in parts {
-            let DeValue::Table(table) = value.get_ref() else { break };
+            let Data::Table(table) = &value.data else { break };
             value = table.get(part)?;
         }
-        Some(Position { file, span: value.span() })
+        Some(Position { file, span: value.span.clone() })
     };
     files.iter().enumerate().find_map(in_file).unwrap_or_default()
 }

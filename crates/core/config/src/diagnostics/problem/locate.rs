@@ -1,9 +1,10 @@
-//! Converts positions in the parsed files to lines and columns.
+//! Converts positions in parsed files to lines and columns, and those in built trees to key paths.
 
 use std::collections::HashSet;
 use std::ops::Range;
 
 use super::{Excerpt, Problem};
+use crate::tree::Table;
 use crate::values::unsafe_chars::escape_unsafe_chars;
 
 /// A problem or hint whose line and column are not known yet.
@@ -18,7 +19,7 @@ pub(crate) struct PendingDiagnostic {
     pub(crate) other: Option<Position>,
 }
 
-/// A position in one of the files.
+/// A position in one of the files, or in a numbered value tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) file: usize,
@@ -75,6 +76,7 @@ pub(crate) fn locate(
         }
         list.push(Problem {
             file: name,
+            path: None,
             line,
             column: text[from..start].chars().count() + 1,
             span: start..end,
@@ -90,6 +92,27 @@ pub(crate) fn locate(
         }
     }
     list
+}
+
+/// Finds each finding's key path in a numbered tree, which is called `name` in messages.
+pub(crate) fn locate_in_tree(
+    mut diagnostics: Vec<PendingDiagnostic>,
+    name: &str,
+    tree: &Table,
+) -> Vec<Problem> {
+    diagnostics.sort_by_key(|diagnostic| diagnostic.position.span.start);
+    let problem = |diagnostic: PendingDiagnostic| Problem {
+        file: escape_unsafe_chars(name),
+        path: Some(tree.path_at(diagnostic.position.span.start)),
+        line: 0,
+        column: 0,
+        span: 0..0,
+        message: diagnostic.message,
+        other: diagnostic.other.map(|other| tree.path_at(other.span.start).to_string()),
+        advice: diagnostic.advice,
+        excerpt: Excerpt::default(),
+    };
+    diagnostics.into_iter().map(problem).collect()
 }
 
 /// `FILE:LINE` of a place.

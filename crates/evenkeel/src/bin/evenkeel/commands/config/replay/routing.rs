@@ -113,7 +113,7 @@ impl<'c> RouteTables<'c> {
             Some((listener, table)) => {
                 let request = ReplayedRequest { logged, listener, unknown: RefCell::default() };
                 let found = table.route(&request, |detour| listener.is_bypassed_by(detour));
-                let found = found.map(|index| index.map(|index| &listener.routes()[index]));
+                let found = found.map(|index| index.map(|index| &*listener.routes()[index]));
                 let to =
                     found.map_or_else(rejection_label, |route| request.destination(route, &from));
                 (to, found.ok().flatten(), request.unknown.into_inner())
@@ -156,7 +156,8 @@ impl ReplayedRequest<'_> {
         };
         if self.method() == "OPTIONS"
             && from == "respond 204"
-            && (cors.on().is_some() || self.listener.routes().iter().any(may_respond))
+            && (cors.on().is_some()
+                || self.listener.routes().iter().map(AsRef::as_ref).any(may_respond))
         {
             // It was a preflight request, and is one again.
             return from.to_owned();

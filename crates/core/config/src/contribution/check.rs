@@ -1,0 +1,118 @@
+//! Checks one contributed object with the readers of the file, without access to the machine.
+
+use std::sync::Arc;
+
+use evenkeel_types::PoolName;
+
+use super::objects::{ContributedPool, ContributedRoute};
+use super::rejection::Rejection;
+use crate::check;
+use crate::checked::{Check, DiscoverySource, Extensions, Jwt, Pool, Protocol, Route};
+use crate::diagnostics::problem::Position;
+use crate::origin::Origin;
+use crate::read::{NamedTable, PoolReference, ReadContext, Reader};
+use crate::source::{Files, Source};
+
+const NO_FILES: &str = "a contributed object cannot refer to files";
+
+/// Reads the certificates of the authorities that the system trusts, as PEM.
+pub(super) type ReadAuthorities = fn() -> Result<String, String>;
+
+/// What contributed objects may refer to: extensions, and the authorities that the system trusts.
+pub(super) struct RestrictedSource<'e> {
+    pub(super) extensions: &'e Extensions,
+    pub(super) authorities: Option<ReadAuthorities>,
+}
+
+impl Source for RestrictedSource<'_> {
+    fn include(&self, _pattern: &str) -> Result<Files<'_>, String> {
+        Err(NO_FILES.into())
+    }
+
+    fn env(&self, _name: &str) -> Option<String> {
+        None
+    }
+
+    fn has_environment(&self) -> bool {
+        false
+    }
+
+    fn secret_file(&self, _path: &str) -> Result<String, String> {
+        Err(NO_FILES.into())
+    }
+
+    fn authorities(&self, path: Option<&str>) -> Result<String, String> {
+        self.authorities.filter(|_| path.is_none()).ok_or(NO_FILES)?()
+    }
+
+    fn extensions(&self) -> Option<&Extensions> {
+        Some(self.extensions)
+    }
+}
+
+/// All that the meaning of a route's keys depends on in its listener.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ListenerContext {
+    pub(super) protocol: Protocol,
+    pub(super) jwt: Option<Arc<Jwt>>,
+}
+
+/// A route that is valid by itself.
+#[derive(Debug, Clone)]
+pub(super) struct CheckedRoute {
+    pub(super) route: Arc<Route>,
+    /// The pools that it names.
+    pub(super) uses: Arc<[PoolReference]>,
+}
+
+pub(super) fn route(
+    cx: &ReadContext<'_>,
+    object: &ContributedRoute,
+    origin: &Origin,
+    listener: &ListenerContext,
+) -> Result<CheckedRoute, Rejection> {
+    if let Some((key, message)) = &object.invalid {
+        return Err(Rejection::new(origin.clone(), key, message));
+    }
+    let reader = Reader::open(cx, &object.keys, Position::default(), "route".to_owned());
+    let mut uses = Vec::new();
+    let ListenerContext { protocol, jwt } = listener;
+    let mut earlier = check::EarlierRoutes::default();
+    let route = check::read_route(&reader, &mut earlier, &mut uses, *protocol, jwt.as_ref());
+    uses.append(&mut cx.pool_references.borrow_mut());
+    // The readers leave invalid pool names to the search for missing pools.
+    let unnamed = uses.iter().filter(|using| PoolName::new(&using.name).is_err());
+    unnamed.for_each(|using| missing_pool(cx, using));
+    Rejection::take(cx, origin, &object.keys)?;
+    let route = route.ok_or_else(|| Rejection::new(origin.clone(), "name", "it is not valid"))?;
+    let route = Arc::new(Route { origin: Some(origin.clone()), ..route });
+    Ok(CheckedRoute { route, uses: uses.into() })
+}
+
+pub(super) fn missing_pool(cx: &ReadContext<'_>, using: &PoolReference) {
+    let advice = "contribute it too, or add it to the file".to_owned();
+    cx.problem(&using.position, format!("there is no pool {:?}", using.name), Some(advice));
+}
+
+pub(super) fn pool(
+    cx: &ReadContext<'_>,
+    object: &ContributedPool,
+    origin: &Origin,
+) -> Result<Arc<Pool>, Rejection> {
+    let reader = Reader::open(cx, &object.keys, Position::default(), "pool".to_owned());
+    let named = NamedTable { name: &object.name, position: Position::default(), reader };
+    let pool = check::read_pool(&named);
+    Rejection::take(cx, origin, &object.keys)?;
+    let reject = |key, message| Rejection::new(origin.clone(), key, message);
+    let pool = pool.ok_or_else(|| reject("name", "it is not valid"))?;
+    // These two reach the machine while the pool runs, not through the `Source`.
+    let mut probes = pool.health.iter().flat_map(|health| &health.probes);
+    if probes.any(|probe| matches!(probe.check, Check::Exec { .. })) {
+        return Err(reject("health", "a contributed object cannot run commands"));
+    }
+    let source = pool.discover.as_ref().map(|discover| &discover.discovery_source);
+    if matches!(source, Some(DiscoverySource::File(_))) {
+        return Err(reject("discover.file", NO_FILES));
+    }
+    Ok(Arc::new(Pool { origin: Some(origin.clone()), ..pool }))
+}

@@ -1,0 +1,51 @@
+//! Writes literal text in the pattern and template syntax of the configuration.
+
+use evenkeel_route::canonical_path;
+
+/// Escapes `{`, `}` and `$`, for a key that takes a template, such as `rewrite.host`.
+pub fn escape_template(text: &str) -> String {
+    text.replace('{', "{{").replace('}', "}}").replace('$', "$$")
+}
+
+/// The pattern for exactly this host; `None` if it would be a wildcard or a regular expression.
+pub(super) fn host(name: &str) -> Option<String> {
+    (!name.starts_with(['~', '*'])).then(|| name.to_owned())
+}
+
+/// The pattern for exactly this path; `None` if it is not a path.
+pub(super) fn path(path: &str) -> Option<String> {
+    if !path.starts_with('/') {
+        return None;
+    }
+    if !path.contains('*') {
+        return Some(path.to_owned());
+    }
+    // Patterns have no escape for `*`. A regular expression sees the canonical path, with single
+    // slashes.
+    let canonical = canonical_path(path).ok().filter(|path| !path.contains("//"))?;
+    Some(regex(&canonical))
+}
+
+/// The pattern for this path and everything below it.
+pub(super) fn path_prefix(prefix: &str) -> Option<String> {
+    let exact = path(prefix)?;
+    let below = if exact.starts_with('~') { "(?:/.*)?" } else { "/**" };
+    Some(format!("{}{below}", exact.trim_end_matches('/')))
+}
+
+/// The condition for exactly this value of a header or a query parameter.
+pub(super) fn value(text: &str) -> String {
+    if text.starts_with('~') { regex(text) } else { text.to_owned() }
+}
+
+/// `~` and a regular expression that matches only this text.
+fn regex(text: &str) -> String {
+    let mut pattern = String::from('~');
+    for character in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(character) {
+            pattern.push('\\');
+        }
+        pattern.push(character);
+    }
+    pattern
+}

@@ -1,0 +1,329 @@
+//! Keeps the objects of all sources with the results of their checks, and merges them into a
+//! configuration.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
+use std::sync::Arc;
+
+use evenkeel_route::RouteConditions;
+
+use super::check::{self, CheckedRoute, ListenerContext, ReadAuthorities, RestrictedSource};
+use super::objects::{ContributedCertificate, ContributedPool, ContributedRoute, Contribution};
+use super::rejection::Rejection;
+use crate::check::check_route_pool;
+use crate::checked::{Config, Extensions, Listener, Pool, Protocol, Route, Service};
+use crate::limits::{MAX_POOLS, MAX_ROUTES};
+use crate::origin::{ObjectKind, Origin};
+use crate::read::ReadContext;
+
+/// The contributions of all sources.
+///
+/// An object is read once, and again only when it changes, or when the protocol or `jwt` of a
+/// route's listener does. Conflicts are found anew in each merge, by one hash lookup per name.
+#[derive(Debug, Clone, Default)]
+pub struct Contributions {
+    /// In the order in which they first contributed.
+    sources: Vec<SourceObjects>,
+    /// The extensions that the objects were read with.
+    extensions: Extensions,
+    authorities: Option<ReadAuthorities>,
+    /// How many times an object was read.
+    pub(super) reads: usize,
+}
+
+/// A configuration with contributions.
+#[derive(Debug, Clone)]
+pub struct Merged {
+    /// The base, with the accepted routes and pools after its own. Each has its `origin`, and is
+    /// the same `Arc` in every merge until it is read again.
+    pub config: Config,
+    /// All contributed certificates, not checked yet.
+    pub certificates: Vec<(Origin, ContributedCertificate)>,
+    /// The pools and routes that are not in `config`.
+    pub rejected: Vec<Rejection>,
+}
+
+#[derive(Debug, Clone)]
+struct SourceObjects {
+    name: Arc<str>,
+    routes: Vec<Entry<ContributedRoute, RouteResult>>,
+    pools: Vec<Entry<ContributedPool, Result<Arc<Pool>, Rejection>>>,
+    certificates: Vec<ContributedCertificate>,
+}
+
+/// An object, and the result of reading it, if it has been read.
+type Entry<O, R> = (Arc<O>, Option<R>);
+
+/// The result of reading a route, and what it was read for.
+type RouteResult = (ListenerContext, Result<CheckedRoute, Rejection>);
+
+impl Contributions {
+    /// No contributions yet. `authorities` reads the certificates that the system trusts, as PEM,
+    /// for pools with TLS; with [`Default`], such pools are rejected.
+    pub fn new(authorities: fn() -> Result<String, String>) -> Self {
+        Self { authorities: Some(authorities), ..Self::default() }
+    }
+
+    /// Replaces all objects of a source.
+    pub fn set(&mut self, source: &str, contribution: Contribution) {
+        let Contribution { routes, pools, certificates } = contribution;
+        let index = self.sources.iter().position(|known| *known.name == *source);
+        let old = index.map(|index| self.sources.remove(index));
+        let (old_routes, old_pools) = old.map(|old| (old.routes, old.pools)).unwrap_or_default();
+        let objects = SourceObjects {
+            name: source.into(),
+            routes: with_known_results(routes, old_routes),
+            pools: with_known_results(pools, old_pools),
+            certificates,
+        };
+        self.sources.insert(index.unwrap_or(self.sources.len()), objects);
+    }
+
+    /// Removes a source with all its objects.
+    pub fn remove(&mut self, source: &str) {
+        self.sources.retain(|known| *known.name != *source);
+    }
+
+    /// Adds every valid object to `base`, a configuration without contributions. In a conflict,
+    /// `base` wins, then the earlier source, then the earlier object.
+    pub fn merge(&mut self, base: &Config) -> Merged {
+        if self.extensions != base.extensions {
+            self.extensions = base.extensions.clone();
+            for source in &mut self.sources {
+                source.routes.iter_mut().for_each(|(_, result)| *result = None);
+                source.pools.iter_mut().for_each(|(_, result)| *result = None);
+            }
+        }
+        let access =
+            RestrictedSource { extensions: &base.extensions, authorities: self.authorities };
+        let cx = ReadContext::new(&access);
+        let mut merge = Merge::new(&cx, base);
+        // Pools come first, since a route may use those of a later source.
+        let mut sources = Vec::new();
+        for SourceObjects { name, routes, pools, certificates } in &mut self.sources {
+            let mut rejected_pools = HashSet::new();
+            for (object, result) in pools {
+                let origin = origin(name, ObjectKind::Pool, &object.object);
+                if let Err(rejection) = merge.add_pool(object, origin, result) {
+                    rejected_pools.insert(object.name.as_str());
+                    merge.rejected.push(rejection);
+                }
+            }
+            merge.certificates.extend(certificates.iter().map(|one| {
+                (origin(name, ObjectKind::Certificate, &one.name().into()), one.clone())
+            }));
+            sources.push((name, routes, rejected_pools));
+        }
+        for (name, routes, rejected_pools) in sources {
+            for (object, result) in routes {
+                let origin = origin(name, ObjectKind::Route, &object.object);
+                let added = merge.add_route(object, &origin, result, &rejected_pools);
+                merge.rejected.extend(added.err());
+            }
+        }
+        self.reads += merge.reads;
+        merge.finish()
+    }
+}
+
+fn origin(source: &Arc<str>, kind: ObjectKind, name: &Arc<str>) -> Origin {
+    Origin { source: Arc::clone(source), kind, name: Arc::clone(name) }
+}
+
+/// The objects, each with the result of an equal one in `old`.
+fn with_known_results<O: Eq + Hash, R: Clone>(
+    objects: Vec<Arc<O>>,
+    old: Vec<Entry<O, R>>,
+) -> Vec<Entry<O, R>> {
+    let known: HashMap<_, _> = old.into_iter().collect();
+    let entry = |object| {
+        let result = known.get(&object).cloned().flatten();
+        (object, result)
+    };
+    objects.into_iter().map(entry).collect()
+}
+
+/// One merge in progress.
+struct Merge<'m> {
+    cx: &'m ReadContext<'m>,
+    base: &'m Config,
+    listeners: HashMap<&'m str, &'m Listener>,
+    /// Only for listeners that contributed routes name.
+    routes: HashMap<&'m str, ListenerRoutes<'m>>,
+    route_count: usize,
+    pools: HashMap<&'m str, &'m Pool>,
+    added_pools: Vec<Arc<Pool>>,
+    certificates: Vec<(Origin, ContributedCertificate)>,
+    rejected: Vec<Rejection>,
+    reads: usize,
+}
+
+/// The routes of one listener so far.
+#[derive(Default)]
+struct ListenerRoutes<'m> {
+    by_label: HashMap<&'m str, &'m Route>,
+    by_conditions: HashMap<Cow<'m, RouteConditions>, &'m Route>,
+    added: Vec<Arc<Route>>,
+}
+
+impl<'m> Merge<'m> {
+    fn new(cx: &'m ReadContext<'m>, base: &'m Config) -> Self {
+        Self {
+            cx,
+            base,
+            listeners: base.listeners.iter().map(|one| (one.name.as_str(), &**one)).collect(),
+            routes: HashMap::new(),
+            route_count: base.listeners.iter().map(|listener| listener.routes().len()).sum(),
+            pools: base.pools.iter().map(|pool| (pool.name.as_str(), &**pool)).collect(),
+            added_pools: Vec::new(),
+            certificates: Vec::new(),
+            rejected: Vec::new(),
+            reads: 0,
+        }
+    }
+
+    fn add_pool(
+        &mut self,
+        object: &ContributedPool,
+        origin: Origin,
+        result: &'m mut Option<Result<Arc<Pool>, Rejection>>,
+    ) -> Result<(), Rejection> {
+        let result: &Result<_, _> = result.get_or_insert_with(|| {
+            self.reads += 1;
+            check::pool(self.cx, object, &origin)
+        });
+        let pool = result.as_ref().map_err(Clone::clone)?;
+        if let Some(other) = self.pools.get(pool.name.as_str()) {
+            let owner = owner(other.origin.as_ref());
+            let message = format!("the name {:?} is taken by {owner}", object.name);
+            return Err(Rejection::new(origin, "name", &message));
+        }
+        if self.pools.len() >= MAX_POOLS {
+            let message = format!("there are already {MAX_POOLS} pools, which is the limit");
+            return Err(Rejection::new(origin, "name", &message));
+        }
+        self.pools.insert(pool.name.as_str(), pool);
+        self.added_pools.push(Arc::clone(pool));
+        Ok(())
+    }
+
+    /// `rejected_pools` are those of the route's source.
+    fn add_route(
+        &mut self,
+        object: &ContributedRoute,
+        origin: &Origin,
+        result: &'m mut Option<RouteResult>,
+        rejected_pools: &HashSet<&str>,
+    ) -> Result<(), Rejection> {
+        let reject = |key, message: String| Rejection::new(origin.clone(), key, &message);
+        let name = object.listener.as_str();
+        let listener = self.listeners.get(name).copied();
+        let listener =
+            listener.ok_or_else(|| reject("listener", format!("there is no listener {name:?}")))?;
+        let protocol = listener.protocol();
+        if !matches!(protocol, Protocol::Http | Protocol::Tcp) {
+            let message = format!("a listener with protocol {:?} has no routes", protocol.as_str());
+            return Err(reject("listener", message));
+        }
+        let context = ListenerContext { protocol, jwt: listener.jwt().cloned() };
+        let known = result.take().filter(|(old, _)| *old == context);
+        let checked = known.map(|(_, checked)| checked).unwrap_or_else(|| {
+            self.reads += 1;
+            check::route(self.cx, object, origin, &context)
+        });
+        let (_, checked) = &*result.insert((context, checked));
+        let checked = checked.as_ref().map_err(Clone::clone)?;
+
+        self.check_pools(checked, protocol, origin, rejected_pools);
+        Rejection::take(self.cx, origin, &object.keys)?;
+        if self.route_count >= MAX_ROUTES {
+            let message = format!("there are already {MAX_ROUTES} routes, which is the limit");
+            return Err(reject("name", message));
+        }
+        let routes = self.routes.entry(listener.name.as_str());
+        let routes = routes.or_insert_with(|| ListenerRoutes::of(listener));
+        routes.add(&checked.route).map_err(|(key, message)| reject(key, message))?;
+        self.route_count += 1;
+        Ok(())
+    }
+
+    /// Reports the pools of a route that are missing, rejected or unsuitable.
+    fn check_pools(
+        &self,
+        checked: &CheckedRoute,
+        protocol: Protocol,
+        origin: &Origin,
+        rejected_pools: &HashSet<&str>,
+    ) {
+        for using in checked.uses.iter() {
+            let name = using.name.as_str();
+            let pool = self.pools.get(name);
+            let source = pool.and_then(|pool| pool.origin.as_ref()).map(|origin| &origin.source);
+            // A pool that lost its name to another owner must not send its traffic there.
+            if rejected_pools.contains(name) && source != Some(&origin.source) {
+                self.cx.problem(&using.position, format!("the pool {name:?} was rejected"), None);
+            } else if let Some(pool) = pool {
+                check_route_pool(self.cx, &using.position, protocol, &checked.route, pool);
+            } else {
+                check::missing_pool(self.cx, using);
+            }
+        }
+    }
+
+    fn finish(mut self) -> Merged {
+        let mut config = self.base.clone();
+        config.pools.extend(self.added_pools);
+        for listener in &mut config.listeners {
+            let routes = self.routes.remove(listener.name.as_str());
+            let Some(routes) = routes.filter(|routes| !routes.added.is_empty()) else { continue };
+            match &mut Arc::make_mut(listener).service {
+                Service::Http(http) => Arc::make_mut(http).routes.extend(routes.added),
+                Service::Tcp(tcp) => tcp.routes.extend(routes.added),
+                Service::Dns(_) | Service::Dsr(_) | Service::Udp(_) | Service::Tunnel(_) => {}
+            }
+        }
+        Merged { config, certificates: self.certificates, rejected: self.rejected }
+    }
+}
+
+impl<'m> ListenerRoutes<'m> {
+    fn of(listener: &'m Listener) -> Self {
+        let routes = || listener.routes().iter().map(|route| &**route);
+        Self {
+            by_label: routes().map(|route| (&*route.label, route)).collect(),
+            by_conditions: routes().map(|route| (without_order(&route.when), route)).collect(),
+            added: Vec::new(),
+        }
+    }
+
+    /// Adds a route, or returns the key that conflicts with an earlier route, and a message.
+    fn add(&mut self, route: &'m Arc<Route>) -> Result<(), (&'static str, String)> {
+        if let Some(other) = self.by_label.get(&*route.label) {
+            let owner = owner(other.origin.as_ref());
+            return Err(("name", format!("the name {:?} is taken by {owner}", route.label)));
+        }
+        let conditions = without_order(&route.when);
+        if let Some(other) = self.by_conditions.get(&conditions) {
+            let owner = owner(other.origin.as_ref());
+            let message = format!("the route {:?} of {owner} has the same conditions", other.label);
+            return Err(("when", message));
+        }
+        self.by_label.insert(&route.label, route);
+        self.by_conditions.insert(conditions, route);
+        self.added.push(Arc::clone(route));
+        Ok(())
+    }
+}
+
+/// Routes that differ only in `order` conflict too, as in the file.
+fn without_order(when: &RouteConditions) -> Cow<'_, RouteConditions> {
+    match when.order {
+        None => Cow::Borrowed(when),
+        Some(_) => Cow::Owned(RouteConditions { order: None, ..when.clone() }),
+    }
+}
+
+fn owner(origin: Option<&Origin>) -> String {
+    origin.map_or_else(|| "the configuration file".to_owned(), ToString::to_string)
+}

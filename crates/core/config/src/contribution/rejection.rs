@@ -1,0 +1,49 @@
+//! Why a contributed object is not in use.
+
+use std::fmt;
+
+use crate::diagnostics::problem::{PendingDiagnostic, Position, Problem, locate_in_tree};
+use crate::origin::Origin;
+use crate::read::ReadContext;
+use crate::tree::{KeyPath, PathStep, Table};
+use crate::values::unsafe_chars::escape_unsafe_chars;
+
+/// A contributed object that is not in use. Displayed with one line per problem, each naming the
+/// source, the object and the key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rejection {
+    /// Which object it is.
+    pub origin: Origin,
+    /// What is wrong with it; never empty.
+    pub problems: Vec<Problem>,
+}
+
+impl Rejection {
+    /// A rejection for one problem with a key, such as `when.path`.
+    pub fn new(origin: Origin, key: &str, message: &str) -> Self {
+        let diagnostic = PendingDiagnostic::new(&Position::default(), escape_unsafe_chars(message));
+        let mut problems = locate_in_tree(vec![diagnostic], &origin.to_string(), &Table::new());
+        let steps = key.split('.').map(|name| PathStep::Key(name.to_owned()));
+        problems[0].path = Some(KeyPath(steps.collect()));
+        Self { origin, problems }
+    }
+
+    /// Takes the problems that were reported for an object with these keys, if there are any.
+    pub(super) fn take(cx: &ReadContext<'_>, origin: &Origin, keys: &Table) -> Result<(), Self> {
+        if !cx.has_problems() {
+            return Ok(());
+        }
+        let problems = locate_in_tree(cx.take_problems(), &origin.to_string(), keys);
+        Err(Self { origin: origin.clone(), problems })
+    }
+}
+
+impl fmt::Display for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines: Vec<_> = self.problems.iter().map(ToString::to_string).collect();
+        f.write_str(&lines.join("\n"))
+    }
+}
+
+impl std::error::Error for Rejection {}

@@ -1,0 +1,226 @@
+//! The value tree: the input of all checks, parsed from TOML or built by calls.
+//!
+//! Every key and value has a span. In a parsed tree, it is a range of bytes in the text. A built
+//! tree is numbered before it is checked, and a span then stands for a [`KeyPath`].
+
+mod key_path;
+mod parsed;
+
+use std::ops::Range;
+use std::time::Duration;
+
+pub use key_path::{KeyPath, PathStep};
+
+/// The value of a configuration key: a string, integer, boolean, duration, list or [`Table`]. Make
+/// one with `From`. A string is never parsed as TOML.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Value {
+    pub(crate) data: Data,
+    pub(crate) span: Range<usize>,
+}
+
+/// Keys with their values, as in a table of a configuration file.
+///
+/// To use names that may contain dots, such as those of pools or headers, collect pairs of names
+/// and values: `Table::from_iter([("a.b", 1)])`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Table {
+    /// Sorted by name, without duplicates.
+    members: Vec<Member>,
+}
+
+/// A value without its position.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Data {
+    String(String),
+    Integer(i128),
+    Boolean(bool),
+    Array(Vec<Value>),
+    Table(Table),
+    /// No key takes a decimal number, so only the type is kept.
+    Float,
+    /// Like [`Data::Float`].
+    Datetime,
+}
+
+/// One key of a table.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Member {
+    pub(crate) name: String,
+    /// The span of the name. Its start gives the order in which the keys were written.
+    pub(crate) span: Range<usize>,
+    pub(crate) value: Value,
+}
+
+impl Table {
+    /// A table without keys.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets a key, and replaces its previous value. Dots lead into inner tables, which are created
+    /// as needed: `timeouts.response`.
+    pub fn set(&mut self, key: &str, value: impl Into<Value>) {
+        match key.split_once('.') {
+            Some((outer, inner)) => self.table_mut(outer).set(inner, value),
+            None => *self.value_mut(key) = value.into(),
+        }
+    }
+
+    /// This table after [`Table::set`].
+    #[must_use]
+    pub fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
+        self.set(key, value);
+        self
+    }
+
+    /// Whether this table has a key of this name.
+    pub fn contains_key(&self, name: &str) -> bool {
+        self.member(name).is_some()
+    }
+
+    /// The inner table of this name, which may contain dots. It is created if it is missing, and
+    /// replaces a value of another type.
+    pub fn table_mut(&mut self, name: &str) -> &mut Self {
+        let mut data = &mut self.value_mut(name).data;
+        loop {
+            match data {
+                Data::Table(table) => return table,
+                other => {
+                    *other = Data::Table(Self::new());
+                    data = other;
+                }
+            }
+        }
+    }
+
+    /// The value of this name; an empty table is added if there is none.
+    pub(crate) fn value_mut(&mut self, name: &str) -> &mut Value {
+        let index = self.index_of(name).unwrap_or_else(|index| {
+            let order = self.members.len();
+            let member =
+                Member { name: name.into(), span: order..order, value: Self::new().into() };
+            self.members.insert(index, member);
+            index
+        });
+        &mut self.members[index].value
+    }
+
+    pub(crate) fn member(&self, name: &str) -> Option<&Member> {
+        self.members.get(self.index_of(name).ok()?)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Value> {
+        self.member(name).map(|member| &member.value)
+    }
+
+    /// The members, sorted by name.
+    pub(crate) fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    /// The members, in the order in which they were written.
+    pub(crate) fn in_order(&self) -> Vec<&Member> {
+        let mut members: Vec<_> = self.members.iter().collect();
+        members.sort_by_key(|member| member.span.start);
+        members
+    }
+
+    /// Of two members with the same name, the later one counts.
+    fn of_members(mut members: Vec<Member>) -> Self {
+        members.reverse();
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        members.dedup_by(|a, b| a.name == b.name);
+        Self { members }
+    }
+
+    fn index_of(&self, name: &str) -> Result<usize, usize> {
+        self.members.binary_search_by(|member| member.name.as_str().cmp(name))
+    }
+}
+
+impl<K: Into<String>, V: Into<Value>> FromIterator<(K, V)> for Table {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
+        let member = |(order, (name, value)): (usize, (K, V))| Member {
+            name: name.into(),
+            span: order..order,
+            value: value.into(),
+        };
+        Self::of_members(pairs.into_iter().enumerate().map(member).collect())
+    }
+}
+
+impl Value {
+    pub(crate) fn new(data: Data) -> Self {
+        Self { data, span: 0..0 }
+    }
+
+    /// Appends an entry to a list. A value of another type becomes the list's first entry.
+    pub(crate) fn push(&mut self, entry: Self) {
+        match &mut self.data {
+            Data::Array(entries) => entries.push(entry),
+            _ => *self = [self.clone(), entry].into(),
+        }
+    }
+}
+
+impl Data {
+    pub(crate) fn as_bool(&self) -> Option<bool> {
+        if let Self::Boolean(flag) = self { Some(*flag) } else { None }
+    }
+
+    pub(crate) fn as_str(&self) -> Option<&str> {
+        if let Self::String(text) = self { Some(text) } else { None }
+    }
+
+    pub(crate) fn as_array(&self) -> Option<&[Value]> {
+        if let Self::Array(entries) = self { Some(entries) } else { None }
+    }
+
+    pub(crate) fn as_table(&self) -> Option<&Table> {
+        if let Self::Table(table) = self { Some(table) } else { None }
+    }
+
+    pub(crate) fn is_table(&self) -> bool {
+        self.as_table().is_some()
+    }
+}
+
+/// Implements `From` for each type, with the given expression for its [`Data`].
+macro_rules! value_from {
+    ($($($type:ty),+ => |$value:ident| $data:expr;)+) => {$($(
+        impl From<$type> for Value {
+            fn from($value: $type) -> Self {
+                Self::new($data)
+            }
+        }
+    )+)+};
+}
+
+value_from! {
+    &str, &String => |text| Data::String(text.into());
+    String => |text| Data::String(text);
+    u8, u16, u32, u64, i32, i64 => |number| Data::Integer(number.into());
+    bool => |flag| Data::Boolean(flag);
+    // Rounded up to milliseconds, because zero switches many timeouts off.
+    Duration => |time| Data::String(format!("{}ms", time.as_nanos().div_ceil(1_000_000)));
+    Table => |table| Data::Table(table);
+}
+
+impl<V: Into<Value>> FromIterator<V> for Value {
+    fn from_iter<I: IntoIterator<Item = V>>(entries: I) -> Self {
+        Self::new(Data::Array(entries.into_iter().map(Into::into).collect()))
+    }
+}
+
+impl<V: Into<Value>> From<Vec<V>> for Value {
+    fn from(entries: Vec<V>) -> Self {
+        entries.into_iter().collect()
+    }
+}
+
+impl<V: Into<Value>, const N: usize> From<[V; N]> for Value {
+    fn from(entries: [V; N]) -> Self {
+        entries.into_iter().collect()
+    }
+}
