@@ -1,14 +1,10 @@
 //! Checks the parsed files and builds a [`Config`].
 
-mod extension;
-pub(crate) mod listener;
-pub(crate) mod pool;
-mod process;
-pub(crate) mod route;
-pub use route::jwks_redirect::redirected_url;
-pub use route::labels::conditions_text;
 mod defaults;
-mod networks;
+pub(crate) mod extension;
+pub(crate) mod listener;
+pub(crate) mod networks;
+mod process;
 mod total_limits;
 
 use std::collections::HashMap;
@@ -18,17 +14,16 @@ use std::sync::Arc;
 use crate::checked::{Action, Config, Pool, Protocol, Route};
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::keys::{self, Key, NamedTables, TOP, Table};
-use crate::read::{NamedSection, NamedTable, ReadContext, Reader};
-use crate::sections::{cluster, secret};
+pub(crate) use crate::read::NamedSection;
+use crate::read::{NamedTable, ReadContext, Reader};
+use crate::sections::{cluster, pool, route, secret};
 use crate::tree;
 
 pub(crate) use listener::listeners::{idle_timeout, udp_settings};
-pub(crate) use pool::pool_tls::{Schemes, all_authorities, table as pool_tls_table};
-pub(crate) use pool::pools::{read as read_pool, target};
-pub(crate) use route::routes::{EarlierRoutes, read_route};
+pub(crate) use route::reader::{EarlierRoutes, read_route};
 
 /// Reads the top-level table of one file.
-type TopReader<'a> = Reader<'a, keys::Top>;
+pub(crate) type TopReader<'a> = Reader<'a, keys::Top>;
 
 /// Reads all files as one configuration. Problems go to `cx`; the result is valid only if there are
 /// none.
@@ -48,7 +43,9 @@ pub(crate) fn config<'a>(
     let mut uses = Vec::new();
     let mut binds = Vec::new();
     let admin = process::top_level::admin(file_setting(&tops, first, TOP.admin), &mut binds);
-    let pools = named(cx, &tops, TOP.pool, pool::pools::read);
+    let pools = named(cx, &tops, TOP.pool, |named| {
+        crate::Pool::read(&named.reader, named.name(evenkeel_types::PoolName::new))
+    });
     let listeners = named(cx, &tops, TOP.listener, |named| {
         listener::listeners::read(named, &mut uses, &mut binds)
     });
@@ -63,13 +60,13 @@ pub(crate) fn config<'a>(
     binds.append(&mut cx.binds.take());
     total_limits::check(cx, &pools, &listeners);
     listener::tunnel::check(cx, &pools, &listeners, &mut uses);
-    pool::pool_references::check(cx, &tops, &pools, &uses);
+    pool::references::check(cx, &tops, &pools, &uses);
     listener::bind_conflicts::check(cx, &binds, &routers);
     pool::loops::check(cx, &pools, &listeners);
     pool::protocol_compat::check(cx, &pools, &listeners);
     listener::udp::check(cx, &pools, &listeners);
     listener::dns::check(cx, &pools, &listeners);
-    route::subrequests::check(cx, &pools, &listeners);
+    route::subrequest_pools::check(cx, &pools, &listeners);
 
     let config = Config {
         admin,
@@ -112,7 +109,7 @@ pub(crate) fn check_route_pool(
         pool::protocol_compat::check_relayed(cx, position, pool);
     }
     if route.policies.subrequests.pools().any(|name| *name == pool.name) {
-        route::subrequests::check_pool(cx, position, pool);
+        route::subrequest_pools::check_pool(cx, position, pool);
     }
     if matches!(&route.action, Action::Endpoint { pool: name, .. } if *name == pool.name) {
         listener::tunnel::check_endpoint_pool(cx, position, &route.label, pool);
@@ -121,7 +118,7 @@ pub(crate) fn check_route_pool(
 
 /// Hints at an address that this machine does not have. That may be intended: the address may be
 /// added later, or the file may be for another machine.
-fn hint_unless_local_address(
+pub(crate) fn hint_unless_local_address(
     cx: &ReadContext<'_>,
     position: &Position,
     address: IpAddr,

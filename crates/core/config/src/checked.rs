@@ -2,15 +2,45 @@
 
 mod extension;
 mod listener;
-mod pool;
 mod process;
-mod route;
 
 pub use crate::sections::cluster::affinity_sync::*;
 pub use crate::sections::cluster::node::*;
 pub use crate::sections::cluster::vrrp::*;
+pub use crate::sections::pool::affinity::{Affinity, AffinityCookie, AffinitySource};
+pub use crate::sections::pool::breaker::Breaker;
+pub use crate::sections::pool::discovery::{Discovery, DiscoverySource};
+pub use crate::sections::pool::health::checks::{
+    Check, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole,
+};
+pub use crate::sections::pool::health::dns_types::{DnsCode, DnsRecord};
+pub use crate::sections::pool::health::settings::HealthCheck;
+pub use crate::sections::pool::limits::PoolLimits;
+pub use crate::sections::pool::passive::PassiveHealth;
+pub use crate::sections::pool::pools::{DEFAULT_FAILURE_THRESHOLD, Pool, SourceAddr};
+pub use crate::sections::pool::protocol::PoolProtocol;
+pub use crate::sections::pool::retry::Retry;
+pub use crate::sections::pool::service_url::{ServiceUrl, ServiceUrlTls};
+pub use crate::sections::pool::targets::Target;
+pub use crate::sections::pool::tls::PoolTls;
 pub use crate::sections::process::privileges::*;
 pub use crate::sections::process::resolver::*;
+pub use crate::sections::route::action::Action;
+pub use crate::sections::route::policies::{AccessControl, Policies};
+pub use crate::sections::route::policy::basic_auth::BasicAuth;
+pub use crate::sections::route::policy::client_key::{ClientKey, ParseClientKeyError};
+pub use crate::sections::route::policy::inheritance::InheritedSetting;
+pub use crate::sections::route::policy::jwt::{Jwt, JwtRule};
+pub use crate::sections::route::policy::jwt_keys::{
+    JwksLocation, KeySource, ParseTokenLocationError, TokenLocation,
+};
+pub use crate::sections::route::policy::rate_limit::RateLimit;
+pub use crate::sections::route::policy::subrequests::{
+    AuthCache, ExternalFilter, ForwardAuth, Mirror, OnFilterError, Subrequests,
+};
+pub use crate::sections::route::policy::timeouts::RouteTimeouts;
+pub use crate::sections::route::request_timeouts::RequestTimeouts;
+pub use crate::sections::route::routes::Route;
 pub use crate::sections::secret::{Secret, SecretSource};
 pub use extension::*;
 pub use listener::dns::*;
@@ -19,15 +49,5 @@ pub use listener::forwarded::*;
 pub use listener::listeners::*;
 pub use listener::tls::*;
 pub use listener::tunnel::*;
-pub use pool::discovery::*;
-pub use pool::dns_types::*;
-pub use pool::health::*;
-pub use pool::pools::*;
 pub use process::telemetry::*;
 pub use process::top_level::*;
-pub use route::access_control::*;
-pub use route::inheritance::*;
-pub use route::jwt::*;
-pub use route::routes::*;
-pub use route::subrequests::*;
-pub use route::timeouts::*;

@@ -301,8 +301,8 @@ impl Changes {
     }
 
     fn pool(&mut self, old: &Pool, new: &Pool) {
-        let wanted = key_values::pool(new);
-        self.compare_tables(&key_values::pool(old), &wanted, &wanted, 2);
+        let wanted = new.tables();
+        self.compare_tables(&old.tables(), &wanted, &wanted, 2);
         self.trust(old, new);
         secrets::of_pool(old, new).iter().for_each(|line| self.push(line));
         self.targets(&old.targets, &new.targets);
@@ -527,7 +527,7 @@ pub fn route_texts(route: &Route) -> (String, String) {
 }
 
 fn when_text(route: &Route) -> String {
-    let block = key_values::route("", route);
+    let block = route.table("");
     let when = block.entries.iter().find(|entry| entry.key.name == ROUTE.when.name());
     when.map_or(String::new(), |entry| value_text(&entry.value))
 }
@@ -543,7 +543,7 @@ fn behavior_text(route: &Route) -> String {
         ROUTE.redirect.name(),
     ];
     let mut text = action_text(&route.action);
-    let entries = key_values::route("", route).entries;
+    let entries = route.table("").entries;
     for entry in
         entries.iter().filter(|entry| !entry.is_default && !actions.contains(&entry.key.name))
     {

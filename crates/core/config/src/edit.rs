@@ -15,7 +15,6 @@ use toml_edit::{
 
 use crate::checked::Target;
 use crate::keys::{POOL, TARGET, TOP};
-use crate::output::key_values;
 use crate::output::print::value_text;
 use crate::values::address;
 
@@ -240,7 +239,7 @@ fn document(text: &str) -> Result<DocumentMut, EditError> {
 /// The target as an inline value.
 fn inline(target: &Target) -> Value {
     let address = || Value::from(target.address.to_string());
-    value_text(&key_values::target(target)).parse().unwrap_or_else(|_| address())
+    value_text(&target.to_value()).parse().unwrap_or_else(|_| address())
 }
 
 fn table(target: &Target) -> Table {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use evenkeel_balance::{Algorithm, UnknownAlgorithm};
 use evenkeel_types::{BindAddr, ListenerName, PoolName};
 
-use crate::check::{idle_timeout, pool_tls_table, udp_settings};
+use crate::check::{idle_timeout, udp_settings};
 use crate::checked::{
     AccessList, Config, HttpService, HttpSettings, Listener, Policies, Pool, Protocol, Service,
     Target, TcpService, UdpService,
@@ -107,8 +107,8 @@ pub fn config_from_args(
     let mut pool = Pool::new(pool_name);
     pool.targets = members(targets)?;
     if is_https(targets)? {
-        pool.tls =
-            pool_tls_table(&Reader::absent(&cx), &Position::default(), pool.protocol).map(Arc::new);
+        pool.tls = crate::PoolTls::read(&Reader::absent(&cx), &Position::default(), pool.protocol)
+            .map(Arc::new);
         // The only possible problem is that there are no authorities.
         let trusted = cx.authorities().map(drop);
         trusted.map_err(|cause| {

@@ -8,9 +8,7 @@
 
 mod keyword;
 mod listener;
-mod pool;
 mod process;
-mod route;
 
 pub(crate) use crate::schema::definition::{
     DefaultValue, KeyDefinition, RATIONALE_MARKER, Section, Table, ValueKind, quoted,
@@ -18,24 +16,22 @@ pub(crate) use crate::schema::definition::{
 pub(crate) use crate::schema::keyword::Keyword;
 pub(crate) use crate::schema::table::Key;
 pub(crate) use crate::schema::value_spec::{
-    List, Map, NamedTables, SubTable, SwitchTable, TableArray, Text, UnsignedInt,
+    List, NamedTables, SubTable, TableArray, Text, UnsignedInt,
 };
+pub(crate) use crate::sections::pool::affinity::AffinitySecretKeys as AffinitySecret;
+pub(crate) use crate::sections::pool::pools::{POOL, PoolKeys as Pool};
+pub(crate) use crate::sections::pool::retry::RETRY;
+pub(crate) use crate::sections::pool::targets::{LISTING, ListingKeys as Listing, TARGET};
+pub(crate) use crate::sections::route::policies::{ROUTE, RouteKeys as Route};
+pub(crate) use crate::sections::route::policy::headers::HeadersKeys as Headers;
 pub(crate) use crate::sections::secret::{SECRET, SecretKeys as Secret};
-pub(crate) use keyword::{CheckKind, ProxyMode};
+pub(crate) use keyword::ProxyMode;
 pub(crate) use listener::dns::*;
 pub(crate) use listener::dsr::*;
 pub(crate) use listener::listeners::*;
 pub(crate) use listener::tunnel::*;
-pub(crate) use pool::discovery::*;
-pub(crate) use pool::health::*;
-pub(crate) use pool::pools::*;
 pub(crate) use process::telemetry::*;
 pub(crate) use process::top_level::*;
-pub(crate) use route::access_control::*;
-pub(crate) use route::compress::*;
-pub(crate) use route::jwt::*;
-pub(crate) use route::routes::*;
-pub(crate) use route::subrequests::*;
 
 /// All sections, parents before children, in the order of the manual. One that several tables have
 /// appears once.

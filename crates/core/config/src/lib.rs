@@ -35,7 +35,6 @@ mod values;
 
 pub use certificate_expiry::{EXPIRY_WARNING_DAYS, ExpiryWarning, expiries};
 pub use certificates::{CertificateChange, certificate_changes};
-pub use check::{conditions_text, redirected_url};
 pub use checked::*;
 pub use diagnostics::problem::{Hints, Problem, Problems};
 pub use diff::{Change, ChangeSubject, diff, route_texts};
@@ -49,6 +48,8 @@ pub use output::json_schema::json_schema;
 pub use output::print::to_toml;
 pub use output::reference::reference_markdown;
 pub use restart::effective_config;
+pub use sections::route::conditions::conditions_text;
+pub use sections::route::policy::jwks_redirect::redirected_url;
 pub use source::{EmptySource, Files, Source};
 pub use target_list::{TargetList, targets_of_json, targets_of_toml, targets_to_json};
 pub use tree::{KeyPath, PathStep, Table, Value};

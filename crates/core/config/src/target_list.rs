@@ -5,7 +5,6 @@ use std::collections::{HashMap, HashSet};
 use evenkeel_types::decode_text;
 use serde_json::{Map, Value as Json, json};
 
-use crate::check::{Schemes, target};
 use crate::checked::Target;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::keys::{LISTING, Listing, POOL, TARGET};
@@ -13,6 +12,7 @@ use crate::limits::MAX_PROBLEMS;
 use crate::output::key_values::Value;
 use crate::output::print::value_text;
 use crate::read::{Item, ReadContext, Reader};
+use crate::sections::pool::targets::{Schemes, target};
 use crate::source::EmptySource;
 use crate::tree;
 use crate::values::address::{normalized_key, target_address};
@@ -209,7 +209,7 @@ fn read(
 fn read_entry(item: &Item<'_>) -> Option<Target> {
     let mut schemes = Schemes::default();
     let entry = target(item, POOL.targets.name(), &mut schemes);
-    if let Some(https) = schemes.https()
+    if let Some(https) = &schemes.https
         && let Err(problem) = target_address(https.text().unwrap_or_default())
     {
         https.problem(problem, None);

@@ -1,14 +1,8 @@
 //! The defaults: a configuration in which nothing is set.
 
-use evenkeel_balance::Algorithm;
-use evenkeel_types::PoolName;
-
-use super::{listener::listeners, pool::pools, process::top_level};
-use crate::checked::{
-    Admin, Config, FileMode, HttpSettings, Log, PassiveHealth, Pool, PoolLimits, PoolProtocol,
-    Resolver, Retry, WorkerCount,
-};
-use crate::keys::{ADMIN, POOL, TOP, Table};
+use super::{listener::listeners, process::top_level};
+use crate::checked::{Admin, Config, FileMode, HttpSettings, Log, Resolver, WorkerCount};
+use crate::keys::{ADMIN, TOP, Table};
 use crate::read::{ReadContext, Reader};
 use crate::source::EmptySource;
 
@@ -46,27 +40,6 @@ impl Default for HttpSettings {
     }
 }
 
-impl Default for PassiveHealth {
-    /// As without the table `[pool.NAME.passive]`.
-    fn default() -> Self {
-        from_defaults(pools::read_passive)
-    }
-}
-
-impl Default for Retry {
-    /// As without the table `[pool.NAME.retry]`.
-    fn default() -> Self {
-        from_defaults(pools::retry)
-    }
-}
-
-impl Default for PoolLimits {
-    /// As without the table `[pool.NAME.limits]`.
-    fn default() -> Self {
-        from_defaults(pools::limits)
-    }
-}
-
 impl Default for Config {
     /// As from an empty file, if that were allowed: no listeners and no pools.
     fn default() -> Self {
@@ -91,40 +64,6 @@ impl Default for Config {
             pools: Vec::new(),
             tls_files: Vec::new(),
             routers: Vec::new(),
-        })
-    }
-}
-
-impl Pool {
-    /// An empty pool with all defaults, including ejection by real traffic.
-    pub fn new(name: PoolName) -> Self {
-        from_defaults(|reader| Self {
-            name,
-            origin: None,
-            algorithm: reader.word(POOL.algorithm).unwrap_or(Algorithm::RoundRobin),
-            custom_algorithm: None,
-            targets: Vec::new(),
-            discover: None,
-            emergency: None,
-            source: None,
-            send_proxy_protocol: None,
-            connect_timeout: reader.duration(POOL.connect_timeout),
-            keep_alive_timeout: reader.duration(POOL.keep_alive_timeout),
-            max_idle: reader.number(POOL.max_idle),
-            max_head_bytes: reader.number(POOL.max_head_bytes),
-            max_headers: reader.number(POOL.max_headers),
-            lenient: reader.flag(POOL.lenient),
-            protocol: reader.word(POOL.protocol).unwrap_or(PoolProtocol::Http1),
-            tls: None,
-            affinity: None,
-            health: None,
-            passive: Some(PassiveHealth::default()),
-            breaker: None,
-            slow_start: reader.duration(POOL.slow_start),
-            retry: Retry::default(),
-            limits: PoolLimits::default(),
-            fail_open: reader.flag(POOL.fail_open),
-            fail_open_below_percent: reader.number(POOL.fail_open_below_percent),
         })
     }
 }

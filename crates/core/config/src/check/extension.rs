@@ -3,11 +3,11 @@
 use evenkeel_http_filters::filter::Filter;
 
 use crate::checked::{CUSTOM, Extensions, NamedExtension};
-use crate::keys::{Key, List, Table, quoted};
+use crate::keys::{Key, Table, quoted};
 use crate::read::{Item, Reader};
 
 /// The value of a key, if it is `custom:NAME` instead of a built-in keyword.
-pub(super) fn custom_value<'a, T: Table, V>(
+pub(crate) fn custom_value<'a, T: Table, V>(
     reader: &Reader<'a, T>,
     key: Key<T, V>,
 ) -> Option<Item<'a>> {
@@ -15,7 +15,7 @@ pub(super) fn custom_value<'a, T: Table, V>(
 }
 
 /// The extension that `item` names, among those of one `kind`.
-pub(super) fn find<T: ?Sized>(
+pub(crate) fn find<T: ?Sized>(
     item: &Item<'_>,
     kind: &str,
     among: fn(&Extensions) -> &[NamedExtension<T>],
@@ -40,9 +40,9 @@ pub(super) fn find<T: ?Sized>(
     found.cloned()
 }
 
-pub(super) fn filters<T: Table>(
+pub(crate) fn filters<T: Table, V>(
     reader: &Reader<'_, T>,
-    key: Key<T, List>,
+    key: Key<T, V>,
 ) -> Vec<NamedExtension<dyn Filter>> {
     reader.entries(key).iter().filter_map(|item| find(item, "filter", |all| &all.filters)).collect()
 }

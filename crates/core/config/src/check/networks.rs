@@ -9,7 +9,7 @@ use crate::keys::{Key, List, Table};
 use crate::read::{Item, Reader};
 
 /// The networks of a list.
-pub(super) fn networks<T: Table>(reader: &Reader<'_, T>, key: Key<T, List>) -> Vec<IpNet> {
+pub(crate) fn networks<T: Table>(reader: &Reader<'_, T>, key: Key<T, List>) -> Vec<IpNet> {
     reader.entries(key).iter().filter_map(network).collect()
 }
 

@@ -75,11 +75,10 @@ pub(super) fn route(
         return Err(Rejection::new(origin.clone(), key, message));
     }
     let reader = Reader::open(cx, &object.keys, Position::default(), "route".to_owned());
-    let mut uses = Vec::new();
     let ListenerContext { protocol, jwt } = listener;
     let mut earlier = check::EarlierRoutes::default();
-    let route = check::read_route(&reader, &mut earlier, &mut uses, *protocol, jwt.as_ref());
-    uses.append(&mut cx.pool_references.borrow_mut());
+    let route = check::read_route(&reader, &mut earlier, *protocol, jwt.as_ref());
+    let uses = cx.pool_references.take();
     // The readers leave invalid pool names to the search for missing pools.
     let unnamed = uses.iter().filter(|using| PoolName::new(&using.name).is_err());
     unnamed.for_each(|using| missing_pool(cx, using));
@@ -101,7 +100,7 @@ pub(super) fn pool(
 ) -> Result<Arc<Pool>, Rejection> {
     let reader = Reader::open(cx, &object.keys, Position::default(), "pool".to_owned());
     let named = NamedTable { name: &object.name, position: Position::default(), reader };
-    let pool = check::read_pool(&named);
+    let pool = Pool::read(&named.reader, named.name(PoolName::new));
     Rejection::take(cx, origin, &object.keys)?;
     let reject = |key, message| Rejection::new(origin.clone(), key, message);
     let pool = pool.ok_or_else(|| reject("name", "it is not valid"))?;

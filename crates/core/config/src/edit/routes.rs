@@ -58,8 +58,7 @@ impl RouteKeys {
 
     /// The keys of a route, without those that have their defaults.
     pub fn of(route: &Route) -> Self {
-        let entries =
-            key_values::route("", route).entries.into_iter().filter(|entry| !entry.is_default);
+        let entries = route.table("").entries.into_iter().filter(|entry| !entry.is_default);
         Self(entries.map(|entry| (entry.key.name.to_owned(), json_of_value(entry.value))).collect())
     }
 

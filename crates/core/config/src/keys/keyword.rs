@@ -1,9 +1,8 @@
 //! The keywords of tables in `keys`.
 
 use crate::checked::{
-    Cipher, ClientPolicy, DnsCode, DnsRecord, FlowKeyMode, LineFormat, LogField, LogFormat,
-    LogLevel, LogTime, OnDown, OnFilterError, PathForm, PoolProtocol, Protocol, ProxyHeaderMode,
-    ReplicationRole, ReplyPort, TlsVersion,
+    Cipher, ClientPolicy, FlowKeyMode, LineFormat, LogField, LogFormat, LogLevel, LogTime, OnDown,
+    PathForm, Protocol, ProxyHeaderMode, ReplyPort, TlsVersion,
 };
 use crate::schema::keyword::Keyword;
 
@@ -146,101 +145,6 @@ impl Keyword for ProxyHeaderMode {
             Self::First => "first",
             Self::Every => "every",
         }
-    }
-}
-
-impl Keyword for OnFilterError {
-    const ALL: &'static [Self] = &[Self::Reject, Self::Pass];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Reject => "refuse",
-            Self::Pass => "pass",
-        }
-    }
-}
-
-/// How to probe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CheckKind {
-    Tcp,
-    Tls,
-    Http,
-    Grpc,
-    Redis,
-    Postgres,
-    Mysql,
-    Smtp,
-    Exec,
-    Dns,
-    Udp,
-}
-
-impl Keyword for CheckKind {
-    const ALL: &'static [Self] = &[
-        Self::Tcp,
-        Self::Tls,
-        Self::Http,
-        Self::Grpc,
-        Self::Redis,
-        Self::Postgres,
-        Self::Mysql,
-        Self::Smtp,
-        Self::Exec,
-        Self::Dns,
-        Self::Udp,
-    ];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Tls => "tls",
-            Self::Http => "http",
-            Self::Grpc => "grpc",
-            Self::Redis => "redis",
-            Self::Postgres => "postgres",
-            Self::Mysql => "mysql",
-            Self::Smtp => "smtp",
-            Self::Exec => "exec",
-            Self::Dns => "dns",
-            Self::Udp => "udp",
-        }
-    }
-}
-
-impl Keyword for ReplicationRole {
-    const ALL: &'static [Self] = &[Self::Any, Self::Primary, Self::Replica];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Any => "any",
-            Self::Primary => "primary",
-            Self::Replica => "replica",
-        }
-    }
-}
-
-impl Keyword for DnsRecord {
-    const ALL: &'static [Self] = Self::ALL;
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl Keyword for DnsCode {
-    const ALL: &'static [Self] = Self::ALL;
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl Keyword for PoolProtocol {
-    const ALL: &'static [Self] = &[Self::Http1, Self::Http2, Self::Auto];
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
     }
 }
 

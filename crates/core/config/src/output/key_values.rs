@@ -1,23 +1,15 @@
 //! A checked configuration as keys and values, for `output::print` to write and `diff` to compare.
 
-mod access_control;
-mod compress;
-mod discovery;
 mod dns;
 mod dsr;
-mod health;
 mod listener;
-mod policies;
-mod pool;
-mod subrequests;
 mod top_level;
 mod tunnel;
 
 use crate::checked::SecretSource;
 pub(crate) use crate::schema::entries::{Entry, TableEntries, Value};
 
-pub(crate) use listener::{listener, route, when};
-pub(crate) use pool::{pool, target};
+pub(crate) use listener::listener;
 pub(crate) use top_level::top;
 
 /// Where a secret is stored, which is printed in its place.

@@ -18,12 +18,12 @@ pub fn to_toml(config: &Config) -> String {
             write_block(&mut out, &block, "");
         }
         for route in listener.routes().iter().filter(|route| route.origin.is_none()) {
-            write_block(&mut out, &key_values::route(listener.name.as_str(), route), "");
+            write_block(&mut out, &route.table(listener.name.as_str()), "");
         }
     }
     for pool in config.pools.iter().filter(|pool| pool.origin.is_none()) {
         let targets = targets_line(pool);
-        for (index, block) in key_values::pool(pool).iter().enumerate() {
+        for (index, block) in pool.tables().iter().enumerate() {
             write_block(&mut out, block, if index == 0 { &targets } else { "" });
         }
     }
@@ -53,7 +53,7 @@ fn write_block(out: &mut String, block: &TableEntries, more: &str) {
 /// A few plain addresses share a line; otherwise, each target has its own.
 fn targets_line(pool: &Pool) -> String {
     const SHORT_LIST: usize = 4;
-    let values: Vec<Value> = pool.targets.iter().map(key_values::target).collect();
+    let values: Vec<Value> = pool.targets.iter().map(crate::Target::to_value).collect();
     if values.len() <= SHORT_LIST && values.iter().all(|value| matches!(value, Value::Text(_))) {
         return format!("targets = {}\n", value_text(&Value::List(values)));
     }

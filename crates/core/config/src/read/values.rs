@@ -7,9 +7,7 @@ use std::time::Duration;
 use super::reader::title_within;
 use super::{Item, NamedTable, Reader};
 use crate::diagnostics::problem::Position;
-use crate::keys::{
-    DefaultValue, Key, Keyword, Map, NamedTables, Table, TableArray, Text, UnsignedInt,
-};
+use crate::keys::{DefaultValue, Key, Keyword, NamedTables, Table, TableArray, UnsignedInt};
 use crate::limits::MAX_ENTRIES;
 use crate::schema::value_spec::Holds;
 use crate::tree::Data;
@@ -63,7 +61,7 @@ impl<'a, T: Table> Reader<'a, T> {
     }
 
     /// A text within its limit, or the default.
-    pub(crate) fn text(&self, key: Key<T, Text>) -> Option<&'a str> {
+    pub(crate) fn text<V>(&self, key: Key<T, V>) -> Option<&'a str> {
         match (self.item(key), key.definition.default_value) {
             (Some(item), _) => item.limited_text(),
             (None, DefaultValue::Text(default_value)) => Some(default_value),
@@ -92,14 +90,14 @@ impl<'a, T: Table> Reader<'a, T> {
     }
 
     /// The names and texts of a map, sorted by position.
-    pub(crate) fn map(&self, key: Key<T, Map>) -> Vec<(&'a str, Item<'a>)> {
+    pub(crate) fn map<K>(&self, key: Key<T, K>) -> Vec<(&'a str, Item<'a>)> {
         self.item(key).map(|item| item.pairs()).unwrap_or_default()
     }
 
     /// What `read` makes of each name and text of a map that has at most [`MAX_ENTRIES`].
-    pub(crate) fn texts<V>(
+    pub(crate) fn texts<K, V>(
         &self,
-        key: Key<T, Map>,
+        key: Key<T, K>,
         read: impl Fn(&str, &Item<'a>, &str) -> Option<V>,
     ) -> Vec<V> {
         let written = self.map(key);

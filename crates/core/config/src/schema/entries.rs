@@ -149,7 +149,11 @@ impl TableEntries {
         let is_always_written = is_optional && key.default_value != DefaultValue::Flag(true);
         if key.is_inline || self.is_inline || self.is_entry {
             let value = Value::inline(print);
-            let is_default = !is_always_written && value == Value::Table(Vec::new());
+            let is_empty = value == Value::Table(Vec::new());
+            // `true` is the usual form of a switch without settings.
+            let is_switch = matches!(key.kind, ValueKind::Switch { .. });
+            let value = if is_empty && is_switch { Value::Plain("true".into()) } else { value };
+            let is_default = !is_always_written && is_empty;
             self.entries.push(Entry { key, value, is_default });
         } else {
             let path = self.path.iter().cloned().chain([key.name.to_owned()]).collect();
@@ -234,6 +238,13 @@ impl TableEntries {
         let values = Value::texts(values);
         let is_empty = matches!(&values, Value::List(list) if list.is_empty());
         self.push(key, values, is_empty);
+    }
+
+    /// Adds a map, which is left out if empty.
+    pub(crate) fn pairs<T, V>(&mut self, key: Key<T, V>, pairs: &[(impl ToString, impl ToString)]) {
+        let texts =
+            pairs.iter().map(|(name, value)| (name.to_string(), Value::Text(value.to_string())));
+        self.push(key, Value::Table(texts.collect()), pairs.is_empty());
     }
 
     /// The table as a value, without defaults.

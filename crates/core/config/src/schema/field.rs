@@ -52,6 +52,11 @@ impl<'a, One> Slot<'_, 'a, One> {
         }
     }
 
+    /// Whether the key is set, and has no default.
+    pub(crate) fn is_set_without_default(&self) -> bool {
+        self.item.is_some() && self.key.default_value == DefaultValue::Absent
+    }
+
     /// Whether a table is switched on, if it is written as `true` or `false`.
     fn switch(&self) -> Option<bool> {
         let item = self.item.as_ref()?;

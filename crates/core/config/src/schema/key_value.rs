@@ -149,6 +149,20 @@ impl KeyValue for String {
     }
 }
 
+impl KeyValue for Box<str> {
+    fn read(item: &Item<'_>) -> Option<Self> {
+        String::read(item).map(Self::from)
+    }
+
+    fn print(&self, _: &KeyDefinition) -> Value {
+        Value::Text(self.to_string())
+    }
+
+    fn from_default(default: DefaultValue) -> Option<Self> {
+        default.text().map(Self::from)
+    }
+}
+
 impl KeyValue for PathBuf {
     fn read(item: &Item<'_>) -> Option<Self> {
         String::read(item).map(Self::from)

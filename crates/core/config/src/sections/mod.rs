@@ -2,5 +2,7 @@
 //! diagnostics.
 
 pub(crate) mod cluster;
+pub(crate) mod pool;
 pub(crate) mod process;
+pub(crate) mod route;
 pub(crate) mod secret;

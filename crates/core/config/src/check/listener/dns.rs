@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use evenkeel_types::{PoolName, TargetAddr};
 
 use crate::check::NamedSection;
-use crate::check::pool::pool_references::PoolReference;
-use crate::check::pool::udp_health::is_domain;
 use crate::checked::{DiscoverySource, DnsName, DnsService, Listener, OnAllDown, Pool};
 use crate::diagnostics::value_error::ValueError;
 use crate::keys::{self, DNS, Key, LISTENER, List, Table};
 use crate::limits::MAX_DNS_NAMES;
 use crate::read::{Item, ReadContext, Reader};
+use crate::sections::pool::health::udp::is_domain;
+use crate::sections::pool::references::PoolReference;
 
 /// Leaves room, within the 253 bytes of a name, for a label with an IPv6 address in front of a
 /// zone.

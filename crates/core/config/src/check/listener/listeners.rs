@@ -9,16 +9,16 @@ use ipnet::IpNet;
 use crate::check::listener::bind_conflicts::Bind;
 use crate::check::listener::tunnel::{agent, require_tunnel_auth};
 use crate::check::networks::networks;
-use crate::check::pool::pool_references::{PoolReference, pool_name};
-use crate::check::{
-    listener::dsr, listener::tls, route::access_control, route::jwt, route::policies, route::routes,
-};
+use crate::check::{extension, listener::dsr, listener::tls};
 use crate::checked::{
     AccessList, FlowKeyMode, ForwardedTrust, HttpService, HttpSettings, Listener, OnDown, PathForm,
     Protocol, ProxyHeaderMode, Service, TcpService, TrustedProxies, TunnelService, UdpService,
 };
+use crate::checked::{Jwt, Policies, RateLimit};
 use crate::keys::{self, HTTP, Key, LISTENER, ProxyMode, TIMEOUTS, UDP};
 use crate::read::{NamedTable, Reader};
+use crate::sections::pool::references::{PoolReference, pool_name};
+use crate::sections::route::{policy::headers, reader as routes};
 use crate::tree::Data;
 use crate::values::address;
 
@@ -166,7 +166,7 @@ fn tcp(named: &NamedListener<'_>, uses: &mut Vec<PoolReference>) -> Option<TcpSe
     }
     Some(TcpService {
         pool: pool_name(reader, LISTENER.pool, uses),
-        routes: routes::read(reader, uses, Protocol::Tcp, None),
+        routes: routes::read(&reader.tables(LISTENER.route), Protocol::Tcp, None),
         idle_timeout: idle_timeout(reader),
     })
 }
@@ -269,14 +269,22 @@ fn reject_unused_keys(
 }
 
 fn http(reader: &ListenerReader<'_>, uses: &mut Vec<PoolReference>) -> HttpService {
-    let jwt = jwt::of_listener(reader);
+    let jwt = reader.table(LISTENER.jwt).and_then(|table| Jwt::read(&table, None)).map(Arc::new);
+    let (request, response) = headers::read(&reader.table_or_defaults(LISTENER.headers), None);
     let limit = reader.table(LISTENER.rate_limit);
     HttpService {
         pool: pool_name(reader, LISTENER.pool, uses),
-        routes: routes::read(reader, uses, Protocol::Http, jwt.as_ref()),
-        rate_limit: limit
-            .and_then(|limit| access_control::rate_limit(&limit, reader.has(LISTENER.jwt))),
-        policies: policies::of_listener(reader),
+        routes: routes::read(&reader.tables(LISTENER.route), Protocol::Http, jwt.as_ref()),
+        rate_limit: limit.and_then(|limit| RateLimit::read(&limit, reader.has(LISTENER.jwt))),
+        policies: Policies {
+            request,
+            response,
+            cors: reader.get(LISTENER.cors),
+            security_headers: reader.flag(LISTENER.security_headers).then_some(true),
+            compress: reader.get(LISTENER.compress),
+            filters: extension::filters(reader, LISTENER.filters),
+            ..Policies::default()
+        },
         jwt,
         settings: settings(reader),
         idle_timeout: idle_timeout(reader),

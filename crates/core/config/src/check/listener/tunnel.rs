@@ -3,11 +3,8 @@
 use evenkeel_tls::{ClientTlsConfig, TlsClient, sha256};
 use evenkeel_types::{NameError, PoolName};
 
-use crate::check::pool::discovery::service_url;
-use crate::check::pool::pool_references::PoolReference;
-use crate::check::pool::pool_tls::certificate;
+use crate::check::NamedSection;
 use crate::check::secret::{header_safe, stored, token};
-use crate::check::{NamedSection, route::jwt};
 use crate::checked::{
     Action, Agent, ClientPolicy, DiscoverySource, ENDPOINT_PLACEHOLDER, Listener, Pool, Protocol,
     Secret, ServiceUrl, StaticToken, Tenant, TunnelService,
@@ -17,6 +14,10 @@ use crate::diagnostics::value_error::ValueError;
 use crate::keys::{self, AGENT, LISTENER, STATIC_TOKEN, TENANT, TLS, TUNNEL};
 use crate::limits::MAX_STATIC_TOKENS;
 use crate::read::{Item, NamedTable, ReadContext, Reader};
+use crate::sections::pool::references::PoolReference;
+use crate::sections::pool::service_url::service_url;
+use crate::sections::pool::tls_files::certificate;
+use crate::sections::route::policy::jwt;
 use crate::tree::Data;
 use crate::values::address;
 

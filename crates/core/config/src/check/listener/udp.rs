@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use evenkeel_types::{ProxyVersion, TargetAddr};
 
 use crate::check::NamedSection;
-use crate::check::pool::loops::pools_of;
 use crate::checked::{Check, Listener, Pool};
 use crate::read::ReadContext;
+use crate::sections::pool::loops::pools_of;
 
 pub(crate) fn check(
     cx: &ReadContext<'_>,

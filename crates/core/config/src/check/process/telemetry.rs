@@ -5,11 +5,11 @@ use std::sync::Arc;
 use evenkeel_auth::unwrap_secret;
 
 use crate::check::TopReader;
-use crate::check::pool::discovery::service_url_without_token;
 use crate::check::secret::secret;
 use crate::checked::{Collector, MetricsExport, Secret, Tracing, percent_decoded};
 use crate::keys::{self, Key, List, METRICS, SECRET, SubTable, TOP, TRACING, Table, Text};
 use crate::read::{Item, Reader};
+use crate::sections::pool::service_url::service_url_without_token;
 
 pub(crate) fn tracing(top: &TopReader<'_>) -> Option<Arc<Tracing>> {
     let reader = top.table(TOP.tracing)?;

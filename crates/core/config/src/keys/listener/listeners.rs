@@ -1,15 +1,17 @@
 //! `[listener.NAME]` and its tables, except routes.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use evenkeel_http_filters::{Compression, Cors};
 
 use crate::checked::{
     Cipher, ClientPolicy, FlowKeyMode, OnDown, PathForm, Protocol, ProxyHeaderMode, ReplyPort,
     TlsVersion,
 };
+use crate::checked::{InheritedSetting, Jwt, RateLimit};
 use crate::keys::ProxyMode;
-use crate::keys::{
-    Agent, Compress, Cors, Dns, Dsr, Headers, Jwt, RateLimit, Route, Table, Tunnel, ValueKind,
-};
+use crate::keys::{Agent, Dns, Dsr, Headers, Route, Table, Tunnel, ValueKind};
 use crate::limits::{
     MAX_ALPN, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES, MAX_CONNECTIONS,
     MAX_ENTRIES, MAX_HANDSHAKES, MAX_HEAD_BYTES, MAX_HEADER_FIELDS, MAX_HTTP2_STREAMS,
@@ -96,25 +98,25 @@ table! {
     abort_on_close: bool = flag(false);
     /// Counts all requests of a client, whatever their routes, which may have limits of their own.
     /// Only with `protocol = "http"`.
-    rate_limit: SubTable<RateLimit> = one();
+    rate_limit: Option<RateLimit> = one().inline();
     /// Compresses the responses of all routes that do not override it; `true` uses the defaults.
     /// Only with `protocol = "http"`.
     /// Why this default: Compression costs CPU time, many applications do it themselves, and it can
     /// expose secrets in pages ([BREACH](../guides/routing.md#compression)).
-    compress: SwitchTable<Compress> = switch(false);
+    compress: InheritedSetting<Arc<Compression>> = switch(false).inline();
     /// Changes header fields on all routes, written like `headers` of a route. If a route sets or
     /// removes a field, these rules do not set or add it there. Only with `protocol = "http"`.
-    headers: SubTable<Headers> = one();
+    headers: SubTable<Headers> = one().inline();
     /// `cors` for all routes that do not say otherwise. Only with `protocol = "http"`.
     /// Why this default: Scripts of other origins get no access unless you grant it.
-    cors: SwitchTable<Cors> = switch(false);
+    cors: InheritedSetting<Arc<Cors>> = switch(false).inline();
     /// `security_headers` for all routes that do not say otherwise. Only with `protocol = "http"`.
     /// Why this default: They would break pages that other sites embed in frames, or that also need
     /// plain HTTP.
     security_headers: bool = flag(false);
     /// `filters` for all routes, before their own. Only with `protocol = "http"`.
     filters: List = one_or_list(&FILTER, MAX_ENTRIES);
-    jwt: SubTable<Jwt> = one();
+    jwt: Option<Arc<Jwt>> = one().inline();
     tls: SubTable<Tls> = one();
     http: SubTable<Http> = one();
     timeouts: SubTable<Timeouts> = one();

@@ -2,7 +2,8 @@
 
 use evenkeel_types::TargetName;
 
-use crate::keys::{Jwt, Secret, ValueKind};
+use crate::checked::Jwt;
+use crate::keys::{Secret, ValueKind};
 use crate::limits::{
     MAX_AGENT_CONNECTIONS, MAX_CONNECTIONS, MAX_ENDPOINT_BYTES, MAX_ENTRIES, MAX_PATH_BYTES,
     MAX_URL_BYTES,
@@ -74,7 +75,7 @@ table! {
     /// matches any suffix.
     endpoints: List = one_or_list(&ValueKind::CustomSyntax { what: "a name such as \"shop\" or \"acme-*\"" }, MAX_ENTRIES).required();
     /// Its keys, and what its tokens must say, as for the listener.
-    jwt: SubTable<Jwt> = one().required();
+    jwt: std::sync::Arc<Jwt> = one().required();
 }
 
 table! {

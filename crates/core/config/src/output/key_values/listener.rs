@@ -1,19 +1,14 @@
 //! Listeners and their routes.
 
-use evenkeel_route::{RouteConditions, ValueMatcher};
-use evenkeel_types::PoolName;
-
 use super::tunnel::{agent, tunnel};
-use super::{TableEntries, Value, access_control, policies};
+use super::{TableEntries, Value};
 use crate::checked::{
-    Action, CertificateFiles, CertificateLocation, ClientPolicy, ForwardedTrust, HttpService,
-    HttpSettings, Listener, Protocol, Route, Tls, UdpService,
+    CertificateFiles, CertificateLocation, ClientPolicy, ForwardedTrust, HttpService, HttpSettings,
+    Listener, Protocol, Tls, UdpService,
 };
-use crate::keys::{
-    CERTIFICATE, HTTP, LISTENER, ProxyMode, REDIRECT, RESPOND, ROUTE, TIMEOUTS, TLS, UDP, WHEN,
-};
+use crate::keys::{CERTIFICATE, HTTP, LISTENER, ProxyMode, TIMEOUTS, TLS, UDP};
 
-/// A listener: its own table, then its inner tables. Routes are separate, in [`route`].
+/// A listener: its own table, then its inner tables. Routes are separate.
 pub(crate) fn listener(listener: &Listener) -> Vec<TableEntries> {
     let name = listener.name.as_str();
     let mut block = TableEntries::new(&["listener", name]).always_written();
@@ -45,15 +40,20 @@ pub(crate) fn listener(listener: &Listener) -> Vec<TableEntries> {
         }
         block.flag(LISTENER.abort_on_close, listener.abort_on_close);
     }
-    if let Some(limit) = listener.http().and_then(|http| http.rate_limit.as_ref()) {
-        block.push(LISTENER.rate_limit, access_control::rate_limit(limit), false);
+    if let Some(HttpService { rate_limit, policies, .. }) = listener.http() {
+        block.put(LISTENER.rate_limit, rate_limit);
+        block.put(LISTENER.compress, &policies.compress);
+        crate::sections::route::policy::headers::print(
+            LISTENER.headers,
+            &policies.request,
+            &policies.response,
+            &mut block,
+        );
+        block.put(LISTENER.cors, &policies.cors);
+        block.flag(LISTENER.security_headers, policies.security_headers == Some(true));
+        block.texts(LISTENER.filters, policies.filters.iter().map(crate::NamedExtension::name));
     }
-    if let Some(http) = listener.http() {
-        policies::write_of_listener(&mut block, &http.policies);
-    }
-    if let Some(jwt) = listener.jwt() {
-        block.push(LISTENER.jwt, access_control::jwt(jwt), false);
-    }
+    block.put(LISTENER.jwt, &listener.jwt().cloned());
     let mut blocks = vec![block];
     blocks.extend(listener.dsr().map(|settings| super::dsr::dsr(name, settings)));
     blocks.extend(listener.tls.as_ref().map(|settings| tls(name, settings, listener.protocol())));
@@ -153,62 +153,4 @@ fn timeouts(listener: &str, settings: &HttpSettings) -> TableEntries {
     block.duration(TIMEOUTS.write, settings.write_timeout);
     block.duration(TIMEOUTS.keep_alive, settings.keep_alive_timeout);
     block
-}
-
-/// One route of the listener `name`.
-pub(crate) fn route(name: &str, route: &Route) -> TableEntries {
-    let mut block = TableEntries::new(&["listener", name, "route"]).always_written();
-    block.is_entry = true;
-    block.maybe_text(ROUTE.name, route.name.as_ref());
-    let conditions = when(&route.when);
-    let is_empty = matches!(&conditions, Value::Table(pairs) if pairs.is_empty());
-    block.push(ROUTE.when, conditions, is_empty);
-    block.maybe(ROUTE.order, route.when.order);
-    match &route.action {
-        Action::Pool(pool) => block.text(ROUTE.pool, pool),
-        Action::Endpoint { pool, endpoint } => {
-            block.text(ROUTE.pool, pool);
-            block.text(ROUTE.endpoint, endpoint);
-        }
-        Action::Split { shares, by } => {
-            let share = |(pool, share): &(PoolName, u32)| {
-                (pool.to_string(), Value::Plain(share.to_string()))
-            };
-            block.push(ROUTE.split, Value::Table(shares.iter().map(share).collect()), false);
-            block.maybe_text(ROUTE.split_by, by.as_ref());
-        }
-        Action::Respond { status, body } => {
-            let mut respond = TableEntries::inline();
-            respond.maybe(RESPOND.status, Some(*status));
-            respond.text(RESPOND.body, body);
-            block.push(ROUTE.respond, respond.table(), false);
-        }
-        Action::Redirect { to, status } => {
-            let mut redirect = TableEntries::inline();
-            redirect.text(REDIRECT.to, to);
-            redirect.number(REDIRECT.status, *status);
-            block.push(ROUTE.redirect, redirect.table(), false);
-        }
-    }
-    policies::write(&mut block, &route.policies);
-    block
-}
-
-/// The conditions of a route.
-pub(crate) fn when(when: &RouteConditions) -> Value {
-    let mut block = TableEntries::inline();
-    block.maybe_text(WHEN.host, when.host.as_ref());
-    block.maybe_text(WHEN.path, when.path.as_ref());
-    block.texts(WHEN.method, &when.methods);
-    for (key, pairs) in
-        [(WHEN.header, &when.headers), (WHEN.query, &when.query), (WHEN.cookie, &when.cookies)]
-    {
-        let pair =
-            |(name, value): &(String, ValueMatcher)| (name.clone(), Value::Text(value.to_string()));
-        let table = pairs.iter().map(pair).collect();
-        block.push(key, Value::Table(table), pairs.is_empty());
-    }
-    block.texts(WHEN.from, when.from.iter().map(|(ip, prefix)| format!("{ip}/{prefix}")));
-    block.texts(WHEN.alpn, &when.alpn);
-    block.table()
 }

@@ -1,6 +1,6 @@
 //! The two ends of a tunnel.
 
-use super::{TableEntries, Value, access_control, secret};
+use super::{TableEntries, Value, secret};
 use crate::checked::{Agent, SecretSource, StaticToken, Tenant, TunnelService};
 use crate::keys::{AGENT, STATIC_TOKEN, TENANT, TUNNEL};
 
@@ -45,7 +45,7 @@ fn tenant(tenant: &Tenant) -> Value {
     let mut block = TableEntries::inline();
     block.text(TENANT.id, &tenant.id);
     block.push(TENANT.endpoints, Value::texts(&tenant.endpoints), false);
-    block.push(TENANT.jwt, access_control::jwt(&tenant.jwt), false);
+    block.put(TENANT.jwt, &tenant.jwt);
     block.table()
 }
 

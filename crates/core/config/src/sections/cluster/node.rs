@@ -7,11 +7,11 @@ use std::time::Duration;
 use evenkeel_tls::{Certificate, ClusterKeys};
 use evenkeel_types::{BindAddr, NodeName, TargetAddr};
 
-use crate::check::pool::pool_tls::{authorities, certificate};
 use crate::checked::{CertificateFiles, Listener, Percentage};
 use crate::diagnostics::problem::Position;
 use crate::keys::{TOP, Top};
 use crate::schema::prelude::*;
+use crate::sections::pool::tls_files::{authorities, certificate};
 use crate::sections::secret::{self, SecretKeys, SecretSource};
 use crate::values::address;
 

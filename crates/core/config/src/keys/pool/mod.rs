@@ -1,5 +1,0 @@
-//! Pools: targets, discovery, affinity, health checks and TLS.
-
-pub(crate) mod discovery;
-pub(crate) mod health;
-pub(crate) mod pools;

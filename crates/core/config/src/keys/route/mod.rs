@@ -1,7 +1,0 @@
-//! Routes: conditions, actions, access control and HTTP policies.
-
-pub(crate) mod access_control;
-pub(crate) mod compress;
-pub(crate) mod jwt;
-pub(crate) mod routes;
-pub(crate) mod subrequests;

@@ -1,0 +1,187 @@
+//! `[pool.NAME.affinity]`.
+
+use std::time::Duration;
+
+use evenkeel_auth::unwrap_secrets;
+use evenkeel_http1::is_token;
+use evenkeel_tls::TokenKey;
+
+use crate::checked::SecretSource;
+use crate::schema::prelude::*;
+use crate::sections::secret::secret;
+
+/// The minimum length of a secret that signs cookies.
+const MIN_SECRET_BYTES: usize = 16;
+
+section! {
+    /// Sends each client to its previous target. Enabled by this table, or by `affinity = true` in
+    /// the pool. It is off by default because it makes the load less even.
+    AFFINITY: AffinityKeys = "pool.NAME.affinity", alone by;
+    pub struct Affinity, read(reader, pool: &str), validate;
+
+    /// What identifies a client. `client-ip`: its address. `cookie` (HTTP): a cookie that it gets
+    /// with its first response, which also works after a restart, and behind other proxies.
+    /// `header:NAME` (HTTP): the value of this header, such as a user or tenant; requests without
+    /// it are balanced as usual.
+    /// Why this default: It works with every protocol.
+    pub by?: AffinitySource = form("\"client-ip\", \"cookie\" or \"header:NAME\"").or_text("client-ip"),
+        read reader.item(AFFINITY.by).map_or(Some(AffinitySource::ClientIp), |item| item.read(|text| source(text, reader, pool))),
+        print |affinity, out| affinity.by.print(out);
+    /// The name of the cookie. Without this key, `ek-` and the pool's name.
+    /// Why this default: Pools on the same host need different cookies.
+    cookie: Text = text("a name such as \"session-server\"", 64);
+    secret: SubTable<AffinitySecretKeys> = one();
+    /// The most clients to remember; the least recently seen one is forgotten first. Values below
+    /// 64 are deprecated, and are treated as 64.
+    /// Why this default: It holds an hour's clients of a typical site in bounded memory.
+    pub table_size: u32 = count(1, MAX_AFFINITY_CLIENTS).or(100_000);
+    /// Clients are forgotten if they have not been seen for this long.
+    /// Why this default: After an idle hour, the session has usually expired on the server, too.
+    pub ttl: Duration = time(seconds(1), MAX_IDLE_TIMEOUT, seconds(3_600));
+    /// Return to the first target when it is available again, instead of staying with the second.
+    /// Why this default: A client that moved has its session on the new target, and moving back
+    /// would lose it again.
+    pub fail_back: bool = flag(false);
+}
+
+table! {
+    /// Where the secret is stored that signs cookies: set exactly one of the two. Several nodes
+    /// with the same secret accept each other's cookies. To replace the secret, write the new one
+    /// in front of the old one, separated by white space: the first one signs, and all are
+    /// accepted. Without a secret, cookies are valid until the process ends.
+    AFFINITY_SECRET: AffinitySecretKeys = "pool.NAME.affinity.secret";
+
+    /// The environment variable that contains it.
+    env: Text = text("the name of an environment variable", 256);
+    /// The file that contains it.
+    file: Text = text("a file name", MAX_PATH_BYTES);
+}
+
+/// What identifies a client for affinity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AffinitySource {
+    /// Its address.
+    ClientIp,
+    /// The value of this header, whose name is in lower case.
+    Header(String),
+    /// A cookie of ours.
+    Cookie(AffinityCookie),
+}
+
+/// The cookie that binds clients to targets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AffinityCookie {
+    /// Its name.
+    pub name: String,
+    /// The first key signs, and all are accepted; empty: this process generates one.
+    pub keys: Vec<TokenKey>,
+    /// Where their secrets are stored.
+    pub from: Option<SecretSource>,
+}
+
+impl Affinity {
+    fn validate(&self, reader: &Reader<'_, AffinityKeys>) {
+        reject_unused_keys(reader, &self.by);
+        if u64::from(self.table_size) < MIN_AFFINITY_CLIENTS
+            && let Some(item) = reader.item(AFFINITY.table_size)
+        {
+            let message = format!("a `table_size` below {MIN_AFFINITY_CLIENTS} is deprecated");
+            let advice = format!("it is treated as {MIN_AFFINITY_CLIENTS}; write that instead");
+            reader.cx.hint(&item.position, message, advice);
+        }
+    }
+}
+
+impl AffinitySource {
+    fn print(&self, out: &mut TableEntries) {
+        match self {
+            Self::ClientIp => out.text(AFFINITY.by, "client-ip"),
+            Self::Header(name) => out.text(AFFINITY.by, &format!("header:{name}")),
+            Self::Cookie(cookie) => {
+                out.text(AFFINITY.by, "cookie");
+                let is_default =
+                    out.path.get(1).is_some_and(|pool| cookie.name == format!("ek-{pool}"));
+                out.push(AFFINITY.cookie, Value::Text(cookie.name.clone()), is_default);
+                if let Some(from) = &cookie.from {
+                    out.push(AFFINITY.secret, from.to_value(), false);
+                }
+            }
+        }
+    }
+}
+
+fn source(
+    text: &str,
+    reader: &Reader<'_, AffinityKeys>,
+    pool: &str,
+) -> Result<AffinitySource, ValueError> {
+    match text {
+        "client-ip" => return Ok(AffinitySource::ClientIp),
+        "cookie" => return Ok(AffinitySource::Cookie(cookie(reader, pool))),
+        _ => {}
+    }
+    let header = text.strip_prefix("header:").filter(|name| is_token(name.as_bytes()));
+    header.map(|name| AffinitySource::Header(name.to_ascii_lowercase())).ok_or_else(|| {
+        let advice = "it may be \"client-ip\", \"cookie\", or \"header:\" and a header's name";
+        ValueError::new(format!("{text:?} is not a value of `by`"), advice)
+    })
+}
+
+fn cookie(reader: &Reader<'_, AffinityKeys>, pool: &str) -> AffinityCookie {
+    let name = reader.plain(AFFINITY.cookie).filter(|name| {
+        if !is_token(name.as_bytes()) {
+            let advice = "use letters, digits, \"-\" and \"_\"";
+            reader.conflict(
+                AFFINITY.cookie,
+                format!("{name:?} cannot be the name of a cookie"),
+                advice,
+            );
+        }
+        is_token(name.as_bytes())
+    });
+    let found = reader.item(AFFINITY.secret).and_then(|item| {
+        let title = reader.title_of(AFFINITY.secret.name());
+        let (text, from) = secret(
+            &item,
+            title,
+            AFFINITY_SECRET.env,
+            AFFINITY_SECRET.file,
+            "EVENKEEL_COOKIE_SECRET",
+        )?;
+        let is_short = |secret: &String| secret.len() < MIN_SECRET_BYTES;
+        let mut secrets: Vec<_> = text.split_whitespace().map(str::to_owned).collect();
+        // Lines that are long enough stay separate secrets, which other nodes may sign with.
+        if secrets.iter().any(is_short) {
+            secrets = unwrap_secrets(&text);
+        }
+        if secrets.is_empty() || secrets.iter().any(is_short) {
+            let message =
+                format!("a secret for cookies needs at least {MIN_SECRET_BYTES} characters");
+            item.problem(message, Some("create one with: openssl rand -hex 32".into()));
+        }
+        let keys: Vec<_> = secrets.iter().map(|secret| TokenKey::of(secret.as_bytes())).collect();
+        Some((keys, from))
+    });
+    let (keys, from) = found.unzip();
+    AffinityCookie {
+        name: name.map_or_else(|| format!("ek-{pool}"), str::to_owned),
+        keys: keys.unwrap_or_default(),
+        from,
+    }
+}
+
+/// Rejects keys that have no effect with this value of `by`.
+fn reject_unused_keys(reader: &Reader<'_, AffinityKeys>, by: &AffinitySource) {
+    const OF_TABLE: [Key<AffinityKeys, ()>; 3] =
+        [AFFINITY.table_size.untyped(), AFFINITY.ttl.untyped(), AFFINITY.fail_back.untyped()];
+    const OF_COOKIE: [Key<AffinityKeys, ()>; 2] =
+        [AFFINITY.cookie.untyped(), AFFINITY.secret.untyped()];
+    let (others, only): (&[Key<AffinityKeys, ()>], _) = if let AffinitySource::Cookie(_) = by {
+        (&OF_TABLE, "for affinity with a table, not with by = \"cookie\"")
+    } else {
+        (&OF_COOKIE, "for by = \"cookie\"")
+    };
+    for key in others.iter().filter(|key| reader.has(**key)) {
+        reader.conflict(*key, format!("`{}` is only {only}", key.name()), "remove it");
+    }
+}

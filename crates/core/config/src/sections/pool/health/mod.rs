@@ -1,0 +1,8 @@
+//! Health checks.
+
+pub(crate) mod checks;
+pub(crate) mod dns_types;
+pub(crate) mod reader;
+pub(crate) mod settings;
+pub(crate) mod tls;
+pub(crate) mod udp;

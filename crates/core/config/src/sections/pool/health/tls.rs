@@ -1,0 +1,82 @@
+//! The TLS settings of a check in a pool that speaks no TLS itself.
+
+use evenkeel_tls::is_server_name;
+use evenkeel_tls::{ClientTlsConfig, TlsClient};
+
+use super::checks::{CheckKind, HealthTls};
+use super::settings::{HEALTH, HealthKeys};
+use crate::diagnostics::problem::Position;
+use crate::schema::prelude::*;
+use crate::sections::pool::tls_files::{authorities, certificate};
+
+/// The checks that can have their own TLS settings.
+pub(crate) const TLS_CHECKS: &[CheckKind] =
+    &[CheckKind::Tls, CheckKind::Redis, CheckKind::Postgres, CheckKind::Mysql, CheckKind::Smtp];
+
+/// `None` if the check uses no TLS or that of the pool, or if a problem was reported. `position`:
+/// where the check is configured.
+pub(crate) fn own_tls(
+    reader: &Reader<'_, HealthKeys>,
+    kind: CheckKind,
+    pool_uses_tls: bool,
+    position: &Position,
+) -> Option<Box<HealthTls>> {
+    if !TLS_CHECKS.contains(&kind) {
+        return None;
+    }
+    let keys = [
+        HEALTH.host.untyped(),
+        HEALTH.ca.untyped(),
+        HEALTH.certificate.untyped(),
+        HEALTH.key.untyped(),
+    ];
+    let written: Vec<_> = keys.into_iter().filter(|key| reader.has(*key)).collect();
+    let is_on = reader.flag(HEALTH.tls);
+    if !is_on && kind == CheckKind::Tls {
+        let advice = "remove `tls = false`, or write check = \"tcp\"";
+        reader.conflict(HEALTH.tls, "`check = \"tls\"` needs TLS", advice);
+    } else if !is_on {
+        for key in written {
+            let message = format!("`{}` has no effect with `tls = false`", key.name());
+            reader.conflict(key, message, "remove one of them");
+        }
+        return None;
+    }
+    if pool_uses_tls {
+        for key in written {
+            let message = format!("`{}` is only for pools without TLS", key.name());
+            let advice = "remove it; the pool's `tls` settings apply to probes, too";
+            reader.conflict(key, message, advice);
+        }
+        return None;
+    }
+    let negotiates = matches!(kind, CheckKind::Postgres | CheckKind::Mysql);
+    if written.is_empty() && !negotiates && kind != CheckKind::Tls {
+        return None;
+    }
+    // Like `psql` and `mysql`, by default accept the self-signed certificates of these servers.
+    let verifies = !negotiates || reader.has(HEALTH.ca) || reader.has(HEALTH.host);
+    read(reader, verifies, position).map(Box::new)
+}
+
+fn read(reader: &Reader<'_, HealthKeys>, verifies: bool, position: &Position) -> Option<HealthTls> {
+    let host = reader.plain(HEALTH.host);
+    if let Some(host) = host.filter(|host| !is_server_name(host)) {
+        let message = format!("{host:?} is neither a host name nor an address");
+        let advice = "write one such as \"app.example.com\", without a port";
+        reader.conflict(HEALTH.host, message, advice);
+    }
+    let (files, own) = certificate(reader, HEALTH.certificate, HEALTH.key).unzip();
+    let settings = ClientTlsConfig {
+        authorities: if verifies { Some(authorities(reader, HEALTH.ca, position)?) } else { None },
+        certificate: own.flatten(),
+        allow_tls12: true,
+        protocols: Vec::new(),
+    };
+    Some(HealthTls {
+        host: host.map(str::to_owned),
+        ca: reader.entries(HEALTH.ca).iter().filter_map(Item::text).map(str::to_owned).collect(),
+        certificate: files,
+        client: TlsClient::new(settings).ok()?,
+    })
+}

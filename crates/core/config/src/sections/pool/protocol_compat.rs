@@ -1,0 +1,63 @@
+//! Rejects pools whose settings do not suit the protocol of their listeners. For example, a pool
+//! must not offer HTTP/2 to its targets but speak HTTP/1: a target that chooses HTTP/2 would not
+//! understand the requests.
+
+use std::collections::HashSet;
+
+use crate::check::NamedSection;
+use crate::checked::{Listener, Pool, PoolProtocol, Service};
+use crate::diagnostics::problem::Position;
+use crate::read::ReadContext;
+use crate::sections::pool::loops::pools_of;
+
+pub(crate) fn check(
+    cx: &ReadContext<'_>,
+    pools: &[NamedSection<'_, Pool>],
+    listeners: &[NamedSection<'_, Listener>],
+) {
+    let listeners = listeners.iter().filter_map(|listener| listener.value.as_ref());
+    let (http, tcp): (Vec<_>, Vec<_>) =
+        listeners.partition(|listener| matches!(listener.service, Service::Http(_)));
+    let relayed: HashSet<&str> = tcp.into_iter().flat_map(pools_of).collect();
+    // A TCP listener relays whatever its clients speak.
+    let http_pools: HashSet<&str> = http.into_iter().flat_map(pools_of).collect();
+    for named in pools {
+        let Some(pool) = &named.value else { continue };
+        if relayed.contains(named.name) {
+            check_relayed(cx, &named.position, pool);
+        }
+        if http_pools.contains(named.name) {
+            check_http(cx, &named.position, pool);
+        }
+    }
+}
+
+/// Checks a pool of a listener that does not speak HTTP.
+pub(crate) fn check_relayed(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    let name = pool.name.as_str();
+    if pool.limits.adaptive {
+        let message = format!("the limit of the pool {name:?} cannot adapt to a TCP listener");
+        let advice = "remove `adaptive`: TCP connections last as long as their clients want";
+        cx.problem(position, message, Some(advice.into()));
+    }
+    if pool.discover.as_ref().is_some_and(|discover| discover.is_for_any_endpoint()) {
+        let message = format!(
+            "a TCP listener cannot tell which endpoint of the pool {name:?} its clients want"
+        );
+        let advice = "add a pool for this endpoint, with its name instead of \"*\"";
+        cx.problem(position, message, Some(advice.into()));
+    }
+}
+
+/// Checks a pool of an HTTP listener.
+pub(crate) fn check_http(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    let tls = pool.tls.as_ref().filter(|_| pool.protocol == PoolProtocol::Http1);
+    if tls.is_some_and(|tls| tls.alpn.iter().any(|name| name == "h2")) {
+        let message = format!(
+            "the pool {:?} offers HTTP/2 to its targets in `alpn`, but uses HTTP/1",
+            pool.name.as_str()
+        );
+        let advice = "write `protocol = \"http2\"`, or \"auto\", and remove `alpn`";
+        cx.problem(position, message, Some(advice.into()));
+    }
+}

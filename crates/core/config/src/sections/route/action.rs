@@ -1,0 +1,111 @@
+//! What a route does with a request, and the tables `respond` and `redirect`.
+
+use std::sync::Arc;
+
+use evenkeel_types::{PoolName, Regex};
+
+use crate::schema::prelude::*;
+use crate::sections::route::policy::client_key::ClientKey;
+use crate::tree::Data;
+use crate::values::redirect_location::{RedirectLocation, location};
+
+table! {
+    /// Sends a fixed response, without a target.
+    RESPOND: RespondKeys = "listener.NAME.route.respond", alone status;
+
+    /// The status code.
+    status: Option<u16> = count(200, 599).required();
+    /// The body, in plain text.
+    /// Why this default: The status is usually enough.
+    body: Text = prose(MAX_TEXT_BYTES).or_text("");
+}
+
+table! {
+    /// Redirects the client.
+    REDIRECT: RedirectKeys = "listener.NAME.route.redirect", alone to;
+
+    /// The new URL or path. `{host}` stands for the request's host without its port, `{path}` for
+    /// its path in canonical form, and `{query}` for its query with the `?`, or nothing if there is
+    /// none: `https://{host}{path}{query}` is the same page over HTTPS. All variables of `headers`
+    /// can be used.
+    to: Text = text("a URL such as \"https://example.com/\", or a path", MAX_URL_BYTES).required();
+    /// 301, 302, 303, 307 or 308. Browsers cache 301 and 308.
+    /// Why this default: It keeps the method and is not cached. A wrong 301 or 308 stays in browser
+    /// caches for months.
+    status: u16 = count(301, 308).or(307);
+}
+
+/// What a route does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Forward to a pool.
+    Pool(PoolName),
+    /// Forward to the agents of one endpoint.
+    Endpoint {
+        /// A pool for any endpoint.
+        pool: PoolName,
+        /// Which one.
+        endpoint: PoolName,
+    },
+    /// Forward to one of several pools.
+    Split {
+        /// Each with its share; not all of them 0.
+        shares: Vec<(PoolName, u32)>,
+        /// What keeps a client in the same pool.
+        by: Option<ClientKey>,
+    },
+    /// Send a local response.
+    Respond {
+        /// 200 to 599.
+        status: u16,
+        /// The body, as plain text.
+        body: Arc<str>,
+    },
+    /// Redirect the client.
+    Redirect {
+        /// Where to.
+        to: RedirectLocation,
+        /// 301, 302, 303, 307 or 308.
+        status: u16,
+    },
+}
+
+impl Action {
+    /// The pools that it may lead to.
+    pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
+        let (one, several) = match self {
+            Self::Pool(pool) | Self::Endpoint { pool, .. } => (Some(pool), &[][..]),
+            Self::Split { shares, .. } => (None, &shares[..]),
+            Self::Respond { .. } | Self::Redirect { .. } => (None, &[][..]),
+        };
+        one.into_iter().chain(several.iter().map(|(pool, _)| pool))
+    }
+}
+
+pub(super) fn respond(reader: &Reader<'_, RespondKeys>) -> Option<Action> {
+    reader.required(RESPOND.status)?;
+    let status = reader.maybe(RESPOND.status);
+    let body = reader.text(RESPOND.body).unwrap_or_default();
+    if let Some(status @ (204 | 205 | 304)) = status
+        && !body.is_empty()
+    {
+        let message = format!("a response with status {status} cannot have a body");
+        reader.conflict(RESPOND.body, message, "remove `body`");
+    }
+    Some(Action::Respond { status: status?, body: body.into() })
+}
+
+pub(super) fn redirect(reader: &Reader<'_, RedirectKeys>, regex: Option<&Regex>) -> Option<Action> {
+    let item = reader.required(REDIRECT.to)?;
+    let to = reader
+        .text(REDIRECT.to)
+        .and_then(|to| location(to, regex).map_err(|value_error| item.report(value_error)).ok());
+    if let Some(Data::Integer(status)) = reader.item(REDIRECT.status).map(|item| item.value)
+        && ![301, 302, 303, 307, 308].contains(status)
+    {
+        let advice = "use 301 or 308 (permanent), or 302, 303 or 307 (temporary)";
+        reader.conflict(REDIRECT.status, format!("{status} is not a redirect status"), advice);
+        return None;
+    }
+    Some(Action::Redirect { to: to?, status: reader.number(REDIRECT.status) })
+}

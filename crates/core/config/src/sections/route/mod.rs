@@ -1,0 +1,13 @@
+//! Routes: conditions, actions and policies.
+
+pub(crate) mod action;
+pub(crate) mod conditions;
+pub(crate) mod guards;
+pub(crate) mod path_bypass;
+pub(crate) mod policies;
+pub(crate) mod policy;
+pub(crate) mod reader;
+pub(crate) mod request_timeouts;
+pub(crate) mod routes;
+pub(crate) mod shadowing;
+pub(crate) mod subrequest_pools;

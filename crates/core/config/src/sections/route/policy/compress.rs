@@ -1,0 +1,68 @@
+//! `compress`: which responses are compressed.
+
+use evenkeel_http_filters::{Compression, MediaRange};
+use evenkeel_types::ContentCoding;
+
+use crate::schema::definition::KeyDefinition;
+use crate::schema::field::{PrintField, ReadField, Slot};
+use crate::schema::keyword::impl_keyword;
+use crate::schema::prelude::*;
+
+const BROTLI: &str = "write \"br\", as clients do";
+
+const DEFLATE: &str = "write \"gzip\": clients disagree about what `deflate` means";
+
+table! {
+    /// Compresses responses for clients that accept it. Responses that are already compressed are
+    /// left unchanged, as are partial responses (206), gRPC, and responses with
+    /// `cache-control: no-transform` or a digest. Data from the target is flushed at once, so event
+    /// streams work. Do not use it for pages that contain a secret together with text from the
+    /// request: the response length would leak the secret to attackers (BREACH).
+    COMPRESS: CompressKeys = "listener.NAME.compress", alone algorithms;
+
+    /// The codings to offer, most preferred first. If a client prefers one of them, it gets that.
+    /// Why this default: They are ordered by the CPU time needed for the same size.
+    algorithms: Vec<ContentCoding> = one_or_list(
+        &ValueKind::Keyword { words: keywords::<ContentCoding>, later: &[("brotli", BROTLI), ("deflate", DEFLATE)] },
+        ContentCoding::ALL.len()).or_texts(&["zstd", "br", "gzip"]);
+    /// Shorter responses are not compressed. A response of unknown length counts as long enough.
+    /// Why this default: Compressing less saves no packet.
+    min_bytes: u64 = size(0, MAX_BODY_BYTES).or(1_024);
+    /// The types to compress, such as `text/html`, `text/*` or `*+json`. Images, videos and
+    /// archives are compressed already.
+    /// Why this default: Other large content is usually compressed already.
+    types: Vec<MediaRange> = one_or_list(&ValueKind::CustomSyntax { what: "a media type such as \"text/html\", \"text/*\" or \"*+json\"" }, MAX_ENTRIES)
+        .or_texts(&["text/*", "*+json", "*+xml", "application/json", "application/javascript", "application/xml", "application/wasm"]);
+}
+
+impl_keyword!(ContentCoding = ContentCoding::ALL);
+text_value!(MediaRange);
+
+impl Holds for Compression {
+    type One = CompressKeys;
+}
+
+impl ReadField for Compression {
+    fn read_field(slot: &Slot<'_, '_, CompressKeys>) -> Option<Self> {
+        let reader = slot.table()?;
+        if reader.has(COMPRESS.algorithms) && reader.entries(COMPRESS.algorithms).is_empty() {
+            let advice = "add \"gzip\", or write compress = false";
+            reader.conflict(COMPRESS.algorithms, "`algorithms` is empty", advice);
+        }
+        Some(Self {
+            codings: reader.get(COMPRESS.algorithms),
+            min_bytes: reader.get(COMPRESS.min_bytes),
+            types: reader.get(COMPRESS.types),
+        })
+    }
+}
+
+impl PrintField for Compression {
+    fn print_field(&self, key: &'static KeyDefinition, is_optional: bool, out: &mut TableEntries) {
+        out.put_table(key, is_optional, |out| {
+            out.put(COMPRESS.algorithms, &self.codings);
+            out.put(COMPRESS.min_bytes, &self.min_bytes);
+            out.put(COMPRESS.types, &self.types);
+        });
+    }
+}

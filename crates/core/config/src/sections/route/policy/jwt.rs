@@ -1,0 +1,349 @@
+//! `jwt` of listeners and routes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_auth::jwt::{Algorithm, ValidationRules};
+use evenkeel_http_filters::HeaderRules;
+use evenkeel_route::ValueMatcher;
+use evenkeel_tls::{PemFile, PemKind};
+use evenkeel_types::TargetAddr;
+
+use super::jwks_redirect::redirect_tls;
+use super::jwt_keys::{JwksLocation, KeySource, TokenLocation};
+use crate::check::listener::tls::hint_notes;
+use crate::schema::definition::{KeyDefinition, quoted};
+use crate::schema::field::{PrintField, ReadField};
+use crate::schema::prelude::*;
+use crate::sections::pool::service_url::{service_url, url};
+use crate::sections::secret::SecretKeys;
+use crate::sections::secret::{SECRET, secret};
+use crate::tree::Data;
+
+const TEXT: ValueKind =
+    ValueKind::Text { what: "a string such as \"https://id.example.com\"", max: MAX_URL_BYTES };
+
+section! {
+    /// Requires a valid JSON Web Token (RFC 7519), sent as `Authorization: Bearer …`. Other clients
+    /// get 401, with a reason that says what is wrong with the token. Tokens must be signed, and
+    /// must expire (`exp`). A listener's table applies to all its routes, except those with
+    /// `jwt = false` and those that require a password instead (`basic_auth`). A route's own table
+    /// may omit the verification keys; it then inherits every setting that it does not mention from
+    /// the listener. A client whose token has the claim `piko.endpoints` reaches only the agents of
+    /// those endpoints. With `protocol = "tunnel"`, agents need such a token, and that claim limits
+    /// the endpoints that they may serve. As in Piko, their tokens need no `exp`.
+    JWT: JwtKeys = "listener.NAME.jwt";
+    pub struct Jwt, read(reader, listener: Option<&Arc<Self>>);
+
+    let is_complete = KEY_SOURCE_KEYS.into_iter().any(|key| reader.has(key));
+    let base = listener.filter(|_| !is_complete).map(|base| &**base);
+    let keys = base.map_or_else(|| source(reader), |base| Some(base.keys.clone()));
+    /// The verification keys.
+    pub keys: KeySource => keys?;
+    /// The secret that signs tokens (HS256, HS384 or HS512), of at least 32 bytes, stored in `env`
+    /// or `file` as for `[admin]`. To replace it, write the new one beside the old one, separated
+    /// by white space: both are accepted. If `openssl rand -base64` has wrapped it over several
+    /// lines, the issuer may use it with or without the line breaks.
+    secret: SubTable<SecretKeys> = one(),
+        print |jwt, out| print_source(&jwt.keys, out);
+    /// A file with the public keys of the issuer, in PEM format: RSA, P-256, P-384, P-521 or
+    /// Ed25519. Each is a `PUBLIC KEY`, an `RSA PUBLIC KEY` or a `CERTIFICATE`; of a certificate,
+    /// only the key counts. The file is read again when it changes.
+    public_key: Text = text("a file name", MAX_PATH_BYTES);
+    /// The issuer's key set (JWKS): a URL such as `https://id.example.com/.well-known/jwks.json`,
+    /// or a file, which is read again when it changes. If it cannot be read, the last one stays in
+    /// use, and `evenkeel status listeners` reports it. Redirects are followed, except from
+    /// `https://` to `http://`.
+    jwks: Text = text("a URL such as \"https://id.example.com/jwks.json\", or a file name", MAX_URL_BYTES);
+    /// `jwks = "https://…"`: files with the certificates of trusted authorities. Without this key,
+    /// those that the system trusts.
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    /// How often to fetch the URL in `jwks`. It is also fetched when a token names an unknown key,
+    /// with a backoff while that finds no new keys. The token waits up to 3 s for the result.
+    /// Why this default: Issuers publish a key long before they use it, and an unknown key triggers
+    /// a refresh anyway.
+    refresh: Duration = time(seconds(10), seconds(24 * 60 * 60), seconds(300));
+    /// The algorithms that may be used. Without this key, all that fit the keys.
+    algorithms: Vec<Algorithm> = one_or_list(&ValueKind::Keyword { words: keywords::<Algorithm>, later: &[] }, Algorithm::ALL.len()),
+        print |jwt, out| out.put(JWT.algorithms, &jwt.rules.algorithms);
+    /// The accepted issuers (`iss`).
+    issuer: Vec<String> = one_or_list(&TEXT, MAX_ENTRIES),
+        print |jwt, out| out.put(JWT.issuer, &jwt.rules.issuers);
+    /// The accepted audiences (`aud`). Without this key, tokens that the issuer has made for other
+    /// services are accepted, too.
+    audience: Vec<String> = one_or_list(&TEXT, MAX_ENTRIES),
+        print |jwt, out| out.put(JWT.audience, &jwt.rules.audiences);
+    /// The allowed clock skew between the issuer and this machine.
+    /// Why this default: Clocks differ by milliseconds with NTP, and by a few seconds without it.
+    leeway: Duration = time(seconds(0), seconds(600), seconds(30)).zero_is("not at all"),
+        print |jwt, out| out.put(JWT.leeway, &jwt.rules.leeway);
+    /// Claims that the token must have, with these values, such as `{ scope = "read" }`; after a
+    /// `~`, a regular expression that must match a whole value. Otherwise the client gets 403
+    /// (`claims-missing`). If a claim has several values, one of them must fit. A dot leads into an
+    /// object: `"realm_access.roles" = "staff"`.
+    pub require: Vec<(String, ValueMatcher)> = map(),
+        read base.filter(|_| !reader.has(JWT.require))
+            .map_or_else(|| reader.texts(JWT.require, required_claim), |base| base.require.clone()),
+        print |jwt, out| out.pairs(JWT.require, &jwt.require);
+    /// Where the token is: `header` is `Authorization`. With `cookie:NAME`, it may also be in this
+    /// cookie.
+    /// Why this default: Only browsers need cookies, and they also send them with cross-site
+    /// requests.
+    pub from: TokenLocation = form("\"header\" or \"cookie:NAME\"").or_text("header"),
+        read inherited(reader, JWT.from, base.map(|base| &base.from));
+    /// Headers that pass claims to targets: `{ x-user = "sub" }`. If a client sends such a header
+    /// itself, it is removed, on all routes that this table applies to, including those with
+    /// `jwt = false`.
+    pub headers: Vec<(Box<str>, String)> = map(),
+        read base.filter(|_| !reader.has(JWT.headers))
+            .map_or_else(|| reader.texts(JWT.headers, header), |base| base.headers.clone()),
+        print |jwt, out| out.pairs(JWT.headers, &jwt.headers);
+    /// Also accept clients without a token; targets get no claims for them. Invalid tokens are
+    /// still rejected.
+    /// Why this default: Configuring `jwt` should protect every request.
+    pub optional as is_optional: bool = flag(false),
+        read inherited(reader, JWT.optional, base.map(|base| &base.is_optional));
+
+    let rules = rules(reader, base.map(|base| &base.rules));
+    /// The validation rules.
+    pub rules: ValidationRules => rules;
+}
+
+/// `jwt` of a route.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum JwtRule {
+    /// What the listener requires.
+    #[default]
+    Inherited,
+    /// No token is required.
+    Off,
+    /// Its own requirements.
+    Own(Arc<Jwt>),
+}
+
+impl Holds for JwtRule {
+    type One = JwtKeys;
+}
+
+impl PrintField for JwtRule {
+    fn print_field(&self, key: &'static KeyDefinition, _: bool, out: &mut TableEntries) {
+        match self {
+            Self::Inherited => {}
+            Self::Off => out.push(Key::<(), ()>::new(key), Value::Plain("false".into()), false),
+            Self::Own(own) => own.print_field(key, true, out),
+        }
+    }
+}
+
+type JwtReader<'a> = Reader<'a, JwtKeys>;
+
+/// The configuration keys that name a source of verification keys. Exactly one is required.
+const KEY_SOURCE_KEYS: [Key<JwtKeys, ()>; 3] =
+    [JWT.secret.untyped(), JWT.public_key.untyped(), JWT.jwks.untyped()];
+
+/// The tokens that the agents of a listener or a tenant must have.
+pub(crate) fn of_agents<T: Table, V: Holds<One = JwtKeys>>(
+    owner: &Reader<'_, T>,
+    key: Key<T, V>,
+) -> Option<Arc<Jwt>> {
+    let mut jwt = Jwt::read(&owner.table(key)?, None)?;
+    // Piko accepts tokens without `exp`, and its agents never reconnect after a rejection.
+    jwt.rules.allow_missing_exp = true;
+    if jwt.is_optional || !jwt.headers.is_empty() || jwt.from != TokenLocation::Header {
+        owner.conflict(
+            key,
+            "`optional`, `headers` and `from` do not apply to agents",
+            "remove the query",
+        );
+    }
+    Some(Arc::new(jwt))
+}
+
+/// Reads a route's `jwt`. `listener` applies if the route has no table of its own.
+pub(crate) fn of_route<T: Table, V>(
+    route: &Reader<'_, T>,
+    key: Key<T, V>,
+    listener: Option<&Arc<Jwt>>,
+) -> JwtRule {
+    let Some(item) = route.item(key) else { return JwtRule::Inherited };
+    match item.value {
+        Data::Boolean(false) => JwtRule::Off,
+        Data::Boolean(true) => {
+            if listener.is_none() {
+                let advice = "write a table with `secret`, `public_key` or `jwks`, or add `jwt` to the listener";
+                route.conflict(key, "`jwt` has no key to verify tokens with", advice);
+            }
+            JwtRule::Inherited
+        }
+        _ => {
+            let own =
+                item.table(route.title_of(key.name())).and_then(|own| Jwt::read(&own, listener));
+            own.map_or(JwtRule::Off, |own| JwtRule::Own(Arc::new(own)))
+        }
+    }
+}
+
+/// The value of a key; if it is not set, the listener's.
+fn inherited<V: ReadField + Clone>(
+    reader: &JwtReader<'_>,
+    key: Key<JwtKeys, V>,
+    base: Option<&V>,
+) -> V {
+    base.filter(|_| !reader.has(key)).cloned().unwrap_or_else(|| reader.get(key))
+}
+
+fn rules(reader: &JwtReader<'_>, base: Option<&ValidationRules>) -> ValidationRules {
+    reject_empty(reader, JWT.algorithms);
+    reject_empty(reader, JWT.issuer);
+    reject_empty(reader, JWT.audience);
+    ValidationRules {
+        algorithms: inherited(reader, JWT.algorithms, base.map(|base| &base.algorithms)),
+        issuers: inherited(reader, JWT.issuer, base.map(|base| &base.issuers)),
+        audiences: inherited(reader, JWT.audience, base.map(|base| &base.audiences)),
+        leeway: inherited(reader, JWT.leeway, base.map(|base| &base.leeway)),
+        allow_missing_exp: false,
+    }
+}
+
+fn print_source(keys: &KeySource, out: &mut TableEntries) {
+    match &keys.location {
+        JwksLocation::Secret(from) => out.push(JWT.secret, from.to_value(), false),
+        JwksLocation::PublicKey(file) => out.text(JWT.public_key, file),
+        JwksLocation::JwksFile(file) => out.text(JWT.jwks, file),
+        JwksLocation::Url(endpoint) => {
+            out.text(JWT.jwks, &endpoint.url);
+            let tls = endpoint.tls.iter().chain(&keys.redirect_tls);
+            out.texts(JWT.ca, tls.flat_map(|tls| &tls.ca));
+            out.duration(JWT.refresh, keys.refresh);
+        }
+    }
+}
+
+/// An empty list looks as if nothing were accepted, but would accept everything.
+fn reject_empty<V>(reader: &JwtReader<'_>, key: Key<JwtKeys, V>) {
+    if reader.has(key) && reader.entries(key).is_empty() {
+        let advice = format!("write at least one, or remove `{}`", key.name());
+        reader.conflict(key, format!("`{}` is empty", key.name()), advice);
+    }
+}
+
+fn source(reader: &JwtReader<'_>) -> Option<KeySource> {
+    let written: Vec<_> = KEY_SOURCE_KEYS.into_iter().filter(|key| reader.has(*key)).collect();
+    let names = || quoted(&KEY_SOURCE_KEYS.map(Key::name)).replace('"', "`");
+    match written[..] {
+        [_] => {}
+        [] => {
+            let message = "`jwt` has no key to verify tokens with";
+            reader.cx.problem(&reader.position, message, Some(format!("add one of {}", names())));
+            return None;
+        }
+        [_, second, ..] => {
+            let advice = "a file for `jwks` can have keys of all kinds";
+            reader.conflict(second, format!("only one of {} can be used", names()), advice);
+            return None;
+        }
+    }
+    let jwks = reader.item(JWT.jwks);
+    let is_url = jwks.as_ref().and_then(Item::text).is_some_and(|text| text.contains("://"));
+    for key in [JWT.ca.untyped(), JWT.refresh.untyped()] {
+        if reader.has(key) && !is_url {
+            let message = format!("`{}` is only for a URL in `jwks`", key.name());
+            reader.conflict(key, message, "remove it: files are read again when they change");
+        }
+    }
+    let refresh = reader.duration(JWT.refresh);
+    if let Some(item) = jwks.filter(|_| is_url) {
+        let (is_secure, address, _) = item.read(url)?;
+        if !is_secure && !is_local(&address) {
+            let advice = "use https://, unless you trust the network path";
+            item.cx.hint(
+                &item.position,
+                "an attacker who can change the response can forge valid tokens",
+                advice.to_owned(),
+            );
+        }
+        let endpoint = service_url(reader, &item, JWT.ca, || None)?;
+        return Some(KeySource {
+            location: JwksLocation::Url(Box::new(endpoint)),
+            keys: None,
+            refresh,
+            redirect_tls: if is_secure { None } else { redirect_tls(reader, JWT.ca) },
+        });
+    }
+    let (item, location, text) = stored(reader)?;
+    let keys = location.read(&text).map_err(|what| {
+        let advice = match &location {
+            JwksLocation::Secret(_) => Some("create one with: openssl rand -base64 48".to_owned()),
+            _ => None,
+        };
+        item.problem(format!("these keys cannot be used: {what}"), advice);
+    });
+    let keys = Some(Arc::new(keys.ok()?));
+    if let Some(skipped) = location.skipped_keys(&text) {
+        item.cx.hint(&item.position, skipped, "tokens that such a key has signed are rejected");
+    }
+    Some(KeySource { location, keys, refresh, redirect_tls: None })
+}
+
+/// Whether the address is on this machine, so that traffic cannot be intercepted.
+fn is_local(address: &TargetAddr) -> bool {
+    match address {
+        TargetAddr::Ip(address) => address.ip().to_canonical().is_loopback(),
+        TargetAddr::Name { host, .. } => &**host == "localhost",
+        TargetAddr::Unix(_) | TargetAddr::Agent(_) => true,
+    }
+}
+
+/// Keys in a file or a variable.
+fn stored<'a>(reader: &JwtReader<'a>) -> Option<(Item<'a>, JwksLocation, Vec<u8>)> {
+    if let Some(item) = reader.item(JWT.secret) {
+        let title = reader.title_of(JWT.secret.name());
+        let (text, from) = secret(&item, title, SECRET.env, SECRET.file, "JWT_SECRET")?;
+        return Some((item, JwksLocation::Secret(from), text.into_bytes()));
+    }
+    let (key, location): (_, fn(String) -> JwksLocation) = match reader.has(JWT.public_key) {
+        true => (JWT.public_key, JwksLocation::PublicKey),
+        false => (JWT.jwks, JwksLocation::JwksFile),
+    };
+    let item = reader.item(key)?;
+    let name = reader.plain(key)?;
+    let text = match reader.cx.source.certificate_file(name) {
+        Ok(Some(text)) => text,
+        Ok(None) => {
+            item.problem(format!("{name:?} cannot be read: no such file"), None);
+            return None;
+        }
+        Err(cause) => {
+            item.problem(format!("{name:?} cannot be read: {cause}"), None);
+            return None;
+        }
+    };
+    if reader.has(JWT.public_key)
+        && let Ok(file) = PemFile::parse(&text)
+        && file.public_keys().is_ok()
+    {
+        hint_notes(&item, name, &file.unused(&[PemKind::PublicKey, PemKind::Certificate]));
+    }
+    Some((item, location(name.to_owned()), text))
+}
+
+/// A claim, and the value that it must have.
+fn required_claim(claim: &str, item: &Item<'_>, value: &str) -> Option<(String, ValueMatcher)> {
+    let rejected = |error: evenkeel_types::RegexError| item.problem(error.to_string(), None);
+    Some((claim.to_owned(), value.parse().map_err(rejected).ok()?))
+}
+
+/// A header, and the claim that supplies its value.
+fn header(name: &str, item: &Item<'_>, claim: &str) -> Option<(Box<str>, String)> {
+    let rejected = |error: evenkeel_http_filters::FieldNameError| {
+        item.problem(
+            format!("{name:?} cannot be used as a header for a claim"),
+            Some(error.to_string()),
+        );
+    };
+    if claim.is_empty() {
+        item.problem("the name of the claim is missing", Some("write one such as \"sub\"".into()));
+        return None;
+    }
+    Some((HeaderRules::name(name).map_err(rejected).ok()?, claim.to_owned()))
+}

@@ -1,0 +1,39 @@
+//! `[listener.NAME.route.timeouts]`.
+
+use std::time::Duration;
+
+use crate::schema::prelude::*;
+
+const BEFORE_ROUTING: &str =
+    "it applies before a route is known: set it in [listener.NAME.timeouts]";
+
+section! {
+    /// Replaces timeouts of the listener for the requests of this route. The others stay as they
+    /// are in `[listener.NAME.timeouts]`.
+    ROUTE_TIMEOUTS: RouteTimeoutsKeys = "listener.NAME.route.timeouts", alone response;
+    #[derive(Default)]
+    pub struct RouteTimeouts;
+
+    /// Between two reads of a request body.
+    pub body: Option<Duration> = inherited_wait();
+    /// From the end of the request to the response head, for each attempt.
+    pub response: Option<Duration> = inherited_wait();
+    /// The longest pause after a response has begun. For WebSocket and other upgraded connections,
+    /// it replaces the listener's `idle_timeout`.
+    pub stream_idle: Option<Duration> = inherited_wait().zero_is("no limit");
+    /// From the request head to the response head, over all attempts and without the upload.
+    pub total: Option<Duration> = inherited_wait().zero_is("no limit");
+    /// The `grpc-timeout` of a call extends `response` up to this time.
+    pub max_grpc: Option<Duration> = inherited_wait().zero_is("it extends nothing");
+    /// While the receiver accepts no data.
+    pub write: Option<Duration> = inherited_wait();
+    ! header = BEFORE_ROUTING;
+    ! keep_alive = BEFORE_ROUTING;
+}
+
+impl RouteTimeouts {
+    /// Whether the route leaves all of them to the listener.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}

@@ -1,0 +1,308 @@
+//! Reads the routes of a listener.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use evenkeel_route::{PathPattern, RouteConditions};
+use evenkeel_types::{PoolName, Regex, RouteName};
+
+use super::action::Action;
+use super::conditions::WHEN;
+use super::conditions::{self, WhenReader};
+use super::policies::{Policies, ROUTE, RouteKeys};
+use super::routes::Route;
+use super::{action, shadowing};
+use crate::checked::Protocol;
+use crate::diagnostics::problem::Position;
+use crate::schema::prelude::*;
+use crate::sections::route::policy::client_key::ClientKey;
+use crate::sections::route::policy::jwt::Jwt;
+
+type RouteReader<'a> = Reader<'a, RouteKeys>;
+
+/// Reads a listener's routes. `jwt` is the listener's JWT configuration.
+pub(crate) fn read(
+    readers: &[RouteReader<'_>],
+    protocol: Protocol,
+    jwt: Option<&Arc<Jwt>>,
+) -> Vec<Arc<Route>> {
+    let mut earlier = EarlierRoutes::default();
+    let mut routes = Vec::new();
+    let mut positions = Vec::new();
+    for reader in readers {
+        if let Some(route) = read_route(reader, &mut earlier, protocol, jwt) {
+            routes.push(Arc::new(route));
+            positions.push(reader.key_position(ROUTE.when));
+        }
+    }
+    if let Some(first) = readers.first() {
+        shadowing::hint(first.cx, &routes, &positions);
+    }
+    routes
+}
+
+/// The names and conditions that a listener's routes have used so far.
+#[derive(Default)]
+pub(crate) struct EarlierRoutes {
+    names: RouteNames,
+    conditions: HashMap<String, Position>,
+}
+
+/// Reads one route, of a file or of a contribution.
+pub(crate) fn read_route(
+    reader: &RouteReader<'_>,
+    earlier: &mut EarlierRoutes,
+    protocol: Protocol,
+    jwt: Option<&Arc<Jwt>>,
+) -> Option<Route> {
+    let problems = reader.cx.count();
+    let name = earlier.names.read(reader);
+    let table = reader.table_or_defaults(ROUTE.when);
+    if protocol == Protocol::Tcp {
+        reject_http_only(reader, &table);
+    } else if table.has(WHEN.alpn) {
+        let advice =
+            "use the condition `path` instead; HTTP routes do not depend on the HTTP version";
+        table.conflict(WHEN.alpn, "`alpn` is only for protocol = \"tcp\"", advice);
+    }
+    let when = conditions::read(&table);
+    // With the same conditions, the same route always wins, so the other is never reached.
+    let is_sure = reader.cx.count() == problems;
+    if is_sure
+        && let Some(other) = earlier.conditions.insert(format!("{when:?}"), reader.position.clone())
+    {
+        let message = "this route is never reached: another one has the same conditions";
+        let advice = "remove it, or give it another condition";
+        reader.cx.add(
+            PendingDiagnostic::new(&reader.position, message)
+                .with_advice(advice)
+                .with_related(&other),
+        );
+    }
+    let when = RouteConditions { order: reader.maybe(ROUTE.order), ..when };
+    let regex = when.path.as_ref().and_then(PathPattern::regex);
+    let policies = Policies::read(reader, regex, jwt).unwrap_or_default();
+    let action = read_action(reader, regex)?;
+    let label = conditions::label(name.as_ref(), &when);
+    Some(Route { name, label, when, action, policies, origin: None })
+}
+
+/// Rejects conditions and actions that exist only for HTTP requests, not for connections.
+fn reject_http_only(reader: &RouteReader<'_>, when: &WhenReader<'_>) {
+    let conditions = [
+        WHEN.path.untyped(),
+        WHEN.method.untyped(),
+        WHEN.header.untyped(),
+        WHEN.query.untyped(),
+        WHEN.cookie.untyped(),
+    ];
+    for key in conditions.into_iter().filter(|key| when.has(*key)) {
+        let message = format!("`{}` is only for protocol = \"http\"", key.name());
+        when.conflict(
+            key,
+            message,
+            "a TCP listener only has the conditions `host` and `alpn` (of TLS clients) and `from`",
+        );
+    }
+    let access_keys = [
+        ROUTE.allow.untyped(),
+        ROUTE.deny.untyped(),
+        ROUTE.rate_limit.untyped(),
+        ROUTE.max_requests.untyped(),
+        ROUTE.max_body_bytes.untyped(),
+        ROUTE.basic_auth.untyped(),
+        ROUTE.forward_auth.untyped(),
+        ROUTE.jwt.untyped(),
+    ];
+    for key in access_keys.into_iter().filter(|key| reader.has(*key)) {
+        let message = format!("`{}` is only for protocol = \"http\"", key.name());
+        reader.conflict(
+            key,
+            message,
+            "on a TCP listener, set `allow`, `deny` and `max_connections` on the listener; they apply to all its routes",
+        );
+    }
+    let actions = [
+        ROUTE.respond.untyped(),
+        ROUTE.redirect.untyped(),
+        ROUTE.split.untyped(),
+        ROUTE.rewrite.untyped(),
+        ROUTE.headers.untyped(),
+        ROUTE.cors.untyped(),
+        ROUTE.security_headers.untyped(),
+        ROUTE.external.untyped(),
+        ROUTE.filters.untyped(),
+        ROUTE.mirror.untyped(),
+        ROUTE.timeouts.untyped(),
+        ROUTE.compress.untyped(),
+    ];
+    for key in actions.into_iter().filter(|key| reader.has(*key)) {
+        let message = format!("`{}` is only for protocol = \"http\"", key.name());
+        reader.conflict(key, message, "in a TCP listener, a route has only `when` and `pool`");
+    }
+}
+
+/// Reads a route's action. `regex` is the route's path regex, if any.
+fn read_action(reader: &RouteReader<'_>, regex: Option<&Regex>) -> Option<Action> {
+    let actions = [
+        ROUTE.pool.untyped(),
+        ROUTE.split.untyped(),
+        ROUTE.respond.untyped(),
+        ROUTE.redirect.untyped(),
+    ];
+    let written: Vec<_> = actions.into_iter().filter(|key| reader.has(*key)).collect();
+    if let [_, .., last] = written[..] {
+        let names: Vec<_> = written.iter().map(|key| key.name()).collect();
+        let message = format!("a route can only have one action, not {}", names.join(" and "));
+        reader.conflict(last, message, "keep one of them");
+        return None;
+    }
+    if reader.has(ROUTE.split_by) && !reader.has(ROUTE.split) {
+        let advice = "add `split`, or remove it";
+        reader.conflict(ROUTE.split_by, "`split_by` has no effect without `split`", advice);
+    }
+    if let Some(endpoint) = reader.item(ROUTE.endpoint) {
+        if !reader.has(ROUTE.pool) {
+            let advice =
+                "add a `pool` that has discover = { agents = \"*\" }, whose settings apply";
+            reader.conflict(ROUTE.endpoint, "`endpoint` needs `pool`", advice);
+        }
+        let name = |text: &str| {
+            PoolName::endpoint(text).map_err(|error| ValueError::without_advice(error.to_string()))
+        };
+        let (pool, endpoint) = reader.get(ROUTE.pool).zip(endpoint.read(name))?;
+        return Some(Action::Endpoint { pool, endpoint });
+    }
+    if reader.has(ROUTE.pool) {
+        return reader.get(ROUTE.pool).map(Action::Pool);
+    }
+    if reader.has(ROUTE.split) {
+        return split(reader);
+    }
+    if reader.has(ROUTE.respond) {
+        return action::respond(&reader.table(ROUTE.respond)?);
+    }
+    if reader.has(ROUTE.redirect) {
+        return action::redirect(&reader.table(ROUTE.redirect)?, regex);
+    }
+    let advice = "add one of `pool`, `split`, `respond` or `redirect`";
+    reader.cx.problem(&reader.position, "this route has no action", Some(advice.into()));
+    None
+}
+
+fn split(reader: &RouteReader<'_>) -> Option<Action> {
+    let mut shares = Vec::new();
+    let problems = reader.cx.count();
+    for (name, item) in reader.map(ROUTE.split) {
+        reader.cx.refer_to_pool(name, &item.position);
+        let share = item.number().and_then(|share| u32::try_from(share).ok());
+        shares.extend(PoolName::new(name).ok().zip(share));
+    }
+    if reader.cx.count() == problems && shares.iter().all(|(_, share)| *share == 0) {
+        let advice = "write the pools with their shares: { api = 95, canary = 5 }";
+        reader.conflict(ROUTE.split, "no pool of this `split` has a share", advice);
+        return None;
+    }
+    let by = reader.parse(ROUTE.split_by);
+    if matches!(by, Some(ClientKey::Claim(_))) {
+        let advice = "write \"client-ip\", \"header:NAME\" or \"cookie:NAME\"";
+        reader.conflict(
+            ROUTE.split_by,
+            "`split_by` cannot use a claim: requests are split before their tokens are verified",
+            advice,
+        );
+    }
+    Some(Action::Split { shares, by })
+}
+
+/// Labels that stats use for requests not counted under a route of their own.
+const RESERVED: [&str; 2] = [Route::NONE, Route::OTHER];
+
+/// The names of a listener's routes so far.
+#[derive(Default)]
+struct RouteNames(HashMap<RouteName, Position>);
+
+impl RouteNames {
+    /// Reads a route's name, if any, and reports duplicates and reserved names.
+    fn read(&mut self, reader: &Reader<'_, RouteKeys>) -> Option<RouteName> {
+        let name = reader.parse(ROUTE.name)?;
+        let position = reader.item(ROUTE.name)?.position;
+        if RESERVED.contains(&name.as_str()) {
+            let message = format!("a route cannot be called {:?}", name.as_str());
+            let advice = "metrics use this name for requests that are not counted under any route; choose another name";
+            reader.cx.add(PendingDiagnostic::new(&position, message).with_advice(advice));
+        } else if let Some(other) = self.0.insert(name.clone(), position.clone()) {
+            let message = format!("this listener already has a route {:?}", name.as_str());
+            reader.cx.add(
+                PendingDiagnostic::new(&position, message)
+                    .with_advice("choose another name")
+                    .with_related(&other),
+            );
+        }
+        Some(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{EmptySource, load};
+
+    fn labels(routes: &[&str]) -> Result<Vec<String>, String> {
+        let routes: String = routes
+            .iter()
+            .map(|keys| format!("[[listener.web.route]]\npool = 'app'\n{keys}\n"))
+            .collect();
+        let text = format!(
+            "[listener.web]\nbind = ':80'\nprotocol = 'http'\npool = 'app'\n{routes}[pool.app]\ntargets = []"
+        );
+        let config =
+            load(&text, "x", &EmptySource).map_err(|problems| problems.lines().join("\n"))?;
+        Ok(config.listeners[0].routes().iter().map(|route| route.label.to_string()).collect())
+    }
+
+    #[test]
+    fn a_route_is_called_by_its_name_or_by_its_conditions() {
+        let long = format!("when = {{ query = {{ q = '{}' }} }}", "é".repeat(99));
+        let labels = labels(&[
+            "name = 'checkout'\nwhen = { path = '/buy' }",
+            "when = { host = 'A.example', path = '/v1/**', method = ['GET', 'PUT'], header = { X-Canary = '1' } }",
+            "when = { path = '~/users/\\d+', from = '10.0.0.0/8' }",
+            &long,
+            &long.replace("é'", "x'"),
+            "",
+            "when = { cookie = { a = '1 b=2' } }",
+        ]);
+        let labels = labels.unwrap();
+        let [cut, other] = [&labels[3], &labels[4]];
+        assert!(cut.starts_with("query.q=éé") && cut.contains('…') && cut.len() < 130, "{cut}");
+        assert_ne!(cut, other);
+        let expected = [
+            "checkout",
+            "host=a.example path=/v1/** method=GET,PUT header.x-canary=1",
+            "path=~/users/\\d+ from=10.0.0.0/8",
+            cut,
+            other,
+            "*",
+            "cookie.a=\"1 b=2\"",
+        ];
+        assert_eq!(labels, expected);
+    }
+
+    #[test]
+    fn names_are_unique_and_not_reserved() {
+        let rejected = |names: [&str; 2]| {
+            let [a, b] = names.map(|name| format!("name = '{name}'"));
+            labels(&[
+                &format!("when = {{ path = '/a' }}\n{a}"),
+                &format!("when = {{ path = '/b' }}\n{b}"),
+            ])
+            .unwrap_err()
+        };
+        assert!(
+            rejected(["a", "a"])
+                .contains("x:12:8: this listener already has a route \"a\" (see x:8)")
+        );
+        assert!(rejected(["a", "other"]).contains("a route cannot be called \"other\""));
+        assert!(rejected(["a", "b c"]).contains("a name is made of letters"));
+    }
+}

@@ -1,0 +1,97 @@
+//! Routes: what a listener does with a request.
+
+use std::sync::Arc;
+
+use evenkeel_route::RouteConditions;
+use evenkeel_types::{PoolName, RouteName};
+
+use super::action::{Action, REDIRECT, RESPOND};
+use super::conditions;
+use super::policies::{Policies, ROUTE};
+use crate::origin::Origin;
+use crate::schema::prelude::*;
+
+/// One rule of `[[listener.NAME.route]]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// Its name, if it has one: unique in its listener.
+    pub name: Option<RouteName>,
+    /// What logs, metrics and messages call it: its name, or else its conditions, such as
+    /// `host=a.example path=/v1/**`. Unique in its listener, and independent of the route's place
+    /// among the others.
+    pub label: Arc<str>,
+    /// The conditions that a request must meet.
+    pub when: RouteConditions,
+    /// What to do with it.
+    pub action: Action,
+    /// The policies for its requests and responses.
+    pub policies: Policies,
+    /// The contributed object that it comes from; `None`: the file or the admin API.
+    pub origin: Option<Origin>,
+}
+
+impl Route {
+    /// The stats label for requests that match no route, and go to the listener's own pool.
+    pub const NONE: &str = "default";
+    /// The stats label for all routes beyond the maximum number that have stats of their own.
+    pub const OTHER: &str = "other";
+
+    /// Its table in this listener, to print or to compare.
+    pub(crate) fn table(&self, listener: &str) -> TableEntries {
+        let mut out = TableEntries::new(&["listener", listener, "route"]).always_written();
+        out.is_entry = true;
+        out.maybe_text(ROUTE.name, self.name.as_ref());
+        let conditions = conditions::to_value(&self.when);
+        let is_empty = conditions == Value::Table(Vec::new());
+        out.push(ROUTE.when, conditions, is_empty);
+        out.put(ROUTE.order, &self.when.order);
+        match &self.action {
+            Action::Pool(pool) => out.text(ROUTE.pool, pool),
+            Action::Endpoint { pool, endpoint } => {
+                out.text(ROUTE.pool, pool);
+                out.text(ROUTE.endpoint, endpoint);
+            }
+            Action::Split { shares, by } => {
+                let share = |(pool, share): &(PoolName, u32)| {
+                    (pool.to_string(), Value::Plain(share.to_string()))
+                };
+                out.push(ROUTE.split, Value::Table(shares.iter().map(share).collect()), false);
+                out.maybe_text(ROUTE.split_by, by.as_ref());
+            }
+            Action::Respond { status, body } => {
+                let mut respond = TableEntries::inline();
+                respond.maybe(RESPOND.status, Some(*status));
+                respond.text(RESPOND.body, body);
+                out.push(ROUTE.respond, respond.table(), false);
+            }
+            Action::Redirect { to, status } => {
+                let mut redirect = TableEntries::inline();
+                redirect.text(REDIRECT.to, to);
+                redirect.number(REDIRECT.status, *status);
+                out.push(ROUTE.redirect, redirect.table(), false);
+            }
+        }
+        let policies_at = out.entries.len();
+        self.policies.print(&mut out);
+        out.entries[policies_at..].sort_by_key(|entry| {
+            PRINTED_FIRST.iter().position(|name| *name == entry.key.name).unwrap_or(usize::MAX)
+        });
+        out
+    }
+}
+
+/// What decides about a request is printed before what changes it.
+const PRINTED_FIRST: [&str; 12] = [
+    ROUTE.allow.name(),
+    ROUTE.deny.name(),
+    ROUTE.rate_limit.name(),
+    ROUTE.max_requests.name(),
+    ROUTE.max_body_bytes.name(),
+    ROUTE.basic_auth.name(),
+    ROUTE.jwt.name(),
+    ROUTE.timeouts.name(),
+    ROUTE.forward_auth.name(),
+    ROUTE.external.name(),
+    ROUTE.mirror.name(),
+    ROUTE.filters.name(),
+];

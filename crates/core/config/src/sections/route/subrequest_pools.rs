@@ -1,0 +1,44 @@
+//! Checks the pools that receive subrequests.
+
+use std::collections::HashSet;
+
+use evenkeel_types::PoolName;
+
+use crate::checked::Listener;
+use crate::diagnostics::problem::Position;
+use crate::schema::prelude::*;
+use crate::sections::pool::pools::Pool;
+
+/// Rejects subrequest pools that expose the client's address per connection, because subrequests do
+/// not belong to a client connection.
+pub(crate) fn check(
+    cx: &ReadContext<'_>,
+    pools: &[NamedSection<'_, Pool>],
+    listeners: &[NamedSection<'_, Listener>],
+) {
+    let listeners = listeners.iter().filter_map(|listener| listener.value.as_ref());
+    let subrequest_pools: HashSet<&PoolName> = listeners
+        .flat_map(Listener::routes)
+        .flat_map(|route| route.policies.subrequests.pools())
+        .collect();
+    for named in pools {
+        if let Some(pool) = &named.value
+            && subrequest_pools.contains(&pool.name)
+        {
+            check_pool(cx, &named.position, pool);
+        }
+    }
+}
+
+/// Checks a pool that receives subrequests.
+pub(crate) fn check_pool(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    if pool.exposes_client_addr() {
+        let message = format!(
+            "the pool {:?} passes the client address per connection, so it cannot receive subrequests",
+            pool.name.as_str()
+        );
+        let advice = "subrequests carry the client address in X-Forwarded-For: use a pool without \
+             `send_proxy_protocol` and `source = \"client\"`";
+        cx.problem(position, message, Some(advice.into()));
+    }
+}
