@@ -153,7 +153,7 @@ pub(crate) fn of_agents<T: Table, V: Holds<One = JwtKeys>>(
         owner.conflict(
             key,
             "`optional`, `headers` and `from` do not apply to agents",
-            "remove the query",
+            "remove them",
         );
     }
     Some(Arc::new(jwt))
