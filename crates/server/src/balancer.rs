@@ -18,7 +18,7 @@ use evenkeel_telemetry::log::{LogError, Logs, OpenedLogs, ProcessLog, inherit};
 use evenkeel_types::{BindAddr, ListenerName, Reason};
 use evenkeel_udp::HandoverSocket;
 use tokio::sync::Notify;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::affinity_sync::AffinitySync;
 use crate::config::file_state::FileState;
@@ -240,6 +240,7 @@ impl Balancer {
     /// Reads and checks the file.
     pub(crate) async fn load(&self) -> Result<(Config, Hints), ReloadError> {
         let path = self.file.clone().ok_or(ReloadError::NoFile)?;
+        debug!(file = %path.display(), "reload: reading the configuration");
         load_in_background(path, self.registry.snapshot().running_config()).await
     }
 
@@ -287,6 +288,7 @@ impl Balancer {
         if self.is_stopping() {
             return Err(ReloadError::Draining);
         }
+        debug!("reload: opening new sockets");
         let programs = self.dsr.prepare(&config, false).await.map_err(ReloadError::Dsr)?;
         let prepared = listeners.prepare(&config).map_err(ReloadError::Bind)?;
         let affinity_sync = self.affinity_sync().prepare(&config).map_err(ReloadError::Bind)?;
@@ -295,6 +297,7 @@ impl Balancer {
         listeners.close_removed(&config, &prepared).await;
         let before = Arc::clone(&self.registry.snapshot().config);
         let changes = self.registry.apply(config);
+        debug!(changes = changes.len(), "reload: snapshot published");
         self.affinity_sync().commit(affinity_sync, &self.registry);
         let config = Arc::clone(&self.registry.snapshot().config);
         if is_from_file {
@@ -311,6 +314,7 @@ impl Balancer {
         self.dsr.commit(programs).await;
         self.record_bound(&listeners);
         self.revisions().record(&before, &changes);
+        debug!(removed_listeners = gone.len(), "reload: workers updated");
         if !gone.is_empty() {
             self.close_after_grace(gone, config.grace);
         }

@@ -152,7 +152,7 @@ pub struct Revision {
 }
 
 /// Deserializes a field that is present: null is rejected, unless `T` allows it.
-fn non_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(crate) fn non_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)

@@ -14,6 +14,7 @@ mod event;
 mod explain;
 mod history;
 mod keywords;
+mod log;
 mod overview;
 mod paths;
 mod problem;
@@ -33,6 +34,7 @@ pub use explain::{
 };
 pub use history::{Answers, History, Traffic};
 pub use keywords::UnknownKeyword;
+pub use log::{LogStatus, SetLogFilter};
 pub use overview::{ListenerRoute, Overview};
 pub use paths::{
     PREFIX, connection_path, connections_path, drain_path, give_up_path, pool_path, route_path,

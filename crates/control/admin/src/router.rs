@@ -18,7 +18,7 @@ use crate::audit::AuditLog;
 use crate::control::{ApiRejection, ProcessControl};
 use crate::extract::{NoParams, QueryParams};
 use crate::handlers::{
-    cluster, configuration, events, explain, health, history, listing, revisions, routes,
+    cluster, configuration, events, explain, health, history, listing, log, revisions, routes,
     slow_requests, target_changes, targets, traffic, vrrp,
 };
 use crate::middleware::authorize;
@@ -135,6 +135,7 @@ api_routes! {
     "/api/v1/node/drain" => post(cluster::drain_node);
     "/api/v1/node/enable" => post(cluster::enable_node);
     "/api/v1/events" => get(events::events);
+    "/api/v1/log" => get(log::show), put(log::set), delete(log::reset);
     "/api/v1/config" => get(configuration::show), put(configuration::replace);
     "/api/v1/reload" => post(configuration::reload);
     "/api/v1/revisions" => get(revisions::list);

@@ -8,6 +8,7 @@ use evenkeel_state::Registry;
 use evenkeel_types::{SplitMix64, TargetId};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
+use tracing::debug;
 
 use crate::run::run_probe;
 use crate::scheduler::{ProbeScheduler, TargetKind};
@@ -97,11 +98,17 @@ impl Prober<'_> {
         // Look for the task, because a cancelled probe's target may already have a new one.
         let Some(target) = self.target_of(task) else { return };
         let Some(probe) = self.in_flight.remove(&target) else { return };
+        debug!(pool = %probe.pool, target = self.address(&probe, target), ?outcome, "probe finished");
         let Some(outcome) = outcome else {
             return self.scheduler.finish_without_outcome(target, Instant::now());
         };
         self.scheduler.finish(target, Instant::now());
         self.registry.handle(probe.pool.as_str(), &[(target, outcome)]);
+    }
+
+    fn address(&self, probe: &RunningProbe, target: TargetId) -> Option<String> {
+        let snapshot = self.registry.snapshot();
+        Some(snapshot.pools.get(probe.pool.as_str())?.target(target)?.address.to_string())
     }
 
     fn target_of(&self, task: Id) -> Option<TargetId> {

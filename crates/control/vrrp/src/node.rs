@@ -13,6 +13,7 @@ use evenkeel_state::{EventKind, Registry, RouterLive, RouterRole, uptime};
 use evenkeel_types::{Reason, RouterName};
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use tracing::debug;
 
 use crate::addresses::{self, Renewal};
 use crate::advertisement::{PRIORITY_RESIGN, Version};
@@ -312,6 +313,7 @@ impl RouterNode {
             network.hold_addresses(Renewal::Due)?;
         }
         if let Some(priority) = step.advertise {
+            debug!(router = %self.name, priority, "sending an advertisement");
             // A failure is no fault: other peers may hear us, and clients may reach us.
             self.warnings.sent(&network.advertise(priority));
         }
@@ -350,6 +352,7 @@ impl RouterNode {
         let Some((advert, checksum_scope)) = &received.advert else {
             return ElectionAction::default();
         };
+        debug!(router = %self.name, %from, priority = advert.priority, "received an advertisement");
         network.adopt_checksum_scope(*checksum_scope);
         self.warnings.compare(from, advert, &self.router);
         self.live.update(|status| status.peer = Some((from, advert.priority)));

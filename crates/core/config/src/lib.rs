@@ -55,5 +55,6 @@ pub use target_list::{TargetList, targets_of_json, targets_of_toml, targets_to_j
 pub use tree::{KeyPath, PathStep, Table, Value};
 pub use values::address::{bind_address, target_address, with_any_host, with_default_host};
 pub use values::command::{is_script_argument, is_shell_safe};
+pub use values::log_filter::{LogFilter, LogLevel};
 pub use values::redirect_location::RedirectLocation;
 pub use values::units::{duration_text, read_duration, read_size};

@@ -4,6 +4,7 @@
 //! global: it is the default of each thread of that server, and [`inherit`] passes it to a new one.
 
 mod file;
+mod filter;
 mod format;
 mod process;
 mod sink;
@@ -12,6 +13,6 @@ mod threads;
 mod writer;
 
 pub use file::{LogError, with_advice};
-pub use process::{ProcessLog, ProcessLogGuard};
+pub use process::{LogFilters, ProcessLog, ProcessLogGuard};
 pub use sinks::{LogChanges, Logs, OpenedLogs, check};
 pub use threads::{inherit, inherit_in_runtime};

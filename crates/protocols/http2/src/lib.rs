@@ -10,6 +10,7 @@
 
 mod client;
 mod codec;
+mod describe;
 mod flood_limits;
 mod flow_control;
 mod frame;
@@ -23,6 +24,7 @@ pub use client::{
     ClientCodec, ClientSettings, PingState, RequestHandle, RequestLine, ResponseEvent, StreamError,
 };
 pub use codec::{Codec, Event, Settings, StreamHandle};
+pub use describe::describe_control_frames;
 pub use frame::{ConnectionError, DEFAULT_WINDOW_SIZE, ErrorCode, PREFACE};
 pub use handle_set::HandleSet;
 pub use hpack::{FieldIter, FieldList};

@@ -22,6 +22,7 @@ mod failpoint;
 mod filters;
 #[cfg(test)]
 mod fixture;
+mod h2_log;
 mod message;
 mod proxy;
 mod telemetry;

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use evenkeel_config::LogFilter;
+
 /// What a balancer may do to and for the process that it runs in. Everything is off by default.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
@@ -12,6 +14,8 @@ pub struct Options {
     /// which a panic hook is installed. Without it, events go to the `tracing` subscriber of the
     /// thread that starts the balancer.
     pub log_events: bool,
+    /// Replaces `log.level` of every configuration.
+    pub log_filter: Option<LogFilter>,
     /// Hints about the configuration, to be reported first.
     pub hints: Vec<String>,
     /// Report which listeners are open, once they are.
@@ -42,6 +46,7 @@ impl Options {
         Self {
             file,
             log_events: true,
+            log_filter: None,
             hints: Vec::new(),
             announce: true,
             signals: true,

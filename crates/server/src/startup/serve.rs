@@ -68,7 +68,8 @@ pub(crate) fn run(
     options: Options,
     started: &SyncSender<Result<StartupInfo, StartError>>,
 ) -> ShutdownOutcome {
-    let _log = options.log_events.then(|| ProcessLog::open(&config.log));
+    let _log =
+        options.log_events.then(|| ProcessLog::open(&config.log, options.log_filter.clone()));
     options.hints.iter().for_each(|hint| warn!("{hint}"));
     if options.raise_limits {
         evenkeel_net::disable_huge_pages();

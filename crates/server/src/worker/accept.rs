@@ -23,6 +23,7 @@ use evenkeel_tls::{ClientIdentity, client_cert, sha256};
 use evenkeel_tls::{Ja4, ja4};
 use evenkeel_tunnel_server::ForwardedClient;
 use evenkeel_types::{ClientAddr, Reason};
+use tracing::debug;
 
 use crate::process::memory_trim::MemoryTrimmer;
 use crate::worker::listener::{AcceptSocket, DatagramSocket, TlsAcceptor, WorkerListener};
@@ -295,6 +296,7 @@ impl WorkerContext {
     /// Logs a failed TLS handshake, if the access log is on and this tick's limit has not been
     /// reached.
     fn log_failure(&self, visit: &ClientInfo, reason: Reason, error: Option<&str>) {
+        debug!(listener = %visit.view.config.name, client = %visit.client, %reason, error, "TLS handshake failed");
         if visit.view.config.protocol() == Protocol::Tunnel {
             self.tunnel.log_rejection(visit, reason, error);
         }
@@ -323,6 +325,7 @@ impl WorkerContext {
         stream: Stream,
         reason: Reason,
     ) {
+        debug!(listener = %listener.name, %client, %reason, "connection rejected");
         let Some(view) =
             self.worker.view(&listener.name).filter(|_| self.rejections.get() < MAX_REJECTIONS)
         else {

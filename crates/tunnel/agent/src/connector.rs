@@ -10,6 +10,7 @@ use std::time::Duration;
 use evenkeel_net::BufferPool;
 use evenkeel_net::rt::{self, Either, Notify};
 use evenkeel_types::{AgentId, NodeName, TargetAddr};
+use tracing::debug;
 
 use crate::backoff::{Backoff, random};
 use crate::fallbacks::Fallbacks;
@@ -63,6 +64,7 @@ impl Connector {
                     true => with_node_timeout(registering).await,
                     false => registering.await,
                 };
+                debug!(agent = %self.id, error = result.as_ref().err(), "registration finished");
                 match result {
                     Ok(registered) => return registered,
                     Err(cause) if is_reporting.get() => report(cause),

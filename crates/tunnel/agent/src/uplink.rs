@@ -13,6 +13,7 @@ use evenkeel_net::tunnel::resumable::{STREAM_TAG, StreamHeader};
 use evenkeel_net::{BufferPool, Liveness, Stream, Tunnel};
 use evenkeel_tunnel_transport::Command;
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
+use tracing::debug;
 
 use crate::backoff::{Backoff, random};
 use crate::connector::Connector;
@@ -158,6 +159,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         backoff: &mut Backoff,
     ) -> ActiveTunnel {
         let since = rt::Instant::now();
+        debug!(agent = %self.connector.id, "the tunnel may be broken; opening another");
         let mut has_ended = false;
         let responding = async {
             if !suspect.liveness.wait_heard(since).await {
@@ -200,6 +202,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
                 Either::Right(Either::Left(None)) => return Interruption::Ended(None),
                 Either::Right(Either::Right(_)) => return Interruption::Suspect(current),
             };
+            debug!(agent = %self.connector.id, %node, "asked to move to another node");
             // Once the old tunnel is gone, streams cannot wait for a destination node that hangs.
             let connected = match rt::either(
                 Box::pin(self.connector.connect_to_node(&node, &address)),

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream, rustls};
+use tracing::debug;
 
 use crate::admission::{HandshakeAdmission, HandshakePermit};
 use crate::gossip::engine::{GossipIncident, Packet};
@@ -190,6 +191,7 @@ impl ClusterTransport {
                 let accepting = preauth_permit.authenticate(handshake);
                 match timeout(HANDSHAKE_TIMEOUT, accepting).await {
                     Ok(Ok(AcceptedConnection::Gossip((stream, keys)))) => {
+                        debug!(%from, "a node has connected");
                         let outgoing = transport.new_queue(from).1;
                         drop(transport.run_connection(stream, keys, from, outgoing).await);
                     }
@@ -271,7 +273,9 @@ impl ClusterTransport {
                 ended => ended,
             }
         };
+        debug!(%to, "connecting to a node");
         let Err(error) = calling.await else { return };
+        debug!(%to, %error, "connection to a node failed");
         if let Some(error) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>())
         {
             if !mark_recent(&mut self.peers().reported, to, REPORT_INTERVAL) {

@@ -19,6 +19,7 @@ use evenkeel_net::stream::preamble::send;
 use evenkeel_net::{DrainSignal, Stream, rt, upgraded_stream};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
 use evenkeel_types::{AgentId, PoolName, Reason};
+use tracing::debug;
 
 use crate::admission::TunnelPermit;
 use crate::connection::AgentConnection;
@@ -171,6 +172,7 @@ impl AgentSession {
         if !send(&self.agent, &handshake.response()).await {
             return Reason::ClientReset;
         }
+        debug!(connection = %self.open.live.id(), %agent, endpoint = %handshake.endpoint, "agent connected");
         let renewals = TokenRenewals::default();
         let reauthorizer = RefCell::new(Reauthorizer::new(&self.open, handshake));
         let accept = |stream| renewals.accept(stream);

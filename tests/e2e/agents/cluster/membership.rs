@@ -201,3 +201,14 @@ fn cluster_ca_rotates_under_load() {
         wait_state(&all[0], "n2", NodeState::Unreachable);
     });
 }
+
+#[test]
+fn gossip_events_are_logged_only_on_request() {
+    let site = TestCluster::new();
+    let [first, _second] = site.nodes();
+    assert!(!first.stderr().contains("chitchat"), "{}", first.stderr());
+    first.admin.change("PUT", "/api/v1/log", r#"{"filter": "chitchat=debug"}"#);
+    wait_until("an event of chitchat", LONG_TIMEOUT, || {
+        first.stderr().lines().any(|line| line.contains("debug: chitchat") && line.contains("n1"))
+    });
+}

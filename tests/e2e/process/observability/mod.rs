@@ -1,5 +1,6 @@
 //! Logs, metrics and the flight recorder.
 
+pub(crate) mod debug_log;
 pub(crate) mod flight_recorder;
 pub(crate) mod log_files;
 pub(crate) mod logs;

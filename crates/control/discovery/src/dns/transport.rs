@@ -11,6 +11,7 @@ use hickory_resolver::proto::op::{Edns, Message, MessageType, Query, ResponseCod
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
+use tracing::debug;
 
 /// The response size that a query announces, which avoids fragmentation on any IPv6 path.
 const EDNS_PAYLOAD_BYTES: u16 = 1232;
@@ -52,6 +53,7 @@ pub(crate) async fn exchange_udp(server: SocketAddr, request: &Message) -> io::R
     let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
     let mut delay = INITIAL_RETRANSMIT_DELAY;
     loop {
+        debug!(%server, query = question(request), "sending a query over UDP");
         socket.send(&bytes).await?;
         let retransmit_at = Instant::now() + delay;
         delay *= 2;
@@ -64,7 +66,7 @@ pub(crate) async fn exchange_udp(server: SocketAddr, request: &Message) -> io::R
             {
                 return Ok(UdpResponse::Truncated);
             }
-            if let Some(message) = parse_response(datagram, request) {
+            if let Some(message) = parse_response(server, datagram, request) {
                 let is_nearly_full = datagram.len() >= NEARLY_FULL_BYTES;
                 return Ok(UdpResponse::Message { message, is_nearly_full });
             }
@@ -78,6 +80,7 @@ pub(crate) async fn exchange_tcp(
     request: &Message,
     deadline: Instant,
 ) -> io::Result<Message> {
+    debug!(%server, query = question(request), "sending a query over TCP");
     let exchange = async {
         let time_left = deadline.saturating_duration_since(Instant::now());
         let to = Destination::new(DialAddr::Addresses(Arc::new([server])), None, time_left);
@@ -89,7 +92,7 @@ pub(crate) async fn exchange_tcp(
         loop {
             let mut buffer = vec![0; usize::from(socket.read_u16().await?)];
             socket.read_exact(&mut buffer).await?;
-            match parse_response(&buffer, request) {
+            match parse_response(server, &buffer, request) {
                 Some(response) if response.metadata.truncation => {
                     return Err(ErrorKind::InvalidData.into());
                 }
@@ -102,8 +105,10 @@ pub(crate) async fn exchange_tcp(
 }
 
 /// `None` for anything but a response to this request.
-fn parse_response(bytes: &[u8], request: &Message) -> Option<Message> {
-    let response = Message::from_vec(bytes).ok()?;
+fn parse_response(server: SocketAddr, bytes: &[u8], request: &Message) -> Option<Message> {
+    let response = Message::from_vec(bytes);
+    let response =
+        response.inspect_err(|error| debug!(%server, %error, "malformed response")).ok()?;
     // A server that rejects a query need not repeat the question.
     let is_bare_error = response.queries.is_empty()
         && !matches!(
@@ -113,5 +118,18 @@ fn parse_response(bytes: &[u8], request: &Message) -> Option<Message> {
     let is_match = response.metadata.id == request.metadata.id
         && response.metadata.message_type == MessageType::Response
         && (response.queries == request.queries || is_bare_error);
+    debug!(
+        %server,
+        query = question(request),
+        code = ?response.metadata.response_code,
+        answers = response.answers.len(),
+        is_match,
+        "response received"
+    );
     is_match.then_some(response)
+}
+
+/// The name and type that a request asks for.
+fn question(request: &Message) -> Option<String> {
+    request.queries.first().map(|query| format!("{} {}", query.name(), query.query_type()))
 }

@@ -11,7 +11,7 @@ use evenkeel_types::SplitMix64;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::dns::cache::{CachedAddrs, Timestamp};
 use crate::dns::client_cache::DnsClientCache;
@@ -215,6 +215,7 @@ impl DnsWatcher {
             None if late.is_some() => {}
             None => self.scheduler.failed(&name, now),
         }
+        debug!(%name, v4 = ?lookup_result.result.v4, v6 = ?lookup_result.result.v6, "look-up finished");
         let registry = &self.registry;
         let before = || CachedAddrs::new(&registry.addresses(&name).unwrap_or_default());
         let known = self.cache.entry(Arc::clone(&name)).or_insert_with(before);

@@ -10,7 +10,7 @@ use evenkeel_state::{ErrorDetail, Registry, TargetOrigin};
 use evenkeel_types::{PoolName, Reason, SplitMix64};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::provider::Provider;
 use super::remote_service::{ListingResult, NameResolver};
@@ -68,6 +68,7 @@ impl SourceWatcher {
         loop {
             match self.next_listing(&mut source, &mut store, &listed).await {
                 Ok(TargetList { targets, skipped }) => {
+                    debug!(pool = %self.pool, targets = targets.len(), "source listed targets");
                     failures = 0;
                     let update = self.limit_removals(&mut source, &listed, targets).await;
                     let is_changed = self.apply_update(&mut listed, update);
@@ -79,6 +80,7 @@ impl SourceWatcher {
                 }
                 Err(what) => {
                     failures += 1;
+                    debug!(pool = %self.pool, failures, error = what, "source failed");
                     if failures >= FAILURE_THRESHOLD || listed.is_empty() {
                         self.report_status(Some(ErrorDetail {
                             reason: Reason::DiscoveryFailed,

@@ -1,8 +1,8 @@
 //! The keywords of tables in `keys`.
 
 use crate::checked::{
-    Cipher, ClientPolicy, FlowKeyMode, LineFormat, LogField, LogFormat, LogLevel, LogTime, OnDown,
-    PathForm, Protocol, ProxyHeaderMode, ReplyPort, TlsVersion,
+    Cipher, ClientPolicy, FlowKeyMode, LineFormat, LogField, LogFormat, LogTime, OnDown, PathForm,
+    Protocol, ProxyHeaderMode, ReplyPort, TlsVersion,
 };
 use crate::schema::keyword::Keyword;
 
@@ -65,14 +65,6 @@ impl Keyword for ClientPolicy {
 
 impl Keyword for LogField {
     const ALL: &'static [Self] = &Self::ALL;
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl Keyword for LogLevel {
-    const ALL: &'static [Self] = &[Self::Error, Self::Warn, Self::Info];
 
     fn as_str(self) -> &'static str {
         self.as_str()

@@ -5,6 +5,7 @@ pub(crate) mod address;
 mod address_advice;
 pub(crate) mod command;
 pub(crate) mod lists;
+pub(crate) mod log_filter;
 pub(crate) mod redirect_location;
 pub(crate) mod units;
 pub(crate) mod unsafe_chars;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use evenkeel_config::{LineFormat, LogField};
 use evenkeel_telemetry::access_log::LineWriter;
 use evenkeel_types::{ClientAddr, ListenerName, Reason, WorkerId};
+use tracing::debug;
 
 use crate::admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
 use crate::connections::{ConnectionGuard, ConnectionId};
@@ -278,6 +279,7 @@ impl AcceptedConnection {
             proxy_header_info.map(Arc::new),
             &view.config.name,
         );
+        debug!(listener = %view.config.name, %client, connection = %live.id(), "connection accepted");
         Ok(AdmittedConnection {
             worker,
             view,
@@ -285,6 +287,16 @@ impl AcceptedConnection {
             tls_info: None,
             accounting: Accounting::Connection(permit),
         })
+    }
+}
+
+impl Drop for AdmittedConnection {
+    fn drop(&mut self) {
+        if let Accounting::Connection(permit @ ListenerPermit { has_moved: false, .. }) =
+            &self.accounting
+        {
+            debug!(connection = %self.live.id(), reason = %permit.reason(), "connection closed");
+        }
     }
 }
 

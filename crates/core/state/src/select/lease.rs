@@ -14,6 +14,7 @@ use evenkeel_http1::{GrpcStatus, ResponseDefect};
 use evenkeel_types::{
     Destination, HandoverRecord, PoolName, Reason, TargetAddr, TargetId, WorkerId,
 };
+use tracing::debug;
 
 use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
@@ -59,6 +60,13 @@ impl Lease {
         let counted = (target_slot.is_limited(), pool.is_limited);
         let trial =
             Cell::new(if target_slot.is_trial() { TrialState::Running } else { TrialState::No });
+        debug!(
+            pool = %pool.name(),
+            target = %pool.targets[choice.slot.0 as usize].address,
+            by = ?choice.by,
+            retry = choice.is_retry,
+            "target selected"
+        );
         Self { pool, choice, worker, counted, trial, is_exempt: Cell::new(false) }
     }
 
@@ -222,7 +230,9 @@ impl Lease {
         let timeout = live.timeouts.record(live.activity(), uptime_at(since), uptime_at(now));
         let others = self.pool.available_slots().filter(|slot| *slot != self.choice.slot);
         let activities = others.map(|slot| self.pool.target_slots[slot.0 as usize].live.activity());
-        match timeout.cause(activities.take(MAX_COMPARED_TARGETS)) {
+        let cause = timeout.cause(activities.take(MAX_COMPARED_TARGETS));
+        debug!(pool = %self.pool.name(), target = %self.target().address, ?cause, "attempt timed out");
+        match cause {
             TimeoutCause::HangingTarget => self.record_failure(streak, Reason::RequestTimeout),
             TimeoutCause::SlowTarget => {
                 self.counters().failures.add(1);
@@ -259,6 +269,7 @@ impl Lease {
     }
 
     fn record_failure(&self, streak: &AtomicU32, reason: Reason) {
+        debug!(pool = %self.pool.name(), target = %self.target().address, %reason, "attempt failed");
         self.counters().failures.add(1);
         // Running out of our own file descriptors or ports says nothing about the target, and
         // neither does a failed link to its node.

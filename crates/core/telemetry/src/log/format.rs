@@ -12,28 +12,38 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
 use crate::access_log::LineWriter;
+use crate::log::filter::is_verbose;
+
+/// The message and each field of a verbose line are cut off after this size.
+const MAX_VERBOSE_VALUE_BYTES: usize = 1024;
 
 /// What a line says.
 #[derive(Debug)]
 pub(crate) struct Record {
     level: LogLevel,
+    /// Where a verbose line comes from; `None` for other lines.
+    module: Option<&'static str>,
     message: String,
-    /// The message's details for programs, by key.
+    /// Details by key. Text shows only those of a verbose line; in other lines, they repeat parts
+    /// of the message.
     fields: Vec<(&'static str, String)>,
 }
 
 impl Record {
     pub(crate) fn new(level: LogLevel, message: String) -> Self {
-        Self { level, message, fields: Vec::new() }
+        Self { level, module: None, message, fields: Vec::new() }
     }
 
     pub(crate) fn of(event: &Event<'_>) -> Self {
-        let level = match *event.metadata().level() {
+        let metadata = event.metadata();
+        let level = match *metadata.level() {
             Level::ERROR => LogLevel::Error,
             Level::WARN => LogLevel::Warn,
-            _ => LogLevel::Info,
+            Level::INFO => LogLevel::Info,
+            _ => LogLevel::Debug,
         };
-        let mut record = Self::new(level, String::new());
+        let module = is_verbose(metadata).then(|| metadata.target());
+        let mut record = Self { module, ..Self::new(level, String::new()) };
         event.record(&mut record);
         record
     }
@@ -45,9 +55,14 @@ impl Visit for Record {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        let mut value = format!("{value:?}");
+        if self.module.is_some() && value.len() > MAX_VERBOSE_VALUE_BYTES {
+            value.truncate(value.floor_char_boundary(MAX_VERBOSE_VALUE_BYTES));
+            value.push('…');
+        }
         match field.name() {
-            "message" => self.message = format!("{value:?}"),
-            key => self.fields.push((key, format!("{value:?}"))),
+            "message" => self.message = value,
+            key => self.fields.push((key, value)),
         }
     }
 }
@@ -90,10 +105,14 @@ impl LogFormatter {
         if !self.is_journal {
             let _ = write!(line, "{}: ", record.level.as_str());
         }
+        if let Some(module) = record.module {
+            let _ = write!(line, "{module}: ");
+        }
         for c in record.message.chars() {
             if is_unsafe_char(c) { line.extend(c.escape_default()) } else { line.push(c) }
         }
-        line.push('\n');
+        let fields = if record.module.is_some() { &record.fields[..] } else { &[] };
+        finish(line, LineFormat::Text, fields.iter().map(|(key, value)| (*key, value.as_str())));
     }
 
     fn json(self, line: &mut String, record: &Record) {
@@ -103,15 +122,24 @@ impl LogFormatter {
             line.push('{');
         }
         let _ = write!(line, "\"level\":\"{}\"", record.level.as_str());
-        let mut bytes = std::mem::take(line).into_bytes();
-        let mut rest = LineWriter::resume(&mut bytes, LineFormat::Json);
-        rest.text("message", &record.message);
-        for (key, value) in &record.fields {
-            rest.display(key, value);
-        }
-        rest.end();
-        *line = String::from_utf8(bytes).unwrap_or_default();
+        let message = [("message", record.message.as_str())].into_iter();
+        let module = record.module.map(|module| ("module", module));
+        let fields = record.fields.iter().map(|(key, value)| (*key, value.as_str()));
+        finish(line, LineFormat::Json, message.chain(module).chain(fields));
     }
+}
+
+/// Appends these fields, escaped, and the newline.
+fn finish<'f>(
+    line: &mut String,
+    format: LineFormat,
+    fields: impl Iterator<Item = (&'f str, &'f str)>,
+) {
+    let mut bytes = std::mem::take(line).into_bytes();
+    let mut rest = LineWriter::resume(&mut bytes, format);
+    fields.for_each(|(key, value)| rest.text(key, value));
+    rest.end();
+    *line = String::from_utf8(bytes).unwrap_or_default();
 }
 
 /// The priorities of syslog(3).
@@ -120,6 +148,7 @@ fn priority(level: LogLevel) -> u8 {
         LogLevel::Error => 3,
         LogLevel::Warn => 4,
         LogLevel::Info => 6,
+        LogLevel::Debug => 7,
     }
 }
 

@@ -5,10 +5,13 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use evenkeel_config::{Log, LogLevel};
+use evenkeel_config::{Log, LogFilter, LogLevel};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
 use tracing::dispatcher::{self, DefaultGuard};
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
@@ -16,11 +19,15 @@ use tracing::{Dispatch, Event, Metadata, Subscriber, span};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 
+use crate::humanize::age;
+use crate::log::filter::{self, MAX_VERBOSE_LINES, VerboseLimiter, is_verbose};
 use crate::log::format::{LogFormatter, Record};
-use crate::log::writer::{BackgroundWriter, Sink, WriterHandle};
+use crate::log::writer::{BackgroundWriter, LineBatch, Sink, WriterHandle};
 
 /// How many lines may be pending.
 const MAX_PENDING_LINES: usize = 1024;
+/// How many of them may be verbose, so that these cannot displace warnings and errors.
+const MAX_PENDING_VERBOSE: usize = MAX_PENDING_LINES / 2;
 
 /// `tracing` caches whether any subscriber wants a call site. While only one subscriber exists, it
 /// asks just the current thread's, so a thread without one would silence the call site for all.
@@ -40,11 +47,29 @@ pub struct ProcessLogGuard {
     _default: DefaultGuard,
 }
 
+/// The filters of a [`ProcessLog`].
+#[derive(Debug)]
+pub struct LogFilters {
+    /// The filter in use.
+    pub active: LogFilter,
+    /// The filter that applies without an override.
+    pub configured: LogFilter,
+    /// When the override ends by itself, if it does.
+    pub expires_in: Option<Duration>,
+}
+
 #[derive(Debug)]
 struct Shared {
     /// The only sender; taking it ends the writer's thread.
-    lines: ArcSwapOption<SyncSender<String>>,
+    lines: ArcSwapOption<SyncSender<Line>>,
+    /// What threads that log read. It is derived from `control`.
     settings: ArcSwap<Settings>,
+    /// Locked only by the control plane.
+    control: Mutex<Control>,
+    opened: std::time::Instant,
+    limiter: VerboseLimiter,
+    /// Each pending verbose line holds a clone.
+    pending_verbose: Arc<()>,
     /// Lost lines that have not been reported yet.
     lost: AtomicU64,
 }
@@ -55,22 +80,57 @@ struct Settings {
     targets: Targets,
 }
 
+#[derive(Debug)]
+struct Control {
+    style: LogFormatter,
+    configured: LogFilter,
+    /// `configured` does not come from the configuration, so a reload leaves it alone.
+    is_fixed: bool,
+    overridden: Option<Override>,
+}
+
+/// A filter that was set at run time.
+#[derive(Debug)]
+struct Override {
+    filter: LogFilter,
+    /// When it ends, and the task that ends it.
+    expiry: Option<(Instant, AbortHandle)>,
+}
+
+#[derive(Debug, Default)]
+struct Line {
+    text: String,
+    /// See [`Shared::pending_verbose`].
+    _verbose: Option<Arc<()>>,
+}
+
 impl ProcessLog {
-    /// Logs the events of this thread, and the panics of all threads, to standard error.
+    /// Logs the events of this thread, and the panics of all threads, to standard error. A `fixed`
+    /// filter replaces that of every configuration.
     ///
     /// # Errors
     /// If the writer's thread cannot start.
-    pub fn open(log: &Log) -> io::Result<ProcessLogGuard> {
-        let guard = Self::write_to(Box::new(io::stderr()), log)?;
+    pub fn open(log: &Log, fixed: Option<LogFilter>) -> io::Result<ProcessLogGuard> {
+        let guard = Self::write_to(Box::new(io::stderr()), log, fixed)?;
         install_panic_hook(guard.log.clone());
         Ok(guard)
     }
 
-    fn write_to(out: Sink, log: &Log) -> io::Result<ProcessLogGuard> {
+    fn write_to(out: Sink, log: &Log, fixed: Option<LogFilter>) -> io::Result<ProcessLogGuard> {
         let writer = BackgroundWriter::start("event-log", out, MAX_PENDING_LINES)?;
+        let control = Control {
+            style: LogFormatter::new(log),
+            is_fixed: fixed.is_some(),
+            configured: fixed.unwrap_or_else(|| log.level.clone()),
+            overridden: None,
+        };
         let log = Self(Arc::new(Shared {
             lines: ArcSwapOption::from_pointee(writer.sender()),
-            settings: ArcSwap::from_pointee(Settings::new(log)),
+            settings: ArcSwap::from_pointee(control.settings()),
+            control: Mutex::new(control),
+            opened: std::time::Instant::now(),
+            limiter: VerboseLimiter::default(),
+            pending_verbose: Arc::default(),
             lost: AtomicU64::new(0),
         }));
         LazyLock::force(&SECOND_SUBSCRIBER);
@@ -84,25 +144,98 @@ impl ProcessLog {
         dispatcher::get_default(|dispatch| dispatch.downcast_ref::<Self>().cloned())
     }
 
-    /// Applies a reloaded `[log]`.
+    /// Applies a reloaded `[log]`. If that changes the configured filter, an override ends.
     pub fn apply(&self, log: &Log) {
-        self.0.settings.store(Arc::new(Settings::new(log)));
+        let mut control = self.control();
+        control.style = LogFormatter::new(log);
+        let is_changed = !control.is_fixed && control.configured != log.level;
+        if is_changed {
+            control.configured = log.level.clone();
+        }
+        self.publish(control);
+        if is_changed {
+            self.end_override();
+        }
+    }
+
+    /// The filter in use, and the configured one.
+    pub fn filters(&self) -> LogFilters {
+        let control = self.control();
+        let expiry = control.overridden.as_ref().and_then(|set| set.expiry.as_ref());
+        LogFilters {
+            active: control.active().clone(),
+            configured: control.configured.clone(),
+            expires_in: expiry.map(|(end, _)| end.saturating_duration_since(Instant::now())),
+        }
+    }
+
+    /// Uses `filter` instead of the configured one, and instead of an earlier override. With a
+    /// `duration`, this must be called within a tokio runtime.
+    pub fn set_override(&self, filter: LogFilter, duration: Option<Duration>) {
+        let time = duration.map(|time| format!(" for {}", age(time.as_secs())));
+        self.write(
+            LogLevel::Info,
+            format!("log filter set to {filter}{}", time.unwrap_or_default()),
+        );
+        let expiry = duration.map(|duration| {
+            let end = Instant::now() + duration;
+            let log = self.clone();
+            let task = tokio::spawn(async move {
+                tokio::time::sleep_until(end).await;
+                log.end_override();
+            });
+            (end, task.abort_handle())
+        });
+        let mut control = self.control();
+        control.overridden = Some(Override { filter, expiry });
+        self.publish(control);
+    }
+
+    /// Returns to the configured filter.
+    pub fn end_override(&self) {
+        let mut control = self.control();
+        if control.overridden.take().is_some() {
+            let message = format!("log filter reset to {}", control.configured);
+            self.publish(control);
+            self.write(LogLevel::Info, message);
+        }
+    }
+
+    fn control(&self) -> MutexGuard<'_, Control> {
+        self.0.control.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publish(&self, control: MutexGuard<'_, Control>) {
+        self.0.settings.store(Arc::new(control.settings()));
+        drop(control);
+        // Makes `tracing` ask all subscribers for their most verbose level again. If two servers
+        // did that at once, an outdated result could be stored last.
+        static REBUILDING: Mutex<()> = Mutex::new(());
+        let _alone = REBUILDING.lock().unwrap_or_else(PoisonError::into_inner);
         tracing::callsite::rebuild_interest_cache();
     }
 
+    /// Writes a line whatever the filter is.
+    fn write(&self, level: LogLevel, message: String) {
+        self.send(&Record::new(level, message), None);
+    }
+
     /// Queues a line. If the queue is full, the line is dropped and counted rather than waited for.
-    fn write(&self, record: &Record) {
+    fn send(&self, record: &Record, verbose: Option<Arc<()>>) {
         let Some(lines) = &*self.0.lines.load() else { return };
         let style = self.0.settings.load().style;
-        let lost = self.0.lost.swap(0, Relaxed);
+        // While a reader is slow, a notice for each verbose line would fill the queue.
+        let is_quiet = verbose.is_none() || Arc::strong_count(&self.0.pending_verbose) <= 2;
+        let lost = if is_quiet { self.0.lost.swap(0, Relaxed) } else { 0 };
         if lost > 0 {
             let notice =
                 format!("{lost} log lines were dropped because standard error was not being read");
-            if lines.try_send(style.line(&Record::new(LogLevel::Warn, notice))).is_err() {
+            let text = style.line(&Record::new(LogLevel::Warn, notice));
+            if lines.try_send(Line { text, _verbose: None }).is_err() {
                 self.0.lost.fetch_add(lost, Relaxed);
             }
         }
-        if lines.try_send(style.line(record)).is_err() {
+        if lines.try_send(Line { text: style.line(record), _verbose: verbose }).is_err() {
             self.0.lost.fetch_add(1, Relaxed);
         }
     }
@@ -125,7 +258,22 @@ impl Subscriber for ProcessLog {
     }
 
     fn event(&self, event: &Event<'_>) {
-        self.write(&Record::of(event));
+        let Shared { limiter, opened, pending_verbose, lost, .. } = &*self.0;
+        if let skipped @ 1.. = limiter.advance(opened.elapsed().as_secs()) {
+            let limit = format!("only {MAX_VERBOSE_LINES} a second are logged");
+            self.write(LogLevel::Warn, format!("{skipped} debug lines were skipped; {limit}"));
+        }
+        if !is_verbose(event.metadata()) {
+            return self.send(&Record::of(event), None);
+        }
+        if !limiter.admit() {
+            return;
+        }
+        if Arc::strong_count(pending_verbose) > MAX_PENDING_VERBOSE {
+            lost.fetch_add(1, Relaxed);
+        } else {
+            self.send(&Record::of(event), Some(Arc::clone(pending_verbose)));
+        }
     }
 
     // Spans are never enabled.
@@ -146,18 +294,29 @@ impl Drop for ProcessLogGuard {
     }
 }
 
-impl Settings {
-    fn new(log: &Log) -> Self {
-        let level = match log.level {
-            LogLevel::Error => LevelFilter::ERROR,
-            LogLevel::Warn => LevelFilter::WARN,
-            LogLevel::Info => LevelFilter::INFO,
-        };
-        Self {
-            style: LogFormatter::new(log),
-            targets: Targets::new().with_target("evenkeel", level),
-        }
+impl Control {
+    fn active(&self) -> &LogFilter {
+        self.overridden.as_ref().map_or(&self.configured, |set| &set.filter)
     }
+
+    fn settings(&self) -> Settings {
+        Settings { style: self.style, targets: filter::targets(self.active()) }
+    }
+}
+
+impl Drop for Override {
+    fn drop(&mut self) {
+        self.expiry.iter().for_each(|(_, task)| task.abort());
+    }
+}
+
+impl LineBatch for Line {
+    fn bytes(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+
+    /// Failed writes are not counted, since they could not be reported either.
+    fn lost(&self, _: u64) {}
 }
 
 /// The hook runs on the thread that panicked, which may be a worker. `fallback` is for threads
@@ -174,11 +333,14 @@ fn install_panic_hook(fallback: ProcessLog) {
             let _ = io::stderr().lock().write_all(format!("evenkeel: {line}\n").as_bytes());
             return;
         }
-        log.write(&Record::new(LogLevel::Error, line));
+        log.write(LogLevel::Error, line);
         if trace.status() == BacktraceStatus::Captured {
             for line in trace.to_string().lines() {
-                log.write(&Record::new(LogLevel::Error, line.to_owned()));
+                log.write(LogLevel::Error, line.to_owned());
             }
         }
     }));
 }
+
+#[cfg(test)]
+mod tests;

@@ -22,15 +22,6 @@ pub(crate) trait LineBatch: fmt::Debug + Default + Send + 'static {
     fn lost(&self, lines: u64);
 }
 
-/// Losses are not tracked.
-impl LineBatch for String {
-    fn bytes(&self) -> &[u8] {
-        self.as_bytes()
-    }
-
-    fn lost(&self, _: u64) {}
-}
-
 /// Where the bytes go: a file, a terminal, or nowhere.
 pub(crate) type Sink = Box<dyn Write + Send>;
 

@@ -7,6 +7,7 @@ mod examples;
 mod explain;
 mod groups;
 mod import;
+mod log;
 #[cfg(test)]
 mod manual_tests;
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub(crate) use cluster::{AgentArgs, AgentCommand, ConnectArgs, ForwardArgs, Node
 pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
 pub(crate) use explain::ExplainArgs;
 pub(crate) use import::ImportArgs;
+pub(crate) use log::LogArgs;
 pub(crate) use values::{
     AdminBind, ConnectionLimit, HealthArg, TargetRef, TlsFiles, selects_target, target_states,
     target_words,
@@ -183,6 +185,9 @@ pub(crate) enum CliCommand {
     /// Close client connections
     #[command(subcommand, after_help = examples::CONNECTION)]
     Connection(Connection),
+    /// Show or change which levels and modules the running process logs
+    #[command(after_help = log::EXAMPLES)]
+    Log(LogArgs),
     /// Take a node of a cluster out of service, or back in
     #[command(subcommand, after_help = cluster::NODE)]
     Node(NodeCommand),
@@ -211,6 +216,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "target",
     "route",
     "connection",
+    "log",
     "agent",
     "node",
     "vrrp",
@@ -233,6 +239,7 @@ impl CliCommand {
                 | Self::Target(_)
                 | Self::Route(_)
                 | Self::Connection(_)
+                | Self::Log(_)
                 | Self::Agent(
                     AgentCommand::Move { .. } | AgentCommand::Drain(_) | AgentCommand::Enable(_)
                 )

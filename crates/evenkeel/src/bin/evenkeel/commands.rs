@@ -7,6 +7,7 @@ pub(crate) mod connection;
 pub(crate) mod forward;
 pub(crate) mod health;
 mod last_target;
+pub(crate) mod log;
 pub(crate) mod man;
 pub(crate) mod node;
 pub(crate) mod one_line;

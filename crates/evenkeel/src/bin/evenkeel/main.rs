@@ -76,6 +76,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Target(target) => commands::target::run(&global, &target),
         CliCommand::Route(route) => commands::route::run(&global, &route),
         CliCommand::Connection(connection) => commands::connection::run(&global, &connection),
+        CliCommand::Log(args) => commands::log::run(&global, &args),
         CliCommand::Vrrp(args) => commands::vrrp::run(&global, &args),
         CliCommand::Completions(completions) => commands::completions::run(&completions),
         CliCommand::Man(man) => commands::man::run(&man),

@@ -3,12 +3,15 @@
 
 use std::path::PathBuf;
 
-use evenkeel_config::LogFormat;
+use evenkeel_config::{LogFilter, LogFormat};
 use evenkeel_server::{Config, Options, ShutdownOutcome, load_file_to_run};
 
 use crate::color;
 use crate::exit::Exit;
 use crate::output::{self, CliError};
+
+/// Replaces `log.level`, also for the commands that have no configuration file.
+const LOG_VARIABLE: &str = "EVENKEEL_LOG";
 
 /// Serves a configuration file until a signal stops it.
 pub(crate) fn run_file(path: PathBuf) -> Result<Exit, CliError> {
@@ -36,13 +39,24 @@ pub(crate) fn run_with_any_admin_port(config: Config) -> Result<Exit, CliError> 
     run(config, Options { admin_may_move: true, ..Options::whole_process(None) })
 }
 
-fn run(config: Config, options: Options) -> Result<Exit, CliError> {
+fn run(config: Config, mut options: Options) -> Result<Exit, CliError> {
     let release_memory = Some(evenkeel_net::release_heap as fn());
-    let options = Options { release_memory, ..options };
+    let log_filter = log_filter()?;
+    for (problem, advice) in log_filter.iter().flat_map(LogFilter::unknown_modules) {
+        options.hints.push(format!("{LOG_VARIABLE}: {problem}; {advice}"));
+    }
+    let options = Options { log_filter, release_memory, ..options };
     let ending = evenkeel_server::run(config, options);
     match ending.map_err(|error| CliError::failed(error.to_string()))? {
         ShutdownOutcome::Finished => Ok(Exit::Ok),
         ShutdownOutcome::GracePeriodExpired => Ok(Exit::GraceExpired),
         ShutdownOutcome::Forced => Ok(Exit::Interrupted),
     }
+}
+
+/// The filter in the environment; an empty variable counts as unset.
+fn log_filter() -> Result<Option<LogFilter>, CliError> {
+    let text = std::env::var_os(LOG_VARIABLE).filter(|text| !text.is_empty());
+    let filter = text.map(|text| text.to_string_lossy().parse::<LogFilter>()).transpose();
+    filter.map_err(|error| CliError::usage(format!("{LOG_VARIABLE}: {error}")))
 }

@@ -17,6 +17,7 @@ use evenkeel_state::{ErrorDetail, Node, Registry, RetiredStreams, TunnelCommand,
 use evenkeel_types::{NodeName, Reason};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
+use tracing::debug;
 
 const GRANT_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,6 +30,7 @@ pub(crate) async fn move_tunnel(
     landing: &Node,
     grant: oneshot::Receiver<bool>,
 ) -> Result<RetiredStreams, ErrorDetail> {
+    debug!(to = %landing.address, "moving a tunnel");
     match timeout(GRANT_TIMEOUT, grant).await {
         Ok(Ok(true)) => {}
         Ok(Ok(false)) => {

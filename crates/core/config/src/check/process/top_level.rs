@@ -9,14 +9,13 @@ use evenkeel_types::BindAddr;
 use crate::check::TopReader;
 use crate::check::listener::bind_conflicts::Bind;
 use crate::check::secret::token;
-use crate::checked::{
-    AccessLog, Admin, FileMode, Log, LogFormat, LogHeader, LogLevel, LogTime, WorkerCount,
-};
+use crate::checked::{AccessLog, Admin, FileMode, Log, LogFormat, LogHeader, LogTime, WorkerCount};
 use crate::diagnostics::problem::PendingDiagnostic;
 use crate::keys::{self, ACCESS_LOG, ADMIN, Key, LOG, TOP, Table, WORKERS};
 use crate::read::{Item, ReadContext, Reader};
 use crate::tree::Data;
 use crate::values::address;
+use crate::values::log_filter::LogFilter;
 
 /// Ensures that each top-level key and small table is set in only one file.
 pub(crate) fn check_set_once(cx: &ReadContext<'_>, tops: &[TopReader<'_>]) {
@@ -115,9 +114,18 @@ pub(crate) fn log(top: &TopReader<'_>) -> Log {
     read_log(&top.table_or_defaults(TOP.log))
 }
 
+fn log_filter(item: &Item<'_>) -> Option<LogFilter> {
+    let filter = item.text()?.parse::<LogFilter>();
+    let filter = filter.map_err(|message| item.problem(message, None)).ok()?;
+    for (message, advice) in filter.unknown_modules() {
+        item.cx.hint(&item.position, message, advice);
+    }
+    Some(filter)
+}
+
 pub(crate) fn read_log(reader: &Reader<'_, keys::Log>) -> Log {
     Log {
-        level: reader.word(LOG.level).unwrap_or(LogLevel::Info),
+        level: reader.item(LOG.level).and_then(|item| log_filter(&item)).unwrap_or_default(),
         format: reader.word(LOG.format).unwrap_or(LogFormat::Text),
         time: reader.word(LOG.time).unwrap_or(LogTime::Auto),
     }

@@ -14,6 +14,7 @@ use crate::checked::{
     AffinitySyncConfig, Listener, MetricsExport, Pool, Privileges, Resolver, Secret, SecretSource,
     TlsFiles, Tracing, VirtualRouter,
 };
+use crate::values::log_filter::LogFilter;
 
 /// A complete and valid configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -256,36 +257,14 @@ impl FromIterator<LogField> for LogFields {
 }
 
 /// `[log]`: what to write to standard error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Log {
-    /// The lowest level that is written.
-    pub level: LogLevel,
+    /// Which lines are written.
+    pub level: LogFilter,
     /// JSON or text lines.
     pub format: LogFormat,
     /// Whether lines have a timestamp.
     pub time: LogTime,
-}
-
-/// Severity; the most severe level compares as the least.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LogLevel {
-    /// Something must be fixed.
-    Error,
-    /// An operator should know of this.
-    Warn,
-    /// Normal operation.
-    Info,
-}
-
-impl LogLevel {
-    /// The name used in configurations and logs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Error => "error",
-            Self::Warn => "warn",
-            Self::Info => "info",
-        }
-    }
 }
 
 /// `[log] time`.

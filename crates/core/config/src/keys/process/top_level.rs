@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::checked::{
-    AffinitySyncConfig, Cluster, LineFormat, LogField, LogFormat, LogLevel, LogTime, Privileges,
-    Resolver, VrrpKeys,
+    AffinitySyncConfig, Cluster, LineFormat, LogField, LogFormat, LogTime, Privileges, Resolver,
+    VrrpKeys,
 };
 use crate::keys::{Listener, Metrics, Pool, Secret, Tracing, ValueKind};
 use crate::limits::{MAX_ENTRIES, MAX_LOG_HEADERS, MAX_PATH_BYTES, MAX_WORKERS};
@@ -122,10 +122,12 @@ table! {
     LOG: Log = "log", alone level;
 
     /// The lowest level to log. `error`: needs an operator's action; `warn`: needs an operator's
-    /// attention; `info`: normal operation.
+    /// attention; `info`: normal operation; `debug`: single connections, attempts, probes and
+    /// look-ups. Entries of the form `MODULE=LEVEL`, separated by commas, set the levels of modules.
+    /// The variable `EVENKEEL_LOG` replaces this key.
     /// Why this default: Normal operation logs a few lines a day, all of which help to diagnose a
     /// problem.
-    level: LogLevel = word().or_text("info");
+    level: CustomSyntax = form("a level such as \"info\", or a filter such as \"info,evenkeel_discovery=debug\"").or_text("info");
     /// The format of each line.
     /// Why this default: This log is mostly read by people.
     format: LogFormat = word().or_text("text");

@@ -28,7 +28,7 @@ pub(crate) fn top(config: &Config) -> Vec<TableEntries> {
     inner.put(TOP.sync, &config.sync);
     blocks.extend(inner.flatten().into_iter().skip(1));
     blocks.extend(config.access_log.as_ref().map(access_log));
-    blocks.push(log(config.log));
+    blocks.push(log(&config.log));
     blocks.extend(config.tracing.as_deref().map(tracing));
     blocks.extend(config.metrics.as_deref().map(metrics));
     let mut inner = TableEntries::new(&[]);
@@ -94,9 +94,9 @@ fn collector<T>(
     block.texts(ca, collector.endpoint.tls.iter().flat_map(|tls| &tls.ca));
 }
 
-fn log(log: Log) -> TableEntries {
+fn log(log: &Log) -> TableEntries {
     let mut block = TableEntries::new(&["log"]);
-    block.word(LOG.level, log.level);
+    block.text(LOG.level, &log.level);
     block.word(LOG.format, log.format);
     block.word(LOG.time, log.time);
     block

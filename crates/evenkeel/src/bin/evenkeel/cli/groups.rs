@@ -9,7 +9,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Serve", &["run", "http", "tcp", "udp"]),
     ("Try it out", &["demo", "origin"]),
     ("Prepare a configuration", &["check", "explain", "replay", "import", "doctor"]),
-    ("Inspect a running balancer", &["status", "health", "top"]),
+    ("Inspect a running balancer", &["status", "health", "top", "log"]),
     (
         "Change a running balancer",
         &["plan", "reload", "confirm", "rollback", "target", "route", "connection", "upgrade"],

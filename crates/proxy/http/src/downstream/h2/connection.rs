@@ -250,11 +250,12 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
         let transport = &*self.transport;
         let mut fields = transport.shared.fields.borrow_mut();
         let handled = transport.codec().handle_frame(self.incoming.filled(), now, &mut fields);
-        let Some((length, event)) =
-            handled.map_err(|error| CloseCause::ProtocolError(error.reason))?
-        else {
-            return Ok(None);
-        };
+        let handled = handled.map_err(|error| {
+            transport.log.protocol_error(&transport.stream, self.incoming.filled(), error.code);
+            CloseCause::ProtocolError(error.reason)
+        });
+        let Some((length, event)) = handled? else { return Ok(None) };
+        transport.log.received(&transport.stream, self.incoming.filled(), length);
         match event {
             Event::Nothing => {}
             Event::Request(handle, request) => {

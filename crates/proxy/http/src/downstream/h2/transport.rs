@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use evenkeel_http2::{Codec, ErrorCode, OUTPUT_CAPACITY, Settings, StreamHandle};
 use evenkeel_net::Stream;
 
+use crate::h2_log::H2Log;
 use crate::worker_context::WorkerContext;
 
 /// What all requests of a connection share.
@@ -16,6 +17,7 @@ use crate::worker_context::WorkerContext;
 pub(super) struct H2Transport {
     pub(super) shared: Rc<WorkerContext>,
     pub(super) stream: Stream,
+    pub(super) log: H2Log,
     codec: RefCell<Codec>,
     /// Indexed by handle; grows when a request has a body.
     recv_buffers: RefCell<Vec<RecvBuffer>>,
@@ -57,6 +59,7 @@ impl H2Transport {
         Self {
             shared,
             stream,
+            log: H2Log::new("client"),
             codec,
             recv_buffers: RefCell::default(),
             is_unflushed: Cell::new(false),
@@ -92,9 +95,13 @@ impl H2Transport {
     pub(super) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut codec = self.codec();
         while !codec.output().is_empty() {
+            self.log.sending(&self.stream, codec.output());
             match ready!(self.stream.poll_write(cx, &[IoSlice::new(codec.output())]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => codec.sent(written),
+                written => {
+                    codec.sent(written);
+                    self.log.sent(written);
+                }
             }
             self.is_unflushed.set(true);
         }

@@ -8,6 +8,7 @@ use evenkeel_http2::{ClientCodec, FieldList, RequestHandle, ResponseEvent};
 use evenkeel_net::{Buffer, Stream, rt};
 
 use super::recv::ResponseReceiver;
+use crate::h2_log::H2Log;
 
 /// How many bytes are handled per turn, so that other connections get theirs, and the extra cost
 /// charged for each frame.
@@ -20,6 +21,7 @@ const FRAME_TYPE_OFFSET: usize = 3;
 #[derive(Debug)]
 pub(super) struct H2Transport {
     pub(super) stream: Stream,
+    log: H2Log,
     state: RefCell<TransportState>,
     /// Received, but not yet handled.
     incoming: RefCell<Buffer>,
@@ -110,6 +112,7 @@ impl H2Transport {
     pub(super) fn new(stream: Stream, codec: ClientCodec, incoming: Buffer) -> Self {
         Self {
             stream,
+            log: H2Log::new("target"),
             state: RefCell::new(TransportState { codec, requests: Vec::new() }),
             incoming: RefCell::new(incoming),
             first_frame_type: Cell::new(None),
@@ -169,9 +172,13 @@ impl H2Transport {
     pub(super) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut codec = self.codec();
         while !codec.output().is_empty() {
+            self.log.sending(&self.stream, codec.output());
             match ready!(self.stream.poll_write(cx, &[IoSlice::new(codec.output())]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => codec.sent(written),
+                written => {
+                    codec.sent(written);
+                    self.log.sent(written);
+                }
             }
             self.is_unflushed.set(true);
         }
@@ -194,6 +201,7 @@ impl H2Transport {
             match state.codec.handle_frame(incoming.filled(), list) {
                 Ok(Some((length, event))) => {
                     state.handle_event(event);
+                    self.log.received(&self.stream, incoming.filled(), length);
                     incoming.consume(length);
                     left = left.saturating_sub(length + FRAME_COST);
                 }
@@ -205,7 +213,10 @@ impl H2Transport {
                     Ok(_) => {}
                     Err(_) => return Poll::Ready(()),
                 },
-                Err(_) => return Poll::Ready(()),
+                Err(code) => {
+                    self.log.protocol_error(&self.stream, incoming.filled(), code);
+                    return Poll::Ready(());
+                }
             }
         }
         rt::wake_next_turn(cx.waker());
