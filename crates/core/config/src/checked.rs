@@ -7,6 +7,12 @@ mod process;
 pub use crate::sections::cluster::affinity_sync::*;
 pub use crate::sections::cluster::node::*;
 pub use crate::sections::cluster::vrrp::*;
+pub use crate::sections::listener::certificate_files::{
+    CertificateEntry, CertificateFiles, CertificateLocation,
+};
+pub use crate::sections::listener::tls::{
+    Cipher, ClientCaEntry, ClientCertificates, ClientPolicy, Tls, TlsFiles, TlsVersion,
+};
 pub use crate::sections::pool::affinity::{Affinity, AffinityCookie, AffinitySource};
 pub use crate::sections::pool::breaker::Breaker;
 pub use crate::sections::pool::discovery::{Discovery, DiscoverySource};
@@ -47,7 +53,6 @@ pub use listener::dns::*;
 pub use listener::dsr::*;
 pub use listener::forwarded::*;
 pub use listener::listeners::*;
-pub use listener::tls::*;
 pub use listener::tunnel::*;
 pub use process::telemetry::*;
 pub use process::top_level::*;

@@ -1,8 +1,8 @@
 //! The keywords of tables in `keys`.
 
 use crate::checked::{
-    Cipher, ClientPolicy, FlowKeyMode, LineFormat, LogField, LogFormat, LogTime, OnDown, PathForm,
-    Protocol, ProxyHeaderMode, ReplyPort, TlsVersion,
+    FlowKeyMode, LineFormat, LogField, LogFormat, LogTime, OnDown, PathForm, Protocol,
+    ProxyHeaderMode, ReplyPort,
 };
 use crate::schema::keyword::Keyword;
 
@@ -36,30 +36,6 @@ impl Keyword for LogFormat {
             Self::Json => "json",
             Self::Text => "text",
         }
-    }
-}
-
-impl Keyword for TlsVersion {
-    const ALL: &'static [Self] = &[Self::V12, Self::V13];
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl Keyword for Cipher {
-    const ALL: &'static [Self] = Self::ALL;
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl Keyword for ClientPolicy {
-    const ALL: &'static [Self] = &[Self::Required, Self::Optional];
-
-    fn as_str(self) -> &'static str {
-        self.as_str()
     }
 }
 

@@ -9,7 +9,8 @@ use super::ReadContext;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::diagnostics::suggest::nearest;
 use crate::diagnostics::value_error::{ValueError, reject_unsafe_chars};
-use crate::keys::{Keyword, LISTENER, POOL, RETRY, Table, Tls, ValueKind, quoted};
+use crate::keys::{Keyword, LISTENER, POOL, RETRY, Table, ValueKind, quoted};
+use crate::sections::listener::tls::TlsKeys;
 use crate::tree::{Data, Value};
 use crate::values::{lists, units};
 
@@ -161,7 +162,7 @@ impl<'a> Item<'a> {
             }
             (ValueKind::Named(section), _) => Some(format!("write [{}]", section.path)),
             (ValueKind::Table(section), Data::Boolean(true))
-                if section.path == Tls::SECTION.path =>
+                if section.path == TlsKeys::SECTION.path =>
             {
                 let advice = "write tls = { certificates = \"FILE\" }; for a test, `evenkeel http --tls self-signed` \
                               needs no file";

@@ -2,6 +2,7 @@
 //! diagnostics.
 
 pub(crate) mod cluster;
+pub(crate) mod listener;
 pub(crate) mod pool;
 pub(crate) mod process;
 pub(crate) mod route;

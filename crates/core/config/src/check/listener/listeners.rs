@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use crate::check::listener::bind_conflicts::Bind;
 use crate::check::listener::tunnel::{agent, require_tunnel_auth};
 use crate::check::networks::networks;
-use crate::check::{extension, listener::dsr, listener::tls};
+use crate::check::{extension, listener::dsr};
 use crate::checked::{
     AccessList, FlowKeyMode, ForwardedTrust, HttpService, HttpSettings, Listener, OnDown, PathForm,
     Protocol, ProxyHeaderMode, Service, TcpService, TrustedProxies, TunnelService, UdpService,
@@ -17,6 +17,7 @@ use crate::checked::{
 use crate::checked::{Jwt, Policies, RateLimit};
 use crate::keys::{self, HTTP, Key, LISTENER, ProxyMode, TIMEOUTS, UDP};
 use crate::read::{NamedTable, Reader};
+use crate::sections::listener::tls;
 use crate::sections::pool::references::{PoolReference, pool_name};
 use crate::sections::route::{policy::headers, reader as routes};
 use crate::tree::Data;

@@ -4,6 +4,5 @@ pub(crate) mod bind_conflicts;
 pub(crate) mod dns;
 pub(crate) mod dsr;
 pub(crate) mod listeners;
-pub(crate) mod tls;
 pub(crate) mod tunnel;
 pub(crate) mod udp;

@@ -11,9 +11,10 @@ use crate::checked::{
 };
 use crate::diagnostics::problem::Position;
 use crate::diagnostics::value_error::ValueError;
-use crate::keys::{self, AGENT, LISTENER, STATIC_TOKEN, TENANT, TLS, TUNNEL};
+use crate::keys::{self, AGENT, LISTENER, STATIC_TOKEN, TENANT, TUNNEL};
 use crate::limits::MAX_STATIC_TOKENS;
 use crate::read::{Item, NamedTable, ReadContext, Reader};
+use crate::sections::listener::tls::TLS;
 use crate::sections::pool::references::PoolReference;
 use crate::sections::pool::service_url::service_url;
 use crate::sections::pool::tls_files::certificate;

@@ -4,5 +4,4 @@ pub(crate) mod dns;
 pub(crate) mod dsr;
 pub(crate) mod forwarded;
 pub(crate) mod listeners;
-pub(crate) mod tls;
 pub(crate) mod tunnel;

@@ -5,22 +5,18 @@ use std::time::Duration;
 
 use evenkeel_http_filters::{Compression, Cors};
 
-use crate::checked::{
-    Cipher, ClientPolicy, FlowKeyMode, OnDown, PathForm, Protocol, ProxyHeaderMode, ReplyPort,
-    TlsVersion,
-};
+use crate::checked::{FlowKeyMode, OnDown, PathForm, Protocol, ProxyHeaderMode, ReplyPort};
 use crate::checked::{InheritedSetting, Jwt, RateLimit};
 use crate::keys::ProxyMode;
-use crate::keys::{Agent, Dns, Dsr, Headers, Route, Table, Tunnel, ValueKind};
+use crate::keys::{Agent, Dns, Dsr, Headers, Route, Tunnel, ValueKind};
 use crate::limits::{
-    MAX_ALPN, MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CERTIFICATES, MAX_CONNECTIONS,
-    MAX_ENTRIES, MAX_HANDSHAKES, MAX_HEAD_BYTES, MAX_HEADER_FIELDS, MAX_HTTP2_STREAMS,
-    MAX_NETWORKS, MAX_PATH_BYTES, MAX_TARGET_BYTES, MAX_TARGET_SOCKETS, MAX_UDP_REPLIES,
-    MIN_HEAD_BYTES, MIN_TARGET_BYTES,
+    MAX_BACKLOG, MAX_BINDS, MAX_BODY_BYTES, MAX_CONNECTIONS, MAX_ENTRIES, MAX_HEAD_BYTES,
+    MAX_HEADER_FIELDS, MAX_HTTP2_STREAMS, MAX_NETWORKS, MAX_TARGET_BYTES, MAX_TARGET_SOCKETS,
+    MAX_UDP_REPLIES, MIN_HEAD_BYTES, MIN_TARGET_BYTES,
 };
-use crate::schema::keyword::keywords;
 use crate::schema::table::table;
 use crate::schema::value_spec::*;
+use crate::sections::listener::tls::TlsKeys;
 
 pub(crate) const NETWORK: ValueKind =
     ValueKind::CustomSyntax { what: "a network such as \"10.0.0.0/8\", or an address" };
@@ -117,7 +113,7 @@ table! {
     /// `filters` for all routes, before their own. Only with `protocol = "http"`.
     filters: List = one_or_list(&FILTER, MAX_ENTRIES);
     jwt: Option<Arc<Jwt>> = one().inline();
-    tls: SubTable<Tls> = one();
+    tls: SubTable<TlsKeys> = one();
     http: SubTable<Http> = one();
     timeouts: SubTable<Timeouts> = one();
     udp: SubTable<Udp> = one();
@@ -126,77 +122,6 @@ table! {
     agent: SubTable<Agent> = one();
     dsr: SubTable<Dsr> = one();
     route: TableArray<Route> = many();
-}
-
-table! {
-    /// Terminates TLS. Enabled by this table. Changed files are reloaded automatically, even
-    /// without `watch`. If a file is broken, its last valid content stays in use, also after a
-    /// reload, and `evenkeel status certificates` reports it. A start needs valid files.
-    TLS: Tls = "listener.NAME.tls", alone certificates;
-
-    /// Certificates with their keys, in PEM format. A client gets one for the host that it requests
-    /// (SNI), of a type that it supports. The first one is also used if a client requests no host,
-    /// or an unknown one. If there is an OCSP response next to a certificate, such as `a.ocsp` for
-    /// `a.pem`, it is stapled while it is valid.
-    certificates: List = one_or_list(
-        &ValueKind::CustomSyntaxOr { what: "a file with a certificate and its key", table: Certificate::SECTION },
-        MAX_CERTIFICATES).required();
-    /// The protocols to offer by ALPN, most preferred first. With `protocol = "http"`: `h2`
-    /// (HTTP/2) and `http/1.1`, which clients without ALPN get in any case; without this key, both.
-    /// With `protocol = "tcp"`: whatever the targets support.
-    /// Why this default: Browsers and gRPC clients prefer HTTP/2, and other clients get HTTP/1.1.
-    alpn: List = one_or_list(&ValueKind::CustomSyntax { what: "a name such as \"h2\"" }, MAX_ALPN);
-    /// The oldest TLS version to accept. Versions before 1.2 are insecure and not supported.
-    /// Why this default: Older versions are deprecated (RFC 8996), and requiring 1.3 would reject
-    /// clients from before 2018.
-    min_version: TlsVersion = word().or_text("1.2");
-    /// The allowed cipher suites, by their IANA names; the client chooses. Without this key, all
-    /// secure ones.
-    ciphers: List = list(&ValueKind::Keyword { words: keywords::<Cipher>, later: &[] }, Cipher::ALL.len());
-    /// The longest time from accepting a connection to the end of the handshake (`tls-timeout`).
-    /// Why this default: It is enough for two round trips on a bad network, and equals the timeout
-    /// for a request head.
-    timeout: Duration = wait(seconds(10));
-    /// The most concurrent handshakes per worker. Beyond that, each new one replaces the one that
-    /// has waited longest for its client (`handshake-flood`).
-    /// Why this default: Each takes about 10 KiB. At 200 ms per handshake, this allows 5,000 per
-    /// second, more than a worker can compute.
-    max_handshakes: u32 = count(1, MAX_HANDSHAKES).or(1_024);
-    /// Requires a client certificate that is in this file, or signed by an authority in it. HTTP
-    /// targets get the client's identity in `X-Forwarded-Client-Cert`:
-    /// `Hash=…;Subject="CN=anna,O=Example";DNS=…;URI=…`. If a client sends this header itself, it
-    /// is removed. Certificates must be X.509 version 3. `openssl x509 -req` before OpenSSL 3.2
-    /// makes version 1, unless it gets an extension, for example with `-extfile` and a file that
-    /// contains `extendedKeyUsage=clientAuth`. The access log shows which clients were rejected,
-    /// and why.
-    client_ca: Text = text("a file name", MAX_PATH_BYTES);
-    /// `required`, the default with `client_ca`: clients without a certificate are rejected.
-    /// `optional`: they are accepted. Invalid certificates are rejected in either case.
-    client_certificate: ClientPolicy = word();
-    /// Certificate revocation lists, in PEM or DER format. There must be one from every authority
-    /// in a client's certificate chain.
-    client_crl: List = one_or_list(&ValueKind::Text { what: "a file name", max: MAX_PATH_BYTES }, MAX_ENTRIES);
-    /// Also send the whole client certificate to HTTP targets, as `Client-Cert` (RFC 9440).
-    /// Why this default: The certificate adds a kilobyte or more to every request, and most targets
-    /// need only the client's identity.
-    forward_client_cert: bool = flag(false);
-}
-
-table! {
-    /// A certificate and its key in two files, `{ cert = "a.pem", key = "a.key" }`, or all
-    /// certificates in a directory, `{ directory = "certs" }`.
-    CERTIFICATE: Certificate = "listener.NAME.tls.certificates";
-
-    /// The server's certificate and its intermediate certificates, in any order.
-    cert: Text = text("a file name", MAX_PATH_BYTES);
-    /// The private key, without a passphrase.
-    key: Text = text("a file name", MAX_PATH_BYTES);
-    /// Uses every `NAME.pem` and `NAME.crt` in it, with the key in the same file or in `NAME.key`,
-    /// `NAME.pem.key`, `NAME.crt.key`, `NAME-key.pem` or `NAME.key.pem`. Also uses `fullchain.pem`
-    /// with `privkey.pem`, there and in subfolders, as ACME clients store them. Files with only the
-    /// certificates of authorities, such as `NAME.issuer.crt`, are ignored. Broken ones are skipped
-    /// and reported.
-    directory: Text = text("a folder", MAX_PATH_BYTES);
 }
 
 table! {

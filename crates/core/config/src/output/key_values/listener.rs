@@ -2,11 +2,8 @@
 
 use super::tunnel::{agent, tunnel};
 use super::{TableEntries, Value};
-use crate::checked::{
-    CertificateFiles, CertificateLocation, ClientPolicy, ForwardedTrust, HttpService, HttpSettings,
-    Listener, Protocol, Tls, UdpService,
-};
-use crate::keys::{CERTIFICATE, HTTP, LISTENER, ProxyMode, TIMEOUTS, TLS, UDP};
+use crate::checked::{ForwardedTrust, HttpService, HttpSettings, Listener, UdpService};
+use crate::keys::{HTTP, LISTENER, ProxyMode, TIMEOUTS, UDP};
 
 /// A listener: its own table, then its inner tables. Routes are separate.
 pub(crate) fn listener(listener: &Listener) -> Vec<TableEntries> {
@@ -56,7 +53,9 @@ pub(crate) fn listener(listener: &Listener) -> Vec<TableEntries> {
     block.put(LISTENER.jwt, &listener.jwt().cloned());
     let mut blocks = vec![block];
     blocks.extend(listener.dsr().map(|settings| super::dsr::dsr(name, settings)));
-    blocks.extend(listener.tls.as_ref().map(|settings| tls(name, settings, listener.protocol())));
+    if let Some(tls) = &listener.tls {
+        blocks.extend(TableEntries::all(&["listener", name, "tls"], |out| tls.print(out)));
+    }
     if let Some(HttpService { settings, .. }) = listener.http() {
         let trusts =
             HttpSettings::trusts_forwarded(listener.agent.is_some(), !listener.bind.is_empty());
@@ -82,43 +81,6 @@ fn udp(listener: &str, settings: &UdpService) -> TableEntries {
         block.word(UDP.trusted_header, on);
     }
     block.number(UDP.max_sockets, settings.max_sockets);
-    block
-}
-
-fn tls(listener: &str, settings: &Tls, protocol: Protocol) -> TableEntries {
-    let mut block = TableEntries::new(&["listener", listener, "tls"]);
-    let location = |location: &CertificateLocation| {
-        let mut table = TableEntries::inline();
-        match location {
-            CertificateLocation::Files(CertificateFiles { cert, key: None }) => {
-                return Value::Text(cert.clone());
-            }
-            CertificateLocation::Files(CertificateFiles { cert, key: Some(key) }) => {
-                table.text(CERTIFICATE.cert, cert);
-                table.text(CERTIFICATE.key, key);
-            }
-            CertificateLocation::Directory(folder) => table.text(CERTIFICATE.directory, folder),
-        }
-        table.table()
-    };
-    block.push(
-        TLS.certificates,
-        Value::List(settings.locations.iter().map(location).collect()),
-        false,
-    );
-    block.push(TLS.alpn, Value::texts(&settings.alpn), settings.alpn == protocol.alpn());
-    block.word(TLS.min_version, settings.min_version);
-    block.texts(TLS.ciphers, settings.ciphers.iter().map(|cipher| cipher.as_str()));
-    block.duration(TLS.timeout, settings.timeout);
-    block.number(TLS.max_handshakes, settings.max_handshakes);
-    if let Some(clients) = &settings.clients {
-        block.text(TLS.client_ca, &clients.ca);
-        let is_default = clients.policy == ClientPolicy::Required;
-        let policy = Value::Text(clients.policy.as_str().to_owned());
-        block.push(TLS.client_certificate, policy, is_default);
-        block.texts(TLS.client_crl, &clients.crl);
-        block.flag(TLS.forward_client_cert, clients.is_forwarded);
-    }
     block
 }
 

@@ -11,10 +11,10 @@ use evenkeel_types::TargetAddr;
 
 use super::jwks_redirect::redirect_tls;
 use super::jwt_keys::{JwksLocation, KeySource, TokenLocation};
-use crate::check::listener::tls::hint_notes;
 use crate::schema::definition::{KeyDefinition, quoted};
 use crate::schema::field::{PrintField, ReadField};
 use crate::schema::prelude::*;
+use crate::sections::listener::certificate_files::hint_notes;
 use crate::sections::pool::service_url::{service_url, url};
 use crate::sections::secret::SecretKeys;
 use crate::sections::secret::{SECRET, secret};

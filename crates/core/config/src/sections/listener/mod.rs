@@ -1,0 +1,4 @@
+//! `[listener.NAME]` and its tables.
+
+pub(crate) mod certificate_files;
+pub(crate) mod tls;
