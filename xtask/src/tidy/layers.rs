@@ -21,7 +21,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("http1", "memchr"),
     ("tunnel-transport", "data-encoding sha1"),
     // A resumable stream and its tunnel refer to the same bytes.
-    ("mux", "bytes"),
+    ("mux tunnel-io", "bytes"),
     ("tls", "aws-lc-rs data-encoding rustls x509-parser"),
     ("config admin-api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
     ("import", "ipnet regex-syntax shlex"),

@@ -24,7 +24,6 @@ pub mod socket;
 pub mod stream;
 mod sys;
 mod tls;
-pub mod tunnel;
 mod work_limiter;
 
 pub use buffer::io_buffer::{Buffer, BufferPool};
@@ -54,6 +53,7 @@ pub use socket::proxy_protocol::{encode_proxy_header, receive_proxy_header};
 pub use stream::byte_stream::Stream;
 pub use stream::duplex::{DuplexStream, RejectHandle};
 pub use stream::transport::{ByteSink, TrailerChannel, VirtualStream};
+pub use stream::unconfirmed::{Unconfirmed, unconfirmed_stream};
 pub use stream::worker_dial::{DialRequest, RelayedStream, WorkerDialer};
 #[cfg(feature = "mimalloc")]
 pub use sys::release_heap;
@@ -69,11 +69,4 @@ pub use tls::handshake_limiter::HandshakeLimiter;
 pub use tls::server::{TlsAcceptError, TlsServer, TlsServerConfig, accept_tls};
 pub use tls::session::NegotiatedTls;
 pub use tls::tickets::{SessionTickets, random_bytes};
-pub use tunnel::driver::Tunnel;
-pub use tunnel::framing::Framing;
-pub use tunnel::liveness::Liveness;
-pub use tunnel::resume_deadline::retry_until;
-pub use tunnel::unconfirmed::{Unconfirmed, unconfirmed_stream};
-pub use tunnel::upgraded_stream::upgraded_stream;
-pub use tunnel::window_memory::limit_window_memory;
 pub use work_limiter::WorkLimiter;

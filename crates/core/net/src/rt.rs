@@ -82,7 +82,7 @@ pub fn wake_next_turn(waker: &Waker) {
 
 /// Stores the task's waker. It is usually unchanged, in which case no atomic operation is needed.
 #[inline]
-pub(crate) fn store_waker(kept: &mut Option<Waker>, cx: &Context<'_>) {
+pub fn store_waker(kept: &mut Option<Waker>, cx: &Context<'_>) {
     match kept {
         Some(waker) => waker.clone_from(cx.waker()),
         None => *kept = Some(cx.waker().clone()),

@@ -41,7 +41,7 @@ pub(crate) async fn watch(balancer: Arc<Balancer>) {
             continue;
         };
         balancer.registry.published().set_memory_percent(fullest.percent());
-        evenkeel_net::limit_window_memory(fullest.limit.saturating_sub(fullest.used));
+        evenkeel_tunnel_io::limit_window_memory(fullest.limit.saturating_sub(fullest.used));
         let is_short = fullest.percent() >= MEMORY_FULL_PERCENT;
         if is_short != was_short {
             was_short = is_short;

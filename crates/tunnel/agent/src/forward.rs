@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use evenkeel_http1::write_field;
 use evenkeel_net::datagram::{Batch, DatagramListener, DatagramStream, RecvMeta, Transmit};
-use evenkeel_net::{BufferPool, Listener, Stream, relay_unlimited, rt, upgraded_stream};
+use evenkeel_net::{BufferPool, Listener, Stream, relay_unlimited, rt};
+use evenkeel_tunnel_io::upgraded_stream;
 use evenkeel_tunnel_transport::{FEATURES_HEADER, FORWARD_PATH, FlowAddrs, HALF_CLOSE_FEATURE};
 use evenkeel_types::Reason;
 

@@ -11,9 +11,9 @@ use evenkeel_http1::{
 };
 use evenkeel_net::stream::preamble::send;
 use evenkeel_net::{
-    Buffer, BufferPool, Dial, DialError, DialFuture, DirectDialer, Framing, Stream, dial_with_tls,
-    rt,
+    Buffer, BufferPool, Dial, DialError, DialFuture, DirectDialer, Stream, dial_with_tls, rt,
 };
+use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
     FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NODE_HEADER,

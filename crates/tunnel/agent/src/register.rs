@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use evenkeel_http1::write_field;
 use evenkeel_mux::{GoAwayCode, MuxLimits, Role};
-use evenkeel_net::{BufferPool, Liveness, Stream, Tunnel, rt};
+use evenkeel_net::{BufferPool, Stream, rt};
+use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, FEATURES_HEADER, NAME_HEADER, NODE_HEADER,
     RENEW_FEATURE, WEIGHT_HEADER,

@@ -5,10 +5,10 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use evenkeel_net::tunnel::resumable::{
+use evenkeel_net::{BufferPool, Stream, rt};
+use evenkeel_tunnel_io::resumable::{
     DetachReason, RETENTION_TIMEOUT, ResumableStream, StreamHeader,
 };
-use evenkeel_net::{BufferPool, Stream, rt};
 use evenkeel_types::AgentId;
 
 /// Maximum number of streams in a process, including those that wait for a new transport stream;

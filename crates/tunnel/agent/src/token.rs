@@ -6,7 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use evenkeel_net::stream::preamble::{receive_line, send};
-use evenkeel_net::{BufferPool, Tunnel, rt};
+use evenkeel_net::{BufferPool, rt};
+use evenkeel_tunnel_io::Tunnel;
 use evenkeel_tunnel_transport::RENEW_FEATURE;
 
 /// For the response to a renewal. The server may be busy with many agents.

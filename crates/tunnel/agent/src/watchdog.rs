@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{Liveness, Stream, source_ip};
+use evenkeel_net::{Stream, source_ip};
+use evenkeel_tunnel_io::Liveness;
 
 /// After this much silence, the agent sends a ping. Only that reveals a new address of a NAT.
 const PING_AFTER: Duration = Duration::from_secs(3);

@@ -11,14 +11,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_mux::{GoAwayCode, Mux, MuxLimits, ReadOutcome, Role, StreamEvent, StreamId};
+use evenkeel_net::rt::{self, Deadline, Instant, Notify, sleep};
+use evenkeel_net::{Buffer, BufferPool, ByteSink, Stream, VirtualStream};
 use evenkeel_types::{IdMap, Reason};
 
-use crate::buffer::io_buffer::{Buffer, BufferPool};
-use crate::rt::{self, Deadline, Instant, Notify, sleep};
-use crate::stream::byte_stream::Stream;
-use crate::stream::transport::{ByteSink, VirtualStream};
-use crate::tunnel::framing::Framing;
-use crate::tunnel::window_memory::WINDOW_BUDGET;
+use crate::framing::Framing;
+use crate::window_memory::WINDOW_BUDGET;
 
 mod framed_io;
 

@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::rt::{self, Instant, Notify};
-use crate::stream::byte_stream::Stream;
-use crate::tunnel::driver::Tunnel;
+use evenkeel_net::Stream;
+use evenkeel_net::rt::{self, Instant, Notify};
+
+use crate::driver::Tunnel;
 
 /// A peer that has left a ping unanswered for this long may be gone.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
@@ -198,11 +199,10 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use evenkeel_mux::{MuxLimits, Role};
+    use evenkeel_net::{BufferPool, DuplexStream};
 
     use super::*;
-    use crate::buffer::io_buffer::BufferPool;
-    use crate::stream::duplex::DuplexStream;
-    use crate::tunnel::framing::Framing;
+    use crate::framing::Framing;
 
     #[test]
     fn only_a_backlog_that_shrinks_is_a_sign_of_life() {

@@ -14,14 +14,10 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use evenkeel_mux::{ReadOutcome, ResumeState};
+use evenkeel_net::{BufferPool, ByteSink, Pooled, Stream, VirtualStream, rt};
 use evenkeel_types::Reason;
 
-use crate::buffer::io_buffer::BufferPool;
-use crate::buffer::object_pool::Pooled;
-use crate::rt;
-use crate::stream::byte_stream::Stream;
-use crate::stream::transport::{ByteSink, VirtualStream};
-use crate::tunnel::window_memory::WINDOW_BUDGET;
+use crate::window_memory::WINDOW_BUDGET;
 
 /// The first byte on a transport stream.
 pub const STREAM_TAG: u8 = b'S';
@@ -421,11 +417,11 @@ impl Drop for UserHandle {
 #[cfg(test)]
 mod tests {
     use evenkeel_mux::{MuxLimits, Role};
+    use evenkeel_net::DuplexStream;
 
     use super::*;
-    use crate::stream::duplex::DuplexStream;
-    use crate::tunnel::driver::Tunnel;
-    use crate::tunnel::framing::Framing;
+    use crate::driver::Tunnel;
+    use crate::framing::Framing;
 
     fn pair() -> (Stream, Stream) {
         let (one, other) = DuplexStream::pair();

@@ -3,8 +3,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use crate::rt::{self, Instant};
-use crate::tunnel::resumable::RETENTION_TIMEOUT;
+use evenkeel_net::rt::{self, Instant};
+
+use crate::resumable::RETENTION_TIMEOUT;
 
 /// How often to check whether the worker has stalled. A longer gap counts as only this long.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(200);

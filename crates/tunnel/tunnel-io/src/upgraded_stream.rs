@@ -9,12 +9,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use evenkeel_net::{Buffer, Stream, VirtualStream};
 use evenkeel_types::Reason;
 
-use crate::buffer::io_buffer::Buffer;
-use crate::stream::byte_stream::Stream;
-use crate::stream::transport::VirtualStream;
-use crate::tunnel::framing::Framing;
+use crate::framing::Framing;
 
 /// The stream of payload bytes that `transport` carries in this framing. `received` holds the bytes
 /// that followed the handshake.

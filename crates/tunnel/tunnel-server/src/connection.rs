@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use evenkeel_mux::{GoAwayCode, MuxLimits, Role};
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::stream::preamble::{receive_line, send};
-use evenkeel_net::{Liveness, Tunnel};
 use evenkeel_state::{EventKind, NodeState, RetiredStreams, TunnelCommand, TunnelLive};
+use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_tunnel_transport::Command;
 use evenkeel_types::{AgentId, ClientAddr, Reason};
 

@@ -5,12 +5,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use evenkeel_net::tunnel::resumable::{DetachReason, OFFER_TIMEOUT, ResumableStream, StreamHeader};
 use evenkeel_net::{
-    Dial, DialError, DialFuture, DialRequest, DirectDialer, Liveness, Stream, Unconfirmed,
-    encode_proxy_header, retry_until, rt, unconfirmed_stream,
+    Dial, DialError, DialFuture, DialRequest, DirectDialer, Stream, Unconfirmed,
+    encode_proxy_header, rt, unconfirmed_stream,
 };
 use evenkeel_state::ResumeCounters;
+use evenkeel_tunnel_io::resumable::{DetachReason, OFFER_TIMEOUT, ResumableStream, StreamHeader};
+use evenkeel_tunnel_io::{Liveness, retry_until};
 use evenkeel_types::{AgentId, Destination, DialAddr, Reason};
 
 use crate::local_agents::{LocalAgents, recently, relay_to_agent};

@@ -7,9 +7,10 @@ use evenkeel_http1::{
     HeaderScratch, Method, ParseProgress, ParseStatus, RequestHead, end_head, parse_request,
     write_field, write_status_line,
 };
-use evenkeel_net::{Buffer, Framing, Stream, WorkLimiter, rt};
+use evenkeel_net::{Buffer, Stream, WorkLimiter, rt};
 use evenkeel_state::{AdmittedConnection, Pool, Snapshot};
 use evenkeel_tls::sha256;
+use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE,

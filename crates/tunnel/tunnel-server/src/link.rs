@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use evenkeel_mux::{MuxLimits, Role};
 use evenkeel_net::stream::preamble::{receive, send};
 use evenkeel_net::{
-    Dial, DirectDialer, Framing, LINK_PREFACE, Liveness, Stream, Tunnel, link_handshake,
-    relay_unlimited, rt, stream_from_std,
+    Dial, DirectDialer, LINK_PREFACE, Stream, link_handshake, relay_unlimited, rt, stream_from_std,
 };
 use evenkeel_state::{LinkLive, Node};
 use evenkeel_tls::ClusterKeys;
+use evenkeel_tunnel_io::{Framing, Liveness, Tunnel};
 use evenkeel_types::{AgentId, Destination, DialAddr, NodeId, Reason};
 
 use crate::local_agents::LocalAgents;

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use evenkeel_net::rt::oneshot;
 use evenkeel_net::{
-    BufferPool, DuplexStream, Liveness, RejectHandle, RelayDirection, RelayError, RelayTimeouts,
-    Stream, Tunnel, WorkLimiter, relay, rt,
+    BufferPool, DuplexStream, RejectHandle, RelayDirection, RelayError, RelayTimeouts, Stream,
+    WorkLimiter, relay, rt,
 };
 use evenkeel_state::{ClientInfo, NodeDirectory, Registry};
+use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_types::{AgentId, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;

@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use evenkeel_mux::GoAwayCode;
 use evenkeel_net::stream::preamble::send;
-use evenkeel_net::{DrainSignal, Stream, rt, upgraded_stream};
+use evenkeel_net::{DrainSignal, Stream, rt};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
+use evenkeel_tunnel_io::upgraded_stream;
 use evenkeel_types::{AgentId, PoolName, Reason};
 use tracing::debug;
 

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_net::rt::{mpsc, oneshot};
-use evenkeel_net::{DialRequest, DuplexStream, Liveness};
+use evenkeel_net::{DialRequest, DuplexStream};
+use evenkeel_tunnel_io::Liveness;
 use evenkeel_types::{AgentId, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;

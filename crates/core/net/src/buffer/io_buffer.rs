@@ -45,7 +45,7 @@ impl Buffer {
     }
 
     /// The buffered bytes, mutably.
-    pub(crate) fn filled_mut(&mut self) -> &mut [u8] {
+    pub fn filled_mut(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..self.end]
     }
 

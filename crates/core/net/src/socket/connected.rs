@@ -184,14 +184,14 @@ impl Socket {
 
     /// Lets the kernel accept writes only while it has fewer unsent bytes than this (TCP). For a
     /// small limit, each write ends its segment (`MSG_EOR`), or the limit would have no effect.
-    pub(crate) fn limit_unsent(&self, bytes: usize) {
+    pub fn limit_unsent(&self, bytes: usize) {
         let limit = u32::try_from(bytes).unwrap_or(u32::MAX);
         let is_set = socket2::SockRef::from(self.fd.get_ref()).set_tcp_notsent_lowat(limit).is_ok();
         self.separates_writes.set(is_set && bytes < MAX_SEGMENT_BYTES);
     }
 
     /// Whether the kernel is known to have bytes that it has not sent yet (TCP).
-    pub(crate) fn has_unsent(&self) -> bool {
+    pub fn has_unsent(&self) -> bool {
         sys::tcp_unsent_bytes(self.fd.get_ref().as_fd()).is_ok_and(|bytes| bytes > 0)
     }
 

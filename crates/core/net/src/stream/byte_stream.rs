@@ -116,7 +116,7 @@ impl Stream {
 
     /// Like [`Stream::poll_read`], but passes the bytes to `take` and consumes all of them. With
     /// TLS, that saves a copy. `space` must be empty, and stays so.
-    pub(crate) fn poll_read_with(
+    pub fn poll_read_with(
         &self,
         cx: &mut Context<'_>,
         space: &mut Buffer,
@@ -134,7 +134,7 @@ impl Stream {
     }
 
     /// See [`VirtualStream::set_sink`]. The caller counts these bytes, with [`Stream::add_bypassed`].
-    pub(crate) fn divert(&self, sink: Weak<dyn ByteSink>) {
+    pub fn divert(&self, sink: Weak<dyn ByteSink>) {
         if let StreamLayer::Plain(StreamTransport::Virtual(inner)) = &self.layer {
             inner.set_sink(sink);
         }
@@ -156,7 +156,7 @@ impl Stream {
     }
 
     /// See [`VirtualStream::poll_write_shared`].
-    pub(crate) fn poll_write_shared(
+    pub fn poll_write_shared(
         &self,
         cx: &mut Context<'_>,
         bytes: &Bytes,
@@ -170,11 +170,7 @@ impl Stream {
     }
 
     /// Writes and flushes all these bytes, and removes those that were taken.
-    pub(crate) fn poll_send(
-        &self,
-        cx: &mut Context<'_>,
-        bytes: &mut Vec<u8>,
-    ) -> Poll<io::Result<()>> {
+    pub fn poll_send(&self, cx: &mut Context<'_>, bytes: &mut Vec<u8>) -> Poll<io::Result<()>> {
         while !bytes.is_empty() {
             let sent = ready!(self.poll_write(cx, &[io::IoSlice::new(bytes)]))?;
             bytes.drain(..sent);
@@ -391,7 +387,7 @@ impl Stream {
     }
 
     /// The socket, below TLS if there is any.
-    pub(crate) fn transport_socket(&self) -> Option<&Socket> {
+    pub fn transport_socket(&self) -> Option<&Socket> {
         self.transport().socket()
     }
 
@@ -405,7 +401,7 @@ impl Stream {
     }
 
     /// Counts bytes that bypassed [`Stream::poll_read`] and [`Stream::poll_write`].
-    pub(crate) fn add_bypassed(&self, received: usize, sent: usize) {
+    pub fn add_bypassed(&self, received: usize, sent: usize) {
         self.received.set(self.received.get() + received as u64);
         self.sent.set(self.sent.get() + sent as u64);
     }

@@ -4,4 +4,5 @@ pub(crate) mod byte_stream;
 pub(crate) mod duplex;
 pub mod preamble;
 pub(crate) mod transport;
+pub(crate) mod unconfirmed;
 pub(crate) mod worker_dial;

@@ -6,13 +6,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use evenkeel_mux::{BurstSize, Mux, SharedPayloads};
+use evenkeel_net::{Buffer, BufferPool, Pooled, Socket, Stream};
 use evenkeel_types::Reason;
 
-use crate::buffer::io_buffer::{Buffer, BufferPool};
-use crate::buffer::object_pool::Pooled;
-use crate::socket::connected::Socket;
-use crate::stream::byte_stream::Stream;
-use crate::tunnel::framing::Framing;
+use crate::framing::Framing;
 
 /// How much to hand to the kernel at once if all of it must be copied first.
 const MAX_COPIED_BYTES: usize = 64 * 1024;
