@@ -104,7 +104,7 @@ impl Client {
                         joining.await;
                     }
                 }
-                Err(what) => drop(reply_to.try_send(Err(what))),
+                Err(error) => drop(reply_to.try_send(Err(error.to_string()))),
             };
         worker::start(connect).await
     }

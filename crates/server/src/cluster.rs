@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_cluster::{Cluster, ClusterDeps};
+use evenkeel_cluster::{Cluster, ClusterDeps, JoinError};
 use evenkeel_tunnel_server::WorkerRouter;
 use evenkeel_types::BindAddr;
 use tracing::info;
@@ -38,7 +38,7 @@ pub(crate) async fn join(
     tokio::task::yield_now().await;
     let joined = tokio::select! {
         joined = Cluster::join(Arc::clone(&balancer.registry), &settings, deps) => joined,
-        _ = shutdown.wait(balancer) => Err("stopped before it had joined".to_owned()),
+        _ = shutdown.wait(balancer) => Err(JoinError::Stopped),
     };
     tokio::task::yield_now().await;
     event_logger.abort();

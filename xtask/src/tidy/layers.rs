@@ -53,6 +53,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
 ];
 /// The logging macros, which every crate above [`MAX_PURE_LAYER`] may use.
 const LOGGING: &str = "tracing";
+/// The external crates that every crate may use.
+const ALLOWED_EVERYWHERE: &[&str] = &["thiserror"];
 /// The highest layer: the binary.
 const TOP_LAYER: u8 = 7;
 /// The crates outside the layers that may link any product crate; the other tools only read the
@@ -161,7 +163,7 @@ pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
 }
 
 fn check_external(by: &str, is_free: bool, name: &str, files: &[File]) -> Option<String> {
-    if is_free {
+    if is_free || ALLOWED_EVERYWHERE.contains(&name) {
         let is_listed = workspace_dependencies(files).any(|listed| listed == name);
         return (!is_listed).then(|| "it is not in [workspace.dependencies]".to_owned());
     }

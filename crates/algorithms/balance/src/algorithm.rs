@@ -119,20 +119,13 @@ impl FromStr for Algorithm {
 }
 
 /// An unknown name. The message lists the valid ones.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not an algorithm; write one of {all}", all = all_names())]
 pub struct UnknownAlgorithm(String);
 
-impl fmt::Display for UnknownAlgorithm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is not an algorithm; write one of", self.0)?;
-        for (index, algorithm) in Algorithm::ALL.iter().enumerate() {
-            write!(f, "{} {algorithm}", if index == 0 { "" } else { "," })?;
-        }
-        Ok(())
-    }
+fn all_names() -> String {
+    Algorithm::ALL.iter().map(Algorithm::to_string).collect::<Vec<_>>().join(", ")
 }
-
-impl std::error::Error for UnknownAlgorithm {}
 
 #[cfg(test)]
 mod tests {

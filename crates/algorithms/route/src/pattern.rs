@@ -17,91 +17,67 @@ pub const MAX_PATTERN_BYTES: usize = 8192;
 /// The longest host name that DNS allows (RFC 1035 §2.3.4); a longer one matches no pattern.
 pub(crate) const MAX_HOST_BYTES: usize = 255;
 
+const IDN_ADVICE: &str = "; write international names in their xn-- form";
+
 /// Why a pattern was rejected. The message says what to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// It is empty.
+    #[error("the pattern is empty; remove the key to match everything")]
     Empty,
     /// It is longer than [`MAX_PATTERN_BYTES`], or has more than [`MAX_PATTERN_SEGMENTS`] segments.
+    #[error(
+        "a pattern can have at most {MAX_PATTERN_BYTES} bytes and {MAX_PATTERN_SEGMENTS} segments"
+    )]
     TooLong,
     /// It is a URL, or has a path; this is its host.
+    #[error("a host pattern must not have a scheme or a path; write only the host: {0}")]
     HostOfUrl(String),
     /// The host has a port.
+    #[error("a host pattern must not have a port; write only the name")]
     HostPort,
     /// The host has a character that is not allowed in host names.
+    #[error("{0:?} cannot be in a host name{advice}", advice = if .0.is_ascii() { "" } else { IDN_ADVICE })]
     HostCharacter(char),
     /// In a host, `*` is allowed only as the first label, before a name.
+    #[error("a wildcard host is written *.example.com")]
     HostWildcard,
     /// A host label is empty.
+    #[error("a host name cannot have an empty part between dots")]
     HostLabel,
     /// The path does not begin with `/`.
+    #[error("a path must start with /")]
     PathStart,
     /// The path has a `?`, but queries have a condition of their own.
+    #[error("a path pattern must not have a query; use query = {{ name = \"value\" }}")]
     PathQuery,
     /// `**` is allowed only at the end.
+    #[error("** is only allowed at the end of a path, as in /v1/**")]
     DoubleStar,
     /// It ends with a `*` that is a part of a segment; this is what comes before.
+    #[error("* matches one whole segment; write {0}/** for {0} and everything below it")]
     StarAtEnd(String),
     /// `*` must be a whole segment.
+    #[error(
+        "* matches one whole segment, as in /users/*/orders, and not a part of one, as in {0:?}"
+    )]
     Star(String),
     /// `//` is pointless, since every pattern treats it as `/`.
+    #[error("write a single /: it also matches repeated slashes in requests")]
     EmptySegment,
     /// A character or escape that cannot occur in a request path.
+    #[error(
+        "no request path can match: the pattern has a dot segment, an invalid % escape or a \
+         character that must be escaped"
+    )]
     PathCharacter,
     /// After the `~`, there is no valid regular expression.
+    #[error(transparent)]
     Regex(RegexError),
     /// No path can match this regular expression.
+    #[error("the whole path must match, and it begins with a slash: write \"~/.*{0}\"")]
     RegexStart(String),
 }
-
-impl fmt::Display for PatternError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("the pattern is empty; remove the key to match everything"),
-            Self::TooLong => {
-                write!(
-                    f,
-                    "a pattern can have at most {MAX_PATTERN_BYTES} bytes and {MAX_PATTERN_SEGMENTS} segments"
-                )
-            }
-            Self::HostOfUrl(host) => {
-                write!(f, "a host pattern must not have a scheme or a path; write only the host: {host}")
-            }
-            Self::HostPort => f.write_str("a host pattern must not have a port; write only the name"),
-            Self::HostCharacter(c) if !c.is_ascii() => {
-                write!(f, "{c:?} cannot be in a host name; write international names in their xn-- form")
-            }
-            Self::HostCharacter(c) => write!(f, "{c:?} cannot be in a host name"),
-            Self::HostWildcard => f.write_str("a wildcard host is written *.example.com"),
-            Self::HostLabel => f.write_str("a host name cannot have an empty part between dots"),
-            Self::PathStart => f.write_str("a path must start with /"),
-            Self::PathQuery => f.write_str("a path pattern must not have a query; use query = { name = \"value\" }"),
-            Self::DoubleStar => f.write_str("** is only allowed at the end of a path, as in /v1/**"),
-            Self::StarAtEnd(path) => {
-                write!(f, "* matches one whole segment; write {path}/** for {path} and everything below it")
-            }
-            Self::Star(segment) => {
-                write!(
-                    f,
-                    "* matches one whole segment, as in /users/*/orders, and not a part of one, as in {segment:?}"
-                )
-            }
-            Self::EmptySegment => {
-                f.write_str("write a single /: it also matches repeated slashes in requests")
-            }
-            Self::PathCharacter => f.write_str(
-                "no request path can match: the pattern has a dot segment, an invalid % escape or a \
-                 character that must be escaped",
-            ),
-            Self::Regex(error) => error.fmt(f),
-            Self::RegexStart(text) => {
-                write!(f, "the whole path must match, and it begins with a slash: write \"~/.*{text}\"")
-            }
-        }
-    }
-}
-
-impl std::error::Error for PatternError {}
 
 /// Matches host names: `api.example.com` exactly, `*.example.com` for every name below it, at any
 /// depth (but not `example.com` itself), or `~` and a regular expression for the whole name.

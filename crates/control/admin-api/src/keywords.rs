@@ -1,23 +1,14 @@
 //! Enums of fixed keywords, and the error for an unknown one.
 
-use std::fmt;
-
 /// A keyword that the enum does not have.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unknown value {word:?}; valid values: {}", known.join(", "))]
 pub struct UnknownKeyword {
     /// The unknown word.
     pub word: String,
     /// The valid words.
     pub known: &'static [&'static str],
 }
-
-impl fmt::Display for UnknownKeyword {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "unknown value {:?}; valid values: {}", self.word, self.known.join(", "))
-    }
-}
-
-impl std::error::Error for UnknownKeyword {}
 
 /// An enum of keywords, with the same text in JSON, on the command line, in tables and in the API's
 /// description. The text is a `tt`, because a `literal` would reach the description wrapped, and be

@@ -25,7 +25,7 @@ use evenkeel_state::Registry;
 use evenkeel_types::SplitMix64;
 
 pub use active::MAX_PROBES;
-pub use checks::exec::run_program;
+pub use checks::exec::{ProgramError, run_program};
 pub use passive::SAMPLE_INTERVAL;
 pub use scheduler::RECOVERY_INTERVAL;
 

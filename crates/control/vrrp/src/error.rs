@@ -1,17 +1,20 @@
 //! Why a machine cannot take part in a virtual router.
 
-use std::{fmt, io};
+use std::io;
 
 use evenkeel_types::Reason;
 
 /// A fault, with its message.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum VrrpError {
     /// The interface is down, or has no carrier.
+    #[error("{0}")]
     InterfaceDown(String),
     /// The interface or its own address is missing.
+    #[error("{0}")]
     Missing(String),
     /// A system call has failed.
+    #[error("{0}")]
     System(String),
 }
 
@@ -31,13 +34,6 @@ impl VrrpError {
     /// Whether it ends with a change of the interface.
     pub(crate) fn is_interface_state(&self) -> bool {
         !matches!(self, Self::System(_))
-    }
-}
-
-impl fmt::Display for VrrpError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::InterfaceDown(message) | Self::Missing(message) | Self::System(message)) = self;
-        f.write_str(message)
     }
 }
 

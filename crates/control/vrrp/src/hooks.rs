@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::VirtualRouter;
+use evenkeel_config::{BoxError, VirtualRouter};
 use evenkeel_state::RouterRole;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -16,7 +16,7 @@ const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first pause before it is run again after a failure. It doubles, up to [`HOOK_TIMEOUT`].
 const HOOK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-type HookFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+type HookFuture = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
 type ConfigReceiver = watch::Receiver<Arc<VirtualRouter>>;
 
 /// Runs the operator's programs.
@@ -91,6 +91,7 @@ impl HookRunner {
         else {
             return Ok(());
         };
-        timeout(time, (self.run)(argv)).await.unwrap_or(Err(timeout_message))
+        let outcome = timeout(time, (self.run)(argv)).await.or(Err(timeout_message))?;
+        outcome.map_err(|error| error.to_string())
     }
 }

@@ -119,17 +119,24 @@ pub(crate) struct CommandEffects {
 }
 
 /// Why a runtime change was rejected. Nothing has changed then.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
     /// No pool of that name.
+    #[error("there is no pool {0:?}")]
     NoPool(String),
     /// The pool has no such target.
+    #[error("the pool has no target {0}")]
     NoTarget(TargetAddr),
     /// The pool has that target already.
+    #[error("the pool already has the target {0}")]
     TargetExists(TargetAddr),
     /// The pool is at its limit of targets.
+    #[error("the pool already has the maximum number of targets")]
     TooManyTargets,
     /// The target is listed by the pool's discovery source, which would add or change it again.
+    #[error(
+        "the target {0} was discovered; change it where it is listed, or drain or disable it here"
+    )]
     Discovered(TargetAddr),
 }
 
@@ -143,25 +150,6 @@ impl RegistryError {
         }
     }
 }
-
-impl std::fmt::Display for RegistryError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::NoPool(name) => write!(f, "there is no pool {name:?}"),
-            Self::NoTarget(address) => write!(f, "the pool has no target {address}"),
-            Self::TargetExists(address) => write!(f, "the pool already has the target {address}"),
-            Self::TooManyTargets => {
-                f.write_str("the pool already has the maximum number of targets")
-            }
-            Self::Discovered(address) => write!(
-                f,
-                "the target {address} was discovered; change it where it is listed, or drain or disable it here"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for RegistryError {}
 
 /// What is compiled from a listener's configuration alone, and so kept until that changes.
 #[derive(Debug, Clone)]

@@ -9,42 +9,29 @@ use std::sync::Arc;
 use crate::AgentId;
 
 /// Why an address is invalid. The message explains how to fix it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddrError {
     /// The address is empty.
+    #[error("the address is empty; write HOST:PORT or unix:/path")]
     Empty,
     /// There is no `:port` at the end.
+    #[error("the port is missing; write HOST:PORT, or [IPV6]:PORT")]
     PortMissing,
     /// The port is not a number from 1 to 65535. (To listen, 0 is also allowed: the kernel chooses
     /// a port.)
+    #[error("{0:?} is not a port; ports are 1 to 65535")]
     Port(String),
     /// The host is neither an address nor a valid DNS name.
+    #[error("{0:?} is neither an IP address nor a host name")]
     Host(String),
     /// After `unix:`, the path is missing, relative, or longer than the kernel accepts (107 bytes).
+    #[error("{0:?} is not a socket path; write unix:/absolute/path of at most 107 bytes")]
     UnixPath(String),
     /// An IPv6 address that is only valid on one interface, such as `fe80::1%eth0`, which is not
     /// supported.
+    #[error("link-local IPv6 addresses (fe80::1%eth0) are not supported; use a routable address")]
     Scope,
 }
-
-impl fmt::Display for AddrError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("the address is empty; write HOST:PORT or unix:/path"),
-            Self::PortMissing => f.write_str("the port is missing; write HOST:PORT, or [IPV6]:PORT"),
-            Self::Port(p) => write!(f, "{p:?} is not a port; ports are 1 to 65535"),
-            Self::Host(h) => write!(f, "{h:?} is neither an IP address nor a host name"),
-            Self::UnixPath(p) => {
-                write!(f, "{p:?} is not a socket path; write unix:/absolute/path of at most 107 bytes")
-            }
-            Self::Scope => f.write_str(
-                "link-local IPv6 addresses (fe80::1%eth0) are not supported; use a routable address",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for AddrError {}
 
 /// The kernel's `sun_path` has 108 bytes, including the final NUL.
 const MAX_UNIX_PATH_BYTES: usize = 107;

@@ -33,7 +33,7 @@ pub use name::{
     PoolName, RouteName, RouterName, TargetId, TargetName, Weight, WorkerId,
 };
 pub use random::SplitMix64;
-pub use reason::Reason;
+pub use reason::{Reason, UnknownReason};
 pub use regex::{CaptureGroups, MAX_REGEX_BYTES, Regex, RegexError};
 pub use text::{TextEncoding, TextError, decode_text, decode_text_lossy};
 pub use unsafe_chars::is_unsafe_char;

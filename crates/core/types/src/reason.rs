@@ -362,15 +362,16 @@ impl Reason {
     }
 }
 
+/// The text is not the name of a [`Reason`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("there is no such reason")]
+pub struct UnknownReason;
+
 impl std::str::FromStr for Reason {
-    type Err = &'static str;
+    type Err = UnknownReason;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::ALL
-            .iter()
-            .copied()
-            .find(|reason| reason.as_str() == text)
-            .ok_or("there is no such reason")
+        Self::ALL.iter().copied().find(|reason| reason.as_str() == text).ok_or(UnknownReason)
     }
 }
 

@@ -37,7 +37,8 @@ impl CaptureGroups {
 }
 
 /// Why a pattern is invalid.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("not a regular expression: {0}")]
 pub struct RegexError(String);
 
 impl Regex {
@@ -112,14 +113,6 @@ fn build(text: &str, ignore_case: bool) -> Result<regex::bytes::Regex, RegexErro
         RegexError(last.strip_prefix("error: ").unwrap_or(last).to_owned())
     })
 }
-
-impl fmt::Display for RegexError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "not a regular expression: {}", self.0)
-    }
-}
-
-impl std::error::Error for RegexError {}
 
 impl fmt::Display for Regex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -24,7 +24,7 @@ pub enum TextEncoding {
 
 /// Bytes that are not text, and the position of the first invalid one. It quotes no content, which
 /// may be a secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub struct TextError {
     /// The encoding that the first bytes indicate.
     pub encoding: TextEncoding,
@@ -99,8 +99,6 @@ impl fmt::Display for TextError {
         write!(f, "it is {what} text at line {line}, column {column}; save it as UTF-8")
     }
 }
-
-impl std::error::Error for TextError {}
 
 /// Yields `None` for an unpaired surrogate, and for a final odd byte.
 fn utf16_chars(bytes: &[u8], encoding: TextEncoding) -> impl Iterator<Item = Option<char>> {

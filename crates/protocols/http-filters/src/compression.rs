@@ -230,7 +230,8 @@ impl MediaRange {
 }
 
 /// The text is not a valid [`MediaRange`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this is not a media type: write it as \"text/html\", \"text/*\" or \"*+json\"")]
 pub struct MediaRangeError;
 
 impl FromStr for MediaRange {
@@ -257,14 +258,6 @@ impl fmt::Display for MediaRange {
         f.write_str(&self.0)
     }
 }
-
-impl fmt::Display for MediaRangeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("this is not a media type: write it as \"text/html\", \"text/*\" or \"*+json\"")
-    }
-}
-
-impl std::error::Error for MediaRangeError {}
 
 #[cfg(test)]
 mod tests;

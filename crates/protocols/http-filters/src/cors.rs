@@ -51,18 +51,9 @@ pub struct CorsOrigin {
 }
 
 /// The text is not a valid origin.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("an origin has a scheme and a host, and nothing after them: https://app.example.com")]
 pub struct OriginError;
-
-impl fmt::Display for OriginError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "an origin has a scheme and a host, and nothing after them: https://app.example.com",
-        )
-    }
-}
-
-impl std::error::Error for OriginError {}
 
 impl FromStr for CorsOrigin {
     type Err = OriginError;

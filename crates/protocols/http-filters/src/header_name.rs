@@ -1,34 +1,21 @@
 //! Names of header fields.
 
-use std::fmt;
-
 /// Why a header field cannot be changed by a rule. The message says what to do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FieldNameError {
     /// It is not a token.
+    #[error("a header name has only letters, digits and hyphens")]
     Invalid,
     /// It says where a message ends, or concerns one connection.
+    #[error("it is a hop-by-hop or framing header, which the proxy sets itself: remove the rule")]
     Framing,
     /// `host`, which has a key of its own.
+    #[error("write rewrite = {{ host = \"…\" }} instead")]
     Host,
     /// `forwarded`, by which loops are detected.
+    #[error("it is used to detect request loops: remove the rule")]
     Forwarded,
 }
-
-impl fmt::Display for FieldNameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Invalid => "a header name has only letters, digits and hyphens",
-            Self::Framing => {
-                "it is a hop-by-hop or framing header, which the proxy sets itself: remove the rule"
-            }
-            Self::Host => "write rewrite = { host = \"…\" } instead",
-            Self::Forwarded => "it is used to detect request loops: remove the rule",
-        })
-    }
-}
-
-impl std::error::Error for FieldNameError {}
 
 /// The name of a field in lower case.
 ///

@@ -72,27 +72,25 @@ pub trait TemplateValues {
 }
 
 /// Why a template was rejected. The message says what to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     /// There is no such variable.
+    #[error("{{{0}}} is not a variable")]
     Unknown(String),
     /// A `{` without its `}`, or the reverse.
+    #[error("a brace is unmatched")]
     Brace,
     /// A variable in the manner of another program, such as `$host`, or a group that no regular
     /// expression has.
+    #[error(fmt = describe_dollar)]
     Dollar(String),
 }
 
-impl fmt::Display for TemplateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown(name) => write!(f, "{{{name}}} is not a variable"),
-            Self::Brace => f.write_str("a brace is unmatched"),
-            Self::Dollar(name) if name.starts_with(|c: char| c.is_ascii_digit()) => {
-                write!(f, "there is no group ${name}")
-            }
-            Self::Dollar(name) => write!(f, "${name} is not a variable"),
-        }
+fn describe_dollar(name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if name.starts_with(|c: char| c.is_ascii_digit()) {
+        write!(f, "there is no group ${name}")
+    } else {
+        write!(f, "${name} is not a variable")
     }
 }
 
@@ -112,8 +110,6 @@ impl TemplateError {
         }
     }
 }
-
-impl std::error::Error for TemplateError {}
 
 impl Template {
     /// One variable by itself.

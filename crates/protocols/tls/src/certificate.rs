@@ -2,7 +2,6 @@
 
 mod chain;
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
@@ -43,52 +42,42 @@ pub struct ExpiringIssuer {
 }
 
 /// Why a certificate cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateLoadError {
     /// The file with the certificates is not valid PEM.
+    #[error(transparent)]
     Pem(PemError),
     /// The file with the private key is not valid PEM.
+    #[error(transparent)]
     KeyPem(PemError),
     /// The text has no certificate.
+    #[error("it contains no certificate (no `BEGIN CERTIFICATE` line)")]
     NoCertificate,
     /// The text has no private key.
+    #[error("it contains no private key (no `BEGIN … PRIVATE KEY` line)")]
     NoKey,
     /// The private key is encrypted with a passphrase.
+    #[error("its private key has a passphrase; remove it (openssl pkey -in OLD -out NEW)")]
     EncryptedKey,
     /// The certificate is malformed.
+    #[error("its certificate is damaged")]
     BadCertificate,
     /// The private key is malformed or of an unsupported type.
+    #[error("its private key is damaged, or neither RSA, ECDSA (P-256, P-384, P-521) nor Ed25519")]
     BadKey,
     /// The private key is an RSA key that is too short.
+    #[error("its RSA key has fewer than 2048 bits; create a longer one")]
     WeakKey,
     /// The private key belongs to another certificate.
+    #[error("the private key belongs to another certificate")]
     KeyMismatch,
     /// It names no host.
+    #[error("its certificate has no host name")]
     NoName,
     /// Its OCSP response cannot be used.
+    #[error(transparent)]
     Ocsp(OcspError),
 }
-
-impl fmt::Display for CertificateLoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Pem(error) | Self::KeyPem(error) => return error.fmt(f),
-            Self::NoCertificate => "it contains no certificate (no `BEGIN CERTIFICATE` line)",
-            Self::NoKey => "it contains no private key (no `BEGIN … PRIVATE KEY` line)",
-            Self::EncryptedKey => {
-                "its private key has a passphrase; remove it (openssl pkey -in OLD -out NEW)"
-            }
-            Self::BadCertificate => "its certificate is damaged",
-            Self::BadKey => "its private key is damaged, or neither RSA, ECDSA (P-256, P-384, P-521) nor Ed25519",
-            Self::WeakKey => "its RSA key has fewer than 2048 bits; create a longer one",
-            Self::KeyMismatch => "the private key belongs to another certificate",
-            Self::NoName => "its certificate has no host name",
-            Self::Ocsp(error) => return error.fmt(f),
-        })
-    }
-}
-
-impl std::error::Error for CertificateLoadError {}
 
 impl CertificateLoadError {
     /// Whether the fault is in the file with the private key.

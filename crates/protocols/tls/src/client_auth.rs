@@ -2,7 +2,7 @@
 
 mod verifier;
 
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::sync::Arc;
 
 use data_encoding::{BASE64, HEXLOWER};
@@ -35,32 +35,24 @@ pub struct ClientCa {
 }
 
 /// Why these files cannot be used to verify clients.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientCaError {
     /// The file with the authorities is not valid PEM.
+    #[error(transparent)]
     Pem(PemError),
     /// A file with revocation lists is not valid PEM.
+    #[error(transparent)]
     CrlPem(PemError),
     /// There is no certificate.
+    #[error("it contains no certificate (no `BEGIN CERTIFICATE` line)")]
     NoCertificate,
     /// A certificate is malformed.
+    #[error("a certificate in it is damaged")]
     BadCertificate,
     /// There is no revocation list, or it is malformed.
+    #[error("it contains no valid revocation list (`BEGIN X509 CRL`)")]
     BadCrl,
 }
-
-impl fmt::Display for ClientCaError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Pem(error) | Self::CrlPem(error) => return error.fmt(f),
-            Self::NoCertificate => "it contains no certificate (no `BEGIN CERTIFICATE` line)",
-            Self::BadCertificate => "a certificate in it is damaged",
-            Self::BadCrl => "it contains no valid revocation list (`BEGIN X509 CRL`)",
-        })
-    }
-}
-
-impl std::error::Error for ClientCaError {}
 
 impl ClientCa {
     /// `authorities` is PEM text; `lists` are revocation lists, each as PEM text or in DER form. If

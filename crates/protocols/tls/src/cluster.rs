@@ -45,6 +45,23 @@ pub struct ClusterKeys {
     pub server: Arc<ServerConfig>,
 }
 
+/// Why nodes cannot authenticate each other with a certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeCertificateError {
+    /// The name that the nodes share is invalid.
+    #[error("{0:?} is not a host name")]
+    Name(String),
+    /// The chain is empty.
+    #[error("there is no certificate")]
+    NoCertificate,
+    /// The certificate fails the check that other nodes make.
+    #[error("{}", describe_server_error(.0).1)]
+    Rejected(#[source] Error),
+    /// The cryptography provider lacks TLS 1.3.
+    #[error("TLS 1.3 is not available")]
+    NoTls13,
+}
+
 impl ClusterKeys {
     /// Uses the secret `own`, and also accepts nodes that use `other`. `None` if the cryptographic
     /// library fails.
@@ -69,18 +86,19 @@ impl ClusterKeys {
         own: &Certificate,
         authorities: Arc<TrustStore>,
         name: &str,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, NodeCertificateError> {
         let name = ServerName::try_from(name.to_owned())
-            .map_err(|_| format!("{name:?} is not a host name"))?;
+            .map_err(|_| NodeCertificateError::Name(name.to_owned()))?;
         let verifier = NodeVerifier::Certificates(authorities, name);
-        let (leaf, chain) = own.key.cert.split_first().ok_or("there is no certificate")?;
+        let (leaf, chain) =
+            own.key.cert.split_first().ok_or(NodeCertificateError::NoCertificate)?;
         let middle = Duration::from_secs(own.not_before().midpoint(own.not_after()).unsigned_abs());
         verifier
             .check(leaf, chain, UnixTime::since_unix_epoch(middle))
-            .map_err(|error| describe_server_error(&error).1)?;
+            .map_err(NodeCertificateError::Rejected)?;
         let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)));
         Self::build(&own.key, verifier, resolver.clone(), resolver)
-            .ok_or_else(|| "TLS 1.3 is not available".to_owned())
+            .ok_or(NodeCertificateError::NoTls13)
     }
 
     fn build(

@@ -32,7 +32,7 @@ pub use client_auth::{ClientCa, ClientCaError, ClientIdentity, client_cert, is_s
 pub use client_hello::{
     ClientHelloPeek, is_partial_hello, lacks_common_group, peek_hello, sni_host,
 };
-pub use cluster::ClusterKeys;
+pub use cluster::{ClusterKeys, NodeCertificateError};
 pub use deferred::DeferredVerifier;
 pub use ja4::{Ja4, ja4};
 pub use ocsp::OcspError;
@@ -41,6 +41,6 @@ pub use provider::{fallback_server_provider, server_provider};
 pub use resolver::CertificateResolver;
 pub use sni_port::{SniPort, hide_sni_port};
 pub use tickets::TicketKeys;
-pub use token::{SignedToken, TokenKey};
+pub use token::{InvalidTokenKey, SignedToken, TokenKey};
 pub use trust_store::TrustStore;
 pub use verify::{describe_client_error, describe_server_error};

@@ -1,33 +1,24 @@
 //! OCSP responses (RFC 6960): checks whether one can be sent along with a certificate. Its
 //! signature is for the client to check.
 
-use std::fmt;
-
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
 
 /// Why a response cannot be used.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OcspError {
     /// It is malformed, or reports an error.
+    #[error("it is not a successful OCSP response")]
     Malformed,
     /// It is for another certificate.
+    #[error("the OCSP response is for another certificate")]
     WrongCertificate,
     /// The certificate is revoked, or unknown to its issuer.
+    #[error("the OCSP response says that the certificate is not good")]
     NotGood,
     /// It has expired, or is not valid yet.
+    #[error("the OCSP response is out of date")]
     OutOfDate,
-}
-
-impl fmt::Display for OcspError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Malformed => "it is not a successful OCSP response",
-            Self::WrongCertificate => "the OCSP response is for another certificate",
-            Self::NotGood => "the OCSP response says that the certificate is not good",
-            Self::OutOfDate => "the OCSP response is out of date",
-        })
-    }
 }
 
 const INTEGER: u8 = 0x02;

@@ -9,7 +9,6 @@ pub(crate) mod public_key;
 pub(crate) mod write;
 
 use std::borrow::Cow;
-use std::fmt;
 
 use data_encoding::BASE64_NOPAD;
 use evenkeel_types::{TextEncoding, decode_text, decode_text_lossy};
@@ -22,7 +21,8 @@ const MAX_LABEL_BYTES: usize = 40;
 pub(crate) const MAX_NOTES: usize = 10;
 
 /// Why a file cannot be read as PEM. It quotes no content except labels.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct PemError(String);
 
 /// What a block contains, according to its label.
@@ -202,14 +202,6 @@ impl Block {
         PemError(format!("`BEGIN {}` in line {} {what}", self.label, self.line))
     }
 }
-
-impl fmt::Display for PemError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for PemError {}
 
 /// Word processors and mail programs replace runs of hyphens with dashes.
 fn is_dash(c: char) -> bool {

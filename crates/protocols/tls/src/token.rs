@@ -47,12 +47,17 @@ impl TokenKey {
     }
 }
 
+/// The text is not a printed [`TokenKey`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this is not a valid key")]
+pub struct InvalidTokenKey;
+
 impl std::str::FromStr for TokenKey {
-    type Err = &'static str;
+    type Err = InvalidTokenKey;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let bytes = BASE64URL_NOPAD.decode(text.as_bytes()).unwrap_or_default();
-        bytes.try_into().map(Self).map_err(|_| "this is not a valid key")
+        bytes.try_into().map(Self).map_err(|_| InvalidTokenKey)
     }
 }
 

@@ -139,7 +139,7 @@ fn alternative_names(certificate: &X509Certificate<'_>) -> Vec<String> {
 }
 
 /// No trusted authority issued the certificate.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 struct UnknownIssuerError {
     issuer: String,
     is_self_signed: bool,
@@ -153,8 +153,6 @@ impl fmt::Display for UnknownIssuerError {
         write!(f, "its certificate has an unknown issuer: {}", self.issuer)
     }
 }
-
-impl std::error::Error for UnknownIssuerError {}
 
 /// Accepts any certificate.
 #[derive(Debug)]

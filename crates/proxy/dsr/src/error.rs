@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// Why packets cannot be forwarded. Displayed as one line.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct DsrError {
     /// What is wrong.
     pub what: String,
@@ -42,5 +42,3 @@ impl fmt::Display for DsrError {
         }
     }
 }
-
-impl std::error::Error for DsrError {}

@@ -17,7 +17,7 @@ pub enum StartError {
     /// The admin API cannot listen.
     Admin(BindError),
     /// The cluster cannot be joined; says why, and what to do.
-    Cluster(String),
+    Cluster(evenkeel_cluster::JoinError),
     /// The pid file cannot be written.
     PidFile {
         /// Its path.

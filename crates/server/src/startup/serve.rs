@@ -161,7 +161,9 @@ async fn start(config: Config, options: Options) -> Result<RunningServer, StartE
     ));
     tokio::spawn(discovery.run());
     tokio::spawn(sources.run());
-    let programs = HookRunner { run: |words| Box::pin(evenkeel_health_check::run_program(words)) };
+    let programs = HookRunner {
+        run: |words| Box::pin(async { Ok(evenkeel_health_check::run_program(words).await?) }),
+    };
     let routers =
         tokio::spawn(evenkeel_vrrp::run(Arc::clone(&balancer.registry), programs, took_over));
     watch_configuration(&balancer).await;

@@ -14,7 +14,7 @@ use evenkeel_tunnel_io::upgraded_stream;
 use evenkeel_tunnel_transport::{FEATURES_HEADER, FORWARD_PATH, FlowAddrs, HALF_CLOSE_FEATURE};
 use evenkeel_types::Reason;
 
-use crate::handshake::{Handshake, UpgradedConnection};
+use crate::handshake::{Handshake, UpgradeError, UpgradedConnection};
 use crate::remote::RemoteEndpoint;
 
 /// The shortest time between two connections for datagrams, however many of those arrive.
@@ -26,7 +26,7 @@ const CLIENTS_PER_GENERATION: usize = 65_536;
 ///
 /// # Errors
 /// What went wrong, for an operator to read.
-pub async fn dial(remote: &RemoteEndpoint, buffers: &BufferPool) -> Result<Stream, String> {
+pub async fn dial(remote: &RemoteEndpoint, buffers: &BufferPool) -> Result<Stream, UpgradeError> {
     let mut fields = Vec::new();
     write_field(&mut fields, FEATURES_HEADER, HALF_CLOSE_FEATURE);
     let handshake = Handshake {
@@ -55,7 +55,7 @@ pub async fn forward_connections(listener: Listener, remote: RemoteEndpoint, rep
         rt::spawn_local(async move {
             match dial(&remote, &buffers).await {
                 Ok(stream) => relay_unlimited(&client, &stream, &buffers).await,
-                Err(what) => report(&what),
+                Err(error) => report(&error.to_string()),
             }
         });
     }
@@ -74,7 +74,7 @@ pub async fn forward_datagrams(socket: DatagramListener, remote: RemoteEndpoint,
             rt::sleep(when.saturating_duration_since(Instant::now())).await;
             dial(&remote, &pool)
                 .await
-                .inspect_err(|what| report(what))
+                .inspect_err(|error| report(&error.to_string()))
                 .map_err(|_| Reason::ConnectFailed.into())
         };
         DatagramStream::new(Box::pin(dialling), &buffers)

@@ -1,4 +1,4 @@
-//! Connects to a balancer and performs the HTTP upgrade. Errors are messages for an operator.
+//! Connects to a balancer and performs the HTTP upgrade.
 
 use std::future::poll_fn;
 use std::io;
@@ -58,18 +58,24 @@ pub(crate) struct Handshake<'h> {
     pub(crate) buffers: &'h BufferPool,
 }
 
-enum UpgradeError {
+/// Why a connection to a balancer was not upgraded. The messages are for an operator.
+#[derive(Debug, thiserror::Error)]
+pub enum UpgradeError {
     /// The server may not support this upgrade protocol.
+    #[error("{0}")]
     MaybeUnsupported(String),
     /// A balancer does not know the path.
+    #[error("{0}")]
     WrongPath(String),
+    /// The balancer cannot be reached, or has rejected the request.
+    #[error("{0}")]
     Fatal(String),
 }
 
 impl Handshake<'_> {
     /// Upgrades the connection. The path prefix belongs to the configured address, and a node's own
     /// address may or may not be behind the same kind of proxy, so both forms are tried there.
-    pub(crate) async fn perform(&self) -> Result<UpgradedConnection, String> {
+    pub(crate) async fn perform(&self) -> Result<UpgradedConnection, UpgradeError> {
         self.perform_reporting(|| {}).await
     }
 
@@ -78,8 +84,8 @@ impl Handshake<'_> {
     pub(crate) async fn perform_reporting(
         &self,
         on_connect: impl Fn(),
-    ) -> Result<UpgradedConnection, String> {
-        use UpgradeError::{Fatal, MaybeUnsupported, WrongPath};
+    ) -> Result<UpgradedConnection, UpgradeError> {
+        use UpgradeError::{MaybeUnsupported, WrongPath};
         let RemoteEndpoint { address, path_prefix, .. } = self.remote;
         let prefix = path_prefix.as_str();
         let (likely, other) = match self.address {
@@ -87,13 +93,12 @@ impl Handshake<'_> {
             own if port_of(own) == port_of(address) => (prefix, Some("")),
             _ => ("", Some(prefix)),
         };
-        let upgraded = match (self.negotiate(likely, &on_connect).await, other) {
+        match (self.negotiate(likely, &on_connect).await, other) {
             (Err(MaybeUnsupported(_) | WrongPath(_)), Some(other)) => {
                 self.negotiate(other, &on_connect).await
             }
             (upgraded, _) => upgraded,
-        };
-        upgraded.map_err(|(MaybeUnsupported(what) | WrongPath(what) | Fatal(what))| what)
+        }
     }
 
     /// An agent upgrades without framing if possible, and otherwise to a WebSocket, which Piko

@@ -19,6 +19,7 @@ mod uplink;
 mod watchdog;
 
 pub use forward::{dial, forward_connections, forward_datagrams};
+pub use handshake::UpgradeError;
 pub use remote::{HttpProxy, RemoteEndpoint};
 pub use resume_table::ResumeTable;
 pub use token::AgentToken;

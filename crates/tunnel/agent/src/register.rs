@@ -71,7 +71,8 @@ pub(crate) async fn register(
     let sent_token = remote.token.current();
     let handshake = Handshake { remote, address, path: AGENT_PATH, fields: &fields, buffers };
     let on_connect = || via.is_connected.iter().for_each(|is_connected| is_connected.set(true));
-    let upgraded = handshake.perform_reporting(on_connect).await?;
+    let upgraded =
+        handshake.perform_reporting(on_connect).await.map_err(|error| error.to_string())?;
     let limits = if upgraded.is_clustered { MuxLimits::of_cluster() } else { MuxLimits::default() };
     Ok(RegisteredTunnel {
         tunnel: Tunnel::new(Role::Client, MuxLimits { accepted: MAX_STREAMS, ..limits }),

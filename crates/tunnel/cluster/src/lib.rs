@@ -19,6 +19,7 @@
 
 mod admission;
 mod directory;
+mod error;
 mod gossip;
 mod liveness;
 mod membership;
@@ -34,5 +35,6 @@ mod transport;
 mod usage;
 
 #[doc(hidden)]
+pub use error::JoinError;
 pub use gossip::validate::validate;
 pub use start::{Cluster, ClusterDeps};

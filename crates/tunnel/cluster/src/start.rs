@@ -9,12 +9,13 @@ use std::{fmt, io};
 use evenkeel_config::Cluster as ClusterConfig;
 use evenkeel_net::{AcceptQueue, BoundSocket};
 use evenkeel_state::{Registry, uptime};
-use evenkeel_types::{BindAddr, NodeId, Reason};
+use evenkeel_types::{BindAddr, NodeId};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::error::JoinError;
 use crate::gossip::engine::{Gossip, GossipIncident, Packet};
 use crate::membership::{NodeIdentity, NodePhase};
 use crate::migration::scheduler::ClusterView;
@@ -61,25 +62,24 @@ impl Cluster {
     /// none was found.
     ///
     /// # Errors
-    /// What has failed and what to do, in one line.
+    /// See [`JoinError`].
     pub async fn join(
         registry: Arc<Registry>,
         settings: &ClusterConfig,
         deps: ClusterDeps,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, JoinError> {
         let (socket, bound) = bind(&settings.bind, deps.takes_over)?;
         let mut seeds = SeedResolver::default();
         let addresses = seeds.resolve(&registry).await;
         let address = settings
             .advertise
             .or_else(|| Some(SocketAddr::new(own_ip(bound.ip(), &addresses)?, bound.port())));
-        let address = address
-            .ok_or("the address of this machine is not known; set `advertise` in [cluster]")?;
+        let address = address.ok_or(JoinError::UnknownAddress)?;
         let name = settings
             .node
             .clone()
             .or_else(|| evenkeel_net::host_name()?.parse().ok())
-            .ok_or("the host name cannot name a node; set `node` in [cluster]")?;
+            .ok_or(JoinError::InvalidHostName)?;
         let identity =
             NodeIdentity { id: NodeId(RandomState::new().hash_one(&name)), name, address };
 
@@ -93,7 +93,7 @@ impl Cluster {
             move |incident: GossipIncident| reporter.report_incident(address, incident);
         let gossip = Gossip::start(&identity, send, for_gossip, on_incident)
             .await
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| JoinError::Gossip(error.into()))?;
 
         let phase = watch::Sender::new(NodePhase::Joining);
         let addresses = watch::Sender::new(addresses);
@@ -119,8 +119,7 @@ impl Cluster {
             // Until this process listens, its own address leads to the old process.
             find_others(&mut local, settings, Some(address)).await?;
         }
-        let listener =
-            listen(socket).map_err(|error| format!("cannot listen on {bound}: {error}"))?;
+        let listener = listen(socket).map_err(|error| JoinError::Listen(bound, error))?;
         let port = tasks.spawn(transport.listen(listener, deps.accept_link));
         let view = find_others(&mut local, settings, None).await?;
         tasks.spawn(local.run(view));
@@ -173,7 +172,7 @@ async fn find_others(
     local: &mut LocalNode<Gossip>,
     settings: &ClusterConfig,
     old_process: Option<SocketAddr>,
-) -> Result<ClusterView, String> {
+) -> Result<ClusterView, JoinError> {
     let begun = Instant::now();
     // Even if no seed responds, this node may be a seed itself. After its restart, the others
     // contact it within a second or two.
@@ -181,20 +180,13 @@ async fn find_others(
     loop {
         let view = local.refresh(settings).await;
         if let Some(other) = local.name_conflict() {
-            let name = &view.directory.own.name;
-            return Err(format!(
-                "the node at {other} is called {name}, too ({}); set `node` in [cluster]",
-                Reason::NodeNameTaken
-            ));
+            return Err(JoinError::NameTaken(other, view.directory.own.name.clone()));
         }
         let may_find_others = local.contact_seeds(old_process) || may_be_called;
         let is_alone = view.directory.others.is_empty();
         if is_alone && settings.require_join {
             if begun.elapsed() > REQUIRED_JOIN_TIMEOUT {
-                return Err(
-                    "no other node has responded within a minute; check `join` and `key` in [cluster]"
-                        .to_owned(),
-                );
+                return Err(JoinError::Alone);
             }
         } else if begun.elapsed() > JOIN_TIMEOUT
             || !(local.failure_detector.has_candidates() || is_alone && may_find_others)
@@ -205,14 +197,13 @@ async fn find_others(
     }
 }
 
-fn bind(address: &BindAddr, is_shared: bool) -> Result<(BoundSocket, SocketAddr), String> {
+fn bind(address: &BindAddr, is_shared: bool) -> Result<(BoundSocket, SocketAddr), JoinError> {
     let bound = evenkeel_net::bind(evenkeel_net::Transport::Stream, address, 1, is_shared, false);
-    let (mut sockets, bound) =
-        bound.map_err(|error| format!("{error}; change `bind` in [cluster]"))?;
+    let (mut sockets, bound) = bound.map_err(JoinError::Bind)?;
     sockets
         .pop()
         .zip(reachable_addr(&bound, IpAddr::from([0; 4])))
-        .ok_or_else(|| format!("{address} is not a TCP address"))
+        .ok_or_else(|| JoinError::NotTcp(address.clone()))
 }
 
 fn listen(socket: BoundSocket) -> io::Result<TcpListener> {
@@ -271,7 +262,7 @@ mod tests {
     }
 
     /// The result and duration of starting a node that finds no others.
-    async fn start_alone(lines: &str) -> (Result<(), String>, Duration) {
+    async fn start_alone(lines: &str) -> (Result<(), JoinError>, Duration) {
         let text = format!(
             "[listener.web]\nbind = ':80'\nprotocol = 'http'\npool = 'app'\n[pool.app]\ndiscover.agents = 'shop'\n\
              [cluster]\nnode = 'n0'\nbind = '127.0.0.1:0'\nkey.env = 'KEY'\n{lines}"
@@ -300,7 +291,7 @@ mod tests {
         );
         let (end, took) = start_alone("join = '127.0.0.1:1'\nrequire_join = true").await;
         assert!(
-            end.unwrap_err().contains("no other node has responded")
+            end.unwrap_err().to_string().contains("no other node has responded")
                 && took >= REQUIRED_JOIN_TIMEOUT,
             "{took:?}"
         );

@@ -17,6 +17,17 @@ use crate::error::ProbeError;
 /// How much of the program's output is kept for the error message. The rest is read and discarded.
 const MAX_OUTPUT_BYTES: usize = 512;
 
+/// Why a program has not succeeded.
+#[derive(Debug, thiserror::Error)]
+pub enum ProgramError {
+    /// It cannot be run, or has failed. The message has the first line of its output.
+    #[error("{0}")]
+    Failed(String),
+    /// This process lacks descriptors, processes or memory.
+    #[error("no process can be started")]
+    NoResources,
+}
+
 /// Kills a program and everything that it started, unless it has ended.
 struct ProcessGroupGuard(Option<Pid>);
 
@@ -39,11 +50,13 @@ pub(crate) async fn run(command: &[String], target: &Destination) -> Result<(), 
 /// that it started.
 ///
 /// # Errors
-/// Why the program failed, with the first line of its output.
-pub async fn run_program(words: Vec<String>) -> Result<(), String> {
+/// See [`ProgramError`].
+pub async fn run_program(words: Vec<String>) -> Result<(), ProgramError> {
     execute(&words).await.map_err(|error| match error {
-        ProbeError::Target { reason, detail } => detail.unwrap_or_else(|| reason.to_string()),
-        ProbeError::Local => "no process can be started".to_owned(),
+        ProbeError::Target { reason, detail } => {
+            ProgramError::Failed(detail.unwrap_or_else(|| reason.to_string()))
+        }
+        ProbeError::Local => ProgramError::NoResources,
     })
 }
 

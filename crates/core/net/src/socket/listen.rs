@@ -26,7 +26,7 @@ use crate::stream::byte_stream::Stream;
 use crate::{datagram, fd_reserve, rt, socket::connected, sys};
 
 /// Why it is impossible to listen on an address.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub struct BindError {
     /// The requested address.
     pub address: BindAddr,
@@ -55,8 +55,6 @@ impl fmt::Display for BindError {
         write!(f, "cannot listen on {}: {cause}; {remedy}", self.address)
     }
 }
-
-impl std::error::Error for BindError {}
 
 /// A socket that is bound, but not yet served by a worker.
 #[derive(Debug)]

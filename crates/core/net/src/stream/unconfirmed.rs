@@ -10,7 +10,8 @@ use crate::stream::byte_stream::Stream;
 use crate::stream::transport::{StreamTransport, VirtualStream};
 
 /// The read error of such a stream if its tunnel stays silent. What was written may have arrived.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the tunnel does not respond")]
 pub enum Unconfirmed {
     /// The agent did not respond within the connect timeout.
     TimedOut,
@@ -24,14 +25,6 @@ impl Unconfirmed {
         error.get_ref()?.downcast_ref().copied()
     }
 }
-
-impl fmt::Display for Unconfirmed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the tunnel does not respond")
-    }
-}
-
-impl std::error::Error for Unconfirmed {}
 
 type Confirmation = Pin<Box<dyn Future<Output = Result<(), Unconfirmed>>>>;
 
