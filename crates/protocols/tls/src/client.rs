@@ -5,16 +5,14 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 
 use crate::certificate::{Certificate, CertificateLoadError};
-use crate::deferred::DeferredVerifier;
 use crate::provider::PROVIDER;
 use crate::trust_store::TrustStore;
-use crate::verify::{AcceptAnyVerifier, TrustStoreVerifier};
+use crate::verify::{ServerVerifier, Trust};
 
 /// How many sessions to keep per server: as many as a burst of new connections may want to resume.
 const MAX_CACHED_SESSIONS: usize = 8;
@@ -40,7 +38,7 @@ pub struct TlsClient {
     digest: u64,
     /// The configuration without session resumption.
     config: Arc<ClientConfig>,
-    verifier: Arc<dyn ServerCertVerifier>,
+    verifier: Arc<ServerVerifier>,
 }
 
 /// Equal if they behave the same towards every server.
@@ -56,16 +54,17 @@ impl TlsClient {
     /// # Errors
     /// If there are no trusted authorities.
     pub fn new(settings: ClientTlsConfig) -> Result<Self, CertificateLoadError> {
-        let verifier: Arc<dyn ServerCertVerifier> = match &settings.authorities {
-            None => Arc::new(AcceptAnyVerifier),
+        let trust = match &settings.authorities {
+            None => None,
             Some(authorities) => {
                 let roots = Arc::clone(authorities.roots());
                 let provider = Arc::clone(&PROVIDER);
                 let chains = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
                 let chains = chains.map_err(|_| CertificateLoadError::NoCertificate)?;
-                Arc::new(TrustStoreVerifier { authorities: Arc::clone(authorities), chains })
+                Some(Trust { authorities: Arc::clone(authorities), chains })
             }
         };
+        let verifier = Arc::new(ServerVerifier::new(trust));
         let versions: &[_] = if settings.allow_tls12 {
             &[&rustls::version::TLS13, &rustls::version::TLS12]
         } else {
@@ -74,7 +73,7 @@ impl TlsClient {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER));
         let builder =
             builder.with_protocol_versions(versions).map_err(|_| CertificateLoadError::BadKey)?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::clone(&verifier));
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier.clone());
         let mut config = match &settings.certificate {
             Some(own) => builder
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)))),
@@ -108,9 +107,9 @@ impl TlsClient {
     }
 
     /// Like `connector` for one handshake, which succeeds even if the certificate is not trusted.
-    /// The caller must check [`DeferredVerifier::failure`] before it sends a secret.
-    pub fn deferring(&self, connector: &TlsConnector) -> (TlsConnector, Arc<DeferredVerifier>) {
-        let verifier = Arc::new(DeferredVerifier::new(Arc::clone(&self.verifier)));
+    /// The caller must check [`ServerVerifier::failure`] before it sends a secret.
+    pub fn deferring(&self, connector: &TlsConnector) -> (TlsConnector, Arc<ServerVerifier>) {
+        let verifier = Arc::new(self.verifier.deferring());
         let mut config = ClientConfig::clone(&self.config);
         config.dangerous().set_certificate_verifier(Arc::clone(&verifier) as _);
         let config = Arc::new(config);

@@ -12,7 +12,6 @@ mod client;
 mod client_auth;
 mod client_hello;
 mod cluster;
-mod deferred;
 mod ja4;
 mod key_exchange;
 mod ocsp;
@@ -33,7 +32,6 @@ pub use client_hello::{
     ClientHelloPeek, is_partial_hello, lacks_common_group, peek_hello, sni_host,
 };
 pub use cluster::{ClusterKeys, NodeCertificateError};
-pub use deferred::DeferredVerifier;
 pub use ja4::{Ja4, ja4};
 pub use ocsp::OcspError;
 pub use pem::{PemError, PemFile, PemKind, pem_text};
@@ -43,4 +41,4 @@ pub use sni_port::{SniPort, hide_sni_port};
 pub use tickets::TicketKeys;
 pub use token::{InvalidTokenKey, SignedToken, TokenKey};
 pub use trust_store::TrustStore;
-pub use verify::{describe_client_error, describe_server_error};
+pub use verify::{ServerVerifier, describe_client_error, describe_server_error};

@@ -1,7 +1,7 @@
 //! Verifies a server's identity, and explains why it failed.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use evenkeel_types::Reason;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -25,14 +25,47 @@ const MAX_SHOWN_NAMES: usize = 5;
 /// How many characters of each to show, since the server chooses them.
 const MAX_NAME_CHARS: usize = 100;
 
-/// Trusts certificates issued by the authorities, and those listed among them.
+/// Verifies the certificate and the handshake signatures of a server.
 #[derive(Debug)]
-pub(crate) struct TrustStoreVerifier {
+pub struct ServerVerifier {
+    /// `None` accepts any server.
+    trust: Option<Trust>,
+    /// If present, it gets the first error, and the handshake continues.
+    deferred: Option<OnceLock<Error>>,
+}
+
+/// Trusts certificates issued by the authorities, and those listed among them.
+#[derive(Debug, Clone)]
+pub(crate) struct Trust {
     pub(crate) authorities: Arc<TrustStore>,
     pub(crate) chains: Arc<WebPkiServerVerifier>,
 }
 
-impl ServerCertVerifier for TrustStoreVerifier {
+impl ServerVerifier {
+    pub(crate) fn new(trust: Option<Trust>) -> Self {
+        Self { trust, deferred: None }
+    }
+
+    /// A verifier for one handshake that records a failure instead of aborting, for servers that
+    /// penalize clients for aborted handshakes.
+    pub(crate) fn deferring(&self) -> Self {
+        Self { trust: self.trust.clone(), deferred: Some(OnceLock::new()) }
+    }
+
+    /// The failure that a deferring verifier has recorded, as from [`describe_server_error`].
+    pub fn failure(&self) -> Option<(Reason, String)> {
+        self.deferred.as_ref()?.get().map(describe_server_error)
+    }
+
+    fn check<T>(&self, verify: impl FnOnce(&Trust) -> Result<T, Error>) -> Result<(), Error> {
+        let Some(Err(error)) = self.trust.as_ref().map(verify) else { return Ok(()) };
+        let Some(deferred) = &self.deferred else { return Err(error) };
+        let _ = deferred.set(error);
+        Ok(())
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -41,14 +74,17 @@ impl ServerCertVerifier for TrustStoreVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = if self.authorities.contains(leaf) {
-            // A self-signed certificate for a single server is often marked as an authority, and no
-            // chain may end in such a certificate.
-            verify_listed(leaf, name, now)
-        } else {
-            self.chains.verify_server_cert(leaf, chain, name, ocsp, now)
-        };
-        verified.map_err(|error| add_details(error, leaf))
+        self.check(|trust| {
+            let verified = if trust.authorities.contains(leaf) {
+                // A self-signed certificate for a single server is often marked as an authority,
+                // and no chain may end in such a certificate.
+                verify_listed(leaf, name, now)
+            } else {
+                trust.chains.verify_server_cert(leaf, chain, name, ocsp, now)
+            };
+            verified.map_err(|error| add_details(error, leaf))
+        })?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -57,7 +93,8 @@ impl ServerCertVerifier for TrustStoreVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, leaf, signed)
+        self.check(|trust| trust.chains.verify_tls12_signature(message, leaf, signed))?;
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
@@ -66,11 +103,12 @@ impl ServerCertVerifier for TrustStoreVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, leaf, signed)
+        self.check(|trust| trust.chains.verify_tls13_signature(message, leaf, signed))?;
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        PROVIDER.signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -151,45 +189,6 @@ impl fmt::Display for UnknownIssuerError {
             return f.write_str("its certificate is self-signed, and not among the trusted ones");
         }
         write!(f, "its certificate has an unknown issuer: {}", self.issuer)
-    }
-}
-
-/// Accepts any certificate.
-#[derive(Debug)]
-pub(crate) struct AcceptAnyVerifier;
-
-impl ServerCertVerifier for AcceptAnyVerifier {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        PROVIDER.signature_verification_algorithms.supported_schemes()
     }
 }
 
