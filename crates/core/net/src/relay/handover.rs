@@ -90,21 +90,26 @@ impl<'s> Relay<'s> {
         mut progress: impl FnMut(),
         describe: impl FnOnce() -> HandoverRecord,
     ) -> Reason {
-        if self.is_movable() {
-            let mut wait = PermitWait { drain: drain.clone().watch(), acquiring: None };
-            let waiting = poll_fn(|cx| wait.poll(cx));
+        let permit_wait = || PermitWait { drain: drain.clone().watch(), acquiring: None };
+        let mut wait = self.is_movable().then(permit_wait);
+        let mut describe = Some(describe);
+        // One call of `run` serves both rounds, so that it is compiled, and inlined, once.
+        loop {
+            let waiting = poll_fn(|cx| wait.as_mut().map_or(Poll::Pending, |wait| wait.poll(cx)));
             let _permit = match rt::either(self.run(&mut progress), waiting).await {
                 rt::Either::Left(reason) => return reason,
                 rt::Either::Right(permit) => permit,
             };
+            wait = None;
             // Bytes that were read but not yet written have not been reported.
             progress();
             // Boxed, so that it does not enlarge the state of every connection.
-            if Box::pin(self.offer(drain, describe)).await {
+            if let Some(describe) = describe.take()
+                && Box::pin(self.offer(drain, describe)).await
+            {
                 return Reason::HandedOver;
             }
         }
-        self.run(progress).await
     }
 
     fn is_movable(&self) -> bool {
@@ -163,8 +168,15 @@ struct PermitWait {
 }
 
 impl PermitWait {
+    /// Runs at every wake-up of the relay, so it only tests flags until draining starts.
+    #[inline]
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<OwnedSemaphorePermit>> {
         self.drain.register_waker(cx);
+        if self.drain.is_draining() { self.poll_permit(cx) } else { Poll::Pending }
+    }
+
+    #[cold]
+    fn poll_permit(&mut self, cx: &mut Context<'_>) -> Poll<Option<OwnedSemaphorePermit>> {
         if self.acquiring.is_none()
             && let Some(permits) =
                 self.drain.handover_target().and_then(HandoverTarget::relay_permits)
