@@ -2,100 +2,26 @@
 //! triggered the change.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
-use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::SystemTime;
 
-use evenkeel_admin::ApiRejection;
-use evenkeel_config::{Change, Config, Hints, Problems, effective_config};
-use evenkeel_net::{BindError, SessionTickets};
+use evenkeel_config::{Change, Config, Hints, effective_config};
+use evenkeel_net::SessionTickets;
 use evenkeel_state::Registry;
-use evenkeel_telemetry::log::{LogError, Logs, OpenedLogs, ProcessLog, inherit};
-use evenkeel_types::{BindAddr, ListenerName, Reason};
-use evenkeel_udp::HandoverSocket;
+use evenkeel_telemetry::log::{Logs, OpenedLogs, inherit};
+use evenkeel_types::{BindAddr, ListenerName};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use crate::affinity_sync::AffinitySync;
 use crate::config::file_state::FileState;
-use crate::config::loader::{LoadError, reload_file};
+use crate::config::loader::reload_file;
+use crate::config::reload_error::ReloadError;
 use crate::config::revisions::Revisions;
-use crate::listen_addr::ListenAddr;
-use crate::listeners::ListenerManager;
-use crate::process::capabilities;
-use crate::process::pid_file::PidFile;
-use crate::startup::error::StartError;
-use crate::upgrade::protocol::InheritedState;
+use crate::lifecycle::{Lifecycle, Tasks};
 use crate::upgrade::send::NewProcess;
-
-/// Why a configuration was not applied. Nothing was changed.
-#[derive(Debug)]
-pub enum ReloadError {
-    /// The configuration has problems.
-    Config(Problems),
-    /// An address could not be listened on.
-    Bind(BindError),
-    /// Direct server return cannot be set up.
-    Dsr(evenkeel_dsr::DsrError),
-    /// A log could not be opened.
-    Log(LogError),
-    /// The configuration file could not be read, or a file that it names could not be written.
-    File(String),
-    /// The balancer was started without a file, so there is nothing to reload.
-    NoFile,
-    /// The balancer is stopping.
-    Draining,
-}
-
-impl ReloadError {
-    /// The reason to report.
-    pub fn reason(&self) -> Reason {
-        match self {
-            Self::Config(_) | Self::File(_) | Self::Log(_) => Reason::BadConfig,
-            Self::Bind(_) | Self::Dsr(_) => Reason::BindFailed,
-            Self::NoFile => Reason::NotFound,
-            Self::Draining => Reason::Draining,
-        }
-    }
-
-    /// One line per problem.
-    pub fn lines(&self) -> Vec<String> {
-        match self {
-            Self::Config(problems) => problems.lines(),
-            Self::Bind(error) => vec![error.to_string()],
-            Self::Dsr(error) => vec![error.to_string()],
-            Self::Log(error) => vec![error.to_string()],
-            Self::File(error) => vec![error.clone()],
-            Self::NoFile => vec!["the process was started without a configuration file".to_owned()],
-            Self::Draining => {
-                vec![
-                    "the process is stopping; start it again with the new configuration".to_owned(),
-                ]
-            }
-        }
-    }
-}
-
-impl fmt::Display for ReloadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.lines().join("; "))
-    }
-}
-
-impl std::error::Error for ReloadError {}
-
-impl From<LoadError> for ReloadError {
-    fn from(error: LoadError) -> Self {
-        match error {
-            LoadError::Problems(problems) => Self::Config(problems),
-            other => Self::File(other.to_string()),
-        }
-    }
-}
+use crate::worker::listener_manager::ListenerManager;
 
 /// The running balancer.
 #[derive(Debug)]
@@ -107,88 +33,53 @@ pub(crate) struct Balancer {
     /// Start time, by the wall clock.
     pub(crate) started: SystemTime,
     pub(crate) logs: Arc<Logs>,
-    pub(crate) dsr: evenkeel_dsr::DsrController,
+    pub(crate) tasks: Tasks,
+    /// Weak, because the subsystems refer to the balancer.
+    lifecycle: Weak<Lifecycle>,
     /// Notified to make the balancer stop.
     pub(crate) stop: Notify,
     pub(crate) draining: AtomicBool,
-    /// Serializes changes: binding sockets and applying a configuration must not interleave.
-    listeners: tokio::sync::Mutex<ListenerManager>,
+    pub(crate) listeners: tokio::sync::Mutex<ListenerManager>,
     bound: Mutex<Vec<(ListenerName, Vec<BindAddr>)>>,
     revisions: Mutex<Revisions>,
     file_state: Mutex<FileState>,
-    /// Empty if no pid file is wanted.
-    pid_file: Mutex<Option<PidFile>>,
-    /// A duplicate of the admin API's socket, to pass to the new process in an upgrade.
-    admin: Option<(BindAddr, OwnedFd)>,
-    affinity_sync: Mutex<AffinitySync>,
+    /// Shared, so that any worker can resume a client's TLS session.
     pub(crate) tickets: SessionTickets,
     /// The new process, once it has taken over.
     pub(crate) new_process: OnceLock<Arc<NewProcess>>,
-    /// Notified when the new process has taken over.
-    pub(crate) taken_over: Notify,
-}
-
-/// Resources that belong to this process rather than to its configuration.
-#[derive(Debug)]
-pub(crate) struct ProcessResources {
-    /// The configuration file it was started with.
-    pub(crate) file: Option<PathBuf>,
-    pub(crate) pid_file: Option<PidFile>,
-    /// A copy of the admin API's socket.
-    pub(crate) admin: Option<(BindAddr, OwnedFd)>,
-    pub(crate) affinity_sync: AffinitySync,
-    /// Shared, so that any worker can resume a client's TLS session.
-    pub(crate) tickets: SessionTickets,
 }
 
 impl Balancer {
     pub(crate) fn new(
         registry: Arc<Registry>,
-        workers: usize,
+        file: Option<PathBuf>,
         listeners: ListenerManager,
-        resources: ProcessResources,
+        lifecycle: &Arc<Lifecycle>,
+        tickets: SessionTickets,
         logs: Arc<Logs>,
     ) -> Self {
-        let ProcessResources { file, pid_file, admin, affinity_sync, tickets } = resources;
         Self {
-            dsr: evenkeel_dsr::DsrController::new(
-                Arc::clone(&registry),
-                evenkeel_vrrp::announcement,
-            ),
             file_state: Mutex::new(FileState::new(Arc::clone(&registry.snapshot().config))),
             registry,
             file,
-            workers,
+            workers: listeners.worker_count(),
             started: SystemTime::now(),
             logs,
+            tasks: lifecycle.tasks().clone(),
+            lifecycle: Arc::downgrade(lifecycle),
             stop: Notify::new(),
             draining: AtomicBool::new(false),
             listeners: tokio::sync::Mutex::new(listeners),
             bound: Mutex::default(),
             revisions: Mutex::default(),
-            pid_file: Mutex::new(pid_file),
-            admin,
-            affinity_sync: Mutex::new(affinity_sync),
             tickets,
             new_process: OnceLock::new(),
-            taken_over: Notify::new(),
         }
     }
 
-    /// Opens the listeners of the initial configuration, which the registry has already applied.
-    /// `takes_over` is set if the old process of an upgrade is still running.
-    pub(crate) async fn listen(&self, takes_over: bool) -> Result<(), StartError> {
-        let mut listeners = self.listeners.lock().await;
-        let config = Arc::clone(&self.registry.snapshot().config);
-        let programs = self.dsr.prepare(&config, takes_over).await.map_err(StartError::Dsr)?;
-        let prepared = listeners.prepare(&config).map_err(StartError::Listener)?;
-        let affinity_sync = self.affinity_sync().prepare(&config).map_err(StartError::Listener)?;
-        self.affinity_sync().commit(affinity_sync, &self.registry);
-        listeners.commit(&config, prepared).await;
-        listeners.forget_inherited();
-        self.dsr.start(programs).await;
-        self.record_bound(&listeners);
-        Ok(())
+    /// The subsystems, unless the balancer has stopped.
+    pub(crate) fn lifecycle(&self) -> Result<Arc<Lifecycle>, ReloadError> {
+        self.lifecycle.upgrade().ok_or(ReloadError::Draining)
     }
 
     /// Blocks other changes until the returned guard is dropped.
@@ -206,28 +97,9 @@ impl Balancer {
         if self.is_stopping() { Err(ReloadError::Draining.to_string()) } else { Ok(guard) }
     }
 
-    /// A copy of each listening socket.
-    pub(crate) async fn clone_sockets(&self) -> io::Result<InheritedState> {
-        self.listeners.lock().await.clone_sockets().await
-    }
-
-    /// Ends all UDP flows, and returns them for a process that has taken over.
-    pub(crate) async fn take_flows(&self) -> Vec<(usize, ListenAddr, HandoverSocket)> {
-        self.listeners.lock().await.take_flows().await
-    }
-
     /// Whether the balancer is draining or about to drain.
     pub(crate) fn is_stopping(&self) -> bool {
         self.draining.load(Relaxed) || self.new_process.get().is_some()
-    }
-
-    pub(crate) fn affinity_sync(&self) -> MutexGuard<'_, AffinitySync> {
-        self.affinity_sync.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// A copy of the admin API's socket, if it is on.
-    pub(crate) fn admin_socket(&self) -> io::Result<Option<(BindAddr, OwnedFd)>> {
-        self.admin.as_ref().map(|(at, socket)| Ok((at.clone(), socket.try_clone()?))).transpose()
     }
 
     /// Rereads and applies the configuration file. Returns the changes, and hints about
@@ -266,8 +138,7 @@ impl Balancer {
         applied
     }
 
-    /// Opens new sockets and logs, swaps the configuration, and closes what was removed. On failure
-    /// nothing is changed.
+    /// Takes every subsystem to this configuration. On failure nothing is changed.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         config: Config,
@@ -280,53 +151,24 @@ impl Balancer {
         config: Config,
         is_from_file: bool,
     ) -> Result<Vec<Change>, ReloadError> {
-        capabilities::check(&config).map_err(ReloadError::File)?;
-        // Before taking any lock, since a disk may be slow.
-        let opened =
+        let logs =
             OpenedLogs::of(&effective_config(&self.registry.snapshot().config, &config)).await;
-        let mut listeners = self.listeners.lock().await;
-        if self.is_stopping() {
-            return Err(ReloadError::Draining);
-        }
         debug!("reload: opening new sockets");
-        let programs = self.dsr.prepare(&config, false).await.map_err(ReloadError::Dsr)?;
-        let prepared = listeners.prepare(&config).map_err(ReloadError::Bind)?;
-        let affinity_sync = self.affinity_sync().prepare(&config).map_err(ReloadError::Bind)?;
-        let logs = self.logs.prepare(opened).map_err(ReloadError::Log)?;
-        self.move_pid_file(config.pid_file.as_deref())?;
-        listeners.close_removed(&config, &prepared).await;
-        let before = Arc::clone(&self.registry.snapshot().config);
-        let changes = self.registry.apply(config);
-        debug!(changes = changes.len(), "reload: snapshot published");
-        self.affinity_sync().commit(affinity_sync, &self.registry);
-        let config = Arc::clone(&self.registry.snapshot().config);
-        if is_from_file {
-            // Before the next await, so that the API never reports the reload as an unsaved change.
-            *self.file_state() = FileState::new(Arc::clone(&config));
-        }
-        if self.logs.commit(logs) {
-            listeners.log_to(self.logs.access()).await;
-        }
-        if let Some(log) = ProcessLog::current() {
-            log.apply(&config.log);
-        }
-        let gone = listeners.commit(&config, prepared).await;
-        self.dsr.commit(programs).await;
-        self.record_bound(&listeners);
+        let publish = |config| {
+            let before = Arc::clone(&self.registry.snapshot().config);
+            let changes = self.registry.apply(config);
+            debug!(changes = changes.len(), "reload: snapshot published");
+            if is_from_file {
+                // Before the next await, so that the API never reports the reload as an unsaved
+                // change.
+                *self.file_state() = FileState::new(Arc::clone(&self.registry.snapshot().config));
+            }
+            (before, changes)
+        };
+        let (before, changes) = self.lifecycle()?.reload(config, Some(logs), publish).await?;
         self.revisions().record(&before, &changes);
-        debug!(removed_listeners = gone.len(), "reload: workers updated");
-        if !gone.is_empty() {
-            self.close_after_grace(gone, config.grace);
-        }
+        debug!("reload: workers updated");
         Ok(changes)
-    }
-
-    /// Checks that the capabilities and addresses that a configuration needs are available. Changes
-    /// nothing.
-    pub(crate) async fn can_apply(&self, config: &Config) -> Result<(), ReloadError> {
-        capabilities::check(config).map_err(ReloadError::File)?;
-        self.listeners.lock().await.can_bind(config).map_err(ReloadError::Bind)?;
-        self.affinity_sync().can_bind(config).map_err(ReloadError::Bind)
     }
 
     pub(crate) fn revisions(&self) -> MutexGuard<'_, Revisions> {
@@ -335,41 +177,6 @@ impl Balancer {
 
     pub(crate) fn file_state(&self) -> MutexGuard<'_, FileState> {
         self.file_state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Moves the pid file. This is the last fallible step of applying a configuration.
-    fn move_pid_file(&self, path: Option<&Path>) -> Result<(), ReloadError> {
-        let mut file = self.pid_file.lock().unwrap_or_else(PoisonError::into_inner);
-        let moved = file.as_mut().map_or(Ok(()), |file| file.move_to(path));
-        moved.map_err(|error| ReloadError::File(error.to_string()))
-    }
-
-    /// Called when a new process has failed to take over.
-    pub(crate) fn restore_pid_file(&self) {
-        self.pid_file
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .for_each(PidFile::restore);
-    }
-
-    /// Called when the process is about to end.
-    pub(crate) fn remove_pid_file(&self) {
-        *self.pid_file.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-
-    /// Closes the connections of removed listeners after the grace period.
-    fn close_after_grace(self: &Arc<Self>, gone: Vec<ListenerName>, grace: Duration) {
-        let connections = Arc::clone(self.registry.connections());
-        let removed = std::time::Instant::now();
-        tokio::spawn(async move {
-            tokio::time::sleep(grace).await;
-            for connection in connections.list() {
-                if connection.since <= removed && gone.contains(&connection.listener) {
-                    connections.close(connection.id);
-                }
-            }
-        });
     }
 
     /// The addresses that each listener really listens on, sorted by name.
@@ -389,30 +196,8 @@ impl Balancer {
             .collect()
     }
 
-    /// Stops accepting clients and lets open connections finish.
-    pub(crate) async fn drain(&self) {
-        let mut listeners = self.listeners.lock().await;
-        self.draining.store(true, Relaxed);
-        listeners.drain(self.new_process.get()).await;
-        self.dsr.stop().await;
-    }
-
-    /// Closes the remaining connections.
-    pub(crate) async fn close_connections(&self) {
-        self.listeners.lock().await.close_connections();
-    }
-
-    fn record_bound(&self, listeners: &ListenerManager) {
-        *self.bound.lock().unwrap_or_else(PoisonError::into_inner) = listeners.bound();
-    }
-}
-
-impl From<ReloadError> for ApiRejection {
-    fn from(rejected: ReloadError) -> Self {
-        match rejected {
-            ReloadError::Config(problems) => Self::problems(&problems),
-            other => Self::new(other.reason(), other.lines().join("; ")),
-        }
+    pub(crate) fn set_bound(&self, bound: Vec<(ListenerName, Vec<BindAddr>)>) {
+        *self.bound.lock().unwrap_or_else(PoisonError::into_inner) = bound;
     }
 }
 

@@ -1,6 +1,6 @@
 //! A balancer in any process: wires everything together, and starts with one call.
 //!
-//! Owns: the wiring in dependency order (`startup::serve`), the control plane thread, the workers
+//! Owns: the wiring in dependency order (`subsystems`), the control plane thread, the workers
 //! and their sockets, loading and applying a configuration, checking the machine's requirements
 //! (`doctor`), writing logs, and shutdown.
 //!
@@ -37,39 +37,32 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod admin_control;
-mod affinity_sync;
 mod balancer;
-mod cluster;
 mod config;
 mod doctor;
 mod explain;
-mod health_socket;
-mod listen_addr;
-mod listeners;
+mod lifecycle;
 mod log;
 mod process;
-mod seed;
-mod shutdown;
 mod startup;
-mod telemetry;
+mod subsystems;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 mod worker;
 
-pub use balancer::ReloadError;
 pub use config::check::check;
 pub use config::loader::{
     FileSource, LoadError, load_file, load_file_with, load_stdin, load_text, read_config_text,
 };
+pub use config::reload_error::ReloadError;
 pub use doctor::{MissingRequirement, advice_for_targets, doctor, needs_doctor};
 pub use evenkeel_config::{Change, Config, Problems};
 pub use evenkeel_telemetry::log::LogError;
 pub use evenkeel_types::{BindAddr, ListenerName};
 pub use explain::explain;
-pub use health_socket::{query_health, serve_health};
-pub use shutdown::ShutdownOutcome;
+pub use process::health_socket::{query_health, serve_health};
+pub use process::shutdown::ShutdownOutcome;
 pub use startup::error::StartError;
 pub use startup::handle::{Server, ServerHandle, run};
 pub use startup::options::Options;

@@ -51,11 +51,9 @@ impl DsrController {
         Self(Arc::new(ControllerState { registry, announcement, devices, is_used }))
     }
 
-    /// Commits the first programs, and follows the registry's pools from now on.
-    pub async fn start(&self, prepared: PreparedPrograms) {
-        self.commit(prepared).await;
-        tokio::spawn(self.clone().keep_in_sync());
-        tokio::spawn(self.clone().count_flows());
+    /// Keeps the programs in step with the registry's pools, and counts their flows, until dropped.
+    pub async fn run(self) {
+        tokio::join!(self.clone().keep_in_sync(), self.count_flows());
     }
 
     /// Lets these programs forward, and no others. The registry must have applied their

@@ -9,8 +9,8 @@ use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
 use evenkeel_config::{Config, Problem, Problems, to_toml};
 use evenkeel_types::Reason;
 
-use crate::balancer::ReloadError;
 use crate::config::loader::{LoadError, reload_file, reload_text};
+use crate::config::reload_error::ReloadError;
 
 /// A configuration with a changed route.
 pub(crate) struct EditedConfig {

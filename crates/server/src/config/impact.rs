@@ -10,7 +10,7 @@ use evenkeel_state::{ListenerView, Snapshot};
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, TargetAddr};
 
-use crate::listen_addr::ListenAddr;
+use crate::worker::listen_addr::ListenAddr;
 
 /// The effects in the order in which a request meets them: addresses, listeners, pools.
 pub(crate) fn effects(now: &Snapshot, new: &Config) -> Vec<Effect> {

@@ -9,6 +9,7 @@ pub(crate) mod impact;
 pub(crate) mod loader;
 pub(crate) mod paths;
 pub(crate) mod relative_paths;
+pub(crate) mod reload_error;
 pub(crate) mod revisions;
 pub(crate) mod rollback;
 pub(crate) mod watch;

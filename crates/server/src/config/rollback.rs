@@ -11,9 +11,10 @@ use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::Reason;
 use tokio::time::{Instant, sleep_until};
 
-use crate::balancer::{Balancer, ReloadError};
+use crate::balancer::Balancer;
 use crate::config::file_watcher::run_in_background;
 use crate::config::loader::reload_text;
+use crate::config::reload_error::ReloadError;
 use crate::config::revisions::UnconfirmedReload;
 
 /// The delay before retrying a failed rollback, for example if another program holds one of the

@@ -3,33 +3,40 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use evenkeel_config::Config;
 use evenkeel_config::limits::MAX_FILE_BYTES;
-use tokio::task::JoinHandle;
 
 use crate::balancer::Balancer;
 use crate::config::file_watcher::{
     self, FileWatcher, WatchedPaths, log_watch_error, run_in_background,
 };
 use crate::config::loader::{ReferencedFiles, included_by, read_regular, reload_file};
+use crate::lifecycle::{Subsystem, Task, Tasks};
 
-/// Watches for as long as the configuration enables it. Returns once the first watch is in place.
-pub(crate) async fn watch_while_enabled(balancer: &Arc<Balancer>) {
-    let mut changes = balancer.registry.subscribe();
-    let mut was_enabled = is_enabled(balancer);
-    let mut watching = if was_enabled { start(balancer).await } else { None };
-    let balancer = Arc::clone(balancer);
-    tokio::spawn(async move {
-        while changes.changed().await.is_ok() {
-            let is_wanted = is_enabled(&balancer);
-            // If watching could not start, retry the next time that it is enabled.
-            let is_due = watching.as_ref().map_or(!was_enabled, JoinHandle::is_finished);
-            if is_wanted && is_due {
-                watching = start(&balancer).await;
+/// Watches for as long as the configuration enables it.
+pub(crate) struct ConfigWatch(pub(crate) Arc<Balancer>);
+
+#[async_trait]
+impl Subsystem for ConfigWatch {
+    /// Returns once the first watch is in place.
+    async fn run(&mut self, tasks: &Tasks) {
+        let balancer = Arc::clone(&self.0);
+        let mut changes = balancer.registry.subscribe();
+        let mut was_enabled = is_enabled(&balancer);
+        let mut watching = if was_enabled { start(&balancer).await } else { None };
+        tasks.spawn("watch setting", async move {
+            while changes.changed().await.is_ok() {
+                let is_wanted = is_enabled(&balancer);
+                // If watching could not start, retry the next time that it is enabled.
+                let is_due = watching.as_ref().map_or(!was_enabled, Task::is_finished);
+                if is_wanted && is_due {
+                    watching = start(&balancer).await;
+                }
+                was_enabled = is_wanted;
             }
-            was_enabled = is_wanted;
-        }
-    });
+        });
+    }
 }
 
 fn is_enabled(balancer: &Balancer) -> bool {
@@ -37,7 +44,7 @@ fn is_enabled(balancer: &Balancer) -> bool {
 }
 
 /// Starts watching. Failures are reported on standard error; SIGHUP still works.
-async fn start(balancer: &Arc<Balancer>) -> Option<JoinHandle<()>> {
+async fn start(balancer: &Arc<Balancer>) -> Option<Task> {
     let path = balancer.file.clone()?;
     let files = FileWatcher::new();
     let files = files.map_err(|error| log_watch_error(&path, &error)).ok()?;
@@ -48,7 +55,11 @@ async fn start(balancer: &Arc<Balancer>) -> Option<JoinHandle<()>> {
         (watch, has_changed(&path, &in_force))
     });
     let (watch, is_other) = scanned.await?;
-    Some(tokio::spawn(follow(Arc::clone(balancer), watch, is_other)))
+    Some(
+        balancer
+            .tasks
+            .spawn_finite("configuration files", follow(Arc::clone(balancer), watch, is_other)),
+    )
 }
 
 /// Whether the file has changed since the current configuration was read from it.

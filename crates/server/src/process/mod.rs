@@ -3,9 +3,12 @@
 pub(crate) mod capabilities;
 pub(crate) mod cgroup;
 pub(crate) mod fd_limits;
+pub(crate) mod health_socket;
 pub(crate) mod memory_pressure;
 pub(crate) mod memory_trim;
 pub(crate) mod pid_file;
 pub(crate) mod privileges;
+pub(crate) mod seed;
+pub(crate) mod shutdown;
 pub(crate) mod signals;
 pub(crate) mod systemd;

@@ -3,42 +3,72 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use async_trait::async_trait;
 use evenkeel_net::replace_file;
 
 use crate::config::loader::{read_regular, require_regular};
 use crate::config::paths::resolve_path;
+use crate::config::reload_error::ReloadError;
+use crate::lifecycle::{PrepareResult, Subsystem, Transition};
 use crate::startup::error::StartError;
 
 /// Longer than any process id.
 const MAX_BYTES: usize = 64;
 
 /// Holds our process id, if a pid file is configured. Removed on drop.
-#[derive(Debug, Default)]
-pub(crate) struct PidFile(Option<WrittenFile>);
+#[derive(Debug)]
+pub(crate) struct PidFile {
+    /// An embedded balancer writes none.
+    is_enabled: bool,
+    written: Option<WrittenFile>,
+}
 
 impl PidFile {
-    /// Writes it again, after another process has overwritten or removed it.
-    pub(crate) fn restore(&self) {
-        if let Some(WrittenFile(place)) =
-            self.0.as_ref().filter(|written| check_replaceable(&written.0).is_ok())
-        {
-            let _ = replace_file(place, &format!("{}\n", std::process::id()), None);
-        }
+    /// Writes the file of the first configuration.
+    pub(crate) fn create(is_enabled: bool, path: Option<&Path>) -> Result<Self, StartError> {
+        let mut file = Self { is_enabled, written: None };
+        file.stage(path)?();
+        Ok(file)
     }
 
-    /// Writes the file at its new path and removes the old one. If it cannot be written, nothing
-    /// changes.
-    pub(crate) fn move_to(&mut self, path: Option<&Path>) -> Result<(), StartError> {
+    /// Writes the file at its new path, and returns a function that removes the old one. If that
+    /// function is dropped instead, the new one is removed.
+    fn stage<'s>(&'s mut self, path: Option<&Path>) -> Result<impl FnOnce() + use<'s>, StartError> {
+        let path = path.filter(|_| self.is_enabled);
         let failed =
             |source| StartError::PidFile { path: path.unwrap_or(Path::new("")).to_owned(), source };
         // Compare resolved paths: if two spellings name the same file, it must not be removed as
         // the old one.
         let place = path.map(resolve_path).transpose().map_err(failed)?;
-        let current = self.0.as_ref().map(|written| &written.0);
-        if current != place.as_ref() {
-            self.0 = place.map(WrittenFile::new).transpose().map_err(failed)?;
+        let moves = self.written.as_ref().map(|written| &written.0) != place.as_ref();
+        let new = place.filter(|_| moves).map(WrittenFile::new).transpose().map_err(failed)?;
+        Ok(move || {
+            if moves {
+                self.written = new;
+            }
+        })
+    }
+}
+
+#[async_trait]
+impl Subsystem for PidFile {
+    async fn prepare<'s>(&'s mut self, to: &mut Transition<'_>) -> PrepareResult<'s> {
+        let staged = self.stage(to.config.pid_file.as_deref());
+        let commit = staged.map_err(|error| ReloadError::File(error.to_string()))?;
+        Ok(Box::new(async move { commit() }))
+    }
+
+    /// Writes the file again, since the new process has overwritten or removed it.
+    fn upgrade_failed(&mut self) {
+        if let Some(WrittenFile(place)) =
+            self.written.as_ref().filter(|written| check_replaceable(&written.0).is_ok())
+        {
+            let _ = replace_file(place, &format!("{}\n", std::process::id()), None);
         }
-        Ok(())
+    }
+
+    async fn stop(&mut self) {
+        self.written = None;
     }
 }
 
@@ -98,12 +128,28 @@ mod tests {
 
     use evenkeel_testkit::TempDir;
 
+    impl PidFile {
+        fn move_to(&mut self, path: Option<&Path>) -> Result<(), StartError> {
+            self.stage(path).map(|commit| commit())
+        }
+    }
+
+    #[test]
+    fn an_abandoned_move_keeps_only_the_old_file() {
+        let dir = TempDir::new();
+        let first = dir.path().join("a.pid");
+        let second = dir.path().join("b.pid");
+        let mut file = PidFile::create(true, Some(&first)).unwrap();
+        drop(file.stage(Some(&second)).unwrap());
+        assert!(first.exists() && !second.exists());
+    }
+
     #[test]
     fn moving_removes_the_old_file() {
         let dir = TempDir::new();
         let first = dir.path().join("a.pid");
         let second = dir.path().join("b.pid");
-        let mut file = PidFile::default();
+        let mut file = PidFile::create(true, None).unwrap();
         file.move_to(Some(&first)).unwrap();
         // The same file, spelled differently.
         file.move_to(Some(&dir.path().join("./a.pid"))).unwrap();
@@ -135,7 +181,9 @@ mod tests {
         ] {
             let kind = || at(name).symlink_metadata().unwrap().file_type();
             let before = kind();
-            for rejected in [check(&at(name)), PidFile::default().move_to(Some(&at(name)))] {
+            for rejected in
+                [check(&at(name)), PidFile::create(true, None).unwrap().move_to(Some(&at(name)))]
+            {
                 let error = rejected.unwrap_err().to_string();
                 assert!(error.contains(why) && error.contains(name), "{error}");
             }
@@ -153,7 +201,7 @@ mod tests {
             if let Some(left) = left {
                 std::fs::write(at("real.pid"), left).unwrap();
             }
-            let mut file = PidFile::default();
+            let mut file = PidFile::create(true, None).unwrap();
             file.move_to(Some(&at("link.pid"))).unwrap();
             assert!(at("real.pid").exists() && at("link.pid").is_symlink());
             drop(file);
@@ -166,7 +214,7 @@ mod tests {
     fn a_fifo_at_the_path_does_not_block_exit() {
         let dir = TempDir::new();
         let path = dir.path().join("a.pid");
-        let mut file = PidFile::default();
+        let mut file = PidFile::create(true, None).unwrap();
         file.move_to(Some(&path)).unwrap();
         std::fs::remove_file(&path).unwrap();
         assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use evenkeel_types::Reason;
 use tracing::{info, warn};
 
 use crate::balancer::Balancer;
+use crate::lifecycle::Lifecycle;
 use crate::process::signals::ShutdownSignal;
 
 /// How a balancer ended.
@@ -31,6 +33,7 @@ const SIGNAL_DEBOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 /// Lets connections finish within `grace`, closes the rest, and returns the outcome.
 pub(crate) async fn drain(
     balancer: &Arc<Balancer>,
+    lifecycle: &Lifecycle,
     workers: Vec<JoinHandle<()>>,
     grace: Duration,
     shutdown: ShutdownSignal,
@@ -38,7 +41,8 @@ pub(crate) async fn drain(
     let again = tokio::spawn(second_stop_request(Arc::clone(balancer), shutdown));
     let open = plural(balancer.registry.connections().len(), "connection");
     info!("stopping: {open} open");
-    balancer.drain().await;
+    balancer.draining.store(true, Relaxed);
+    lifecycle.drain().await;
     let mut joined = tokio::task::spawn_blocking(move || {
         for worker in workers {
             // A worker that panicked has ended, too.
@@ -63,7 +67,7 @@ pub(crate) async fn drain(
         };
         warn!("{why}: closing {left} ({})", Reason::Draining);
     }
-    balancer.close_connections().await;
+    balancer.listeners.lock().await.close_connections();
     // All that workers still have to do is drop their tasks.
     let _ = tokio::time::timeout(Duration::from_secs(1), joined).await;
     outcome

@@ -1,24 +1,31 @@
 //! Why a balancer did not start.
 
+use std::io;
 use std::path::PathBuf;
-use std::{fmt, io};
 
 use evenkeel_net::BindError;
 use evenkeel_telemetry::log::{LogError, with_advice};
 
+use crate::config::reload_error::ReloadError;
+
 /// Why a balancer did not start. Displayed as one line: what failed, and what to do. Nothing is
 /// left behind.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A listener cannot listen.
+    #[error(transparent)]
     Listener(BindError),
-    /// Direct server return cannot be set up.
-    Dsr(evenkeel_dsr::DsrError),
+    /// Another subsystem cannot apply the configuration.
+    #[error(transparent)]
+    Subsystem(ReloadError),
     /// The admin API cannot listen.
-    Admin(BindError),
+    #[error("admin API: {0}; change `bind` in [admin] (or --admin), or set it to \"off\"")]
+    Admin(#[source] BindError),
     /// The cluster cannot be joined; says why, and what to do.
-    Cluster(evenkeel_cluster::JoinError),
+    #[error("cluster: {0}")]
+    Cluster(#[source] evenkeel_cluster::JoinError),
     /// The pid file cannot be written.
+    #[error("cannot write the pid file {}: {}", path.display(), with_advice(source))]
     PidFile {
         /// Its path.
         path: PathBuf,
@@ -26,47 +33,31 @@ pub enum StartError {
         source: io::Error,
     },
     /// A log cannot be written.
+    #[error(transparent)]
     Log(LogError),
     /// The control plane's thread or runtime cannot start.
-    Control(io::Error),
+    #[error("cannot start the control runtime: {0}")]
+    Control(#[source] io::Error),
     /// The sockets of the old process, or of the service manager, cannot be used.
-    Inherited(io::Error),
+    #[error("cannot use the sockets that were passed to this process: {0}")]
+    Inherited(#[source] io::Error),
     /// The process lacks a privilege that the configuration needs. The message names it and the
     /// remedy.
+    #[error("{0}")]
     Privileges(String),
     /// A data worker cannot start.
-    Worker(io::Error),
+    #[error("cannot start the data workers: {0}")]
+    Worker(#[source] io::Error),
     /// A panic, reported like any other.
+    #[error("a bug in Evenkeel; please report it with the messages above")]
     Panic,
 }
 
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Listener(error) => error.fmt(f),
-            Self::Dsr(error) => error.fmt(f),
-            Self::Admin(error) => {
-                write!(
-                    f,
-                    "admin API: {error}; change `bind` in [admin] (or --admin), or set it to \"off\""
-                )
-            }
-            Self::Cluster(why) => write!(f, "cluster: {why}"),
-            Self::PidFile { path, source } => {
-                write!(f, "cannot write the pid file {}: {}", path.display(), with_advice(source))
-            }
-            Self::Log(error) => error.fmt(f),
-            Self::Control(error) => write!(f, "cannot start the control runtime: {error}"),
-            Self::Inherited(error) => {
-                write!(f, "cannot use the sockets that were passed to this process: {error}")
-            }
-            Self::Privileges(missing) => f.write_str(missing),
-            Self::Worker(error) => write!(f, "cannot start the data workers: {error}"),
-            Self::Panic => {
-                f.write_str("a bug in Evenkeel; please report it with the messages above")
-            }
+impl From<ReloadError> for StartError {
+    fn from(error: ReloadError) -> Self {
+        match error {
+            ReloadError::Bind(error) => Self::Listener(error),
+            other => Self::Subsystem(other),
         }
     }
 }
-
-impl std::error::Error for StartError {}

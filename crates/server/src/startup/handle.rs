@@ -11,9 +11,9 @@ use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{BindAddr, ListenerName};
 use tokio::sync::oneshot;
 
-use crate::balancer::ReloadError;
 use crate::config::loader::load_file;
-use crate::shutdown::ShutdownOutcome;
+use crate::config::reload_error::ReloadError;
+use crate::process::shutdown::ShutdownOutcome;
 use crate::startup::error::StartError;
 use crate::startup::info::StartupInfo;
 use crate::startup::options::Options;

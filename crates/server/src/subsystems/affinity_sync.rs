@@ -8,35 +8,44 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use evenkeel_config::{AffinitySyncConfig, Config};
 use evenkeel_net::{AcceptQueue, BindError, Transport};
-use evenkeel_state::Registry;
 use evenkeel_types::BindAddr;
 use tokio::net::TcpListener;
-use tokio::task::AbortHandle;
 
-use crate::listen_addr::ListenAddr;
+use crate::balancer::Balancer;
+use crate::config::reload_error::ReloadError;
+use crate::lifecycle::{PrepareResult, Subsystem, Task, Transition};
+use crate::upgrade::protocol::InheritedState;
+use crate::worker::listen_addr::ListenAddr;
 
 const QUEUE: AcceptQueue = AcceptQueue { backlog: 128, defer: false };
 
-#[derive(Debug, Default)]
-pub(crate) struct AffinitySync {
+pub(super) struct AffinitySync {
+    balancer: Arc<Balancer>,
     /// With the configured address.
     socket: Option<(BindAddr, OwnedFd)>,
-    running: Option<(Arc<AffinitySyncConfig>, AbortHandle)>,
+    running: Option<(Arc<AffinitySyncConfig>, Task)>,
 }
 
-/// The settings and two handles to their socket, which is released if the change is abandoned.
-pub(crate) type PreparedSync = Option<(Arc<AffinitySyncConfig>, OwnedFd, TcpListener)>;
+/// The settings and two handles to their socket.
+type PreparedSync = (Arc<AffinitySyncConfig>, OwnedFd, TcpListener);
 
-impl AffinitySync {
-    /// `socket` is the one inherited from the old process, if any.
-    pub(crate) fn new(socket: Option<(BindAddr, OwnedFd)>) -> Self {
-        Self { socket, running: None }
+#[async_trait]
+impl Subsystem for AffinitySync {
+    /// Binds a new port for a moment, without listening. As with listeners, a port of ours is not
+    /// tried.
+    async fn check(&mut self, config: &Config) -> Result<(), ReloadError> {
+        let Some(sync) = &config.sync else { return Ok(()) };
+        let wanted = port(&sync.bind);
+        if wanted.is_some() && self.socket.as_ref().is_none_or(|(at, _)| port(at) != wanted) {
+            evenkeel_net::bind(Transport::Stream, &sync.bind, 1, false, false)?;
+        }
+        Ok(())
     }
 
-    /// Performs the fallible steps of a change without committing it.
-    pub(crate) fn prepare(&self, config: &Config) -> Result<PreparedSync, BindError> {
+    async fn prepare<'s>(&'s mut self, to: &mut Transition<'_>) -> PrepareResult<'s> {
         let prepare = |sync: &Arc<AffinitySyncConfig>| {
             let opened = self.open(&sync.bind).and_then(|socket| {
                 let listener = TcpListener::from_std(socket.try_clone()?.into())?;
@@ -44,45 +53,46 @@ impl AffinitySync {
             });
             opened.map_err(|source| BindError { address: sync.bind.clone(), source })
         };
-        config.sync.as_ref().map(prepare).transpose()
+        let prepared = to.config.sync.as_ref().map(prepare).transpose()?;
+        Ok(Box::new(async move { self.switch_to(prepared) }))
     }
 
-    /// Binds a new port for a moment, without listening. As with listeners, a port of ours is not
-    /// tried.
-    pub(crate) fn can_bind(&self, config: &Config) -> Result<(), BindError> {
-        let Some(sync) = &config.sync else { return Ok(()) };
-        let wanted = port(&sync.bind);
-        if wanted.is_none() || self.socket.as_ref().is_some_and(|(at, _)| port(at) == wanted) {
-            return Ok(());
+    async fn hand_over(&mut self, state: &mut InheritedState) -> io::Result<()> {
+        if let Some((at, socket)) = &self.socket {
+            state.sync = Some((at.clone(), socket.try_clone()?));
         }
-        evenkeel_net::bind(Transport::Stream, &sync.bind, 1, false, false).map(drop)
+        Ok(())
     }
 
-    pub(crate) fn commit(&mut self, prepared: PreparedSync, registry: &Arc<Registry>) {
+    fn replaced(&mut self) {
+        self.close();
+    }
+}
+
+impl AffinitySync {
+    /// `socket` is the one inherited from the old process, if any.
+    pub(super) fn new(balancer: Arc<Balancer>, socket: Option<(BindAddr, OwnedFd)>) -> Self {
+        Self { balancer, socket, running: None }
+    }
+
+    fn switch_to(&mut self, prepared: Option<PreparedSync>) {
         if self.running.as_ref().zip(prepared.as_ref()).is_some_and(|(old, new)| old.0 == new.0) {
             return;
         }
-        self.stop();
+        self.close();
+        let registry = Arc::clone(&self.balancer.registry);
         registry.process_stats().peers.send_modify(std::collections::BTreeMap::clear);
         let Some((sync, socket, listener)) = prepared else { return };
-        let task = tokio::spawn(evenkeel_affinity_sync::run(
-            Arc::clone(registry),
-            Arc::clone(&sync),
-            listener,
-        ));
-        *self = Self {
-            socket: Some((sync.bind.clone(), socket)),
-            running: Some((sync, task.abort_handle())),
-        };
+        let syncing = evenkeel_affinity_sync::run(registry, Arc::clone(&sync), listener);
+        self.socket = Some((sync.bind.clone(), socket));
+        self.running = Some((sync, self.balancer.tasks.spawn("affinity sync", syncing)));
     }
 
-    pub(crate) fn stop(&mut self) {
-        std::mem::take(self).running.iter().for_each(|(_, task)| task.abort());
-    }
-
-    /// A copy of the socket, for a process that takes over.
-    pub(crate) fn socket(&self) -> io::Result<Option<(BindAddr, OwnedFd)>> {
-        self.socket.as_ref().map(|(at, socket)| Ok((at.clone(), socket.try_clone()?))).transpose()
+    fn close(&mut self) {
+        self.socket = None;
+        if let Some((_, task)) = self.running.take() {
+            task.abort();
+        }
     }
 
     fn open(&self, address: &BindAddr) -> io::Result<OwnedFd> {

@@ -2,26 +2,35 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use evenkeel_cluster::{Cluster, ClusterDeps, JoinError};
 use evenkeel_tunnel_server::WorkerRouter;
 use evenkeel_types::BindAddr;
 use tracing::info;
 
 use crate::balancer::Balancer;
+use crate::lifecycle::{Subsystem, Tasks};
 use crate::log::events;
 use crate::process::signals::ShutdownSignal;
 use crate::startup::error::StartError;
 
+#[derive(Default)]
+pub(super) struct ClusterNode {
+    /// `None` without `[cluster]`.
+    cluster: Option<Cluster>,
+    is_replaced: bool,
+}
+
 /// Joins the cluster, if one is configured. Runs before listening, so that the first client can
 /// reach the agents of all nodes.
-pub(crate) async fn join(
+pub(super) async fn join(
     balancer: &Arc<Balancer>,
     router: WorkerRouter,
     takes_over: bool,
     shutdown: &mut ShutdownSignal,
-) -> Result<Option<Cluster>, StartError> {
+) -> Result<ClusterNode, StartError> {
     let Some(settings) = balancer.registry.snapshot().config.cluster.clone() else {
-        return Ok(None);
+        return Ok(ClusterNode::default());
     };
     let own = Arc::clone(balancer);
     let deps = ClusterDeps {
@@ -42,7 +51,28 @@ pub(crate) async fn join(
     };
     tokio::task::yield_now().await;
     event_logger.abort();
-    joined.map(Some).map_err(StartError::Cluster)
+    Ok(ClusterNode { cluster: Some(joined.map_err(StartError::Cluster)?), is_replaced: false })
+}
+
+#[async_trait]
+impl Subsystem for ClusterNode {
+    async fn run(&mut self, _: &Tasks) {
+        self.cluster.iter().for_each(Cluster::serve);
+    }
+
+    fn replaced(&mut self) {
+        self.is_replaced = true;
+    }
+
+    async fn drain(&mut self) {
+        self.cluster.iter().for_each(|cluster| cluster.drain(self.is_replaced));
+    }
+
+    async fn stop(&mut self) {
+        if let Some(cluster) = self.cluster.take() {
+            cluster.leave().await;
+        }
+    }
 }
 
 fn agents_listener(balancer: &Balancer) -> Option<BindAddr> {

@@ -6,6 +6,7 @@ mod environment;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use async_trait::async_trait;
 use evenkeel_admin::AdminApi;
 use evenkeel_config::Collector;
 use evenkeel_config::limits::MAX_FILE_BYTES;
@@ -15,11 +16,12 @@ use evenkeel_state::{EventKind, Registry};
 use evenkeel_telemetry::otlp::{PartialSuccess, Resource, Span, metrics, status_message, traces};
 use evenkeel_types::{Reason, SplitMix64, is_unsafe_char};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::admin::SharedApi;
 use crate::balancer::Balancer;
-use crate::seed::seed;
+use crate::lifecycle::{Subsystem, Task, Tasks};
+use crate::process::seed::seed;
 
 /// How long spans are collected for one export request.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,15 +46,25 @@ const USER_AGENT: &str = concat!(
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The tasks that send.
-pub(crate) struct Telemetry {
+pub(super) struct Telemetry {
+    balancer: Arc<Balancer>,
+    api: SharedApi,
     stopping: watch::Sender<bool>,
-    tasks: [JoinHandle<()>; 2],
+    tasks: Vec<Task>,
 }
 
 impl Telemetry {
+    pub(super) fn new(balancer: Arc<Balancer>, api: SharedApi) -> Self {
+        Self { balancer, api, stopping: watch::Sender::new(false), tasks: Vec::new() }
+    }
+}
+
+#[async_trait]
+impl Subsystem for Telemetry {
     /// Starts the export tasks, which follow the configuration across reloads.
-    pub(crate) fn start(balancer: &Arc<Balancer>, api: &AdminApi) -> Self {
-        let stopping = watch::Sender::new(false);
+    async fn run(&mut self, tasks: &Tasks) {
+        let Self { balancer, stopping, .. } = &*self;
+        let Some(api) = self.api.get() else { return };
         let host = evenkeel_net::host_name().unwrap_or_default();
         let instance = format!("{host}-{}", std::process::id());
         balancer.registry.metric_history().begin(instance, nanoseconds(balancer.started));
@@ -68,23 +80,20 @@ impl Telemetry {
             throttled_until: Instant::now(),
             random: SplitMix64::new(seed()),
         };
-        let spans = tokio::spawn(send_spans(exporter("traces", "/v1/traces")));
-        let metrics = tokio::spawn(send_metrics(
-            exporter("metrics", "/v1/metrics"),
-            api.clone(),
-            Arc::clone(balancer),
-        ));
-        Self { stopping, tasks: [spans, metrics] }
+        let spans = tasks.spawn("span export", send_spans(exporter("traces", "/v1/traces")));
+        let metrics = tasks.spawn(
+            "metrics export",
+            send_metrics(exporter("metrics", "/v1/metrics"), api.clone(), Arc::clone(balancer)),
+        );
+        self.tasks = vec![spans, metrics];
     }
 
     /// Sends what is left, once the workers have ended.
-    pub(crate) async fn finish(&mut self) {
+    async fn stop(&mut self) {
         self.stopping.send_replace(true);
         let until = Instant::now() + FLUSH_TIMEOUT;
-        for task in &mut self.tasks {
-            if timeout_at(until, &mut *task).await.is_err() {
-                task.abort();
-            }
+        for task in self.tasks.drain(..) {
+            task.finish_by(until).await;
         }
     }
 }

@@ -18,13 +18,13 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::balancer::Balancer;
-use crate::listen_addr::ListenAddr;
 use crate::upgrade::protocol::{
     ACCEPTED, CLIENTS, END, FLOWS, GIVEN_UP, IDLE, MAPPING, Message, NOTE, PREPARED, READY,
     REJECTED, RELAY, RELAY_PART, RELAYS, ROUTER, skipped_warning,
 };
 use crate::upgrade::relays::IncomingRelay;
 use crate::worker::event_loop::{WorkerCommand, WorkerHandles};
+use crate::worker::listen_addr::ListenAddr;
 
 /// Timeout for each wait on the old process once this one is serving. It usually takes
 /// milliseconds.
@@ -48,6 +48,17 @@ pub(crate) struct OldProcess {
     flows: Vec<Option<(usize, ListenAddr, HandoverSocket)>>,
     /// The state of its virtual routers.
     pub(crate) routers: BTreeMap<RouterName, InheritedState>,
+}
+
+/// The outcome of waiting for the old process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Received {
+    /// A message of a batch that has not ended.
+    Message,
+    /// The `END` of a batch. More batches may follow.
+    End,
+    /// The old process has exited.
+    Closed,
 }
 
 impl OldProcess {
@@ -88,9 +99,8 @@ impl OldProcess {
         Ok(old_process)
     }
 
-    /// Lets the old process stop, hands its flows to the workers, and keeps receiving its messages
-    /// in the background.
-    pub(crate) async fn take_over(mut self) {
+    /// Lets the old process stop, and hands its flows to the workers.
+    pub(crate) async fn take_over(&mut self) {
         // If it has ended already, nothing is left to do.
         let _ = self.from.send(READY, &[]);
         if timeout(RECEIVE_TIMEOUT, self.receive_until_end()).await.is_err() {
@@ -101,37 +111,39 @@ impl OldProcess {
         for (worker, at, moved) in std::mem::take(&mut self.flows).into_iter().flatten() {
             self.workers.send(worker, WorkerCommand::ResumeFlows(at, moved)).await;
         }
-        tokio::spawn(async move {
-            // The next upgrade waits until the connections are here, for as long as they arrive.
-            let registry = Arc::clone(&self.registry);
-            let guard = registry.lock_changes().await;
-            while let Ok(Some(false)) = timeout(RECEIVE_TIMEOUT, self.receive_next()).await {}
-            drop(guard);
-            while self.receive_until_end().await {
-                // These flows arrive too late: their clients have started new ones.
-                self.flows.clear();
-            }
-        });
     }
 
-    /// Handles messages up to the next `END`. Returns whether more may come.
-    async fn receive_until_end(&mut self) -> bool {
+    /// Receives the old process's connections and updates until it exits.
+    pub(crate) async fn receive_rest(mut self) {
+        // The next upgrade waits until the connections are here, for as long as they arrive.
+        let registry = Arc::clone(&self.registry);
+        let guard = registry.lock_changes().await;
+        while let Ok(Received::Message) = timeout(RECEIVE_TIMEOUT, self.receive_next()).await {}
+        drop(guard);
+        while self.receive_until_end().await == Received::End {
+            // These flows arrive too late: their clients have started new ones.
+            self.flows.clear();
+        }
+    }
+
+    /// Handles messages up to the next `END`, or until the old process exits.
+    async fn receive_until_end(&mut self) -> Received {
         loop {
             match self.receive_next().await {
-                Some(false) => {}
-                end => return end.is_some(),
+                Received::Message => {}
+                end => return end,
             }
         }
     }
 
-    /// Handles one message, and returns whether it was `END`. `None`: the old process has exited.
-    async fn receive_next(&mut self) -> Option<bool> {
+    /// Handles one message.
+    async fn receive_next(&mut self) -> Received {
         let received = self.messages.recv().await;
-        let has_more = received.is_some();
+        let end = if received.is_some() { Received::End } else { Received::Closed };
         let Some((message, socket)) = received.filter(|(message, _)| message != END.as_bytes())
         else {
             self.registry.inherit(std::mem::take(&mut self.records).iter().map(String::as_str));
-            return has_more.then_some(true);
+            return end;
         };
         let is_used = if let Some(batch) = message.strip_prefix(CLIENTS) {
             self.tables.refresh(&self.registry.snapshot());
@@ -148,7 +160,7 @@ impl OldProcess {
                 warn!("{warning}");
             }
         }
-        Some(false)
+        Received::Message
     }
 
     /// Responds to the offer of a relay that has just ended. The relay stays in the old process if

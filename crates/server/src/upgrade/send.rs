@@ -15,12 +15,12 @@ use evenkeel_udp::HandoverSocket;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tracing::info;
 
-use crate::listen_addr::ListenAddr;
 use crate::upgrade::protocol::{
     CLIENTS, END, FLOWS, GIVEN_UP, IDLE, InheritedState, MAPPING, Message, NOTE, PREPARED, READY,
     RELAYS, ROUTER,
 };
 use crate::upgrade::relays::RelayOffers;
+use crate::worker::listen_addr::ListenAddr;
 
 /// The number of flows that fit into one message.
 const FLOWS_PER_MESSAGE: usize = 200;

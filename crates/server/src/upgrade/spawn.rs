@@ -8,7 +8,6 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_net::FdChannel;
@@ -18,6 +17,7 @@ use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::balancer::Balancer;
+use crate::lifecycle::Lifecycle;
 use crate::upgrade::carry_over;
 use crate::upgrade::program::{PROGRAM, PROGRAM_ENV_VAR};
 use crate::upgrade::protocol::{InheritedState, UPGRADE_ENV_VAR};
@@ -39,7 +39,8 @@ pub(crate) async fn replace_process(balancer: &Arc<Balancer>) -> Result<u32, Str
 
 async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
     let _alone = balancer.lock_changes().await?;
-    let state = collect_state(&balancer).await?;
+    let lifecycle = balancer.lifecycle().map_err(|error| error.to_string())?;
+    let state = collect_state(&balancer, &lifecycle).await.map_err(failed)?;
     let registry = Arc::clone(&balancer.registry);
     let (sender, started) = oneshot::channel();
     // The new process inherits the priority and the capabilities of this thread.
@@ -53,34 +54,34 @@ async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
         }
     }));
     thread.map_err(failed)?;
-    let new_process =
-        Arc::new(started.await.map_err(failed)?.inspect_err(|_| balancer.restore_pid_file())?);
+    let started = started.await.map_err(failed)?;
+    if started.is_err() {
+        lifecycle.upgrade_failed().await;
+    }
+    let new_process = Arc::new(started?);
     if pid1::is_pid1()
         && let Err(error) = pid1::supervise(new_process.process)
     {
         error!("the container will end with this process: {error}");
     }
-    balancer.replaced_by(&new_process);
+    let _ = balancer.new_process.set(Arc::clone(&new_process));
+    lifecycle.replaced().await;
     new_process.send_update();
-    new_process.send_flows(balancer.take_flows().await);
-    tokio::spawn(Arc::clone(&new_process).send_updates(balancer.workers));
+    new_process.send_flows(balancer.listeners.lock().await.take_flows().await);
+    let updates = Arc::clone(&new_process).send_updates(balancer.workers);
+    balancer.tasks.spawn_finite("handover", updates);
     balancer.stop.notify_one();
     Ok(new_process.process)
 }
 
-async fn collect_state(balancer: &Balancer) -> Result<InheritedState, String> {
-    let preserved = carry_over::collect(balancer).await.map_err(failed)?;
-    let sockets = balancer.clone_sockets().await.map_err(failed)?;
-    Ok(InheritedState {
-        workers: Some(balancer.workers),
-        admin: balancer.admin_socket().map_err(failed)?,
-        sync: balancer.affinity_sync().socket().map_err(failed)?,
-        cookie_key: Some(balancer.registry.own_key().clone()),
-        ticket_keys: balancer.tickets.keys(),
-        logs: balancer.logs.open_files(),
-        preserved,
-        ..sockets
-    })
+async fn collect_state(balancer: &Balancer, lifecycle: &Lifecycle) -> io::Result<InheritedState> {
+    let mut state =
+        InheritedState { preserved: carry_over::collect(balancer).await?, ..Default::default() };
+    lifecycle.hand_over(&mut state).await?;
+    state.workers = Some(balancer.workers);
+    state.cookie_key = Some(balancer.registry.own_key().clone());
+    state.ticket_keys = balancer.tickets.keys();
+    Ok(state)
 }
 
 fn start(
@@ -133,16 +134,6 @@ fn describe_failure(child: &mut Child, is_late: bool) -> String {
 }
 
 impl Balancer {
-    /// Records that the new process is serving, so that this one cleans up nothing on exit.
-    fn replaced_by(&self, new_process: &Arc<NewProcess>) {
-        let _ = self.new_process.set(Arc::clone(new_process));
-        for (_, live) in self.registry.routers().list() {
-            live.is_handed_over.store(true, Relaxed);
-        }
-        self.affinity_sync().stop();
-        self.taken_over.notify_one();
-    }
-
     /// Whether another process has taken over.
     pub(crate) fn new_process_id(&self) -> Option<u32> {
         self.new_process.get().map(|new_process| new_process.process)

@@ -22,12 +22,12 @@ use evenkeel_udp::{CloseMode, HandoverSocket, UdpListener};
 use tokio::sync::{oneshot, watch};
 use tracing::error;
 
-use crate::listen_addr::ListenAddr;
 use crate::process::memory_trim::MemoryTrimmer;
 use crate::upgrade::send::{ConnectionHandover, NewProcess};
 use crate::worker::accept::WorkerContext;
 use crate::worker::agent_listeners::{AgentIdentity, AgentListeners};
 use crate::worker::heartbeat::Heartbeat;
+use crate::worker::listen_addr::ListenAddr;
 use crate::worker::listener::{AcceptSocket, DatagramSocket, WorkerListener};
 
 /// A command to a worker. If the channel closes, the worker closes its remaining connections and

@@ -20,10 +20,10 @@ use evenkeel_types::{BindAddr, ListenerName};
 use evenkeel_udp::HandoverSocket;
 use tokio::sync::oneshot;
 
-use crate::listen_addr::ListenAddr;
 use crate::upgrade::protocol::{InheritedSockets, InheritedState};
 use crate::upgrade::send::NewProcess;
 use crate::worker::event_loop::{ReplySender, WorkerCommand, WorkerSocket};
+use crate::worker::listen_addr::ListenAddr;
 
 /// How long to wait for workers to close a socket: they still accept the clients in its queue.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,6 +123,10 @@ impl ListenerManager {
     ) -> Self {
         let inherited_addresses = inherited.sockets.iter().map(|entry| entry.at.clone()).collect();
         Self { workers, held: HashMap::new(), agents: Vec::new(), inherited, inherited_addresses }
+    }
+
+    pub(crate) fn worker_count(&self) -> usize {
+        self.workers.len()
     }
 
     /// Binds every new address in `config`, then listens on all of them. If that fails, nothing has
@@ -253,8 +257,8 @@ impl ListenerManager {
         self.query_all(|reply| WorkerCommand::Log(writer.clone(), reply)).await;
     }
 
-    /// A copy of each socket, for a process that takes over.
-    pub(crate) async fn clone_sockets(&self) -> io::Result<InheritedState> {
+    /// Adds a copy of each socket, for a process that takes over.
+    pub(crate) async fn clone_sockets(&self, state: &mut InheritedState) -> io::Result<()> {
         let mut all: HashMap<ListenAddr, Vec<OwnedFd>> = HashMap::new();
         let (shared, stalled) = self.gather(WorkerCommand::CloneSockets).await;
         if let Some(worker) = stalled {
@@ -265,14 +269,13 @@ impl ListenerManager {
         for (_, at, socket) in shared {
             all.entry(at).or_default().push(socket);
         }
-        let mut entries = Vec::new();
         for (name, held) in &self.held {
             for (configured, served) in &held.sockets {
                 let sockets = all.remove(&served.at).unwrap_or_default();
                 let name = name.clone();
                 let configured = configured.clone();
                 let at = served.at.clone();
-                entries.push(InheritedSockets { name, configured, at, sockets });
+                state.sockets.push(InheritedSockets { name, configured, at, sockets });
             }
         }
         let activated = self
@@ -280,11 +283,8 @@ impl ListenerManager {
             .activated
             .iter()
             .map(|one| ActivatedSocket::new(one.as_fd().try_clone_to_owned()?));
-        Ok(InheritedState {
-            sockets: entries,
-            activated: activated.collect::<io::Result<_>>()?,
-            ..InheritedState::default()
-        })
+        state.activated = activated.collect::<io::Result<_>>()?;
+        Ok(())
     }
 
     /// The UDP flows of each worker, which end here.

@@ -12,8 +12,8 @@ use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, BindAddr, ListenerName};
 use evenkeel_udp::HandoverSocket;
 
-use crate::listen_addr::ListenAddr;
 use crate::worker::accept::WorkerContext;
+use crate::worker::listen_addr::ListenAddr;
 
 /// How long a new process waits for its tunnels before it takes over.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,86 +6,37 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use evenkeel_admin::{
-    AdminAccess, AdminApi, AdminSocket, ApiRejection, AuditLog, FileStatus, ProcessControl,
-    ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
+    ApiRejection, FileStatus, ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
 use evenkeel_admin_api::{Explain, Explanation, Plan};
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
-use evenkeel_net::{BoundSocket, replace_file};
-use evenkeel_state::Registry;
+use evenkeel_net::replace_file;
 use evenkeel_types::Reason;
-use tracing::error;
 
-use crate::balancer::{Balancer, ReloadError};
+use crate::balancer::Balancer;
 use crate::config::check::unwritable;
 use crate::config::edit_route::{self, EditedConfig};
 use crate::config::file_watcher::run_in_background;
 use crate::config::impact::effects;
 use crate::config::loader::{included_by, read_regular, reload_text};
 use crate::config::paths;
+use crate::config::reload_error::ReloadError;
 use crate::config::rollback;
 use crate::explain::explain_with;
-use crate::process::fd_limits::max_api_connections;
-use crate::seed::seed;
+use crate::process::seed::seed;
 use crate::upgrade::spawn::replace_process;
 
-/// Builds the admin API. It is needed even without an admin socket, because it also collects the
-/// metrics for export.
-pub(crate) fn api(balancer: &Arc<Balancer>) -> AdminApi {
-    let registry = &balancer.registry;
-    let admin = registry.snapshot().config.admin.clone();
-    let (token, is_open) = admin.map(|admin| (admin.token, admin.open_metrics)).unwrap_or_default();
-    let access = AdminAccess::new(token, is_open);
-    tokio::spawn(follow_token(Arc::clone(registry), access.clone()));
-    let control = Arc::new(BalancerControl { balancer: Arc::clone(balancer) });
-    AdminApi::new(
-        Arc::clone(registry),
-        control,
-        access,
-        Arc::clone(&balancer.logs) as Arc<dyn AuditLog>,
-    )
-}
-
-/// Serves the admin API until the balancer ends.
-pub(crate) async fn serve(balancer: Arc<Balancer>, api: AdminApi, socket: BoundSocket) {
-    if balancer.registry.nodes().directory().is_some() {
-        tokio::spawn(api.clone().serve_nodes());
-    }
-    let listening = match socket {
-        BoundSocket::Tcp(listener) => AdminSocket::Tcp(listener),
-        BoundSocket::Unix(listener) => AdminSocket::Unix(listener),
-        // The admin socket is always a stream socket.
-        BoundSocket::Udp(_) => return,
-    };
-    let relieved = balancer.taken_over.notified();
-    if let Err(error) =
-        evenkeel_admin::serve(vec![listening], api.router(), max_api_connections(), relieved).await
-    {
-        error!("the admin API has stopped: {error}");
-    }
-}
-
-/// A reload may change the token, which then applies from the next API call on.
-async fn follow_token(registry: Arc<Registry>, access: AdminAccess) {
-    let mut changes = registry.subscribe();
-    while changes.changed().await.is_ok() {
-        if let Some(admin) = &registry.snapshot().config.admin {
-            access.set(admin.token.clone(), admin.open_metrics);
-        }
-    }
-}
-
 #[derive(Debug)]
-struct BalancerControl {
-    balancer: Arc<Balancer>,
+pub(super) struct BalancerControl {
+    pub(super) balancer: Arc<Balancer>,
 }
 
 impl BalancerControl {
     /// What applying a configuration would change, or why it would be rejected.
     async fn dry_run(&self, config: &Config, hints: &Hints) -> Result<Plan, ApiRejection> {
-        self.balancer.can_apply(config).await?;
+        self.balancer.lifecycle()?.check(config).await?;
         let now = self.balancer.registry.snapshot();
         let bad_already = unwritable(&now.config);
         let mut rejected = unwritable(config);

@@ -1,0 +1,102 @@
+//! Serves the admin API.
+
+mod control;
+pub(super) mod socket;
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+use evenkeel_admin::{AdminAccess, AdminApi, AuditLog};
+use evenkeel_net::BoundSocket;
+use evenkeel_state::Registry;
+use tokio::sync::Notify;
+use tracing::error;
+
+use crate::balancer::Balancer;
+use crate::lifecycle::{Subsystem, Tasks};
+use crate::process::fd_limits::max_api_connections;
+use crate::upgrade::protocol::InheritedState;
+use control::BalancerControl;
+use socket::AdminSocket;
+
+/// Set when [`Admin`] runs. An API that existed earlier would sample the counters of an upgrade's
+/// old process as a burst of traffic.
+pub(super) type SharedApi = Arc<OnceLock<AdminApi>>;
+
+pub(super) struct Admin {
+    balancer: Arc<Balancer>,
+    socket: Option<AdminSocket>,
+    /// It is needed even without a socket, because it also collects the metrics for export.
+    api: SharedApi,
+    replaced: Arc<Notify>,
+}
+
+impl Admin {
+    pub(super) fn new(balancer: Arc<Balancer>, socket: Option<AdminSocket>) -> Self {
+        Self { balancer, socket, api: Arc::default(), replaced: Arc::default() }
+    }
+
+    pub(super) fn api(&self) -> SharedApi {
+        Arc::clone(&self.api)
+    }
+}
+
+#[async_trait]
+impl Subsystem for Admin {
+    async fn run(&mut self, tasks: &Tasks) {
+        let balancer = &self.balancer;
+        let registry = Arc::clone(&balancer.registry);
+        let admin = registry.snapshot().config.admin.clone();
+        let (token, is_open) =
+            admin.map(|admin| (admin.token, admin.open_metrics)).unwrap_or_default();
+        let access = AdminAccess::new(token, is_open);
+        tasks.spawn("admin token", follow_token(Arc::clone(&registry), access.clone()));
+        let control = Arc::new(BalancerControl { balancer: Arc::clone(balancer) });
+        let audit = Arc::clone(&balancer.logs) as Arc<dyn AuditLog>;
+        let api = self.api.get_or_init(|| AdminApi::new(registry, control, access, audit)).clone();
+        let Some(socket) = self.socket.as_mut().and_then(AdminSocket::take_listener) else {
+            return;
+        };
+        if balancer.registry.nodes().directory().is_some() {
+            tasks.spawn_finite("admin API for nodes", api.clone().serve_nodes());
+        }
+        tasks.spawn_finite("admin API", serve(api, socket, Arc::clone(&self.replaced)));
+    }
+
+    async fn hand_over(&mut self, state: &mut InheritedState) -> io::Result<()> {
+        state.admin = self.socket.as_ref().map(AdminSocket::share).transpose()?;
+        Ok(())
+    }
+
+    fn replaced(&mut self) {
+        self.socket.iter_mut().for_each(|socket| socket.is_handed_over = true);
+        self.replaced.notify_one();
+    }
+}
+
+/// Serves the admin API until the balancer ends or is replaced.
+async fn serve(api: AdminApi, socket: BoundSocket, replaced: Arc<Notify>) {
+    let listening = match socket {
+        BoundSocket::Tcp(listener) => evenkeel_admin::AdminSocket::Tcp(listener),
+        BoundSocket::Unix(listener) => evenkeel_admin::AdminSocket::Unix(listener),
+        // The admin socket is always a stream socket.
+        BoundSocket::Udp(_) => return,
+    };
+    let relieved = replaced.notified();
+    if let Err(error) =
+        evenkeel_admin::serve(vec![listening], api.router(), max_api_connections(), relieved).await
+    {
+        error!("the admin API has stopped: {error}");
+    }
+}
+
+/// A reload may change the token, which then applies from the next API call on.
+async fn follow_token(registry: Arc<Registry>, access: AdminAccess) {
+    let mut changes = registry.subscribe();
+    while changes.changed().await.is_ok() {
+        if let Some(admin) = &registry.snapshot().config.admin {
+            access.set(admin.token.clone(), admin.open_metrics);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Follows the discovery sources of pools, and resolves names.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use evenkeel_discovery::{DiscoveryPaths, DiscoverySources, DnsWatcher};
+
+use crate::balancer::Balancer;
+use crate::lifecycle::{Subsystem, Tasks};
+use crate::upgrade::carry_over;
+use crate::upgrade::preserved::PreservedState;
+
+/// How long startup waits for the discovery sources of pools, and then for names to resolve. Names
+/// that have not resolved by then are marked unresolved, and are served once they resolve.
+const INITIAL_RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Holds the watchers until they run.
+pub(super) struct Discovery(Option<(DiscoverySources, DnsWatcher)>);
+
+impl Discovery {
+    /// Gets the first targets from discovery sources and DNS, waiting a limited time for each. What
+    /// the old process of an upgrade has `preserved` is applied first, so that their results
+    /// replace it.
+    pub(super) async fn start(balancer: &Balancer, preserved: PreservedState) -> Self {
+        let dirs = discovery_dirs(balancer.file.as_deref());
+        // Start the discovery sources first, since they may list names to resolve.
+        let mut sources = DiscoverySources::new(Arc::clone(&balancer.registry), dirs);
+        sources.set_changed_sources(carry_over::apply(balancer, preserved).await);
+        sources.start(INITIAL_RESOLVE_TIMEOUT).await;
+        let mut names = DnsWatcher::new(Arc::clone(&balancer.registry));
+        names.resolve_once(INITIAL_RESOLVE_TIMEOUT).await;
+        Self(Some((sources, names)))
+    }
+}
+
+#[async_trait]
+impl Subsystem for Discovery {
+    async fn run(&mut self, tasks: &Tasks) {
+        if let Some((sources, names)) = self.0.take() {
+            tasks.spawn("name resolution", names.run());
+            tasks.spawn("discovery sources", sources.run());
+        }
+    }
+}
+
+/// Where discovery sources read and store files. Relative paths start at the folder of the
+/// configuration.
+fn discovery_dirs(file: Option<&Path>) -> DiscoveryPaths {
+    // systemd sets it for `StateDirectory=`; several folders are separated by colons.
+    let provided = std::env::var("STATE_DIRECTORY").ok();
+    let first =
+        provided.as_deref().and_then(|dirs| dirs.split(':').next()).filter(|dir| !dir.is_empty());
+    DiscoveryPaths {
+        folder: file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default(),
+        state_dir: first.map(PathBuf::from),
+    }
+}

@@ -1,0 +1,106 @@
+//! The subsystems of a balancer, and the list that orders them.
+
+mod admin;
+mod affinity_sync;
+mod cluster;
+mod discovery;
+mod dsr;
+mod listeners;
+mod logs;
+mod takeover;
+mod telemetry;
+mod vrrp;
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use evenkeel_net::{FdChannel, WorkerDialer};
+use evenkeel_tunnel_server::WorkerRouter;
+use evenkeel_types::BindAddr;
+
+use crate::balancer::Balancer;
+use crate::config::{certificates, watch::ConfigWatch};
+use crate::doctor;
+use crate::lifecycle::{Subsystem, finite_task, task};
+use crate::log::{dropped, events};
+use crate::process::capabilities::Capabilities;
+use crate::process::memory_trim::MemoryTrimmer;
+use crate::process::pid_file::PidFile;
+use crate::process::seed::seed;
+use crate::process::signals::{ControlSignals, ShutdownSignal};
+use crate::process::systemd::ServiceManager;
+use crate::process::{fd_limits, health_socket, memory_pressure};
+use crate::startup::error::StartError;
+use crate::startup::options::Options;
+use crate::upgrade::preserved::PreservedState;
+use crate::worker::event_loop::WorkerHandles;
+use crate::worker::watchdog;
+
+pub(crate) use admin::socket::AdminSocket;
+
+/// What the start has acquired, or inherited from the old process of an upgrade, for the
+/// subsystems.
+pub(crate) struct Resources<'s> {
+    pub(crate) options: &'s Options,
+    pub(crate) shutdown: &'s mut ShutdownSignal,
+    pub(crate) signals: ControlSignals,
+    pub(crate) manager: ServiceManager,
+    pub(crate) workers: WorkerHandles,
+    pub(crate) router: WorkerRouter,
+    pub(crate) trimmer: Arc<MemoryTrimmer>,
+    pub(crate) admin: Option<AdminSocket>,
+    pub(crate) pid_file: PidFile,
+    pub(crate) sync_socket: Option<(BindAddr, OwnedFd)>,
+    pub(crate) preserved: PreservedState,
+    /// The connection to the old process.
+    pub(crate) handover: Option<FdChannel>,
+    pub(crate) offers_relays: bool,
+}
+
+/// Creates every subsystem, in the order that [`crate::lifecycle`] follows.
+pub(crate) async fn create(
+    balancer: &Arc<Balancer>,
+    with: Resources<'_>,
+) -> Result<Vec<Box<dyn Subsystem>>, StartError> {
+    let Resources { options, manager, workers, router, handover, .. } = with;
+    let own = || Arc::clone(balancer);
+    let registry = || Arc::clone(&balancer.registry);
+    // These three learn the targets, so that the first client finds them.
+    let discovery = discovery::Discovery::start(balancer, with.preserved).await;
+    let cluster =
+        cluster::join(balancer, router.clone(), handover.is_some(), with.shutdown).await?;
+    let takeover = takeover::begin(balancer, handover, workers.clone(), with.offers_relays).await?;
+    let dialer = WorkerDialer::new(move |request| router.send_dial_request(request));
+    let admin = admin::Admin::new(own(), with.admin);
+    let api = admin.api();
+    Ok(vec![
+        Box::new(Capabilities),
+        Box::new(dsr::Dsr::new(registry())),
+        Box::new(listeners::Listeners(own())),
+        Box::new(affinity_sync::AffinitySync::new(own(), with.sync_socket)),
+        finite_task("event log", events::log_errors_and_events(registry())),
+        task("memory pressure", memory_pressure::watch(own())),
+        task("descriptor shortage", fd_limits::report_shortage()),
+        task("dropped log lines", dropped::watch(own())),
+        task("memory trimming", with.trimmer.watch()),
+        Box::new(cluster),
+        task("health checks", evenkeel_health_check::run(registry(), seed(), dialer)),
+        Box::new(discovery),
+        // Drains before the listeners, so that new clients go to another machine.
+        Box::new(vrrp::Vrrp::new(registry(), takeover.routers())),
+        Box::new(ConfigWatch(own())),
+        finite_task("certificate files", certificates::watch_files(own())),
+        task("certificate expiry", certificates::warn_of_expiry(own())),
+        finite_task("doctor", doctor::warn(own())),
+        // Before the admin API, so that its counters never fall below those of the old process.
+        Box::new(takeover),
+        task("watchdog", watchdog::watch(own(), workers, manager, options.signals)),
+        Box::new(admin),
+        Box::new(telemetry::Telemetry::new(own(), api)),
+        task("signals", with.signals.run(own(), manager)),
+        finite_task("health socket", health_socket::report(own(), options.service_manager)),
+        Box::new(logs::LogFiles(own())),
+        // Last, since preparing it writes a file that other programs see.
+        Box::new(with.pid_file),
+    ])
+}

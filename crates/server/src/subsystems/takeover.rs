@@ -1,0 +1,58 @@
+//! Takes over from the old process of an upgrade, if there is one, and then lets the workers
+//! receive datagrams.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use evenkeel_net::FdChannel;
+use evenkeel_types::RouterName;
+
+use crate::balancer::Balancer;
+use crate::lifecycle::{Subsystem, Tasks};
+use crate::startup::error::StartError;
+use crate::upgrade::receive::OldProcess;
+use crate::worker::event_loop::{WorkerCommand, WorkerHandles};
+use crate::worker::udp_agents;
+
+pub(super) struct Takeover {
+    balancer: Arc<Balancer>,
+    workers: WorkerHandles,
+    old_process: Option<OldProcess>,
+}
+
+/// Gets the state of targets and clients from the old process, which keeps serving.
+pub(super) async fn begin(
+    balancer: &Arc<Balancer>,
+    from: Option<FdChannel>,
+    workers: WorkerHandles,
+    offers_relays: bool,
+) -> Result<Takeover, StartError> {
+    let mut old_process = None;
+    if let Some(from) = from {
+        let requested = OldProcess::request_state(from, balancer, workers.clone(), offers_relays);
+        old_process = Some(requested.await.map_err(StartError::Inherited)?);
+    }
+    Ok(Takeover { balancer: Arc::clone(balancer), workers, old_process })
+}
+
+impl Takeover {
+    /// The states of the old process's virtual routers.
+    pub(super) fn routers(&self) -> BTreeMap<RouterName, evenkeel_vrrp::InheritedState> {
+        self.old_process.as_ref().map(|old| old.routers.clone()).unwrap_or_default()
+    }
+}
+
+#[async_trait]
+impl Subsystem for Takeover {
+    async fn run(&mut self, tasks: &Tasks) {
+        if let Some(mut old_process) = self.old_process.take() {
+            udp_agents::wait_for_tunnels(&self.balancer.registry).await;
+            old_process.take_over().await;
+            tasks.spawn_finite("takeover", old_process.receive_rest());
+        }
+        for worker in 0..self.balancer.workers {
+            self.workers.send(worker, WorkerCommand::Receive).await;
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Takes part in the elections of virtual routers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use async_trait::async_trait;
+use evenkeel_health_check::run_program;
+use evenkeel_state::Registry;
+use evenkeel_types::RouterName;
+use evenkeel_vrrp::{HookRunner, InheritedState};
+
+use crate::lifecycle::{Subsystem, Task, Tasks};
+
+pub(super) struct Vrrp {
+    registry: Arc<Registry>,
+    /// The states of the routers in the old process of an upgrade.
+    inherited: BTreeMap<RouterName, InheritedState>,
+    elections: Option<Task>,
+}
+
+impl Vrrp {
+    pub(super) fn new(
+        registry: Arc<Registry>,
+        inherited: BTreeMap<RouterName, InheritedState>,
+    ) -> Self {
+        Self { registry, inherited, elections: None }
+    }
+}
+
+#[async_trait]
+impl Subsystem for Vrrp {
+    async fn run(&mut self, tasks: &Tasks) {
+        let programs =
+            HookRunner { run: |words| Box::pin(async { Ok(run_program(words).await?) }) };
+        let registry = Arc::clone(&self.registry);
+        let elections = evenkeel_vrrp::run(registry, programs, std::mem::take(&mut self.inherited));
+        self.elections = Some(tasks.spawn("vrrp", elections));
+    }
+
+    /// The addresses stay on this machine.
+    fn replaced(&mut self) {
+        for (_, live) in self.registry.routers().list() {
+            live.is_handed_over.store(true, Relaxed);
+        }
+    }
+
+    async fn drain(&mut self) {
+        if let Some(elections) = self.elections.take() {
+            elections.cancel().await;
+        }
+    }
+}
