@@ -61,7 +61,7 @@ pub use evenkeel_config::{Change, Config, Problems};
 pub use evenkeel_telemetry::log::LogError;
 pub use evenkeel_types::{BindAddr, ListenerName};
 pub use explain::explain;
-pub use process::health_socket::{query_health, serve_health};
+pub use process::health_socket::{HealthError, query_health, serve_health};
 pub use process::shutdown::ShutdownOutcome;
 pub use startup::error::StartError;
 pub use startup::handle::{Server, ServerHandle, run};

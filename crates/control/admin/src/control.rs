@@ -10,6 +10,17 @@ use evenkeel_admin_api::{Explain, Explanation, Plan};
 use evenkeel_config::edit::{RouteChange, RouteKeys, TargetEdit};
 use evenkeel_types::{PoolName, Reason, TargetAddr};
 
+/// Why a request cannot be explained.
+#[derive(Debug, thiserror::Error)]
+pub enum ExplainError {
+    /// The description of the request or its client is invalid.
+    #[error("{0}")]
+    Request(String),
+    /// No listener would receive it, or several might.
+    #[error("{0}")]
+    Listener(String),
+}
+
 /// The operations that the API needs from the process that hosts it.
 pub trait ProcessControl: Send + Sync + 'static {
     /// Reads the configuration file again and applies it.
@@ -65,7 +76,7 @@ pub trait ProcessControl: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why the request description is invalid.
-    fn explain(&self, request: &Explain) -> Result<Explanation, String>;
+    fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError>;
 
     /// Listeners by name, each with its actual addresses, including ports chosen by the kernel.
     fn bound_addrs(&self) -> Vec<(String, Vec<String>)>;
@@ -223,7 +234,7 @@ pub(crate) trait DynProcessControl: Send + Sync {
     ) -> ControlFuture<'_, (Plan, Option<RouteKeys>)>;
     fn config(&self) -> (String, String);
     fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()>;
-    fn explain(&self, request: &Explain) -> Result<Explanation, String>;
+    fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError>;
     fn bound_addrs(&self) -> Vec<(String, Vec<String>)>;
     fn process_info(&self) -> ProcessInfo;
     fn file_status(&self) -> FileStatus;
@@ -275,7 +286,7 @@ impl<C: ProcessControl> DynProcessControl for C {
         Box::pin(ProcessControl::save(self, edit))
     }
 
-    fn explain(&self, request: &Explain) -> Result<Explanation, String> {
+    fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError> {
         ProcessControl::explain(self, request)
     }
 

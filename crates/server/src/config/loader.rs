@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::fmt;
 use std::fs::{File, FileType, OpenOptions};
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -24,9 +23,10 @@ use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;
 
 /// Why a configuration file could not be loaded.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     /// The file could not be read.
+    #[error("cannot read the configuration {}: {cause}", path.display())]
     Unreadable {
         /// The path as given.
         path: PathBuf,
@@ -34,21 +34,9 @@ pub enum LoadError {
         cause: String,
     },
     /// It was read, and has problems.
+    #[error(transparent)]
     Problems(Problems),
 }
-
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable { path, cause } => {
-                write!(f, "cannot read the configuration {}: {cause}", path.display())
-            }
-            Self::Problems(problems) => problems.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for LoadError {}
 
 /// Reads and checks a configuration file, and returns it with hints about questionable settings.
 /// Relative paths in it start at its folder.

@@ -12,6 +12,7 @@ mod pool;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use evenkeel_admin::ExplainError;
 use evenkeel_admin_api::{
     Explain, ExplainedRoute, Explanation, MissedRoute, Outcome, Requirement, ShadowedRoute,
 };
@@ -35,7 +36,7 @@ const MAX_ROUTES: usize = 8;
 ///
 /// # Errors
 /// If the request to explain is invalid.
-pub fn explain(config: Config, request: &Explain) -> Result<Explanation, String> {
+pub fn explain(config: Config, request: &Explain) -> Result<Explanation, ExplainError> {
     let bound: Vec<_> =
         config.listeners.iter().map(|one| (one.name.clone(), one.bind.clone())).collect();
     let registry = Registry::new(1, config, 0);
@@ -71,9 +72,9 @@ pub(crate) fn explain_with(
     bound: &[(ListenerName, Vec<BindAddr>)],
     seed: u64,
     explain_request: &Explain,
-) -> Result<Explanation, String> {
-    let client = input::client(&explain_request.from)?;
-    let requested = ExplainInput::parse(explain_request)?;
+) -> Result<Explanation, ExplainError> {
+    let client = input::client(&explain_request.from).map_err(ExplainError::Request)?;
+    let requested = ExplainInput::parse(explain_request).map_err(ExplainError::Request)?;
     let snapshot = registry.snapshot();
     let listeners = snapshot.config.listeners.iter().map(|listener| {
         let known = bound.iter().find(|(name, _)| *name == listener.name);
@@ -81,10 +82,12 @@ pub(crate) fn explain_with(
     });
     let listeners: Vec<_> = listeners.collect();
     let (listener, assumed) =
-        find_listener::find(&listeners, &requested, &explain_request.listener)?;
+        find_listener::find(&listeners, &requested, &explain_request.listener)
+            .map_err(ExplainError::Listener)?;
     // A temporary worker that is not one of the real ones and counts nothing.
     let worker = Worker::new(WorkerId(0), registry, seed, LogBatch::new(None));
-    let view = worker.view(&listener.name).ok_or("the listener is being removed")?;
+    let removed = || ExplainError::Listener("the listener is being removed".to_owned());
+    let view = worker.view(&listener.name).ok_or_else(removed)?;
     let mut explanation = empty_explanation(&listener.name);
     explanation.assumed.extend(assumed);
     if explain_request.from.is_empty() {

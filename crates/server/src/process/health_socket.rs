@@ -25,8 +25,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Shorter than the timeout of the image's health check, so that the cause is reported.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Why the process of a container does not count as healthy.
+#[derive(Debug, thiserror::Error)]
+pub enum HealthError {
+    /// Nothing listens on the socket.
+    #[error("no process is serving: it is starting or stopping, or has ended")]
+    NoProcess,
+    /// The process reports this problem.
+    #[error("{0}")]
+    Unhealthy(String),
+    /// Reading has failed, or the process has sent nothing.
+    #[error("the process does not respond")]
+    NoResponse(#[source] Option<io::Error>),
+}
+
 /// Asks the process of this container whether it is healthy; `None` if no socket is named.
-pub fn query_health() -> Option<Result<(), String>> {
+pub fn query_health() -> Option<Result<(), HealthError>> {
     let read = |address: &SocketAddr| -> io::Result<String> {
         let mut stream = UnixStream::connect_addr(address)?;
         stream.set_read_timeout(Some(QUERY_TIMEOUT))?;
@@ -40,10 +54,10 @@ pub fn query_health() -> Option<Result<(), String>> {
     let response = responses.find(|response| !response.as_ref().is_err_and(is_absent));
     Some(match response {
         None if addresses.is_empty() => return None,
-        None => Err("no process is serving: it is starting or stopping, or has ended".to_owned()),
+        None => Err(HealthError::NoProcess),
         Some(Ok(line)) if line.trim() == HEALTHY => Ok(()),
-        Some(Ok(line)) if !line.is_empty() => Err(line.trim().to_owned()),
-        Some(_) => Err("the process does not respond".to_owned()),
+        Some(Ok(line)) if !line.is_empty() => Err(HealthError::Unhealthy(line.trim().to_owned())),
+        Some(silent) => Err(HealthError::NoResponse(silent.err())),
     })
 }
 

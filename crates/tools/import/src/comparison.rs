@@ -19,12 +19,12 @@ pub trait LoopbackProvider {
     ///
     /// # Errors
     /// Why there is none.
-    fn listener(&mut self) -> Result<SocketAddr, String>;
+    fn listener(&mut self) -> Result<SocketAddr, Box<dyn std::error::Error>>;
     /// The address of a new target that responds with this name.
     ///
     /// # Errors
     /// Why there is none.
-    fn target(&mut self, name: &str) -> Result<SocketAddr, String>;
+    fn target(&mut self, name: &str) -> Result<SocketAddr, Box<dyn std::error::Error>>;
 }
 
 /// One process of the original. It stays in the foreground.
@@ -95,14 +95,14 @@ impl<'a> Sandbox<'a> {
     pub(crate) fn listener(&mut self, address: &str, line: &Line) -> Result<String, Error> {
         let moved = match self.listeners.get(address) {
             Some(moved) => *moved,
-            None => self.loopback.listener().map_err(|why| line.error(&why))?,
+            None => self.loopback.listener().map_err(|why| line.error(&why.to_string()))?,
         };
         self.listeners.insert(address.to_owned(), moved);
         Ok(moved.to_string())
     }
 
     pub(crate) fn target(&mut self, name: &str, line: &Line) -> Result<SocketAddr, Error> {
-        self.loopback.target(name).map_err(|why| line.error(&why))
+        self.loopback.target(name).map_err(|why| line.error(&why.to_string()))
     }
 
     /// The part of loopback that stands for a network of clients; `None` if the word is no IPv4

@@ -20,7 +20,7 @@ pub trait Source {
     ///
     /// # Errors
     /// Why one of them cannot be read.
-    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, String>;
+    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>>;
     /// The path in a form that holds in any folder.
     fn absolute(&self, path: &str) -> String;
     /// Whether this is a folder.
@@ -259,7 +259,7 @@ impl<'a> IncludeReader<'a> {
         if pattern.contains(['?', '[']) {
             return Err(failed("the only wildcard is `*`; name the files"));
         }
-        let files = self.source.files(pattern).map_err(|why| failed(&why))?;
+        let files = self.source.files(pattern).map_err(|why| failed(&why.to_string()))?;
         self.bytes += files.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
         if depth >= MAX_DEPTH || self.bytes > MAX_INCLUDED_BYTES {
             return Err(failed("too much is included; does a file include itself?"));

@@ -16,5 +16,8 @@ pub(crate) async fn explain(
     QueryParams(NoParams {}): QueryParams<NoParams>,
     JsonObject(request): JsonObject<Explain>,
 ) -> ApiResult<Json<Explanation>> {
-    app.control.explain(&request).map(Json).map_err(|error| bad_input(error).at("request"))
+    app.control
+        .explain(&request)
+        .map(Json)
+        .map_err(|error| bad_input(error.to_string()).at("request"))
 }

@@ -163,8 +163,8 @@ impl ProcessControl for FakeProcess {
         Ok(())
     }
 
-    fn explain(&self, request: &Explain) -> Result<Explanation, String> {
-        Err(format!("{:?} is not a request", request.request))
+    fn explain(&self, request: &Explain) -> Result<Explanation, crate::ExplainError> {
+        Err(crate::ExplainError::Request(format!("{:?} is not a request", request.request)))
     }
 
     fn bound_addrs(&self) -> Vec<(String, Vec<String>)> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::humanize::cause;
 
 /// A log that cannot be opened. Displayed as one line: which log, why, and what to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct LogError {
     /// `access log` or `audit log`.
     pub log: &'static str,
@@ -31,8 +31,6 @@ impl fmt::Display for LogError {
         }
     }
 }
-
-impl std::error::Error for LogError {}
 
 /// Opens a file for appending, or creates it with these permissions.
 ///

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use evenkeel_admin::{
-    ApiRejection, FileStatus, ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
+    ApiRejection, ExplainError, FileStatus, ProcessControl, ProcessInfo, ReloadMode, RouteLocator,
+    SavedEdit,
 };
 use evenkeel_admin_api::{Explain, Explanation, Plan};
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
@@ -191,7 +192,7 @@ impl ProcessControl for BalancerControl {
         Ok(())
     }
 
-    fn explain(&self, request: &Explain) -> Result<Explanation, String> {
+    fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError> {
         explain_with(&self.balancer.registry, &self.balancer.bound(), seed(), request)
     }
 

@@ -13,7 +13,7 @@ use evenkeel_import::{Dialect, Error, Source, SourceConfig, Translation};
 struct Files;
 
 impl Source for Files {
-    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, String> {
+    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
         Ok((pattern == "itself")
             .then(|| ("itself".to_owned(), "include itself;".to_owned()))
             .into_iter()

@@ -20,9 +20,8 @@ pub(crate) fn run(global: &GlobalArgs, args: &cli::ExplainArgs) -> Result<Exit, 
                 file => evenkeel_server::load_file(Path::new(file)),
             };
             match loaded {
-                Ok((config, _)) => {
-                    evenkeel_server::explain(config, &request).map_err(CliError::usage)?
-                }
+                Ok((config, _)) => evenkeel_server::explain(config, &request)
+                    .map_err(|error| CliError::usage(error.to_string()))?,
                 Err(error) => return output::config_error(error),
             }
         }

@@ -94,7 +94,7 @@ fn report(notes: &[Note]) -> String {
 struct TempDir(PathBuf);
 
 impl Source for TempDir {
-    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, String> {
+    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
         let short = |name: String| {
             Path::new(&name)
                 .strip_prefix(&self.0)
@@ -102,7 +102,7 @@ impl Source for TempDir {
         };
         FileSource::here()
             .include(&self.absolute(pattern))?
-            .map(|file| file.map(|(name, text)| (short(name), text)))
+            .map(|file| Ok(file.map(|(name, text)| (short(name), text))?))
             .collect()
     }
 

@@ -77,11 +77,11 @@ impl StubTargets {
 }
 
 impl LoopbackProvider for StubTargets {
-    fn listener(&mut self) -> Result<SocketAddr, String> {
-        self.bind().map(|(address, ..)| address)
+    fn listener(&mut self) -> Result<SocketAddr, Box<dyn std::error::Error>> {
+        Ok(self.bind()?.0)
     }
 
-    fn target(&mut self, name: &str) -> Result<SocketAddr, String> {
+    fn target(&mut self, name: &str) -> Result<SocketAddr, Box<dyn std::error::Error>> {
         let (address, tcp, udp) = self.bind()?;
         self.sockets.push((name.to_owned(), tcp, udp));
         Ok(address)
