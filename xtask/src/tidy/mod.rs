@@ -2,6 +2,7 @@
 //! first.
 
 mod cycles;
+mod errors;
 mod layers;
 mod rules;
 mod source;
@@ -31,6 +32,7 @@ pub(crate) fn run(root: &Path) -> TaskResult {
     let mut found = layers::check(&needs, &files);
     found.extend(unused::check(&needs, &files));
     found.extend(cycles::check(&files));
+    found.extend(errors::check(&files));
     found.extend(rules::check(&files));
     found.sort();
     found.dedup();
