@@ -6,7 +6,7 @@ use std::path::Path;
 use evenkeel_config::{Extensions, load};
 use evenkeel_server::{FileSource, load_file_with};
 
-use crate::{Error, LoadBalancingAlgorithm};
+use crate::{Error, ErrorKind, LoadBalancingAlgorithm};
 
 /// A checked configuration, or what is wrong with it: [`Server::run`](crate::Server::run)
 /// reports that.
@@ -22,7 +22,7 @@ impl Config {
     /// Reads a configuration file that may use these extensions.
     pub fn from_file_with(path: impl AsRef<Path>, extensions: Extensions) -> Self {
         let loaded = load_file_with(path.as_ref(), extensions);
-        Self(loaded.map(|(config, _)| config).map_err(|error| Error(error.to_string())))
+        Self(loaded.map(|(config, _)| config).map_err(|error| Error::new(ErrorKind::Config, error)))
     }
 
     /// Whether it is valid.
@@ -121,7 +121,9 @@ impl ConfigBuilder {
     pub fn build(self) -> Config {
         let text = self.text();
         let loaded = load(&text, "ConfigBuilder", &FileSource::here().with(self.extensions));
-        Config(loaded.map_err(|problems| Error(problems.lines().join("\n"))))
+        Config(
+            loaded.map_err(|problems| Error::new(ErrorKind::Config, problems.lines().join("\n"))),
+        )
     }
 
     fn text(&self) -> String {

@@ -29,7 +29,7 @@ mod error;
 mod server;
 
 pub use config::{Config, ConfigBuilder};
-pub use error::Error;
+pub use error::{Error, ErrorKind};
 pub use evenkeel_balance::Algorithm as LoadBalancingAlgorithm;
 pub use server::Server;
 

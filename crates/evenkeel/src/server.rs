@@ -6,7 +6,7 @@ use evenkeel_server::ServerHandle;
 use evenkeel_telemetry::log::inherit;
 use tokio::sync::oneshot;
 
-use crate::{Config, Error};
+use crate::{Config, Error, ErrorKind};
 
 /// A balancer. Dropping it stops it: open connections get the configured `grace`, and are then cut.
 #[derive(Debug)]
@@ -36,10 +36,11 @@ impl Server {
             std::thread::Builder::new().name("start-evenkeel".into()).spawn(inherit(move || {
                 let _ = sender.send(evenkeel_server::Server::start(config));
             }));
-        thread.map_err(|error| Error(error.to_string()))?;
-        let started =
-            started.await.map_err(|_| Error("a bug in Evenkeel; please report it".to_owned()))?;
-        self.running = Some(started.map_err(|error| Error(error.to_string()))?);
+        thread.map_err(|error| Error::new(ErrorKind::Internal, error))?;
+        let started = started
+            .await
+            .map_err(|_| Error::new(ErrorKind::Internal, "a bug in Evenkeel; please report it"))?;
+        self.running = Some(started.map_err(Error::of_start)?);
         Ok(())
     }
 
@@ -64,7 +65,7 @@ impl Server {
     pub fn reload(&mut self, config: Config) -> Result<(), Error> {
         let checked = config.0.clone()?;
         if let Some(running) = &self.running {
-            running.reload(checked).map_err(|rejected| Error(rejected.to_string()))?;
+            running.reload(checked).map_err(Error::of_reload)?;
         }
         self.config = config;
         Ok(())
