@@ -17,7 +17,6 @@ mod cluster;
 mod connections;
 mod counters;
 mod events;
-mod publish_throttle;
 mod registry;
 mod select;
 mod snapshot;

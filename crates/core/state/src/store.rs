@@ -21,6 +21,7 @@ mod events;
 mod inheritance;
 mod membership;
 mod primary;
+mod publish_throttle;
 mod reuse;
 
 pub(crate) use events::error_event;
@@ -46,7 +47,6 @@ use crate::admission::jwt::KeySets;
 use crate::certificates::{CertificateRenewal, CertificateStore};
 use crate::clock::unix_time;
 use crate::events::EventKind;
-use crate::publish_throttle::PublishThrottle;
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
 use crate::snapshot::pool::{Pool, PoolLive, TargetReport};
@@ -54,6 +54,7 @@ use crate::snapshot::route_plan::RouteFilters;
 use crate::snapshot::target::{StaleAddresses, TargetLive};
 use crate::snapshot::view::{ListenerLive, Snapshot};
 use crate::stats::route_stats::RouteStats;
+use crate::store::publish_throttle::PublishThrottle;
 
 /// Where a change comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
