@@ -14,7 +14,7 @@ use super::{TaskResult, text, violation};
 pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     // Sans-I/O crates only compute; they need nothing but a hash that must agree across nodes.
     ("balance flow rate-limit", "xxhash-rust"),
-    ("auth", "argon2 aws-lc-rs bcrypt data-encoding jsonwebtoken md-5 serde serde_json thiserror"),
+    ("auth", "argon2 aws-lc-rs bcrypt data-encoding jsonwebtoken md-5 serde serde_json"),
     ("compression", "brotli flate2 zstd"),
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("types", "regex"),
@@ -42,8 +42,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "aws-lc-rs bytes curve25519-dalek fallible-iterator hickory-resolver postgres-protocol \
          rustix tokio",
     ),
-    ("discovery", "hickory-resolver serde_json thiserror tokio"),
-    ("http-client", "http-body-util hyper hyper-util thiserror tokio"),
+    ("discovery", "hickory-resolver serde_json tokio"),
+    ("http-client", "http-body-util hyper hyper-util tokio"),
     ("agent", "data-encoding"),
     // `openssl-probe` only knows where systems keep their authorities.
     ("sdk", "http openssl-probe tokio"),
