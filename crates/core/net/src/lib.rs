@@ -52,7 +52,7 @@ pub use socket::preauth::{PreAuthLimiter, PreAuthPermit};
 pub use socket::proxy_protocol::{encode_proxy_header, receive_proxy_header};
 pub use stream::byte_stream::Stream;
 pub use stream::duplex::{DuplexStream, RejectHandle};
-pub use stream::transport::{ByteSink, TrailerChannel, VirtualStream};
+pub use stream::transport::{ByteSink, VirtualStream};
 pub use stream::unconfirmed::{Unconfirmed, unconfirmed_stream};
 pub use stream::worker_dial::{DialRequest, RelayedStream, WorkerDialer};
 #[cfg(feature = "mimalloc")]

@@ -13,6 +13,7 @@ use evenkeel_types::Reason;
 
 use crate::char_class::{TOKEN, all_in};
 use crate::fields::{FieldKind, classify};
+use crate::{Head, HeadLimits};
 
 /// How much of a chunked body may be something other than payload, and how strictly it is parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -313,23 +314,45 @@ impl ChunkDecoder {
 
     /// Decides by its name whether a trailer field is allowed.
     fn check_trailer(&mut self) -> Result<State, Reason> {
-        let name = &self.trailer_lines[self.line_at as usize..];
-        match classify(name) {
-            FieldKind::ContentLength | FieldKind::TransferEncoding => Err(Reason::BadTrailer),
-            FieldKind::Other | FieldKind::Date | FieldKind::Server => {
-                self.trailer_lines.push(b':');
-                Ok(State::Value)
-            }
-            // A standard use of trailers (RFC 9530).
-            FieldKind::EndToEnd if name.eq_ignore_ascii_case(b"content-digest") => {
-                self.trailer_lines.push(b':');
-                Ok(State::Value)
-            }
-            _ => {
-                self.trailer_lines.truncate(self.line_at as usize);
-                Ok(State::Dropped)
-            }
+        if is_allowed_trailer(&self.trailer_lines[self.line_at as usize..])? {
+            self.trailer_lines.push(b':');
+            Ok(State::Value)
+        } else {
+            self.trailer_lines.truncate(self.line_at as usize);
+            Ok(State::Dropped)
         }
+    }
+}
+
+/// Applies the rules for the trailers of a chunked body to trailers that have arrived in another
+/// way, and removes the forbidden ones.
+///
+/// # Errors
+/// Those of [`ChunkDecoder::advance`] for the same trailers.
+pub fn check_trailers(trailers: &mut Head, limits: &HeadLimits) -> Result<(), Reason> {
+    if trailers.as_bytes().len() > limits.head_bytes {
+        return Err(Reason::HeadTooLarge);
+    }
+    if trailers.iter().len() > limits.headers {
+        return Err(Reason::TooManyHeaders);
+    }
+    let mut result = Ok(());
+    trailers.remove_if(|name| {
+        let is_allowed = is_allowed_trailer(name.as_bytes());
+        result = result.and(is_allowed.map(drop));
+        is_allowed != Ok(true)
+    });
+    result
+}
+
+/// A field that would change where the message ends is an error.
+fn is_allowed_trailer(name: &[u8]) -> Result<bool, Reason> {
+    match classify(name) {
+        FieldKind::ContentLength | FieldKind::TransferEncoding => Err(Reason::BadTrailer),
+        FieldKind::Other | FieldKind::Date | FieldKind::Server => Ok(true),
+        // A standard use of trailers (RFC 9530).
+        FieldKind::EndToEnd => Ok(name.eq_ignore_ascii_case(b"content-digest")),
+        _ => Ok(false),
     }
 }
 

@@ -131,12 +131,21 @@ impl Head {
 
     /// The method of a request.
     pub fn method(&self) -> &str {
-        self.start_word(0)
+        self.request_line().0
     }
 
     /// The target of a request: usually path and query.
     pub fn target(&self) -> &str {
-        self.start_word(1)
+        self.request_line().1
+    }
+
+    /// The method and the target of a request.
+    #[inline]
+    pub fn request_line(&self) -> (&str, &str) {
+        let end = self.fields_at().saturating_sub(" HTTP/1.1\r\n".len());
+        let line = str::from_utf8(&self.text[..end]).unwrap_or_default();
+        let space = line.bytes().position(|byte| byte == b' ');
+        space.map_or(("", ""), |at| (&line[..at], &line[at + 1..]))
     }
 
     /// The status of a response; 0 for any other head.
@@ -187,11 +196,6 @@ impl Head {
             hop: false,
         }));
         Fields { buf: &self.text, entries: &scratch.entries }
-    }
-
-    fn start_word(&self, index: usize) -> &str {
-        let word = self.text[..self.fields_at()].split(u8::is_ascii_whitespace).nth(index);
-        str::from_utf8(word.unwrap_or_default()).unwrap_or_default()
     }
 
     fn fields_at(&self) -> usize {

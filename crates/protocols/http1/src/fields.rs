@@ -320,7 +320,7 @@ fn trimmed(line: &[u8], mut start: usize, mut end: usize) -> (usize, usize) {
     (start, end)
 }
 
-const HOP_BY_HOP: FieldKinds = FieldKinds::NONE
+pub(crate) const HOP_BY_HOP: FieldKinds = FieldKinds::NONE
     .with(FieldKind::Connection)
     .with(FieldKind::TransferEncoding)
     .with(FieldKind::Upgrade)

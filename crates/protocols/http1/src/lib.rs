@@ -26,7 +26,7 @@ mod response;
 mod to_h2;
 
 pub use char_class::is_token;
-pub use chunked::{ChunkDecoder, ChunkLimits, ChunkScan, ChunkStep};
+pub use chunked::{ChunkDecoder, ChunkLimits, ChunkScan, ChunkStep, check_trailers};
 pub use defect::{HeadRules, ResponseDefect};
 pub use editable::{FieldName, Head};
 pub use fields::{
@@ -54,4 +54,4 @@ pub use lenient::{RepairOutcome, repair_response_head};
 pub use message::{Framing, Method, Version};
 pub use request::{MAX_METHOD_BYTES, RequestHead, parse_request};
 pub use response::{RequestInfo, ResponseHead, parse_response, response_error_reason};
-pub use to_h2::{WrittenField, WrittenHead, parse_written_head};
+pub use to_h2::{request_fields_for_h2, response_fields_for_h2};

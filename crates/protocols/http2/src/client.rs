@@ -271,6 +271,11 @@ impl ClientCodec {
         self.streams[handle.index()].response == ResponseState::Ended
     }
 
+    /// Whether a response has declared its length, and that much data has arrived.
+    pub fn has_declared_length(&self, handle: RequestHandle) -> bool {
+        self.streams[handle.index()].remaining_length == Some(0)
+    }
+
     /// Whether a request's stream was reset, by either side or with the connection.
     pub fn is_reset(&self, handle: RequestHandle) -> bool {
         self.streams[handle.index()].is_reset

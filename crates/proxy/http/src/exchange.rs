@@ -7,27 +7,26 @@ use std::task::Context;
 use std::time::Duration;
 
 use evenkeel_config::PoolProtocol;
-use evenkeel_http1::{Framing, Head, Method, RequestInfo, Version};
+use evenkeel_http1::{Framing, Head, RequestInfo};
+use evenkeel_net::DrainSignal;
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{Buffer, DrainSignal};
 use evenkeel_state::{
     AdmittedConnection, AffinityKey, AttemptFailure, CachedView, ErrorDetail, FailedAttempt, Lease,
     Pool, PoolRef, RetryDecision, SendState, Target, TargetSelector,
 };
 use evenkeel_types::{Reason, TargetId};
 
-use crate::body::framing::{BodyDecoder, FramingMode};
+use crate::body::framing::FramingMode;
+use crate::body::trailer_rules::TrailerRules;
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
 use crate::filters;
-use crate::message::grpc::error_trailers;
-use crate::message::local_response::{
-    self, ATTEMPTS_HEADER, ErrorFormat, LocalResponse, ResponseOptions, UNSENT_HEADER,
-};
+use crate::message::local_response;
 use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
-use crate::message::response::{Response, ResponseContext, response_limits};
-use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError, ResponseKind};
-use crate::upstream::bad_response::record_body_error;
+use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
+use crate::sources::delivery::ResponseSource;
+use crate::sources::pool::PoolSource;
+use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError};
 use crate::upstream::connect::ConnectOptions;
 use crate::upstream::connection::Upstream;
 use crate::upstream::h2::has_large_head;
@@ -171,6 +170,7 @@ impl Exchange<'_> {
         if self.needs_downgrade(pool) {
             return self.reject(Reason::DowngradeRequired).await;
         }
+        self.add_trailer_rules();
         let mut selector = TargetSelector::new(worker.hold(pool), self.client_addr());
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);
@@ -276,7 +276,7 @@ impl Exchange<'_> {
             None => {
                 let http1 =
                     self.request.upgrade || (self.is_pinned() && self.request.grpc.is_none());
-                let large = has_large_head(self.request.outgoing.as_bytes());
+                let large = has_large_head(&self.request.outgoing);
                 let fresh = fresh || self.is_pinned();
                 let needs = ConnectOptions { fresh, reuse_check, http1, large_head: large };
                 if lease.destination().forwards_client_addr() {
@@ -308,22 +308,31 @@ impl Exchange<'_> {
         self.request.connection_auth.is_some() || self.pinned.is_some()
     }
 
+    /// Applies the route's header rules to the request's trailers, if it may have any.
+    #[inline]
+    fn add_trailer_rules(&mut self) {
+        if let Ok(plan) = self.request.route_match.plan(self.view)
+            && let Some(filters) = &plan.filters
+            && self.client.transport.may_have_trailers(self.request.framing)
+        {
+            self.request.body_filters.push(Box::new(TrailerRules::new(Arc::clone(filters))));
+        }
+    }
+
     /// The request, ready to be sent to this target.
     #[inline]
     fn start_upload(&mut self, lease: &Lease) -> Transfer {
-        let buffers = &self.shared.buffers;
         let allowed = self.request.route_match.max_body_bytes(self.view).unwrap_or(u64::MAX);
-        let mut head = buffers.byte_vec();
-        head.extend_from_slice(self.request.outgoing.as_bytes());
-        if let Some(body) = &self.request.body {
-            head.extend_from_slice(body);
+        let limits = request_limits(&self.view.http.settings);
+        let rest = self.client.transport.decoder(self.request.framing, &limits, false);
+        let filters = std::mem::take(&mut self.request.body_filters);
+        let message = self.request.message();
+        let mut upload =
+            Transfer::new(message, rest, FramingMode::PassThrough, &self.shared.buffers);
+        upload.set_limits(allowed, lease.pool().config.retry.body_bytes as usize);
+        if !filters.is_empty() {
+            upload.set_filters(filters, message);
         }
-        let rest =
-            BodyDecoder::of(self.request.framing, &request_limits(&self.view.http.settings), false);
-        let max_replay_bytes = lease.pool().config.retry.body_bytes as usize;
-        let mut upload = Transfer::new(head, rest, FramingMode::PassThrough, allowed, buffers)
-            .with_replay(max_replay_bytes);
-        upload.set_trailer_filters(self.request.route_match, self.view, self.client.stream());
         upload
     }
 
@@ -334,10 +343,10 @@ impl Exchange<'_> {
         target: &mut Upstream,
     ) -> AttemptOutcome {
         let timeouts = self.timeouts();
+        let timeout = self.hedge_delay(selector, lease);
         let mut upload = self.start_upload(lease);
         let mut recv_buffer = self.shared.buffers.buffer();
         let response_ctx = self.response_context(lease);
-        let timeout = self.hedge_delay(selector, lease);
         let begun = self.begin_attempt(target);
         let limit = self.time_left(&timeouts);
         let expects_continue = self.request.expects_continue;
@@ -347,6 +356,7 @@ impl Exchange<'_> {
             timeouts,
             drain: self.drain,
             client: self.client,
+            request: self.request.message(),
             expects_continue,
         };
         let hedge = timeout.map(|delay| Hedge {
@@ -354,7 +364,7 @@ impl Exchange<'_> {
             worker: &self.admitted.worker,
             selector: &mut *selector,
             first: lease,
-            head: upload.head().to_vec(),
+            request: self.request.message(),
             response_ctx: &response_ctx,
             delay,
             timeout: timeouts.response(),
@@ -398,10 +408,11 @@ impl Exchange<'_> {
                 }
                 self.stats.first_byte = now - self.started;
                 self.mirror(&upload);
-                let io = UpstreamIo { target, upload: &mut upload, recv_buffer: &mut recv_buffer };
                 self.add_attempts_header(lease, &mut response);
                 self.set_affinity_cookie(lease, &mut response.head);
-                AttemptOutcome::Done(self.deliver(lease, response, io).await)
+                let source = PoolSource::new(lease, target, &mut recv_buffer, Some(&mut upload));
+                let source = &mut ResponseSource::Pool(source);
+                AttemptOutcome::Done(self.deliver(&mut response, source, now).await)
             }
             Err(error) => {
                 flight_recorder::record_wait(lease, error, clock.phase_since());
@@ -423,7 +434,9 @@ impl Exchange<'_> {
 
     /// Restores the request for a retry after a failed attempt, unless part of its body is lost.
     fn restore_request(&mut self, upload: Transfer) {
-        self.request.is_replayable = upload.into_head(&mut self.client.buffer).is_some();
+        let filters = upload.rewind(&mut self.client.buffer);
+        self.request.is_replayable = filters.is_some();
+        self.request.body_filters = filters.unwrap_or_default();
     }
 
     fn response_context(&self, lease: &Lease) -> ResponseContext {
@@ -512,103 +525,12 @@ fn byte_counter<'l>(
     lease: &'l Lease,
 ) -> impl Fn(&Downstream, &Upstream) + use<'l> {
     move |client, target| {
-        admitted.count_bytes(client.stream().received(), client.stream().sent());
+        admitted.count_bytes(client.transport.received(), client.transport.sent());
         target.count_bytes(lease);
     }
 }
 
-/// The upstream side of an exchange whose response is about to be delivered.
-struct UpstreamIo<'l> {
-    target: &'l mut Upstream,
-    upload: &'l mut Transfer,
-    recv_buffer: &'l mut Buffer,
-}
-
 impl Exchange<'_> {
-    /// Forwards the final response, and decides whether both connections can be reused.
-    async fn deliver(
-        &mut self,
-        lease: &Lease,
-        mut response: Response,
-        io: UpstreamIo<'_>,
-    ) -> ConnectionNext {
-        self.stats.status = response.status;
-        self.edit_response(&mut response.head);
-        if response.upgrade {
-            // Boxed: large and rarely needed, so it must not enlarge the state of every request.
-            return Box::pin(self.relay_upgraded(lease, response, io)).await;
-        }
-        let UpstreamIo { target, upload, recv_buffer } = io;
-        let compressor = self.compress(&mut response);
-        let ends_by_close = response.is_close_delimited();
-        // Such a response is delimited by the close, so only a reset can signal that it was
-        // truncated.
-        self.client.stream().reset_on_drop(ends_by_close);
-        self.client.response_started = true;
-        let Response { framing, mode, close, target_keep_alive, head, .. } = response;
-        let rest = BodyDecoder::of(framing, &response_limits(lease), lease.pool().config.lenient);
-        let mut text = self.shared.buffers.byte_vec();
-        text.extend_from_slice(head.as_bytes());
-        let mut download = Transfer::new(text, rest, mode, u64::MAX, &self.shared.buffers)
-            .with_compression(compressor);
-        let admitted = self.admitted;
-        let timeouts = self.timeouts();
-        let has_length = matches!(framing, Framing::Length(_));
-        let kind = ResponseKind { has_length, is_grpc: self.request.grpc.is_some() };
-        let clock = WaitClock::new(self.started + self.stats.first_byte, None);
-        let context = AttemptContext {
-            shared: self.shared,
-            lease,
-            timeouts,
-            drain: self.drain,
-            client: self.client,
-            expects_continue: false,
-        };
-        let mut attempt = Attempt::new(context, target, upload, recv_buffer, clock);
-        let delivered = attempt.deliver(&mut download, kind, byte_counter(admitted, lease)).await;
-        self.ended = Instant::now();
-        if let Some(compressor) = download.compressor() {
-            admitted.counters().compressed_from.add(compressor.bytes_in());
-            admitted.counters().compressed_to.add(compressor.bytes_out());
-        }
-        let Err(reason) = delivered else {
-            lease.finished();
-            lease.record_served(self.ended.into_std());
-            target.mark_response_complete();
-            if let (Some(status), Some(_)) = (download.grpc_status(), &self.request.grpc) {
-                lease.record_grpc_status(status);
-            }
-            self.client.stream().reset_on_drop(false);
-            let is_sent = upload.is_done();
-            let is_complete = framing != Framing::UntilClose && recv_buffer.is_empty();
-            target.reusable = target_keep_alive && is_sent && is_complete;
-            return if !close && is_sent {
-                ConnectionNext::KeepAlive
-            } else if self.request.is_last && self.client.has_no_unread_data() {
-                ConnectionNext::Close
-            } else {
-                ConnectionNext::Linger
-            };
-        };
-        self.stats.reason = Some(reason);
-        if outcome::is_target_error(reason) {
-            self.stats.detail = record_body_error(lease, target, reason);
-            if download.moved() == 0 {
-                // The body was malformed from the start and nothing has been sent, so we can still
-                // send an error response.
-                self.client.stream().reset_on_drop(false);
-                return self.reject(reason).await;
-            }
-        }
-        let can_end_call = self.request.grpc.is_some() && download.is_between_chunks();
-        if can_end_call && let Some(end) = error_trailers(reason) {
-            let _ = self.client.send(&end, timeouts.write()).await;
-        }
-        // With a known length or chunks, the client detects an incomplete response by itself. A
-        // close-delimited response needs a reset.
-        if ends_by_close { ConnectionNext::Reset } else { ConnectionNext::Close }
-    }
-
     /// Applies the route's filters to a response head, whether local or from a target.
     #[inline]
     fn edit_response(&self, head: &mut Head) {
@@ -620,24 +542,6 @@ impl Exchange<'_> {
             }
             filters::edit_response(filters, lines, self.request.client.is_secure, head);
         }
-    }
-
-    fn response_options(&self, close: bool) -> ResponseOptions<'_> {
-        ResponseOptions {
-            clock: &self.shared.clock,
-            html: self.request.prefers_html,
-            head_only: self.request.method == Method::Head,
-            close,
-            is_http10: self.request.version == Version::Http10,
-            grpc: self.request.grpc.is_some(),
-            grpc_format: self.request.grpc.map(|call| call.format).unwrap_or_default(),
-            attempts: self.stats.attempts,
-            error_format: self.error_format(),
-        }
-    }
-
-    fn error_format(&self) -> ErrorFormat {
-        ErrorFormat::of(self.request.route_match, self.view)
     }
 
     /// Handles a client that has disconnected, or a deadline that has passed. Only the latter gets
@@ -656,50 +560,6 @@ impl Exchange<'_> {
         self.stats.reason = Some(reason);
         ConnectionNext::Close
     }
-
-    /// Sends a local error response.
-    async fn reject(&mut self, reason: Reason) -> ConnectionNext {
-        self.stats.reason = Some(reason);
-        self.admitted.counters().rejected_requests.count(reason);
-        let status =
-            if self.request.grpc.is_some() { 200 } else { self.error_format().status(reason) };
-        let is_down = matches!(reason, Reason::NoTarget | Reason::BreakerOpen)
-            || (reason.is_dial_failure()
-                && reason != Reason::Loop
-                && !reason.is_local_exhaustion());
-        let is_unsent = is_down && !self.stats.may_be_read && self.client.stream().is_tunnelled();
-        self.send_local_response(status, move |out, options| {
-            local_response::write_error(out, reason, options);
-            if is_unsent {
-                out.head.add(UNSENT_HEADER, reason.as_str());
-            }
-        })
-        .await
-    }
-
-    /// Sends a local response. If the request body has not arrived, the connection closes instead
-    /// of waiting for it.
-    async fn send_local_response(
-        &mut self,
-        status: u16,
-        write: impl FnOnce(&mut LocalResponse, ResponseOptions<'_>),
-    ) -> ConnectionNext {
-        let close = !self.request.keep_alive
-            || self.drain.is_draining()
-            || self.request.framing.has_body()
-            || self.request.upgrade;
-        self.stats.status = status;
-        self.stats.reason.get_or_insert(Reason::RouteResponse);
-        let mut out = LocalResponse::new(&self.shared.buffers);
-        write(&mut out, self.response_options(close));
-        self.edit_response(&mut out.head);
-        let out = out.into_bytes();
-        match self.client.send(&out, self.view.http.settings.write_timeout).await {
-            Err(reason) => self.close_with(reason),
-            Ok(()) if close => ConnectionNext::Linger,
-            Ok(()) => ConnectionNext::KeepAlive,
-        }
-    }
 }
 
 mod body_peek;
@@ -707,6 +567,7 @@ mod compression;
 mod flight_recorder;
 mod hedging;
 mod outcome;
+mod respond;
 mod split;
 mod subrequests;
 mod target_down;

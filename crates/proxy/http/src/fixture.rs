@@ -9,6 +9,7 @@ use evenkeel_state::{AdmittedConnection, Lease, LeaseGrant, PoolRef, TriedTarget
 use evenkeel_types::PoolName;
 
 use crate::downstream::client::Downstream;
+use crate::transport::Transport;
 use crate::worker_context::WorkerContext;
 use evenkeel_test_support::memory::{ConnectionTask, MemoryStream, ProxyUnderTest, Simulation};
 
@@ -31,7 +32,7 @@ impl Fixture {
         let shared = WorkerContext::new(BufferPool::default(), Rc::new(world.network.clone()));
         let (client_end, admitted, stream) = world.admit();
         let client = Downstream::new(
-            stream,
+            Transport::Http1(stream),
             shared.buffers.buffer(),
             Deadline::after(Duration::from_secs(10)),
             false,

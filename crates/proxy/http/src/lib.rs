@@ -11,9 +11,10 @@
 //!
 //! The path of a request: `downstream::task` waits for it, `downstream::request_slot` holds its
 //! state, `downstream::connection` reads it, `message::request` routes and rewrites it, `exchange`
-//! runs its action, `upstream::attempt` sends it to one target, and `body::transfer` streams the
-//! bodies. HTTP/2 takes the same path: `downstream::h2` and `upstream::h2` present each stream as a
-//! connection with one request.
+//! runs its action, `upstream::attempt` sends it to one target, and `sources::delivery` sends the
+//! response, whether it comes from a target or from the proxy. `body::transfer` streams each
+//! message. Either side is a `transport::Transport`: an HTTP/1 connection, or a stream of
+//! `downstream::h2` or `upstream::h2`, which sends and receives heads and frames.
 
 mod body;
 mod downstream;
@@ -22,10 +23,13 @@ mod failpoint;
 mod filters;
 #[cfg(test)]
 mod fixture;
+mod h2_io;
 mod h2_log;
 mod message;
 mod proxy;
+mod sources;
 mod telemetry;
+mod transport;
 mod upgraded_relay;
 mod upstream;
 mod worker_context;

@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use evenkeel_auth::DecisionCache;
-use evenkeel_http1::{Head, HeaderScratch, WrittenField};
+use evenkeel_http1::{Head, HeaderScratch};
 use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::Deadline;
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
@@ -36,9 +36,8 @@ pub(crate) struct WorkerContext {
     pub(crate) h2_pool: H2Pool,
     /// Scratch memory for the headers of one head at a time.
     pub(crate) scratch: RefCell<HeaderScratch>,
-    /// Scratch memory for HTTP/2: for the fields of a request, and for those of a response.
+    /// Scratch memory for the fields of an HTTP/2 request.
     pub(crate) fields: RefCell<FieldList>,
-    pub(crate) lines: RefCell<Vec<WrittenField>>,
     /// Memory for the frames that an HTTP/2 client gets.
     pub(crate) outputs: ObjectPool<Vec<u8>>,
     pub(crate) clock: DateCache,
@@ -73,7 +72,6 @@ impl WorkerContext {
             per_client: PerClientPool::default(),
             scratch: RefCell::new(HeaderScratch::new()),
             fields: RefCell::default(),
-            lines: RefCell::default(),
             outputs: ObjectPool::new(MAX_POOLED_OUTPUTS, |output| {
                 output.capacity() == OUTPUT_CAPACITY
             }),

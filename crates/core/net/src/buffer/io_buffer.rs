@@ -152,6 +152,17 @@ impl Buffer {
         self.bytes.len().max(BUFFER_BYTES)
     }
 
+    /// Adds bytes behind the others, and grows if they do not fit.
+    #[inline]
+    pub fn append(&mut self, bytes: &[u8]) {
+        if self.space().len() < bytes.len() {
+            self.grow(self.capacity() + bytes.len());
+        }
+        self.space()[..bytes.len()].copy_from_slice(bytes);
+        self.advance(bytes.len());
+        self.release_if_empty();
+    }
+
     /// Replaces the first `taken` bytes with others.
     pub fn replace(&mut self, taken: usize, with: &[u8]) {
         let rest = self.filled()[taken.min(self.len())..].to_vec();

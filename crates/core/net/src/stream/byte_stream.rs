@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::buffer::io_buffer::Buffer;
 use crate::rt::sleep;
 use crate::socket::connected::Socket;
-use crate::stream::transport::{ByteSink, StreamTransport, TrailerChannel, VirtualStream};
+use crate::stream::transport::{ByteSink, StreamTransport, VirtualStream};
 use crate::tls::session::{NegotiatedTls, TlsSession};
 
 /// How often [`Stream::hung_up`] polls the socket.
@@ -318,15 +318,6 @@ impl Stream {
                 inner.poll_read(cx, &mut []).map(|_| self.is_rejected())
             }
             _ => Poll::Ready(false),
-        }
-    }
-
-    /// `None` if the stream carries only bytes.
-    #[inline]
-    pub fn trailer_channel(&self) -> Option<&dyn TrailerChannel> {
-        match &self.layer {
-            StreamLayer::Plain(StreamTransport::Virtual(inner)) => inner.trailer_channel(),
-            _ => None,
         }
     }
 

@@ -25,18 +25,6 @@ pub trait ByteSink {
     fn take(&self, bytes: &[u8]);
 }
 
-/// Carries the metadata that may follow the bytes of a virtual stream.
-pub trait TrailerChannel {
-    /// Whether the peer has sent trailers, or may still send some.
-    fn may_have_trailers(&self) -> bool;
-    /// The peer's trailers, once it has ended its direction; empty if there are none.
-    fn poll_trailers(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>>;
-    /// Keeps our direction open until [`TrailerChannel::set_trailers`]. Call it before writing.
-    fn expect_trailers(&self);
-    /// Sets our trailers, which may be empty. The next flush sends them.
-    fn set_trailers(&self, trailers: Vec<u8>);
-}
-
 /// A stream without a socket of its own. Methods behave like those of the same name on
 /// [`Stream`](crate::Stream).
 pub trait VirtualStream: fmt::Debug {
@@ -81,10 +69,6 @@ pub trait VirtualStream: fmt::Debug {
     }
     /// An upper limit of how many of our bytes have arrived; `None` if unknown.
     fn delivered(&self) -> Option<u64>;
-    /// `None` if the stream carries only bytes.
-    fn trailer_channel(&self) -> Option<&dyn TrailerChannel> {
-        None
-    }
     /// Our address on the connection below, for TCP.
     fn local_addr(&self) -> Option<SocketAddr> {
         None

@@ -1,11 +1,15 @@
 //! Response compression, with a limited number of compressors per worker.
 
 use std::rc::Rc;
+use std::task::{Context, Poll};
 
 use evenkeel_compression::Compressor;
-use evenkeel_http1::write_chunk_size;
+use evenkeel_http1::Head;
 use evenkeel_net::{ObjectPool, Pooled};
-use evenkeel_types::{ContentCoding, Reason};
+use evenkeel_state::CachedView;
+use evenkeel_types::{ContentCoding, Reason, WorkerId};
+
+use crate::body::filter::{BodyFilter, Frame};
 
 /// The maximum number of compressors in use per worker. Each takes 300 KiB (gzip) to 1.5 MiB
 /// (Brotli). Further responses are not compressed.
@@ -43,9 +47,12 @@ impl CompressorPool {
             coder,
             _permit: permit,
             out: Vec::new(),
+            is_out_taken: false,
             needs_flush: false,
-            bytes_in: 0,
-            bytes_out: 0,
+            trailers: None,
+            are_trailers_taken: false,
+            has_end: false,
+            listener: None,
         })
     }
 
@@ -66,70 +73,79 @@ impl CompressorPool {
 pub(crate) struct CompressedBody {
     coder: Pooled<Option<Compressor>>,
     _permit: Rc<()>,
-    /// Compressed output that has not been forwarded yet.
+    /// Compressed output.
     out: Vec<u8>,
+    /// It has been passed on as a frame.
+    is_out_taken: bool,
     /// The compressor has buffered part of the body.
     needs_flush: bool,
-    bytes_in: u64,
-    bytes_out: u64,
-}
-
-/// An operation on a compressor.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum CompressOp<'b> {
-    /// Compress more of the body.
-    Write(&'b [u8]),
-    /// Emit all buffered data.
-    Flush,
-    /// End the body.
-    Finish,
+    /// They follow the last of the output.
+    trailers: Option<Head>,
+    are_trailers_taken: bool,
+    has_end: bool,
+    /// Where bytes before and after compression are counted.
+    listener: Option<(CachedView, WorkerId)>,
 }
 
 impl CompressedBody {
-    /// # Errors
-    /// If memory is short. The body cannot be completed then.
-    pub(crate) fn run(&mut self, step: CompressOp<'_>) -> Result<(), Reason> {
+    /// Counts its bytes for this listener.
+    pub(crate) fn counted_for(mut self, view: &CachedView, worker: WorkerId) -> Self {
+        self.listener = Some((view.clone(), worker));
+        self
+    }
+
+    /// Lets the compressor append to the output. It fails only if memory is short.
+    fn run<E>(
+        &mut self,
+        input_bytes: usize,
+        step: impl FnOnce(&mut Compressor, &mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<(), Reason> {
         let Some(coder) = &mut *self.coder else { return Err(Reason::Internal) };
-        self.needs_flush = matches!(step, CompressOp::Write(_));
-        match step {
-            CompressOp::Write(body) => {
-                self.bytes_in += body.len() as u64;
-                coder.write(body, &mut self.out)
+        if std::mem::take(&mut self.is_out_taken) {
+            self.out.clear();
+        }
+        let before = self.out.len();
+        step(coder, &mut self.out).map_err(|_| Reason::Internal)?;
+        self.needs_flush = input_bytes > 0;
+        if let Some((view, worker)) = &self.listener {
+            let counters = view.live.counters(*worker);
+            counters.compressed_from.add(input_bytes as u64);
+            counters.compressed_to.add((self.out.len() - before) as u64);
+        }
+        Ok(())
+    }
+}
+
+impl BodyFilter for CompressedBody {
+    fn handle_frame(&mut self, frame: Frame<'_>) -> Result<(), Reason> {
+        match frame {
+            Frame::Data(data) => self.run(data.len(), |coder, out| coder.write(data, out)),
+            Frame::Trailers(trailers) => {
+                self.trailers = Some(std::mem::take(trailers));
+                Ok(())
             }
-            CompressOp::Flush => coder.flush(&mut self.out),
-            CompressOp::Finish => coder.finish(&mut self.out),
-        }
-        .map_err(|_| Reason::Internal)
-    }
-
-    /// Whether a flush is needed for the receiver to see all of the body so far.
-    pub(crate) fn needs_flush(&self) -> bool {
-        self.needs_flush
-    }
-
-    /// Appends the pending output to `to`, as a chunk if `chunked`.
-    pub(crate) fn write_output(&mut self, to: &mut Vec<u8>, chunked: bool) {
-        if self.out.is_empty() {
-            return;
-        }
-        self.bytes_out += self.out.len() as u64;
-        if chunked {
-            write_chunk_size(to, self.out.len() as u64);
-        }
-        to.append(&mut self.out);
-        if chunked {
-            to.extend_from_slice(b"\r\n");
+            Frame::End => {
+                self.has_end = true;
+                self.run(0, Compressor::finish)
+            }
         }
     }
 
-    /// The number of uncompressed bytes consumed.
-    pub(crate) fn bytes_in(&self) -> u64 {
-        self.bytes_in
+    fn poll_frame(&mut self, _: &mut Context<'_>) -> Poll<Result<Option<Frame<'_>>, Reason>> {
+        if !self.out.is_empty() && !std::mem::replace(&mut self.is_out_taken, true) {
+            return Poll::Ready(Ok(Some(Frame::Data(&self.out))));
+        }
+        if !self.has_end {
+            return Poll::Ready(Ok(None));
+        }
+        if self.trailers.is_some() && !std::mem::replace(&mut self.are_trailers_taken, true) {
+            return Poll::Ready(Ok(self.trailers.as_mut().map(Frame::Trailers)));
+        }
+        Poll::Ready(Ok(Some(Frame::End)))
     }
 
-    /// The number of compressed bytes produced.
-    pub(crate) fn bytes_out(&self) -> u64 {
-        self.bytes_out
+    fn flush(&mut self) -> Result<(), Reason> {
+        if self.needs_flush { self.run(0, Compressor::flush) } else { Ok(()) }
     }
 }
 
@@ -143,7 +159,7 @@ mod tests {
         let mut all: Vec<_> =
             (0..MAX_COMPRESSORS).map(|_| coders.take(ContentCoding::Brotli).unwrap()).collect();
         assert!(coders.take(ContentCoding::Gzip).is_none(), "all of them together are limited");
-        all[0].run(CompressOp::Write(b"of a client that has gone")).unwrap();
+        all[0].handle_frame(Frame::Data(b"of a client that has gone")).unwrap();
         drop(all);
         assert_eq!(coders.free[ContentCoding::Brotli as usize].len(), MAX_COMPRESSORS);
         assert!(coders.take(ContentCoding::Gzip).is_some());

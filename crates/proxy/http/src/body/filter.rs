@@ -21,6 +21,13 @@ pub(crate) enum Frame<'f> {
 /// Transforms one body. The caller passes it a frame only after [`poll_frame`](Self::poll_frame)
 /// has asked for one, so a slow filter slows the sender down.
 pub(crate) trait BodyFilter: Debug {
+    /// Whether it needs the payload. If not, it gets no `Data`, and may get no frame at all if the
+    /// body has no trailers. Such a filter does not prevent pass-through and `splice`, and sees the
+    /// trailers again if the request is retried.
+    fn reads_data(&self) -> bool {
+        true
+    }
+
     /// Takes the next frame of the input. An error ends the message.
     fn handle_frame(&mut self, frame: Frame<'_>) -> Result<(), Reason>;
 

@@ -1,26 +1,23 @@
-//! Converts a body from one framing to another.
+//! Finds the payload, the trailers and the end of a body in what its sender has sent.
 //!
-//! There are two modes, with equivalent results. Pass-through validates the framing and forwards it
-//! unchanged: it is fast, but requires the same framing on both sides. Reframing extracts the
-//! payload piece by piece and frames it again, which works for every combination.
+//! A chunked body is forwarded in one of two ways, with equivalent results. Pass-through validates
+//! the framing and forwards it unchanged: it is fast, but requires HTTP/1 chunks on both sides.
+//! Otherwise the payload is extracted piece by piece, and the receiver's side frames it again.
 
-use evenkeel_http1::{ChunkDecoder, ChunkLimits, Framing, Head, HeadLimits, LAST_CHUNK};
-use evenkeel_net::Buffer;
-use evenkeel_state::RouteFilters;
+use evenkeel_http1::{ChunkDecoder, ChunkLimits, Framing, Head, HeadLimits, check_trailers};
 use evenkeel_types::Reason;
 
 /// The maximum size of chunk extensions, which are practically unused.
 const MAX_CHUNK_EXT_BYTES: usize = 256;
 
-/// How a body is forwarded.
+/// How the head for the receiver frames a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FramingMode {
-    /// Unchanged, with its framing.
+    /// As the sender's head does.
     PassThrough,
-    /// Extracted from the sender's framing.
+    /// In another way.
     Reframe {
-        /// Send chunks; otherwise the bare payload, whose end the receiver knows by its length or
-        /// by the close.
+        /// In chunks; otherwise as bare payload that ends with the connection.
         chunked: bool,
     },
 }
@@ -36,52 +33,66 @@ pub(crate) enum BodyDecoder {
     Chunked(ChunkDecoder),
     /// Everything until the sender closes.
     UntilClose,
+    /// The sender has frames, so all bytes are payload.
+    Frames(FrameDecoder),
 }
 
-/// What is written next: a number of bytes from the front of the sender's buffer, and the framing
-/// around them.
+/// The progress of a body that arrives in frames.
+#[derive(Debug)]
+pub(crate) struct FrameDecoder {
+    /// What is left of the declared length, if there is one.
+    pub(crate) left: Option<u64>,
+    /// The last frame has arrived.
+    pub(crate) is_ended: bool,
+    limits: HeadLimits,
+}
+
+/// The next part of a body, at the front of the sender's bytes.
 #[derive(Debug, Default)]
 pub(crate) struct BodySegment {
-    pub(crate) prefix: SegmentPrefix,
-    /// How many bytes of the sender's buffer.
+    /// How many bytes of framing come first, which are not forwarded.
+    pub(crate) skipped: usize,
+    /// How many bytes are forwarded.
     pub(crate) ready: usize,
-    /// How many of them are payload, which counts towards the limit on bodies.
+    /// How many of those are payload, which counts towards the limit on bodies.
     pub(crate) payload: u64,
-    /// Written after them.
-    pub(crate) suffix: &'static [u8],
+    pub(crate) trailers: Option<Box<Trailers>>,
 }
 
-/// The framing that is written before a segment.
-#[derive(Debug, Default)]
-pub(crate) enum SegmentPrefix {
-    #[default]
-    None,
-    /// A chunk's size line.
-    ChunkSize(u64),
-    /// The last chunk with its trailers.
-    Trailers(Vec<u8>),
+/// The fields that follow a body.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Trailers {
+    pub(crate) fields: Head,
+    /// Their lines and the blank line as an HTTP/1 sender wrote them, unless a filter has run.
+    pub(crate) as_received: Option<Vec<u8>>,
 }
 
 impl BodyDecoder {
-    /// `head`: the sender's limits on heads, which also apply to trailers. `lenient`: tolerate the
-    /// errors in framing that the target's pool allows.
+    /// For an HTTP/1 sender. `head`: its limits on heads, which also apply to trailers. `lenient`:
+    /// tolerate the errors in framing that the target's pool allows.
+    #[inline]
     pub(crate) fn of(framing: Framing, head: &HeadLimits, lenient: bool) -> Self {
         match framing {
             Framing::None | Framing::Length(0) => Self::Done,
             Framing::Length(length) => Self::Length(length),
-            Framing::Chunked => {
-                let trailer_bytes = head.head_bytes;
-                let trailers = head.headers;
-                let limits = ChunkLimits {
-                    ext_bytes: MAX_CHUNK_EXT_BYTES,
-                    trailer_bytes,
-                    trailers,
-                    lenient,
-                };
-                Self::Chunked(ChunkDecoder::new(limits))
-            }
+            Framing::Chunked => Self::Chunked(ChunkDecoder::new(ChunkLimits {
+                ext_bytes: MAX_CHUNK_EXT_BYTES,
+                trailer_bytes: head.head_bytes,
+                trailers: head.headers,
+                lenient,
+            })),
             Framing::UntilClose => Self::UntilClose,
         }
+    }
+
+    /// For a sender that has frames, and whose head declares this framing.
+    pub(crate) fn of_frames(framing: Framing, limits: HeadLimits) -> Self {
+        let left = match framing {
+            Framing::None => Some(0),
+            Framing::Length(length) => Some(length),
+            Framing::Chunked | Framing::UntilClose => None,
+        };
+        Self::Frames(FrameDecoder { left, is_ended: false, limits })
     }
 
     #[inline]
@@ -89,116 +100,83 @@ impl BodyDecoder {
         matches!(self, Self::Done)
     }
 
-    /// Takes the next segment from the buffer, which must not be empty. Framing that was parsed is
-    /// consumed.
+    /// Finds the next segment in `bytes`. With `keeps_chunks`, the framing of chunks is part of
+    /// what is forwarded. A body in frames is never done by itself, since its end is no byte.
     ///
     /// # Errors
     /// What is wrong with the sender's framing.
+    #[inline]
     pub(crate) fn next_segment(
         &mut self,
-        mode: FramingMode,
-        buffer: &mut Buffer,
+        bytes: &[u8],
+        keeps_chunks: bool,
     ) -> Result<BodySegment, Reason> {
-        let mut piece = match self {
-            Self::Done => return Ok(BodySegment::default()),
+        let ready = match self {
+            Self::Done => 0,
             Self::Length(left) => {
-                let ready = buffer.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
+                let ready = bytes.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
                 *left -= ready as u64;
                 if *left == 0 {
                     *self = Self::Done;
                 }
-                BodySegment { ready, payload: ready as u64, ..BodySegment::default() }
+                ready
             }
-            Self::UntilClose => BodySegment {
-                ready: buffer.len(),
-                payload: buffer.len() as u64,
-                ..BodySegment::default()
-            },
-            Self::Chunked(decoder) if mode == FramingMode::PassThrough => {
-                let (piece, is_done) = pass_through(decoder, buffer)?;
-                if is_done {
-                    *self = Self::Done;
-                }
-                return Ok(piece);
+            Self::UntilClose | Self::Frames(FrameDecoder { left: None, .. }) => bytes.len(),
+            Self::Frames(FrameDecoder { left: Some(left), .. }) => {
+                // The HTTP/2 codec enforces the length, so only a local source can exceed it.
+                *left = left.checked_sub(bytes.len() as u64).ok_or(Reason::Internal)?;
+                bytes.len()
             }
+            Self::Chunked(_) if bytes.is_empty() => 0,
             Self::Chunked(decoder) => {
-                let step = decoder.advance(buffer.filled())?;
-                let run = step.data.unwrap_or(step.consumed..step.consumed);
-                buffer.consume(run.start);
-                let mut piece = BodySegment {
-                    ready: run.len(),
-                    payload: run.len() as u64,
-                    ..BodySegment::default()
-                };
-                if step.done {
-                    let trailers = decoder.take_trailers();
+                let segment = next_chunks(decoder, bytes, keeps_chunks)?;
+                if decoder.is_done() {
                     *self = Self::Done;
-                    if !trailers.is_empty() && mode == (FramingMode::Reframe { chunked: true }) {
-                        piece.prefix =
-                            SegmentPrefix::Trailers([b"0\r\n", &trailers[..], b"\r\n"].concat());
-                        return Ok(piece);
-                    }
                 }
-                piece
+                return Ok(segment);
             }
         };
-        if mode == (FramingMode::Reframe { chunked: true }) {
-            if piece.ready > 0 {
-                piece.prefix = SegmentPrefix::ChunkSize(piece.ready as u64);
-                piece.suffix = b"\r\n";
-            }
-            if self.is_done() {
-                piece.suffix = if piece.ready > 0 { b"\r\n0\r\n\r\n" } else { LAST_CHUNK };
-            }
-        }
-        Ok(piece)
-    }
-
-    /// Called when the sender has closed. Returns the final bytes to write, or `None` if the body
-    /// is truncated.
-    pub(crate) fn handle_eof(&mut self, mode: FramingMode) -> Option<&'static [u8]> {
-        if !matches!(self, Self::UntilClose) {
-            return None;
-        }
-        *self = Self::Done;
-        Some(if mode == (FramingMode::Reframe { chunked: true }) { LAST_CHUNK } else { b"" })
+        Ok(BodySegment { ready, payload: ready as u64, ..BodySegment::default() })
     }
 }
 
-/// Removes the request trailers that a client could not have sent as headers, because some targets
-/// merge the two. `text` holds the trailers as in pass-through mode, without the last chunk.
-#[cold]
-pub(crate) fn filter_trailers(filters: &RouteFilters, text: &mut Vec<u8>) {
-    let policies = &filters.policies;
-    // Filters may protect any name, and never see trailers.
-    let is_filtered = policies.subrequests.external.is_some() || !policies.filters.is_empty();
-    let mut trailers = Head::default();
-    trailers.add_lines(text);
-    trailers.remove_if(|line| {
-        let copied =
-            policies.subrequests.forward_auth.iter().flat_map(|auth| auth.copy_headers.iter());
-        (is_filtered && !line.is("content-digest"))
-            || policies.request.drops(|name| line.is_read_as(name))
-            || filters.identity_headers.iter().chain(copied).any(|name| line.is_read_as(name))
-    });
-    *text = trailers.as_bytes().to_vec();
+impl FrameDecoder {
+    /// Applies the rules for the trailers of a chunked body to those of a frame.
+    ///
+    /// # Errors
+    /// A chunked body with these trailers would be rejected.
+    pub(crate) fn check(&self, mut fields: Head) -> Result<Box<Trailers>, Reason> {
+        check_trailers(&mut fields, &self.limits)?;
+        Ok(Box::new(Trailers { fields, as_received: None }))
+    }
 }
 
-/// Passes chunks on unchanged, but removes forbidden trailers. Also returns whether the body is
-/// complete.
-fn pass_through(
+fn next_chunks(
     decoder: &mut ChunkDecoder,
-    buffer: &mut Buffer,
-) -> Result<(BodySegment, bool), Reason> {
-    let scanned = decoder.scan(buffer.filled())?;
-    buffer.consume(scanned.trailers);
-    let mut piece = BodySegment {
-        ready: scanned.consumed,
-        payload: scanned.payload_bytes,
-        ..BodySegment::default()
+    bytes: &[u8],
+    keeps_chunks: bool,
+) -> Result<BodySegment, Reason> {
+    let (skipped, ready, payload) = if keeps_chunks {
+        let scanned = decoder.scan(bytes)?;
+        (scanned.trailers, scanned.consumed, scanned.payload_bytes)
+    } else {
+        let step = decoder.advance(bytes)?;
+        let run = step.data.unwrap_or(step.consumed..step.consumed);
+        (run.start, run.len(), run.len() as u64)
     };
-    if scanned.trailers > 0 && scanned.done {
-        piece.prefix = SegmentPrefix::Trailers([&decoder.take_trailers()[..], b"\r\n"].concat());
+    let mut segment = BodySegment { skipped, ready, payload, trailers: None };
+    if decoder.is_done() {
+        let mut lines = decoder.take_trailers();
+        // In pass-through, the blank line is still owed even if all fields were forbidden.
+        if !lines.is_empty() || (keeps_chunks && skipped > 0) {
+            lines.extend_from_slice(b"\r\n");
+            let mut fields = Head::default();
+            fields.add_lines(&lines);
+            segment.trailers = Some(Box::new(Trailers { fields, as_received: Some(lines) }));
+        }
+    } else if skipped + ready == 0 {
+        // A decoder that consumes nothing and yields nothing would loop forever.
+        return Err(Reason::BadChunk);
     }
-    Ok((piece, scanned.done))
+    Ok(segment)
 }

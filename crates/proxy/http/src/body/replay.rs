@@ -1,40 +1,60 @@
 //! Buffers the start of a request body, so that it can be replayed in a retry.
 
+use evenkeel_http1::{Framing, HeadLimits};
 use evenkeel_net::{Buffer, Pooled};
 
-/// What has been forwarded of a body, as it was received.
+use crate::body::framing::BodyDecoder;
+
+/// What has been consumed of a body, as it was received.
 #[derive(Debug)]
 pub(crate) struct ReplayBuffer {
     bytes: Pooled<Vec<u8>>,
     max_bytes: usize,
-    /// The length of the request's head. Part of the body may have been appended to it.
-    head: usize,
+    /// The bytes include the framing of chunks.
+    is_chunked: bool,
 }
 
 impl ReplayBuffer {
-    /// Buffers up to `most` bytes of a body whose head has `head` bytes.
-    pub(crate) fn new(bytes: Pooled<Vec<u8>>, max_bytes: usize, head: usize) -> Self {
-        Self { bytes, max_bytes, head }
+    /// Buffers up to `max_bytes` of the body that `decoder` is about to decode.
+    pub(crate) fn new(bytes: Pooled<Vec<u8>>, max_bytes: usize, decoder: &BodyDecoder) -> Self {
+        Self { bytes, max_bytes, is_chunked: matches!(decoder, BodyDecoder::Chunked(_)) }
     }
 
-    /// Appends forwarded bytes. Returns `false` if they exceed the limit, so that the request
-    /// cannot be replayed.
-    pub(crate) fn add(&mut self, forwarded: &[u8]) -> bool {
-        let fits = self.bytes.len() + forwarded.len() <= self.max_bytes;
+    pub(crate) fn max_bytes(&self) -> usize {
+        self.max_bytes
+    }
+
+    /// Appends consumed bytes. Returns `false` if they exceed the limit, so that the request cannot
+    /// be replayed.
+    pub(crate) fn add(&mut self, consumed: &[u8]) -> bool {
+        let fits = self.bytes.len() + consumed.len() <= self.max_bytes;
         if fits {
-            self.bytes.extend_from_slice(forwarded);
+            self.bytes.extend_from_slice(consumed);
         }
         fits
     }
 
-    /// The head, and the body so far.
-    pub(crate) fn copy(&self, head: &[u8]) -> Vec<u8> {
-        [&head[..self.head.min(head.len())], &self.bytes].concat()
+    /// A copy of the payload so far.
+    pub(crate) fn payload(&self) -> Vec<u8> {
+        let framing = if self.is_chunked { Framing::Chunked } else { Framing::UntilClose };
+        // A body with trailers is not buffered.
+        let no_trailers = HeadLimits { head_bytes: 0, headers: 0, target_bytes: 0 };
+        let mut decoder = BodyDecoder::of(framing, &no_trailers, false);
+        let mut payload = Vec::new();
+        let mut rest = &self.bytes[..];
+        while !rest.is_empty()
+            && !decoder.is_done()
+            && let Ok(segment) = decoder.next_segment(rest, false)
+        {
+            let (data, behind) = rest[segment.skipped..].split_at(segment.ready);
+            payload.extend_from_slice(data);
+            rest = behind;
+        }
+        payload
     }
 
-    /// Puts the body back in front of what its sender has sent since, and restores the head.
-    pub(crate) fn restore(&self, head: &mut Vec<u8>, buffer: &mut Buffer) {
-        head.truncate(self.head);
+    /// Puts the body back in front of what its sender has sent since.
+    pub(crate) fn restore(&self, buffer: &mut Buffer) {
         buffer.replace(0, &self.bytes);
     }
 }

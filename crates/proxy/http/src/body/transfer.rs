@@ -1,20 +1,23 @@
-//! Streams one message: a head that we wrote, then the body as it arrives.
+//! Streams one message from its sender through its filters to its receiver, with back-pressure.
+//!
+//! The [reader](super::reader) and the [writer](super::writer) know the protocols of the two sides.
+//! Between them pass only data, trailers and the end. If both sides speak HTTP/1 and no filter
+//! reads the payload, chunks pass unchanged and a large body of known length is spliced.
 
-use std::io::{self, IoSlice};
-use std::sync::Arc;
+use std::io;
 use std::task::{Context, Poll, ready};
 
-use evenkeel_http1::{GrpcStatus, LAST_CHUNK, write_chunk_size};
-use evenkeel_net::{Buffer, BufferPool, Pooled, RelayDirection, RelayError, Stream};
-use evenkeel_state::{ListenerView, RouteFilters};
+use evenkeel_http1::Head;
+use evenkeel_net::{Buffer, BufferPool, RelayDirection, RelayError};
 use evenkeel_types::Reason;
 
-use self::trailers::TrailerState;
-use crate::body::compress::CompressedBody;
-use crate::body::framing::{BodyDecoder, FramingMode, SegmentPrefix, filter_trailers};
+use crate::body::endpoints::{BodyInput, BodySink, BodySource, Message};
+use crate::body::filter::Frame;
+use crate::body::filter_chain::{BodyFilters, Demand, FilterChain};
+use crate::body::framing::{BodyDecoder, FrameDecoder, FramingMode, Trailers};
+use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::body::replay::ReplayBuffer;
-use crate::message::grpc::status_from_trailers;
-use crate::message::request_context::RouteMatch;
+use crate::body::writer::{Encoding, MessageWriter};
 
 /// When at least this much of a body of known length remains, `splice` takes over after a few full
 /// reads.
@@ -24,184 +27,126 @@ const FULL_READS_BEFORE_SPLICE: u8 = 4;
 /// sender that writes head and body separately may be waiting for the ACK). Later in a long body,
 /// the kernel acknowledges often enough by itself.
 const MAX_QUICK_ACKS: u8 = 3;
-/// If at most this much of the body remains, it is copied behind the head: `send` of one piece
-/// costs the kernel less than `writev` of two, by more than the copy costs.
-const MAX_INLINE_BODY_BYTES: usize = 2048;
-
-/// Where a message comes from.
-#[derive(Debug)]
-pub(crate) struct BodySource<'s> {
-    pub(crate) stream: &'s Stream,
-    /// Received, but not yet consumed.
-    pub(crate) buffer: &'s mut Buffer,
-}
-
-/// Where a message goes.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct BodySink<'s> {
-    pub(crate) stream: &'s Stream,
-}
 
 /// What a pending transfer waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BlockedOn {
     /// The sender.
     Read,
+    /// One of its filters.
+    Filter,
     /// The receiver.
     Write,
 }
 
-/// Why a transfer stopped before the end.
-#[derive(Debug)]
-pub(crate) enum TransferError {
-    /// Reading from the sender failed.
-    Read(io::Error),
-    /// The sender closed in the middle of the body.
-    Truncated,
-    /// The body is malformed or too large.
-    Rejected(Reason),
-    /// Writing to the receiver failed.
-    Write,
-}
-
-/// One message in transit.
+/// One message in transit. Each call must be given the same [`Message`] and the same two sides.
 #[derive(Debug)]
 pub(crate) struct Transfer {
-    /// Written first: the head, or a chunk's size line.
-    prefix: Pooled<Vec<u8>>,
-    prefix_offset: usize,
-    /// How many bytes at the front of the sender's buffer are written next.
-    ready: usize,
-    /// Written after those bytes.
-    suffix: &'static [u8],
-    decoder: BodyDecoder,
-    mode: FramingMode,
+    reader: BodyReader,
+    filters: BodyFilters,
+    writer: MessageWriter,
     /// Boxed, because it is large and rarely needed.
     splice: Option<Box<RelayDirection>>,
-    buffers: BufferPool,
+    mode: FramingMode,
     full_reads: u8,
     quick_acks_left: u8,
-    /// How many more payload bytes are allowed.
-    remaining_limit: u64,
-    moved: u64,
-    body_taken: bool,
-    /// The consumed part of the body, unless it exceeded the replay limit.
-    replay: Option<ReplayBuffer>,
-    /// Some of what was written may still be buffered on our side.
-    unflushed: bool,
     blocked: BlockedOn,
     write_error: Option<io::ErrorKind>,
-    /// The sender's connection was reset, so an end of stream does not prove that the body is
-    /// complete.
-    sender_reset: bool,
-    /// The gRPC status from the trailers, if they have one.
-    grpc_status: Option<GrpcStatus>,
-    /// Compresses the body. Boxed, because few messages need it.
-    compressor: Option<Box<CompressedBody>>,
-    trailer_state: TrailerState,
-    /// The filters of a request, which may remove trailers.
-    policies: Option<Arc<RouteFilters>>,
+    is_done: bool,
 }
 
 impl Transfer {
-    /// A message with this head and the `decoder` of its body, which may have at most
-    /// `remaining_limit` bytes.
+    /// A message, and the `decoder` for the part of its body that is still to be received.
+    #[inline]
     pub(crate) fn new(
-        head: Pooled<Vec<u8>>,
+        message: Message<'_>,
         decoder: BodyDecoder,
         mode: FramingMode,
-        remaining_limit: u64,
         buffers: &BufferPool,
     ) -> Self {
-        // A chunked body needs its last chunk even when it is empty.
-        let is_empty = decoder.is_done() && mode == (FramingMode::Reframe { chunked: true });
+        let encoding = match (mode, &decoder) {
+            (FramingMode::PassThrough, BodyDecoder::Chunked(_)) => Encoding::PassThrough,
+            (FramingMode::PassThrough, BodyDecoder::Frames(FrameDecoder { left: None, .. }))
+            | (FramingMode::Reframe { chunked: true }, _) => Encoding::Chunked,
+            _ => Encoding::Bare,
+        };
         Self {
-            prefix: head,
-            prefix_offset: 0,
-            ready: 0,
-            suffix: if is_empty { LAST_CHUNK } else { b"" },
-            decoder,
-            mode,
+            reader: BodyReader::new(decoder, message.body.len()),
+            filters: BodyFilters::default(),
+            writer: MessageWriter::new(message.head, encoding, buffers),
             splice: None,
-            buffers: buffers.clone(),
+            mode,
             full_reads: 0,
             quick_acks_left: MAX_QUICK_ACKS,
-            remaining_limit,
-            moved: 0,
-            body_taken: false,
-            replay: None,
-            unflushed: true,
             blocked: BlockedOn::Write,
             write_error: None,
-            sender_reset: false,
-            grpc_status: None,
-            compressor: None,
-            trailer_state: TrailerState::Unknown,
-            policies: None,
+            is_done: false,
         }
     }
 
-    /// Keeps up to `most` bytes of the body, so that it can be sent again.
-    pub(crate) fn with_replay(mut self, max: usize) -> Self {
-        if max > 0 && !self.decoder.is_done() {
-            self.replay = Some(ReplayBuffer::new(self.buffers.byte_vec(), max, self.prefix.len()));
-        }
-        self
+    /// A message that is complete in memory, framed as its head declares.
+    pub(crate) fn of_whole(message: Message<'_>, buffers: &BufferPool) -> Self {
+        let mode = FramingMode::Reframe { chunked: is_chunked(message.head) };
+        Self::new(message, BodyDecoder::Done, mode, buffers)
     }
 
-    /// Applies the route's filters to the trailers of a request that comes `from` this stream.
+    /// A head after which its stream stays open: an interim response, or a protocol switch.
+    pub(crate) fn of_head(head: &Head, buffers: &BufferPool) -> Self {
+        let message = Message { head, body: &[] };
+        let mut transfer = Self::new(message, BodyDecoder::Done, FramingMode::PassThrough, buffers);
+        transfer.writer.stop_after_head();
+        transfer
+    }
+
+    /// Allows at most `max_bytes` of payload, and keeps up to `max_replay_bytes` of the body so
+    /// that it can be sent again.
     #[inline]
-    pub(crate) fn set_trailer_filters(
-        &mut self,
-        route_match: RouteMatch,
-        view: &ListenerView,
-        from: &Stream,
-    ) {
-        let may_have_trailers = match self.decoder {
-            BodyDecoder::Chunked(_) => true,
-            _ => trailers::may_follow(from),
-        };
-        if may_have_trailers {
-            self.policies = route_match.plan(view).ok().and_then(|plan| plan.filters.clone());
+    pub(crate) fn set_limits(&mut self, max_bytes: u64, max_replay_bytes: usize) {
+        let reader = &mut self.reader;
+        reader.remaining_limit = max_bytes;
+        if max_replay_bytes > 0 && !reader.is_done() {
+            let bytes = self.writer.buffers.byte_vec();
+            reader.replay = Some(ReplayBuffer::new(bytes, max_replay_bytes, &reader.decoder));
         }
     }
 
-    /// Compresses the body, if a compressor is given. The mode must be [`FramingMode::Reframe`].
-    pub(crate) fn with_compression(mut self, compressor: Option<CompressedBody>) -> Self {
-        self.compressor = compressor.map(Box::new);
-        self
+    /// Runs the body through these filters, after [`Self::set_limits`]. The message's head must
+    /// declare the framing of their output.
+    pub(crate) fn set_filters(&mut self, filters: BodyFilters, message: Message<'_>) {
+        self.filters = filters;
+        let Some(chain) = self.filters.0.as_mut().filter(|chain| chain.reads_data) else { return };
+        let is_chunked = is_chunked(message.head);
+        self.writer.encoding = if is_chunked { Encoding::Chunked } else { Encoding::Bare };
+        let replay = self.reader.replay.take();
+        if let Some(reader) = chain.reader.take() {
+            self.reader = reader;
+            return;
+        }
+        let max_replay_bytes = replay.map_or(0, |replay| replay.max_bytes());
+        chain.max_replay_bytes = Some(max_replay_bytes.max(2 * message.body.len()));
+        let ends_by_close = self.mode == (FramingMode::Reframe { chunked: false })
+            || matches!(self.reader.decoder, BodyDecoder::UntilClose);
+        let declared = message.head.get("content-length");
+        let declared = declared.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        chain.length_left = declared.or((!ends_by_close).then_some(0)).filter(|_| !is_chunked);
     }
 
-    /// The body's compressor, if any.
-    pub(crate) fn compressor(&self) -> Option<&CompressedBody> {
-        self.compressor.as_deref()
-    }
-
-    /// Bytes written so far, framing included.
+    /// Bytes written so far, with any HTTP/1 framing.
+    #[inline]
     pub(crate) fn moved(&self) -> u64 {
-        self.moved + self.splice.as_ref().map_or(0, |direct| direct.moved())
+        self.writer.moved + self.splice.as_ref().map_or(0, |direct| direct.moved())
     }
 
     /// Whether the whole message has been written and flushed.
+    #[inline]
     pub(crate) fn is_done(&self) -> bool {
-        self.decoder.is_done()
-            && !self.has_output()
-            && !self.unflushed
-            && self.trailer_state != TrailerState::Awaited
+        self.is_done
     }
 
-    /// Whether what has been written could be followed by the end of a chunked body.
-    pub(crate) fn is_between_chunks(&self) -> bool {
-        let is_at_boundary = match (self.mode, &self.decoder) {
-            (FramingMode::PassThrough, BodyDecoder::Chunked(decoder)) => {
-                decoder.is_between_chunks()
-            }
-            (FramingMode::Reframe { chunked }, decoder) => {
-                chunked && !decoder.is_done() && self.compressor.is_none()
-            }
-            (FramingMode::PassThrough, _) => false,
-        };
-        is_at_boundary && !self.has_output()
+    /// Whether it is done, or its receiver takes no more.
+    #[inline]
+    pub(crate) fn has_ended(&self) -> bool {
+        self.is_done || self.write_error.is_some()
     }
 
     /// What it waits for, after a poll that was pending.
@@ -214,112 +159,228 @@ impl Transfer {
         self.write_error
     }
 
-    /// The gRPC status from the trailers, once they have arrived.
-    pub(crate) fn grpc_status(&self) -> Option<GrpcStatus> {
-        self.grpc_status
+    /// The trailers of a message that is done.
+    pub(crate) fn trailers(&self) -> Option<&Head> {
+        self.writer.trailers.as_ref().map(|trailers| &trailers.fields)
     }
 
     /// Records that the sender was reset: a failed write has consumed the error, so reads will not
     /// report it.
     pub(crate) fn mark_sender_reset(&mut self) {
-        self.sender_reset = true;
+        self.reader.sender_reset = true;
     }
 
-    /// The head that is written first.
-    pub(crate) fn head(&self) -> &[u8] {
-        &self.prefix
-    }
-
-    /// Whether none of the body has been consumed.
+    /// Whether none of the sender's bytes have been consumed.
     pub(crate) fn is_untouched(&self) -> bool {
-        !self.body_taken
+        !self.reader.is_touched
     }
 
     /// Whether the message could be sent again: what has been consumed of its body was kept.
+    #[inline]
     pub(crate) fn is_replayable(&self) -> bool {
-        !self.body_taken || self.replay.is_some()
-    }
-
-    /// A copy of the whole message, if all of it has been sent and kept.
-    pub(crate) fn copy(&self) -> Option<Vec<u8>> {
-        match &self.replay {
-            _ if !self.is_done() => None,
-            Some(replay) => Some(replay.copy(&self.prefix)),
-            None => (!self.body_taken).then(|| self.prefix.to_vec()),
+        match self.data_filters() {
+            Some(chain) => chain.replay().is_some(),
+            None => !self.reader.is_touched || self.reader.replay.is_some(),
         }
     }
 
-    /// The head, to send again, with the body back in the sender's buffer; `None` if part of it is
-    /// gone.
-    pub(crate) fn into_head(mut self, buffer: &mut Buffer) -> Option<Pooled<Vec<u8>>> {
-        if self.body_taken {
-            self.replay?.restore(&mut self.prefix, buffer);
+    /// A copy of the payload, if all of it has been sent and kept.
+    pub(crate) fn copy_payload(&self, message: Message<'_>) -> Option<Vec<u8>> {
+        match (self.data_filters(), &self.reader.replay) {
+            _ if !self.is_done || !self.is_replayable() => None,
+            (Some(chain), _) => chain.replay().map(<[u8]>::to_vec),
+            (None, Some(replay)) if self.reader.is_touched => Some(replay.payload()),
+            (None, _) => Some(message.body.to_vec()),
         }
-        Some(self.prefix)
     }
 
-    /// Removes from the sender's buffer what has been forwarded.
-    fn consume(&mut self, buffer: &mut Buffer, n: usize) {
-        self.body_taken = true;
-        if let Some(replay) = &mut self.replay
-            && !replay.add(&buffer.filled()[..n])
-        {
-            self.replay = None;
+    /// Prepares for sending the message again, with its body back in the sender's buffer. Returns
+    /// the filters for the next transfer, or `None` if part of the body is gone.
+    pub(crate) fn rewind(mut self, buffer: &mut Buffer) -> Option<BodyFilters> {
+        if !self.is_replayable() {
+            return None;
         }
-        buffer.consume(n);
+        if let Some(replay) = self.reader.replay.take().filter(|_| self.reader.is_touched) {
+            replay.restore(buffer);
+        }
+        if let Some(chain) = &mut self.filters.0 {
+            chain.rewind();
+            chain.reader = chain.reads_data.then_some(self.reader);
+        }
+        Some(self.filters)
     }
 
-    fn has_output(&self) -> bool {
-        self.prefix_offset < self.prefix.len() || self.ready > 0 || !self.suffix.is_empty()
+    /// Ends an unfinished body of unknown length with these trailers, which the next poll sends.
+    /// Returns `false` if the receiver could not tell them from the payload so far.
+    pub(crate) fn end_with(&mut self, fields: Head, to: BodySink<'_>) -> bool {
+        let is_at_boundary = match (self.mode, &self.reader.decoder) {
+            (FramingMode::PassThrough, BodyDecoder::Chunked(decoder)) => {
+                decoder.is_between_chunks()
+            }
+            _ => self.writer.encoding == Encoding::Chunked,
+        };
+        let writer = &self.writer;
+        if !is_at_boundary || writer.has_output() || writer.is_ended() {
+            return false;
+        }
+        if self.data_filters().is_some() {
+            // Their output may stop in the middle of an encoding.
+            return false;
+        }
+        self.writer.encoding = Encoding::Chunked;
+        self.writer.queue_end(Some(Box::new(Trailers { fields, as_received: None })), to);
+        true
+    }
+
+    #[inline]
+    fn data_filters(&self) -> Option<&FilterChain> {
+        self.filters.0.as_deref().filter(|chain| chain.reads_data)
+    }
+
+    /// Like [`Self::poll`], for a message that needs nothing more from a sender.
+    pub(crate) fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        message: Message<'_>,
+        to: BodySink<'_>,
+    ) -> Poll<Result<(), TransferError>> {
+        let buffer = &mut self.writer.buffers.buffer();
+        self.poll(cx, message, &mut BodySource { input: BodyInput::None, buffer }, to)
     }
 
     /// Moves what can be moved now. Ready when the whole message has been written and flushed.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
+        message: Message<'_>,
         from: &mut BodySource<'_>,
         to: BodySink<'_>,
     ) -> Poll<Result<(), TransferError>> {
-        if self.trailer_state == TrailerState::Unknown {
-            self.expect_trailers(from.stream, to.stream);
+        if let (BodyInput::Frames(source), 0) = (from.input, self.writer.moved) {
+            // What has arrived with the head goes out with it.
+            let _ = self.reader.poll_frames(cx, source, from.buffer);
+        }
+        if self.writer.encoding == Encoding::PassThrough && matches!(to, BodySink::Frames(_)) {
+            self.writer.encoding = Encoding::Chunked;
         }
         loop {
-            if self.ready == 0
-                && self.suffix.is_empty()
-                && !from.buffer.is_empty()
-                && self.splice.is_none()
-            {
-                self.prepare_segment(from.buffer).map_err(TransferError::Rejected)?;
+            if self.writer.has_room() && self.splice.is_none() {
+                self.queue_frames(cx, message.body, from.buffer, to)?;
             }
-            if self.has_output() {
-                ready!(self.poll_write(cx, from.buffer, to))
-                    .map_err(|error| self.record_write_error(&error))?;
-            } else if self.decoder.is_done() {
-                if self.trailer_state == TrailerState::Awaited {
-                    ready!(self.poll_trailers(cx, from.stream, to))?;
-                }
-                ready!(self.poll_flush(cx, to)).map_err(|error| self.record_write_error(&error))?;
+            if self.writer.has_output() {
+                ready!(self.poll_write(cx, message, from.buffer, to))?;
+            } else if self.writer.is_ended() {
+                ready!(self.poll_flush(cx, to))?;
+                self.is_done = true;
                 return Poll::Ready(Ok(()));
             } else if self.splice.is_some() {
-                ready!(self.poll_splice(cx, from.stream, to))?;
+                ready!(self.poll_splice(cx, from.input, to))?;
+            } else if self.filters.0.as_ref().is_some_and(|chain| chain.is_pending) {
+                return self.wait(cx, BlockedOn::Filter, from.input, to);
             } else if !from.buffer.is_empty() {
                 // Only framing was consumed; payload may follow it in the buffer.
-            } else if let Poll::Ready(filled) = self.poll_fill(cx, from) {
+            } else if let Poll::Ready(filled) = self.reader.poll_fill(cx, from) {
                 filled?;
-            } else if self.flush_compressor().map_err(TransferError::Rejected)? {
-                // Write the compressor's flushed output first.
-            } else {
-                // Nothing more to read for now: flush, so that the receiver need not wait for what
-                // was written.
-                ready!(self.poll_flush(cx, to)).map_err(|error| self.record_write_error(&error))?;
-                self.blocked = BlockedOn::Read;
-                if let Some(left) = self.quick_acks_left.checked_sub(1) {
-                    self.quick_acks_left = left;
-                    from.stream.quick_ack();
-                }
-                return Poll::Pending;
+                self.begin_splice(from, to)?;
+            } else if !self.flush_filters()? {
+                return self.wait(cx, BlockedOn::Read, from.input, to);
             }
         }
+    }
+
+    /// Gives the writer the next data, and the end if that follows.
+    #[inline]
+    fn queue_frames(
+        &mut self,
+        cx: &mut Context<'_>,
+        whole: &[u8],
+        buffer: &mut Buffer,
+        to: BodySink<'_>,
+    ) -> Result<(), TransferError> {
+        let options = self.read_options(to);
+        let Self { reader, writer, filters, .. } = self;
+        reader.decode(buffer, options)?;
+        let is_at_trailers = reader.is_done() && reader.ready() == 0 && reader.trailers.is_some();
+        if let Some(chain) = &mut filters.0
+            && (chain.reads_data || chain.is_started || is_at_trailers)
+        {
+            run_filters(cx, chain, reader, whole, buffer, options)?;
+            writer.queue_data(chain.data().len(), to);
+            if chain.is_ended && (chain.data().is_empty() || chain.trailers.is_none()) {
+                // Chunks that were passed through end only with a blank line.
+                let blank = (writer.encoding == Encoding::PassThrough).then(Box::default);
+                writer.queue_end(chain.trailers.clone().or(blank), to);
+            }
+            return Ok(());
+        }
+        writer.queue_data(reader.ready(), to);
+        if is_at_trailers || (reader.is_done() && reader.trailers.is_none()) {
+            writer.queue_end(reader.trailers.take(), to);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn read_options(&self, to: BodySink<'_>) -> ReadOptions {
+        ReadOptions {
+            keeps_chunks: self.writer.encoding == Encoding::PassThrough,
+            awaits_end: matches!(to, BodySink::Frames(_)),
+        }
+    }
+
+    /// Returns `false` if no filter held anything back.
+    fn flush_filters(&mut self) -> Result<bool, TransferError> {
+        let Some(chain) = &mut self.filters.0 else { return Ok(false) };
+        chain.flush().map_err(TransferError::Filter)
+    }
+
+    /// Flushes, so that the receiver need not wait for what was written, and then is pending.
+    fn wait(
+        &mut self,
+        cx: &mut Context<'_>,
+        blocked: BlockedOn,
+        from: BodyInput<'_>,
+        to: BodySink<'_>,
+    ) -> Poll<Result<(), TransferError>> {
+        ready!(self.poll_flush(cx, to))?;
+        self.blocked = blocked;
+        if let (BodyInput::Http1(stream), 1..) = (from, self.quick_acks_left) {
+            self.quick_acks_left -= 1;
+            stream.quick_ack();
+        }
+        Poll::Pending
+    }
+
+    #[inline]
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        message: Message<'_>,
+        buffer: &mut Buffer,
+        to: BodySink<'_>,
+    ) -> Poll<Result<(), TransferError>> {
+        self.blocked = BlockedOn::Write;
+        let chain = self.filters.0.as_mut().filter(|chain| chain.reads_data);
+        let data = match &chain {
+            Some(chain) => chain.data(),
+            None => self.reader.data(message.body, buffer),
+        };
+        match (ready!(self.writer.poll_write(cx, message.head, data, to)), chain) {
+            (Ok(written), Some(chain)) => chain.consume(written),
+            (Ok(written), None) => self.reader.consume(buffer, written),
+            (Err(error), _) => return Poll::Ready(Err(self.record_write_error(&error))),
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    #[inline]
+    fn poll_flush(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: BodySink<'_>,
+    ) -> Poll<Result<(), TransferError>> {
+        self.blocked = BlockedOn::Write;
+        self.writer.poll_flush(cx, to).map_err(|error| self.record_write_error(&error))
     }
 
     fn record_write_error(&mut self, error: &io::Error) -> TransferError {
@@ -327,171 +388,44 @@ impl Transfer {
         TransferError::Write
     }
 
-    fn poll_flush(&mut self, cx: &mut Context<'_>, to: BodySink<'_>) -> Poll<io::Result<()>> {
-        self.blocked = BlockedOn::Write;
-        if self.unflushed {
-            ready!(to.stream.poll_flush(cx))?;
-            self.unflushed = false;
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_write(
+    /// Called after each read into the empty buffer. Lets `splice` take over if that is worthwhile.
+    fn begin_splice(
         &mut self,
-        cx: &mut Context<'_>,
-        buffer: &mut Buffer,
-        to: BodySink<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.blocked = BlockedOn::Write;
-        self.unflushed = true;
-        self.join_small_body(buffer);
-        while self.has_output() {
-            let head = &self.prefix[self.prefix_offset..];
-            let body = &buffer.filled()[..self.ready];
-            let slices = [IoSlice::new(head), IoSlice::new(body), IoSlice::new(self.suffix)];
-            // Pass only the slices that hold something. Most messages have no tail, and many no
-            // body.
-            let used = if !self.suffix.is_empty() {
-                &slices[..]
-            } else if body.is_empty() {
-                &slices[..1]
-            } else if head.is_empty() {
-                &slices[1..2]
-            } else {
-                &slices[..2]
-            };
-            let written = ready!(to.stream.poll_write(cx, used))?;
-            if written == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-            }
-            self.advance(written, buffer);
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    /// Appends a small body to the head, if all of it is here.
-    fn join_small_body(&mut self, buffer: &mut Buffer) {
-        let fits = self.ready > 0 && self.ready <= MAX_INLINE_BODY_BYTES && self.suffix.is_empty();
-        if fits && self.decoder.is_done() && self.prefix_offset < self.prefix.len() {
-            self.prefix.extend_from_slice(&buffer.filled()[..self.ready]);
-            self.consume(buffer, self.ready);
-            self.ready = 0;
-        }
-    }
-
-    fn advance(&mut self, written: usize, buffer: &mut Buffer) {
-        self.moved += written as u64;
-        let of_head = written.min(self.prefix.len() - self.prefix_offset);
-        self.prefix_offset += of_head;
-        let of_body = (written - of_head).min(self.ready);
-        if of_body > 0 {
-            self.ready -= of_body;
-            self.consume(buffer, of_body);
-        }
-        self.suffix = &self.suffix[(written - of_head - of_body).min(self.suffix.len())..];
-    }
-
-    /// Decides what is written next out of the buffer.
-    fn prepare_segment(&mut self, buffer: &mut Buffer) -> Result<(), Reason> {
-        if self.compressor.is_some() {
-            return self.compress(buffer);
-        }
-        let before = buffer.len();
-        let piece = self.decoder.next_segment(self.mode, buffer)?;
-        if buffer.len() < before {
-            // Framing that we rewrite is not kept: chunked requests with trailers are rare.
-            (self.body_taken, self.replay) = (true, None);
-        }
-        self.put_prefix(piece.prefix);
-        // A decoder that consumes nothing and yields nothing would loop forever.
-        if piece.ready == 0 && buffer.len() == before && !self.decoder.is_done() {
-            return Err(Reason::BadChunk);
-        }
-        (self.ready, self.suffix) = (piece.ready, piece.suffix);
-        self.charge_limit(piece.payload)
-    }
-
-    /// Puts a chunk's framing where the head was, to be written before its payload.
-    fn put_prefix(&mut self, before: SegmentPrefix) {
-        if matches!(before, SegmentPrefix::None) {
-            return;
-        }
-        self.body_taken = true;
-        if self.prefix_offset == self.prefix.len() {
-            self.prefix.clear();
-            self.prefix_offset = 0;
-        }
-        match before {
-            SegmentPrefix::None => {}
-            SegmentPrefix::ChunkSize(size) => write_chunk_size(&mut self.prefix, size),
-            SegmentPrefix::Trailers(mut text) => {
-                if let Some(parts) = &self.policies {
-                    filter_trailers(parts, &mut text);
-                }
-                self.grpc_status = status_from_trailers(&text);
-                self.prefix.extend_from_slice(&text);
-            }
-        }
-    }
-
-    fn charge_limit(&mut self, payload: u64) -> Result<(), Reason> {
-        self.remaining_limit =
-            self.remaining_limit.checked_sub(payload).ok_or(Reason::BodyTooLarge)?;
-        Ok(())
-    }
-
-    fn poll_fill(
-        &mut self,
-        cx: &mut Context<'_>,
         from: &mut BodySource<'_>,
-    ) -> Poll<Result<(), TransferError>> {
-        let room = from.buffer.capacity();
-        let read = match ready!(from.stream.poll_read(cx, from.buffer)) {
-            Err(error) if self.ends_without_close_notify(&error, from.stream) => 0,
-            read => read.map_err(TransferError::Read)?,
+        to: BodySink<'_>,
+    ) -> Result<(), TransferError> {
+        let (BodyDecoder::Length(left), BodySink::Http1(_)) = (&self.reader.decoder, to) else {
+            return Ok(());
         };
-        if read == 0 {
-            return Poll::Ready(self.handle_eof());
-        }
-        self.full_reads = if read == room { self.full_reads.saturating_add(1) } else { 0 };
-        if let BodyDecoder::Length(left) = self.decoder
-            && self.compressor.is_none()
+        let beyond = left.saturating_sub(from.buffer.len() as u64);
+        self.full_reads = if from.buffer.is_full() { self.full_reads.saturating_add(1) } else { 0 };
+        if self.full_reads >= FULL_READS_BEFORE_SPLICE
+            && beyond >= MIN_SPLICE_BYTES
+            && self.writer.encoding == Encoding::Bare
+            && self.data_filters().is_none()
         {
-            let beyond = left.saturating_sub(from.buffer.len() as u64);
-            if self.full_reads >= FULL_READS_BEFORE_SPLICE && beyond >= MIN_SPLICE_BYTES {
-                self.prepare_segment(from.buffer).map_err(TransferError::Rejected)?;
-                // What is in the buffer goes first; the rest bypasses it.
-                self.charge_limit(beyond).map_err(TransferError::Rejected)?;
-                self.replay = None;
-                self.splice = Some(Box::new(RelayDirection::splicing(&self.buffers, beyond)));
-            }
+            // What is in the buffer goes first; the rest bypasses it.
+            self.reader.decode(from.buffer, ReadOptions::default())?;
+            self.writer.queue_data(self.reader.ready(), to);
+            self.reader.charge_limit(beyond)?;
+            self.reader.replay = None;
+            self.splice = Some(Box::new(RelayDirection::splicing(&self.writer.buffers, beyond)));
         }
-        Poll::Ready(Ok(()))
-    }
-
-    /// Whether the error is a TLS close without close_notify that ends a close-delimited body. Many
-    /// servers close like that, and nginx and HAProxy accept it, too.
-    #[cold]
-    fn ends_without_close_notify(&self, error: &io::Error, from: &Stream) -> bool {
-        error.kind() == io::ErrorKind::UnexpectedEof
-            && matches!(self.decoder, BodyDecoder::UntilClose)
-            && from.negotiated_tls().is_some()
-    }
-
-    fn handle_eof(&mut self) -> Result<(), TransferError> {
-        let tail = if self.sender_reset { None } else { self.decoder.handle_eof(self.mode) };
-        self.suffix = tail.ok_or(TransferError::Truncated)?;
-        self.finish_compressor().map_err(TransferError::Rejected)
+        Ok(())
     }
 
     fn poll_splice(
         &mut self,
         cx: &mut Context<'_>,
-        from: &Stream,
+        from: BodyInput<'_>,
         to: BodySink<'_>,
     ) -> Poll<Result<(), TransferError>> {
-        let Some(direct) = &mut self.splice else { return Poll::Ready(Ok(())) };
-        let polled = direct.poll(cx, from, to.stream);
+        let (Some(direct), BodyInput::Http1(from), BodySink::Http1(to)) =
+            (&mut self.splice, from, to)
+        else {
+            return Poll::Ready(Err(TransferError::Rejected(Reason::Internal)));
+        };
+        let polled = direct.poll(cx, from, to);
         if polled.is_pending() {
             self.blocked =
                 if direct.has_buffered_bytes() { BlockedOn::Write } else { BlockedOn::Read };
@@ -499,9 +433,9 @@ impl Transfer {
         match ready!(polled) {
             Ok(()) if direct.missing() > 0 => Poll::Ready(Err(TransferError::Truncated)),
             Ok(()) => {
-                self.moved += direct.moved();
+                self.writer.moved += direct.moved();
                 self.splice = None;
-                self.decoder = BodyDecoder::Done;
+                self.reader.decoder = BodyDecoder::Done;
                 Poll::Ready(Ok(()))
             }
             Err(RelayError::Read(error)) => Poll::Ready(Err(TransferError::Read(error))),
@@ -510,7 +444,40 @@ impl Transfer {
     }
 }
 
-mod compression;
+fn is_chunked(head: &Head) -> bool {
+    head.get("transfer-encoding").is_some()
+}
+
+/// Feeds the filters what has been received, until they need more, have to wait, or have enough
+/// output.
+fn run_filters(
+    cx: &mut Context<'_>,
+    chain: &mut FilterChain,
+    reader: &mut BodyReader,
+    whole: &[u8],
+    buffer: &mut Buffer,
+    options: ReadOptions,
+) -> Result<(), TransferError> {
+    loop {
+        let demand = chain.poll_output(cx).map_err(TransferError::Filter)?;
+        chain.is_pending = demand.is_pending();
+        if demand != Poll::Ready(Demand::Input) {
+            return Ok(());
+        }
+        reader.decode(buffer, options)?;
+        let length = reader.ready();
+        let mut trailers =
+            if length == 0 && reader.is_done() { reader.trailers.take() } else { None };
+        let frame = match &mut trailers {
+            Some(trailers) => Frame::Trailers(&mut trailers.fields),
+            None if length > 0 => Frame::Data(reader.data(whole, buffer)),
+            None if reader.is_done() => Frame::End,
+            None => return Ok(()),
+        };
+        chain.handle_frame(frame).map_err(TransferError::Filter)?;
+        reader.consume(buffer, length);
+    }
+}
+
 #[cfg(test)]
 mod tests;
-mod trailers;

@@ -1,20 +1,25 @@
 //! The client's side of an exchange.
 
 use std::future::poll_fn;
-use std::io::IoSlice;
-use std::task::{Context, Poll, Waker, ready};
+use std::io::{self, ErrorKind};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use evenkeel_http1::Head;
 use evenkeel_net::rt::{self, Deadline, Instant};
-use evenkeel_net::{Buffer, Stream};
+use evenkeel_net::{Buffer, BufferPool, Stream};
 use evenkeel_types::Reason;
 
-use crate::body::transfer::{BodySink, BodySource};
+use crate::body::endpoints::{BodySource, FrameSource, Message};
+use crate::body::filter::Frame;
+use crate::body::transfer::Transfer;
+use crate::downstream::h2::stream::H2ServerStream;
+use crate::transport::{FrameStream, Transport};
 
-/// The client's connection.
+/// The client's connection, or its stream of an HTTP/2 connection.
 #[derive(Debug)]
 pub(crate) struct Downstream {
-    stream: Stream,
+    pub(crate) transport: Transport<H2ServerStream>,
     /// Received, but not yet consumed.
     pub(crate) buffer: Buffer,
     pub(crate) deadline: Deadline,
@@ -47,13 +52,13 @@ impl Downstream {
     /// `deadline` is when the client must have sent something. `abort_on_close` makes a half-close
     /// count as a disconnect.
     pub(crate) fn new(
-        stream: Stream,
+        transport: Transport<H2ServerStream>,
         buffer: Buffer,
         deadline: Deadline,
         abort_on_close: bool,
     ) -> Self {
         Self {
-            stream,
+            transport,
             buffer,
             deadline,
             client_deadline: None,
@@ -66,22 +71,14 @@ impl Downstream {
     }
 
     /// Returns the parts, for serving the connection in a protocol other than HTTP/1.
-    pub(crate) fn into_parts(self) -> (Stream, Buffer, Deadline) {
-        (self.stream, self.buffer, self.deadline)
+    pub(crate) fn into_parts(self) -> (Transport<H2ServerStream>, Buffer, Deadline) {
+        (self.transport, self.buffer, self.deadline)
     }
 
-    /// The underlying stream.
-    pub(crate) fn stream(&self) -> &Stream {
-        &self.stream
-    }
-
-    /// The source of requests and the sink for responses.
+    /// Where the request's body comes from.
     #[inline]
-    pub(crate) fn split(&mut self) -> (BodySource<'_>, BodySink<'_>) {
-        (
-            BodySource { stream: &self.stream, buffer: &mut self.buffer },
-            BodySink { stream: &self.stream },
-        )
+    pub(crate) fn source(&mut self) -> BodySource<'_> {
+        self.transport.source(&mut self.buffer)
     }
 
     /// Whether there are received bytes that have not been consumed.
@@ -96,45 +93,56 @@ impl Downstream {
 
     /// Whether no unread data is known to exist, so that closing would not cause a reset.
     pub(crate) fn has_no_unread_data(&self) -> bool {
-        !self.has_bytes() && !self.stream.is_stale(false)
+        !self.has_bytes() && !self.transport.http1().is_some_and(|stream| stream.is_stale(false))
     }
 
     /// How many bytes from the client have been consumed in all.
     pub(crate) fn bytes_consumed(&self) -> u64 {
         // A replaced `Host` can make the buffer longer than what was received.
-        self.stream.received().saturating_sub(self.buffer.len() as u64)
+        self.transport.received().saturating_sub(self.buffer.len() as u64)
     }
 
-    /// Reads the rest of the head of an HTTP/2 request. It never waits, because a stream begins
-    /// with a complete head.
-    #[cold]
-    pub(crate) fn read_rest_of_stream_head(&mut self) {
-        let mut cx = Context::from_waker(Waker::noop());
-        while !self.buffer.filled().windows(4).any(|bytes| bytes == b"\r\n\r\n")
-            && matches!(self.poll_read_more(&mut cx), Poll::Ready(Ok(1..)))
-        {}
+    /// On an HTTP/2 stream, puts the request's head into the buffer, once.
+    #[inline]
+    pub(crate) fn take_stream_head(&mut self) {
+        if let Transport::Http2(stream) = &self.transport {
+            stream.take_head(&mut self.buffer);
+        }
     }
 
-    /// Reads more, growing the buffer if it is full.
-    pub(crate) fn poll_read_more(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+    /// Reads more, growing the buffer if it is full. On an HTTP/2 stream, that is payload, and 0
+    /// means that the body is complete.
+    pub(crate) fn poll_read_more(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.buffer.is_full() {
             // The parser rejects a head that exceeds its limit; until then there must be room.
             self.buffer.grow(self.buffer.capacity() * 2);
         }
-        self.stream.poll_read(cx, &mut self.buffer)
+        match &self.transport {
+            Transport::Http1(stream) => stream.poll_read(cx, &mut self.buffer),
+            Transport::Http2(stream) => poll_payload(cx, stream, &mut self.buffer),
+        }
     }
 
-    /// Detects that the client disconnects while we wait for something else. A half-close does not
-    /// count as that, unless configured. Received bytes are kept until the buffer is full; the rest
-    /// waits in the kernel.
-    pub(crate) fn poll_disconnected(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Detects that the client disconnects while we wait for something else. While the request body
+    /// `is_being_read`, that takes a transport which signals it apart from its data.
+    #[inline]
+    pub(crate) fn is_gone(&mut self, cx: &mut Context<'_>, is_being_read: bool) -> bool {
+        let stream = match &self.transport {
+            Transport::Http2(stream) => return stream.is_cancelled(),
+            Transport::Http1(stream) if is_being_read => {
+                return stream.poll_cancelled(cx).is_ready();
+            }
+            Transport::Http1(stream) => stream,
+        };
+        // Received bytes are kept until the buffer is full; the rest waits in the kernel.
         if !self.half_closed {
-            match ready!(self.stream.poll_end(cx, &mut self.buffer)) {
-                Ok(ended) => self.half_closed = ended,
-                Err(_) => return Poll::Ready(()),
+            match stream.poll_end(cx, &mut self.buffer) {
+                Poll::Pending => return false,
+                Poll::Ready(Ok(ended)) => self.half_closed = ended,
+                Poll::Ready(Err(_)) => return true,
             }
         }
-        if self.half_closed && self.abort_on_close { Poll::Ready(()) } else { Poll::Pending }
+        self.half_closed && self.abort_on_close
     }
 
     /// Sets the deadline for one phase of a request. It never exceeds the client's own deadline.
@@ -162,34 +170,23 @@ impl Downstream {
     /// deadline.
     pub(crate) async fn disconnected(&mut self) {
         let is_set = self.has_total_deadline;
-        // HTTP/2 reports a cancelled stream separately, so there is no need to buffer its body.
-        if self.stream_number == 0 {
-            let is_gone = poll_fn(|cx| {
-                if poll_client_deadline(
-                    &mut self.deadline,
-                    self.client_deadline.as_deref(),
-                    is_set,
-                    cx,
-                )
-                .is_ready()
-                {
-                    return Poll::Ready(true);
-                }
-                let polled = self.poll_disconnected(cx);
-                // With a full buffer we cannot see a close, but we can still see a reset.
-                if polled.is_pending() && self.buffer.is_full() {
-                    Poll::Ready(false)
-                } else {
-                    polled.map(|()| true)
-                }
-            });
-            if is_gone.await {
-                return;
+        let is_gone = poll_fn(|cx| {
+            let until = self.client_deadline.as_deref();
+            if poll_client_deadline(&mut self.deadline, until, is_set, cx).is_ready()
+                || self.is_gone(cx, false)
+            {
+                return Poll::Ready(true);
             }
+            // With a full buffer we cannot see a close, but we can still see a reset.
+            let is_blind = self.buffer.is_full() && self.transport.http1().is_some();
+            if is_blind { Poll::Ready(false) } else { Poll::Pending }
+        });
+        if is_gone.await {
+            return;
         }
-        let Self { stream, deadline, client_deadline, .. } = self;
+        let Self { transport, deadline, client_deadline, .. } = self;
         rt::either(
-            stream.broken(),
+            transport.connection().broken(),
             poll_fn(|cx| poll_client_deadline(deadline, client_deadline.as_deref(), is_set, cx)),
         )
         .await;
@@ -204,30 +201,68 @@ impl Downstream {
         !matches!(self.buffer.filled(), [] | [b'\r'])
     }
 
-    /// Sends all bytes. `timeout` restarts after every write that makes progress.
-    pub(crate) async fn send(&mut self, mut bytes: &[u8], timeout: Duration) -> Result<(), Reason> {
+    /// Sends the rest of a message that needs nothing more from its sender. `timeout` restarts
+    /// after every write that makes progress.
+    pub(crate) async fn send(
+        &mut self,
+        transfer: &mut Transfer,
+        message: Message<'_>,
+        timeout: Duration,
+    ) -> Result<(), Reason> {
         self.response_started = true;
-        let stream = &self.stream;
-        while !bytes.is_empty() {
-            self.deadline.set(timeout);
-            match self.deadline.race(|cx| stream.poll_write(cx, &[IoSlice::new(bytes)])).await {
-                Some(Ok(written)) if written > 0 => bytes = &bytes[written..],
-                Some(_) => return Err(Reason::ClientReset),
-                None => return Err(Reason::WriteTimeout),
+        let mut moved = None;
+        poll_fn(|cx| {
+            if let Poll::Ready(sent) = transfer.poll_send(cx, message, self.transport.sink()) {
+                return Poll::Ready(sent.map_err(|_| Reason::ClientReset));
             }
-        }
-        match self.deadline.race(|cx| stream.poll_flush(cx)).await {
-            Some(Ok(())) => Ok(()),
-            Some(Err(_)) => Err(Reason::ClientReset),
-            None => Err(Reason::WriteTimeout),
-        }
+            if moved.replace(transfer.moved()) != moved {
+                self.deadline.set(timeout);
+            }
+            self.deadline.poll_expired(cx).map(|()| Err(Reason::WriteTimeout))
+        })
+        .await
     }
 
-    /// Half-closes, and for a while reads and drops what the client still sends.
-    pub(crate) async fn linger(&mut self) {
-        self.deadline.set(LINGER_TIMEOUT);
-        linger(&self.stream, &mut self.buffer, &mut self.deadline, MAX_LINGER_BYTES).await;
+    /// Sends a head that no body follows: that of an interim response, or of a protocol switch.
+    pub(crate) async fn send_head(
+        &mut self,
+        head: &Head,
+        buffers: &BufferPool,
+        timeout: Duration,
+    ) -> Result<(), Reason> {
+        // Boxed: rarely needed, so it must not enlarge the state of every request.
+        let mut transfer = Box::new(Transfer::of_head(head, buffers));
+        self.send(&mut transfer, Message { head, body: &[] }, timeout).await
     }
+
+    /// Half-closes an HTTP/1 connection, and for a while reads and drops what the client still
+    /// sends. For a stream, the HTTP/2 codec does the like.
+    pub(crate) async fn linger(&mut self) {
+        if let Transport::Http1(stream) = &self.transport {
+            self.deadline.set(LINGER_TIMEOUT);
+            linger(stream, &mut self.buffer, &mut self.deadline, MAX_LINGER_BYTES).await;
+        }
+    }
+}
+
+/// Appends the next data of a request body to the buffer.
+#[cold]
+fn poll_payload(
+    cx: &mut Context<'_>,
+    stream: &H2ServerStream,
+    buffer: &mut Buffer,
+) -> Poll<io::Result<usize>> {
+    let trailers = &mut Head::default();
+    let read = stream.poll_frame(cx, buffer.space(), trailers).map(|frame| match frame {
+        Ok(Frame::Data(data)) => Ok(data.len()),
+        Ok(Frame::Trailers(_) | Frame::End) => Ok(0),
+        Err(_) => Err(ErrorKind::ConnectionReset.into()),
+    });
+    if let Poll::Ready(Ok(read)) = read {
+        buffer.advance(read);
+    }
+    buffer.release_if_empty();
+    read
 }
 
 /// Ready once the client's own deadline has passed, if it has one. With `is_set`, `deadline` is

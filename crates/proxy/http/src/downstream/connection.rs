@@ -11,7 +11,9 @@ use evenkeel_net::{DrainSignal, DrainWatch, Stream};
 use evenkeel_state::{AdmittedConnection, ClientInfo};
 use evenkeel_types::{ClientAddr, Reason};
 
+use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
+use crate::downstream::h2::stream::H2ServerStream;
 use crate::downstream::unix_host::replace_socket_path;
 use crate::exchange::{ConnectionNext, Exchange, PinnedUpstream, RequestStats};
 use crate::message::grpc::GrpcFormat;
@@ -20,6 +22,7 @@ use crate::message::malformed::MalformedHead;
 use crate::message::request::Request;
 use crate::message::request_context::{KeyWait, ParseContext};
 use crate::telemetry::access_log;
+use crate::transport::Transport;
 use crate::worker_context::WorkerContext;
 
 /// One client connection. Most connections are idle most of the time, so this holds only what an
@@ -55,7 +58,7 @@ const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why no request was read.
 #[derive(Debug)]
-enum ReadError {
+pub(crate) enum ReadError {
     /// Close without a response.
     Close(Reason),
     /// Send an error response with this reason, then close.
@@ -73,7 +76,8 @@ impl Connection {
         let may_be_http2 = accepts_http2(&admitted);
         let deadline = Deadline::after(first);
         let aborts = admitted.view.config.abort_on_close;
-        let client = Downstream::new(stream, shared.buffers.buffer(), deadline, aborts);
+        let client =
+            Downstream::new(Transport::Http1(stream), shared.buffers.buffer(), deadline, aborts);
         Self {
             shared,
             admitted,
@@ -91,19 +95,16 @@ impl Connection {
     pub(crate) fn for_stream(
         shared: Rc<WorkerContext>,
         admitted: AdmittedConnection,
-        stream: Stream,
+        stream: H2ServerStream,
         drain: DrainSignal,
         stream_number: u32,
         pending_rejection: Option<Reason>,
     ) -> Self {
-        let settings = &admitted.view.http.settings;
-        let deadline = shared.deadlines.take().map(|mut deadline| {
-            deadline.set(settings.header_timeout);
-            deadline
-        });
-        let deadline = deadline.unwrap_or_else(|| Deadline::after(settings.header_timeout));
+        // Each wait of the request sets it.
+        let timeout = admitted.view.http.settings.header_timeout;
+        let deadline = shared.deadlines.take().unwrap_or_else(|| Deadline::after(timeout));
         let mut client = Downstream::new(
-            stream,
+            Transport::Http2(Rc::new(stream)),
             shared.buffers.buffer(),
             deadline,
             admitted.view.config.abort_on_close,
@@ -156,7 +157,7 @@ impl Connection {
     }
 
     fn count_bytes(&self) {
-        self.admitted.count_bytes(self.client.stream().received(), self.client.stream().sent());
+        self.admitted.count_bytes(self.client.transport.received(), self.client.transport.sent());
     }
 
     /// Waits for the first bytes of a request and reads them, without holding a buffer meanwhile. A
@@ -195,7 +196,7 @@ impl Connection {
         let is_plain = self.pinned.is_none()
             && !self.client.has_bytes()
             && self.admitted.view.config.proxies.is_none();
-        is_plain && self.drain.hand_over(self.client.stream())
+        is_plain && self.client.transport.http1().is_some_and(|it| self.drain.hand_over(it))
     }
 
     /// Sets the keep-alive timeout for an idle connection that was inherited from the old process.
@@ -213,7 +214,7 @@ impl Connection {
     /// Reads a request and responds to it. Returns `Ok` if another request may follow, otherwise
     /// the close reason.
     pub(crate) async fn serve_next(&mut self) -> Result<(), Reason> {
-        let begin = (self.client.bytes_consumed(), self.client.stream().sent());
+        let begin = (self.client.bytes_consumed(), self.client.transport.sent());
         let result = match self.pending_rejection {
             Some(reason) => Err(ReadError::Reject(reason)),
             None => self.handle_request(begin).await,
@@ -230,7 +231,7 @@ impl Connection {
             ConnectionNext::KeepAlive if self.client.is_at_eof() => return Err(Reason::Finished),
             ConnectionNext::KeepAlive => return Ok(()),
             ConnectionNext::Linger => self.client.linger().await,
-            ConnectionNext::Reset => self.client.stream().reset_on_drop(true),
+            ConnectionNext::Reset => self.client.transport.reset_on_drop(true),
             ConnectionNext::Close => {}
         }
         Err(match reason {
@@ -297,11 +298,14 @@ impl Connection {
         let reason = *exchange.stats.reason.get_or_insert(Reason::Finished);
         let ended = exchange.ended;
         drop(exchange);
-        self.client.deadline.set_from(ended, view.http.settings.keep_alive_timeout);
+        if !self.is_stream() {
+            self.client.deadline.set_from(ended, view.http.settings.keep_alive_timeout);
+        }
         Ok((next, reason))
     }
 
-    async fn read_request(&mut self) -> Result<Request, ReadError> {
+    pub(crate) async fn read_request(&mut self) -> Result<Request, ReadError> {
+        self.client.take_stream_head();
         let view = self.admitted.view.clone();
         let mut has_deadline = false;
         let mut progress = ParseProgress::new();
@@ -345,7 +349,7 @@ impl Connection {
             if self.client.has_bytes() && !has_deadline {
                 // Only an incomplete head needs a deadline; most arrive in one piece.
                 has_deadline = true;
-                self.client.stream().quick_ack();
+                self.client.transport.connection().quick_ack();
                 self.client.deadline.set(view.http.settings.header_timeout);
             }
             match self.read_more().await {
@@ -385,9 +389,7 @@ impl Connection {
             // of it.
             return ConnectionNext::Reset;
         }
-        if self.is_stream() && reason != Reason::Internal {
-            self.client.read_rest_of_stream_head();
-        }
+        self.client.take_stream_head();
         let mut out = LocalResponse::new(&self.shared.buffers);
         let content_type = MalformedHead::of(self.client.buffer.filled())
             .and_then(|head| head.field("content-type"));
@@ -403,7 +405,8 @@ impl Connection {
             head.add_cors(&self.admitted.view, self.admitted.live.client, &mut out.head);
         }
         let timeout = self.admitted.view.http.settings.write_timeout;
-        let sent = self.client.send(&out.into_bytes(), timeout).await;
+        let mut transfer = Transfer::of_whole(out.message(), &self.shared.buffers);
+        let sent = self.client.send(&mut transfer, out.message(), timeout).await;
         access_log::log_rejection(&self.admitted.client_info(), &self.client, begin, reason);
         if sent.is_ok() { ConnectionNext::Linger } else { ConnectionNext::Close }
     }
@@ -427,13 +430,14 @@ pub(crate) async fn reject(
     let mut out = LocalResponse::new(&shared.buffers);
     local_response::write_error(&mut out, reason, ResponseOptions::closing(&shared.clock));
     let mut client = Downstream::new(
-        stream,
+        Transport::Http1(stream),
         shared.buffers.buffer(),
         Deadline::after(DRAIN_IDLE_TIMEOUT),
         false,
     );
-    let sent = client.send(&out.into_bytes(), DRAIN_IDLE_TIMEOUT).await;
-    client_info.count_bytes(client.stream().received(), client.stream().sent());
+    let mut transfer = Transfer::of_whole(out.message(), &shared.buffers);
+    let sent = client.send(&mut transfer, out.message(), DRAIN_IDLE_TIMEOUT).await;
+    client_info.count_bytes(client.transport.received(), client.transport.sent());
     access_log::log_rejection(&client_info, &client, (0, 0), reason);
     if sent.is_ok() {
         client.linger().await;

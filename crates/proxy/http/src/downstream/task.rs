@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use evenkeel_types::Reason;
 
-use crate::downstream::h2::H2ServerConnection;
+use crate::downstream::h2::connection::H2ServerConnection;
 use crate::downstream::request_slot::{self, ClientConnection, RequestSlot};
 
 /// Serves a client from its first request to its last.

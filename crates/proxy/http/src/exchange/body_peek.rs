@@ -3,12 +3,12 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use evenkeel_http1::Framing;
+use evenkeel_http1::{Framing, Head};
 use evenkeel_net::rt::Instant;
 use evenkeel_types::Reason;
 
 use super::{ConnectionNext, Exchange};
-use crate::body::framing::BodyDecoder;
+use crate::body::framing::{BodyDecoder, FrameDecoder};
 use crate::message::request::request_limits;
 
 /// The part of a body that has been decoded so far.
@@ -36,17 +36,20 @@ impl Exchange<'_> {
         }
         let http = &self.view.http.settings;
         if std::mem::take(&mut self.request.expects_continue) {
-            let sent = self.client.send(b"HTTP/1.1 100 Continue\r\n\r\n", http.write_timeout).await;
+            let mut head = Head::default();
+            head.start_response(100, b"Continue");
+            let sent = self.client.send_head(&head, &self.shared.buffers, http.write_timeout).await;
             self.client.response_started = false;
             sent.map_err(|reason| self.close_with(reason))?;
             self.request.outgoing.remove("expect");
         }
-        let rest = BodyDecoder::of(self.request.framing, &request_limits(http), false);
+        let rest =
+            self.client.transport.decoder(self.request.framing, &request_limits(http), false);
         let mut peek = BodyPeek { rest, offset: 0, body: Vec::new() };
         // Stop buffering if chunk overhead exceeds the limit.
         while !peek.rest.is_done() && peek.body.len() <= max && peek.offset <= 4 * max {
-            if peek.offset == self.client.buffer.len() {
-                self.read_more().await?;
+            if peek.offset == self.client.buffer.len() && !self.read_more().await? {
+                peek.rest = BodyDecoder::Done;
             }
             if let Err(reason) = peek.advance(self.client.buffer.filled()) {
                 return Err(self.reject(reason).await);
@@ -57,7 +60,8 @@ impl Exchange<'_> {
         Ok((peek.body, is_complete))
     }
 
-    async fn read_more(&mut self) -> Result<(), ConnectionNext> {
+    /// Returns `false` at the end of a body in frames.
+    async fn read_more(&mut self) -> Result<bool, ConnectionNext> {
         self.client.set_deadline(Instant::now(), self.view.http.settings.body_timeout);
         let client = &mut *self.client;
         let read = poll_fn(|cx| match client.poll_read_more(cx) {
@@ -65,7 +69,8 @@ impl Exchange<'_> {
             Poll::Pending => client.deadline.poll_expired(cx).map(|()| None),
         });
         match read.await {
-            Some(Ok(1..)) => Ok(()),
+            Some(Ok(1..)) => Ok(true),
+            Some(Ok(0)) if self.client.transport.http1().is_none() => Ok(false),
             Some(Ok(0)) => Err(self.close_with(Reason::ClientClosed)),
             Some(Err(_)) => Err(self.close_with(Reason::ClientReset)),
             None if self.client.is_past_deadline() => {
@@ -80,21 +85,10 @@ impl BodyPeek {
     /// Decodes new bytes in the buffer, up to one run of payload.
     fn advance(&mut self, buffer: &[u8]) -> Result<(), Reason> {
         let new = &buffer[self.offset..];
-        let (run, consumed, is_done) = match &mut self.rest {
-            BodyDecoder::Chunked(decoder) => {
-                let step = decoder.advance(new)?;
-                (step.data.unwrap_or_default(), step.consumed, step.done)
-            }
-            BodyDecoder::Length(left) => {
-                let run = new.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
-                *left -= run as u64;
-                (0..run, run, *left == 0)
-            }
-            BodyDecoder::Done | BodyDecoder::UntilClose => (0..0, 0, true),
-        };
-        self.body.extend_from_slice(&new[run]);
-        self.offset += consumed;
-        if is_done {
+        let segment = self.rest.next_segment(new, false)?;
+        self.body.extend_from_slice(&new[segment.skipped..][..segment.ready]);
+        self.offset += segment.skipped + segment.ready;
+        if matches!(self.rest, BodyDecoder::Frames(FrameDecoder { left: Some(0), .. })) {
             self.rest = BodyDecoder::Done;
         }
         Ok(())

@@ -7,9 +7,9 @@ use evenkeel_http1::{Framing, Method};
 use evenkeel_net::rt::Instant;
 use evenkeel_state::{AttemptFailure, Lease, TargetSelector};
 
-use super::{ConnectionNext, Exchange, UpstreamIo};
-use crate::body::framing::{BodyDecoder, FramingMode};
-use crate::body::transfer::Transfer;
+use super::{ConnectionNext, Exchange};
+use crate::sources::delivery::ResponseSource;
+use crate::sources::pool::PoolSource;
 use crate::upstream::attempt::AttemptError;
 use crate::upstream::hedge::HedgedResponse;
 use crate::upstream::subrequest::PendingResponse;
@@ -23,8 +23,12 @@ impl Exchange<'_> {
             return None;
         }
         let is_safe = matches!(self.request.method, Method::Get | Method::Head | Method::Options);
-        let is_plain =
-            self.request.framing == Framing::None && !self.request.upgrade && !self.is_pinned();
+        // A hedged request would bypass the filters of its body.
+        let is_filtered = self.request.body.is_some() && !self.request.body_filters.is_empty();
+        let is_plain = self.request.framing == Framing::None
+            && !self.request.upgrade
+            && !self.is_pinned()
+            && !is_filtered;
         lease.pool().live.hedge_after().filter(|_| is_safe && is_plain && self.stats.attempts == 1)
     }
 
@@ -40,19 +44,11 @@ impl Exchange<'_> {
         }
         self.stats.attempts += 1;
         self.stats.last_target = Some(lease.id());
-        self.stats.first_byte = self.started.elapsed();
-        let buffers = &self.shared.buffers;
-        let mut upload = Transfer::new(
-            buffers.byte_vec(),
-            BodyDecoder::Done,
-            FramingMode::PassThrough,
-            0,
-            buffers,
-        );
+        let now = Instant::now();
+        self.stats.first_byte = now - self.started;
         self.set_affinity_cookie(&lease, &mut response.head);
-        let io =
-            UpstreamIo { target: &mut target, upload: &mut upload, recv_buffer: &mut recv_buffer };
-        let next = self.deliver(&lease, response, io).await;
+        let source = PoolSource::new(&lease, &mut target, &mut recv_buffer, None);
+        let next = self.deliver(&mut response, &mut ResponseSource::Pool(source), now).await;
         self.release_upstream(&lease, target);
         next
     }

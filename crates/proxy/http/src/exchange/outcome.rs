@@ -56,11 +56,3 @@ pub(super) fn record_response(
         lease.record_served(now.into_std());
     }
 }
-
-/// Whether a response failed on the target's side.
-pub(super) fn is_target_error(reason: Reason) -> bool {
-    !matches!(
-        reason,
-        Reason::ClientReset | Reason::WriteTimeout | Reason::DeadlineExceeded | Reason::Internal
-    )
-}

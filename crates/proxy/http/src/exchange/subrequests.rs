@@ -13,6 +13,7 @@ use evenkeel_state::{PasswordCheck, RouteFilters, uptime};
 use evenkeel_types::{PoolName, Reason};
 
 use super::{ConnectionNext, Exchange};
+use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
 use crate::filters::{
     AuthSubrequest, BODY_HEADER, PendingSubrequests, named_fields, replace_headers,
@@ -109,7 +110,12 @@ impl Exchange<'_> {
             return Ok(lines);
         }
         let received = match self
-            .send_subrequest(&auth.pool, Method::Get, head.as_bytes(), auth.timeout)
+            .send_subrequest(
+                &auth.pool,
+                Method::Get,
+                Message { head: &head, body: &[] },
+                auth.timeout,
+            )
             .await?
         {
             Some(received) => received,
@@ -139,9 +145,9 @@ impl Exchange<'_> {
         let (body, is_complete) = self.peek_body(external.body_bytes as usize).await?;
         head.add(BODY_HEADER, if is_complete { "whole" } else { "part" });
         head.add_number("content-length", body.len() as u64);
-        let text = [head.as_bytes(), &body].concat();
+        let message = Message { head: &head, body: &body };
         let received =
-            self.send_subrequest(&external.pool, Method::Post, &text, external.timeout).await?;
+            self.send_subrequest(&external.pool, Method::Post, message, external.timeout).await?;
         let read = received.and_then(|received| {
             Some((RequestEdits::read(&received.response.head).ok()?, received))
         });
@@ -167,12 +173,12 @@ impl Exchange<'_> {
         &mut self,
         pool: &PoolName,
         method: Method,
-        text: &[u8],
+        message: Message<'_>,
         timeout: Duration,
     ) -> Result<Option<SubrequestResponse>, ConnectionNext> {
         let worker = &self.admitted.worker;
         let client = self.client_addr();
-        let subrequest = Subrequest { shared: self.shared, worker, client, pool, method, text };
+        let subrequest = Subrequest { shared: self.shared, worker, client, pool, method, message };
         match rt::either(subrequest.send(timeout, MAX_RESPONSE_BYTES), self.client.disconnected())
             .await
         {
@@ -235,16 +241,15 @@ impl Exchange<'_> {
             .and_then(|parts| parts.policies.subrequests.mirror.as_ref());
         let is_free = Rc::strong_count(&self.shared.mirrors_in_flight) <= MAX_MIRRORED_REQUESTS
             && !worker.is_short_of_memory();
-        let text = if is_free && !self.request.upgrade { sent.copy() } else { None };
-        let (Some(shared), Some(mirror), Some(sent)) = (shared, mirror, text) else {
+        let is_possible = is_free && !self.request.upgrade;
+        let body = if is_possible { sent.copy_payload(self.request.message()) } else { None };
+        let (Some(shared), Some(mirror), Some(body)) = (shared, mirror, body) else {
             return cell.mirror_skipped.add(1);
         };
         cell.mirrored.add(1);
         let mut head = self.request.outgoing.clone();
-        let body = &sent[head.as_bytes().len()..];
         head.remove_if(|name| name.is_read_as(MIRROR_HEADER));
         head.add(MIRROR_HEADER, "1");
-        let text = [head.as_bytes(), body].concat();
         let worker = Rc::clone(worker);
         let pool = mirror.pool.clone();
         let method = self.request.method;
@@ -257,7 +262,7 @@ impl Exchange<'_> {
                 client,
                 pool: &pool,
                 method,
-                text: &text,
+                message: Message { head: &head, body: &body },
             };
             subrequest.send_and_discard(MIRROR_TIMEOUT, MAX_MIRROR_RESPONSE_BYTES).await;
         };

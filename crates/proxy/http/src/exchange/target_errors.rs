@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_net::Buffer;
+use evenkeel_net::{Buffer, Stream};
 use evenkeel_state::{AttemptFailure, ErrorDetail, Lease};
 use evenkeel_types::Reason;
 
@@ -23,7 +23,7 @@ impl Exchange<'_> {
         recv_buffer: &Buffer,
         response_ctx: &ResponseContext,
     ) {
-        if let Some(what) = target.stream().tls_error() {
+        if let Some(what) = target.transport.http1().and_then(Stream::tls_error) {
             let detail = ErrorDetail { reason: Reason::TlsBroken, what };
             self.stats.detail = Some(Arc::new(detail.clone()));
             lease.set_protocol_error(Some(detail));

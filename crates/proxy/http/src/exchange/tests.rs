@@ -1,6 +1,9 @@
 //! Tests of what happens to a request after a failed attempt.
 
+use evenkeel_http1::{Method, Version};
+
 use super::*;
+use crate::body::filter_chain::BodyFilters;
 use crate::filters::FilterState;
 use crate::fixture::Fixture;
 use crate::message::request_context::{RequestClient, RouteMatch};
@@ -43,6 +46,7 @@ fn outcome_of(method: Method, is_complete: bool, error: AttemptError) -> Outcome
             affinity_key: None,
             outgoing: scene.shared.buffers.head(),
             body: None,
+            body_filters: BodyFilters::default(),
             is_replayable: is_complete,
             trace: None,
             logged: None,

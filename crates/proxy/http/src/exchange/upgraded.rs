@@ -1,11 +1,11 @@
 //! The rest of an exchange whose target has switched protocols.
 
 use evenkeel_net::{Relay, RelayDirection, RelayTimeouts};
-use evenkeel_state::Lease;
 use evenkeel_types::HandoverRecord;
 
-use super::{ConnectionNext, Exchange, UpstreamIo};
+use super::{ConnectionNext, Exchange};
 use crate::message::response::Response;
+use crate::sources::pool::PoolSource;
 use crate::upgraded_relay::{self, UpgradedRelay};
 
 impl Exchange<'_> {
@@ -13,22 +13,26 @@ impl Exchange<'_> {
     /// only the idle timeout.
     pub(super) async fn relay_upgraded(
         &mut self,
-        lease: &Lease,
-        response: Response,
-        io: UpstreamIo<'_>,
+        response: &Response,
+        source: &mut PoolSource<'_>,
     ) -> ConnectionNext {
         let timeouts = self.timeouts();
+        let lease = source.lease;
+        let buffers = &self.shared.buffers;
         lease.set_awaits_head(false);
-        if let Err(reason) = self.client.send(response.head.as_bytes(), timeouts.write()).await {
+        if let Err(reason) = self.client.send_head(&response.head, buffers, timeouts.write()).await
+        {
             return self.close_with(reason);
         }
-        let buffers = &self.shared.buffers;
         let up = RelayDirection::new(buffers, self.client.buffer.take(), None, true);
-        let down = RelayDirection::new(buffers, io.recv_buffer.take(), None, true);
-        let target = &*io.target;
+        let down = RelayDirection::new(buffers, source.recv_buffer.take(), None, true);
+        let target = &*source.target;
         let idle = timeouts.upgraded_idle(self.view.http.idle_timeout);
         let timeout = RelayTimeouts { idle, abort_on_close: false };
-        let mut relay = Relay::new(self.client.stream(), target.stream(), up, down, timeout);
+        let [mut client_stream, mut target_stream] = [None, None];
+        let client_stream = self.client.transport.upgraded(&mut client_stream);
+        let target_stream = target.transport.upgraded(&mut target_stream);
+        let mut relay = Relay::new(client_stream, target_stream, up, down, timeout);
         if response.head.get_all("upgrade").any(|name| name.eq_ignore_ascii_case(b"websocket")) {
             relay.expect_websocket();
         }

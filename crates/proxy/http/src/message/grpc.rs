@@ -8,8 +8,6 @@ use evenkeel_http1::{
 };
 use evenkeel_types::Reason;
 
-use crate::message::h2_convert::payload::trailer_fields;
-
 /// A request that is a gRPC call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GrpcCall {
@@ -70,9 +68,9 @@ pub(crate) fn write_remaining_timeout(head: &mut Head, left: Duration) {
     });
 }
 
-/// The last chunk and trailers for a call whose response has failed midway; `None` if the client is
+/// The trailers for a call whose response has failed midway; `None` if the client is
 /// gone. After a reset instead, the client would report `INTERNAL`, which it does not retry.
-pub(crate) fn error_trailers(reason: Reason) -> Option<Vec<u8>> {
+pub(crate) fn error_trailers(reason: Reason) -> Option<Head> {
     let status = match reason {
         Reason::ClientReset | Reason::WriteTimeout => return None,
         Reason::DeadlineExceeded => GrpcStatus::DeadlineExceeded,
@@ -81,14 +79,12 @@ pub(crate) fn error_trailers(reason: Reason) -> Option<Vec<u8>> {
     };
     let mut trailers = Head::default();
     add_grpc_status(&mut trailers, status, reason.as_str());
-    Some([b"0\r\n", trailers.as_bytes()].concat())
+    Some(trailers)
 }
 
-/// The gRPC status in the trailers of a chunked body.
-pub(crate) fn status_from_trailers(trailers: &[u8]) -> Option<GrpcStatus> {
-    let status = trailer_fields(trailers)
-        .find(|(name, _)| name.eq_ignore_ascii_case(GRPC_STATUS.as_bytes()));
-    status.map(|(_, value)| GrpcStatus::from_bytes(value))
+/// The gRPC status in the trailers of a response.
+pub(crate) fn status_from_trailers(trailers: &Head) -> Option<GrpcStatus> {
+    trailers.get(GRPC_STATUS).map(GrpcStatus::from_bytes)
 }
 
 #[cfg(test)]
@@ -126,7 +122,7 @@ mod tests {
             ),
             ("", None),
         ] {
-            assert_eq!(status_from_trailers(trailers.as_bytes()), status, "{trailers:?}");
+            assert_eq!(status_from_trailers(&Head::from_text(trailers)), status, "{trailers:?}");
         }
     }
 }

@@ -2,13 +2,15 @@
 //! reason.
 
 use evenkeel_config::RedirectLocation;
-use evenkeel_http1::{GrpcStatus, Head, add_grpc_status};
+use evenkeel_http1::{Framing, GrpcStatus, Head, add_grpc_status};
 use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_state::{ListenerView, RouteAction};
 use evenkeel_types::Reason;
 
+use crate::body::endpoints::{FrameSource, Message};
 use crate::message::grpc::GrpcFormat;
 use crate::message::request_context::RouteMatch;
+use crate::message::response::ATTEMPTS_HEADER;
 use crate::worker_context::DateCache;
 
 /// The format of error responses that a client expects.
@@ -79,15 +81,6 @@ pub(crate) struct ResponseOptions<'m> {
     pub(crate) error_format: ErrorFormat,
 }
 
-/// The header that reports how many attempts we made before an error. A balancer in front of us
-/// does not retry such a request, so that the retries of the two do not multiply.
-pub(crate) const ATTEMPTS_HEADER: &str = "x-evenkeel-tries";
-
-/// The header with which an agent reports to its balancer that no server has seen the request, and
-/// why, so that the balancer can retry on another agent. It is never forwarded: a server must not
-/// be able to trigger a retry.
-pub(crate) const UNSENT_HEADER: &str = "x-evenkeel-unsent";
-
 impl<'m> ResponseOptions<'m> {
     /// Options for a client that we know nothing about and whose connection will close.
     pub(crate) fn closing(clock: &'m DateCache) -> Self {
@@ -106,24 +99,29 @@ impl<'m> ResponseOptions<'m> {
     }
 }
 
-/// A response that is complete in memory.
+/// The head and the body of a local response.
 #[derive(Debug)]
 pub(crate) struct LocalResponse {
     pub(crate) head: Pooled<Head>,
-    body: Pooled<Vec<u8>>,
+    /// How the head frames the body.
+    pub(crate) framing: Framing,
+    /// The connection closes after it.
+    pub(crate) close: bool,
+    /// The body, if it is in memory.
+    pub(crate) body: Pooled<Vec<u8>>,
+    /// The body, if it is produced piece by piece.
+    pub(crate) stream: Option<Box<dyn FrameSource>>,
 }
 
 impl LocalResponse {
     pub(crate) fn new(buffers: &BufferPool) -> Self {
-        Self { head: buffers.head(), body: buffers.byte_vec() }
+        let head = buffers.head();
+        Self { head, framing: Framing::None, close: false, body: buffers.byte_vec(), stream: None }
     }
 
-    /// Head and body as HTTP/1 text.
-    pub(crate) fn into_bytes(mut self) -> Pooled<Vec<u8>> {
-        let length = self.head.as_bytes().len();
-        self.body.extend_from_slice(self.head.as_bytes());
-        self.body.rotate_right(length);
-        self.body
+    /// The parts that are in memory.
+    pub(crate) fn message(&self) -> Message<'_> {
+        Message { head: &self.head, body: &self.body }
     }
 }
 
@@ -244,12 +242,42 @@ fn finish_with_body(out: &mut LocalResponse, body: &[u8], options: ResponseOptio
     out.head.add_number("content-length", body.len() as u64);
     finish_head(out, options);
     if !options.head_only {
+        out.framing = Framing::Length(body.len() as u64);
         out.body.extend_from_slice(body);
     }
 }
 
+/// Completes a response whose head has its status and its own fields, with a body that `source`
+/// produces as fast as the client takes it. `length` is its length, if that is known.
+#[cfg_attr(not(test), expect(dead_code, reason = "no action produces such a body yet"))]
+pub(crate) fn finish_with_stream(
+    out: &mut LocalResponse,
+    source: Box<dyn FrameSource>,
+    length: Option<u64>,
+    mut options: ResponseOptions<'_>,
+) {
+    let framing = match length {
+        Some(length) => {
+            out.head.add_number("content-length", length);
+            Framing::Length(length)
+        }
+        None if options.is_http10 => Framing::UntilClose,
+        None => {
+            out.head.add("transfer-encoding", "chunked");
+            Framing::Chunked
+        }
+    };
+    if !options.head_only {
+        options.close |= framing == Framing::UntilClose;
+        out.framing = framing;
+        out.stream = Some(source);
+    }
+    finish_head(out, options);
+}
+
 fn finish_head(out: &mut LocalResponse, options: ResponseOptions<'_>) {
     options.clock.add_date(&mut out.head);
+    out.close = options.close;
     if options.close {
         out.head.add("connection", b"close");
     } else if options.is_http10 {
@@ -292,12 +320,16 @@ fn reason_phrase(status: u16) -> &'static str {
 mod tests {
     use super::*;
 
+    fn text_of(response: &LocalResponse) -> String {
+        format!("{}{}", *response.head, str::from_utf8(&response.body).unwrap())
+    }
+
     #[test]
     fn every_reason_has_a_parseable_response() {
         for reason in Reason::ALL {
             let mut out = LocalResponse::new(&BufferPool::default());
             write_error(&mut out, *reason, ResponseOptions::closing(&DateCache::default()));
-            let text = String::from_utf8(out.into_bytes().to_vec()).unwrap();
+            let text = text_of(&out);
             assert!(text.starts_with(&format!("HTTP/1.1 {} ", reason.status())), "{text}");
             let (head, body) = text.split_once("\r\n\r\n").unwrap();
             assert!(head.contains(&format!("content-length: {}", body.len())), "{text}");
@@ -325,7 +357,7 @@ mod tests {
                     ..ResponseOptions::closing(&DateCache::default())
                 },
             );
-            let text = String::from_utf8(out.into_bytes().to_vec()).unwrap();
+            let text = text_of(&out);
             assert!(
                 text.starts_with(&format!("HTTP/1.1 {status} ")) && text.contains(body),
                 "{text}"
@@ -342,7 +374,7 @@ mod tests {
                 reason,
                 ResponseOptions { grpc: true, ..ResponseOptions::closing(&DateCache::default()) },
             );
-            String::from_utf8(out.into_bytes().to_vec()).unwrap()
+            text_of(&out)
         };
         for reason in Reason::ALL {
             let text = render(*reason);

@@ -23,6 +23,8 @@ use evenkeel_state::{AffinityKey, Pool};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use evenkeel_types::Reason;
 
+use crate::body::endpoints::Message;
+use crate::body::filter_chain::BodyFilters;
 use crate::failpoint;
 use crate::filters::{self, FilterState, RequestContext};
 use crate::message::grpc::GrpcCall;
@@ -66,6 +68,8 @@ pub(crate) struct Request {
     pub(crate) outgoing: Pooled<Head>,
     /// The body, if all of it arrived with the head.
     pub(crate) body: Option<Pooled<Vec<u8>>>,
+    /// The filters of the body. If one changes its length, the head must say so.
+    pub(crate) body_filters: BodyFilters,
     /// Nothing of the body is lost, so the request can be sent again.
     pub(crate) is_replayable: bool,
     /// The request's trace, if tracing or the access log needs it.
@@ -208,6 +212,7 @@ impl ParseContext<'_> {
                 body.extend_from_slice(bytes);
                 body
             }),
+            body_filters: BodyFilters::default(),
             is_replayable: true,
             trace,
             logged: trace::fields_to_keep(self.log_fields, trace)
@@ -232,6 +237,12 @@ pub(crate) enum ConnectionAuth {
 }
 
 impl Request {
+    /// The parts of the request for the target that are in memory.
+    #[inline]
+    pub(crate) fn message(&self) -> Message<'_> {
+        Message { head: &self.outgoing, body: self.body.as_deref().map_or(&[], Vec::as_slice) }
+    }
+
     /// Credentials added by a header rule, a filter or an external service pin the upstream
     /// connection to the client, just as the client's own credentials do.
     pub(crate) fn detect_added_connection_auth(&mut self) {

@@ -10,11 +10,20 @@ use evenkeel_state::Lease;
 use evenkeel_tunnel_transport::websocket::AcceptKey;
 use evenkeel_types::Reason;
 
+use crate::body::filter_chain::BodyFilters;
 use crate::body::framing::FramingMode;
-use crate::message::local_response::{ATTEMPTS_HEADER, UNSENT_HEADER};
 use crate::worker_context::{DateCache, WorkerContext};
 
-/// A target's response.
+/// The header that reports how many attempts we made before an error. A balancer in front of us
+/// does not retry such a request, so that the retries of the two do not multiply.
+pub(crate) const ATTEMPTS_HEADER: &str = "x-evenkeel-tries";
+
+/// The header with which an agent reports to its balancer that no server has seen the request, and
+/// why, so that the balancer can retry on another agent. It is never forwarded: a server must not
+/// be able to trigger a retry.
+pub(crate) const UNSENT_HEADER: &str = "x-evenkeel-unsent";
+
+/// The head of a response for the client, and what is known about its body.
 #[derive(Debug)]
 pub(crate) struct Response {
     pub(crate) status: u16,
@@ -37,9 +46,32 @@ pub(crate) struct Response {
     pub(crate) grpc_status: Option<GrpcStatus>,
     /// The head for the client.
     pub(crate) head: Pooled<Head>,
+    /// The filters of its body. One that changes the length needs [`Response::reframe`].
+    pub(crate) body_filters: BodyFilters,
 }
 
 impl Response {
+    /// A response that does not come from a target. Its head declares this framing.
+    pub(crate) fn local(status: u16, head: Pooled<Head>, framing: Framing, close: bool) -> Self {
+        Self {
+            status,
+            framing,
+            mode: match framing {
+                Framing::UntilClose => FramingMode::Reframe { chunked: false },
+                _ => FramingMode::PassThrough,
+            },
+            target_keep_alive: false,
+            upgrade: false,
+            close,
+            is_retried: false,
+            unsent: None,
+            is_piko_unreachable: false,
+            grpc_status: None,
+            head,
+            body_filters: BodyFilters::default(),
+        }
+    }
+
     /// Whether only the close of the connection shows the client where the body ends.
     pub(crate) fn is_close_delimited(&self) -> bool {
         self.mode == FramingMode::Reframe { chunked: false }
@@ -143,6 +175,7 @@ impl ResponseContext {
                 && is_piko_unreachable(&upstream, buffer.filled()),
             grpc_status: None,
             head: shared.buffers.head(),
+            body_filters: BodyFilters::default(),
         };
         if self.grpc {
             reply.grpc_status = upstream.fields.find(GRPC_STATUS).map(GrpcStatus::from_bytes);
@@ -165,8 +198,11 @@ impl Response {
     /// Prepares the head for a body whose length is not known in advance.
     pub(crate) fn reframe(&mut self, version: Version) {
         let chunked = version != Version::Http10;
-        self.head
-            .remove_if(|name| name.is("transfer-encoding") || (!chunked && name.is("connection")));
+        self.head.remove_if(|name| {
+            name.is("content-length")
+                || name.is("transfer-encoding")
+                || (!chunked && name.is("connection"))
+        });
         if chunked {
             self.head.add("transfer-encoding", "chunked");
         } else {

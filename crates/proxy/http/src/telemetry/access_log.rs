@@ -33,7 +33,7 @@ impl Drop for Exchange<'_> {
         self.admitted.counters().count_response(self.stats.status);
         self.admitted.live.set_target(None);
         count_for_route(self);
-        self.admitted.count_bytes(self.client.stream().received(), self.client.stream().sent());
+        self.admitted.count_bytes(self.client.transport.received(), self.client.transport.sent());
     }
 }
 
@@ -83,7 +83,7 @@ impl Exchange<'_> {
                 total: self.started.elapsed(),
             }),
             bytes_in: client.bytes_consumed() - start_offsets.0,
-            bytes_out: client.stream().sent() - start_offsets.1,
+            bytes_out: client.transport.sent() - start_offsets.1,
             detail: stats.detail(stats.reason.unwrap_or_else(|| self.admitted.reason())),
         });
     }
@@ -112,7 +112,7 @@ pub(crate) fn log_rejection(
         status: reason.status(),
         // A malformed request has not been consumed, but counts as received.
         bytes_in: client.bytes_consumed() + client.buffer.len() as u64 - begin.0,
-        bytes_out: client.stream().sent() - begin.1,
+        bytes_out: client.transport.sent() - begin.1,
         ..LogLine::default()
     };
     line.write(client_info, reason);

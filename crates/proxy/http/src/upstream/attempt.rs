@@ -1,19 +1,21 @@
-//! One attempt: sends the request to one target and receives the response.
+//! One attempt: sends the request to one target and receives the head of the response.
 
-use std::io;
 use std::task::{Context, Poll, ready};
 
 use evenkeel_config::RequestTimeouts;
-use evenkeel_http1::{ParseProgress, ResponseDefect, Version, response_error_reason};
+use evenkeel_http1::{ParseProgress, ResponseDefect, Version};
 use evenkeel_net::rt::Instant;
-use evenkeel_net::{Buffer, DrainSignal, Unconfirmed};
+use evenkeel_net::{Buffer, DrainSignal, Stream, Unconfirmed};
 use evenkeel_state::{AttemptFailure, Lease};
 use evenkeel_types::Reason;
 
-use crate::body::transfer::{BlockedOn, Transfer, TransferError};
+use crate::body::endpoints::Message;
+use crate::body::reader::TransferError;
+use crate::body::transfer::{BlockedOn, Transfer};
 use crate::downstream::client::Downstream;
 use crate::message::response::{Response, ResponseContext};
 use crate::upstream::connection::Upstream;
+use crate::upstream::read_failure::ReadFailure;
 use crate::upstream::wait_clock::{WaitClock, WaitPhase};
 use crate::worker_context::WorkerContext;
 
@@ -40,14 +42,6 @@ pub(crate) enum AttemptError {
     ClientGone(Reason),
 }
 
-/// What decides how a pause in a response is judged.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ResponseKind {
-    /// The head has announced the length of the body.
-    pub(crate) has_length: bool,
-    pub(crate) is_grpc: bool,
-}
-
 /// One attempt. It borrows its state, so that nothing large is moved between futures.
 #[derive(Debug)]
 pub(crate) struct Attempt<'a> {
@@ -56,11 +50,12 @@ pub(crate) struct Attempt<'a> {
     timeouts: RequestTimeouts<'a>,
     drain: &'a DrainSignal,
     client: &'a mut Downstream,
+    request: Message<'a>,
     target: &'a mut Upstream,
     upload: &'a mut Transfer,
     /// Received from the target, but not yet consumed.
     recv_buffer: &'a mut Buffer,
-    /// The offset in the stream to the target at which this request begins.
+    /// The offset in the connection to the target at which this request begins.
     sent_before: u64,
     /// Bytes received from the target before this request.
     received_before: u64,
@@ -68,8 +63,6 @@ pub(crate) struct Attempt<'a> {
     progress: ParseProgress,
     /// The client may be waiting for `100 (Continue)`, so a missing body is not its error.
     expects_continue: bool,
-    /// Reading the request body failed while the response was being sent.
-    upload_failed: bool,
 }
 
 /// The client side of an attempt, and the settings that apply.
@@ -80,6 +73,7 @@ pub(crate) struct AttemptContext<'a> {
     pub(crate) timeouts: RequestTimeouts<'a>,
     pub(crate) drain: &'a DrainSignal,
     pub(crate) client: &'a mut Downstream,
+    pub(crate) request: Message<'a>,
     pub(crate) expects_continue: bool,
 }
 
@@ -91,15 +85,17 @@ impl<'a> Attempt<'a> {
         recv_buffer: &'a mut Buffer,
         clock: WaitClock,
     ) -> Self {
-        let AttemptContext { shared, lease, timeouts, drain, client, expects_continue } = context;
-        let sent_before = target.stream().mark();
-        let received_before = target.stream().received();
+        let AttemptContext { shared, lease, timeouts, drain, client, request, expects_continue } =
+            context;
+        let sent_before = target.transport.connection().mark();
+        let received_before = target.transport.received();
         Self {
             shared,
             lease,
             timeouts,
             drain,
             client,
+            request,
             target,
             upload,
             recv_buffer,
@@ -108,7 +104,6 @@ impl<'a> Attempt<'a> {
             clock,
             progress: ParseProgress::new(),
             expects_continue,
-            upload_failed: false,
         }
     }
 
@@ -124,20 +119,20 @@ impl<'a> Attempt<'a> {
         loop {
             let response = std::future::poll_fn(|cx| {
                 let polled = self.poll_response(cx, response_ctx);
-                if polled.is_pending() && !self.upload_has_ended() {
+                if polled.is_pending() && !self.upload.has_ended() {
                     progress(self.client, self.target);
                 }
                 polled
             })
             .await?;
-            if let Some(reason) = response.unsent.filter(|_| self.target.stream().is_tunnelled()) {
+            if let Some(reason) = response.unsent.filter(|_| self.target.transport.is_tunnelled()) {
                 return Err(AttemptError::Target {
                     reason,
                     failure: AttemptFailure::Dial,
                     is_unread: true,
                 });
             }
-            if response.is_piko_unreachable && self.target.stream().is_tunnelled() {
+            if response.is_piko_unreachable && self.target.transport.is_tunnelled() {
                 // Piko sends the same error if its server read the request and then failed.
                 let reason = Reason::TargetFailed;
                 return Err(AttemptError::Target {
@@ -166,7 +161,10 @@ impl<'a> Attempt<'a> {
             self.expects_continue &= response.status != 100;
             // HTTP/1.0 has no interim responses (RFC 9110 §15.2).
             if response_ctx.version == Version::Http11 {
-                let sent = self.client.send(response.head.as_bytes(), self.timeouts.write()).await;
+                let sent = self
+                    .client
+                    .send_head(&response.head, &self.shared.buffers, self.timeouts.write())
+                    .await;
                 sent.map_err(AttemptError::ClientGone)?;
             }
             self.clock.restart();
@@ -190,7 +188,7 @@ impl<'a> Attempt<'a> {
             }
             return Poll::Ready(result);
         }
-        if self.is_client_gone(cx) {
+        if self.client.is_gone(cx, !self.upload.has_ended()) {
             // A gRPC client cancels its call at the deadline, just before our own timer fires.
             if self.client.is_near_deadline() {
                 self.record_wait();
@@ -207,7 +205,7 @@ impl<'a> Attempt<'a> {
         response_ctx: &ResponseContext,
     ) -> Poll<Result<(), AttemptError>> {
         self.poll_upload(cx)?;
-        if self.upload_has_ended() {
+        if self.upload.has_ended() {
             return Poll::Ready(Ok(()));
         }
         let waiting = self.wait_phase(response_ctx);
@@ -217,17 +215,19 @@ impl<'a> Attempt<'a> {
     /// Sends more of the request. Only client errors end the attempt here.
     fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), AttemptError> {
         // A target that stops reading the request may still have responded.
-        if self.upload_has_ended() {
+        if self.upload.has_ended() {
             return Ok(());
         }
-        let (_, to) = self.target.split(self.recv_buffer);
-        match self.upload.poll(cx, &mut self.client.split().0, to) {
+        let to = self.target.transport.sink();
+        match self.upload.poll(cx, self.request, &mut self.client.source(), to) {
             Poll::Pending | Poll::Ready(Ok(()) | Err(TransferError::Write)) => Ok(()),
-            Poll::Ready(Err(TransferError::Rejected(reason))) => Err(AttemptError::Client(reason)),
+            Poll::Ready(Err(TransferError::Rejected(reason) | TransferError::Filter(reason))) => {
+                Err(AttemptError::Client(reason))
+            }
             Poll::Ready(Err(TransferError::Truncated)) => {
                 Err(AttemptError::ClientGone(Reason::ClientClosed))
             }
-            Poll::Ready(Err(TransferError::Read(_))) => {
+            Poll::Ready(Err(TransferError::Read(_) | TransferError::Aborted(_))) => {
                 Err(AttemptError::ClientGone(Reason::ClientReset))
             }
         }
@@ -238,69 +238,43 @@ impl<'a> Attempt<'a> {
         cx: &mut Context<'_>,
         response_ctx: &ResponseContext,
     ) -> Poll<Result<Response, AttemptError>> {
-        loop {
-            if !self.recv_buffer.is_empty() {
-                // A response that arrives before the request is complete is the last on its
-                // connection, because the rest of the request may never be sent. The same holds for
-                // any response during a drain.
-                let keep_alive =
-                    response_ctx.keep_alive && self.upload.is_done() && !self.drain.is_draining();
-                let response_ctx = &ResponseContext { keep_alive, ..*response_ctx };
-                match response_ctx.read(self.recv_buffer, &mut self.progress, self.shared) {
-                    Ok(Some(response)) => return Poll::Ready(Ok(response)),
-                    Ok(None) => self.grow_buffer(response_ctx),
-                    Err(reason) => return Poll::Ready(Err(self.target_error(reason, false))),
-                }
-            }
-            let read = self.target.stream().poll_read(cx, self.recv_buffer);
-            if read.is_pending() && !self.recv_buffer.is_empty() {
-                self.target.stream().quick_ack();
-            }
-            match ready!(read) {
-                Ok(0) => {
-                    return Poll::Ready(Err(self.target_error(Reason::TargetClosedEarly, true)));
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    if let Some(cause) = Unconfirmed::of(&error) {
-                        return Poll::Ready(Err(unconfirmed_error(cause)));
-                    }
-                    let reason = read_error_reason(error.kind());
-                    // Only this request was cancelled, so the connection was not stale.
-                    self.target.reused &= error.kind() != io::ErrorKind::ConnectionAborted
-                        && reason != Reason::TargetBusy
-                        && AttemptFailure::from(reason) != AttemptFailure::Invalid;
-                    // The target requires HTTP/1 for this request. Retry on the same target, as
-                    // after a stale connection.
-                    let wants_http1 = error.kind() == io::ErrorKind::Unsupported;
-                    self.target.reused |= wants_http1;
-                    return Poll::Ready(Err(
-                        self.target_error(reason, wants_http1 || reason == Reason::TargetBusy)
-                    ));
-                }
-            }
-        }
+        // A response that arrives before the request is complete is the last on its connection,
+        // because the rest of the request may never be sent. The same holds for any response during
+        // a drain.
+        let keep_alive =
+            response_ctx.keep_alive && self.upload.is_done() && !self.drain.is_draining();
+        let context = &ResponseContext { keep_alive, ..*response_ctx };
+        let progress = &mut self.progress;
+        let head = self.target.poll_head(cx, self.recv_buffer, progress, context, self.shared);
+        Poll::Ready(ready!(head).map_err(|failure| self.read_error(failure)))
     }
 
-    /// A head may be larger than a pooled buffer; the parser rejects it at the configured limit.
-    fn grow_buffer(&mut self, response_ctx: &ResponseContext) {
-        if self.recv_buffer.is_full() {
-            let doubled = self.recv_buffer.capacity() * 2;
-            self.recv_buffer.grow(
-                doubled
-                    .min(response_ctx.limits.head_bytes + 4096)
-                    .max(self.recv_buffer.capacity() + 1),
-            );
-        }
+    #[cold]
+    fn read_error(&mut self, failure: ReadFailure) -> AttemptError {
+        let ended = match failure {
+            ReadFailure::Unconfirmed(cause) => return unconfirmed_error(cause),
+            ReadFailure::Closed => true,
+            ReadFailure::Broken(_) => false,
+            ReadFailure::Aborted(reason) => {
+                self.target.reused = false;
+                reason == Reason::TargetBusy
+            }
+            // Retry on the same target, as after a stale connection.
+            ReadFailure::Http1Required => {
+                self.target.reused = true;
+                true
+            }
+        };
+        self.target_error(failure.reason(), ended)
     }
 
     fn wait_phase(&self, response_ctx: &ResponseContext) -> WaitPhase {
         let moved = self.upload.moved();
-        if self.upload_has_ended() {
+        if self.upload.has_ended() {
             // Bytes of the response head do not count as progress, so a target cannot extend the
             // timeout by trickling them.
             WaitPhase::Response(moved)
-        } else if self.upload.blocked() == BlockedOn::Read {
+        } else if self.upload.blocked() != BlockedOn::Write {
             if self.expects_continue && self.upload.is_untouched() {
                 WaitPhase::Continue(moved)
             } else if response_ctx.grpc {
@@ -327,6 +301,9 @@ impl<'a> Attempt<'a> {
         self.record_wait();
         match waiting {
             _ if self.client.is_past_deadline() => AttemptError::Client(Reason::DeadlineExceeded),
+            _ if !self.upload.has_ended() && self.upload.blocked() == BlockedOn::Filter => {
+                AttemptError::Client(Reason::FilterFailed)
+            }
             WaitPhase::RequestBody(_) | WaitPhase::EitherSide(_) => {
                 AttemptError::Client(Reason::BodyTimeout)
             }
@@ -351,14 +328,15 @@ impl<'a> Attempt<'a> {
     /// never acknowledged. After a failed write an end of stream proves nothing either, as the
     /// write may have consumed the reset's error.
     fn target_error(&self, reason: Reason, ended: bool) -> AttemptError {
-        let stream = self.target.stream();
-        let nothing_received = stream.received() == self.received_before;
+        let transport = &self.target.transport;
+        let nothing_received = transport.received() == self.received_before;
         let nothing_sent = self.upload.moved() == 0;
         let never_arrived = ended
             && self.upload.write_error().is_none()
-            && stream.is_unread_since(self.sent_before);
+            && self.target.is_unread_since(self.sent_before);
         let is_unread = nothing_received && (nothing_sent || never_arrived);
-        let is_stale = nothing_received && self.target.reused && !stream.is_lost();
+        let is_lost = transport.http1().is_some_and(Stream::is_lost);
+        let is_stale = nothing_received && self.target.reused && !is_lost;
         let mut failure =
             if is_stale { AttemptFailure::Stale } else { AttemptFailure::from(reason) };
         // A server gives up on a request that arrives too slowly.
@@ -371,127 +349,6 @@ impl<'a> Attempt<'a> {
         }
         AttemptError::Target { reason, failure, is_unread }
     }
-
-    /// Sends the response to the client, while the rest of the request may still go to the target.
-    /// `progress` is called whenever it has to wait. Records a failure that is due to the target.
-    pub(crate) async fn deliver(
-        &mut self,
-        download: &mut Transfer,
-        kind: ResponseKind,
-        mut progress: impl FnMut(&Downstream, &Upstream),
-    ) -> Result<(), Reason> {
-        std::future::poll_fn(|cx| {
-            let polled = self.poll_deliver(cx, download, kind);
-            if polled.is_pending() {
-                progress(self.client, self.target);
-            }
-            polled
-        })
-        .await
-        .inspect_err(|reason| self.record_body_error(*reason, kind))
-    }
-
-    #[cold]
-    fn record_body_error(&self, reason: Reason, kind: ResponseKind) {
-        let now = Instant::now();
-        match reason {
-            Reason::ClientReset
-            | Reason::WriteTimeout
-            | Reason::BodyTimeout
-            | Reason::DeadlineExceeded
-            | Reason::Internal => {}
-            // The target may be waiting for the rest of the request.
-            _ if self.upload_failed => {}
-            // A stream may be quiet for any time, but a body of known length is owed.
-            Reason::RequestTimeout | Reason::IdleTimeout => {
-                if kind.has_length {
-                    self.lease.body_timed_out(self.clock.phase_since().into_std(), now.into_std());
-                }
-            }
-            // A server gives up on a client that sends or reads too slowly.
-            Reason::TargetClosedEarly | Reason::TargetReset if self.clock.is_client_slow(now) => {}
-            _ => self.lease.body_failed(reason),
-        }
-    }
-
-    fn poll_deliver(
-        &mut self,
-        cx: &mut Context<'_>,
-        download: &mut Transfer,
-        kind: ResponseKind,
-    ) -> Poll<Result<(), Reason>> {
-        // From here on, a failed upload does not affect the response; it only means that both
-        // connections close afterwards.
-        if !self.upload_failed {
-            match self.poll_upload(cx) {
-                Err(AttemptError::ClientGone(Reason::ClientReset)) => {
-                    return Poll::Ready(Err(Reason::ClientReset));
-                }
-                Err(_) => self.upload_failed = true,
-                Ok(()) => {}
-            }
-        }
-        if self.upload.write_error() == Some(io::ErrorKind::ConnectionReset) {
-            download.mark_sender_reset();
-        }
-        let (mut from, _) = self.target.split(self.recv_buffer);
-        if let Poll::Ready(result) = download.poll(cx, &mut from, self.client.split().1) {
-            return Poll::Ready(result.map_err(|transfer_error| match transfer_error {
-                TransferError::Write => Reason::ClientReset,
-                TransferError::Truncated | TransferError::Read(_)
-                    if self.client.is_past_deadline() =>
-                {
-                    Reason::DeadlineExceeded
-                }
-                TransferError::Truncated => Reason::TargetClosedEarly,
-                TransferError::Read(error) => read_error_reason(error.kind()),
-                // Our compressor failed, not the target.
-                TransferError::Rejected(Reason::Internal) => Reason::Internal,
-                TransferError::Rejected(reason) => {
-                    self.target.defect = Some(ResponseDefect::Syntax(reason));
-                    response_error_reason(reason)
-                }
-            }));
-        }
-        // While the target is silent, we write nothing, so no write would reveal that the client
-        // has gone.
-        if download.blocked() == BlockedOn::Read && self.is_client_gone(cx) {
-            return Poll::Ready(Err(Reason::ClientReset));
-        }
-        let moved = download.moved() + self.upload.moved();
-        // A gRPC client keeps its side of a stream open without owing a message.
-        let awaits_upload =
-            !kind.is_grpc && !self.upload_has_ended() && self.upload.blocked() == BlockedOn::Read;
-        let waiting = match download.blocked() {
-            BlockedOn::Read if awaits_upload => WaitPhase::BothBodies(moved),
-            BlockedOn::Read => WaitPhase::ResponseBody(moved),
-            BlockedOn::Write => WaitPhase::ClientWrite(download.moved()),
-        };
-        self.poll_deadline(cx, waiting).map(|()| {
-            Err(match waiting {
-                _ if self.client.is_past_deadline() => Reason::DeadlineExceeded,
-                WaitPhase::ClientWrite(_) => Reason::WriteTimeout,
-                WaitPhase::BothBodies(_) => Reason::BodyTimeout,
-                _ if self.timeouts.stream_idle().is_some() => Reason::IdleTimeout,
-                _ => Reason::RequestTimeout,
-            })
-        })
-    }
-
-    /// Whether the client has disconnected. While the request body is still being read, this is
-    /// only detectable in HTTP/2, which signals a cancelled stream separately from its data.
-    /// Without this check the stream would stay open for as long as the target reads nothing.
-    fn is_client_gone(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.upload_has_ended() {
-            self.client.poll_disconnected(cx).is_ready()
-        } else {
-            self.client.stream().poll_cancelled(cx).is_ready()
-        }
-    }
-
-    fn upload_has_ended(&self) -> bool {
-        self.upload.is_done() || self.upload.write_error().is_some()
-    }
 }
 
 /// The request went into a tunnel that does not respond, which is what a connect timeout is to
@@ -503,19 +360,6 @@ fn unconfirmed_error(cause: Unconfirmed) -> AttemptError {
         Unconfirmed::Stale => AttemptFailure::Stale,
     };
     AttemptError::Target { reason: Reason::ConnectTimeout, failure, is_unread: false }
-}
-
-pub(crate) fn read_error_reason(error: io::ErrorKind) -> Reason {
-    match error {
-        io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionAborted => Reason::TargetReset,
-        // A TLS error; nothing else reports this kind on a read.
-        io::ErrorKind::InvalidData => Reason::TlsBroken,
-        // From HTTP/2 targets; see `upstream::h2`.
-        io::ErrorKind::InvalidInput => Reason::BadResponse,
-        io::ErrorKind::FileTooLarge => Reason::AnswerHeadTooLarge,
-        io::ErrorKind::QuotaExceeded => Reason::TargetBusy,
-        _ => Reason::TargetClosedEarly,
-    }
 }
 
 #[cfg(test)]

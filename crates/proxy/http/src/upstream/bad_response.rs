@@ -67,7 +67,7 @@ fn head_defect(unparsed: &[u8], context: &ResponseContext) -> ResponseDefect {
 /// Many TLS and HTTP/2 servers close the connection without a word if they get plain HTTP/1. So does
 /// a server that crashes, which is the likely cause once the target has responded to any request.
 fn silence(lease: &Lease, target: &Upstream) -> Option<ResponseDefect> {
-    let stream = target.stream();
+    let stream = &target.transport;
     let is_suspect = lease.pool().config.protocol == PoolProtocol::Http1
         && !target.reused
         && !stream.is_tunnelled()

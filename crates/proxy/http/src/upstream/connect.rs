@@ -9,6 +9,7 @@ use evenkeel_types::Reason;
 
 use crate::downstream::client::Downstream;
 use crate::upstream::connection::Upstream;
+use crate::upstream::h2::H2Grant;
 use crate::upstream::idle_pool::ReuseCheck;
 use crate::worker_context::WorkerContext;
 
@@ -26,6 +27,23 @@ pub(crate) struct ConnectOptions {
     pub(crate) large_head: bool,
 }
 
+impl ConnectOptions {
+    fn checks_socket(self) -> bool {
+        self.reuse_check != ReuseCheck::Runtime
+    }
+}
+
+impl Upstream {
+    /// What the HTTP/2 pool has granted; `None` if the caller has to connect in HTTP/1. With
+    /// `fresh`, the request has already failed once because a connection had ended.
+    pub(crate) fn of_grant(grant: H2Grant, lease: &Lease, fresh: bool) -> Option<Self> {
+        match grant {
+            H2Grant::Stream(stream, reused) => Some(Self::of_stream(stream, reused && !fresh)),
+            H2Grant::Http1(stream) => stream.map(|stream| Self::new(stream, lease)),
+        }
+    }
+}
+
 impl WorkerContext {
     /// An idle connection, if there is one and it suffices; otherwise a new one. `None` if the
     /// client disconnects meanwhile.
@@ -35,7 +53,9 @@ impl WorkerContext {
         client: &mut Downstream,
         options: ConnectOptions,
     ) -> Result<Option<Upstream>, Reason> {
+        let protocol = lease.pool().config.protocol;
         if !options.fresh
+            && protocol != PoolProtocol::Http2
             && let Some(upstream) = self
                 .idle
                 .take(lease, options.reuse_check)
@@ -43,7 +63,7 @@ impl WorkerContext {
         {
             return Ok(Some(upstream));
         }
-        if lease.pool().config.protocol == PoolProtocol::Http1 {
+        if protocol == PoolProtocol::Http1 {
             let peer = lease.target().peer.as_deref();
             let retry = &lease.pool().config.retry;
             let is_repeatable = options.reuse_check == ReuseCheck::Runtime
@@ -56,8 +76,18 @@ impl WorkerContext {
             let dialling = dial_with_tls(&*self.dial, lease.destination(), peer, &self.buffers);
             return await_dial(dialling, lease, client).await;
         }
-        // Boxed, so that it does not enlarge the future of every request.
-        Box::pin(self.connect_http2(lease, client, options)).await
+        let grant = if options.http1 && protocol != PoolProtocol::Http2 {
+            Some(H2Grant::Http1(None))
+        } else {
+            self.h2_pool.try_get(lease, options.checks_socket(), options.large_head)
+        };
+        match grant {
+            Some(grant @ H2Grant::Stream(..)) => {
+                Ok(Upstream::of_grant(grant, lease, options.fresh))
+            }
+            // Boxed, so that it does not enlarge the future of every request.
+            grant => Box::pin(self.connect_http2(lease, client, options, grant)).await,
+        }
     }
 
     /// Like [`WorkerContext::connect`], for connections that identify their client to the target:
@@ -70,12 +100,11 @@ impl WorkerContext {
         options: ConnectOptions,
     ) -> Result<Option<Upstream>, Reason> {
         if !options.fresh
-            && let Some(upstream) =
-                self.per_client.take(admitted, lease, options.reuse_check != ReuseCheck::Runtime)
+            && let Some(upstream) = self.per_client.take(admitted, lease, options.checks_socket())
         {
             return Ok(Some(upstream));
         }
-        let to = admitted.destination_for(lease, || client.stream().local_addr());
+        let to = admitted.destination_for(lease, || client.transport.connection().local_addr());
         let dialling =
             dial_with_tls(&*self.dial, &to, lease.target().peer.as_deref(), &self.buffers);
         await_dial(dialling, lease, client).await
@@ -94,7 +123,7 @@ impl WorkerContext {
     ) {
         let config = &lease.pool().config;
         let identified_client = client.filter(|_| lease.destination().forwards_client_addr());
-        match (target.stream().is_tunnelled(), identified_client) {
+        match (target.transport.is_tunnelled(), identified_client) {
             (false, None) => {
                 self.idle.put(lease.id(), target, config.max_idle, now + config.keep_alive_timeout);
             }
@@ -109,32 +138,21 @@ impl WorkerContext {
     }
 
     /// A stream of an HTTP/2 connection, or a connection of its own if the target or the request
-    /// prefers HTTP/1.
+    /// prefers HTTP/1. `grant` is what was available at once.
     async fn connect_http2(
         &self,
         lease: &Lease,
         client: &mut Downstream,
         options: ConnectOptions,
+        grant: Option<H2Grant>,
     ) -> Result<Option<Upstream>, Reason> {
-        if !options.http1 || lease.pool().config.protocol == PoolProtocol::Http2 {
-            match rt::either(
-                self.h2_pool.get_stream(
-                    lease,
-                    options.reuse_check != ReuseCheck::Runtime,
-                    options.large_head,
-                ),
-                client.disconnected(),
-            )
-            .await
-            {
-                rt::Either::Left(Ok(None)) => {}
-                rt::Either::Left(Ok(Some(mut stream))) => {
-                    // The request has already failed once because a connection had ended.
-                    stream.reused &= !options.fresh;
-                    return Ok(Some(stream));
-                }
-                rt::Either::Left(Err(reason)) => return Err(reason),
-                rt::Either::Right(()) => return Ok(None),
+        if grant.is_none() {
+            let waiting = self.h2_pool.wait(lease, options.checks_socket(), options.large_head);
+            let rt::Either::Left(grant) = rt::either(waiting, client.disconnected()).await else {
+                return Ok(None);
+            };
+            if let Some(upstream) = Upstream::of_grant(grant?, lease, options.fresh) {
+                return Ok(Some(upstream));
             }
         }
         // Offer only HTTP/1.1 in ALPN: given both, most targets would choose HTTP/2.

@@ -1,25 +1,27 @@
 //! The target's side of an exchange.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_http1::ResponseDefect;
+use evenkeel_net::Stream;
 use evenkeel_net::rt::Instant;
-use evenkeel_net::{Buffer, Stream};
 use evenkeel_state::{ByteMeter, Lease};
 use evenkeel_types::TargetAddr;
 
-use crate::body::transfer::{BodySink, BodySource};
+use crate::transport::Transport;
+use crate::upstream::h2::H2Stream;
 
 /// How long after it was opened a tunnel stream is reused for further requests. On a busy tunnel
 /// this saves most of the per-stream work. It is short enough that requests still follow the best
 /// path to their agent, do not delay a migration, and still measure the agent's load.
 pub(crate) const STREAM_REUSE_PERIOD: Duration = Duration::from_millis(100);
 
-/// A connection to a target, new or reused.
+/// A connection to a target, new or reused, or a stream of an HTTP/2 connection.
 #[derive(Debug)]
 pub(crate) struct Upstream {
-    stream: Stream,
+    pub(crate) transport: Transport<H2Stream>,
     /// How much of its traffic has been counted.
     meter: ByteMeter,
     /// It has served an earlier request.
@@ -47,7 +49,7 @@ impl Upstream {
         let peer = by_name.then(|| stream.peer_addr()).flatten().map(Box::new);
         let terms = lease.destination().settings_hash();
         Self {
-            stream,
+            transport: Transport::Http1(stream),
             meter: ByteMeter::default(),
             reused: false,
             reusable: false,
@@ -58,13 +60,27 @@ impl Upstream {
         }
     }
 
+    /// A stream for one request. `reused`: its connection has served an earlier one.
+    pub(crate) fn of_stream(stream: H2Stream, reused: bool) -> Self {
+        Self {
+            transport: Transport::Http2(Rc::new(stream)),
+            meter: ByteMeter::default(),
+            reused,
+            reusable: false,
+            defect: None,
+            terms: 0,
+            peer: None,
+            reuse_until: None,
+        }
+    }
+
     /// Prepares the connection for another request, if it suits this lease. With `check_socket`,
     /// checks with a system call that it is still open, not only by the runtime's readiness.
     pub(crate) fn try_reuse(mut self, lease: &Lease, check_socket: bool) -> Option<Self> {
         (self.reused, self.reusable) = (true, false);
         self.is_usable(lease, check_socket).then(|| {
             lease.counters().reused.add(1);
-            self.stream.reset_on_drop_if_tunnelled();
+            self.transport.connection().reset_on_drop_if_tunnelled();
             self
         })
     }
@@ -72,24 +88,25 @@ impl Upstream {
     /// The whole response has arrived, so dropping the connection no longer cancels the request.
     #[inline]
     pub(crate) fn mark_response_complete(&self) {
-        self.stream.reset_on_drop(false);
+        self.transport.reset_on_drop(false);
     }
 
-    /// The underlying stream.
-    pub(crate) fn stream(&self) -> &Stream {
-        &self.stream
+    /// Whether the target has closed the idle connection, or has sent something on it.
+    pub(crate) fn is_stale(&self, check_socket: bool) -> bool {
+        self.transport.http1().is_none_or(|stream| stream.is_stale(check_socket))
     }
 
-    /// The source of responses, with what was already received, and the sink for requests.
-    #[inline]
-    pub(crate) fn split<'s>(&'s self, buffer: &'s mut Buffer) -> (BodySource<'s>, BodySink<'s>) {
-        (BodySource { stream: &self.stream, buffer }, BodySink { stream: &self.stream })
+    /// Whether the target cannot have read a request that began at this [`Stream::mark`] of the
+    /// connection. Only valid after it has closed cleanly, or has reset the stream.
+    pub(crate) fn is_unread_since(&self, mark: u64) -> bool {
+        matches!(&self.transport, Transport::Http2(stream) if stream.is_unprocessed())
+            || self.transport.connection().is_unread_since(mark)
     }
 
     /// Counts the traffic so far for the lease's target.
     #[inline]
     pub(crate) fn count_bytes(&self, lease: &Lease) {
-        lease.count_bytes(&self.meter, self.stream.received(), self.stream.sent());
+        lease.count_bytes(&self.meter, self.transport.received(), self.transport.sent());
     }
 
     fn is_usable(&self, lease: &Lease, check_socket: bool) -> bool {
@@ -98,6 +115,6 @@ impl Upstream {
             self.peer.as_ref().is_none_or(|peer| destination.addresses().contains(peer));
         self.terms == destination.settings_hash()
             && has_same_address
-            && !self.stream.is_stale(check_socket)
+            && !self.is_stale(check_socket)
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_state::{Lease, TargetSelector, Worker};
 
+use crate::body::endpoints::Message;
 use crate::message::response::{Response, ResponseContext};
 use crate::upstream::attempt::AttemptError;
 use crate::upstream::subrequest::PendingResponse;
@@ -26,7 +27,7 @@ pub(crate) struct Hedge<'h> {
     /// The first target's lease.
     pub(crate) first: &'h Lease,
     /// The whole request.
-    pub(crate) head: Vec<u8>,
+    pub(crate) request: Message<'h>,
     pub(crate) response_ctx: &'h ResponseContext,
     /// How long to wait for the first target before hedging.
     pub(crate) delay: Duration,
@@ -94,7 +95,7 @@ impl Hedge<'_> {
         rt::sleep(self.delay).await;
         let lease = self.selector.try_hedge(self.worker, self.first, Instant::now().into_std())?;
         is_in_flight.set(true);
-        let sending = self.shared.send_detached(&lease, &self.head, self.response_ctx, false);
+        let sending = self.shared.send_detached(&lease, self.request, self.response_ctx, false);
         let since = Instant::now();
         let left = self.limit.map_or(self.timeout, |limit| limit.saturating_sub(self.delay));
         match rt::timeout(self.timeout.min(left), sending).await {

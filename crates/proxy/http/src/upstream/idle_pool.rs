@@ -72,7 +72,7 @@ impl IdlePool {
     pub(crate) fn reap(&self, now: Instant) {
         let mut by_target = self.by_target.borrow_mut();
         for idle in by_target.values_mut() {
-            idle.retain(|idle| now < idle.expires && !idle.upstream.stream().is_stale(false));
+            idle.retain(|idle| now < idle.expires && !idle.upstream.is_stale(false));
         }
         by_target.retain(|_, idle| !idle.is_empty());
     }

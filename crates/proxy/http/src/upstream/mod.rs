@@ -8,5 +8,7 @@ pub(crate) mod h2;
 pub(crate) mod hedge;
 pub(crate) mod idle_pool;
 pub(crate) mod private_pool;
+pub(crate) mod read_failure;
+pub(crate) mod receive;
 pub(crate) mod subrequest;
 pub(crate) mod wait_clock;

@@ -91,7 +91,7 @@ impl PerClientPool {
         let is_reusable = |idle: &PrivateConnection| {
             now < idle.expires
                 && idle.last_client.strong_count() > 0
-                && !idle.upstream.stream().is_stale(false)
+                && !idle.upstream.is_stale(false)
         };
         self.by_client.borrow_mut().retain(|_, idle| {
             idle.retain(is_reusable);

@@ -6,24 +6,25 @@
 //! that of any other request.
 
 use std::future::poll_fn;
-use std::io::IoSlice;
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use evenkeel_config::PoolProtocol;
-use evenkeel_http1::{Framing, Method, ParseProgress, RequestInfo, Version, response_error_reason};
+use evenkeel_http1::{Head, Method, ParseProgress, RequestInfo, Version};
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{Buffer, dial_with_tls};
 use evenkeel_state::{AttemptFailure, Lease, RetryDecision, SendState, TargetSelector, Worker};
 use evenkeel_types::{ClientAddr, PoolName, Reason};
 
-use crate::body::framing::{BodyDecoder, FramingMode};
+use crate::body::endpoints::Message;
+use crate::body::reader::{BodyReader, ReadOptions, TransferError};
+use crate::body::transfer::Transfer;
 use crate::message::response::{Response, ResponseContext, response_limits};
-use crate::upstream::attempt::read_error_reason;
 use crate::upstream::bad_response::record_head_error;
 use crate::upstream::connection::Upstream;
 use crate::upstream::h2::has_large_head;
 use crate::upstream::idle_pool::ReuseCheck;
+use crate::upstream::read_failure::ReadFailure;
 use crate::worker_context::WorkerContext;
 
 /// A request that the proxy sends itself. It must be safe to retry.
@@ -35,8 +36,8 @@ pub(crate) struct Subrequest<'a> {
     pub(crate) client: ClientAddr,
     pub(crate) pool: &'a PoolName,
     pub(crate) method: Method,
-    /// Head and body.
-    pub(crate) text: &'a [u8],
+    /// Its head must declare the framing of its body.
+    pub(crate) message: Message<'a>,
 }
 
 /// A complete response.
@@ -162,7 +163,7 @@ impl Subrequest<'_> {
             grpc: false,
             websocket_accept: None,
         };
-        let pending = self.shared.send_detached(lease, self.text, &response_ctx, fresh).await?;
+        let pending = self.shared.send_detached(lease, self.message, &response_ctx, fresh).await?;
         let finished = pending.read_body(self.shared, lease, keep).await;
         finished.map_err(|reason| SubrequestError { reason, failure: AttemptFailure::Invalid })
     }
@@ -174,16 +175,17 @@ impl WorkerContext {
     pub(crate) async fn send_detached(
         &self,
         lease: &Lease,
-        text: &[u8],
+        request: Message<'_>,
         response_ctx: &ResponseContext,
         fresh: bool,
     ) -> Result<PendingResponse, SubrequestError> {
         let unreached = |reason| SubrequestError { reason, failure: AttemptFailure::Dial };
-        let target = self.connect_detached(lease, text, fresh).await.map_err(unreached)?;
+        let target = self.connect_detached(lease, request.head, fresh).await.map_err(unreached)?;
         let begun = Instant::now();
-        let received = target.stream().received();
+        let received = target.transport.received();
         let mut recv_buffer = self.buffers.buffer();
-        let result = self.send_on_connection(&target, text, response_ctx, &mut recv_buffer).await;
+        let result =
+            self.send_on_connection(&target, request, response_ctx, &mut recv_buffer).await;
         target.count_bytes(lease);
         match result {
             Ok(response) => {
@@ -196,7 +198,7 @@ impl WorkerContext {
             Err(reason) => {
                 record_head_error(lease, &target, reason, recv_buffer.filled(), response_ctx);
                 let is_stale = target.reused
-                    && target.stream().received() == received
+                    && target.transport.received() == received
                     && AttemptFailure::from(reason) != AttemptFailure::Invalid;
                 let failure =
                     if is_stale { AttemptFailure::Stale } else { AttemptFailure::from(reason) };
@@ -208,44 +210,35 @@ impl WorkerContext {
     async fn send_on_connection(
         &self,
         target: &Upstream,
-        text: &[u8],
+        request: Message<'_>,
         response_ctx: &ResponseContext,
         recv_buffer: &mut Buffer,
     ) -> Result<Response, Reason> {
-        let stream = target.stream();
-        let mut rest = text;
-        // A target that stops reading the request may still have responded.
-        while let Ok(written @ 1..) =
-            poll_fn(|cx| stream.poll_write(cx, &[IoSlice::new(rest)])).await
-        {
-            rest = &rest[written..];
-            if rest.is_empty() {
-                let _ = poll_fn(|cx| stream.poll_flush(cx)).await;
-                break;
-            }
-        }
+        let mut upload = Transfer::of_whole(request, &self.buffers);
         let mut progress = ParseProgress::new();
-        loop {
-            if recv_buffer.is_full() {
-                recv_buffer.grow(recv_buffer.capacity() * 2);
+        poll_fn(|cx| {
+            // A target that stops reading the request may still have responded.
+            if !upload.has_ended() {
+                let _ = upload.poll_send(cx, request, target.transport.sink());
             }
-            read_more(target, recv_buffer).await?;
-            while !recv_buffer.is_empty()
-                && let Some(response) = response_ctx.read(recv_buffer, &mut progress, self)?
-            {
+            loop {
+                let head = target.poll_head(cx, recv_buffer, &mut progress, response_ctx, self);
+                let mut response = ready!(head).map_err(ReadFailure::reason)?;
                 // Skip interim responses: no client is waiting for them here.
                 if response.status >= 200 {
-                    return Ok(response);
+                    response.target_keep_alive &= upload.is_done();
+                    return Poll::Ready(Ok(response));
                 }
             }
-        }
+        })
+        .await
     }
 
     /// Gets a connection for a request that is not tied to a client connection.
     async fn connect_detached(
         &self,
         lease: &Lease,
-        text: &[u8],
+        head: &Head,
         fresh: bool,
     ) -> Result<Upstream, Reason> {
         if !fresh && let Some(idle) = self.idle.take(lease, ReuseCheck::Kernel) {
@@ -254,11 +247,13 @@ impl WorkerContext {
         let mut peer = lease.target().peer.as_deref();
         let http1 = &mut None;
         if lease.pool().config.protocol != PoolProtocol::Http1 {
-            if let Some(mut stream) =
-                self.h2_pool.get_stream(lease, true, has_large_head(text)).await?
-            {
-                stream.reused &= !fresh;
-                return Ok(stream);
+            let is_large = has_large_head(head);
+            let grant = match self.h2_pool.try_get(lease, true, is_large) {
+                Some(grant) => grant,
+                None => self.h2_pool.wait(lease, true, is_large).await?,
+            };
+            if let Some(upstream) = Upstream::of_grant(grant, lease, fresh) {
+                return Ok(upstream);
             }
             *http1 = peer.map(|peer| peer.with_alpn("http/1.1"));
             peer = http1.as_ref();
@@ -282,51 +277,36 @@ impl PendingResponse {
         lease: &Lease,
         mut keep: impl FnMut(&[u8]) -> bool,
     ) -> Result<Response, Reason> {
-        const PLAIN: FramingMode = FramingMode::Reframe { chunked: false };
-        let config = &lease.pool().config;
-        let mut rest =
-            BodyDecoder::of(self.response.framing, &response_limits(lease), config.lenient);
-        while !rest.is_done() {
-            if self.recv_buffer.is_empty() {
-                match read_more(&self.target, &mut self.recv_buffer).await {
-                    // The close may be the end of the body.
-                    Err(Reason::TargetClosedEarly) if rest.handle_eof(PLAIN).is_some() => break,
-                    read => read?,
+        let lenient = lease.pool().config.lenient;
+        let transport = &self.target.transport;
+        let decoder = transport.decoder(self.response.framing, &response_limits(lease), lenient);
+        let mut reader = BodyReader::new(decoder, 0);
+        let from = &mut transport.source(&mut self.recv_buffer);
+        let read = poll_fn(|cx| {
+            loop {
+                reader.decode(from.buffer, ReadOptions::default())?;
+                if !keep(reader.data(&[], from.buffer)) {
+                    return Poll::Ready(Err(TransferError::Filter(Reason::BodyTooLarge)));
+                }
+                reader.consume(from.buffer, reader.ready());
+                if reader.is_done() {
+                    return Poll::Ready(Ok(()));
+                }
+                if from.buffer.is_empty() {
+                    ready!(reader.poll_fill(cx, from))?;
                 }
             }
-            let before = self.recv_buffer.len();
-            let piece =
-                rest.next_segment(PLAIN, &mut self.recv_buffer).map_err(response_error_reason)?;
-            if !keep(&self.recv_buffer.filled()[..piece.ready]) {
-                return Err(Reason::BodyTooLarge);
-            }
-            self.recv_buffer.consume(piece.ready);
-            if self.recv_buffer.len() == before && !rest.is_done() {
-                // A decoder that consumes nothing would loop forever.
-                return Err(Reason::BadResponse);
-            }
-        }
+        });
+        read.await.map_err(|error| self.target.body_error_reason(error))?;
         let now = Instant::now();
         lease.finished();
         lease.record_served(now.into_std());
         self.target.mark_response_complete();
         self.target.count_bytes(lease);
         let Self { target, recv_buffer, response } = self;
-        let is_reusable = response.target_keep_alive
-            && response.framing != Framing::UntilClose
-            && recv_buffer.is_empty();
-        if is_reusable {
+        if target.can_reuse_after(&response, &recv_buffer) {
             shared.release_upstream(lease, target, None, ReuseCheck::Kernel, now);
         }
         Ok(response)
-    }
-}
-
-/// Reads more of a response.
-async fn read_more(target: &Upstream, recv_buffer: &mut Buffer) -> Result<(), Reason> {
-    match poll_fn(|cx| target.stream().poll_read(cx, recv_buffer)).await {
-        Ok(0) => Err(Reason::TargetClosedEarly),
-        Ok(_) => Ok(()),
-        Err(error) => Err(read_error_reason(error.kind())),
     }
 }

@@ -3,12 +3,15 @@
 
 use std::task::Waker;
 
-use evenkeel_http1::{Framing, HeadLimits};
+use evenkeel_http1::{Framing, HeadLimits, write_chunk_size};
+use evenkeel_net::Stream;
 use evenkeel_types::SplitMix64;
 
 use super::*;
 use evenkeel_test_support::memory::{MemoryStream, pair};
 use evenkeel_test_support::samples::{MALFORMED_CHUNKED, VALID_CHUNKED};
+
+mod filters;
 
 const LIMITS: HeadLimits = HeadLimits { head_bytes: 8 << 10, headers: 64, target_bytes: 0 };
 
@@ -25,6 +28,7 @@ struct TransferHarness {
     to: Stream,
     receiver: MemoryStream,
     buffer: Buffer,
+    head: Head,
     transfer: Transfer,
 }
 
@@ -33,27 +37,28 @@ impl TransferHarness {
         let buffers = BufferPool::default();
         let (sender, from) = pair();
         let (to, receiver) = pair();
-        let mut head = buffers.byte_vec();
-        head.extend_from_slice(HEAD);
-        let transfer =
-            Transfer::new(head, BodyDecoder::of(framing, &LIMITS, false), mode, allowed, &buffers);
+        let head = Head::from_text(HEAD);
+        let decoder = BodyDecoder::of(framing, &LIMITS, false);
+        let mut transfer =
+            Transfer::new(Message { head: &head, body: &[] }, decoder, mode, &buffers);
+        transfer.set_limits(allowed, 0);
         Self {
             sender,
             from: from.stream(),
             to: to.stream(),
             receiver,
             buffer: buffers.buffer(),
+            head,
             transfer,
         }
     }
 
     fn poll(&mut self) -> Poll<Result<(), TransferError>> {
-        let from = &mut BodySource { stream: &self.from, buffer: &mut self.buffer };
-        self.transfer.poll(
-            &mut Context::from_waker(Waker::noop()),
-            from,
-            BodySink { stream: &self.to },
-        )
+        let from =
+            &mut BodySource { input: BodyInput::Http1(&self.from), buffer: &mut self.buffer };
+        let message = Message { head: &self.head, body: &[] };
+        let cx = &mut Context::from_waker(Waker::noop());
+        self.transfer.poll(cx, message, from, BodySink::Http1(&self.to))
     }
 
     /// Sends these pieces one after the other, then closes. Returns what arrives, and what is left
@@ -301,8 +306,7 @@ fn message_is_replayable_until_body_is_consumed() {
             (to_come.transfer.blocked(), to_come.transfer.moved()),
             (BlockedOn::Read, HEAD.len() as u64)
         );
-        let head = to_come.transfer.into_head(&mut to_come.buffer);
-        assert_eq!(head.as_deref().map(Vec::as_slice), Some(HEAD), "{mode:?}");
+        assert!(to_come.transfer.rewind(&mut to_come.buffer).is_some(), "{mode:?}");
         let mut begun = TransferHarness::new(Framing::Length(2), mode, u64::MAX);
         begun.sender.put(b"a");
         assert!(
@@ -310,7 +314,7 @@ fn message_is_replayable_until_body_is_consumed() {
                 && !begun.transfer.is_replayable()
                 && !begun.transfer.is_done()
         );
-        assert!(begun.transfer.into_head(&mut begun.buffer).is_none(), "{mode:?}");
+        assert!(begun.transfer.rewind(&mut begun.buffer).is_none(), "{mode:?}");
     }
 }
 
@@ -321,19 +325,15 @@ fn buffered_body_is_replayable_up_to_the_limit() {
         for max in 0..=body.len() {
             for cut in 1..=body.len() {
                 let mut harness = TransferHarness::new(framing, FramingMode::PassThrough, u64::MAX);
-                harness.transfer = harness.transfer.with_replay(max);
+                harness.transfer.set_limits(u64::MAX, max);
                 harness.sender.put(&body.as_bytes()[..cut]);
                 assert_eq!(harness.poll().is_ready(), cut == body.len());
                 // Bytes that arrived since must not interfere with the replay.
                 harness.buffer.replace(0, &body.as_bytes()[cut..]);
                 let what = format!("{framing:?}, {cut} of at most {max}");
                 assert_eq!(harness.transfer.is_replayable(), cut <= max, "{what}");
-                let head = harness.transfer.into_head(&mut harness.buffer);
-                assert_eq!(
-                    head.as_deref().map(Vec::as_slice),
-                    (cut <= max).then_some(HEAD),
-                    "{what}"
-                );
+                let rewound = harness.transfer.rewind(&mut harness.buffer);
+                assert_eq!(rewound.is_some(), cut <= max, "{what}");
                 if cut <= max {
                     assert_eq!(harness.buffer.filled(), body.as_bytes(), "{what}");
                 }
@@ -359,8 +359,9 @@ fn blocks_on_a_stalled_receiver_and_reports_its_close() {
     let cx = &mut Context::from_waker(Waker::noop());
     let polled = transfer.poll(
         cx,
-        &mut BodySource { stream: from, buffer: &mut slow.buffer },
-        BodySink { stream: to },
+        Message { head: &slow.head, body: &[] },
+        &mut BodySource { input: BodyInput::Http1(from), buffer: &mut slow.buffer },
+        BodySink::Http1(to),
     );
     assert!(matches!(polled, Poll::Ready(Err(TransferError::Write))));
     assert_eq!(transfer.write_error(), Some(io::ErrorKind::ConnectionReset));

@@ -6,15 +6,14 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use evenkeel_http1::write_field;
 use evenkeel_http2::{ErrorCode, Event, PREFACE, Settings};
 use evenkeel_net::rt::{Deadline, Instant};
-use evenkeel_net::{Buffer, DrainSignal, DrainWatch, Stream};
+use evenkeel_net::{Buffer, DrainSignal, DrainWatch};
 use evenkeel_state::{AdmittedConnection, ListenerView};
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_types::Reason;
 
-use super::recv::IncomingRequest;
+use super::request_head::IncomingRequest;
 use super::shutdown::{CLOSE_TIMEOUT, DeliveryProgress, close_gracefully};
 use super::stream::H2ServerStream;
 use super::stream_tasks::StreamTasks;
@@ -22,6 +21,7 @@ use super::transport::H2Transport;
 use super::window::{self, RecvWindows};
 use crate::downstream::connection::{self, Connection};
 use crate::downstream::request_slot::{ClientConnection, RequestSlot, SlotPool};
+use crate::transport::Transport;
 
 /// How many requests are polled in a row before other connections get their turn.
 const MAX_POLLS_PER_TURN: u32 = 32;
@@ -39,7 +39,7 @@ const FINAL_POLL_ROUNDS: u32 = 4;
 /// [slot](crate::downstream::request_slot) that holds a single HTTP/1 request.
 pub(crate) struct H2ServerConnection<F> {
     driver: Option<ConnectionDriver<F>>,
-    /// Turns a stream, as a connection with one request, into its future.
+    /// Makes the future that serves the request of a stream.
     make_future: fn(ClientConnection) -> F,
 }
 
@@ -90,7 +90,7 @@ impl<F> H2ServerConnection<F> {
 impl<F: Future<Output = ()> + Unpin> RequestSlot for H2ServerConnection<F> {
     fn begin(&mut self, client_conn: Box<ClientConnection>) {
         let ClientConnection { connection, slots } = *client_conn;
-        self.driver = Some(ConnectionDriver::new(connection.into_parts(), slots, self.make_future));
+        self.driver = ConnectionDriver::new(connection.into_parts(), slots, self.make_future);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Reason>> {
@@ -120,13 +120,15 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
         parts: connection::ConnectionParts,
         slots: SlotPool,
         make_future: fn(ClientConnection) -> F,
-    ) -> Self {
+    ) -> Option<Self> {
         let connection::ConnectionParts { shared, admitted, client, drain } = parts;
         admitted.counters().http2.add(1);
-        let (stream, mut incoming, deadline) = client.into_parts();
+        let (Transport::Http1(stream), mut incoming, deadline) = client.into_parts() else {
+            return None;
+        };
         incoming.consume(PREFACE.len());
         let settings = settings_for(&admitted.view);
-        Self {
+        Some(Self {
             make_future,
             slots,
             window: RecvWindows::new(&shared.window_budget, settings.max_streams.into()),
@@ -144,7 +146,7 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
             delivery: DeliveryProgress::default(),
             goaway_reason: None,
             closing: None,
-        }
+        })
     }
 
     fn count_bytes(&self) {
@@ -275,13 +277,8 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
                 self.new_requests.push(IncomingRequest::too_large(transport, handle, &request));
             }
             Event::Rejected => self.count_refused_stream(),
-            Event::Data(handle, bytes) => transport.recv_buffer(handle).add(bytes),
-            Event::Trailers(handle, fields) => {
-                let trailers = &mut transport.recv_buffer(handle).trailers;
-                for (name, value) in fields {
-                    write_field(trailers, str::from_utf8(name).unwrap_or_default(), value);
-                }
-            }
+            Event::Data(handle, bytes) => transport.recv_buffer(handle).add_data(bytes),
+            Event::Trailers(handle, fields) => transport.recv_buffer(handle).add_trailers(fields),
         }
         Ok(Some(length))
     }
@@ -300,17 +297,13 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
         }
         for new_request in self.new_requests.drain(..) {
             let handle = new_request.handle;
-            let rejection = new_request.framing.err();
+            let rejection = new_request.rejection;
             if self.transport.codec().is_reset(handle) {
                 self.transport.release(handle, ErrorCode::Cancel);
                 continue;
             }
             let number = self.transport.codec().stream_id(handle);
-            let stream = Stream::from_virtual(Box::new(H2ServerStream::new(
-                Rc::clone(&self.transport),
-                new_request,
-                &self.window,
-            )));
+            let stream = H2ServerStream::new(Rc::clone(&self.transport), new_request, &self.window);
             let shared = Rc::clone(&self.transport.shared);
             let drain = DrainSignal::clone(&self.drain);
             let connection = Connection::for_stream(

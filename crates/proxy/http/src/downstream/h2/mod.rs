@@ -1,18 +1,14 @@
 //! HTTP/2 from clients.
 //!
-//! The rest of this crate treats an HTTP/2 stream as a connection that carries one HTTP/1 request.
-//! [`stream`] is that adapter, and sends the response in frames. Every rule, limit, retry and log
-//! line is therefore implemented once for both versions. [`connection`] serves the underlying
-//! connection in one task, which polls its streams through [`stream_tasks`]. The protocol itself is
-//! in `evenkeel-http2`. [`crate::upstream::h2`] does the same for targets.
+//! [`connection`] serves a connection in one task, which polls its requests through
+//! `stream_tasks`. Each request has a [`stream`], on which it receives and sends frames. Only its
+//! head is written as HTTP/1 text, so that one parser validates the requests of every version. The
+//! protocol itself is in `evenkeel-http2`. [`crate::upstream::h2`] does the same for targets.
 
-mod connection;
-mod recv;
-mod send;
+pub(crate) mod connection;
+mod request_head;
 mod shutdown;
-mod stream;
+pub(crate) mod stream;
 mod stream_tasks;
 mod transport;
 mod window;
-
-pub(crate) use connection::H2ServerConnection;

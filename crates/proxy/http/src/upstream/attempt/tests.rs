@@ -1,6 +1,6 @@
 //! Tests of an attempt's outcome for each behaviour of the target and the client.
 
-use evenkeel_http1::{Framing, HeadLimits, Method, RequestInfo};
+use evenkeel_http1::{Framing, Head, HeadLimits, Method, RequestInfo};
 use tokio::join;
 
 use super::*;
@@ -53,15 +53,10 @@ fn outcome(reused: bool, body: Framing, then: NextEvent) -> (Result<u16, Attempt
         if matches!(then, TargetAlreadyClosed) {
             far = None;
         }
-        let mut head = scene.shared.buffers.byte_vec();
-        head.extend_from_slice(HEAD);
-        let mut upload = Transfer::new(
-            head,
-            BodyDecoder::of(body, &LIMITS, false),
-            FramingMode::PassThrough,
-            u64::MAX,
-            &scene.shared.buffers,
-        );
+        let request = Message { head: &Head::from_text(HEAD), body: &[] };
+        let decoder = BodyDecoder::of(body, &LIMITS, false);
+        let mut upload =
+            Transfer::new(request, decoder, FramingMode::PassThrough, &scene.shared.buffers);
         let mut recv_buffer = scene.shared.buffers.buffer();
         let listener = &scene.admitted.view.http.settings;
         let response_ctx = ResponseContext {
@@ -79,6 +74,7 @@ fn outcome(reused: bool, body: Framing, then: NextEvent) -> (Result<u16, Attempt
             timeouts: RequestTimeouts { listener, route: None, grpc: None },
             drain: &drain,
             client: &mut scene.client,
+            request,
             expects_continue: false,
         };
         let clock = WaitClock::new(Instant::now(), None);

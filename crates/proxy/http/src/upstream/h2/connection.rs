@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use evenkeel_http1::HeaderScratch;
 use evenkeel_http2::{ClientCodec, ClientSettings, ErrorCode, FieldList};
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, DialError, Stream};
@@ -35,8 +34,7 @@ const SETTINGS_FRAME: u8 = 4;
 /// State that all HTTP/2 upstream connections of a worker share.
 pub(super) struct H2WorkerState {
     pub(super) buffers: BufferPool,
-    /// Scratch memory for the headers of one head at a time.
-    pub(super) scratch: RefCell<HeaderScratch>,
+    /// Scratch memory for the fields of one head at a time.
     pub(super) fields: RefCell<FieldList>,
 }
 

@@ -1,13 +1,13 @@
 //! A worker's HTTP/2 connections to targets.
 //!
-//! The rest of this crate treats each stream as a connection that carries one HTTP/1 request
-//! ([`stream`]). A request uses the fullest [`connection`] that has room. Another connection is
+//! A request gets a [`stream`] of the fullest [`connection`] that has room. Another connection is
 //! opened before all are full. The dial runs in its own task, so that other requests get the
 //! connection even if the client that triggered it disconnects.
 
 mod connection;
 mod liveness;
 mod recv;
+mod request_head;
 mod stream;
 mod transport;
 
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::PoolProtocol;
-use evenkeel_http1::HeaderScratch;
+use evenkeel_http1::Head;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, Dial, DialError, Stream, dial_with_tls};
 use evenkeel_state::{ErrorDetail, Lease, Target};
@@ -28,8 +28,7 @@ use evenkeel_types::{IdMap, Reason, TargetId, WorkerId};
 use self::connection::{
     H2Connection, H2ConnectionOptions, H2TargetState, H2WorkerState, LARGE_WINDOW, SMALL_WINDOW,
 };
-use self::stream::H2Stream;
-use crate::upstream::connection::Upstream;
+pub(crate) use self::stream::H2Stream;
 
 /// The maximum number of connections per target and worker. Thousands of requests can wait for a
 /// target, as with HTTP/1.
@@ -58,6 +57,16 @@ pub(crate) struct H2Pool {
     by_target: [RefCell<IdMap<TargetId, Rc<TargetConnections>>>; 2],
 }
 
+/// What a request gets from the pool.
+#[derive(Debug)]
+pub(crate) enum H2Grant {
+    /// A stream, and whether its connection has served an earlier request.
+    Stream(H2Stream, bool),
+    /// The target prefers HTTP/1: the new connection on which it has chosen that, or `None` if the
+    /// caller has to connect.
+    Http1(Option<Stream>),
+}
+
 /// The connections to one target.
 #[derive(Default)]
 struct TargetConnections {
@@ -77,35 +86,39 @@ struct DialOutcome(RefCell<Option<DialError>>);
 impl H2Pool {
     /// `dial` connects to targets.
     pub(crate) fn new(dial: Rc<dyn Dial>, buffers: BufferPool) -> Self {
-        let common = H2WorkerState {
-            buffers,
-            scratch: RefCell::new(HeaderScratch::new()),
-            fields: RefCell::default(),
-        };
+        let common = H2WorkerState { buffers, fields: RefCell::default() };
         Self { dial, common: Rc::new(common), by_target: Default::default() }
     }
 
-    /// A stream for one request, on a new connection if necessary. Returns `None` if the target
-    /// prefers HTTP/1 and the caller has to connect. For `check_socket`, see
-    /// [`Upstream::try_reuse`].
-    ///
-    /// # Errors
-    /// The target could not be reached, or has no room.
-    pub(crate) async fn get_stream(
+    /// What a request can get without waiting. With `check_socket`, an idle connection is checked
+    /// with a system call.
+    pub(crate) fn try_get(
         &self,
         lease: &Lease,
         check_socket: bool,
         has_large_head: bool,
-    ) -> Result<Option<Upstream>, Reason> {
+    ) -> Option<H2Grant> {
+        let by_target = self.by_target[usize::from(has_large_head)].borrow();
+        let connections = by_target.get(&lease.id())?;
+        if connections.common.prefers_http1(lease) {
+            return Some(H2Grant::Http1(None));
+        }
+        connections.stream(self, lease, check_socket)
+    }
+
+    /// Waits for a stream after [`Self::try_get`] had none, on a new connection if necessary.
+    ///
+    /// # Errors
+    /// The target could not be reached, or has no room.
+    pub(crate) async fn wait(
+        &self,
+        lease: &Lease,
+        check_socket: bool,
+        has_large_head: bool,
+    ) -> Result<H2Grant, Reason> {
         let by_target = &self.by_target[usize::from(has_large_head)];
         let connections = Rc::clone(by_target.borrow_mut().entry(lease.id()).or_default());
-        if connections.common.prefers_http1(lease) {
-            return Ok(None);
-        }
-        match connections.stream(self, lease, check_socket) {
-            Some(stream) => Ok(Some(stream)),
-            None => connections.wait(self, lease, check_socket).await,
-        }
+        connections.wait(self, lease, check_socket).await
     }
 
     /// Forgets that this target prefers HTTP/1, because it no longer accepts it.
@@ -125,10 +138,9 @@ impl H2Pool {
     }
 }
 
-/// Whether a request needs the connections for large heads. Its body may follow the head in `text`.
-pub(crate) fn has_large_head(text: &[u8]) -> bool {
-    text.get(..MAX_ORDINARY_HEAD_BYTES)
-        .is_some_and(|start| !start.windows(4).any(|bytes| bytes == b"\r\n\r\n"))
+/// Whether a request needs the connections for large heads.
+pub(crate) fn has_large_head(head: &Head) -> bool {
+    head.as_bytes().len() > MAX_ORDINARY_HEAD_BYTES
 }
 
 /// Whether HTTP/2 was negotiated by ALPN.
@@ -138,22 +150,15 @@ fn speaks_http2(stream: &Stream) -> bool {
 
 impl TargetConnections {
     /// A stream of an open connection, if one has room.
-    fn stream(
-        self: &Rc<Self>,
-        all: &H2Pool,
-        lease: &Lease,
-        check_socket: bool,
-    ) -> Option<Upstream> {
+    fn stream(self: &Rc<Self>, all: &H2Pool, lease: &Lease, check_socket: bool) -> Option<H2Grant> {
         let (connection, room) = self.fullest(lease, check_socket)?;
         if room < connection.max_streams() / SPARE_STREAMS_DIVISOR {
             self.dial(all, lease);
         }
         let is_new = connection.is_new();
-        let h2_stream = H2Stream::new(connection, lease.pool().config.keep_alive_timeout);
-        let mut stream = Upstream::new(Stream::from_virtual(Box::new(h2_stream)), lease);
-        stream.reused = !is_new;
+        let stream = H2Stream::new(connection, lease.pool().config.keep_alive_timeout);
         lease.counters().reused.add(u64::from(!is_new));
-        Some(stream)
+        Some(H2Grant::Stream(stream, !is_new))
     }
 
     /// The fullest connection that has room, and the number of free streams on all connections.
@@ -179,17 +184,17 @@ impl TargetConnections {
         all: &H2Pool,
         lease: &Lease,
         check_socket: bool,
-    ) -> Result<Option<Upstream>, Reason> {
+    ) -> Result<H2Grant, Reason> {
         let begun = Instant::now();
         loop {
             // First the drivers process what has arrived, such as a GOAWAY.
             rt::yield_now().await;
             let changed = self.common.changed.notified();
             if let Some(stream) = self.stream(all, lease, check_socket) {
-                return Ok(Some(stream));
+                return Ok(stream);
             }
             if self.common.prefers_http1(lease) {
-                return Ok(self.http1.take().map(|stream| Upstream::new(stream, lease)));
+                return Ok(H2Grant::Http1(self.http1.take()));
             }
             if self.closed_unused() >= MAX_CLOSED_UNUSED {
                 return Err(Reason::ConnectFailed);

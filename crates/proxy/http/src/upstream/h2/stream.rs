@@ -1,40 +1,44 @@
-//! One stream of an HTTP/2 upstream connection, presented as a connection that carries one HTTP/1
-//! request.
+//! One stream of a connection to a target: it sends a request and receives the response as frames.
 //!
-//! The request is written as text and sent in frames; the response is read as text. Writes never
-//! fail, because a target that stops reading may still have responded. Errors surface on reads.
+//! Sending never fails, because a target that stops reading may still have responded. Errors
+//! surface when the response is received.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
+use std::collections::VecDeque;
 use std::fmt;
-use std::io::{self, ErrorKind, IoSlice};
+use std::io;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use evenkeel_http1::{Head, Method, request_fields_for_h2};
 use evenkeel_http2::{ErrorCode, RequestHandle, StreamError};
-use evenkeel_net::{TrailerChannel, VirtualStream};
+use evenkeel_net::{Buffer, Stream};
+use evenkeel_types::Reason;
 
 use super::connection::H2Connection;
-use super::recv::ResponseReceiver;
-use crate::message::h2_convert::heads::{H2RequestHead, reset_error};
-use crate::message::h2_convert::payload::{PayloadDecoder, trailer_fields};
-use crate::message::h2_convert::trailers::LateTrailers;
+use super::recv::{BodyKind, ResponseReceiver};
+use super::request_head::H2RequestHead;
+use crate::body::endpoints::{FrameSink, FrameSource};
+use crate::body::filter::Frame;
+use crate::transport::{ByteCounts, FrameStream};
+use crate::upstream::read_failure::ReadFailure;
 
-/// How much of a body is buffered while waiting for flow control before writes block.
+/// How much of a body is buffered while waiting for flow control before sending blocks.
 const MAX_BUFFERED_BYTES: usize = 16 * 1024;
+/// An empty body buffer keeps at most this much memory while the target is silent.
+const MAX_IDLE_BUFFER_BYTES: usize = 32 * 1024;
 
 /// One request to a target, and its response.
-pub(super) struct H2Stream {
+pub(crate) struct H2Stream {
     connection: Rc<H2Connection>,
-    /// How much the connection had sent before this request; see
-    /// [`Stream::mark`](evenkeel_net::Stream::mark).
-    mark: u64,
-    /// `None` until the head is written, and an error if that could not be sent.
+    /// `None` until the head is sent, and an error if that has failed.
     handle: Cell<Option<Result<RequestHandle, StreamError>>>,
-    body: RefCell<PayloadDecoder>,
-    late_trailers: RefCell<LateTrailers>,
+    /// The request opens a WebSocket, so the stream outlasts the request's body.
+    is_websocket: Cell<bool>,
     /// The target has reported that it did not process the request.
-    is_unread: Cell<bool>,
+    is_unprocessed: Cell<bool>,
+    counts: ByteCounts,
 }
 
 impl H2Stream {
@@ -42,46 +46,55 @@ impl H2Stream {
     pub(super) fn new(connection: Rc<H2Connection>, keep_alive: Duration) -> Self {
         connection.begin(keep_alive);
         Self {
-            mark: connection.stream().mark(),
             connection,
             handle: Cell::new(None),
-            body: RefCell::new(PayloadDecoder::Unframed),
-            late_trailers: RefCell::default(),
-            is_unread: Cell::new(false),
+            is_websocket: Cell::new(false),
+            is_unprocessed: Cell::new(false),
+            counts: ByteCounts::default(),
         }
     }
 
-    /// Sends the head at the start of `text`, and returns its length.
-    fn send_head(&self, text: &[u8]) -> Result<(RequestHandle, usize), StreamError> {
-        let connection = &*self.connection;
-        let scratch = &mut *connection.common.scratch.borrow_mut();
-        let supports_websocket = connection.transport.codec().allows_extended_connect();
-        let head = H2RequestHead::parse(text, supports_websocket, scratch)
-            .ok_or(StreamError::Malformed("the request cannot be expressed in HTTP/2"))?;
-        let body = &mut *self.body.borrow_mut();
-        if head.websocket_accept.is_none() {
-            *body = PayloadDecoder::new(head.parsed.framing);
-        }
-        let is_complete = self.late_trailers.borrow().ends_with(body);
-        connection.transport.update(|state| {
-            let line = head.line(connection.scheme);
-            let handle = state.codec.send_request(line, head.fields(), is_complete)?;
-            let text = connection.common.buffers.byte_vec();
-            state.add(
-                handle,
-                ResponseReceiver::new(head.parsed.method, head.websocket_accept, text),
-            );
-            Ok((handle, head.parsed.head_len))
-        })
+    /// Whether the target has reported that it did not process the request.
+    pub(crate) fn is_unprocessed(&self) -> bool {
+        self.is_unprocessed.get()
     }
 
-    /// The result of a read when the response is missing or incomplete.
-    fn map_error(&self, error: StreamError) -> io::Result<usize> {
-        let (code, is_unread) = match error {
-            StreamError::Malformed(what) => return Err(invalid_response_error(what)),
-            StreamError::HeadTooLarge => return Err(ErrorKind::FileTooLarge.into()),
-            StreamError::Closed => return Ok(0),
-            StreamError::Broken => return Err(reset_error()),
+    /// Moves the heads that have arrived to `buffer`, as text for the strict parser.
+    pub(crate) fn poll_heads(
+        &self,
+        cx: &mut Context<'_>,
+        buffer: &mut Buffer,
+    ) -> Poll<Result<(), ReadFailure>> {
+        let polled = match self.handle.get() {
+            None => Poll::Pending,
+            Some(Err(error)) => Poll::Ready(Err(error)),
+            Some(Ok(handle)) => self.connection.transport.update(|state| {
+                let Some((receiver, codec)) = state.receiver(handle) else { return Poll::Pending };
+                match codec.error(handle) {
+                    Some(error) if receiver.heads.is_empty() || is_malformed(error) => {
+                        Poll::Ready(Err(error))
+                    }
+                    _ if receiver.heads.is_empty() => state.pending(handle, cx),
+                    _ => {
+                        buffer.append(&receiver.heads);
+                        self.counts.add_received(receiver.heads.len());
+                        receiver.heads.clear();
+                        Poll::Ready(Ok(()))
+                    }
+                }
+            }),
+        };
+        polled.map_err(|error| self.handle_error(error))
+    }
+
+    /// Classifies the error of a response that is missing or incomplete.
+    #[cold]
+    fn handle_error(&self, error: StreamError) -> ReadFailure {
+        let (code, is_unprocessed) = match error {
+            StreamError::Malformed(_) => return ReadFailure::Aborted(Reason::BadResponse),
+            StreamError::HeadTooLarge => return ReadFailure::Aborted(Reason::AnswerHeadTooLarge),
+            StreamError::Closed => return ReadFailure::Closed,
+            StreamError::Broken => return ReadFailure::Broken(Reason::TargetReset),
             // These requests were not processed (RFC 9113 §8.7).
             StreamError::Unprocessed(code) => (code, true),
             StreamError::Reset(code) => (code, code == ErrorCode::RefusedStream),
@@ -91,157 +104,156 @@ impl H2Stream {
             // connection.
             self.connection.retire();
         }
-        if code == ErrorCode::Http11Required && self.connection.use_http1() {
-            self.is_unread.set(true);
-            return Err(ErrorKind::Unsupported.into());
-        }
-        self.is_unread.set(is_unread);
+        let needs_http1 = code == ErrorCode::Http11Required && self.connection.use_http1();
+        self.is_unprocessed.set(is_unprocessed || needs_http1);
         match code {
-            ErrorCode::EnhanceYourCalm => Err(ErrorKind::QuotaExceeded.into()),
-            _ if is_unread => Ok(0),
-            // The connection itself remains usable.
-            _ => Err(ErrorKind::ConnectionAborted.into()),
+            _ if needs_http1 => ReadFailure::Http1Required,
+            ErrorCode::EnhanceYourCalm => ReadFailure::Aborted(Reason::TargetBusy),
+            _ if is_unprocessed => ReadFailure::Closed,
+            _ => ReadFailure::Aborted(Reason::TargetReset),
         }
+    }
+
+    /// Ends the request once all of its data has been sent.
+    fn poll_end(&self, cx: &mut Context<'_>, trailers: &Head) -> Poll<io::Result<()>> {
+        let Some(Ok(handle)) = self.handle.get() else { return Poll::Pending };
+        self.connection.transport.update(|state| {
+            if !state.codec.end_request(handle, request_fields_for_h2(trailers, "")) {
+                return state.pending(handle, cx);
+            }
+            self.counts.add_sent(trailers.field_text().len());
+            Poll::Ready(Ok(()))
+        })
     }
 }
 
-impl VirtualStream for H2Stream {
-    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        let handle = match self.handle.get() {
-            None => return Poll::Pending,
-            Some(Err(error)) => return Poll::Ready(self.map_error(error)),
-            Some(Ok(handle)) => handle,
-        };
+/// Nothing more of a malformed response is passed on. Other errors are reported once what came
+/// before them has been read.
+fn is_malformed(error: StreamError) -> bool {
+    matches!(error, StreamError::Malformed(_))
+}
+
+impl FrameSource for H2Stream {
+    fn poll_frame<'f>(
+        &self,
+        cx: &mut Context<'_>,
+        space: &'f mut [u8],
+        trailers: &'f mut Head,
+    ) -> Poll<Result<Frame<'f>, Reason>> {
+        let Some(Ok(handle)) = self.handle.get() else { return Poll::Pending };
         let polled = self.connection.transport.update(|state| {
             let Some((receiver, codec)) = state.receiver(handle) else { return Poll::Pending };
-            let error = codec.error(handle);
-            // Nothing more of a malformed response is passed on. Other errors are returned once
-            // what came before them has been read.
-            if let Some(error @ StreamError::Malformed(_)) = error {
-                return Poll::Ready(Err(error));
-            }
-            match (receiver.read(codec, handle, space), error) {
-                (0, _) if receiver.is_done() => Poll::Ready(Ok(0)),
-                (0, Some(error)) => Poll::Ready(Err(error)),
-                (0, None) => state.pending(handle, cx),
-                (read, _) => Poll::Ready(Ok(read)),
-            }
+            let body = &mut receiver.body;
+            Poll::Ready(match codec.error(handle) {
+                Some(error) if is_malformed(error) => Err(error),
+                _ if !body.data.is_empty() => {
+                    let read = body.read(space);
+                    codec.consume_body(handle, read);
+                    self.counts.add_received(read);
+                    Ok(Frame::Data(&space[..read]))
+                }
+                _ if codec.is_complete(handle) => {
+                    self.counts.add_received(body.trailers.field_text().len());
+                    Ok(body.last_frame(trailers))
+                }
+                // After a reset, the length shows whether the body is complete.
+                Some(_)
+                    if receiver.body_kind == BodyKind::DeclaredLength
+                        && codec.has_declared_length(handle) =>
+                {
+                    Ok(Frame::End)
+                }
+                Some(error) => Err(error),
+                None => {
+                    if body.data.capacity() > MAX_IDLE_BUFFER_BYTES {
+                        body.data = VecDeque::new();
+                    }
+                    return state.pending(handle, cx);
+                }
+            })
         });
-        polled.map(|read| read.or_else(|error| self.map_error(error)))
+        polled.map_err(|error| self.handle_error(error).reason())
+    }
+}
+
+impl FrameSink for H2Stream {
+    fn poll_send_head(
+        &self,
+        _: &mut Context<'_>,
+        head: &Head,
+        is_last: bool,
+    ) -> Poll<io::Result<()>> {
+        let connection = &*self.connection;
+        let sent = self.handle.get().unwrap_or_else(|| {
+            connection.transport.update(|state| {
+                let request = H2RequestHead::new(head, &state.codec);
+                let handle = request.send(&mut state.codec, connection.scheme, is_last)?;
+                let method = Method::from_bytes(request.method.as_bytes());
+                let heads = connection.common.buffers.byte_vec();
+                state.add(handle, ResponseReceiver::new(method, request.websocket_accept, heads));
+                self.is_websocket.set(request.websocket_accept.is_some());
+                self.counts.add_sent(head.as_bytes().len());
+                Ok(handle)
+            })
+        });
+        self.handle.set(Some(sent));
+        // If the head could not be sent, receiving reports the cause.
+        if sent.is_ok() { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
-    fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        // The first write contains the whole head.
-        let mut head_len = 0;
-        if self.handle.get().is_none() {
-            let sent = self.send_head(slices.first().map_or(&[], |head| head));
-            head_len = sent.map_or(0, |(_, len)| len);
-            self.handle.set(Some(sent.map(|(handle, _)| handle)));
-        }
-        // If the head could not be sent, the next read returns the cause.
+    fn poll_send_frame(&self, cx: &mut Context<'_>, frame: Frame<'_>) -> Poll<io::Result<usize>> {
         let Some(Ok(handle)) = self.handle.get() else { return Poll::Pending };
-        let body = &mut *self.body.borrow_mut();
-        self.connection.transport.update(|state| {
-            let codec = &mut state.codec;
-            if codec.is_reset(handle) || codec.unsent_bytes(handle) >= MAX_BUFFERED_BYTES {
-                return state.pending(handle, cx);
-            }
-            for slice in slices {
-                let skipped = head_len.min(slice.len());
-                head_len -= skipped;
-                let mut text = &slice[skipped..];
-                while !text.is_empty() {
-                    let (taken, payload) = body.decode(text)?;
-                    codec.send_data(handle, payload);
-                    text = &text[taken..];
+        match frame {
+            Frame::Data(data) => self.connection.transport.update(|state| {
+                let codec = &mut state.codec;
+                if codec.is_reset(handle) || codec.unsent_bytes(handle) >= MAX_BUFFERED_BYTES {
+                    return state.pending(handle, cx);
                 }
-            }
-            Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
-        })
+                codec.send_data(handle, data);
+                self.counts.add_sent(data.len());
+                Poll::Ready(Ok(data.len()))
+            }),
+            _ if self.is_websocket.get() => Poll::Ready(Ok(0)),
+            Frame::Trailers(trailers) => self.poll_end(cx, trailers).map_ok(|()| 0),
+            Frame::End => self.poll_end(cx, &Head::default()).map_ok(|()| 0),
+        }
     }
 
     fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(Ok(handle)) = self.handle.get() else { return Poll::Ready(Ok(())) };
-        self.connection.transport.update(|state| {
-            if state.codec.unsent_bytes(handle) > 0 {
-                return state.pending(handle, cx);
-            }
-            if let Some(trailers) = self.late_trailers.borrow().after(&self.body.borrow()) {
-                state.codec.end_request(handle, trailer_fields(trailers));
-            }
-            Poll::Ready(Ok(()))
+        self.connection.transport.update(|state| match state.codec.unsent_bytes(handle) {
+            0 => Poll::Ready(Ok(())),
+            _ => state.pending(handle, cx),
         })
-    }
-
-    /// Ends our direction of a WebSocket. Other requests end by their framing.
-    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.body.borrow_mut().finish();
-        // Everything before has been flushed, so this cannot be pending.
-        let _ = self.poll_flush(&mut Context::from_waker(Waker::noop()));
-        Poll::Ready(Ok(()))
-    }
-
-    /// Never ready: callers always read while they wait for a target.
-    fn poll_broken(&self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Pending
-    }
-
-    /// Always true, because a stream carries only one request.
-    fn is_stale(&self) -> bool {
-        true
-    }
-
-    /// Does nothing: an incomplete request or response is always cancelled.
-    fn reset_on_drop(&self, _: bool) {}
-
-    fn is_tunnelled(&self) -> bool {
-        self.connection.stream().is_tunnelled()
-    }
-
-    /// 0 if the target cannot have processed the request; otherwise that is unknown.
-    fn delivered(&self) -> Option<u64> {
-        let is_unread = self.is_unread.get() || self.connection.stream().is_unread_since(self.mark);
-        is_unread.then_some(0)
-    }
-
-    fn trailer_channel(&self) -> Option<&dyn TrailerChannel> {
-        Some(self)
     }
 }
 
-impl TrailerChannel for H2Stream {
-    fn may_have_trailers(&self) -> bool {
+impl FrameStream for H2Stream {
+    fn connection(&self) -> &Stream {
+        self.connection.stream()
+    }
+
+    fn byte_counts(&self) -> &ByteCounts {
+        &self.counts
+    }
+
+    fn has_frames(&self) -> bool {
         let Some(Ok(handle)) = self.handle.get() else { return false };
         self.connection.transport.update(|state| {
             state.receiver(handle).is_some_and(|(receiver, codec)| {
-                receiver
-                    .late_trailers()
-                    .is_some_and(|lines| !lines.is_empty() || !codec.is_complete(handle))
+                receiver.body_kind != BodyKind::Absent
+                    && !(receiver.body.is_empty() && codec.is_complete(handle))
             })
         })
     }
 
-    fn poll_trailers(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
-        let Some(Ok(handle)) = self.handle.get() else { return Poll::Ready(Ok(Vec::new())) };
-        self.connection.transport.update(|state| {
-            let Some((receiver, codec)) = state.receiver(handle) else { return Poll::Pending };
-            match (receiver.late_trailers(), codec.error(handle)) {
-                (Some(_), Some(StreamError::Malformed(what))) => {
-                    Poll::Ready(Err(invalid_response_error(what)))
-                }
-                (Some(_), None) if !codec.is_complete(handle) => state.pending(handle, cx),
-                // After a reset, the length shows whether the body is complete.
-                (lines, _) => Poll::Ready(Ok(lines.unwrap_or_default().to_vec())),
-            }
-        })
+    /// Always false: callers receive while they wait for a target, which reports a reset.
+    fn is_cancelled(&self) -> bool {
+        false
     }
 
-    fn expect_trailers(&self) {
-        self.late_trailers.replace(LateTrailers::Awaited);
-    }
-
-    fn set_trailers(&self, lines: Vec<u8>) {
-        self.late_trailers.replace(LateTrailers::Arrived(lines));
+    fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_end(cx, &Head::default())
     }
 }
 
@@ -258,9 +270,4 @@ impl fmt::Debug for H2Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "H2Stream({:?})", self.connection)
     }
-}
-
-/// The error for an invalid response, as [`Attempt`](crate::upstream::attempt::Attempt) expects it.
-fn invalid_response_error(what: &'static str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidInput, what)
 }

@@ -1,13 +1,14 @@
 //! A target's connection with its codec, shared by the connection's task and its requests.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::io::{self, IoSlice};
+use std::io;
 use std::task::{Context, Poll, Waker, ready};
 
 use evenkeel_http2::{ClientCodec, FieldList, RequestHandle, ResponseEvent};
 use evenkeel_net::{Buffer, Stream, rt};
 
 use super::recv::ResponseReceiver;
+use crate::h2_io::poll_send_output;
 use crate::h2_log::H2Log;
 
 /// How many bytes are handled per turn, so that other connections get theirs, and the extra cost
@@ -88,7 +89,7 @@ impl TransportState {
             }
             ResponseEvent::Data(handle, data) => self.receiver(handle)?.0.add_data(data),
             ResponseEvent::Trailers(handle, fields) => {
-                self.receiver(handle)?.0.add_trailers(fields);
+                self.receiver(handle)?.0.body.add_trailers(fields);
             }
         }
         Some(())
@@ -168,25 +169,9 @@ impl H2Transport {
         Poll::Pending
     }
 
-    /// Sends the codec's output. Many requests share one system call and one TLS record.
+    /// Sends the codec's output.
     pub(super) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut codec = self.codec();
-        while !codec.output().is_empty() {
-            self.log.sending(&self.stream, codec.output());
-            match ready!(self.stream.poll_write(cx, &[IoSlice::new(codec.output())]))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => {
-                    codec.sent(written);
-                    self.log.sent(written);
-                }
-            }
-            self.is_unflushed.set(true);
-        }
-        if self.is_unflushed.get() {
-            ready!(self.stream.poll_flush(cx))?;
-            self.is_unflushed.set(false);
-        }
-        Poll::Ready(Ok(()))
+        poll_send_output(cx, &mut *self.codec(), &self.stream, &self.is_unflushed, &self.log)
     }
 
     /// Ready when no more input can be handled.

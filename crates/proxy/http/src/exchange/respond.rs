@@ -1,0 +1,209 @@
+//! The second half of an exchange: every response, whatever its source, goes through
+//! [`Exchange::deliver`].
+
+use std::future::poll_fn;
+
+use evenkeel_http1::{Framing, Method, Version};
+use evenkeel_http2::ErrorCode;
+use evenkeel_net::rt::Instant;
+use evenkeel_types::Reason;
+
+use super::{ConnectionNext, Exchange};
+use crate::body::endpoints::Message;
+use crate::body::transfer::Transfer;
+use crate::message::grpc::error_trailers;
+use crate::message::local_response::{self, ErrorFormat, LocalResponse, ResponseOptions};
+use crate::message::response::{Response, UNSENT_HEADER};
+use crate::sources::delivery::{Delivery, DeliveryError, ResponseSource};
+use crate::transport::Transport;
+use crate::upstream::bad_response::record_body_error;
+use crate::upstream::wait_clock::WaitClock;
+
+impl Exchange<'_> {
+    /// Runs the response filters, sends the response, and decides whether the client's connection
+    /// can be reused. `begun` is when the head became available.
+    pub(super) async fn deliver(
+        &mut self,
+        response: &mut Response,
+        source: &mut ResponseSource<'_>,
+        begun: Instant,
+    ) -> ConnectionNext {
+        self.stats.status = response.status;
+        self.edit_response(&mut response.head);
+        if let ResponseSource::Pool(pool) = source {
+            if response.upgrade {
+                // Boxed: large and rarely needed, so it must not enlarge the state of every request.
+                return Box::pin(self.relay_upgraded(response, pool)).await;
+            }
+            self.compress(response);
+        }
+        let message = Message { head: &response.head, body: source.whole_body() };
+        let decoder = source.decoder(response.framing);
+        let mut download = Transfer::new(message, decoder, response.mode, &self.shared.buffers);
+        if !response.body_filters.is_empty() && response.framing != Framing::None {
+            download.set_filters(std::mem::take(&mut response.body_filters), message);
+        }
+        // Only a reset can signal that a response which ends with the connection was truncated.
+        self.client.transport.reset_on_drop(response.is_close_delimited());
+        self.client.response_started = true;
+        let admitted = self.admitted;
+        let mut delivery = Delivery {
+            timeouts: self.timeouts(),
+            client: self.client,
+            source,
+            request: self.request.message(),
+            response: message,
+            download: &mut download,
+            clock: WaitClock::new(begun, None),
+            has_length: matches!(response.framing, Framing::Length(_)),
+            is_grpc: self.request.grpc.is_some(),
+        };
+        let delivered = poll_fn(|cx| {
+            let polled = delivery.poll(cx);
+            if polled.is_pending() {
+                let client = &delivery.client.transport;
+                admitted.count_bytes(client.received(), client.sent());
+            }
+            polled
+        });
+        let delivered = delivered.await;
+        self.ended = Instant::now();
+        match delivered {
+            Ok(()) => self.finish(response, source, &download),
+            Err(error) => Box::pin(self.abort(error, response, source, &mut download)).await,
+        }
+    }
+
+    #[inline]
+    fn finish(
+        &mut self,
+        response: &Response,
+        source: &mut ResponseSource<'_>,
+        download: &Transfer,
+    ) -> ConnectionNext {
+        self.client.transport.reset_on_drop(false);
+        let ResponseSource::Pool(pool) = source else {
+            return if response.close { ConnectionNext::Linger } else { ConnectionNext::KeepAlive };
+        };
+        let grpc_trailers = download.trailers().filter(|_| self.request.grpc.is_some());
+        pool.finish(response, grpc_trailers, self.ended);
+        if !response.close && pool.is_request_sent() {
+            ConnectionNext::KeepAlive
+        } else if self.request.is_last && self.client.has_no_unread_data() {
+            ConnectionNext::Close
+        } else {
+            ConnectionNext::Linger
+        }
+    }
+
+    /// Ends a response that has failed, so that the client does not take it for a complete one.
+    async fn abort(
+        &mut self,
+        error: DeliveryError,
+        response: &Response,
+        source: &ResponseSource<'_>,
+        download: &mut Transfer,
+    ) -> ConnectionNext {
+        let (DeliveryError::Client(reason)
+        | DeliveryError::Filter(reason)
+        | DeliveryError::Source(reason)) = error;
+        let was_error =
+            self.stats.reason.replace(reason).is_some_and(|it| it != Reason::RouteResponse);
+        if let (DeliveryError::Source(_), ResponseSource::Pool(pool)) = (error, source) {
+            self.stats.detail = record_body_error(pool.lease, pool.target, reason);
+        }
+        if download.moved() == 0 && !was_error && !matches!(error, DeliveryError::Client(_)) {
+            // The body has failed from the start and nothing has been sent, so we can still send an
+            // error response.
+            self.client.transport.reset_on_drop(false);
+            return self.reject(reason).await;
+        }
+        if self.request.grpc.is_some()
+            && let Some(trailers) = error_trailers(reason)
+            && download.end_with(trailers, self.client.transport.sink())
+        {
+            let message = Message { head: &response.head, body: source.whole_body() };
+            let timeout = self.timeouts().write();
+            let _ = self.client.send(download, message, timeout).await;
+        }
+        // With a known length or chunks, the client detects an incomplete response by itself. A
+        // close-delimited response needs a reset.
+        if response.is_close_delimited() { ConnectionNext::Reset } else { ConnectionNext::Close }
+    }
+
+    /// Sends a local error response.
+    pub(super) async fn reject(&mut self, reason: Reason) -> ConnectionNext {
+        self.stats.reason = Some(reason);
+        self.admitted.counters().rejected_requests.count(reason);
+        let status =
+            if self.request.grpc.is_some() { 200 } else { self.error_format().status(reason) };
+        if let (Reason::DowngradeRequired, None, Transport::Http2(stream)) =
+            (reason, self.request.grpc, &self.client.transport)
+        {
+            // This error code makes the client retry over HTTP/1.1 (RFC 9113 §7).
+            stream.reset(ErrorCode::Http11Required);
+            self.stats.status = status;
+            return ConnectionNext::Close;
+        }
+        let is_down = matches!(reason, Reason::NoTarget | Reason::BreakerOpen)
+            || (reason.is_dial_failure()
+                && reason != Reason::Loop
+                && !reason.is_local_exhaustion());
+        let is_unsent = is_down && !self.stats.may_be_read && self.client.transport.is_tunnelled();
+        let responding = self.send_local_response(status, move |out, options| {
+            local_response::write_error(out, reason, options);
+            if is_unsent {
+                out.head.add(UNSENT_HEADER, reason.as_str());
+            }
+        });
+        // Boxed, because errors can arise at any depth of the request's future.
+        Box::pin(responding).await
+    }
+
+    /// Sends the response that `write` makes. If the request body has not arrived, the connection
+    /// closes instead of waiting for it.
+    pub(crate) async fn send_local_response(
+        &mut self,
+        status: u16,
+        write: impl FnOnce(&mut LocalResponse, ResponseOptions<'_>),
+    ) -> ConnectionNext {
+        let close = !self.request.keep_alive
+            || self.drain.is_draining()
+            || self.request.framing.has_body()
+            || self.request.upgrade;
+        self.stats.reason.get_or_insert(Reason::RouteResponse);
+        let buffers = &self.shared.buffers;
+        let mut local = LocalResponse::new(buffers);
+        write(&mut local, self.response_options(close));
+        let LocalResponse { head, framing, close, body, stream } = local;
+        let mut response = Response::local(status, head, framing, close);
+        let begun = Instant::now();
+        let mut source = if let Some(stream) = &stream {
+            self.stats.first_byte = begun - self.started;
+            ResponseSource::Stream(&**stream, buffers.buffer())
+        } else {
+            // The response may report that the client's deadline has passed.
+            self.client.client_deadline = None;
+            ResponseSource::Whole(&body, buffers.buffer())
+        };
+        self.deliver(&mut response, &mut source, begun).await
+    }
+
+    fn response_options(&self, close: bool) -> ResponseOptions<'_> {
+        ResponseOptions {
+            clock: &self.shared.clock,
+            html: self.request.prefers_html,
+            head_only: self.request.method == Method::Head,
+            close,
+            is_http10: self.request.version == Version::Http10,
+            grpc: self.request.grpc.is_some(),
+            grpc_format: self.request.grpc.map(|call| call.format).unwrap_or_default(),
+            attempts: self.stats.attempts,
+            error_format: self.error_format(),
+        }
+    }
+
+    fn error_format(&self) -> ErrorFormat {
+        ErrorFormat::of(self.request.route_match, self.view)
+    }
+}

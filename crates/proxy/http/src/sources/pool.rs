@@ -1,0 +1,125 @@
+//! A response from a target of a pool, and what its delivery says about that target.
+
+use std::io;
+use std::task::{Context, Poll};
+
+use evenkeel_http1::{Framing, Head};
+use evenkeel_net::Buffer;
+use evenkeel_net::rt::Instant;
+use evenkeel_state::Lease;
+use evenkeel_types::Reason;
+
+use crate::body::endpoints::Message;
+use crate::body::framing::BodyDecoder;
+use crate::body::reader::TransferError;
+use crate::body::transfer::Transfer;
+use crate::downstream::client::Downstream;
+use crate::message::grpc::status_from_trailers;
+use crate::message::response::{Response, response_limits};
+use crate::upstream::connection::Upstream;
+use crate::upstream::wait_clock::WaitClock;
+
+/// A target whose response head has arrived.
+#[derive(Debug)]
+pub(crate) struct PoolSource<'s> {
+    pub(crate) lease: &'s Lease,
+    pub(crate) target: &'s mut Upstream,
+    /// Received from the target, but not yet consumed.
+    pub(crate) recv_buffer: &'s mut Buffer,
+    /// The request, whose rest may still go to the target; `None` for a hedged one.
+    pub(super) upload: Option<&'s mut Transfer>,
+    /// Reading the request body has failed while the response was being sent.
+    upload_failed: bool,
+}
+
+impl<'s> PoolSource<'s> {
+    #[inline]
+    pub(crate) fn new(
+        lease: &'s Lease,
+        target: &'s mut Upstream,
+        recv_buffer: &'s mut Buffer,
+        upload: Option<&'s mut Transfer>,
+    ) -> Self {
+        Self { lease, target, recv_buffer, upload, upload_failed: false }
+    }
+
+    #[inline]
+    pub(super) fn decoder(&self, framing: Framing) -> BodyDecoder {
+        let lenient = self.lease.pool().config.lenient;
+        self.target.transport.decoder(framing, &response_limits(self.lease), lenient)
+    }
+
+    /// Sends more of the request. A failure does not affect the response unless the client is gone;
+    /// it only means that both connections close afterwards.
+    #[inline]
+    pub(super) fn poll_upload(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Message<'_>,
+        client: &mut Downstream,
+        download: &mut Transfer,
+    ) -> Result<(), Reason> {
+        let Some(upload) = self.upload.as_mut().filter(|upload| !upload.is_done()) else {
+            return Ok(());
+        };
+        if !upload.has_ended() && !self.upload_failed {
+            match upload.poll(cx, request, &mut client.source(), self.target.transport.sink()) {
+                Poll::Pending | Poll::Ready(Ok(()) | Err(TransferError::Write)) => {}
+                Poll::Ready(Err(TransferError::Read(_) | TransferError::Aborted(_))) => {
+                    return Err(Reason::ClientReset);
+                }
+                Poll::Ready(Err(_)) => self.upload_failed = true,
+            }
+        }
+        if upload.write_error() == Some(io::ErrorKind::ConnectionReset) {
+            download.mark_sender_reset();
+        }
+        Ok(())
+    }
+
+    /// Whether all of the request has been sent.
+    #[inline]
+    pub(crate) fn is_request_sent(&self) -> bool {
+        self.upload.as_ref().is_none_or(|upload| upload.is_done())
+    }
+
+    /// Records that the response was complete at `now`, and decides whether the connection can be
+    /// reused. `grpc_trailers`: its trailers, if the request is a gRPC call.
+    #[inline]
+    pub(crate) fn finish(
+        &mut self,
+        response: &Response,
+        grpc_trailers: Option<&Head>,
+        now: Instant,
+    ) {
+        self.lease.finished();
+        self.lease.record_served(now.into_std());
+        self.target.mark_response_complete();
+        if let Some(status) = grpc_trailers.and_then(status_from_trailers) {
+            self.lease.record_grpc_status(status);
+        }
+        self.target.reusable =
+            self.is_request_sent() && self.target.can_reuse_after(response, self.recv_buffer);
+    }
+
+    /// Records a failed delivery if it is due to the target. `has_length`: the head has declared
+    /// the length of the body.
+    #[cold]
+    pub(super) fn record_failure(&self, reason: Reason, has_length: bool, clock: &WaitClock) {
+        let now = Instant::now();
+        match reason {
+            // The target may be waiting for the rest of the request.
+            _ if self.upload_failed => {}
+            Reason::BodyTimeout => {}
+            // A stream may be quiet for any time, but a body of known length is owed.
+            Reason::RequestTimeout | Reason::IdleTimeout => {
+                if has_length {
+                    self.lease.body_timed_out(clock.phase_since().into_std(), now.into_std());
+                }
+            }
+            // A server gives up on a client that sends or reads too slowly.
+            Reason::TargetClosedEarly | Reason::TargetReset if clock.is_client_slow(now) => {}
+            _ => self.lease.body_failed(reason),
+        }
+    }
+}
