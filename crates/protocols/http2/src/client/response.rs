@@ -61,12 +61,36 @@ impl<'f> ResponseHead<'f> {
     }
 }
 
+/// Allowed in a field name: a token without capitals.
+const NAME: u8 = 1;
+/// Allowed in a field value: anything but control characters other than HTAB.
+const VALUE: u8 = 2;
+
+static CLASSES: [u8; 256] = {
+    let mut classes = [0; 256];
+    let mut at = 0;
+    while at < classes.len() {
+        classes[at] = match at as u8 {
+            b'a'..=b'z' | b'0'..=b'9' | b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' => {
+                NAME | VALUE
+            }
+            b'^'..=b'`' | b'|' | b'~' => NAME | VALUE,
+            b'\t' | b' '..=b'~' | 0x80.. => VALUE,
+            _ => 0,
+        };
+        at += 1;
+    }
+    classes
+};
+
+/// The classes that all of these bytes are in. It has no early exit, since errors are rare.
+fn classes_of(bytes: &[u8]) -> u8 {
+    bytes.iter().fold(u8::MAX, |so_far, byte| so_far & CLASSES[usize::from(*byte)])
+}
+
 /// Checks a regular field of a head or of trailers.
 pub(super) fn check_field(name: &[u8], value: &[u8]) -> Result<(), &'static str> {
-    let is_token = |byte: &u8| {
-        matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') || b"!#$%&'*+.^_`|~".contains(byte)
-    };
-    if name.is_empty() || !name.iter().all(is_token) {
+    if name.is_empty() || classes_of(name) & NAME == 0 {
         return Err(match name {
             [b':', ..] => "a pseudo-header field is unknown, repeated or misplaced",
             _ if name.iter().any(u8::is_ascii_uppercase) => {
@@ -75,7 +99,7 @@ pub(super) fn check_field(name: &[u8], value: &[u8]) -> Result<(), &'static str>
             _ => "a field name is invalid",
         });
     }
-    if value.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t') {
+    if classes_of(value) & VALUE == 0 {
         return Err("a field value has a control character");
     }
     if !is_end_to_end(name, value) {
@@ -91,7 +115,10 @@ pub(super) fn is_end_to_end(name: &[u8], value: &[u8]) -> bool {
     if is("te") {
         return value == b"trailers";
     }
-    !["connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"]
-        .into_iter()
-        .any(is)
+    // Most names differ from these already in their length.
+    !(is("connection")
+        || is("keep-alive")
+        || is("proxy-connection")
+        || is("transfer-encoding")
+        || is("upgrade"))
 }

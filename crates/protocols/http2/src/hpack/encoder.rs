@@ -3,7 +3,9 @@
 //! A field that repeats between messages takes one byte. The rest is sent as literals: Huffman
 //! coding would save a fifth of that, for several times the work.
 
-use super::table::{DEFAULT_TABLE_SIZE, DynamicTable, ENTRY_OVERHEAD, STATIC_TABLE};
+use super::table::{
+    DEFAULT_TABLE_SIZE, DynamicTable, ENTRY_OVERHEAD, STATIC_TABLE, find_static_name,
+};
 
 /// How many bytes of the peer's table we use. Enough for a content security policy beside the
 /// usual fields, and quick to search.
@@ -74,8 +76,7 @@ impl Encoder {
         if let Some(index) = self.table.find(name, value) {
             return encode_integer(out, 0x80, 7, index);
         }
-        let known =
-            STATIC_TABLE.iter().position(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
+        let known = find_static_name(name);
         let index = known.map_or(0, |place| place + 1);
         match known.map(|place| STATIC_TABLE[place].0) {
             // Never index secrets: others who share the connection could guess them (§7.1.3).

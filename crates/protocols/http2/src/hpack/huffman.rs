@@ -41,18 +41,33 @@ static TABLES: Tables = tables();
 
 /// Appends the decoded text. `None` if it contains EOS, or is not padded with the first bits of EOS
 /// (§5.2).
-pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
+pub(super) fn decode(mut coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
     // The next `count` bits are the highest ones.
     let mut bits = 0_u64;
     let mut count = 0_u32;
-    let mut coded = coded.iter();
     loop {
-        while count <= 48
-            && let Some(byte) = coded.next()
-        {
-            bits |= u64::from(*byte) << (56 - count);
-            count += 8;
+        if count < 32 {
+            if let Some((word, rest)) = coded.split_first_chunk() {
+                bits |= u64::from(u32::from_be_bytes(*word)) << (32 - count);
+                count += 32;
+                coded = rest;
+            } else {
+                for byte in std::mem::take(&mut coded) {
+                    bits |= u64::from(*byte) << (56 - count);
+                    count += 8;
+                }
+            }
         }
+        let (symbol, length) = TABLES.short[(bits >> (64 - FAST_LOOKUP_BITS)) as usize];
+        if length > 0
+            && let Some(left) = count.checked_sub(length.into())
+        {
+            out.push(symbol);
+            bits = bits.wrapping_shl(length.into());
+            count = left;
+            continue;
+        }
+        // A long code, or the padding at the end.
         let next = ((bits | (u64::MAX >> count)) >> 32) as u32;
         let (symbol, length) = match TABLES.short[(next >> (32 - FAST_LOOKUP_BITS)) as usize] {
             (_, 0) => decode_long_code(next)?,

@@ -26,6 +26,32 @@ pub(super) const STATIC_TABLE: [(&str, &str); 61] = [
     ("www-authenticate", ""),
 ];
 
+/// For each length of a name, the places in the static table that have it, as bits.
+const PLACES_BY_LENGTH: [u64; 32] = {
+    let mut places = [0; 32];
+    let mut place = 0;
+    while place < STATIC_TABLE.len() {
+        places[STATIC_TABLE[place].0.len()] |= 1 << place;
+        place += 1;
+    }
+    places
+};
+
+/// The first place of a name in the static table, counted from 0. Case is ignored.
+pub(super) fn find_static_name(name: &[u8]) -> Option<usize> {
+    let mut places = *PLACES_BY_LENGTH.get(name.len())?;
+    let last = name.last()?.to_ascii_lowercase();
+    while places != 0 {
+        let place = places.trailing_zeros() as usize;
+        let known = STATIC_TABLE[place].0.as_bytes();
+        if known.last() == Some(&last) && (known == name || known.eq_ignore_ascii_case(name)) {
+            return Some(place);
+        }
+        places &= places - 1;
+    }
+    None
+}
+
 /// The dynamic table of one direction. It takes memory only as it fills.
 #[derive(Debug)]
 pub(super) struct DynamicTable {

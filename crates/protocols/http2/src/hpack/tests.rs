@@ -132,3 +132,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn static_names_are_found_in_any_case() {
+    use super::table::{STATIC_TABLE, find_static_name};
+    for (name, _) in STATIC_TABLE {
+        let first = STATIC_TABLE.iter().position(|(known, _)| *known == name);
+        assert_eq!(find_static_name(name.as_bytes()), first, "{name}");
+        assert_eq!(find_static_name(name.to_uppercase().as_bytes()), first, "{name}");
+        assert_eq!(find_static_name(format!("#{}", &name[1..]).as_bytes()), None, "{name}");
+    }
+    assert_eq!((find_static_name(b""), find_static_name(&[b'a'; 100])), (None, None));
+}
