@@ -1,9 +1,8 @@
 //! A configuration, built by calls or read from a file.
 
-use std::fmt::Write as _;
 use std::path::Path;
 
-use evenkeel_config::{Extensions, load};
+use evenkeel_config::{Extensions, Problems, Table, Value, load_tree, parse_tree};
 use evenkeel_server::{FileSource, load_file_with};
 
 use crate::{Error, ErrorKind, LoadBalancingAlgorithm};
@@ -119,38 +118,77 @@ impl ConfigBuilder {
 
     /// Checks everything. Problems are reported when the server runs, or by [`Config::check`].
     pub fn build(self) -> Config {
-        let text = self.text();
-        let loaded = load(&text, "ConfigBuilder", &FileSource::here().with(self.extensions));
-        Config(
-            loaded.map_err(|problems| Error::new(ErrorKind::Config, problems.lines().join("\n"))),
-        )
+        let loaded = self.tree().and_then(|tree| {
+            load_tree(tree, ORIGIN, &FileSource::here().with(self.extensions)).map_err(error)
+        });
+        Config(loaded.map(|(config, _)| config))
     }
 
-    fn text(&self) -> String {
-        let mut text = String::new();
+    /// Parses what the caller gave as TOML, and adds the values of the other methods.
+    fn tree(&self) -> Result<Table, Error> {
+        let Self { listener, pool, more, .. } = self;
+        let text = format!("[listener.main]\n{listener}[pool.main]\n{pool}{more}");
+        let mut tree = parse_tree(&text, ORIGIN).map_err(error)?;
         // The admin API is for whole processes, which have a fixed address; a table `[admin]`
         // switches it on.
-        if !self.more.contains("[admin]") {
-            text.push_str("admin = { bind = \"off\" }\n");
+        if !tree.contains_key("admin") {
+            tree.set("admin.bind", "off");
         }
-        text.push_str("[listener.main]\nprotocol = \"http\"\npool = \"main\"\n");
-        if let Some(listen) = &self.listen {
-            let _ = writeln!(text, "bind = {}", quoted(listen));
+        for (section, key, value) in [
+            ("listener", "protocol", Some(Value::from("http"))),
+            ("listener", "pool", Some("main".into())),
+            ("listener", "bind", self.listen.as_ref().map(Into::into)),
+            ("pool", "targets", Some(self.servers.iter().collect())),
+            ("pool", "algorithm", self.algorithm.map(|algorithm| algorithm.as_str().into())),
+            ("pool", "health", self.health.as_ref().map(Into::into)),
+        ] {
+            let Some(value) = value else { continue };
+            let table = tree.table_mut(section).table_mut("main");
+            if table.contains_key(key) {
+                let message = "this key is set twice; keep one of them";
+                return Err(Error::new(
+                    ErrorKind::Config,
+                    format!("{ORIGIN}: {section}.main.{key}: {message}"),
+                ));
+            }
+            table.set(key, value);
         }
-        text.push_str(&self.listener);
-        let servers: Vec<String> = self.servers.iter().map(|server| quoted(server)).collect();
-        let _ = writeln!(text, "[pool.main]\ntargets = [{}]", servers.join(", "));
-        if let Some(algorithm) = self.algorithm {
-            let _ = writeln!(text, "algorithm = {}", quoted(algorithm.as_str()));
-        }
-        if let Some(path) = &self.health {
-            let _ = writeln!(text, "health = {}", quoted(path));
-        }
-        text + &self.pool + &self.more
+        Ok(tree)
     }
 }
 
-/// A JSON string is also a valid TOML string.
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+/// What messages call a built configuration.
+const ORIGIN: &str = "ConfigBuilder";
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn error(problems: Problems) -> Error {
+    Error::new(ErrorKind::Config, problems.lines().join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn builder() -> ConfigBuilder {
+        ConfigBuilder::new().listen_address("127.0.0.1:0")
+    }
+
+    fn message(builder: ConfigBuilder) -> String {
+        builder.build().check().unwrap_err().to_string()
+    }
+
+    #[test]
+    fn problems_name_their_keys() {
+        let found = message(builder().upstream_servers(["a:1", "b\u{7f}\"]\n[x]"]));
+        assert!(found.starts_with("ConfigBuilder: pool.main.targets[1]: "), "{found}");
+        let found = message(builder().listener("bind = ':1'"));
+        assert!(found.contains("listener.main.bind: this key is set twice"), "{found}");
+        assert!(message(builder().pool("slow_start =")).contains("this is not TOML"));
+    }
+
+    #[test]
+    fn only_a_table_switches_the_admin_api_on() {
+        let has_admin = |toml| builder().toml(toml).build().0.unwrap().admin.is_some();
+        assert!(has_admin("[admin]") && !has_admin("# no [admin]"));
+    }
 }

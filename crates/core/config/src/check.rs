@@ -19,7 +19,6 @@ use crate::read::{NamedTable, ReadContext, Reader};
 use crate::sections::{cluster, pool, route, secret};
 use crate::tree;
 
-pub(crate) use listener::listeners::{idle_timeout, udp_settings};
 pub(crate) use route::reader::{EarlierRoutes, read_route};
 
 /// Reads the top-level table of one file.

@@ -18,7 +18,9 @@ use crate::keys::{POOL, TARGET, TOP};
 use crate::output::print::value_text;
 use crate::values::address;
 
-pub use routes::{RouteChange, RouteKeys, find_route, key_at, remove_route, set_route};
+pub use routes::{
+    RouteChange, RouteKeys, find_route, remove_route, route_key, set_route, tree_with_route,
+};
 
 /// Why a change was not written.
 #[derive(Debug, Clone, PartialEq, Eq)]

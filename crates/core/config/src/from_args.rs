@@ -2,23 +2,17 @@
 
 use std::collections::HashSet;
 use std::fmt;
-use std::sync::Arc;
 
 use evenkeel_balance::{Algorithm, UnknownAlgorithm};
-use evenkeel_types::{BindAddr, ListenerName, PoolName};
+use evenkeel_types::BindAddr;
 
-use crate::check::{idle_timeout, udp_settings};
-use crate::checked::{
-    AccessList, Config, HttpService, HttpSettings, Listener, Policies, Pool, Protocol, Service,
-    Target, TcpService, UdpService,
-};
-use crate::diagnostics::problem::Position;
+use crate::checked::Protocol;
 use crate::diagnostics::suggest::nearest;
 use crate::diagnostics::value_error::ValueError;
-use crate::keys::LISTENER;
 use crate::limits::MAX_TARGETS;
-use crate::read::{ReadContext, Reader};
+use crate::read::ReadContext;
 use crate::source::Source;
+use crate::tree::Table;
 use crate::values::unsafe_chars::find_unsafe_char;
 use crate::values::{address, lists};
 
@@ -34,93 +28,43 @@ impl fmt::Display for UsageError {
 
 impl std::error::Error for UsageError {}
 
-/// The name of both the listener and the pool of such a command.
-const NAME: &str = "main";
-
-/// A listener `main` on `listen`, and a pool `main` with `targets`; everything else has its
-/// default. For targets with `https://`, `source` provides the authorities that the system trusts.
+/// The keys of a listener `main` on `listen`, and of a pool `main` with `targets`. The arguments
+/// are checked here, because the advice for files does not fit a command line. For targets with
+/// `https://`, `source` provides the authorities that the system trusts.
 ///
 /// # Errors
 /// The first invalid argument.
-pub fn config_from_args(
+pub fn tree_from_args(
     protocol: Protocol,
     listen: &str,
     targets: &[String],
     algorithm: Option<&str>,
     source: &dyn Source,
-) -> Result<Config, UsageError> {
+) -> Result<Table, UsageError> {
     let cannot = format!("cannot listen on {listen:?}");
     let bind = read(&address::with_any_host(listen), address::bind)
         .map_err(|value_error| usage(&cannot, value_error))?;
-    let algorithm = algorithm.map(named_algorithm).transpose()?;
-    let name = |error: evenkeel_types::NameError| UsageError(error.to_string());
-    let pool_name = PoolName::new(NAME).map_err(name)?;
-
-    let cx = ReadContext::new(source);
-    let defaults = Reader::absent(&cx);
-    let pool = pool_name.clone();
-    let idle_timeout = idle_timeout(&defaults);
-    let service = match protocol {
-        Protocol::Tcp => {
-            Service::Tcp(TcpService { pool: Some(pool), routes: Vec::new(), idle_timeout })
-        }
-        Protocol::Http => {
-            let settings = HttpSettings::default();
-            let http = HttpService {
-                pool: Some(pool),
-                routes: Vec::new(),
-                rate_limit: None,
-                policies: Policies::default(),
-                jwt: None,
-                settings,
-                idle_timeout,
-            };
-            Service::Http(Arc::new(http))
-        }
-        Protocol::Dns => return Err(UsageError("zones need a configuration file".to_owned())),
-        Protocol::Dsr => {
-            return Err(UsageError("direct server return needs a configuration file".to_owned()));
-        }
-        Protocol::Udp => {
-            let settings = udp_settings(&Reader::absent(&cx), idle_timeout);
-            let expected_replies = is_dns(&bind).then_some(1);
-            Service::Udp(UdpService { pool: Some(pool), expected_replies, ..settings })
-        }
-        Protocol::Tunnel => return Err(UsageError("agents need a configuration file".to_owned())),
-    };
+    let mut tree = Table::new()
+        .with("listener.main.bind", bind.to_string())
+        .with("listener.main.protocol", protocol.as_str())
+        .with("listener.main.pool", "main");
+    if let Some(algorithm) = algorithm {
+        tree.set("pool.main.algorithm", named_algorithm(algorithm)?.as_str());
+    }
     if protocol == Protocol::Udp && matches!(bind, BindAddr::Unix(_)) {
         return Err(UsageError(format!("{cannot}: UDP needs a port, such as :53")));
     }
-    let listener = Listener {
-        name: ListenerName::new(NAME).map_err(name)?,
-        bind: vec![bind],
-        agent: None,
-        proxies: None,
-        access: AccessList::default(),
-        max_connections: defaults.number(LISTENER.max_connections),
-        backlog: defaults.number(LISTENER.backlog),
-        defer_accept: defaults.flag(LISTENER.defer_accept),
-        abort_on_close: defaults.flag(LISTENER.abort_on_close),
-        tls: None,
-        service,
-    };
-    let mut pool = Pool::new(pool_name);
-    pool.targets = members(targets)?;
+    if protocol == Protocol::Udp && is_dns(&bind) {
+        tree.set("listener.main.udp.answers", 1);
+    }
+    tree.set("pool.main.targets", members(targets)?);
     if is_https(targets)? {
-        pool.tls = crate::PoolTls::read(&Reader::absent(&cx), &Position::default(), pool.protocol)
-            .map(Arc::new);
-        // The only possible problem is that there are no authorities.
-        let trusted = cx.authorities().map(drop);
-        trusted.map_err(|cause| {
+        ReadContext::new(source).authorities().map_err(|cause| {
             UsageError(format!("the certificates of targets cannot be verified: {cause}"))
         })?;
+        tree.set("pool.main.tls", Table::new());
     }
-    pool.algorithm = algorithm.unwrap_or(pool.algorithm);
-    Ok(Config {
-        listeners: vec![Arc::new(listener)],
-        pools: vec![Arc::new(pool)],
-        ..Config::default()
-    })
+    Ok(tree)
 }
 
 /// Whether this is the DNS port, where each query gets one reply.
@@ -174,7 +118,7 @@ fn is_https(targets: &[String]) -> Result<bool, UsageError> {
     }
 }
 
-fn members(targets: &[String]) -> Result<Vec<Target>, UsageError> {
+fn members(targets: &[String]) -> Result<Vec<String>, UsageError> {
     if targets.is_empty() {
         return Err(UsageError("there is no target; add at least one HOST:PORT".into()));
     }
@@ -197,7 +141,7 @@ fn members(targets: &[String]) -> Result<Vec<Target>, UsageError> {
         if !seen.insert(address::normalized_key(&address)) {
             return Err(UsageError(format!("the target {address} is listed twice; write it once")));
         }
-        members.push(Target::new(address));
+        members.push(address.to_string());
     }
     Ok(members)
 }
@@ -205,7 +149,18 @@ fn members(targets: &[String]) -> Result<Vec<Target>, UsageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{EmptySource, load, to_toml};
+    use crate::{Config, EmptySource, load, load_tree, to_toml};
+
+    fn config_from_args(
+        protocol: Protocol,
+        listen: &str,
+        targets: &[String],
+        algorithm: Option<&str>,
+        source: &dyn Source,
+    ) -> Result<Config, UsageError> {
+        let tree = tree_from_args(protocol, listen, targets, algorithm, source)?;
+        Ok(load_tree(tree, "x", source).unwrap().0)
+    }
 
     fn config(listen: &str, targets: &[&str], algorithm: Option<&str>) -> Result<Config, String> {
         let targets: Vec<String> = targets.iter().map(|t| (*t).to_owned()).collect();

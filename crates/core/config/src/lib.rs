@@ -1,7 +1,8 @@
 //! Turns what the operator wrote into a checked configuration.
 //!
-//! Owns: the definition of every key (`keys`), reading TOML while collecting *every* problem with
-//! its position and advice (`read`, `check`), the checked [`Config`], its limits, comparing two
+//! Owns: the definition of every key (`keys`), the value tree ([`Table`]), reading it while
+//! collecting *every* problem with its position and advice (`read`, `check`), the checked
+//! [`Config`], its limits, objects from other sources ([`contribution`]), comparing two
 //! configurations ([`diff`]), printing one as TOML ([`to_toml`]), and writing runtime changes back
 //! without losing comments ([`edit`]).
 //!
@@ -40,12 +41,12 @@ pub use diagnostics::problem::{Hints, Problem, Problems};
 pub use diff::{Change, ChangeSubject, diff, route_texts};
 pub use evenkeel_auth::unwrap_secret;
 pub use export_files::export_files;
-pub use from_args::{UsageError, config_from_args};
+pub use from_args::{UsageError, tree_from_args};
 pub use inherited_files::{InheritedFile, InheritedFiles};
 pub use load::{load, load_tree, load_with_hints, parse_tree};
 pub use origin::{ObjectKind, Origin};
 pub use output::json_schema::json_schema;
-pub use output::print::to_toml;
+pub use output::print::{to_toml, to_tree};
 pub use output::reference::reference_markdown;
 pub use restart::effective_config;
 pub use sections::route::conditions::conditions_text;

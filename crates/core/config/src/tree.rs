@@ -37,10 +37,8 @@ pub(crate) enum Data {
     Boolean(bool),
     Array(Vec<Value>),
     Table(Table),
-    /// No key takes a decimal number, so only the type is kept.
-    Float,
-    /// Like [`Data::Float`].
-    Datetime,
+    /// A type that no key takes, as messages call it.
+    Other(&'static str),
 }
 
 /// One key of a table.
@@ -82,16 +80,18 @@ impl Table {
     /// The inner table of this name, which may contain dots. It is created if it is missing, and
     /// replaces a value of another type.
     pub fn table_mut(&mut self, name: &str) -> &mut Self {
-        let mut data = &mut self.value_mut(name).data;
-        loop {
-            match data {
-                Data::Table(table) => return table,
-                other => {
-                    *other = Data::Table(Self::new());
-                    data = other;
-                }
-            }
+        self.value_mut(name).table_mut()
+    }
+
+    /// The table that the TOML header `[path]` opens, or `[[path]]` with `is_entry`. A list on the
+    /// way stands for its last entry.
+    pub(crate) fn table_at(&mut self, path: &[impl AsRef<str>], is_entry: bool) -> &mut Self {
+        let [name, rest @ ..] = path else { return self };
+        let value = self.value_mut(name.as_ref());
+        if is_entry && rest.is_empty() {
+            value.push(Self::new().into());
         }
+        value.last_entry().table_mut().table_at(rest, is_entry)
     }
 
     /// The value of this name; an empty table is added if there is none.
@@ -104,6 +104,10 @@ impl Table {
             index
         });
         &mut self.members[index].value
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Value> {
+        Some(self.members.remove(self.index_of(name).ok()?).value)
     }
 
     pub(crate) fn member(&self, name: &str) -> Option<&Member> {
@@ -155,16 +159,41 @@ impl Value {
         Self { data, span: 0..0 }
     }
 
-    /// Appends an entry to a list. A value of another type becomes the list's first entry.
+    /// Appends an entry to a list, which replaces a value of another type.
     pub(crate) fn push(&mut self, entry: Self) {
         match &mut self.data {
             Data::Array(entries) => entries.push(entry),
-            _ => *self = [self.clone(), entry].into(),
+            _ => *self = [entry].into(),
+        }
+    }
+
+    /// The last entry of a list, or else the value itself.
+    fn last_entry(&mut self) -> &mut Self {
+        let last = self.data.as_array().and_then(|entries| entries.len().checked_sub(1));
+        match (self, last) {
+            (Self { data: Data::Array(entries), .. }, Some(last)) => &mut entries[last],
+            (other, _) => other,
+        }
+    }
+
+    /// The value as a table, which replaces a value of another type.
+    fn table_mut(&mut self) -> &mut Table {
+        let mut data = &mut self.data;
+        loop {
+            match data {
+                Data::Table(table) => return table,
+                other => {
+                    *other = Data::Table(Table::new());
+                    data = other;
+                }
+            }
         }
     }
 }
 
 impl Data {
+    pub(crate) const FLOAT: Self = Self::Other("a decimal number");
+
     pub(crate) fn as_bool(&self) -> Option<bool> {
         if let Self::Boolean(flag) = self { Some(*flag) } else { None }
     }

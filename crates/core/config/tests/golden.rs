@@ -173,6 +173,9 @@ fn golden_files() {
         let name = file.file_name().unwrap().to_str().unwrap().to_owned();
         let actual = match load_with_hints(&text, &name, &GoldenSource) {
             Ok((config, hints)) => {
+                let tree = evenkeel_config::to_tree(&config);
+                let of_tree = evenkeel_config::load_tree(tree, "tree", &GoldenSource);
+                assert_eq!(of_tree.map(|(config, _)| config).as_ref(), Ok(&config));
                 let printed = to_toml(&config);
                 assert_eq!(
                     load(&printed, "printed.toml", &GoldenSource).as_ref(),

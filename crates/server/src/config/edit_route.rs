@@ -1,16 +1,15 @@
-//! Changes one route: the text of the running configuration is edited and checked as a whole, so
-//! that a route from the API means the same as one from the file.
+//! Changes one route: the running configuration is edited as a value tree and checked as a whole,
+//! so that a route from the API means the same as one from the file.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_admin::{ApiRejection, RouteLocator};
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
-use evenkeel_config::{Config, Problem, Problems, to_toml};
+use evenkeel_config::{Config, Problem, Problems};
 use evenkeel_types::Reason;
 
-use crate::config::loader::{LoadError, reload_file, reload_text};
-use crate::config::reload_error::ReloadError;
+use crate::config::loader::{reload_file, reload_tree};
 
 /// A configuration with a changed route.
 pub(crate) struct EditedConfig {
@@ -40,30 +39,13 @@ pub(crate) fn edit(
     };
     let at = edit::find_route(now, listener, route).map_err(rejected)?.map(|(at, _)| at);
     let keys = change.result(now, listener, route).map_err(rejected)?;
-    let text = to_toml(now);
-    let text = match (&keys, at) {
-        (Some(keys), at) => edit::set_route(&text, listener, at, keys),
-        (None, Some(at)) => edit::remove_route(&text, listener, at),
-        (None, None) => Ok(text),
-    };
-    let text = text.map_err(rejected)?;
-    let last = || {
-        now.listeners.iter().find(|known| known.name.as_str() == listener).map(|l| l.routes().len())
-    };
-    let at = at.or_else(last).unwrap_or_default();
-    // Positions in generated text mean nothing to the user, so report the key instead.
-    let key_of = |problem: &Problem| {
-        if keys.is_some() { edit::key_at(&text, listener, at, problem.span.start) } else { None }
-    };
-    match reload_text(&text, path, now) {
-        Ok((config, hints)) => {
-            let hints =
-                hints.list.iter().filter_map(|hint| Some(line(&key_of(hint)?, hint))).collect();
-            Ok(EditedConfig { config, keys, hints })
-        }
-        Err(LoadError::Problems(problems)) => Err(rejection(&problems, key_of)),
-        Err(other) => Err(ReloadError::from(other).into()),
-    }
+    let at = at.or_else(|| Some(now.listener(listener)?.routes().len())).unwrap_or_default();
+    let tree = edit::tree_with_route(now, listener, at, keys.as_ref());
+    let key_of = |problem: &Problem| keys.as_ref().and(edit::route_key(problem, listener, at));
+    let (config, hints) =
+        reload_tree(tree, path, now).map_err(|problems| rejection(&problems, key_of))?;
+    let hints = hints.list.iter().filter_map(|hint| Some(line(&key_of(hint)?, hint))).collect();
+    Ok(EditedConfig { config, keys, hints })
 }
 
 fn rejection(problems: &Problems, key_of: impl Fn(&Problem) -> Option<String>) -> ApiRejection {
@@ -82,8 +64,7 @@ fn rejection(problems: &Problems, key_of: impl Fn(&Problem) -> Option<String>) -
 }
 
 fn line(key: &str, problem: &Problem) -> String {
-    let advice = problem.advice.as_ref().map_or(String::new(), |advice| format!("; {advice}"));
-    format!("{key}: {}{advice}", problem.message)
+    format!("{key}: {}", problem.text())
 }
 
 /// The index of a route among its listener's routes in the file.

@@ -16,7 +16,7 @@ use evenkeel_config::limits::{
     MAX_SECRET_BYTES, MAX_USERS_BYTES,
 };
 use evenkeel_config::{
-    Config, Extensions, Hints, InheritedFiles, Problems, Source, load_with_hints,
+    Config, Extensions, Hints, InheritedFiles, Problems, Source, Table, load_tree, load_with_hints,
 };
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_tls::pem_text;
@@ -112,6 +112,16 @@ pub(crate) fn reload_text(
         path,
         &FileSource { running: Some(Arc::clone(running)), ..FileSource::beside(path) },
     )
+}
+
+/// [`reload_text`] for a value tree.
+pub(crate) fn reload_tree(
+    tree: Table,
+    path: &Path,
+    running: &Arc<Config>,
+) -> Result<(Config, Hints), Problems> {
+    let files = FileSource { running: Some(Arc::clone(running)), ..FileSource::beside(path) };
+    load_tree(tree, &path.to_string_lossy(), &files)
 }
 
 fn load_beside(text: &str, path: &Path, files: &FileSource) -> Result<(Config, Hints), LoadError> {

@@ -1,15 +1,16 @@
-//! Changes one route of a listener, in a configuration's text.
+//! Changes one route of a listener, in a value tree or in a configuration's text.
 
 use evenkeel_types::RouteName;
-use serde_json::{Map, Value as Json};
-use toml::de::{DeTable, DeValue};
-use toml_edit::{ArrayOfTables, DocumentMut, InlineTable, Item, Table, TableLike, Value};
+use serde_json::{Map, Value as Json, json};
+use toml_edit::{ArrayOfTables, InlineTable, Item, Key, Table, TableLike, Value};
 
 use super::{EditError, document, push, remove};
 use crate::checked::{Config, Route};
+use crate::diagnostics::problem::Problem;
 use crate::keys::{self, LISTENER, ROUTE, Section, TOP, Table as _, ValueKind};
 use crate::output::key_values;
-use crate::output::print::value_text;
+use crate::output::print::{to_tree, value_text};
+use crate::tree::{self, Data, KeyPath, PathStep};
 
 /// The keys of a route as they are written in a file. Whether they make sense is checked with the
 /// whole configuration.
@@ -38,16 +39,14 @@ impl RouteKeys {
                 )
             };
             let (key, value) = word.split_once('=').ok_or_else(rejected)?;
-            let parse = |value: &str| format!("{key} = {value}").parse::<DocumentMut>();
-            let quoted = parse(&Value::from(value).to_string()).map_err(|_| rejected())?;
-            let mut read = json_of(quoted.as_item());
+            let path = Key::parse(key).map_err(|_| rejected())?;
+            let nested =
+                |leaf: Json| path.iter().rfold(leaf, |inner, key| json!({ key.get(): inner }));
+            let mut read = nested(if value.is_empty() { Json::Null } else { value.into() });
             if (value.starts_with(['"', '\'']) || !takes_text(&read, keys::Route::SECTION))
-                && let Ok(document) = parse(value)
+                && let Ok(parsed) = value.trim().parse()
             {
-                read = json_of(document.as_item());
-            }
-            if value.is_empty() {
-                empty(&mut read);
+                read = nested(json_of(&Item::Value(parsed)));
             }
             if let Json::Object(read) = read {
                 merge(&mut keys, read);
@@ -192,23 +191,38 @@ pub fn remove_route(text: &str, listener: &str, at: usize) -> Result<String, Edi
     })
 }
 
-/// The key of a route in which this byte of the text is, such as `when.path`.
-pub fn key_at(text: &str, listener: &str, route: usize, at: usize) -> Option<String> {
-    let document = DeTable::parse(text).ok()?;
-    let listeners = document.get_ref().get(TOP.listener.name())?.get_ref().as_table()?;
-    let routes = listeners.get(listener)?.get_ref().as_table()?.get(LISTENER.route.name())?;
-    key_in(routes.get_ref().as_array()?.get(route)?.get_ref().as_table()?, at)
+/// The configuration as a value tree, with these keys for the route at this index of a listener. An
+/// index after the last route adds it; `None` removes it.
+pub fn tree_with_route(
+    config: &Config,
+    listener: &str,
+    at: usize,
+    keys: Option<&RouteKeys>,
+) -> tree::Table {
+    let mut tree = to_tree(config);
+    let table = tree.table_mut(TOP.listener.name()).table_mut(listener);
+    let mut routes = match table.remove(LISTENER.route.name()).map(|routes| routes.data) {
+        Some(Data::Array(routes)) => routes,
+        _ => Vec::new(),
+    };
+    let route = keys.map(|keys| tree::Table::from_iter(pairs(&keys.0, Some(keys::Route::SECTION))));
+    let replaced = at.min(routes.len())..routes.len().min(at + 1);
+    routes.splice(replaced, route.map(Into::into));
+    if !routes.is_empty() {
+        table.set(LISTENER.route.name(), routes);
+    }
+    tree
 }
 
-fn key_in(table: &DeTable<'_>, at: usize) -> Option<String> {
-    table.iter().find_map(|(key, value)| {
-        // A table with dotted keys has no span that includes all of them.
-        let inner =
-            if let DeValue::Table(inner) = value.get_ref() { key_in(inner, at) } else { None };
-        let is_here = || key.span().contains(&at) || value.span().contains(&at);
-        let own = || is_here().then(|| key.get_ref().to_string());
-        inner.map(|inner| format!("{}.{inner}", key.get_ref())).or_else(own)
-    })
+/// The key that a problem of [`tree_with_route`] is about, such as `when.path`, if it is in the
+/// route at this index.
+pub fn route_key(problem: &Problem, listener: &str, at: usize) -> Option<String> {
+    let key = |name: &str| PathStep::Key(name.to_owned());
+    let route =
+        [key(TOP.listener.name()), key(listener), key(LISTENER.route.name()), PathStep::Index(at)];
+    let steps = problem.path.as_ref()?.0.strip_prefix(&route)?;
+    let keys = steps.iter().take_while(|step| matches!(step, PathStep::Key(_)));
+    Some(KeyPath(keys.cloned().collect()).to_string()).filter(|key| !key.is_empty())
 }
 
 /// Whether the only key in these nested tables takes its word as a text, even if that looks like a
@@ -413,14 +427,6 @@ fn null_in(object: &Map<String, Json>) -> Option<String> {
         Json::Object(inner) => null_in(inner).map(|inner| format!("{key}.{inner}")),
         _ => None,
     })
-}
-
-/// Replaces the only value in nested tables by null.
-fn empty(json: &mut Json) {
-    match json {
-        Json::Object(object) => object.values_mut().for_each(empty),
-        other => *other = Json::Null,
-    }
 }
 
 #[cfg(test)]

@@ -1,53 +1,80 @@
-//! Prints a checked configuration as TOML.
+//! Prints a checked configuration as TOML, or converts it to a value tree.
 
 use std::fmt::Write as _;
 
 use crate::checked::{Config, Pool};
+use crate::keys::POOL;
 use crate::output::key_values::{self, TableEntries, Value};
+use crate::tree;
 
 /// TOML that [`load`](crate::load) reads back as the same configuration. Defaults are left out, and
 /// included files are merged. For a secret, this has the place where it is stored, never its value.
 /// Contributed routes and pools are left out too.
 pub fn to_toml(config: &Config) -> String {
     let mut out = String::new();
-    for block in key_values::top(config) {
-        write_block(&mut out, &block, "");
-    }
-    for listener in &config.listeners {
-        for block in key_values::listener(listener) {
-            write_block(&mut out, &block, "");
-        }
-        for route in listener.routes().iter().filter(|route| route.origin.is_none()) {
-            write_block(&mut out, &route.table(listener.name.as_str()), "");
-        }
-    }
-    for pool in config.pools.iter().filter(|pool| pool.origin.is_none()) {
-        let targets = targets_line(pool);
-        for (index, block) in pool.tables().iter().enumerate() {
-            write_block(&mut out, block, if index == 0 { &targets } else { "" });
-        }
-    }
-    for router in &config.routers {
-        router.tables().iter().for_each(|block| write_block(&mut out, block, ""));
-    }
+    visit_blocks(config, |block, pool| {
+        write_block(&mut out, &block);
+        out.extend(pool.map(targets_line));
+    });
     out
 }
 
-fn write_block(out: &mut String, block: &TableEntries, more: &str) {
-    let written: Vec<_> = block.entries.iter().filter(|entry| !entry.is_default).collect();
-    if written.is_empty() && !block.is_always_written {
-        return;
+/// The same keys as [`to_toml`], as a value tree.
+pub fn to_tree(config: &Config) -> tree::Table {
+    let mut top = tree::Table::new();
+    visit_blocks(config, |block, pool| {
+        let table = top.table_at(&block.path, block.is_entry);
+        for entry in block.entries {
+            table.set(entry.key.name, entry.value);
+        }
+        if let Some(pool) = pool {
+            let targets: Vec<_> = pool.targets.iter().map(crate::Target::to_value).collect();
+            table.set(POOL.targets.name(), targets);
+        }
+    });
+    top
+}
+
+/// Visits the tables to write, without default values. A pool's own table comes with the pool, for
+/// its targets.
+fn visit_blocks(config: &Config, mut visit: impl FnMut(TableEntries, Option<&Pool>)) {
+    let mut visit = |mut block: TableEntries, pool: Option<&Pool>| {
+        block.entries.retain(|entry| !entry.is_default);
+        if !block.entries.is_empty() || block.is_always_written {
+            visit(block, pool);
+        }
+    };
+    for block in key_values::top(config) {
+        visit(block, None);
     }
+    for listener in &config.listeners {
+        for block in key_values::listener(listener) {
+            visit(block, None);
+        }
+        for route in listener.routes().iter().filter(|route| route.origin.is_none()) {
+            visit(route.table(listener.name.as_str()), None);
+        }
+    }
+    for pool in config.pools.iter().filter(|pool| pool.origin.is_none()) {
+        for (index, block) in pool.tables().into_iter().enumerate() {
+            visit(block, (index == 0).then_some(pool));
+        }
+    }
+    for router in &config.routers {
+        router.tables().into_iter().for_each(|block| visit(block, None));
+    }
+}
+
+fn write_block(out: &mut String, block: &TableEntries) {
     if !block.path.is_empty() {
         let path: Vec<String> = block.path.iter().map(|part| key_text(part)).collect();
         let (open, close) = if block.is_entry { ("[[", "]]") } else { ("[", "]") };
         let gap = if out.is_empty() { "" } else { "\n" };
         let _ = writeln!(out, "{gap}{open}{}{close}", path.join("."));
     }
-    for entry in written {
+    for entry in &block.entries {
         let _ = writeln!(out, "{} = {}", entry.key.name, value_text(&entry.value));
     }
-    out.push_str(more);
 }
 
 /// A few plain addresses share a line; otherwise, each target has its own.

@@ -341,10 +341,9 @@ fn described(value: &Data) -> Cow<'static, str> {
         }
         Data::String(_) => "a string",
         Data::Integer(_) => "an integer",
-        Data::Float => "a decimal number",
         Data::Boolean(true) => "true",
         Data::Boolean(false) => "false",
-        Data::Datetime => "a date or time",
+        Data::Other(what) => what,
         Data::Array(_) => "a list",
         Data::Table(_) => "a table",
     })

@@ -60,7 +60,8 @@ impl From<Value> for tree::Value {
             Value::Plain(text) => Self::new(match (text.parse(), text.parse()) {
                 (Ok(flag), _) => Data::Boolean(flag),
                 (_, Ok(number)) => Data::Integer(number),
-                _ => Data::Float,
+                _ if text == "null" => Data::Other("null"),
+                _ => Data::FLOAT,
             }),
             Value::List(list) => list.into(),
             Value::Table(pairs) => tree::Table::from_iter(pairs).into(),

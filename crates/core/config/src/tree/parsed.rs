@@ -29,9 +29,9 @@ fn value(parsed: Spanned<DeValue<'_>>) -> Value {
         DeValue::Integer(number) => Data::Integer(
             i128::from_str_radix(number.as_str(), number.radix()).unwrap_or(i128::MAX),
         ),
-        DeValue::Float(_) => Data::Float,
+        DeValue::Float(_) => Data::FLOAT,
         DeValue::Boolean(flag) => Data::Boolean(flag),
-        DeValue::Datetime(_) => Data::Datetime,
+        DeValue::Datetime(_) => Data::Other("a date or time"),
         DeValue::Array(entries) => Data::Array(entries.into_iter().map(value).collect()),
         DeValue::Table(inner) => Data::Table(table(inner)),
     };

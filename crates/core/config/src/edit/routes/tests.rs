@@ -228,13 +228,32 @@ fn route_keys_round_trip() {
 }
 
 #[test]
-fn finds_the_key_at_a_byte_offset() {
-    let at = |what: &str| key_at(FILE, "web", 0, FILE.find(what).unwrap());
-    assert_eq!(at("/buy").as_deref(), Some("when.path"));
-    assert_eq!(at("'checkout'").as_deref(), Some("name"));
-    assert_eq!(at("/old"), None);
-    assert_eq!(
-        key_at(FILE, "web", 1, FILE.find("410").unwrap()).as_deref(),
-        Some("respond.status")
-    );
+fn a_changed_tree_means_the_same_as_the_changed_text() {
+    let new = keys(&["name=new", "when.path=/new", "respond.status=200", "respond.body='\"\n[x]"]);
+    for (at, keys, text) in [
+        (2, Some(&new), set_route(FILE, "web", None, &new)),
+        (0, Some(&new), set_route(FILE, "web", Some(0), &new)),
+        (1, None, remove_route(FILE, "web", 1)),
+    ] {
+        let tree = tree_with_route(&config(FILE), "web", at, keys);
+        assert_eq!(crate::load_tree(tree, "x", &EmptySource).unwrap().0, config(&text.unwrap()));
+    }
+}
+
+#[test]
+fn problems_of_a_changed_tree_name_the_keys_of_the_route() {
+    let keys = keys(&["name=a b", "when.path=buy", "when.method=['GET', 'x']", "respond.status=1"]);
+    let tree = tree_with_route(&config(FILE), "web", 1, Some(&keys));
+    let problems = crate::load_tree(tree, "x", &EmptySource).unwrap_err();
+    let of_route = |at| -> Vec<_> {
+        problems.list.iter().filter_map(|problem| route_key(problem, "web", at)).collect()
+    };
+    assert_eq!(of_route(1), ["name", "when.path", "when.method", "respond.status"]);
+    assert_eq!(of_route(0), [""; 0]);
+}
+
+#[test]
+fn the_value_of_a_word_cannot_set_other_keys() {
+    let keys = keys(&["order=1\npool = 'other'"]);
+    assert_eq!(Json::from(keys.0), json!({ "order": "1\npool = 'other'" }));
 }

@@ -1,14 +1,12 @@
 //! `evenkeel agent`: be an agent, or move or drain one.
 
-use std::path::Path;
 use std::time::Duration;
 
 use evenkeel_admin_api::{Moved, Node, NodeState, PREFIX};
-use evenkeel_config::{Config, Protocol, duration_text, to_toml, with_default_host};
-use evenkeel_server::load_text;
+use evenkeel_config::{Config, Protocol, Table, to_toml, with_default_host};
 use evenkeel_types::{AgentId, MAX_NAME_BYTES, PoolName, Reason, TargetName};
 
-use super::one_line::{format_problems, quoted};
+use super::one_line::check;
 use crate::cli::{AgentArgs, AgentCommand, ConnectArgs, GlobalArgs};
 use crate::client::{ApiClient, ChangeRequest};
 use crate::commands::last_target;
@@ -20,15 +18,7 @@ use crate::serve;
 const SECRETS: [(&str, &str); 2] =
     [("token", "EVENKEEL_AGENT_TOKEN"), ("proxy_credentials", "EVENKEEL_PROXY_CREDENTIALS")];
 
-/// The most that an HTTP listener and its pool can allow. The balancer has already applied its own
-/// limits to each request, and resets the stream when it gives up.
-const HIGHEST_HTTP_LIMITS: &str = "\
-    timeouts.header = '1d'\ntimeouts.body = '1d'\ntimeouts.write = '1d'\n\
-    timeouts.stream_idle = '0'\ntimeouts.total = '0'\ntimeouts.keep_alive = '30d'\n\
-    http.max_head_bytes = '1MiB'\nhttp.max_headers = 256\nhttp.max_target_bytes = '64KiB'\n\
-    http.path = 'as-received'\n";
-const HIGHEST_RESPONSE_LIMITS: &str = "max_head_bytes = '1MiB'\nmax_headers = 256\n";
-const LONGEST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) fn run(global: &GlobalArgs, args: AgentCommand) -> Result<Exit, CliError> {
     match args {
@@ -101,38 +91,55 @@ fn serve_line(protocol: Protocol, line: &AgentArgs) -> Result<Exit, CliError> {
         &line.balancer,
         line.token_file.as_deref(),
         line.name.as_ref(),
-        &limits(protocol, line)?,
+        limits(protocol, line)?,
     )?;
     if line.print_config { output::print(&to_toml(&config)) } else { serve::run_config(config) }
 }
 
-/// Further lines for the listener and for its pool.
+/// Further keys for the listener and for its pool.
 #[derive(Debug, Default)]
 pub(super) struct LimitKeys {
-    listener: String,
-    pool: String,
+    listener: Table,
+    pool: Table,
 }
 
 /// Leaves timeouts and size limits to the balancer, unless an option sets them.
 fn limits(protocol: Protocol, line: &AgentArgs) -> Result<LimitKeys, CliError> {
-    let key = |name: &str, time: Duration| format!("{name} = '{}'\n", duration_text(time));
     let mut keys = LimitKeys::default();
     if protocol == Protocol::Http {
-        keys.listener += HIGHEST_HTTP_LIMITS;
-        keys.listener +=
-            &key("timeouts.response", line.timeout.unwrap_or(LONGEST_RESPONSE_TIMEOUT));
+        keys = highest_http_limits();
+        keys.listener.set("timeouts.response", line.timeout.unwrap_or(LONGEST_TIMEOUT));
         if line.timeout.is_some() {
-            keys.listener += "timeouts.max_grpc = '0'\n";
+            keys.listener.set("timeouts.max_grpc", Duration::ZERO);
         }
-        keys.pool += HIGHEST_RESPONSE_LIMITS;
     } else if line.timeout.is_some() {
         return Err(CliError::usage("--timeout applies only to HTTP; use --idle-timeout"));
     }
     // The balancer does not tell an agent that a UDP flow has ended, so flows keep their default.
     let never = (protocol != Protocol::Udp).then_some(Duration::ZERO);
-    keys.listener.extend(line.idle_timeout.or(never).map(|time| key("idle_timeout", time)));
-    keys.pool.extend(line.connect_timeout.map(|time| key("connect_timeout", time)));
+    if let Some(timeout) = line.idle_timeout.or(never) {
+        keys.listener.set("idle_timeout", timeout);
+    }
+    if let Some(timeout) = line.connect_timeout {
+        keys.pool.set("connect_timeout", timeout);
+    }
     Ok(keys)
+}
+
+/// The most that an HTTP listener and its pool can allow. The balancer has already applied its own
+/// limits to each request, and resets the stream when it gives up.
+fn highest_http_limits() -> LimitKeys {
+    let head = Table::new().with("max_head_bytes", "1MiB").with("max_headers", 256);
+    let http = head.clone().with("max_target_bytes", "64KiB").with("path", "as-received");
+    let timeouts = Table::from_iter([
+        ("header", LONGEST_TIMEOUT),
+        ("body", LONGEST_TIMEOUT),
+        ("write", LONGEST_TIMEOUT),
+        ("stream_idle", Duration::ZERO),
+        ("total", Duration::ZERO),
+        ("keep_alive", 30 * LONGEST_TIMEOUT),
+    ]);
+    LimitKeys { listener: Table::new().with("timeouts", timeouts).with("http", http), pool: head }
 }
 
 /// Completes `PORT` or `:PORT` to a URL on this machine.
@@ -149,46 +156,44 @@ pub(super) fn config(
     to: &ConnectArgs,
     token_file: Option<&str>,
     name: Option<&TargetName>,
-    limits: &LimitKeys,
+    limits: LimitKeys,
 ) -> Result<Config, CliError> {
     // Checked here, because the advice for a list in a file does not fit a command line.
     for target in targets.iter().filter(|target| target.contains(',')) {
         let advice = |error| CliError::usage(format!("{error}; separate addresses with spaces"));
         evenkeel_config::target_address(target).map_err(advice)?;
     }
-    let complete = |target: &String| quoted(&with_default_host(target));
+    let mut agent = Table::new().with("connect", url(&to.connect));
     // An endpoint may have a longer name than a listener.
     let listener = endpoint.as_str().get(..MAX_NAME_BYTES).unwrap_or(endpoint.as_str());
-    // Without an admin API, since there are often several agents on a machine.
-    let mut text = format!(
-        "admin.bind = 'off'\nworkers.count = 1\n[pool.main]\ntargets = [{}]\n{}\
-         [listener.'{listener}']\nprotocol = '{}'\npool = 'main'\nagent.connect = {}\n{}",
-        targets.iter().map(complete).collect::<Vec<_>>().join(", "),
-        limits.pool,
-        protocol.as_str(),
-        quoted(&url(&to.connect)),
-        limits.listener,
-    );
-    if listener != endpoint.as_str() {
-        text += &format!("agent.endpoint = '{endpoint}'\n");
-    }
-    text.extend(name.map(|name| format!("agent.name = '{name}'\n")));
-    text.extend(token_file.map(|file| format!("agent.token.file = {}\n", quoted(file))));
     let is_wanted =
         |key: &str| if key == "token" { token_file.is_none() } else { to.proxy.is_some() };
     for (key, variable) in SECRETS.into_iter().filter(|(key, _)| is_wanted(key)) {
         if std::env::var_os(variable).is_some_and(|secret| !secret.is_empty()) {
-            text += &format!("agent.{key}.env = '{variable}'\n");
+            agent.table_mut(key).set("env", variable);
         }
     }
     for (key, value) in [
-        ("ca", &to.ca),
-        ("certificate", &to.certificate),
-        ("proxy", &to.proxy.as_deref().map(url)),
-        ("tenant", &to.tenant),
+        ("endpoint", Some(endpoint.as_str()).filter(|endpoint| *endpoint != listener)),
+        ("name", name.map(TargetName::as_str)),
+        ("token.file", token_file),
+        ("ca", to.ca.as_deref()),
+        ("certificate", to.certificate.as_deref()),
+        ("proxy", to.proxy.as_deref().map(url).as_deref()),
+        ("tenant", to.tenant.as_deref()),
     ] {
-        text.extend(value.iter().map(|value| format!("agent.{key} = {}\n", quoted(value))));
+        if let Some(value) = value {
+            agent.set(key, value);
+        }
     }
-    load_text(&text, Path::new("the command line"))
-        .map_err(|problems| CliError::usage(format_problems(&problems)))
+    let keys = limits.listener.with("protocol", protocol.as_str()).with("pool", "main");
+    let targets: Vec<_> =
+        targets.iter().map(|target| with_default_host(target).into_owned()).collect();
+    // Without an admin API, since there are often several agents on a machine.
+    let tree = Table::new()
+        .with("admin.bind", "off")
+        .with("workers.count", 1)
+        .with("pool.main", limits.pool.with("targets", targets))
+        .with("listener", Table::from_iter([(listener, keys.with("agent", agent))]));
+    check(tree)
 }

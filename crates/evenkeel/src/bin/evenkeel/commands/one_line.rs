@@ -1,13 +1,12 @@
 //! `evenkeel http`, `tcp` and `udp`: a balancer without a configuration file.
 //!
-//! The arguments are turned into equivalent TOML, which is checked like any file, so that there is
+//! The arguments are turned into a value tree, which is checked like any file, so that there is
 //! only one set of defaults and rules.
 
-use std::fmt::Write as _;
-use std::path::Path;
-
-use evenkeel_config::{Config, Problems, Protocol, config_from_args, to_toml};
-use evenkeel_server::{FileSource, load_text};
+use evenkeel_config::{
+    Config, Problem, Protocol, Table, Value, load_tree, to_toml, tree_from_args,
+};
+use evenkeel_server::FileSource;
 use evenkeel_types::BindAddr;
 
 use crate::cli::{AdminBind, HealthArg, OneLineArgs, TlsFiles};
@@ -63,12 +62,19 @@ fn config(
         )));
     }
     let algorithm = Some(line.algorithm.as_str());
-    let plain =
-        config_from_args(protocol, &line.listen, &line.targets, algorithm, &FileSource::here())
+    let tree =
+        tree_from_args(protocol, &line.listen, &line.targets, algorithm, &FileSource::here())
             .map_err(|error| CliError::usage(error.to_string()))?;
-    let text = to_toml(&plain) + &option_tables(line, has_token, made);
-    load_text(&text, Path::new("the command line"))
-        .map_err(|problems| CliError::usage(format_problems(&problems)))
+    check(with_options(tree, line, has_token, made))
+}
+
+/// Checks the keys that a command line stands for. Problems leave out their keys, since the user
+/// has not written those.
+pub(super) fn check(tree: Table) -> Result<Config, CliError> {
+    let loaded = load_tree(tree, "the command line", &FileSource::here());
+    loaded.map(|(config, _)| config).map_err(|problems| {
+        CliError::usage(problems.list.iter().map(Problem::text).collect::<Vec<_>>().join("\n"))
+    })
 }
 
 fn is_local(address: &BindAddr) -> bool {
@@ -79,60 +85,46 @@ fn is_local(address: &BindAddr) -> bool {
     }
 }
 
-/// The tables that correspond to the options.
-fn option_tables(line: &OneLineArgs, has_token: bool, made: Option<&str>) -> String {
+/// Adds the keys that correspond to the options.
+fn with_options(mut tree: Table, line: &OneLineArgs, has_token: bool, made: Option<&str>) -> Table {
     let admin = line.admin.clone().unwrap_or_default();
-    let mut text = format!("\n[admin]\nbind = {}\n", quoted(&admin.to_string()));
+    tree.set("admin.bind", admin.to_string());
     if has_token && admin != AdminBind::Off {
-        let _ = writeln!(text, "token = {{ env = {} }}", quoted(TOKEN_VARIABLE));
+        tree.set("admin.token.env", TOKEN_VARIABLE);
     }
     if let Some(workers) = line.workers {
-        let _ = write!(text, "\n[workers]\ncount = {workers}\n");
+        tree.set("workers.count", workers);
     }
-    let certificate = match &line.tls {
-        Some(TlsFiles::SelfSigned) => made.map(quoted),
-        Some(TlsFiles::One(file)) => Some(quoted(file)),
+    let certificate: Option<Value> = match &line.tls {
+        Some(TlsFiles::SelfSigned) => made.map(Into::into),
+        Some(TlsFiles::One(file)) => Some(file.into()),
         Some(TlsFiles::Two(cert, key)) => {
-            Some(format!("{{ cert = {}, key = {} }}", quoted(cert), quoted(key)))
+            Some(Table::new().with("cert", cert).with("key", key).into())
         }
         None => None,
     };
     if let Some(certificate) = certificate {
-        let _ = write!(text, "\n[listener.main.tls]\ncertificates = [{certificate}]\n");
+        tree.set("listener.main.tls.certificates", [certificate]);
     }
     match &line.health {
-        Some(HealthArg::Check(name)) => {
-            let _ = write!(text, "\n[pool.main.health]\ncheck = {}\n", quoted(name));
-        }
+        Some(HealthArg::Check(name)) => tree.set("pool.main.health.check", *name),
         Some(HealthArg::Http(path)) => {
-            let _ =
-                write!(text, "\n[pool.main.health]\ncheck = \"http\"\npath = {}\n", quoted(path));
+            tree.set("pool.main.health", Table::new().with("check", "http").with("path", path));
         }
         None => {}
     }
     if line.sticky {
-        text.push_str("\n[pool.main.affinity]\nby = \"client-ip\"\n");
+        tree.set("pool.main.affinity.by", "client-ip");
     }
-    text
-}
-
-/// A TOML string. JSON's syntax is the same, except that TOML requires DEL to be escaped.
-pub(super) fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
-}
-
-/// Leaves out positions, since the user has not written this text.
-pub(super) fn format_problems(problems: &Problems) -> String {
-    let one = |problem: &evenkeel_config::Problem| match &problem.advice {
-        Some(advice) => format!("{}; {advice}", problem.message),
-        None => problem.message.clone(),
-    };
-    problems.list.iter().map(one).collect::<Vec<_>>().join("\n")
+    tree
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use evenkeel_config::{Check, WorkerCount};
+    use evenkeel_server::load_text;
 
     use super::*;
 
@@ -160,31 +152,20 @@ mod tests {
     #[test]
     fn without_options_it_is_the_plain_one_liner() {
         let line = line();
-        let plain = config_from_args(
-            Protocol::Http,
-            &line.listen,
-            &line.targets,
-            None,
-            &FileSource::here(),
-        )
-        .unwrap();
-        assert_eq!(made(&line).unwrap(), plain);
+        let plain =
+            tree_from_args(Protocol::Http, &line.listen, &line.targets, None, &FileSource::here())
+                .unwrap();
+        assert_eq!(made(&line).unwrap(), check(plain).unwrap());
     }
 
     #[test]
     fn a_token_in_the_environment_guards_the_api() {
-        let text = option_tables(&line(), true, None);
-        assert!(
-            text.contains(
-                "[admin]\nbind = \"127.0.0.1:9900\"\ntoken = { env = \"EVENKEEL_ADMIN_TOKEN\" }\n"
-            ),
-            "{text}"
-        );
-        assert!(!option_tables(&line(), false, None).contains("token"));
-        assert!(
-            !option_tables(&OneLineArgs { admin: Some(AdminBind::Off), ..line() }, true, None)
-                .contains("token")
-        );
+        let keys = |line, has_token| with_options(Table::new(), &line, has_token, None);
+        let open = Table::new().with("admin.bind", "127.0.0.1:9900");
+        assert_eq!(keys(line(), false), open);
+        assert_eq!(keys(line(), true), open.with("admin.token.env", "EVENKEEL_ADMIN_TOKEN"));
+        let off = OneLineArgs { admin: Some(AdminBind::Off), ..line() };
+        assert_eq!(keys(off, true), Table::new().with("admin.bind", "off"));
     }
 
     #[test]

@@ -42,14 +42,13 @@ pub(crate) fn summary(config: &Config) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_config::{Protocol, config_from_args};
+    use evenkeel_config::{EmptySource, Protocol, load_tree, tree_from_args};
 
     #[test]
     fn summary_counts_listeners_pools_and_targets() {
         let targets = ["a:1".to_owned(), "b:1".to_owned()];
-        let config =
-            config_from_args(Protocol::Tcp, ":1", &targets, None, &evenkeel_config::EmptySource)
-                .unwrap();
+        let tree = tree_from_args(Protocol::Tcp, ":1", &targets, None, &EmptySource).unwrap();
+        let (config, _) = load_tree(tree, "test", &EmptySource).unwrap();
         assert_eq!(summary(&config), "1 listener, 1 pool, 2 targets");
     }
 }
