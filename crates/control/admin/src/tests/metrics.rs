@@ -88,6 +88,7 @@ fn the_page_is_well_formed_and_complete() {
         .collect();
     test_api.registry.handle("app", &proved);
     test_api.registry.resolved("db.internal", Vec::new());
+    test_api.registry.flush();
     let generation = test_api.registry.snapshot().generation;
     let response = test_api.get("/metrics");
     assert_eq!(response.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
