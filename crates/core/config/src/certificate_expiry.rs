@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use evenkeel_tls::Certificate;
 
-use crate::checked::{CertificateEntry, ClusterKeySource, Config};
+use crate::{CertificateEntry, ClusterKeySource, Config};
 
 /// How many days before a certificate expires a warning is given, and 0 for when it has expired.
 /// Renewal usually happens a month before, so at the first warning it has probably failed.

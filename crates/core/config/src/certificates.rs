@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use evenkeel_tls::{Certificate, CertificateLoadError, ClientCa, ClientCaError, PemFile, PemKind};
 
-use crate::checked::{
+use crate::source::Source;
+use crate::values::unsafe_chars::find_unsafe_char;
+use crate::{
     CertificateEntry, CertificateFiles, CertificateLocation, ClientCaEntry, ClientCertificates,
     ClientPolicy, TlsFiles,
 };
-use crate::source::Source;
-use crate::values::unsafe_chars::find_unsafe_char;
 
 /// The CA certificate, which Kubernetes stores beside the certificates that it signed.
 const CA_FILE_NAME: &str = "ca.crt";

@@ -8,15 +8,16 @@ use std::sync::Arc;
 
 use evenkeel_types::{ListenerName, PoolName, RouterName};
 
-use crate::checked::{
-    Action, CertificateFiles, CertificateLocation, Config, Listener, Pool, Route, Target, TlsFiles,
-};
-use crate::keys::{POOL, ROUTE};
-use crate::output::key_values::{self, Entry, TableEntries, Value};
-use crate::output::print::value_text;
+use crate::print::value_text;
 use crate::restart::effective_config;
+use crate::schema::entries::{Entry, TableEntries, Value};
+use crate::sections::pool::pools::POOL;
+use crate::sections::route::policies::ROUTE;
 use crate::values::address;
 use crate::values::unsafe_chars::escape_unsafe_chars;
+use crate::{
+    Action, CertificateFiles, CertificateLocation, Config, Listener, Pool, Route, Target, TlsFiles,
+};
 
 /// What a change is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,12 +67,7 @@ impl fmt::Display for Change {
 /// both mean the same.
 pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = Changes { subject: ChangeSubject::Process, list: Vec::new() };
-    changes.compare_tables(
-        &key_values::top(old),
-        &key_values::top(new),
-        &key_values::top(&effective_config(old, new)),
-        0,
-    );
+    changes.compare_tables(&old.tables(), &new.tables(), &effective_config(old, new).tables(), 0);
     changes.secrets(old, new);
     let tls_files = |name: &ListenerName| old.tls_files_of(name).zip(new.tls_files_of(name));
     paired(
@@ -238,8 +234,8 @@ impl Changes {
     }
 
     fn listener(&mut self, old: &Listener, new: &Listener, files: Option<(&TlsFiles, &TlsFiles)>) {
-        let wanted = key_values::listener(new);
-        self.compare_tables(&key_values::listener(old), &wanted, &wanted, 2);
+        let wanted = new.tables();
+        self.compare_tables(&old.tables(), &wanted, &wanted, 2);
         if let Some((old, new)) = files {
             self.certificates(old, new);
         }

@@ -13,9 +13,11 @@ use toml_edit::{
     Array, ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table, TableLike, Value,
 };
 
-use crate::checked::Target;
-use crate::keys::{POOL, TARGET, TOP};
-use crate::output::print::value_text;
+use crate::Target;
+use crate::print::value_text;
+use crate::sections::pool::pools::POOL;
+use crate::sections::pool::targets::TARGET;
+use crate::sections::top_level::TOP;
 use crate::values::address;
 
 pub use routes::{

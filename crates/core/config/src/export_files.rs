@@ -1,12 +1,12 @@
 //! Collects the certificates in use, for the new process of an upgrade.
 
 use crate::certificates::valid_files;
-use crate::checked::{CertificateEntry, Config, HealthCheck};
 use crate::inherited_files::{
     CLIENT_CERTIFICATE, InheritedFile, InheritedFiles, authorities_entry, client_ca_entry,
     files_entry, location_entry,
 };
 use crate::sections::pool::tls_files::all_authorities;
+use crate::{CertificateEntry, Config, HealthCheck};
 
 /// The content of every file that a reload would keep if it were broken. It has private keys.
 pub fn export_files(running: &Config) -> InheritedFiles {

@@ -6,7 +6,7 @@ use std::fmt;
 use evenkeel_balance::{Algorithm, UnknownAlgorithm};
 use evenkeel_types::BindAddr;
 
-use crate::checked::Protocol;
+use crate::Protocol;
 use crate::diagnostics::suggest::nearest;
 use crate::diagnostics::value_error::ValueError;
 use crate::limits::MAX_TARGETS;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use evenkeel_tls::{Certificate, ClientCa, TrustStore};
 
-use crate::checked::{CertificateEntry, CertificateFiles, CertificateLocation, ClientPolicy};
+use crate::{CertificateEntry, CertificateFiles, CertificateLocation, ClientPolicy};
 
 /// The content of files, by the entry of the configuration that names them. As in a reload, only an
 /// identical entry can use it. The names of entries are part of the upgrade format.

@@ -1,18 +1,16 @@
 //! Turns what the operator wrote into a checked configuration.
 //!
-//! Owns: the definition of every key (`keys`), the value tree ([`Table`]), reading it while
-//! collecting *every* problem with its position and advice (`read`, `check`), the checked
-//! [`Config`], its limits, objects from other sources ([`contribution`]), comparing two
-//! configurations ([`diff`]), printing one as TOML ([`to_toml`]), and writing runtime changes back
-//! without losing comments ([`edit`]).
+//! Owns: the declaration of every key with its checked form (`sections`, by the means in `schema`),
+//! the value tree ([`Table`]), reading it while collecting *every* problem with its position and
+//! advice (`read`, `diagnostics`), the checked [`Config`], its limits, objects from other sources
+//! ([`contribution`]), comparing two configurations ([`diff`]), printing one as TOML ([`to_toml`]),
+//! and changes at run time ([`edit`]).
 //!
 //! Does not know: files, the environment, the clock, sockets or tokio. Included files and secrets
 //! come from the [`Source`] that the caller supplies.
 
 mod certificate_expiry;
 mod certificates;
-mod check;
-mod checked;
 pub mod contribution;
 mod diagnostics;
 mod diff;
@@ -20,11 +18,11 @@ pub mod edit;
 mod export_files;
 mod from_args;
 mod inherited_files;
-mod keys;
 pub mod limits;
 mod load;
 mod origin;
 mod output;
+mod print;
 mod read;
 mod restart;
 mod schema;
@@ -36,7 +34,6 @@ mod values;
 
 pub use certificate_expiry::{EXPIRY_WARNING_DAYS, ExpiryWarning, expiries};
 pub use certificates::{CertificateChange, certificate_changes};
-pub use checked::*;
 pub use diagnostics::problem::{Hints, Problem, Problems};
 pub use diff::{Change, ChangeSubject, diff, route_texts};
 pub use evenkeel_auth::unwrap_secret;
@@ -46,9 +43,10 @@ pub use inherited_files::{InheritedFile, InheritedFiles};
 pub use load::{load, load_tree, load_with_hints, parse_tree};
 pub use origin::{ObjectKind, Origin};
 pub use output::json_schema::json_schema;
-pub use output::print::{to_toml, to_tree};
 pub use output::reference::reference_markdown;
+pub use print::{to_toml, to_tree};
 pub use restart::effective_config;
+pub use sections::public::*;
 pub use sections::route::conditions::conditions_text;
 pub use sections::route::policy::jwks_redirect::redirected_url;
 pub use source::{EmptySource, Files, Source};
@@ -57,5 +55,6 @@ pub use tree::{KeyPath, PathStep, Table, Value};
 pub use values::address::{bind_address, target_address, with_any_host, with_default_host};
 pub use values::command::{is_script_argument, is_shell_safe};
 pub use values::log_filter::{LogFilter, LogLevel};
+pub use values::percentage::Percentage;
 pub use values::redirect_location::RedirectLocation;
 pub use values::units::{duration_text, read_duration, read_size};

@@ -5,12 +5,12 @@ mod syntax;
 
 use std::collections::HashSet;
 
-use crate::check;
-use crate::checked::Config;
+use crate::Config;
 use crate::diagnostics::problem::{Hints, Position, Problems, locate, locate_in_tree};
-use crate::keys::{self, TOP};
 use crate::limits::{MAX_INCLUDED_BYTES, MAX_INCLUDED_FILES};
 use crate::read::{Item, ReadContext, Reader};
+use crate::sections::top_level;
+use crate::sections::top_level::{TOP, TopKeys};
 use crate::source::{EmptySource, Source};
 use crate::tree::Table;
 
@@ -73,7 +73,7 @@ pub fn load_tree(
         cx.problem(&position, "only a file can include others", None);
     }
     let files = [(0, tree)];
-    let config = check::config(&cx, &files).filter(|_| !cx.has_problems());
+    let config = top_level::read(&cx, &files).filter(|_| !cx.has_problems());
     let (problems, hints) = cx.into_diagnostics();
     let (list, omitted) = if config.is_some() { hints } else { problems }.into_parts();
     let list = locate_in_tree(list, origin, &files[0].1);
@@ -114,12 +114,12 @@ fn load_into(
     if cx.has_problems() && !cx.is_incomplete.get() {
         return None;
     }
-    check::config(cx, &files)
+    top_level::read(cx, &files)
 }
 
 /// The name and text of each included file, without duplicates.
 fn include<'a>(cx: &'a ReadContext<'a>, main: &'a Table, origin: &str) -> Vec<(String, String)> {
-    let reader: Reader<'_, keys::Top> =
+    let reader: Reader<'_, TopKeys> =
         Reader::unchecked(cx, main, Position::default(), String::new());
     let mut included =
         IncludedFiles { seen: HashSet::from([origin.to_owned()]), ..IncludedFiles::default() };

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::checked::{Config, Extensions};
 use crate::inherited_files::InheritedFiles;
+use crate::{Config, Extensions};
 
 /// The only access to the files, environment variables and secrets that a configuration names.
 ///

@@ -5,14 +5,14 @@ use std::collections::{HashMap, HashSet};
 use evenkeel_types::decode_text;
 use serde_json::{Map, Value as Json, json};
 
-use crate::checked::Target;
+use crate::Target;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
-use crate::keys::{LISTING, Listing, POOL, TARGET};
 use crate::limits::MAX_PROBLEMS;
-use crate::output::key_values::Value;
-use crate::output::print::value_text;
+use crate::print::value_text;
 use crate::read::{Item, ReadContext, Reader};
-use crate::sections::pool::targets::{Schemes, target};
+use crate::schema::entries::Value;
+use crate::sections::pool::pools::POOL;
+use crate::sections::pool::targets::{LISTING, ListingKeys, Schemes, TARGET, target};
 use crate::source::EmptySource;
 use crate::tree;
 use crate::values::address::{normalized_key, target_address};
@@ -176,7 +176,8 @@ fn read(
         format!("{}{}{advice}", locate(problem.position.span.start), problem.message)
     };
     let cx = ReadContext::new(&EmptySource);
-    let reader: Reader<'_, Listing> = Reader::open(&cx, table, Position::default(), String::new());
+    let reader: Reader<'_, ListingKeys> =
+        Reader::open(&cx, table, Position::default(), String::new());
     let items = reader.required(LISTING.targets).map(|list| list.entries()).unwrap_or_default();
     if let Some(problem) = cx.take_problems().into_iter().next() {
         return Err(describe(problem));

@@ -6,12 +6,12 @@ use evenkeel_types::PoolName;
 
 use super::objects::{ContributedPool, ContributedRoute};
 use super::rejection::Rejection;
-use crate::check;
-use crate::checked::{Check, DiscoverySource, Extensions, Jwt, Pool, Protocol, Route};
 use crate::diagnostics::problem::Position;
 use crate::origin::Origin;
 use crate::read::{NamedTable, PoolReference, ReadContext, Reader};
+use crate::sections::route::reader::{EarlierRoutes, read_route};
 use crate::source::{Files, Source};
+use crate::{Check, DiscoverySource, Extensions, Jwt, Pool, Protocol, Route};
 
 const NO_FILES: &str = "a contributed object cannot refer to files";
 
@@ -76,8 +76,8 @@ pub(super) fn route(
     }
     let reader = Reader::open(cx, &object.keys, Position::default(), "route".to_owned());
     let ListenerContext { protocol, jwt } = listener;
-    let mut earlier = check::EarlierRoutes::default();
-    let route = check::read_route(&reader, &mut earlier, *protocol, jwt.as_ref());
+    let mut earlier = EarlierRoutes::default();
+    let route = read_route(&reader, &mut earlier, *protocol, jwt.as_ref());
     let uses = cx.pool_references.take();
     // The readers leave invalid pool names to the search for missing pools.
     let unnamed = uses.iter().filter(|using| PoolName::new(&using.name).is_err());

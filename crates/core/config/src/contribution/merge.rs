@@ -11,11 +11,11 @@ use evenkeel_route::RouteConditions;
 use super::check::{self, CheckedRoute, ListenerContext, ReadAuthorities, RestrictedSource};
 use super::objects::{ContributedCertificate, ContributedPool, ContributedRoute, Contribution};
 use super::rejection::Rejection;
-use crate::check::check_route_pool;
-use crate::checked::{Config, Extensions, Listener, Pool, Protocol, Route, Service};
 use crate::limits::{MAX_POOLS, MAX_ROUTES};
 use crate::origin::{ObjectKind, Origin};
 use crate::read::ReadContext;
+use crate::sections::top_level::check_route_pool;
+use crate::{Config, Extensions, Listener, Pool, Protocol, Route, Service};
 
 /// The contributions of all sources.
 ///

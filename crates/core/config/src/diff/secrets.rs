@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use evenkeel_tls::TlsClient;
 
-use crate::checked::{
+use crate::{
     AffinityCookie, AffinitySource, Check, HealthCheck, HealthTls, JwksLocation, Jwt, JwtRule,
     Listener, Login, Pool, SecretSource, ServiceUrl, StaticToken,
 };

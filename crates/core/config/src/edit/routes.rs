@@ -5,12 +5,15 @@ use serde_json::{Map, Value as Json, json};
 use toml_edit::{ArrayOfTables, InlineTable, Item, Key, Table, TableLike, Value};
 
 use super::{EditError, document, push, remove};
-use crate::checked::{Config, Route};
 use crate::diagnostics::problem::Problem;
-use crate::keys::{self, LISTENER, ROUTE, Section, TOP, Table as _, ValueKind};
-use crate::output::key_values;
-use crate::output::print::{to_tree, value_text};
+use crate::print::{to_tree, value_text};
+use crate::schema::definition::{Section, Table as _, ValueKind};
+use crate::schema::entries;
+use crate::sections::listener::LISTENER;
+use crate::sections::route::policies::{self, ROUTE};
+use crate::sections::top_level::TOP;
 use crate::tree::{self, Data, KeyPath, PathStep};
+use crate::{Config, Route};
 
 /// The keys of a route as they are written in a file. Whether they make sense is checked with the
 /// whole configuration.
@@ -43,7 +46,7 @@ impl RouteKeys {
             let nested =
                 |leaf: Json| path.iter().rfold(leaf, |inner, key| json!({ key.get(): inner }));
             let mut read = nested(if value.is_empty() { Json::Null } else { value.into() });
-            if (value.starts_with(['"', '\'']) || !takes_text(&read, keys::Route::SECTION))
+            if (value.starts_with(['"', '\'']) || !takes_text(&read, policies::RouteKeys::SECTION))
                 && let Ok(parsed) = value.trim().parse()
             {
                 read = nested(json_of(&Item::Value(parsed)));
@@ -68,8 +71,8 @@ impl RouteKeys {
 
     /// The keys with their values as TOML, in the order of the manual.
     pub fn lines(&self) -> Vec<(String, String)> {
-        let value = |(name, value): (String, key_values::Value)| (name, value_text(&value));
-        pairs(&self.0, Some(keys::Route::SECTION)).into_iter().map(value).collect()
+        let value = |(name, value): (String, entries::Value)| (name, value_text(&value));
+        pairs(&self.0, Some(policies::RouteKeys::SECTION)).into_iter().map(value).collect()
     }
 }
 
@@ -205,7 +208,8 @@ pub fn tree_with_route(
         Some(Data::Array(routes)) => routes,
         _ => Vec::new(),
     };
-    let route = keys.map(|keys| tree::Table::from_iter(pairs(&keys.0, Some(keys::Route::SECTION))));
+    let route =
+        keys.map(|keys| tree::Table::from_iter(pairs(&keys.0, Some(policies::RouteKeys::SECTION))));
     let replaced = at.min(routes.len())..routes.len().min(at + 1);
     routes.splice(replaced, route.map(Into::into));
     if !routes.is_empty() {
@@ -298,7 +302,7 @@ fn write(table: &mut dyn TableLike, keys: &RouteKeys) {
     for gone in names.iter().filter(|name| !keys.0.contains_key(*name)) {
         table.remove(gone);
     }
-    for (name, value) in pairs(&keys.0, Some(keys::Route::SECTION)) {
+    for (name, value) in pairs(&keys.0, Some(policies::RouteKeys::SECTION)) {
         // Only numbers that TOML cannot represent fail to parse. They are written as strings, which
         // validation rejects.
         let text = value_text(&value);
@@ -322,7 +326,7 @@ fn write(table: &mut dyn TableLike, keys: &RouteKeys) {
 fn pairs(
     object: &Map<String, Json>,
     section: Option<&'static Section>,
-) -> Vec<(String, key_values::Value)> {
+) -> Vec<(String, entries::Value)> {
     let position = |name: &str| {
         section.and_then(|section| section.keys.iter().position(|key| key.name == name))
     };
@@ -336,24 +340,24 @@ fn pairs(
     members.into_iter().map(pair).collect()
 }
 
-fn value_of_json(json: &Json, section: Option<&'static Section>) -> key_values::Value {
+fn value_of_json(json: &Json, section: Option<&'static Section>) -> entries::Value {
     match json {
-        Json::String(text) => key_values::Value::Text(text.clone()),
-        Json::Array(list) => key_values::Value::List(
-            list.iter().map(|value| value_of_json(value, section)).collect(),
-        ),
-        Json::Object(object) => key_values::Value::Table(pairs(object, section)),
-        plain => key_values::Value::Plain(plain.to_string()),
+        Json::String(text) => entries::Value::Text(text.clone()),
+        Json::Array(list) => {
+            entries::Value::List(list.iter().map(|value| value_of_json(value, section)).collect())
+        }
+        Json::Object(object) => entries::Value::Table(pairs(object, section)),
+        plain => entries::Value::Plain(plain.to_string()),
     }
 }
 
-fn json_of_value(value: key_values::Value) -> Json {
+fn json_of_value(value: entries::Value) -> Json {
     match value {
-        key_values::Value::Text(text) => text.into(),
+        entries::Value::Text(text) => text.into(),
         // Numbers and booleans are written alike.
-        key_values::Value::Plain(text) => serde_json::from_str(&text).unwrap_or(Json::String(text)),
-        key_values::Value::List(list) => list.into_iter().map(json_of_value).collect(),
-        key_values::Value::Table(pairs) => pairs
+        entries::Value::Plain(text) => serde_json::from_str(&text).unwrap_or(Json::String(text)),
+        entries::Value::List(list) => list.into_iter().map(json_of_value).collect(),
+        entries::Value::Table(pairs) => pairs
             .into_iter()
             .map(|(key, value)| (key, json_of_value(value)))
             .collect::<Map<_, _>>()

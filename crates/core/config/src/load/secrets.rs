@@ -7,14 +7,18 @@
 use std::ops::Range;
 
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
-use crate::keys::{self, STATIC_TOKEN, Section, TUNNEL, Table, ValueKind};
+use crate::schema::definition::{Section, Table, ValueKind};
+use crate::sections::listener::tunnel::{STATIC_TOKEN, StaticTokenKeys, TUNNEL};
+use crate::sections::pool::affinity::AffinitySecretKeys;
+use crate::sections::secret::SecretKeys;
+use crate::sections::top_level::TopKeys;
 use crate::tree::{self, Data, Value};
 
 type Spans = Vec<Range<usize>>;
 
 /// The values of a file that may be secrets.
 pub(super) fn find(file: usize, top: &tree::Table) -> Vec<Position> {
-    in_table(keys::Top::SECTION, top).into_iter().map(|span| Position { file, span }).collect()
+    in_table(TopKeys::SECTION, top).into_iter().map(|span| Position { file, span }).collect()
 }
 
 /// Marks the findings that share their line with one of `secrets`. `files` are names and texts.
@@ -54,8 +58,7 @@ fn in_key(section: &Section, name: &str, value: &Value) -> Spans {
 }
 
 fn in_value(section: &Section, value: &Value) -> Spans {
-    let of_secrets =
-        [keys::Secret::SECTION, keys::AffinitySecret::SECTION, keys::StaticToken::SECTION];
+    let of_secrets = [SecretKeys::SECTION, AffinitySecretKeys::SECTION, StaticTokenKeys::SECTION];
     if of_secrets.iter().any(|known| known.path == section.path) {
         return suspects(Some(section), value);
     }

@@ -5,14 +5,13 @@ use evenkeel_balance::Algorithm;
 use evenkeel_http1::GrpcStatus;
 
 use super::*;
-use crate::EmptySource;
-use crate::checked::{
-    Admin, Check, HttpCheck, HttpSettings, PassiveHealth, PoolLimits, Protocol, Resolver, Retry,
-    WorkerCount,
-};
-use crate::keys::{DefaultValue, ValueKind, sections};
 use crate::limits::MAX_FILE_BYTES;
+use crate::schema::definition::{DefaultValue, ValueKind};
 use crate::values::units::duration_text;
+use crate::{
+    Admin, Check, EmptySource, HttpCheck, HttpSettings, PassiveHealth, PoolLimits, Protocol,
+    Resolver, Retry, WorkerCount, all_sections,
+};
 
 /// Returns the same certificate for every file.
 struct CertificateSource;
@@ -186,7 +185,7 @@ fn order_is_that_of_the_file() {
 /// A key that is defined but never read would be silently ignored.
 #[test]
 fn every_key_is_read() {
-    for section in sections() {
+    for section in all_sections() {
         for key in section.keys {
             // A value that is invalid for every kind, so that each reader must report it.
             let wrong = if matches!(key.kind, ValueKind::Flag | ValueKind::Switch { .. }) {
@@ -366,7 +365,7 @@ fn around(path: &str, line: &str) -> String {
 /// Every default must be valid for its own kind and fit its field.
 #[test]
 fn every_default_is_a_valid_value() {
-    for section in sections() {
+    for section in all_sections() {
         for key in section.keys {
             let value = match key.default_value {
                 DefaultValue::Required | DefaultValue::Absent => continue,

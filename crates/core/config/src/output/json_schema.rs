@@ -2,14 +2,15 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::keys::{DefaultValue, KeyDefinition, Section, Table, Top, ValueKind};
+use crate::schema::definition::{DefaultValue, KeyDefinition, Section, Table, ValueKind};
+use crate::sections::top_level::TopKeys;
 use crate::values::units::{duration_text, size_text};
 
 /// The JSON schema (draft 2020-12) of the file, for editors that use it to complete and check TOML.
 /// It accepts more than [`load`](crate::load) where a schema cannot express a rule, for example
 /// that a name must exist.
 pub fn json_schema() -> Value {
-    let mut schema = section(Top::SECTION);
+    let mut schema = section(TopKeys::SECTION);
     if let Some(fields) = schema.as_object_mut() {
         fields.insert("$schema".into(), json!("https://json-schema.org/draft/2020-12/schema"));
         fields.insert("title".into(), json!("Evenkeel configuration"));
@@ -110,14 +111,14 @@ fn kind(of: &ValueKind) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::sections;
+    use crate::all_sections;
 
     #[test]
     fn every_key_is_in_the_schema() {
         let schema = json_schema();
         assert_eq!(schema["properties"]["grace"]["default"], "30s");
         let text = schema.to_string();
-        for key in sections().iter().flat_map(|section| section.keys.iter().copied()) {
+        for key in all_sections().iter().flat_map(|section| section.keys.iter().copied()) {
             let is_there = text.contains(&format!("\"{}\":{{", key.name));
             assert!(is_there || matches!(key.kind, ValueKind::Unsupported), "{}", key.name);
         }

@@ -2,14 +2,17 @@
 
 use std::fmt::Write as _;
 
-use crate::keys::{DefaultValue, KeyDefinition, RATIONALE_MARKER, Section, ValueKind, sections};
+use crate::all_sections;
 use crate::limits;
+use crate::schema::definition::{
+    DefaultValue, KeyDefinition, RATIONALE_MARKER, Section, ValueKind,
+};
 use crate::values::units::{duration_text, grouped, size_text};
 
 /// `docs/reference/configuration.md`: every key with its meaning, unit, default and limits.
 pub fn reference_markdown() -> String {
     let mut page = PREFACE.to_owned();
-    for section in sections() {
+    for section in all_sections() {
         write_section(&mut page, section);
     }
     page.push_str(&totals());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use evenkeel_tls::TrustStore;
 use evenkeel_types::BindAddr;
 
-use crate::checked::TlsFiles;
+use crate::TlsFiles;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::limits::{MAX_HINTS, MAX_PROBLEMS};
 use crate::source::Source;

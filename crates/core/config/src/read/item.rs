@@ -9,7 +9,8 @@ use super::ReadContext;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::diagnostics::suggest::nearest;
 use crate::diagnostics::value_error::{ValueError, reject_unsafe_chars};
-use crate::keys::{Keyword, LISTENER, POOL, RETRY, Table, ValueKind, quoted};
+use crate::schema::definition::{Table, ValueKind, quoted};
+use crate::schema::keyword::Keyword;
 use crate::sections::listener::tls::TlsKeys;
 use crate::tree::{Data, Value};
 use crate::values::{lists, units};
@@ -148,15 +149,13 @@ impl<'a> Item<'a> {
             (ValueKind::List { alone: false, .. }, Data::String(text)) => {
                 Some(format!("write [{text:?}]"))
             }
-            (_, Data::Integer(n)) if self.name == LISTENER.bind.name() => {
+            (_, Data::Integer(n)) if self.name == "bind" => {
                 Some(format!("write \":{n}\" for this port on every address"))
             }
-            (_, Data::Integer(n)) if self.name == POOL.targets.name() && self.is_entry => {
+            (_, Data::Integer(n)) if self.name == "targets" && self.is_entry => {
                 Some(format!("write \"127.0.0.1:{n}\" for this port on this machine"))
             }
-            (_, Data::Integer(n)) if self.name == RETRY.on.name() => {
-                Some(format!("write \"{n}\" in quotes"))
-            }
+            (_, Data::Integer(n)) if self.name == "on" => Some(format!("write \"{n}\" in quotes")),
             (ValueKind::Tables(section), Data::Table(_)) => {
                 Some(format!("write the table with double brackets: [[{}]]", section.path))
             }

@@ -1,8 +1,10 @@
 //! Advice for keys in the wrong table.
 
 use super::Reader;
+use crate::all_sections;
 use crate::diagnostics::suggest::{nearest, rewritten};
-use crate::keys::{Key, KeyDefinition, Section, Table, Top, ValueKind, sections};
+use crate::schema::definition::{KeyDefinition, Section, Table, ValueKind};
+use crate::schema::table::Key;
 use crate::tree::{self, Data, Member};
 
 impl<'a, T: Table> Reader<'a, T> {
@@ -82,14 +84,14 @@ impl<'a, T: Table> Reader<'a, T> {
                 )
             })
         };
-        if sections()
+        if all_sections()
             .iter()
             .any(|section| section.path == outer && !outer.is_empty() && is_plain(section))
         {
             let title = self.title.rsplit_once('.').map_or("", |(title, _)| title);
             return Some(format!("`{word}` belongs in [{title}]: write it above [{}]", self.title));
         }
-        is_plain(Top::SECTION).then(|| {
+        is_plain(all_sections()[0]).then(|| {
             format!("`{word}` belongs at the top of the file: write it above the first [table]")
         })
     }
@@ -122,7 +124,7 @@ impl<'a, T: Table> Reader<'a, T> {
 
 /// The definition of a key that no table supports yet. Where it will belong does not matter.
 fn unsupported_key(word: &str) -> Option<&'static KeyDefinition> {
-    let sections = sections();
+    let sections = all_sections();
     let mut found = sections.iter().filter_map(|section| section.key(word)).peekable();
     let first = *found.peek()?;
     found.all(|key| matches!(key.kind, ValueKind::Unsupported)).then_some(first)
@@ -130,7 +132,7 @@ fn unsupported_key(word: &str) -> Option<&'static KeyDefinition> {
 
 /// The table that has this key, if there is exactly one.
 fn only_section_with(word: &str) -> Option<&'static str> {
-    let sections = sections();
+    let sections = all_sections();
     let has = |section: &Section| {
         section.key(word).is_some_and(|key| !matches!(key.kind, ValueKind::Unsupported))
     };

@@ -7,7 +7,8 @@ use evenkeel_types::NameError;
 
 use super::{Item, ReadContext};
 use crate::diagnostics::problem::Position;
-use crate::keys::{Key, KeyDefinition, Table, ValueKind};
+use crate::schema::definition::{KeyDefinition, Table, ValueKind};
+use crate::schema::table::Key;
 use crate::tree::{self, Data};
 
 /// The values of one table, with the section's defaults for missing keys.

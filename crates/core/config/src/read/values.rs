@@ -2,64 +2,17 @@
 
 use std::fmt::Display;
 use std::str::FromStr;
-use std::time::Duration;
 
 use super::reader::title_within;
 use super::{Item, NamedTable, Reader};
 use crate::diagnostics::problem::Position;
-use crate::keys::{DefaultValue, Key, Keyword, NamedTables, Table, TableArray, UnsignedInt};
 use crate::limits::MAX_ENTRIES;
-use crate::schema::value_spec::Holds;
+use crate::schema::definition::{DefaultValue, Table};
+use crate::schema::table::Key;
+use crate::schema::value_spec::{Holds, NamedTables, TableArray};
 use crate::tree::Data;
 
 impl<'a, T: Table> Reader<'a, T> {
-    pub(crate) fn flag(&self, key: Key<T, bool>) -> bool {
-        let written = self.item(key).and_then(|item| item.flag());
-        written.unwrap_or(key.definition.default_value == DefaultValue::Flag(true))
-    }
-
-    pub(crate) fn duration(&self, key: Key<T, Duration>) -> Duration {
-        let default_value = if let DefaultValue::Time(time) = key.definition.default_value {
-            time
-        } else {
-            Duration::ZERO
-        };
-        self.item(key).and_then(|item| item.duration()).unwrap_or(default_value)
-    }
-
-    /// A duration, if it is set.
-    pub(crate) fn maybe_duration(&self, key: Key<T, Duration>) -> Option<Duration> {
-        self.item(key)?.duration()
-    }
-
-    /// A number or its default. The key's definition ensures that it fits `N`.
-    pub(crate) fn number<N: UnsignedInt>(&self, key: Key<T, N>) -> N {
-        let default_value = if let DefaultValue::Number(number) = key.definition.default_value {
-            number
-        } else {
-            0
-        };
-        let number = self.item(key).and_then(|item| item.number()).unwrap_or(default_value);
-        N::try_from(number).unwrap_or_default()
-    }
-
-    /// A number, if it is set.
-    pub(crate) fn maybe<N: UnsignedInt>(&self, key: Key<T, Option<N>>) -> Option<N> {
-        self.item(key).and_then(|item| item.number()).and_then(|number| N::try_from(number).ok())
-    }
-
-    /// One of a key's words. `None` if it is invalid, or required and missing, which is reported.
-    pub(crate) fn word<W: Keyword>(&self, key: Key<T, W>) -> Option<W> {
-        let item = match key.definition.default_value {
-            DefaultValue::Text(default_value) if !self.has(key) => {
-                return W::ALL.iter().copied().find(|word| word.as_str() == default_value);
-            }
-            DefaultValue::Required => self.required(key),
-            _ => self.item(key),
-        };
-        item?.word()
-    }
-
     /// A text within its limit, or the default.
     pub(crate) fn text<V>(&self, key: Key<T, V>) -> Option<&'a str> {
         match (self.item(key), key.definition.default_value) {

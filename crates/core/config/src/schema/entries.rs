@@ -1,11 +1,7 @@
 //! A checked configuration as keys and values, to print and to compare.
 
-use std::time::Duration;
-
 use super::definition::{DefaultValue, KeyDefinition, ValueKind};
-use super::keyword::Keyword;
 use super::table::Key;
-use super::value_spec::UnsignedInt;
 use crate::tree::{self, Data};
 use crate::values::units::{duration_text, size_text};
 
@@ -26,6 +22,11 @@ impl Value {
         let mut table = TableEntries::inline();
         print(&mut table);
         table.table()
+    }
+
+    /// A list of inline tables.
+    pub(crate) fn tables<S>(all: &[S], print: impl Fn(&S, &mut TableEntries)) -> Self {
+        Self::List(all.iter().map(|one| Self::inline(|out| print(one, out))).collect())
     }
 
     /// A count or a size, depending on the key.
@@ -164,64 +165,17 @@ impl TableEntries {
         }
     }
 
+    pub(crate) fn entry_mut<T, V>(&mut self, key: Key<T, V>) -> Option<&mut Entry> {
+        self.entries.iter_mut().find(|entry| entry.key.name == key.name())
+    }
+
     /// Calls `print`; this gives its parameters their types.
     pub(crate) fn put_with<S>(&mut self, section: &S, print: impl FnOnce(&S, &mut Self)) {
         print(section, self);
     }
 
-    pub(crate) fn flag<T>(&mut self, key: Key<T, bool>, value: bool) {
-        self.push(
-            key,
-            Value::Plain(value.to_string()),
-            key.definition.default_value == DefaultValue::Flag(value),
-        );
-    }
-
-    pub(crate) fn number<T, N: UnsignedInt>(&mut self, key: Key<T, N>, number: N) {
-        let number = number.into();
-        self.push(
-            key,
-            Value::number(key.definition, number),
-            key.definition.default_value == DefaultValue::Number(number),
-        );
-    }
-
-    /// Adds a number, or the key's word for "none"; without such a word, the key is left out.
-    pub(crate) fn maybe<T, N: UnsignedInt>(&mut self, key: Key<T, Option<N>>, number: Option<N>) {
-        match (number, &key.definition.kind) {
-            (Some(number), _) => {
-                self.push(key, Value::number(key.definition, number.into()), false);
-            }
-            (None, ValueKind::CountOr { word, .. } | ValueKind::SizeOr { word, .. }) => {
-                self.text(key, word);
-            }
-            (None, _) => {}
-        }
-    }
-
-    pub(crate) fn duration<T>(&mut self, key: Key<T, Duration>, time: Duration) {
-        self.push(
-            key,
-            Value::Text(duration_text(time)),
-            key.definition.default_value == DefaultValue::Time(time),
-        );
-    }
-
-    pub(crate) fn maybe_duration<T>(&mut self, key: Key<T, Duration>, time: Option<Duration>) {
-        if let Some(time) = time {
-            self.duration(key, time);
-        }
-    }
-
-    pub(crate) fn word<T, W: Keyword>(&mut self, key: Key<T, W>, word: W) {
-        self.text(key, word.as_str());
-    }
-
     pub(crate) fn text<T, V>(&mut self, key: Key<T, V>, value: &(impl ToString + ?Sized)) {
-        let value = value.to_string();
-        let is_default =
-            matches!(key.definition.default_value, DefaultValue::Text(text) if text == value);
-        self.push(key, Value::Text(value), is_default);
+        self.put_value(key.definition, Value::Text(value.to_string()));
     }
 
     pub(crate) fn maybe_text<T, V>(&mut self, key: Key<T, V>, value: Option<impl ToString>) {

@@ -116,6 +116,15 @@ impl<'a, T: Table> Reader<'a, T> {
         self.field(key, Some(&read))
     }
 
+    /// For an optional key that must be valid if it is set: `None` if `read` fails.
+    pub(crate) fn if_set<V>(
+        &self,
+        key: Key<T, Option<V>>,
+        read: impl FnOnce() -> Option<V>,
+    ) -> Option<Option<V>> {
+        if self.has(key) { read().map(Some) } else { Some(None) }
+    }
+
     fn field<V: ReadField>(
         &self,
         key: Key<T, V>,

@@ -12,6 +12,7 @@ use super::keyword::Keyword;
 use super::value_spec::Holds;
 use crate::read::Item;
 use crate::values::address;
+use crate::values::percentage::Percentage;
 use crate::values::units::duration_text;
 
 /// The type of a key's value, or of an entry in its list.
@@ -69,6 +70,7 @@ pub(crate) use text_value;
 text_value!(IpAddr);
 text_value!(SocketAddr);
 text_value!(NodeName);
+text_value!(Percentage);
 text_value!(TargetName);
 text_value!(BindAddr, address::bind);
 text_value!(TargetAddr, address::target);

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use super::definition::KeyDefinition;
+use super::definition::{KeyDefinition, Table};
 
 /// A key of the table `T` that holds a `V`.
 pub(crate) struct Key<T, V> {
@@ -22,6 +22,13 @@ impl<T, V> Key<T, V> {
 
     pub(crate) const fn name(self) -> &'static str {
         self.definition.name
+    }
+}
+
+impl<T: Table> Key<T, ()> {
+    /// All keys of the table.
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        T::SECTION.keys.iter().map(|key| Self::new(key))
     }
 }
 

@@ -27,8 +27,6 @@ pub(crate) struct List;
 pub(crate) struct Map;
 /// The table `T`.
 pub(crate) struct SubTable<T>(PhantomData<T>);
-/// The table `T`, or `true` or `false`.
-pub(crate) struct SwitchTable<T>(PhantomData<T>);
 /// An array of tables `T`.
 pub(crate) struct TableArray<T>(PhantomData<T>);
 /// Tables `T` by name.
@@ -53,9 +51,6 @@ impl<V> Holds for Vec<V> {
     type One = V;
 }
 impl<T> Holds for SubTable<T> {
-    type One = T;
-}
-impl<T> Holds for SwitchTable<T> {
     type One = T;
 }
 

@@ -6,6 +6,7 @@ mod address_advice;
 pub(crate) mod command;
 pub(crate) mod lists;
 pub(crate) mod log_filter;
+pub(crate) mod percentage;
 pub(crate) mod redirect_location;
 pub(crate) mod units;
 pub(crate) mod unsafe_chars;

@@ -1,19 +1,17 @@
 //! `[cluster]`.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_tls::{Certificate, ClusterKeys};
 use evenkeel_types::{BindAddr, NodeName, TargetAddr};
 
-use crate::checked::{CertificateFiles, Listener, Percentage};
 use crate::diagnostics::problem::Position;
-use crate::keys::{TOP, Top};
 use crate::schema::prelude::*;
 use crate::sections::pool::tls_files::{authorities, certificate};
 use crate::sections::secret::{self, SecretKeys, SecretSource};
 use crate::values::address;
+use crate::{CertificateFiles, Listener, Percentage};
 
 const DEFAULT_PORT: u16 = 7946;
 
@@ -190,15 +188,6 @@ impl Rebalance {
             );
         }
     }
-}
-
-pub(crate) fn read(
-    top: &Reader<'_, Top>,
-    listeners: &[NamedSection<'_, Listener>],
-) -> Option<Arc<Cluster>> {
-    let reader = top.table(TOP.cluster)?;
-    check_listeners(reader.cx, listeners);
-    Cluster::read(&reader, top.key_position(TOP.cluster)).map(Arc::new)
 }
 
 /// Rejects all but the first listener for agents.

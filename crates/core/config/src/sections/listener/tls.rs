@@ -10,12 +10,12 @@ use evenkeel_types::ListenerName;
 use super::certificate_files::{
     CertificateEntry, CertificateKeys, CertificateLocation, PEM_NOTE_HINT,
 };
+use super::{LISTENER, ListenerKeys};
 use crate::certificate_expiry::SECONDS_PER_DAY;
 use crate::certificates::{AuthorityMessage, KEPT_LAST_VALID_HINT, authority, last_authority};
-use crate::checked::{Listener, Protocol};
-use crate::keys::{self, LISTENER};
 use crate::schema::keyword::impl_keyword;
 use crate::schema::prelude::*;
+use crate::{Listener, Protocol};
 
 type TlsReader<'a> = Reader<'a, TlsKeys>;
 
@@ -206,7 +206,7 @@ impl ClientCertificates {
 
 /// Reads the table, and the files that it names into the context.
 pub(crate) fn read(
-    listener: &NamedTable<'_, keys::Listener>,
+    listener: &NamedTable<'_, ListenerKeys>,
     protocol: Option<Protocol>,
 ) -> Option<Arc<Tls>> {
     let reader = listener.reader.table_or_defaults(LISTENER.tls);
@@ -225,7 +225,7 @@ pub(crate) fn read(
 }
 
 /// Hints at hosts of routes for which clients would get a certificate with another name.
-pub(crate) fn hint_uncovered(reader: &Reader<'_, keys::Listener>, listener: &Listener) {
+pub(crate) fn hint_uncovered(reader: &Reader<'_, ListenerKeys>, listener: &Listener) {
     let all_files = reader.cx.tls_files.borrow();
     let Some(files) = all_files.last().filter(|files| files.listener == listener.name) else {
         return;

@@ -6,7 +6,7 @@ use evenkeel_auth::unwrap_secrets;
 use evenkeel_http1::is_token;
 use evenkeel_tls::TokenKey;
 
-use crate::checked::SecretSource;
+use crate::SecretSource;
 use crate::schema::prelude::*;
 use crate::sections::secret::secret;
 

@@ -7,14 +7,14 @@ use evenkeel_types::{PoolName, TargetAddr};
 
 use super::service_url::ServiceUrl;
 use super::service_url::service_url;
-use crate::check::extension;
-use crate::checked::{AsyncCallback, DiscoveredTarget, NamedExtension};
 use crate::diagnostics::problem::Position;
 use crate::schema::definition::quoted;
 use crate::schema::prelude::*;
+use crate::sections::extension;
 use crate::sections::secret::SecretKeys;
 use crate::sections::secret::token;
 use crate::values::address;
+use crate::{AsyncCallback, DiscoveredTarget, NamedExtension};
 
 section! {
     /// Discovers targets in addition to those in `targets`, and follows changes. Set exactly one of

@@ -6,10 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use evenkeel_types::{BindAddr, PoolName, TargetAddr, effective_addr};
 
-use crate::check::NamedSection;
-use crate::check::listener::bind_conflicts::expand;
-use crate::checked::{Listener, Pool};
-use crate::read::ReadContext;
+use crate::read::{NamedSection, ReadContext};
+use crate::sections::networks::expand;
+use crate::{Listener, Pool};
 
 /// The maximum number of targets to examine that point to our own listeners; usually there are
 /// none.

@@ -20,13 +20,14 @@ use super::retry::{RETRY, Retry};
 use super::targets::{self as target_list, ADDRESS, ENTRY};
 use super::targets::{Schemes, Target};
 use super::tls::PoolTls;
-use crate::check::{extension, hint_unless_local_address};
-use crate::checked::{CustomAlgorithm, NamedExtension};
 use crate::origin::Origin;
 use crate::schema::prelude::*;
+use crate::sections::extension;
+use crate::sections::networks::hint_unless_local_address;
 use crate::sections::pool::health::checks::{Check, HealthTls};
 use crate::sections::pool::health::settings::HealthCheck;
 use crate::values::address;
+use crate::{CustomAlgorithm, NamedExtension};
 
 /// The number of consecutive failures after which a target is reported as failing, if no ejection
 /// threshold is set.

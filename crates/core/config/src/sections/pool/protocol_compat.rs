@@ -4,11 +4,10 @@
 
 use std::collections::HashSet;
 
-use crate::check::NamedSection;
-use crate::checked::{Listener, Pool, PoolProtocol, Service};
 use crate::diagnostics::problem::Position;
-use crate::read::ReadContext;
+use crate::read::{NamedSection, ReadContext};
 use crate::sections::pool::loops::pools_of;
+use crate::{Listener, Pool, PoolProtocol, Service};
 
 pub(crate) fn check(
     cx: &ReadContext<'_>,

@@ -4,29 +4,15 @@ use std::collections::{HashMap, HashSet};
 
 use evenkeel_types::PoolName;
 
-use crate::check::{NamedSection, TopReader};
-use crate::checked::Pool;
+use crate::Pool;
 use crate::diagnostics::suggest::nearest;
-use crate::keys::{Key, Table, Text};
-pub(crate) use crate::read::PoolReference;
-use crate::read::{ReadContext, Reader};
-
-/// The pool that a listener or a route names. Whether it exists is checked at the end.
-pub(crate) fn pool_name<T: Table>(
-    reader: &Reader<'_, T>,
-    key: Key<T, Text>,
-    uses: &mut Vec<PoolReference>,
-) -> Option<PoolName> {
-    let item = reader.item(key)?;
-    let text = item.text()?;
-    uses.push(PoolReference { name: text.to_owned(), position: item.position });
-    PoolName::new(text).ok()
-}
+use crate::read::{NamedSection, PoolReference, ReadContext, Reader};
+use crate::schema::definition::Table;
 
 /// Reports each unknown name once, and hints at pools that nothing uses.
-pub(crate) fn check(
+pub(crate) fn check<T: Table>(
     cx: &ReadContext<'_>,
-    tops: &[TopReader<'_>],
+    tops: &[Reader<'_, T>],
     pools: &[NamedSection<'_, Pool>],
     uses: &[PoolReference],
 ) {

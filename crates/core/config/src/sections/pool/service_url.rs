@@ -4,9 +4,9 @@ use evenkeel_tls::{ClientTlsConfig, TlsClient, TlsConnector};
 use evenkeel_types::TargetAddr;
 
 use super::tls_files::{authorities, default_server_name};
-use crate::checked::{Secret, SecretSource};
 use crate::schema::prelude::*;
 use crate::values::address;
+use crate::{Secret, SecretSource};
 
 /// The URL of an HTTP service, with its TLS settings and token.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use evenkeel_types::TargetAddr;
 
 use super::protocol::PoolProtocol;
 use super::tls_files::{authorities, certificate, default_server_name};
-use crate::checked::{CertificateFiles, TlsVersion};
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
+use crate::{CertificateFiles, TlsVersion};
 
 section! {
     /// Uses TLS for connections to targets, including probes. Enabled by this table, or by `tls =

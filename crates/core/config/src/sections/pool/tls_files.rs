@@ -6,11 +6,11 @@ use evenkeel_tls::{Certificate, CertificateLoadError, TlsClient, TrustStore};
 use evenkeel_types::TargetAddr;
 
 use crate::certificates::{KEPT_LAST_VALID_HINT, swapped_advice};
-use crate::checked::{CertificateFiles, Config};
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
 use crate::sections::listener::certificate_files::{hint, hint_notes};
 use crate::sections::pool::health::settings::HealthCheck;
+use crate::{CertificateFiles, Config};
 
 /// The name that a target's certificate must have by default.
 pub(crate) fn default_server_name(address: &TargetAddr) -> String {

@@ -1,4 +1,9 @@
 //! Process-wide settings.
 
+pub(crate) mod access_log;
+pub(crate) mod admin;
+pub(crate) mod log;
 pub(crate) mod privileges;
 pub(crate) mod resolver;
+pub(crate) mod telemetry;
+pub(crate) mod workers;

@@ -84,7 +84,7 @@ impl Action {
 
 pub(super) fn respond(reader: &Reader<'_, RespondKeys>) -> Option<Action> {
     reader.required(RESPOND.status)?;
-    let status = reader.maybe(RESPOND.status);
+    let status = reader.get(RESPOND.status);
     let body = reader.text(RESPOND.body).unwrap_or_default();
     if let Some(status @ (204 | 205 | 304)) = status
         && !body.is_empty()
@@ -107,5 +107,5 @@ pub(super) fn redirect(reader: &Reader<'_, RedirectKeys>, regex: Option<&Regex>)
         reader.conflict(REDIRECT.status, format!("{status} is not a redirect status"), advice);
         return None;
     }
-    Some(Action::Redirect { to: to?, status: reader.number(REDIRECT.status) })
+    Some(Action::Redirect { to: to?, status: reader.get(REDIRECT.status) })
 }

@@ -7,10 +7,9 @@ use evenkeel_http1::is_token;
 use evenkeel_route::{HostPattern, PathPattern, RouteConditions, ValueMatcher};
 use evenkeel_types::{RegexError, RouteName};
 
-use crate::check::networks::networks;
-use crate::keys::NETWORK;
-use crate::output::print::value_text;
+use crate::print::value_text;
 use crate::schema::prelude::*;
+use crate::sections::networks::{NETWORK, networks};
 use crate::sections::pool::tls::alpn_name;
 use crate::values::unsafe_chars::find_unsafe_char;
 

@@ -1,6 +1,6 @@
 //! A route's guards: the keys with which it rejects or limits requests.
 
-use crate::checked::{AccessList, Action, JwtRule, Policies, Route};
+use crate::{AccessList, Action, JwtRule, Policies, Route};
 
 impl Route {
     /// The keys of the guards that do not apply to a request that matches this route but reaches a

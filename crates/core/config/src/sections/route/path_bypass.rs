@@ -2,7 +2,7 @@
 
 use evenkeel_route::PathBypass;
 
-use crate::checked::{AccessList, Action, JwtRule, Listener, Policies, Route};
+use crate::{AccessList, Action, JwtRule, Listener, Policies, Route};
 
 impl Listener {
     /// Whether the request reaches a target without a check that the other route would have

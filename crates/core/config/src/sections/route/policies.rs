@@ -9,11 +9,10 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 use super::action::{RedirectKeys, RespondKeys};
 use super::conditions::WhenKeys;
 use super::policy::{headers, jwt, rewrite};
-use crate::check::extension;
-use crate::check::networks::networks;
-use crate::checked::{AccessList, NamedExtension};
-use crate::keys::{FILTER, NETWORK};
 use crate::schema::prelude::*;
+use crate::sections::extension;
+use crate::sections::extension::FILTER;
+use crate::sections::networks::{NETWORK, networks};
 use crate::sections::route::policy::basic_auth::BasicAuth;
 use crate::sections::route::policy::client_key::ClientKey;
 use crate::sections::route::policy::headers::HeadersKeys;
@@ -24,6 +23,7 @@ use crate::sections::route::policy::subrequests::{
     ExternalFilter, ForwardAuth, Mirror, Subrequests,
 };
 use crate::sections::route::policy::timeouts::RouteTimeouts;
+use crate::{AccessList, NamedExtension};
 
 section! {
     /// Sends requests that match `when` to a `pool`, divides them between several by `split`, or

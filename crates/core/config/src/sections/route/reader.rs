@@ -12,7 +12,7 @@ use super::conditions::{self, WhenReader};
 use super::policies::{Policies, ROUTE, RouteKeys};
 use super::routes::Route;
 use super::{action, shadowing};
-use crate::checked::Protocol;
+use crate::Protocol;
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
 use crate::sections::route::policy::client_key::ClientKey;
@@ -79,7 +79,7 @@ pub(crate) fn read_route(
                 .with_related(&other),
         );
     }
-    let when = RouteConditions { order: reader.maybe(ROUTE.order), ..when };
+    let when = RouteConditions { order: reader.get(ROUTE.order), ..when };
     let regex = when.path.as_ref().and_then(PathPattern::regex);
     let policies = Policies::read(reader, regex, jwt).unwrap_or_default();
     let action = read_action(reader, regex)?;

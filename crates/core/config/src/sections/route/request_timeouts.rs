@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::checked::HttpSettings;
+use crate::HttpSettings;
 use crate::sections::route::policy::timeouts::RouteTimeouts;
 
 /// The timeouts that apply to one request. [`Duration::MAX`] means that there is no limit.

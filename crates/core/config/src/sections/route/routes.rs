@@ -60,14 +60,14 @@ impl Route {
             }
             Action::Respond { status, body } => {
                 let mut respond = TableEntries::inline();
-                respond.maybe(RESPOND.status, Some(*status));
+                respond.put(RESPOND.status, &Some(*status));
                 respond.text(RESPOND.body, body);
                 out.push(ROUTE.respond, respond.table(), false);
             }
             Action::Redirect { to, status } => {
                 let mut redirect = TableEntries::inline();
                 redirect.text(REDIRECT.to, to);
-                redirect.number(REDIRECT.status, *status);
+                redirect.put(REDIRECT.status, status);
                 out.push(ROUTE.redirect, redirect.table(), false);
             }
         }

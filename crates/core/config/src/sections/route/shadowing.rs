@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use evenkeel_route::shadowed_routes;
 
-use crate::checked::{Policies, Route};
 use crate::diagnostics::problem::Position;
 use crate::read::ReadContext;
+use crate::{Policies, Route};
 
 /// Hints once at each guarded route that loses requests to a route without its guards. `positions`
 /// has one entry per route.

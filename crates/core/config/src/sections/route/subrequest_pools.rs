@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use evenkeel_types::PoolName;
 
-use crate::checked::Listener;
+use crate::Listener;
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
 use crate::sections::pool::pools::Pool;

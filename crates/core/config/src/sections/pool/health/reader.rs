@@ -10,10 +10,10 @@ use super::checks::{Check, CheckKind, HttpCheck, Login, ProbeSpec};
 use super::settings::{EXPECT, ExpectKeys, HEALTH, HealthCheck, HealthKeys};
 use super::tls::{TLS_CHECKS, own_tls};
 use super::udp::{self, expects_only};
-use crate::check::extension;
 use crate::diagnostics::problem::Position;
 use crate::schema::definition::quoted;
 use crate::schema::prelude::*;
+use crate::sections::extension;
 use crate::sections::secret;
 use crate::tree::Data;
 use crate::values::command::is_script_argument;
@@ -100,12 +100,12 @@ fn probe(reader: &HealthReader<'_>, context: &ProbeContext) -> Option<ProbeSpec>
     let custom = extension::custom_value(reader, HEALTH.check);
     // A custom check has no keys of its own, like `tcp`.
     let check_kind =
-        if custom.is_some() { Some(CheckKind::Tcp) } else { reader.word(HEALTH.check) };
+        if custom.is_some() { Some(CheckKind::Tcp) } else { reader.try_get(HEALTH.check) };
     if let Some(check_kind) = check_kind {
         reject_unused_keys(reader, check_kind);
     }
     let database = || reader.plain(HEALTH.database).map(str::to_owned);
-    let role = || reader.word(HEALTH.role).unwrap_or_default();
+    let role = || reader.try_get(HEALTH.role).unwrap_or_default();
     let check = match check_kind? {
         CheckKind::Tcp => match custom {
             Some(item) => extension::find(&item, "check", |all| &all.checks).map(Check::Custom),
@@ -138,8 +138,8 @@ fn probe(reader: &HealthReader<'_>, context: &ProbeContext) -> Option<ProbeSpec>
     };
     Some(ProbeSpec {
         check: check?,
-        port: reader.maybe(HEALTH.port).and_then(NonZeroU16::new),
-        tls: reader.flag(HEALTH.tls),
+        port: reader.get(HEALTH.port).and_then(NonZeroU16::new),
+        tls: reader.get(HEALTH.tls),
         own_tls: own_tls(reader, check_kind?, context.uses_tls, &context.position),
     })
 }
@@ -184,7 +184,7 @@ fn by_path(item: &Item<'_>) -> Option<HealthCheck> {
     let check = Check::Http(http_check(&defaults, path));
     HealthCheck::read(
         &defaults,
-        Some(vec![ProbeSpec { check, port: None, tls: defaults.flag(HEALTH.tls), own_tls: None }]),
+        Some(vec![ProbeSpec { check, port: None, tls: defaults.get(HEALTH.tls), own_tls: None }]),
     )
 }
 

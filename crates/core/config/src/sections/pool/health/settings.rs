@@ -237,8 +237,8 @@ impl ProbeSpec {
             out.maybe_text(HEALTH.certificate, files.map(|files| &files.cert));
             out.maybe_text(HEALTH.key, files.and_then(|files| files.key.as_ref()));
         }
-        out.maybe(HEALTH.port, self.port.map(NonZeroU16::get));
-        out.flag(HEALTH.tls, self.tls);
+        out.put(HEALTH.port, &self.port.map(NonZeroU16::get));
+        out.put(HEALTH.tls, &self.tls);
     }
 }
 
@@ -257,7 +257,7 @@ fn login(out: &mut TableEntries, login: &Login, role: ReplicationRole) {
     if let Some(from) = &login.password_from {
         out.push(HEALTH.password, from.to_value(), false);
     }
-    out.word(HEALTH.role, role);
+    out.put(HEALTH.role, &role);
 }
 
 fn http(out: &mut TableEntries, check: &HttpCheck) {

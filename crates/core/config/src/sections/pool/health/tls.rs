@@ -31,7 +31,7 @@ pub(crate) fn own_tls(
         HEALTH.key.untyped(),
     ];
     let written: Vec<_> = keys.into_iter().filter(|key| reader.has(*key)).collect();
-    let is_on = reader.flag(HEALTH.tls);
+    let is_on = reader.get(HEALTH.tls);
     if !is_on && kind == CheckKind::Tls {
         let advice = "remove `tls = false`, or write check = \"tcp\"";
         reader.conflict(HEALTH.tls, "`check = \"tls\"` needs TLS", advice);

@@ -30,7 +30,7 @@ pub(crate) fn dns(reader: &HealthReader<'_>) -> Check {
         }
         address
     });
-    let record = reader.word(HEALTH.record).unwrap_or(DnsRecord::A);
+    let record = reader.try_get(HEALTH.record).unwrap_or(DnsRecord::A);
     let fitting = if address.is_some_and(|address| address.is_ipv6()) {
         DnsRecord::Aaaa
     } else {

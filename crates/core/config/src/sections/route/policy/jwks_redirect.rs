@@ -5,9 +5,9 @@ use std::sync::Arc;
 use evenkeel_tls::{ClientTlsConfig, TlsClient, TrustStore};
 use evenkeel_types::TargetAddr;
 
-use crate::checked::{ServiceUrl, ServiceUrlTls};
 use crate::schema::prelude::*;
 use crate::sections::pool::service_url::url;
+use crate::{ServiceUrl, ServiceUrlTls};
 
 /// The URL that a `Location` header refers to (RFC 3986 §5.2). It has no token. `tls` applies if
 /// the redirect leads from `http://` to `https://`.

@@ -16,8 +16,7 @@ use crate::schema::field::{PrintField, ReadField};
 use crate::schema::prelude::*;
 use crate::sections::listener::certificate_files::hint_notes;
 use crate::sections::pool::service_url::{service_url, url};
-use crate::sections::secret::SecretKeys;
-use crate::sections::secret::{SECRET, secret};
+use crate::sections::secret::{SECRET, SecretKeys, secret};
 use crate::tree::Data;
 
 const TEXT: ValueKind =
@@ -214,7 +213,7 @@ fn print_source(keys: &KeySource, out: &mut TableEntries) {
             out.text(JWT.jwks, &endpoint.url);
             let tls = endpoint.tls.iter().chain(&keys.redirect_tls);
             out.texts(JWT.ca, tls.flat_map(|tls| &tls.ca));
-            out.duration(JWT.refresh, keys.refresh);
+            out.put(JWT.refresh, &keys.refresh);
         }
     }
 }
@@ -251,7 +250,7 @@ fn source(reader: &JwtReader<'_>) -> Option<KeySource> {
             reader.conflict(key, message, "remove it: files are read again when they change");
         }
     }
-    let refresh = reader.duration(JWT.refresh);
+    let refresh = reader.get(JWT.refresh);
     if let Some(item) = jwks.filter(|_| is_url) {
         let (is_secure, address, _) = item.read(url)?;
         if !is_secure && !is_local(&address) {

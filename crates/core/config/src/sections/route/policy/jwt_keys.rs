@@ -10,7 +10,7 @@ use evenkeel_http1::is_token;
 use evenkeel_tls::PemFile;
 use evenkeel_types::decode_text;
 
-use crate::checked::SecretSource;
+use crate::SecretSource;
 use crate::schema::prelude::*;
 use crate::sections::pool::service_url::{ServiceUrl, ServiceUrlTls};
 

@@ -1,4 +1,0 @@
-//! Process-wide settings: top-level keys, privileges and telemetry.
-
-pub(crate) mod telemetry;
-pub(crate) mod top_level;

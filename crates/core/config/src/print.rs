@@ -1,0 +1,141 @@
+//! Prints a checked configuration as TOML, or converts it to a value tree.
+
+use std::fmt::Write as _;
+
+use crate::schema::entries::{TableEntries, Value};
+use crate::sections::pool::pools::POOL;
+use crate::tree;
+use crate::{Config, Pool};
+
+/// TOML that [`load`](crate::load) reads back as the same configuration. Defaults are left out, and
+/// included files are merged. For a secret, this has the place where it is stored, never its value.
+/// Contributed routes and pools are left out too.
+pub fn to_toml(config: &Config) -> String {
+    let mut out = String::new();
+    visit_blocks(config, |block, pool| {
+        write_block(&mut out, &block);
+        out.extend(pool.map(targets_line));
+    });
+    out
+}
+
+/// The same keys as [`to_toml`], as a value tree.
+pub fn to_tree(config: &Config) -> tree::Table {
+    let mut top = tree::Table::new();
+    visit_blocks(config, |block, pool| {
+        let table = top.table_at(&block.path, block.is_entry);
+        for entry in block.entries {
+            table.set(entry.key.name, entry.value);
+        }
+        if let Some(pool) = pool {
+            let targets: Vec<_> = pool.targets.iter().map(crate::Target::to_value).collect();
+            table.set(POOL.targets.name(), targets);
+        }
+    });
+    top
+}
+
+/// Visits the tables to write, without default values. A pool's own table comes with the pool, for
+/// its targets.
+fn visit_blocks(config: &Config, mut visit: impl FnMut(TableEntries, Option<&Pool>)) {
+    let mut visit = |mut block: TableEntries, pool: Option<&Pool>| {
+        block.entries.retain(|entry| !entry.is_default);
+        if !block.entries.is_empty() || block.is_always_written {
+            visit(block, pool);
+        }
+    };
+    for block in config.tables() {
+        visit(block, None);
+    }
+    for listener in &config.listeners {
+        for block in listener.tables() {
+            visit(block, None);
+        }
+        for route in listener.routes().iter().filter(|route| route.origin.is_none()) {
+            visit(route.table(listener.name.as_str()), None);
+        }
+    }
+    for pool in config.pools.iter().filter(|pool| pool.origin.is_none()) {
+        for (index, block) in pool.tables().into_iter().enumerate() {
+            visit(block, (index == 0).then_some(pool));
+        }
+    }
+    for router in &config.routers {
+        router.tables().into_iter().for_each(|block| visit(block, None));
+    }
+}
+
+fn write_block(out: &mut String, block: &TableEntries) {
+    if !block.path.is_empty() {
+        let path: Vec<String> = block.path.iter().map(|part| key_text(part)).collect();
+        let (open, close) = if block.is_entry { ("[[", "]]") } else { ("[", "]") };
+        let gap = if out.is_empty() { "" } else { "\n" };
+        let _ = writeln!(out, "{gap}{open}{}{close}", path.join("."));
+    }
+    for entry in &block.entries {
+        let _ = writeln!(out, "{} = {}", entry.key.name, value_text(&entry.value));
+    }
+}
+
+/// A few plain addresses share a line; otherwise, each target has its own.
+fn targets_line(pool: &Pool) -> String {
+    const SHORT_LIST: usize = 4;
+    let values: Vec<Value> = pool.targets.iter().map(crate::Target::to_value).collect();
+    if values.len() <= SHORT_LIST && values.iter().all(|value| matches!(value, Value::Text(_))) {
+        return format!("targets = {}\n", value_text(&Value::List(values)));
+    }
+    let lines: String =
+        values.iter().map(|value| format!("    {},\n", value_text(value))).collect();
+    format!("targets = [\n{lines}]\n")
+}
+
+/// A value as TOML.
+pub(crate) fn value_text(value: &Value) -> String {
+    match value {
+        Value::Text(text) => toml_edit::Value::from(text.as_str()).to_string(),
+        Value::Plain(text) => text.clone(),
+        Value::List(list) => {
+            format!("[{}]", list.iter().map(value_text).collect::<Vec<_>>().join(", "))
+        }
+        Value::Table(pairs) if pairs.is_empty() => "{}".into(),
+        Value::Table(pairs) => {
+            let pair = |(key, value): &(String, Value)| {
+                format!("{} = {}", key_text(key), value_text(value))
+            };
+            format!("{{ {} }}", pairs.iter().map(pair).collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+fn key_text(key: &str) -> String {
+    toml_edit::Key::new(key).display_repr().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{EmptySource, load};
+
+    proptest! {
+        #[test]
+        fn any_text_prints_as_toml_that_reads_the_same(
+            body in "\\PC{0,20}|[\"'\\\\\n\t\u{0}-\u{1f}\u{7f}#={}]{0,12}",
+            query in "[a-z\"'.= é]{1,8}",
+            pid_file in "[a-z/ \"'\\\\é]{1,12}",
+        ) {
+            let quoted = |text: &str| value_text(&Value::Text(text.to_owned()));
+            let text = format!(
+                "pid_file = {}\n[listener.\"a.b\"]\nbind = \":80\"\nprotocol = \"http\"\n\
+                 [[listener.\"a.b\".route]]\nwhen = {{ query = {{ {} = {} }} }}\n\
+                 respond = {{ status = 200, body = {} }}\n",
+                quoted(&pid_file), key_text(&query), quoted(&format!("={body}")), quoted(&body),
+            );
+            let config = load(&text, "x.toml", &EmptySource).unwrap_or_else(|problems| panic!("{problems}"));
+            let printed = to_toml(&config);
+            let again = load(&printed, "x.toml", &EmptySource);
+            prop_assert_eq!(again.as_ref(), Ok(&config), "{}", printed);
+        }
+    }
+}

@@ -1,0 +1,387 @@
+//! `[listener.NAME]`: the keys that all protocols have. Each protocol's table has its own module.
+
+pub(crate) mod access;
+pub(crate) mod agent;
+pub(crate) mod bind_conflicts;
+pub(crate) mod certificate_files;
+pub(crate) mod dns;
+pub(crate) mod dsr;
+pub(crate) mod forwarded;
+pub(crate) mod http;
+pub(crate) mod service;
+pub(crate) mod tls;
+pub(crate) mod tunnel;
+pub(crate) mod udp;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_http_filters::{Compression, Cors};
+use evenkeel_types::{BindAddr, ListenerName, PoolName};
+use ipnet::IpNet;
+
+use self::access::{AccessList, TrustedProxies};
+use self::agent::Agent;
+use self::dns::DnsService;
+use self::dsr::DsrService;
+use self::forwarded::ForwardedTrust;
+use self::http::{HttpKeys, TimeoutKeys};
+use self::service::{HttpService, Protocol, Service};
+use self::tls::Tls;
+use self::tunnel::{Tenant, TunnelService};
+use self::udp::UdpService;
+use crate::read::Bind;
+use crate::schema::prelude::*;
+use crate::sections::extension::FILTER;
+use crate::sections::networks::NETWORK;
+use crate::sections::route::policies::RouteKeys;
+use crate::sections::route::policy::headers::HeadersKeys;
+use crate::values::address;
+use crate::{InheritedSetting, Jwt, RateLimit, Route};
+
+type ListenerReader<'a> = Reader<'a, ListenerKeys>;
+
+type NamedListener<'a> = NamedTable<'a, ListenerKeys>;
+
+const HTTPS: &str = "write protocol = \"http\", and add [listener.NAME.tls] with its certificates";
+
+const HTTP2: &str = "write protocol = \"http\", which includes HTTP/2: with TLS by default, without it if http.h2c = true";
+
+section! {
+    /// Addresses to accept connections on, their protocol, and where the traffic goes.
+    LISTENER: ListenerKeys = "listener.NAME";
+    pub struct Listener, read(reader, named: &NamedListener<'a>);
+
+    let name = named.name(ListenerName::new);
+    let protocol = reader.try_get(LISTENER.protocol);
+    let mut service = service::read(protocol, named);
+    /// The addresses to listen on. `:PORT` means all IPv4 and IPv6 addresses; for port 0 the kernel
+    /// chooses a free port. Required unless there is an `agent`. With `protocol = "dsr"`: addresses
+    /// that the targets have, too, with a port, a range (`10.0.0.9:5000-5999`) or all ports
+    /// (`10.0.0.9:*`).
+    pub bind: Vec<BindAddr> = one_or_list(
+        &ValueKind::CustomSyntax { what: "an address such as \"0.0.0.0:80\", \":80\" or \"unix:/run/web.sock\"" }, MAX_BINDS),
+        read addresses(named, protocol),
+        print |listener, out| out.texts(LISTENER.bind, listener.bind_texts());
+    /// `tcp` relays bytes unchanged. `http` means HTTP/1.0, HTTP/1.1 and, over TLS or if enabled by
+    /// `h2c`, HTTP/2. `udp` relays datagrams. `tunnel` accepts agents, which serve through the
+    /// connections that they open: see `discover.agents` of pools. `dns` responds to queries with
+    /// the addresses of targets. `dsr` forwards packets to targets that reply to their clients
+    /// directly.
+    protocol: Protocol = word()
+        .later(&[("https", HTTPS), ("http2", HTTP2), ("h2", HTTP2), ("h2c", HTTP2)])
+        .required(),
+        print |listener, out| out.put(LISTENER.protocol, &listener.protocol());
+    /// The pool for everything that matches no route. Required if there are no routes.
+    pool: Option<PoolName> = text("the name of a pool", 64),
+        print |listener, out| out.maybe_text(LISTENER.pool, listener.pool());
+    /// If set, only clients from these networks may connect; an empty list rejects all. It does not
+    /// apply to unix sockets, which have file permissions.
+    allow: Option<Vec<IpNet>> = one_or_list(&NETWORK, MAX_NETWORKS),
+        print |listener, out| out.put(LISTENER.allow, &listener.access.allow);
+    /// Clients from these networks are rejected, even if `allow` admits them.
+    deny: Vec<IpNet> = one_or_list(&NETWORK, MAX_NETWORKS),
+        print |listener, out| out.put(LISTENER.deny, &listener.access.deny);
+    let access = AccessList { allow: reader.get(LISTENER.allow), deny: reader.get(LISTENER.deny) };
+    /// Whether connections begin with a PROXY header (version 1 or 2), in which a proxy in front
+    /// passes the client's address. Access lists, limits, logs, affinity and targets then see that
+    /// address. `accept`: a connection from a `trusted` address may begin with it; others are
+    /// served as they are. Use `require` if the server speaks first, as `accept` would wait for a
+    /// header. `require`: connections without it are rejected. UDP: a version 2 header begins the
+    /// first datagram of a flow, or each one.
+    /// Why this default: A client that may send a PROXY header can claim any address.
+    proxy_protocol: ProxyMode = word().or_text("off"),
+        print |listener, out| if let Some(proxies) = &listener.proxies {
+            let mode = if proxies.is_required { ProxyMode::Require } else { ProxyMode::Accept };
+            out.put(LISTENER.proxy_protocol, &mode);
+            out.put(LISTENER.trusted, &proxies.trusted);
+        };
+    /// The addresses of the proxies whose headers are trusted. Required for `proxy_protocol`,
+    /// except on unix sockets, which have file permissions. Without `proxy_protocol`, it limits
+    /// `http.trust_forwarded = true` to these proxies.
+    trusted: Vec<IpNet> = one_or_list(&NETWORK, MAX_NETWORKS);
+    let proxies = proxies(reader, &bind, &mut service);
+    /// The maximum number of concurrent connections over all workers; further ones are rejected
+    /// with `listener-full`. UDP: the maximum number of flows; a new one replaces the one that has
+    /// been idle longest (`flow-replaced`).
+    /// Why this default: It bounds memory and file descriptors, and normal traffic rarely reaches
+    /// it.
+    pub max_connections: u32 = count(1, MAX_CONNECTIONS).or(50_000);
+    /// Length of each worker's accept queue. The kernel limits it to `net.core.somaxconn`.
+    /// Why this default: It equals the default `somaxconn` since Linux 5.4, so a burst of
+    /// connections waits instead of being dropped.
+    pub backlog: u32 = count(1, MAX_BACKLOG).or(4_096);
+    /// Let the kernel hold back a TCP connection until its first data arrives (`TCP_DEFER_ACCEPT`),
+    /// which saves a wake-up per connection. Do not use it for protocols in which the server speaks
+    /// first: clients would wait for a second.
+    /// Why this default: If the server speaks first (SMTP, MySQL), every client would wait for a
+    /// second.
+    pub defer_accept: bool = flag(false);
+    /// A TCP connection, or an upgraded HTTP connection, is closed after this time (plus up to an
+    /// eighth) without data in either direction. A UDP flow ends after this time without a
+    /// datagram. Unless this key is set, that takes only 30 seconds if the flow's client has sent
+    /// nothing since the first reply, so that single exchanges do not use up the sockets.
+    /// Why this default: It is longer than the keep-alive intervals of database pools and SSH
+    /// (usually 1 to 5 minutes), and shorter than the two hours of TCP keep-alive.
+    idle_timeout: Option<Duration> = keep(seconds(600)).zero_is("never"),
+        print service::print_idle_timeout;
+    /// Treat a client that half-closes its connection as gone: it leaves the queue, and its request
+    /// to the target is aborted. Otherwise it still gets its response, since some clients
+    /// half-close right after their only request.
+    /// Why this default: A client may half-close after its request and still read the response (RFC
+    /// 9112 §9.6), as `nc -N` does. HAProxy's `abortonclose` is off, too.
+    pub abort_on_close: bool = flag(false);
+    /// Counts all requests of a client, whatever their routes, which may have limits of their own.
+    /// Only with `protocol = "http"`.
+    rate_limit: Option<RateLimit> = one().inline(),
+        print service::print_policies;
+    /// Compresses the responses of all routes that do not override it; `true` uses the defaults.
+    /// Only with `protocol = "http"`.
+    /// Why this default: Compression costs CPU time, many applications do it themselves, and it can
+    /// expose secrets in pages ([BREACH](../guides/routing.md#compression)).
+    compress: InheritedSetting<Arc<Compression>> = switch(false).inline();
+    /// Changes header fields on all routes, written like `headers` of a route. If a route sets or
+    /// removes a field, these rules do not set or add it there. Only with `protocol = "http"`.
+    headers: SubTable<HeadersKeys> = one().inline();
+    /// `cors` for all routes that do not say otherwise. Only with `protocol = "http"`.
+    /// Why this default: Scripts of other origins get no access unless you grant it.
+    cors: InheritedSetting<Arc<Cors>> = switch(false).inline();
+    /// `security_headers` for all routes that do not say otherwise. Only with `protocol = "http"`.
+    /// Why this default: They would break pages that other sites embed in frames, or that also need
+    /// plain HTTP.
+    security_headers: bool = flag(false);
+    /// `filters` for all routes, before their own. Only with `protocol = "http"`.
+    filters: List = one_or_list(&FILTER, MAX_ENTRIES);
+    jwt: Option<Arc<Jwt>> = one().inline();
+    pub tls?: Option<Arc<Tls>> = one(),
+        read reader.if_set(LISTENER.tls, || tls::read(named, protocol));
+    http: SubTable<HttpKeys> = one(),
+        print service::print_tables;
+    timeouts: SubTable<TimeoutKeys> = one();
+    udp: UdpService = one();
+    dns: DnsService = one();
+    tunnel: TunnelService = one();
+    pub agent?: Option<Arc<Agent>> = one(),
+        read reader.if_set(LISTENER.agent, || agent::read(named, protocol).map(Arc::new));
+    dsr: DsrService = one();
+    route: TableArray<RouteKeys> = many();
+
+    /// The table's name.
+    pub name: ListenerName => name?;
+    /// The proxies that are trusted to send PROXY headers; `None`: none.
+    pub proxies: Option<TrustedProxies> => proxies;
+    /// Who may connect.
+    pub access: AccessList => access;
+    /// The protocol with its own settings.
+    pub service: Service => service?;
+}
+
+keyword_enum! {
+    /// How a listener handles PROXY headers.
+    pub(crate) enum ProxyMode {
+        Off = "off",
+        Accept = "accept",
+        Require = "require",
+    }
+}
+
+impl Listener {
+    /// The listener's protocol.
+    pub fn protocol(&self) -> Protocol {
+        match self.service {
+            Service::Tcp(_) => Protocol::Tcp,
+            Service::Dsr(_) => Protocol::Dsr,
+            Service::Http(_) => Protocol::Http,
+            Service::Dns(_) => Protocol::Dns,
+            Service::Udp(_) => Protocol::Udp,
+            Service::Tunnel(_) => Protocol::Tunnel,
+        }
+    }
+
+    /// For everything that matches no route.
+    pub fn pool(&self) -> Option<&PoolName> {
+        match &self.service {
+            Service::Tcp(tcp) => tcp.pool.as_ref(),
+            Service::Dsr(dsr) => dsr.pool.as_ref(),
+            Service::Http(http) => http.pool.as_ref(),
+            Service::Dns(_) => None,
+            Service::Udp(udp) => udp.pool.as_ref(),
+            Service::Tunnel(_) => None,
+        }
+    }
+
+    /// The routes for requests or connections.
+    pub fn routes(&self) -> &[Arc<Route>] {
+        match &self.service {
+            Service::Tcp(tcp) => &tcp.routes,
+            Service::Http(http) => &http.routes,
+            Service::Dns(_) | Service::Dsr(_) | Service::Udp(_) | Service::Tunnel(_) => &[],
+        }
+    }
+
+    /// The idle timeout of a relayed connection; `None`: never.
+    pub fn idle_timeout(&self) -> Option<Duration> {
+        match &self.service {
+            Service::Tcp(tcp) => tcp.idle_timeout,
+            Service::Dsr(dsr) => dsr.idle_timeout,
+            Service::Http(http) => http.idle_timeout,
+            Service::Dns(_) => None,
+            Service::Udp(udp) => udp.idle_timeout,
+            Service::Tunnel(_) => None,
+        }
+    }
+
+    /// Whether clients may speak HTTP/2 here.
+    pub fn accepts_http2(&self) -> bool {
+        let is_offered = |tls: &Arc<Tls>| tls.alpn.iter().any(|name| name == "h2");
+        self.http().is_some_and(|http| self.tls.as_ref().map_or(http.settings.h2c, is_offered))
+    }
+
+    /// The settings that only listeners for direct server return have.
+    pub fn dsr(&self) -> Option<&DsrService> {
+        match &self.service {
+            Service::Dsr(dsr) => Some(dsr),
+            _ => None,
+        }
+    }
+
+    /// The entries of `bind`, whatever the protocol.
+    pub fn bind_texts(&self) -> Vec<String> {
+        let forwarded =
+            self.dsr().into_iter().flat_map(|dsr| &dsr.addresses).map(ToString::to_string);
+        self.bind.iter().map(ToString::to_string).chain(forwarded).collect()
+    }
+
+    /// The settings that only HTTP listeners have.
+    pub fn http(&self) -> Option<&HttpService> {
+        match &self.service {
+            Service::Http(http) => Some(http),
+            _ => None,
+        }
+    }
+
+    /// The settings that only DNS listeners have.
+    pub fn dns(&self) -> Option<&DnsService> {
+        match &self.service {
+            Service::Dns(dns) => Some(dns),
+            _ => None,
+        }
+    }
+
+    /// The settings that only UDP listeners have.
+    pub fn udp(&self) -> Option<&UdpService> {
+        match &self.service {
+            Service::Udp(udp) => Some(udp),
+            _ => None,
+        }
+    }
+
+    /// The tokens that the whole listener requires, of clients or agents.
+    pub fn jwt(&self) -> Option<&Arc<Jwt>> {
+        self.http().and_then(|http| http.jwt.as_ref()).or_else(|| self.tunnel()?.jwt.as_ref())
+    }
+
+    /// Whether agents may connect here.
+    pub fn accepts_agents(&self) -> bool {
+        self.tunnel().is_some_and(|tunnel| tunnel.accepts_agents)
+    }
+
+    /// The tenants, which sign tokens for their own agents.
+    pub fn tenants(&self) -> &[Tenant] {
+        self.tunnel().map_or(&[], |tunnel| &tunnel.tenants)
+    }
+
+    /// The settings that only listeners for agents have.
+    pub fn tunnel(&self) -> Option<&TunnelService> {
+        match &self.service {
+            Service::Tunnel(tunnel) => Some(tunnel),
+            _ => None,
+        }
+    }
+
+    /// Its own table, then its inner tables, to print or to compare. Routes are not among them.
+    pub(crate) fn tables(&self) -> Vec<TableEntries> {
+        TableEntries::all(&["listener", self.name.as_str()], |out| self.print(out))
+    }
+}
+
+/// Reads one listener.
+pub(crate) fn read(named: &NamedListener<'_>) -> Option<Listener> {
+    let listener = Listener::read(&named.reader, named)?;
+    tls::hint_uncovered(&named.reader, &listener);
+    tunnel::require_tunnel_auth(&named.reader, &listener);
+    Some(listener)
+}
+
+/// Reads which proxies are trusted to send PROXY headers. Without those, `trusted` limits the peers
+/// whose forwarding headers `service` trusts.
+fn proxies(
+    reader: &ListenerReader<'_>,
+    bind: &[BindAddr],
+    service: &mut Option<Service>,
+) -> Option<TrustedProxies> {
+    let trusted = reader.get(LISTENER.trusted);
+    let mode = reader.try_get(LISTENER.proxy_protocol)?;
+    if mode == ProxyMode::Off {
+        if reader.has(LISTENER.trusted) {
+            let mut advice = "add proxy_protocol = \"accept\" or \"require\", or remove `trusted`";
+            if let Some(Service::Http(http)) = service {
+                let trust = &mut Arc::make_mut(http).settings.trust_forwarded;
+                if *trust == ForwardedTrust::AnyPeer {
+                    *trust = trusted.into();
+                    return None;
+                }
+                advice = "add proxy_protocol = \"accept\" or \"require\"; for X-Forwarded-For, move the \
+                          networks to `http.trust_forwarded`";
+            }
+            reader.conflict(
+                LISTENER.trusted,
+                "`trusted` has no effect without `proxy_protocol`",
+                advice,
+            );
+        }
+        return None;
+    }
+    let needs_trust = bind.iter().any(|address| !matches!(address, BindAddr::Unix(_)));
+    if needs_trust && !reader.has(LISTENER.trusted) && !reader.is_misplaced(LISTENER.trusted) {
+        let advice = "add trusted = [\"10.0.0.0/8\"] with the addresses of your proxies: a trusted address \
+         can claim to be any client";
+        reader.conflict(LISTENER.proxy_protocol, "`proxy_protocol` needs `trusted`", advice);
+    }
+    Some(TrustedProxies { is_required: mode == ProxyMode::Require, trusted })
+}
+
+/// Reads `bind`, and records its addresses for the check across the whole configuration.
+fn addresses(named: &NamedListener<'_>, protocol: Option<Protocol>) -> Vec<BindAddr> {
+    let reader = &named.reader;
+    if reader.has(LISTENER.agent) && !reader.has(LISTENER.bind) {
+        return Vec::new();
+    }
+    if let Some(item) =
+        reader.required(LISTENER.bind).filter(|_| !reader.has_entries(LISTENER.bind))
+    {
+        item.problem("`bind` is empty", Some("write at least one address, such as \":80\"".into()));
+    }
+    // Whether each socket of an address is for UDP.
+    let sockets: &[bool] = match protocol {
+        Some(Protocol::Dsr) => return Vec::new(),
+        Some(Protocol::Dns) => &[false, true],
+        Some(Protocol::Udp) => &[true],
+        _ => &[false],
+    };
+    reader.get_with(LISTENER.bind, |entry| {
+        let address = entry.read(address::bind)?;
+        if sockets.contains(&true) && matches!(address, BindAddr::Unix(_)) {
+            let advice = "write an address with a port, such as \":53\"";
+            entry.problem("a UDP listener cannot use a unix socket", Some(advice.into()));
+        }
+        reader.cx.binds.borrow_mut().extend(sockets.iter().map(|is_udp| Bind {
+            address: address.clone(),
+            is_udp: *is_udp,
+            is_listener: true,
+            owner: format!("listener {:?}", named.name),
+            position: Some(entry.position.clone()),
+        }));
+        Some(address)
+    })
+}

@@ -1,0 +1,178 @@
+//! `[listener.NAME.http]` and `[listener.NAME.timeouts]`.
+
+use std::time::Duration;
+
+use ipnet::IpNet;
+
+use super::forwarded::ForwardedTrust;
+use crate::schema::prelude::*;
+use crate::sections::networks::NETWORK;
+
+section! {
+    /// Limits and options for HTTP requests. Only with `protocol = "http"`.
+    HTTP: HttpKeys = "listener.NAME.http";
+    pub struct HttpSettings, read(reader, timeouts: &Reader<'_, TimeoutKeys>, trusts: bool), validate;
+
+    /// The maximum size of the request line and header fields together. Larger requests are
+    /// rejected with `head-too-large` (431).
+    /// Why this default: It fits large single sign-on cookies, and is about the limit of HAProxy
+    /// and Node.js.
+    pub max_head_bytes: u32 = size(MIN_HEAD_BYTES, MAX_HEAD_BYTES).or(16 << 10);
+    /// The maximum number of header fields. Requests with more are rejected with `too-many-headers`
+    /// (431). In HTTP/2, all cookies count as one field.
+    /// Why this default: Browsers send 15 to 30. Apache and HAProxy allow about 100, too.
+    pub max_headers: u16 = count(1, MAX_HEADER_FIELDS).or(100);
+    /// The maximum length of the request target. Longer ones are rejected with `target-too-long`
+    /// (414).
+    /// Why this default: RFC 9112 §3 recommends at least 8,000 bytes.
+    pub max_target_bytes: u32 = size(MIN_TARGET_BYTES, MAX_TARGET_BYTES).or(8 << 10);
+    /// The maximum size of a request body. Larger ones are rejected with `body-too-large` (413).
+    /// Bodies are streamed, not stored.
+    /// Why this default: A streamed body takes no memory here, and only the application knows how
+    /// large it may be.
+    pub max_body_bytes: Option<u64> = size_or("unlimited", 0, MAX_BODY_BYTES);
+    /// Without TLS: also accept HTTP/2 with prior knowledge, as proxies and gRPC clients use it.
+    /// With TLS, see `alpn`.
+    /// Why this default: Browsers never use HTTP/2 without TLS.
+    pub h2c: bool = flag(false);
+    /// The maximum number of concurrent requests on one HTTP/2 connection. Clients queue further
+    /// ones, or open another connection. Flood limits grow with it. A change applies to new
+    /// connections.
+    /// Why this default: It is the minimum that RFC 9113 recommends, and the default of HAProxy.
+    pub max_streams: u16 = count(1, MAX_HTTP2_STREAMS).or(100);
+    /// The path that targets get. `canonical`: as routes see it (`/c` for `/%7Eb/../c`).
+    /// `as-received`: unchanged, as signed URLs need it; a path that a target might read
+    /// differently from the routes is rejected (`bad-target`).
+    /// Why this default: The target sees the path that selected the route, so no other spelling can
+    /// bypass a rule.
+    pub path: PathForm = word().or_text("canonical");
+    /// The proxies in front whose X-Forwarded-* and Forwarded headers are kept and appended to;
+    /// those of other peers are replaced. The client is then the last address in X-Forwarded-For
+    /// that is not in these networks, and its scheme is that of X-Forwarded-Proto. `true` trusts
+    /// every peer, and takes the last address; with `trusted` and without `proxy_protocol`, it
+    /// stands for those networks. A listener with `agent` and without `bind` has `true` by default,
+    /// as its clients come through the balancer that it connects to.
+    /// Why this default: Clients can forge these headers.
+    trust_forwarded: Vec<IpNet> = flag_or(&ValueKind::List { of: &NETWORK, max: MAX_NETWORKS, alone: true }),
+        print |settings, out| match &settings.trust_forwarded {
+            ForwardedTrust::Networks(networks) => out.put(HTTP.trust_forwarded, networks),
+            flag => {
+                let is_on = Value::Plain((*flag == ForwardedTrust::AnyPeer).to_string());
+                out.put_value(HTTP.trust_forwarded.definition, is_on);
+            }
+        };
+    /// Give each request an id, which targets, the client and the access log get in `X-Request-Id`.
+    /// An id that the client has sent is kept, unless it is longer than 128 characters.
+    /// Why this default: It adds a header to every request and response.
+    pub request_id: bool = flag(false);
+
+    /// The peers whose X-Forwarded-* and Forwarded headers are appended to instead of replaced.
+    pub trust_forwarded: ForwardedTrust => trust_forwarded(reader, trusts);
+    /// From the first byte of a head to its last; also from accept to the first byte.
+    pub header_timeout: Duration => timeouts.get(TIMEOUTS.header);
+    /// The longest pause within a request body.
+    pub body_timeout: Duration => timeouts.get(TIMEOUTS.body);
+    /// From the request's last byte to the response head. On timeout, the client gets a `504`.
+    pub response_timeout: Duration => timeouts.get(TIMEOUTS.response);
+    /// The longest pause within a response; zero: no limit; `None`: the response timeout.
+    pub stream_idle_timeout: Option<Duration> => timeouts.get(TIMEOUTS.stream_idle);
+    /// Until the response head, over all attempts and without the upload; zero: no limit; `None`:
+    /// the attempts wait for two response timeouts.
+    pub total_timeout: Option<Duration> => timeouts.get(TIMEOUTS.total);
+    /// Up to which time the deadline of a gRPC call extends the response timeout.
+    pub max_grpc_timeout: Duration => timeouts.get(TIMEOUTS.max_grpc);
+    /// How long a receiver may accept no bytes.
+    pub write_timeout: Duration => timeouts.get(TIMEOUTS.write);
+    /// How long a keep-alive connection may be idle between requests.
+    pub keep_alive_timeout: Duration => timeouts.get(TIMEOUTS.keep_alive);
+}
+
+table! {
+    /// Timeouts for each phase. Only with `protocol = "http"`.
+    TIMEOUTS: TimeoutKeys = "listener.NAME.timeouts";
+
+    /// From accepting a connection to the first byte of a request, and from there to the end of its
+    /// head (`header-timeout`, 408).
+    /// Why this default: It is enough on a bad mobile network, and limits how long a slow client
+    /// occupies a connection.
+    header: Duration = wait(seconds(10));
+    /// Between two reads of a request body (`body-timeout`, 408).
+    /// Why this default: An upload may take hours, but must not stall.
+    body: Duration = wait(seconds(30));
+    /// From the end of the request to the response head, for each attempt (`request-timeout`, 504).
+    /// Why this default: Most users have left by then, and a 504 shows where the request got stuck.
+    /// nginx waits 60 s.
+    response: Duration = wait(seconds(30));
+    /// The longest pause after a response has begun, such as between two server-sent events
+    /// (`idle-timeout`). Without this key, `response` limits the pauses (`request-timeout`).
+    stream_idle: Option<Duration> = inherited_wait().zero_is("no limit");
+    /// From the request head to the response head, over all attempts and including queueing and
+    /// connecting, but without the upload (`request-timeout`, 504). Without this key, the attempts
+    /// together wait for responses at most twice as long as `response`.
+    total: Option<Duration> = inherited_wait().zero_is("no limit");
+    /// The `grpc-timeout` of a call extends `response` up to this time.
+    /// Why this default: A client knows how long its call may take, but must not occupy a target
+    /// without limit.
+    max_grpc: Duration = wait(seconds(3_600)).zero_is("it extends nothing");
+    /// While the receiver accepts no data (`write-timeout`).
+    /// Why this default: It equals the timeouts for reading.
+    write: Duration = wait(seconds(30));
+    /// While a client's connection is idle between two requests.
+    /// Why this default: As in nginx, it exceeds the 60 s of common clients and load balancers.
+    /// They close first, and so do not send a request on a closing connection.
+    keep_alive: Duration = keep(seconds(75));
+}
+
+keyword_enum! {
+    /// In which form a path is forwarded. Routes always match the canonical form.
+    pub enum PathForm {
+        /// In canonical form.
+        Canonical = "canonical",
+        /// As the client sent it; rejected if it could be read as another path.
+        AsReceived = "as-received",
+    }
+}
+
+impl HttpSettings {
+    fn validate(&self, reader: &Reader<'_, HttpKeys>) {
+        // A default that exceeds a lowered `max_head_bytes` is harmless, as the limit on the head
+        // applies first.
+        if reader.has(HTTP.max_target_bytes) && self.max_target_bytes >= self.max_head_bytes {
+            let message = "`max_target_bytes` is not smaller than `max_head_bytes`";
+            let advice = "make `max_target_bytes` smaller than `max_head_bytes`: the target is part of the head";
+            reader.conflict(HTTP.max_target_bytes, message, advice);
+        }
+    }
+
+    /// Adds the keys of `[listener.NAME.http]`. `trusts` is the default of `trust_forwarded`.
+    pub(super) fn print_limits(&self, trusts: bool, out: &mut TableEntries) {
+        self.print(out);
+        if let Some(entry) = out.entry_mut(HTTP.trust_forwarded) {
+            entry.is_default = self.trust_forwarded == ForwardedTrust::from(trusts);
+        }
+    }
+
+    /// Adds the keys of `[listener.NAME.timeouts]`.
+    pub(super) fn print_timeouts(&self, out: &mut TableEntries) {
+        out.put(TIMEOUTS.header, &self.header_timeout);
+        out.put(TIMEOUTS.body, &self.body_timeout);
+        out.put(TIMEOUTS.response, &self.response_timeout);
+        out.put(TIMEOUTS.stream_idle, &self.stream_idle_timeout);
+        out.put(TIMEOUTS.total, &self.total_timeout);
+        out.put(TIMEOUTS.max_grpc, &self.max_grpc_timeout);
+        out.put(TIMEOUTS.write, &self.write_timeout);
+        out.put(TIMEOUTS.keep_alive, &self.keep_alive_timeout);
+    }
+}
+
+impl Default for HttpSettings {
+    fn default() -> Self {
+        with_defaults(|reader| Self::read(reader, &Reader::absent(reader.cx), false))
+    }
+}
+
+/// `trusts` is the default.
+fn trust_forwarded(reader: &Reader<'_, HttpKeys>, trusts: bool) -> ForwardedTrust {
+    let flag = reader.item(HTTP.trust_forwarded).map_or(Some(trusts), |item| item.value.as_bool());
+    flag.map_or_else(|| reader.get(HTTP.trust_forwarded).into(), ForwardedTrust::from)
+}

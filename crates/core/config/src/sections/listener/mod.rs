@@ -1,4 +1,0 @@
-//! `[listener.NAME]` and its tables.
-
-pub(crate) mod certificate_files;
-pub(crate) mod tls;

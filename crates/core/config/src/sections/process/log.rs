@@ -1,0 +1,68 @@
+//! `[log]`.
+
+use crate::schema::definition::KeyDefinition;
+use crate::schema::prelude::*;
+use crate::values::log_filter::LogFilter;
+
+section! {
+    /// The process log on standard error, with one line for each start, reload, stop, error, and
+    /// change in the health of a target.
+    LOG: LogKeys = "log", alone level;
+    pub struct Log: Default;
+
+    /// The lowest level to log. `error`: needs an operator's action; `warn`: needs an operator's
+    /// attention; `info`: normal operation; `debug`: single connections, attempts, probes and
+    /// look-ups. Entries of the form `MODULE=LEVEL`, separated by commas, set the levels of modules.
+    /// The variable `EVENKEEL_LOG` replaces this key.
+    /// Why this default: Normal operation logs a few lines a day, all of which help to diagnose a
+    /// problem.
+    pub level: LogFilter = form("a level such as \"info\", or a filter such as \"info,evenkeel_discovery=debug\"").or_text("info");
+    /// The format of each line.
+    /// Why this default: This log is mostly read by people.
+    pub format: LogFormat = word().or_text("text");
+    /// Whether each line has a timestamp. `auto`: unless it goes to the systemd journal, which adds
+    /// its own.
+    /// Why this default: The journal already records the time.
+    pub time: LogTime = word().or_text("auto");
+}
+
+keyword_enum! {
+    /// The format of a log's lines.
+    pub enum LogFormat {
+        /// One JSON object per line.
+        Json = "json",
+        /// `key=value` pairs.
+        Text = "text",
+    }
+}
+
+keyword_enum! {
+    /// `[log] time`.
+    pub enum LogTime {
+        /// Unless systemd's journal reads the output.
+        Auto = "auto",
+        /// Always.
+        Always = "always",
+        /// Never.
+        Never = "never",
+    }
+}
+
+impl KeyValue for LogFilter {
+    fn read(item: &Item<'_>) -> Option<Self> {
+        let filter =
+            item.text()?.parse::<Self>().map_err(|message| item.problem(message, None)).ok()?;
+        for (message, advice) in filter.unknown_modules() {
+            item.cx.hint(&item.position, message, advice);
+        }
+        Some(filter)
+    }
+
+    fn print(&self, _: &KeyDefinition) -> Value {
+        Value::Text(self.to_string())
+    }
+
+    fn from_default(default: DefaultValue) -> Option<Self> {
+        default.text()?.parse().ok()
+    }
+}

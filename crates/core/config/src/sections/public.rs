@@ -1,0 +1,67 @@
+//! The checked configuration: complete and valid, with every default filled in, and without serde.
+
+pub(crate) use super::catalog::all_sections;
+pub use super::cluster::affinity_sync::AffinitySyncConfig;
+pub use super::cluster::node::{Cluster, ClusterKeySource, Rebalance};
+pub use super::cluster::vrrp::VirtualRouter;
+pub use super::extension::{
+    AsyncCallback, BoxError, CustomAlgorithm, CustomCheck, CustomDiscovery, DiscoveredTarget,
+    EligibleTarget, Extensions, NamedExtension,
+};
+pub use super::listener::Listener;
+pub use super::listener::access::{AccessList, TrustedProxies};
+pub use super::listener::agent::Agent;
+pub use super::listener::certificate_files::{
+    CertificateEntry, CertificateFiles, CertificateLocation,
+};
+pub use super::listener::dns::{DnsName, DnsService, OnAllDown};
+pub use super::listener::dsr::{DsrMode, DsrService, DsrTransport, ServiceAddr, XdpMode};
+pub use super::listener::forwarded::ForwardedTrust;
+pub use super::listener::http::{HttpSettings, PathForm};
+pub use super::listener::service::{HttpService, Protocol, Service, TcpService};
+pub use super::listener::tls::{
+    Cipher, ClientCaEntry, ClientCertificates, ClientPolicy, Tls, TlsFiles, TlsVersion,
+};
+pub use super::listener::tunnel::{StaticToken, Tenant, TunnelService};
+pub use super::listener::udp::{FlowKeyMode, OnDown, ProxyHeaderMode, ReplyPort, UdpService};
+pub use super::pool::affinity::{Affinity, AffinityCookie, AffinitySource};
+pub use super::pool::breaker::Breaker;
+pub use super::pool::discovery::{Discovery, DiscoverySource};
+pub use super::pool::health::checks::{
+    Check, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole,
+};
+pub use super::pool::health::dns_types::{DnsCode, DnsRecord};
+pub use super::pool::health::settings::HealthCheck;
+pub use super::pool::limits::PoolLimits;
+pub use super::pool::passive::PassiveHealth;
+pub use super::pool::pools::{DEFAULT_FAILURE_THRESHOLD, Pool, SourceAddr};
+pub use super::pool::protocol::PoolProtocol;
+pub use super::pool::retry::Retry;
+pub use super::pool::service_url::{ServiceUrl, ServiceUrlTls};
+pub use super::pool::targets::Target;
+pub use super::pool::tls::PoolTls;
+pub use super::process::access_log::{AccessLog, LineFormat, LogField, LogFields, LogHeader};
+pub use super::process::admin::{Admin, FileMode};
+pub use super::process::log::{Log, LogFormat, LogTime};
+pub use super::process::privileges::Privileges;
+pub use super::process::resolver::{OnNxdomain, Resolver};
+pub use super::process::telemetry::{Collector, MetricsExport, Tracing, percent_decoded};
+pub use super::process::workers::WorkerCount;
+pub use super::route::action::Action;
+pub use super::route::policies::{AccessControl, Policies};
+pub use super::route::policy::basic_auth::BasicAuth;
+pub use super::route::policy::client_key::{ClientKey, ParseClientKeyError};
+pub use super::route::policy::inheritance::InheritedSetting;
+pub use super::route::policy::jwt::{Jwt, JwtRule};
+pub use super::route::policy::jwt_keys::{
+    JwksLocation, KeySource, ParseTokenLocationError, TokenLocation,
+};
+pub use super::route::policy::rate_limit::RateLimit;
+pub use super::route::policy::subrequests::{
+    AuthCache, ExternalFilter, ForwardAuth, Mirror, OnFilterError, Subrequests,
+};
+pub use super::route::policy::timeouts::RouteTimeouts;
+pub use super::route::request_timeouts::RequestTimeouts;
+pub use super::route::routes::Route;
+pub use super::secret::{Secret, SecretSource};
+pub use super::top_level::Config;

@@ -1,0 +1,281 @@
+//! The top of the file, and the checks across its tables.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_types::{ListenerName, PoolName, RouterName};
+
+use super::cluster::affinity_sync::AffinitySyncConfig;
+use super::cluster::node::{self, Cluster};
+use super::cluster::vrrp::{self, VirtualRouter, VrrpKeys};
+use super::extension::Extensions;
+use super::listener::{self, Listener, ListenerKeys};
+use super::pool::pools::PoolKeys;
+use super::process::access_log::AccessLog;
+use super::process::admin::{self, Admin};
+use super::process::log::Log;
+use super::process::privileges::Privileges;
+use super::process::resolver::Resolver;
+use super::process::telemetry::{MetricsExport, Tracing};
+use super::process::workers::{WorkerCount, WorkersKeys};
+use super::total_limits;
+use super::{pool, route};
+use crate::diagnostics::problem::Position;
+use crate::schema::field::ReadField;
+use crate::schema::prelude::*;
+use crate::tree;
+use crate::{Action, Pool, Protocol, Route, TlsFiles};
+
+/// Reads the top-level table of one file.
+pub(crate) type TopReader<'a> = Reader<'a, TopKeys>;
+
+section! {
+    /// Keys at the top of the file, before the first `[table]`.
+    TOP: TopKeys = "";
+    pub struct Config, read(reader, tops: &[TopReader<'a>]);
+
+    let cx = reader.cx;
+    // Each key below is read from the file that sets it.
+    let reader = Files { first: reader, all: tops };
+
+    /// Further files to read as part of this one, relative to it; `*` matches any part of a file
+    /// name. The names of listeners and pools must be unique across all files. An included file
+    /// cannot include others, and must not be empty, so that a half-written file never removes
+    /// routes.
+    include: List = one_or_list(&ValueKind::Text { what: "a file name pattern", max: MAX_PATH_BYTES }, MAX_ENTRIES);
+    /// Reload when this file or an included one changes, or a symbolic link on the path to one of
+    /// them.
+    /// Why this default: A file that is being edited may be incomplete. `evenkeel reload` and
+    /// SIGHUP always work.
+    pub watch: bool = flag(false);
+    /// The longest time that a graceful stop, or the removal of a listener, waits for open
+    /// connections.
+    /// Why this default: Kubernetes kills a process after 30 s by default, so a longer time would
+    /// have no effect there.
+    pub grace: Duration = wait(seconds(30)).zero_is("do not wait");
+    /// After an upgrade, the longest time that the old process keeps serving connections that
+    /// cannot move to the new one, such as those with TLS. It is never shorter than `grace`.
+    /// Why this default: Most downloads and sessions end within an hour, and the old version does
+    /// not keep running for days.
+    pub upgrade_grace: Duration = keep(seconds(3600)).zero_is("as long as `grace`");
+    /// A file that contains the process id while the process runs. A relative path starts at the
+    /// working directory.
+    pub pid_file: Option<PathBuf> = text("a file name", MAX_PATH_BYTES);
+    /// A folder for what should survive a restart: the last known targets of pools with `discover`.
+    /// Without this key, the folder that systemd provides (`StateDirectory=`); if there is none,
+    /// nothing is stored.
+    pub state_dir: Option<PathBuf> = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES);
+    pub admin: Option<Admin> = one(),
+        read Admin::read(&reader.table_or_defaults(TOP.admin)),
+        print |config, out| {
+            out.put_table(TOP.admin.definition, false, |out| admin::print(config.admin.as_ref(), out));
+        };
+    workers: SubTable<WorkersKeys> = one(),
+        print |config, out| out.put_table(TOP.workers.definition, false, |out| config.workers.print(out));
+    let pools = reader.named(TOP.pool, |named| Pool::read(&named.reader, named.name(PoolName::new)));
+    let listeners = reader.named(TOP.listener, listener::read);
+    let routers = reader.named(TOP.vrrp, |named| {
+        VirtualRouter::read(&named.reader, named.name(RouterName::new))
+    });
+    pub privileges: Option<Privileges> = one();
+    pub sync: Option<Arc<AffinitySyncConfig>> = one();
+    pub resolver: Resolver = one();
+    pub access_log: Option<AccessLog> = switch(false);
+    pub log: Log = one();
+    pub tracing: Option<Arc<Tracing>> = one();
+    pub metrics: Option<Arc<MetricsExport>> = one();
+    listener: NamedTables<ListenerKeys> = named().required();
+    pool: NamedTables<PoolKeys> = named();
+    vrrp: NamedTables<VrrpKeys> = named();
+    pub cluster: Option<Arc<Cluster>> = one(),
+        read cluster(reader.setting(TOP.cluster), &listeners);
+
+    let () = check_across_tables(cx, tops, &pools, &listeners, &routers);
+    /// The extensions of the embedding application, used or not. Configuration changes at run time
+    /// may use them too.
+    pub extensions: Extensions => cx.source.extensions().cloned().unwrap_or_default();
+    /// The number of data workers.
+    pub workers: WorkerCount => WorkerCount::read(&reader.table_or_defaults(TOP.workers));
+    /// In the order of the configuration. Names are unique.
+    pub listeners: Vec<Arc<Listener>> => valid_values(listeners);
+    /// What was read from the files of each TLS listener, in the same order. Applying the
+    /// configuration moves it to the certificate store, so it is empty in a snapshot.
+    pub tls_files: Vec<Arc<TlsFiles>> => cx.tls_files.take();
+    /// In the order of the configuration. Names are unique.
+    pub pools: Vec<Arc<Pool>> => valid_values(pools);
+    /// In the order of the configuration. Names are unique.
+    pub routers: Vec<Arc<VirtualRouter>> => valid_values(routers);
+}
+
+impl Config {
+    /// The pool with this name.
+    pub fn pool(&self, name: &str) -> Option<&Arc<Pool>> {
+        self.pools.iter().find(|p| p.name.as_str() == name)
+    }
+
+    /// The listener with this name.
+    pub fn listener(&self, name: &str) -> Option<&Arc<Listener>> {
+        self.listeners.iter().find(|l| l.name.as_str() == name)
+    }
+
+    /// What was read from the files of this listener.
+    pub(crate) fn tls_files_of(&self, listener: &ListenerName) -> Option<&TlsFiles> {
+        self.tls_files.iter().find(|files| files.listener == *listener).map(Arc::as_ref)
+    }
+
+    /// The top level, then its tables without a name, to print or to compare.
+    pub(crate) fn tables(&self) -> Vec<TableEntries> {
+        let mut tables = TableEntries::all(&[], |out| self.print(out));
+        // The resolver is printed after the top level, `admin` and `workers`.
+        if let Some(at) = tables.iter().position(|table| table.path == [TOP.resolver.name()]) {
+            tables[3..=at].rotate_right(1);
+        }
+        tables
+    }
+}
+
+impl Default for Config {
+    /// As from an empty file, if that were allowed: no listeners and no pools.
+    fn default() -> Self {
+        with_defaults(|reader| Self::read(reader, &[]))
+    }
+}
+
+/// Reads all files as one configuration. Problems go to `cx`; the result is valid only if there are
+/// none.
+pub(crate) fn read<'a>(
+    cx: &'a ReadContext<'a>,
+    files: &'a [(usize, tree::Table)],
+) -> Option<Config> {
+    let tops: Vec<TopReader<'a>> = files
+        .iter()
+        .map(|(file, table)| {
+            Reader::open(cx, table, Position { file: *file, span: 0..0 }, String::new())
+        })
+        .collect();
+    check_set_once(cx, &tops);
+    let config = Config::read(tops.first()?, &tops)?;
+    total_limits::require_listener(cx, &config);
+    Some(config)
+}
+
+/// The top levels of all files, read as one table.
+struct Files<'r, 'a> {
+    first: &'r TopReader<'a>,
+    all: &'r [TopReader<'a>],
+}
+
+impl<'r, 'a> Files<'r, 'a> {
+    /// The file that sets a key, or the first one, which provides the defaults.
+    fn setting<V>(&self, key: Key<TopKeys, V>) -> &'r TopReader<'a> {
+        self.all.iter().find(|top| top.has(key)).unwrap_or(self.first)
+    }
+
+    fn get<V: ReadField>(&self, key: Key<TopKeys, V>) -> V {
+        self.setting(key).get(key)
+    }
+
+    fn table_or_defaults<V: Holds<One: Table>>(&self, key: Key<TopKeys, V>) -> Reader<'a, V::One> {
+        self.setting(key).table_or_defaults(key)
+    }
+
+    /// The named tables of one kind. A name that is used twice is reported.
+    fn named<T: Table, V>(
+        &self,
+        key: Key<TopKeys, NamedTables<T>>,
+        read: impl Fn(&NamedTable<'a, T>) -> Option<V>,
+    ) -> Vec<NamedSection<'a, V>> {
+        let mut seen: HashMap<&str, Position> = HashMap::new();
+        let mut all = Vec::new();
+        for table in self.all.iter().flat_map(|top| top.named(key)) {
+            if let Some(other) = seen.insert(table.name, table.position.clone()) {
+                let message = format!("the {} {:?} is defined twice", key.name(), table.name);
+                let advice = "names must be unique across all files";
+                let diagnostic = PendingDiagnostic::new(&table.position, message);
+                self.first.cx.add(diagnostic.with_advice(advice).with_related(&other));
+            }
+            let value = read(&table);
+            all.push(NamedSection { name: table.name, position: table.position, value });
+        }
+        all
+    }
+}
+
+fn valid_values<V>(all: Vec<NamedSection<'_, V>>) -> Vec<Arc<V>> {
+    all.into_iter().filter_map(|table| table.value).map(Arc::new).collect()
+}
+
+fn cluster(top: &TopReader<'_>, listeners: &[NamedSection<'_, Listener>]) -> Option<Arc<Cluster>> {
+    let reader = top.table(TOP.cluster)?;
+    node::check_listeners(reader.cx, listeners);
+    Cluster::read(&reader, top.key_position(TOP.cluster)).map(Arc::new)
+}
+
+fn check_across_tables(
+    cx: &ReadContext<'_>,
+    tops: &[TopReader<'_>],
+    pools: &[NamedSection<'_, Pool>],
+    listeners: &[NamedSection<'_, Listener>],
+    routers: &[NamedSection<'_, VirtualRouter>],
+) {
+    vrrp::check(cx, routers);
+    listener::dsr::check(cx, pools, listeners, routers);
+    total_limits::check(cx, pools, listeners);
+    listener::tunnel::check(cx, pools, listeners);
+    pool::references::check(cx, tops, pools, &cx.pool_references.take());
+    listener::bind_conflicts::check(cx, &cx.binds.take(), routers);
+    pool::loops::check(cx, pools, listeners);
+    pool::protocol_compat::check(cx, pools, listeners);
+    listener::udp::check(cx, pools, listeners);
+    listener::dns::check(cx, pools, listeners);
+    route::subrequest_pools::check(cx, pools, listeners);
+}
+
+/// Checks that a pool suits a contributed route that names it. [`config`] makes the same checks for
+/// a file, once per pool.
+pub(crate) fn check_route_pool(
+    cx: &ReadContext<'_>,
+    position: &Position,
+    protocol: Protocol,
+    route: &Route,
+    pool: &Pool,
+) {
+    if protocol == Protocol::Http {
+        pool::protocol_compat::check_http(cx, position, pool);
+    } else {
+        pool::protocol_compat::check_relayed(cx, position, pool);
+    }
+    if route.policies.subrequests.pools().any(|name| *name == pool.name) {
+        route::subrequest_pools::check_pool(cx, position, pool);
+    }
+    if matches!(&route.action, Action::Endpoint { pool: name, .. } if *name == pool.name) {
+        listener::tunnel::check_endpoint_pool(cx, position, &route.label, pool);
+    }
+}
+
+/// Ensures that each top-level key and small table is set in only one file.
+fn check_set_once(cx: &ReadContext<'_>, tops: &[TopReader<'_>]) {
+    let by_name = [TOP.listener.name(), TOP.pool.name(), TOP.vrrp.name()];
+    for key in Key::all().filter(|key| !by_name.contains(&key.name())) {
+        let mut files = tops.iter().filter(|top| top.has(key));
+        let Some(first) = files.next() else { continue };
+        if key.name() == TOP.include.name() {
+            continue;
+        }
+        for again in files {
+            let diagnostic = PendingDiagnostic::new(
+                &again.key_position(key),
+                format!("`{}` is set twice", key.name()),
+            );
+            cx.add(
+                diagnostic.with_advice("keep one of them").with_related(&first.key_position(key)),
+            );
+        }
+    }
+    for inner in tops.iter().skip(1).filter(|top| top.has(TOP.include)) {
+        let advice = "list the files in the main file";
+        inner.conflict(TOP.include, "an included file cannot include others", advice);
+    }
+}
