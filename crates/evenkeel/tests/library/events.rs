@@ -34,7 +34,7 @@ async fn each_server_logs_to_the_subscriber_that_started_it() {
         server.start().with_subscriber(subscriber).await.unwrap();
         servers.push(server);
     }
-    for mut server in servers {
+    for server in servers {
         assert_eq!(Client::connect(server.address().unwrap()).get("/").status, 200);
         server.stop().await;
     }
