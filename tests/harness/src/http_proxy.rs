@@ -30,6 +30,10 @@ impl memory::ProxyUnderTest for Http {
         Box::pin(self.0.serve(open, client, drain))
     }
 
+    fn filter_compiler(&self) -> evenkeel_state::FilterCompiler {
+        evenkeel_http::compile_filters
+    }
+
     fn tick(&self) {
         self.0.tick();
     }

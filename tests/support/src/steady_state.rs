@@ -18,7 +18,7 @@ use evenkeel_net::rt;
 use evenkeel_net::{
     AcceptQueue, BoundSocket, BufferPool, Drain, DrainSignal, Listener, Stream, Transport, bind,
 };
-use evenkeel_state::{AdmittedConnection, Registry, Worker};
+use evenkeel_state::{AdmittedConnection, FilterCompiler, Registry, Worker};
 use evenkeel_telemetry::access_log::LogBatch;
 use evenkeel_types::{BindAddr, ListenerName, WorkerId};
 use tokio::runtime::{Handle, RuntimeMetrics};
@@ -34,6 +34,8 @@ pub trait ProxyUnderTest: 'static {
     const PROTOCOL: &'static str;
     /// Further keys of the listener.
     const SETTINGS: &'static str = "";
+    /// What compiles the filters of routes.
+    const FILTERS: FilterCompiler = |_| None;
 
     /// Creates it as the worker does.
     fn new(buffers: BufferPool) -> Self;
@@ -111,7 +113,7 @@ pub fn run<P: ProxyUnderTest>(log: LogBatch, scenario: impl FnOnce(&mut WorkerPe
     );
     let config = load(&config, "test", &EmptySource)
         .unwrap_or_else(|problems| panic!("{}", problems.render(false)));
-    let registry = Registry::new(1, config, 1);
+    let registry = Registry::with_filters(1, config, 1, None, P::FILTERS);
     allocate_latency_buckets(&registry);
     let nowhere_yet = BindAddr::Ip(SocketAddr::from(([127, 0, 0, 1], 0)));
     let (mut sockets, address) = bind(Transport::Stream, &nowhere_yet, 1, false, false).unwrap();

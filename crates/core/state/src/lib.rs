@@ -33,7 +33,6 @@ pub use admission::connection::{
 pub use admission::jwt::{KeySet, TokenVerifier, VerifiedToken};
 pub use admission::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
-pub use admission::passwords::{PasswordCheck, PasswordVerifier};
 pub use admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
 pub use certificates::{CertificateRenewal, CertificateStore, ListenerCertificates};
 pub use clock::{unix_time, uptime};
@@ -70,7 +69,10 @@ pub use select::selector::TargetSelector;
 pub use select::split::{PoolSplit, SplitDraw};
 pub use snapshot::discovery_status::{DiscoveryState, DiscoveryStatus};
 pub use snapshot::pool::{Observation, Pool, PoolLive, TargetReport};
-pub use snapshot::route_plan::{EndpointPools, FilterPhases, RouteAction, RouteFilters, RoutePlan};
+pub use snapshot::route_filters::{
+    ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,
+};
+pub use snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
 pub use snapshot::target::{
     ErrorDetail, StaleAddresses, Target, TargetLive, TargetOrigin, TargetStatus,
 };

@@ -28,6 +28,7 @@ use crate::connections::Connections;
 use crate::events::{EventKind, Events};
 use crate::select::affinity_cookies::random_key;
 use crate::snapshot::pool::{Observation, TargetReport};
+use crate::snapshot::route_filters::FilterCompiler;
 use crate::snapshot::target::{ErrorDetail, StaleAddresses};
 use crate::snapshot::view::{Snapshot, SnapshotHolder};
 use crate::stats::flight_recorder::FlightRecorder;
@@ -64,16 +65,25 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// A registry for `workers` workers, with this configuration applied.
+    /// A registry for `workers` workers, with this configuration applied. Its routes have no
+    /// filters, so it must not serve HTTP; see [`Registry::with_filters`].
     pub fn new(workers: usize, config: Config, seed: u64) -> Self {
-        Self::with_key(workers, config, seed, None)
+        Self::with_filters(workers, config, seed, None, |_| None)
     }
 
-    /// The same, with the [`Registry::own_key`] of an earlier one, whose cookies stay valid.
-    pub fn with_key(workers: usize, config: Config, seed: u64, key: Option<TokenKey>) -> Self {
+    /// A registry whose routes get their filters from `compile`. With the [`Registry::own_key`] of
+    /// an earlier registry, the cookies of that one stay valid.
+    pub fn with_filters(
+        workers: usize,
+        config: Config,
+        seed: u64,
+        key: Option<TokenKey>,
+        compile: FilterCompiler,
+    ) -> Self {
         let own_key = key.unwrap_or_else(random_key);
         let (signals, received) = mpsc::channel(MAX_PENDING_REPORTS);
-        let store = RoutingState::new(workers, config, seed, signals, own_key.clone(), uptime());
+        let store =
+            RoutingState::new(workers, config, seed, signals, own_key.clone(), compile, uptime());
         Self {
             published: Arc::new(SnapshotHolder::new(Arc::clone(store.last()))),
             events: Arc::new(Events::new()),

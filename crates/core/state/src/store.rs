@@ -50,7 +50,7 @@ use crate::events::EventKind;
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
 use crate::snapshot::pool::{Pool, PoolLive, TargetReport};
-use crate::snapshot::route_plan::RouteFilters;
+use crate::snapshot::route_filters::{FilterCompiler, RouteFilters};
 use crate::snapshot::target::{StaleAddresses, TargetLive};
 use crate::snapshot::view::{ListenerLive, Snapshot};
 use crate::stats::route_stats::RouteStats;
@@ -158,13 +158,14 @@ struct CompiledListener {
     config: Arc<evenkeel_config::Listener>,
     table: Arc<RouteTable>,
     zones: Option<Arc<crate::select::dns_selection::DnsListenerState>>,
-    /// The policies of each route.
+    /// The filters of each route.
     filters: Arc<[Option<Arc<RouteFilters>>]>,
     /// Those of requests that match no route.
     default: Option<Arc<RouteFilters>>,
     /// See [`ListenerView::unrouted`](crate::ListenerView::unrouted).
     unrouted: Option<Arc<RouteFilters>>,
     stats: Option<Arc<RouteStats>>,
+    tokens: Option<Arc<crate::admission::jwt::TokenVerifier>>,
     tenants: Arc<[Arc<crate::admission::jwt::TokenVerifier>]>,
 }
 
@@ -184,6 +185,7 @@ pub(crate) struct RoutingState {
     stale: HashMap<Arc<str>, StaleAddresses>,
     /// The routes compiled last, by listener.
     compiled: HashMap<ListenerName, CompiledListener>,
+    compile_filters: FilterCompiler,
     key_sets: KeySets,
     certificates: CertificateStore,
     last_target: u32,
@@ -252,6 +254,7 @@ impl RoutingState {
         seed: u64,
         signals: mpsc::Sender<TargetReport>,
         own_key: TokenKey,
+        compile_filters: FilterCompiler,
         now: Duration,
     ) -> Self {
         let config = Arc::new(config);
@@ -265,6 +268,7 @@ impl RoutingState {
             addresses: HashMap::new(),
             stale: HashMap::new(),
             compiled: HashMap::new(),
+            compile_filters,
             key_sets: KeySets::default(),
             certificates: CertificateStore::default(),
             last_target: 0,

@@ -17,10 +17,8 @@ use evenkeel_state::{
 use evenkeel_types::{Reason, TargetId};
 
 use crate::body::framing::FramingMode;
-use crate::body::trailer_rules::TrailerRules;
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
-use crate::filters;
 use crate::message::local_response;
 use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
@@ -111,33 +109,20 @@ impl Exchange<'_> {
     /// Runs the exchange to its end.
     pub(crate) async fn run(&mut self) -> ConnectionNext {
         let view = self.view;
-        if let Some(filters) = self.request.route_match.filters(view) {
+        if let Some(chain) = self.chain() {
             // Boxed, like those below: large and rarely needed, so it must not enlarge the state of
             // every request.
-            if let Some(check) = self.request.filter_state.password_check.take()
-                && let Some(next) = Box::pin(self.await_password(check)).await
+            if self.request.filter_state.is_suspended()
+                && let Some(next) = Box::pin(self.resume_filters(chain)).await
             {
                 return next;
             }
-            if let Some(reason) =
-                self.request.filter_state.finish_rejection(filters, &self.shared.buffers)
-            {
-                return self.reject(reason).await;
-            }
-            if let Some(subrequests) = self.request.filter_state.subrequests.take()
-                && let Some(next) =
-                    Box::pin(self.run_subrequests(&filters.policies.subrequests, *subrequests))
-                        .await
-            {
-                return next;
-            }
-            if self.request.filter_state.custom_filters.is_some()
-                && let Some(next) = Box::pin(self.run_filters(filters)).await
-            {
-                return next;
-            }
-            if filters.may_add_credentials {
-                self.request.detect_added_connection_auth();
+            match self.request.filter_state.rejection() {
+                Some(reason) => self.add_rejection_fields(chain, reason),
+                None => {
+                    self.request.detect_added_connection_auth();
+                    self.filter_request_body(chain);
+                }
             }
         }
         match self.request.action(view) {
@@ -170,7 +155,6 @@ impl Exchange<'_> {
         if self.needs_downgrade(pool) {
             return self.reject(Reason::DowngradeRequired).await;
         }
-        self.add_trailer_rules();
         let mut selector = TargetSelector::new(worker.hold(pool), self.client_addr());
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);
@@ -308,21 +292,10 @@ impl Exchange<'_> {
         self.request.connection_auth.is_some() || self.pinned.is_some()
     }
 
-    /// Applies the route's header rules to the request's trailers, if it may have any.
-    #[inline]
-    fn add_trailer_rules(&mut self) {
-        if let Ok(plan) = self.request.route_match.plan(self.view)
-            && let Some(filters) = &plan.filters
-            && self.client.transport.may_have_trailers(self.request.framing)
-        {
-            self.request.body_filters.push(Box::new(TrailerRules::new(Arc::clone(filters))));
-        }
-    }
-
     /// The request, ready to be sent to this target.
     #[inline]
     fn start_upload(&mut self, lease: &Lease) -> Transfer {
-        let allowed = self.request.route_match.max_body_bytes(self.view).unwrap_or(u64::MAX);
+        let allowed = self.request.filter_state.max_body_bytes.unwrap_or(u64::MAX);
         let limits = request_limits(&self.view.http.settings);
         let rest = self.client.transport.decoder(self.request.framing, &limits, false);
         let filters = std::mem::take(&mut self.request.body_filters);
@@ -386,7 +359,7 @@ impl Exchange<'_> {
                     RaceOutcome::First(result) => result,
                     RaceOutcome::HedgedResponse(second, error) => {
                         hedging::record_lost_race(lease, error, begun);
-                        self.mirror(&upload);
+                        self.report_sent(&upload);
                         return AttemptOutcome::Done(Box::pin(self.deliver_hedged(*second)).await);
                     }
                 }
@@ -407,7 +380,7 @@ impl Exchange<'_> {
                     return AttemptOutcome::RetryOtherTarget;
                 }
                 self.stats.first_byte = now - self.started;
-                self.mirror(&upload);
+                self.report_sent(&upload);
                 self.add_attempts_header(lease, &mut response);
                 self.set_affinity_cookie(lease, &mut response.head);
                 let source = PoolSource::new(lease, target, &mut recv_buffer, Some(&mut upload));
@@ -415,7 +388,7 @@ impl Exchange<'_> {
                 AttemptOutcome::Done(self.deliver(&mut response, source, now).await)
             }
             Err(error) => {
-                flight_recorder::record_wait(lease, error, clock.phase_since());
+                flight_recorder::record_timeout_latency(lease, error, clock.phase_since());
                 self.record_attempt_error(lease, target, error, &recv_buffer, &response_ctx);
                 self.restore_request(upload);
                 self.handle_attempt_error(selector, lease, error).await
@@ -531,19 +504,6 @@ fn byte_counter<'l>(
 }
 
 impl Exchange<'_> {
-    /// Applies the route's filters to a response head, whether local or from a target.
-    #[inline]
-    fn edit_response(&self, head: &mut Head) {
-        if let Some(lines) = &self.request.filter_state.response_headers
-            && let Some(filters) = self.request.route_match.filters(self.view)
-        {
-            if let Some(filtering) = &self.request.filter_state.custom_filters {
-                filtering.response(head);
-            }
-            filters::edit_response(filters, lines, self.request.client.is_secure, head);
-        }
-    }
-
     /// Handles a client that has disconnected, or a deadline that has passed. Only the latter gets
     /// a response.
     async fn handle_client_abort(&mut self) -> ConnectionNext {
@@ -562,14 +522,12 @@ impl Exchange<'_> {
     }
 }
 
-mod body_peek;
-mod compression;
+mod filtering;
 mod flight_recorder;
 mod hedging;
 mod outcome;
 mod respond;
 mod split;
-mod subrequests;
 mod target_down;
 mod target_errors;
 #[cfg(test)]

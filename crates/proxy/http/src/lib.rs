@@ -30,11 +30,12 @@ mod proxy;
 mod sources;
 mod telemetry;
 mod transport;
+mod type_map;
 mod upgraded_relay;
 mod upstream;
 mod worker_context;
 
-pub use filters::RouteRequirement;
+pub use filters::{RouteRequirement, compile_filters};
 pub use message::local_response::ErrorFormat;
 pub use message::request::explain::{ExplainRequest, ExplainedAction, RequestExplanation, explain};
 pub use proxy::HttpProxy;

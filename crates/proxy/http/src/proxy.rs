@@ -88,7 +88,7 @@ impl HttpProxy {
         self.shared.h2_pool.tick(now);
         self.shared.deadlines.tick();
         self.shared.outputs.tick();
-        self.shared.compressors.tick();
+        self.shared.state.tick();
         self.slots.tick();
     }
 
@@ -96,8 +96,7 @@ impl HttpProxy {
     pub fn release(&self) {
         self.shared.deadlines.clear();
         self.shared.outputs.clear();
-        self.shared.auth_cache.borrow_mut().clear();
-        self.shared.compressors.clear();
+        self.shared.state.release();
         self.slots.clear();
     }
 }

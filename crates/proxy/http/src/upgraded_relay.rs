@@ -1,15 +1,17 @@
 //! The relay of a connection that has switched protocols, usually to WebSocket. It may move to the
 //! new process in an upgrade, and a WebSocket that we end gets a close frame.
 
+use std::any::Any;
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{DrainSignal, Relay, ResumedRelay, Stream};
-use evenkeel_state::{AdmittedConnection, ByteMeter, ConcurrencyPermit, Lease, ListenerView};
+use evenkeel_state::{AdmittedConnection, ByteMeter, Lease, ListenerView};
 use evenkeel_types::{HandoverRecord, Reason};
 
+use crate::filters::FilterChain;
 use crate::telemetry::log_line::LogLine;
 use crate::worker_context::WorkerContext;
 
@@ -112,7 +114,7 @@ pub(crate) async fn resume(
     let lease = Lease::resume(&admitted.worker, &record);
     lease.iter().for_each(|lease| lease.set_awaits_head(false));
     admitted.live.set_target(lease.as_ref().map(Lease::id));
-    let _permit = route_permit(&admitted.view, &record);
+    let _held = inherit_request(&admitted.view, &record);
     let mut request = ResumedRequest { admitted, client, record, resumed: Instant::now() };
     let relay = Relay::resume(&request.client, &target, &mut request.record, &shared.buffers);
     let meter = ByteMeter::starting_at(target.received(), target.sent());
@@ -132,8 +134,8 @@ pub(crate) async fn resume(
     request.admitted.set_close_reason(reason);
 }
 
-/// Counts the request towards the `max_requests` of its route, even if that is exceeded.
-fn route_permit(view: &ListenerView, record: &HandoverRecord) -> Option<ConcurrencyPermit> {
+/// Lets the filters of the request's route account for it, until the result is dropped.
+fn inherit_request(view: &ListenerView, record: &HandoverRecord) -> Option<Vec<Box<dyn Any>>> {
     let plan = match record.text("route") {
         Some(label) => {
             let index = view.config.routes().iter().position(|route| *route.label == *label)?;
@@ -141,7 +143,7 @@ fn route_permit(view: &ListenerView, record: &HandoverRecord) -> Option<Concurre
         }
         None => view.default.as_ref(),
     };
-    plan?.filters.as_ref()?.concurrency_limit.as_ref()?.try_acquire(u32::MAX)
+    Some(FilterChain::within(plan?.filters.as_ref()?)?.inherit_request())
 }
 
 /// A request that began in an earlier process. It is counted and logged however it ends.

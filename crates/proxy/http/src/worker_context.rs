@@ -1,18 +1,16 @@
 //! What all connections of one worker share.
 
 use std::cell::{Cell, RefCell};
-use std::hash::RandomState;
 use std::rc::{Rc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use evenkeel_auth::DecisionCache;
 use evenkeel_http1::{Head, HeaderScratch};
 use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::Deadline;
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
 
-use crate::body::compress::CompressorPool;
 use crate::downstream::h2_window_budget::WindowBudget;
+use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};
 use crate::upstream::private_pool::PerClientPool;
@@ -44,20 +42,16 @@ pub(crate) struct WorkerContext {
     /// Deadlines of HTTP/2 requests that have ended. Reusing one is cheaper than setting up another
     /// timer.
     pub(crate) deadlines: ObjectPool<Deadline>,
-    /// The response compressors.
-    pub(crate) compressors: CompressorPool,
     /// The limit on HTTP/2 flow-control windows.
     pub(crate) window_budget: WindowBudget,
     /// For tasks that outlive the request that they are for.
     pub(crate) this: Weak<Self>,
-    /// Counts mirrored requests in flight: each holds a clone.
-    pub(crate) mirrors_in_flight: Rc<()>,
-    /// Counts relayed WebSockets in the same way.
+    /// Counts relayed WebSockets: each holds a clone.
     pub(crate) open_websockets: Rc<()>,
     /// Started when the worker is about to exit.
     pub(crate) stop: Drain,
-    /// Cached positive decisions of authentication services.
-    pub(crate) auth_cache: RefCell<DecisionCache>,
+    /// The state of filters.
+    pub(crate) state: WorkerState,
 }
 
 impl WorkerContext {
@@ -77,13 +71,11 @@ impl WorkerContext {
             }),
             clock: DateCache::default(),
             deadlines: ObjectPool::new(MAX_POOLED_DEADLINES, |_| true),
-            compressors: CompressorPool::default(),
             window_budget: WindowBudget::default(),
             this: Weak::new(),
-            mirrors_in_flight: Rc::default(),
             open_websockets: Rc::default(),
             stop: Drain::default(),
-            auth_cache: RefCell::new(DecisionCache::new([RandomState::new(), RandomState::new()])),
+            state: WorkerState::default(),
         }
     }
 }

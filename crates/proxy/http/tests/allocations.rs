@@ -59,6 +59,7 @@ struct TestProxy<const WITH: usize = 0>(evenkeel_http::HttpProxy);
 impl<const WITH: usize> ProxyUnderTest for TestProxy<WITH> {
     const PROTOCOL: &'static str = "http";
     const SETTINGS: &'static str = SETTINGS[WITH];
+    const FILTERS: evenkeel_state::FilterCompiler = evenkeel_http::compile_filters;
 
     fn new(buffers: BufferPool) -> Self {
         Self(evenkeel_http::HttpProxy::new(buffers, DirectDialer))

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use evenkeel_admin::ExplainError;
 use evenkeel_admin_api::{
-    Explain, ExplainedRoute, Explanation, MissedRoute, Outcome, Requirement, ShadowedRoute,
+    Explain, ExplainedRoute, Explanation, MissedRoute, Outcome, Requirement, Setting, ShadowedRoute,
 };
 use evenkeel_config::{AccessList, Config, Service, conditions_text};
 use evenkeel_http::{ErrorFormat, ExplainRequest, ExplainedAction};
@@ -39,7 +39,7 @@ const MAX_ROUTES: usize = 8;
 pub fn explain(config: Config, request: &Explain) -> Result<Explanation, ExplainError> {
     let bound: Vec<_> =
         config.listeners.iter().map(|one| (one.name.clone(), one.bind.clone())).collect();
-    let registry = Registry::new(1, config, 0);
+    let registry = Registry::with_filters(1, config, 0, None, evenkeel_http::compile_filters);
     for host in names(&registry.snapshot().config) {
         // Any address will do, since nothing connects to it.
         registry.resolved(&host, vec![IpAddr::V4(Ipv4Addr::LOCALHOST)]);
@@ -207,7 +207,6 @@ impl ExplainContext<'_> {
                 };
             }
             ExplainedAction::Pool(pool, affinity_key) => {
-                (explanation.mirror, explanation.compress) = (explained.mirror, explained.compress);
                 explanation.request_changes = head_diff::changes(&request.head, &explained.request);
                 if let Some(RouteAction::PoolSplit(split)) =
                     explained.route.map(|index| &self.view.routes[index].action)
@@ -221,6 +220,14 @@ impl ExplainContext<'_> {
                     SelectionInput { affinity_key, method: Some(method), route: explained.route },
                     explanation,
                 );
+                for (key, value) in explained.effects {
+                    // The API has fields of their own for two of them.
+                    match key {
+                        "mirror" => explanation.mirror = Some(value),
+                        "compress" => explanation.compress = Some(value),
+                        _ => explanation.limits.push(Setting { key: key.to_owned(), value }),
+                    }
+                }
             }
         }
     }

@@ -162,7 +162,8 @@ fn each_outcome_is_reported_with_its_reason() {
 #[test]
 fn explaining_has_no_side_effects() {
     let config = load_text(CONFIG, Path::new("test")).unwrap();
-    let registry = evenkeel_state::Registry::new(1, config, 0);
+    let registry =
+        evenkeel_state::Registry::with_filters(1, config, 0, None, evenkeel_http::compile_filters);
     let explain_request =
         Explain { request: "GET http://api.example:8080/v1/x".into(), ..Explain::default() };
     let explain = || super::explain_with(&registry, &[], 0, &explain_request).unwrap();

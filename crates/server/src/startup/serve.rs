@@ -153,7 +153,9 @@ async fn assemble(
     let seed = seed();
     let logs = Logs::start(&config, std::mem::take(&mut inherited.logs)).await;
     let logs = Arc::new(logs.map_err(StartError::Log)?);
-    let registry = Arc::new(Registry::with_key(count, config, seed, inherited.cookie_key.take()));
+    let key = inherited.cookie_key.take();
+    let registry =
+        Arc::new(Registry::with_filters(count, config, seed, key, evenkeel_http::compile_filters));
     let tickets = inherited.ticket_keys.take().map(SessionTickets::from).unwrap_or_default();
     let heartbeats: Vec<Arc<Heartbeat>> = (0..count).map(|_| Arc::default()).collect();
     let identity = AgentIdentity::new(options.file.as_deref(), registry.own_key().clone());

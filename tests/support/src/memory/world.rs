@@ -11,7 +11,7 @@ use std::time::Duration;
 use evenkeel_config::{EmptySource, load};
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{Dial, DialFuture, Drain, DrainSignal, Stream};
-use evenkeel_state::{AdmittedConnection, CachedView, Registry, Worker};
+use evenkeel_state::{AdmittedConnection, CachedView, FilterCompiler, Registry, Worker};
 use evenkeel_telemetry::access_log::LogBatch;
 use evenkeel_types::{ClientAddr, Destination, ListenerName, Reason, WorkerId};
 use tokio::runtime::{Builder, LocalOptions};
@@ -47,6 +47,11 @@ pub trait ProxyUnderTest {
     fn serve(&self, open: AdmittedConnection, client: Stream, drain: DrainSignal)
     -> ConnectionTask;
 
+    /// What compiles the filters of routes.
+    fn filter_compiler(&self) -> FilterCompiler {
+        |_| None
+    }
+
     /// Periodic work.
     fn tick(&self) {}
 }
@@ -69,11 +74,12 @@ impl Simulation {
     pub fn new(config: &str, proxy: impl FnOnce(FakeNetwork) -> Box<dyn ProxyUnderTest>) -> Self {
         let config = load(config, "test", &EmptySource)
             .unwrap_or_else(|problems| panic!("{}", problems.render(false)));
-        let registry = Registry::new(1, config, 1);
         let network = FakeNetwork::default();
+        let proxy = proxy(network.clone());
+        let registry = Registry::with_filters(1, config, 1, None, proxy.filter_compiler());
         Self {
             worker: Rc::new(Worker::new(WorkerId(0), &registry, 7, LogBatch::new(None))),
-            proxy: proxy(network.clone()),
+            proxy,
             network,
             registry,
             drain: Drain::default(),

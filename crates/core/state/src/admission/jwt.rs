@@ -224,19 +224,18 @@ impl KeySets {
         self.0.iter().map(|(_, set)| Arc::clone(set)).collect()
     }
 
-    /// The tokens that a route accepts, if it needs any. `old`: what it accepted before.
+    /// A verifier for these tokens: `old`, if it is for the same ones.
     pub(crate) fn tokens(
         &self,
-        config: Option<&Arc<Jwt>>,
+        config: &Arc<Jwt>,
         old: Option<&Arc<TokenVerifier>>,
-    ) -> Option<Arc<TokenVerifier>> {
-        let config = config?;
+    ) -> Arc<TokenVerifier> {
         if let Some(old) = old.filter(|old| old.config == *config) {
-            return Some(Arc::clone(old));
+            return Arc::clone(old);
         }
         let keys =
             self.find(&config.keys).map_or_else(|| Arc::new(KeySet::new(&config.keys)), Arc::clone);
-        Some(Arc::new(TokenVerifier { config: Arc::clone(config), keys, number: next_number() }))
+        Arc::new(TokenVerifier { config: Arc::clone(config), keys, number: next_number() })
     }
 }
 

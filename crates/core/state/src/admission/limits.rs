@@ -1,5 +1,5 @@
-//! The stateful access rules of routes: rate limits and concurrency limits. The state is shared by
-//! all workers, and outlives snapshots and reloads.
+//! The counters behind rate limits and concurrency limits. They are shared by all workers, and
+//! outlive snapshots and reloads.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,7 +39,7 @@ struct ClientBudgets {
 impl RateLimiter {
     /// Builds the limiter. `old` is the same limiter before a reload; if it uses the same client
     /// key, the budgets are kept.
-    pub(crate) fn new(config: &RateLimit, old: Option<&Self>, now: Duration) -> Self {
+    pub fn new(config: &RateLimit, old: Option<&Self>, now: Duration) -> Self {
         let by = config.key.clone();
         match old.filter(|old| old.by == by) {
             Some(old) if old.quota() == config.quota => old.clone(),

@@ -4,5 +4,4 @@ pub(crate) mod connection;
 pub(crate) mod jwt;
 pub(crate) mod key_refresh;
 pub(crate) mod limits;
-pub(crate) mod passwords;
 pub(crate) mod proxy_header;

@@ -3,6 +3,7 @@
 pub(crate) mod discovery_status;
 pub(crate) mod down_signal;
 pub(crate) mod pool;
+pub(crate) mod route_filters;
 pub(crate) mod route_plan;
 pub(crate) mod target;
 pub(crate) mod timeout_history;

@@ -15,13 +15,13 @@ use evenkeel_telemetry::access_log::DropCounter;
 use evenkeel_types::{ListenerName, PoolName, WorkerId};
 
 use crate::admission::jwt::KeySet;
-use crate::admission::limits::RateLimiter;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::{CachePadded, ListenerCounters};
 use crate::select::affinity_table::AffinityTables;
 use crate::select::dns_selection::DnsPools;
 use crate::snapshot::pool::Pool;
-use crate::snapshot::route_plan::{RouteAction, RouteFilters, RoutePlan};
+use crate::snapshot::route_filters::{ExportedRateLimit, RouteFilters};
+use crate::snapshot::route_plan::{RouteAction, RoutePlan};
 use crate::stats::route_stats::RouteStats;
 
 /// Everything that a proxy needs to know, at one moment.
@@ -99,6 +99,8 @@ pub struct ListenerView {
     pub routes: Vec<RoutePlan>,
     /// For requests that match no route.
     pub default: Option<RoutePlan>,
+    /// The listener's own filters, which routes without policies share.
+    pub filters: Option<Arc<RouteFilters>>,
     /// The listener's response filters for requests that get neither a route nor the default.
     pub unrouted: Option<Arc<RouteFilters>>,
     /// What is counted per route; `None` unless this is an HTTP listener with routes.
@@ -121,13 +123,23 @@ impl ListenerView {
     /// How many clients were forgotten by rate limits, with what they had used, because there were
     /// too many at once.
     pub fn forgotten_clients(&self) -> u64 {
-        let limit = |plan: &RoutePlan, index: usize| {
+        let limits = self.rate_limits().filter(|(_, limit)| limit.is_configured);
+        limits.map(|(_, limit)| limit.limiter.forgotten()).sum()
+    }
+
+    /// The rate limits of all filters, each with the label of its route; the listener's own have an
+    /// empty label.
+    pub(crate) fn rate_limits(&self) -> impl Iterator<Item = (&str, &ExportedRateLimit)> {
+        let routes = self.config.routes().iter().zip(&self.routes);
+        let of_routes = routes.filter_map(|(route, plan)| {
             let filters = plan.filters.as_ref()?;
-            filters.rate_limits[index].as_ref().map(RateLimiter::forgotten)
-        };
-        // All routes share the listener's own limit.
-        let of_listener = self.default.iter().chain(&self.routes).find_map(|plan| limit(plan, 0));
-        self.routes.iter().filter_map(|plan| limit(plan, 1)).chain(of_listener).sum()
+            let is_shared = self.filters.as_ref().is_some_and(|own| Arc::ptr_eq(own, filters));
+            (!is_shared).then_some((&*route.label, filters))
+        });
+        let all = self.filters.iter().map(|filters| ("", filters)).chain(of_routes);
+        all.flat_map(|(label, filters)| {
+            filters.exports.rate_limits.iter().map(move |limit| (label, limit))
+        })
     }
 }
 

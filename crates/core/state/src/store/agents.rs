@@ -219,6 +219,7 @@ mod tests {
             1,
             mpsc::channel(1).0,
             TokenKey::of(b""),
+            |_| None,
             Duration::ZERO,
         )
     }

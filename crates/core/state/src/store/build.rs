@@ -74,9 +74,7 @@ impl RoutingState {
                 Some(old) if old.config == *config => {
                     CompiledListener { config: Arc::clone(config), ..old }
                 }
-                old => {
-                    CompiledListener::new(config, old.as_ref(), &self.key_sets, self.workers, now)
-                }
+                old => self.compile_listener(config, old.as_ref(), now),
             };
             self.compiled.insert(config.name.clone(), compiled.clone());
             let zones = config.dns().zip(compiled.zones.clone());
@@ -176,7 +174,8 @@ fn build_listener(
         table: compiled.table,
         zones: None,
         certificates: None,
-        tokens: compiled.default.as_ref().and_then(|filters| filters.tokens.clone()),
+        tokens: compiled.tokens,
+        filters: compiled.default.clone(),
         tenants: compiled.tenants,
         tracing: None,
         unrouted: compiled.unrouted,

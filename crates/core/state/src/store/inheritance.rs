@@ -102,7 +102,15 @@ mod tests {
              [pool.app]\ntargets = {targets:?}\nslow_start = '100s'"
         );
         let config = load(&text, "test", &EmptySource).unwrap();
-        RoutingState::new(1, config, 1, mpsc::channel(1).0, TokenKey::of(b""), Duration::ZERO)
+        RoutingState::new(
+            1,
+            config,
+            1,
+            mpsc::channel(1).0,
+            TokenKey::of(b""),
+            |_| None,
+            Duration::ZERO,
+        )
     }
 
     #[test]

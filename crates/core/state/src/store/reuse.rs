@@ -95,10 +95,22 @@ mod tests {
         config
     }
 
+    fn empty_chain(_: &crate::FilterInput<'_>) -> Option<crate::RouteFilters> {
+        Some(crate::RouteFilters { chain: Box::new(()), exports: crate::FilterExports::default() })
+    }
+
     /// The listener before and after a reload.
     fn reload(before: Config, after: Config) -> [Arc<ListenerView>; 2] {
         let now = Duration::ZERO;
-        let mut store = RoutingState::new(1, before, 1, mpsc::channel(1).0, TokenKey::of(b""), now);
+        let mut store = RoutingState::new(
+            1,
+            before,
+            1,
+            mpsc::channel(1).0,
+            TokenKey::of(b""),
+            empty_chain,
+            now,
+        );
         let before = Arc::clone(&store.last().listeners["web"]);
         store.handle(Command::Apply(Arc::new(after)), ChangeOrigin::Operator, now).unwrap();
         [before, Arc::clone(&store.last().listeners["web"])]

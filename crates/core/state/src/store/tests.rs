@@ -27,6 +27,7 @@ fn new(seed: u64) -> RoutingState {
         seed,
         mpsc::channel(1).0,
         TokenKey::of(b""),
+        |_| None,
         Duration::ZERO,
     )
 }
@@ -111,6 +112,7 @@ fn stale_addresses_are_reported_at_the_start_and_at_the_end() {
         1,
         mpsc::channel(1).0,
         TokenKey::of(b""),
+        |_| None,
         Duration::ZERO,
     );
     let since = std::time::SystemTime::UNIX_EPOCH;
@@ -164,7 +166,7 @@ fn listed(addresses: &[&str]) -> Vec<evenkeel_config::Target> {
 /// A pool with the configured target `10.0.0.1:1` and a discovery source.
 fn store_with_discovery() -> RoutingState {
     let config = config("\"10.0.0.1:1\"", "discover = { file = \"x\" }");
-    RoutingState::new(1, config, 1, mpsc::channel(1).0, TokenKey::of(b""), Duration::ZERO)
+    RoutingState::new(1, config, 1, mpsc::channel(1).0, TokenKey::of(b""), |_| None, Duration::ZERO)
 }
 
 /// Each target with its status, after a discovery result has arrived or time has passed.

@@ -59,12 +59,8 @@ fn limiters(snapshot: &Snapshot) -> HashMap<u64, RateLimiter> {
             }
         };
         add("dns", "", view.zones.as_ref().and_then(|zones| zones.limiter()));
-        let mut plans = view.default.iter().chain(&view.routes);
-        add("listener", "", plans.find_map(|plan| plan.filters.as_ref()?.rate_limits[0].as_ref()));
-        for (route, plan) in view.config.routes().iter().zip(&view.routes) {
-            let Some(filters) = &plan.filters else { continue };
-            add("route", &route.label, filters.rate_limits[1].as_ref());
-            add("passwords", &route.label, filters.passwords.as_ref().map(|one| one.attempts()));
+        for (label, limit) in view.rate_limits() {
+            add(limit.kind, label, Some(&limit.limiter));
         }
     }
     all

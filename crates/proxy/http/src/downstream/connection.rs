@@ -20,7 +20,7 @@ use crate::message::grpc::GrpcFormat;
 use crate::message::local_response::{self, LocalResponse, ResponseOptions};
 use crate::message::malformed::MalformedHead;
 use crate::message::request::Request;
-use crate::message::request_context::{KeyWait, ParseContext};
+use crate::message::request_context::{ParseContext, Reread};
 use crate::telemetry::access_log;
 use crate::transport::Transport;
 use crate::worker_context::WorkerContext;
@@ -320,10 +320,11 @@ impl Connection {
             client: self.admitted.live.client,
             tls: tls.as_deref(),
             buffers: &shared.buffers,
+            worker_state: &shared.state,
             is_stream: self.client.stream_number > 0,
             is_dry_run: false,
             log_fields,
-            key_wait: KeyWait::default(),
+            reread: Reread::default(),
         };
         loop {
             if self.client.has_bytes() {
@@ -341,8 +342,8 @@ impl Connection {
                     Err(reason) => return Err(ReadError::Reject(reason)),
                 }
             }
-            if parse_ctx.key_wait.is_pending() {
-                Box::pin(parse_ctx.key_wait.wait()).await;
+            if parse_ctx.reread.is_pending() {
+                Box::pin(parse_ctx.reread.wait()).await;
                 progress = ParseProgress::new();
                 continue;
             }
@@ -402,7 +403,7 @@ impl Connection {
             ResponseOptions { grpc, grpc_format, ..ResponseOptions::closing(&self.shared.clock) },
         );
         if let Some(head) = MalformedHead::of(self.client.buffer.filled()) {
-            head.add_cors(&self.admitted.view, self.admitted.live.client, &mut out.head);
+            head.filter_response(&self.admitted.view, self.admitted.live.client, &mut out.head);
         }
         let timeout = self.admitted.view.http.settings.write_timeout;
         let mut transfer = Transfer::of_whole(out.message(), &self.shared.buffers);

@@ -12,7 +12,7 @@ use crate::upstream::attempt::AttemptError;
 
 /// Counts the wait for a response head in the target's percentiles, if it ended with a timeout.
 #[cold]
-pub(super) fn record_wait(lease: &Lease, error: AttemptError, begun: Instant) {
+pub(super) fn record_timeout_latency(lease: &Lease, error: AttemptError, begun: Instant) {
     // `record_failed_attempt` counts connect timeouts.
     if let AttemptError::Client(reason) | AttemptError::Target { reason, .. } = error
         && reason != Reason::ConnectTimeout

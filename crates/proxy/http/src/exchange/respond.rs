@@ -35,7 +35,7 @@ impl Exchange<'_> {
                 // Boxed: large and rarely needed, so it must not enlarge the state of every request.
                 return Box::pin(self.relay_upgraded(response, pool)).await;
             }
-            self.compress(response);
+            self.filter_response_body(response);
         }
         let message = Message { head: &response.head, body: source.whole_body() };
         let decoder = source.decoder(response.framing);

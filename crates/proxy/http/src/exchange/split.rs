@@ -36,16 +36,20 @@ impl Exchange<'_> {
         let action = &self.request.route_match.plan(self.view).ok()?.action;
         let RouteAction::PoolSplit(split) = action else { return None };
         let client = self.client_addr();
+        let chain = self.chain();
         let request = &mut self.request;
         let failed = action.pool(request.pool_index)?;
-        if !request.filter_state.split_draw.exclude(request.pool_index) {
+        if !request.split_draw.exclude(request.pool_index) {
             return None;
         }
         // The client's head is gone, but the target's has the same cookies and affinity headers.
         let mut scratch = HeaderScratch::new();
         let fields = request.outgoing.as_fields(&mut scratch);
-        let index = split.choose(request.filter_state.split_draw, &fields, client.ip())?;
-        let pool = action.pool(index).filter(|pool| request.filter_state.permits_pool(pool))?;
+        let index = split.choose(request.split_draw, &fields, client.ip())?;
+        let pool = action.pool(index)?;
+        if chain.is_some_and(|chain| !chain.permits_pool(pool, &request.filter_state)) {
+            return None;
+        }
         // A head for an HTTP/1 pool lacks the `TE` that gRPC servers require.
         let [had_te, needs_te] =
             [failed, pool].map(|pool| pool.config.protocol != PoolProtocol::Http1);

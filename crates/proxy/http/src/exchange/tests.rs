@@ -43,6 +43,7 @@ fn outcome_of(method: Method, is_complete: bool, error: AttemptError) -> Outcome
             client: RequestClient::default(),
             route_match: RouteMatch::Default,
             pool_index: 0,
+            split_draw: evenkeel_state::SplitDraw::default(),
             affinity_key: None,
             outgoing: scene.shared.buffers.head(),
             body: None,

@@ -21,7 +21,7 @@ impl<'a> Exchange<'a> {
         let view = self.view;
         RequestTimeouts {
             listener: &view.http.settings,
-            route: self.request.route_match.filters(view).map(|filters| &filters.policies.timeouts),
+            route: self.chain().map(|chain| &chain.timeouts),
             grpc: self.request.grpc.and_then(|call| call.timeout),
         }
     }

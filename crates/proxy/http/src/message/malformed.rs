@@ -1,12 +1,12 @@
-//! Best-effort parsing of a rejected request head, for the access log and for CORS.
+//! Best-effort parsing of a rejected request head, for the access log and for filters.
 
 use std::net::IpAddr;
 
-use evenkeel_http_filters::Cors;
 use evenkeel_http1::Head;
 use evenkeel_state::ListenerView;
 use evenkeel_types::ClientAddr;
 
+use crate::filters::FilterChain;
 use crate::message::request_context::RouteMatch;
 
 /// The beginning of a rejected head, as received.
@@ -48,14 +48,17 @@ impl<'b> MalformedHead<'b> {
         None
     }
 
-    /// Adds the CORS headers of the request's likely route to its error response, so that
-    /// a script can read it. Browsers do send heads that exceed a limit.
-    pub(crate) fn add_cors(self, view: &ListenerView, peer: ClientAddr, response: &mut Head) {
+    /// Lets the filters of the request's likely route edit its error response.
+    pub(crate) fn filter_response(
+        self,
+        view: &ListenerView,
+        peer: ClientAddr,
+        response: &mut Head,
+    ) {
         let found = view.table.find(&MalformedRequest { head: self, client: peer.ip() });
-        let filters = RouteMatch::of(found, view).filters(view);
-        let Some(cors) = filters.and_then(|filters| filters.policies.cors.on()) else { return };
-        cors.add_to(self.field("origin"), None, response);
-        Cors::expose_error(response);
+        if let Some(chain) = FilterChain::of(RouteMatch::of(found, view), view) {
+            chain.malformed_request(&|name| self.field(name).map(<[u8]>::to_vec), response);
+        }
     }
 }
 

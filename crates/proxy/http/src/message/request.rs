@@ -2,12 +2,11 @@
 //!
 //! 1. *Parse*: `http1` parses the client's bytes into a borrowed view, or returns an error.
 //! 2. *Route* ([`routing`]): finds the canonical path and the route. Copies nothing.
-//! 3. *Write* ([`upstream_head`]): writes the head for the target. The client's bytes are consumed
-//!    only after this step.
+//! 3. *Write* ([`upstream_head`]): writes the head for the target, which the route's filters check
+//!    and edit. The client's bytes are consumed only after this step.
 
 mod action;
 pub(crate) mod explain;
-mod preflight;
 mod routing;
 mod upstream_head;
 
@@ -19,14 +18,14 @@ use evenkeel_http1::{
     RequestHead, Version, parse_request,
 };
 use evenkeel_net::{Buffer, Pooled};
-use evenkeel_state::{AffinityKey, Pool};
+use evenkeel_state::{AffinityKey, Pool, SplitDraw};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::Message;
 use crate::body::filter_chain::BodyFilters;
 use crate::failpoint;
-use crate::filters::{self, FilterState, RequestContext};
+use crate::filters::{FilterChain, FilterState, RequestContext};
 use crate::message::grpc::GrpcCall;
 use crate::message::request_context::{ParseContext, RequestClient, RequestTarget, RouteMatch};
 use crate::telemetry::trace::{self, Trace};
@@ -58,6 +57,8 @@ pub(crate) struct Request {
     pub(crate) route_match: RouteMatch,
     /// The index of the pool, if the route has several.
     pub(crate) pool_index: usize,
+    /// The request's place in its route's split.
+    pub(crate) split_draw: SplitDraw,
     /// The affinity key, if the pool's affinity is based on the request.
     pub(crate) affinity_key: Option<AffinityKey>,
     /// The results of the route's filters.
@@ -137,7 +138,7 @@ pub(crate) fn header_name(field: LogField) -> &'static str {
 
 impl ParseContext<'_> {
     /// Reads a request from the buffer; `None` if more bytes are needed, or if the request must
-    /// first wait for [`ParseContext::key_wait`].
+    /// first wait for [`ParseContext::reread`].
     pub(crate) fn read(
         &self,
         buffer: &mut Buffer,
@@ -157,30 +158,21 @@ impl ParseContext<'_> {
         let client_ip = client.addr(self.client).ip();
         let route_match = routing::match_route(self.view, &request, &target, client_ip, self.tls);
         let trace = Trace::of(self, &request);
-        let ctx = RequestContext::new(self, &request, &target, client, route_match, trace);
+        let mut ctx = RequestContext::new(self, &request, &target, client, route_match, trace);
         let location = routing::redirect_location(self.view, route_match, &ctx)?;
-        let mut filter_state = FilterState::default();
-        let pool_index = filters::select_pool(&ctx, &mut filter_state);
-        if routing::is_too_large(self.view, route_match, &request) {
-            filter_state.rejection = Some(Reason::BodyTooLarge);
-        }
-        let rewritten = route_match
-            .filters(self.view)
-            .and_then(|parts| filters::prepare(parts, &ctx, &mut filter_state));
-        filters::check_endpoint(&ctx, pool_index, &mut filter_state);
-        if filter_state.rejection.is_some() && self.key_wait.is_pending() {
-            return Ok(None);
-        }
+        let mut split_draw = SplitDraw::default();
+        let pool_index = routing::select_pool(&ctx, &mut split_draw);
+        ctx.pool_index = pool_index;
         let mut outgoing = self.buffers.head();
-        if filter_state.rejection.is_none() {
-            upstream_head::write_upstream_head(
-                &mut outgoing,
-                &ctx,
-                pool_index,
-                &filter_state,
-                rewritten.as_ref(),
-            );
+        upstream_head::write_end_to_end(&mut outgoing, &ctx);
+        let mut filter_state = FilterState::default();
+        if let Some(chain) = FilterChain::of(route_match, self.view) {
+            chain.request_head(&ctx, &mut outgoing, &mut filter_state);
+            if self.reread.is_pending() {
+                return Ok(None);
+            }
         }
+        upstream_head::write_hop_by_hop(&mut outgoing, &ctx);
         let whole_body = whole_body(&request, buffer.filled());
         let framing = if whole_body.is_some() { Framing::None } else { request.framing };
         let taken = request.head_len + whole_body.map_or(0, <[u8]>::len);
@@ -203,6 +195,7 @@ impl ParseContext<'_> {
             client,
             route_match,
             pool_index,
+            split_draw,
             affinity_key: affinity_key_of(route_match.pool(self.view, pool_index), &request),
             filter_state,
             location,

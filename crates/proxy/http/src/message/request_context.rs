@@ -3,47 +3,50 @@
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
+use std::pin::Pin;
 
 use evenkeel_config::{LogFields, PathForm, Route};
 use evenkeel_http1::{ForwardedClient, RequestHead, forwarded_client};
-use evenkeel_net::{BufferPool, rt};
-use evenkeel_state::{KeyFetch, ListenerView, Pool, RouteFilters, RoutePlan, TlsInfo, Worker};
+use evenkeel_net::BufferPool;
+use evenkeel_state::{ListenerView, Pool, RouteFilters, RoutePlan, TlsInfo, Worker};
 use evenkeel_types::{ClientAddr, Reason};
 
+use crate::type_map::WorkerState;
+
 /// The context that is needed to parse a request head.
-#[derive(Debug)]
 pub(crate) struct ParseContext<'r> {
     pub(crate) worker: &'r Worker,
     pub(crate) view: &'r ListenerView,
     pub(crate) client: ClientAddr,
     pub(crate) tls: Option<&'r TlsInfo>,
     pub(crate) buffers: &'r BufferPool,
+    pub(crate) worker_state: &'r WorkerState,
     /// The request is an HTTP/2 stream.
     pub(crate) is_stream: bool,
     /// The request is only being explained: it consumes no limits and starts no checks.
     pub(crate) is_dry_run: bool,
     /// Which headers [`Request::logged`] keeps besides the request line; `None`: no text at all.
     pub(crate) log_fields: Option<LogFields>,
-    pub(crate) key_wait: KeyWait,
+    pub(crate) reread: Reread,
 }
 
-/// A request whose token needs an unknown key stays in the buffer while the keys are fetched, and
-/// is then read again, once.
-#[derive(Debug, Default)]
-pub(crate) struct KeyWait {
-    /// Boxed, so that it does not enlarge the state of every request.
-    fetch: RefCell<Option<Box<KeyFetch>>>,
+/// Lets a filter keep a request in the buffer while it waits for something, such as newer keys. The
+/// request is then read and filtered again, once.
+#[derive(Default)]
+pub(crate) struct Reread {
+    wait: RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>>,
     is_over: Cell<bool>,
 }
 
-impl KeyWait {
-    pub(crate) fn begin(&self, fetch: KeyFetch) {
-        self.fetch.replace(Some(Box::new(fetch)));
+impl Reread {
+    /// `wait` must have a timeout.
+    pub(crate) fn after(&self, wait: impl Future<Output = ()> + 'static) {
+        self.wait.replace(Some(Box::pin(wait)));
     }
 
     /// Whether the request must wait.
     pub(crate) fn is_pending(&self) -> bool {
-        self.fetch.borrow().is_some()
+        self.wait.borrow().is_some()
     }
 
     /// Whether the request is being read for the second time.
@@ -51,11 +54,10 @@ impl KeyWait {
         self.is_over.get()
     }
 
-    /// Waits for the fetch, at most for [`KeyFetch::TIMEOUT`].
     pub(crate) async fn wait(&self) {
         self.is_over.set(true);
-        if let Some(fetch) = self.fetch.take() {
-            rt::timeout(KeyFetch::TIMEOUT, fetch.wait()).await;
+        if let Some(wait) = self.wait.take() {
+            wait.await;
         }
     }
 }
@@ -211,12 +213,5 @@ impl RouteMatch {
     #[inline]
     pub(crate) fn filters(self, view: &ListenerView) -> Option<&RouteFilters> {
         self.plan(view).map_or(&view.unrouted, |plan| &plan.filters).as_deref()
-    }
-
-    /// The body size limit for such a request; `None` if there is none.
-    pub(crate) fn max_body_bytes(self, view: &ListenerView) -> Option<u64> {
-        let route_limit =
-            self.filters(view).and_then(|parts| parts.policies.access_control.max_body_bytes);
-        route_limit.or(view.http.settings.max_body_bytes)
     }
 }

@@ -7,6 +7,7 @@ use evenkeel_state::{EndpointPools, ListenerView, Pool, RouteAction};
 use evenkeel_types::Reason;
 
 use super::Request;
+use crate::filters::Stop;
 use crate::message::request_context::RouteMatch;
 
 /// What to do with a request.
@@ -30,11 +31,10 @@ impl Request {
         if self.route_match == RouteMatch::Options {
             return Action::Options;
         }
-        if let Some(reason) = self.filter_state.rejection {
-            return Action::Reject(reason);
-        }
-        if let Some(status) = self.filter_state.local_status {
-            return Action::Respond(status, "");
+        match self.filter_state.stop {
+            Some(Stop::Reject(reason) | Stop::Deny(reason)) => return Action::Reject(reason),
+            Some(Stop::Respond(status)) => return Action::Respond(status, ""),
+            None => {}
         }
         let action = match self.route_match.plan(view) {
             Ok(plan) => &plan.action,

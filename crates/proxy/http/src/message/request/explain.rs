@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use evenkeel_config::Mirror;
-use evenkeel_http_filters::{AcceptedEncoding, Compression};
 use evenkeel_http1::{Head, HeaderScratch, ParseProgress, ParseStatus, parse_request};
 use evenkeel_net::BufferPool;
 use evenkeel_route::RouteMismatches;
@@ -13,9 +11,10 @@ use evenkeel_types::{ClientAddr, Reason};
 
 use super::routing::RouteInput;
 use super::{Action, request_limits};
-use crate::filters::{self, RequestContext, RouteRequirement};
+use crate::filters::{Explanation, FilterChain, RequestContext, ResponseInfo, RouteRequirement};
 use crate::message::local_response::ErrorFormat;
-use crate::message::request_context::{KeyWait, ParseContext, RequestTarget};
+use crate::message::request_context::{ParseContext, RequestTarget, Reread};
+use crate::type_map::WorkerState;
 
 /// A request to be explained.
 #[derive(Debug)]
@@ -56,10 +55,8 @@ pub struct RequestExplanation {
     pub request: Vec<u8>,
     /// The header lines that the route adds to the response.
     pub response: Vec<u8>,
-    /// A description of where the request is mirrored to once a target responds.
-    pub mirror: Option<String>,
-    /// A description of whether the target's response is compressed.
-    pub compress: Option<String>,
+    /// What else its filters do if it is forwarded, each under its configuration key.
+    pub effects: Vec<(&'static str, String)>,
 }
 
 /// The action that a request would lead to.
@@ -86,10 +83,11 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         client,
         tls,
         buffers: &buffers,
+        worker_state: &WorkerState::default(),
         is_stream: false,
         is_dry_run: true,
         log_fields: None,
-        key_wait: KeyWait::default(),
+        reread: Reread::default(),
     };
     let mut buffer = buffers.buffer();
     buffer.replace(0, head);
@@ -112,13 +110,14 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
     // They differ for a preflight that is routed as the request that it announces.
     let route = parsed.route_match.index().or(own);
     let mismatches = view.table.mismatches(&routed, route, max_routes);
-    let parts = parsed.route_match.filters(view);
     let ctx =
         RequestContext::new(&parse_ctx, &request, &target, parsed.client, parsed.route_match, None);
-    let requirements = parts.map(|parts| filters::requirements(parts, &ctx, &parsed.filter_state));
+    let mut filters = Explanation::default();
     let mut response = Head::default();
-    if let (Some(parts), Some(lines)) = (parts, &parsed.filter_state.response_headers) {
-        filters::edit_response(parts, lines, parsed.client.is_secure, &mut response);
+    if let Some(chain) = FilterChain::of(parsed.route_match, view) {
+        filters = chain.explain(&ctx, &parsed.filter_state);
+        let info = ResponseInfo { is_secure: parsed.client.is_secure, is_local: true };
+        chain.response_head(&mut response, info, &parsed.filter_state);
     }
     let action = match parsed.action(view) {
         Action::Forward(pool) => ExplainedAction::Pool(Arc::clone(pool), parsed.affinity_key),
@@ -137,22 +136,10 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         route,
         mismatches: if route == own { mismatches } else { RouteMismatches::default() },
         shadowed: shadowed_guards(view, &routed, route.filter(|_| route == own)),
-        requirements: requirements.unwrap_or_default(),
-        request: if parsed.outgoing.has_fields() {
-            parsed.outgoing.as_bytes().to_vec()
-        } else {
-            Vec::new()
-        },
+        requirements: filters.requirements,
+        request: parsed.outgoing.as_bytes().to_vec(),
         response: response.field_text().to_vec(),
-        mirror: parts.and_then(|parts| {
-            Some(describe_mirror(parts.policies.subrequests.mirror.as_ref()?, parsed.upgrade))
-        }),
-        compress: parts.and_then(|parts| {
-            Some(describe_compression(
-                parts.policies.compress.on()?,
-                parsed.filter_state.accepted_codings?,
-            ))
-        }),
+        effects: filters.effects,
     })
 }
 
@@ -169,25 +156,4 @@ fn shadowed_guards(
         matching.filter(|(_, route)| route.when.matches(request) && !route.when.matches_all());
     let skipped = matching.map(|(index, route)| (index, route.guards_skipped_by(taken)));
     skipped.filter(|(_, guards)| !guards.is_empty()).collect()
-}
-
-fn describe_mirror(Mirror { pool, percent }: &Mirror, is_upgrade: bool) -> String {
-    match percent {
-        _ if is_upgrade => format!("pool {pool} gets no copy of an upgrade"),
-        100 => format!("pool {pool} gets a copy"),
-        _ => format!("pool {pool} gets a copy of {percent} % of such requests"),
-    }
-}
-
-fn describe_compression(compression: &Compression, accepted: AcceptedEncoding) -> String {
-    let Some(coding) = accepted.coding else {
-        let codings: Vec<_> = compression.codings.iter().map(|coding| coding.as_str()).collect();
-        return format!("no: accept-encoding accepts none of {}", codings.join(", "));
-    };
-    let min_size = if accepted.needs_coding {
-        String::new()
-    } else {
-        format!(" and at least {} bytes", compression.min_bytes)
-    };
-    format!("with {coding}, if the response has one of the `types`{min_size}")
 }

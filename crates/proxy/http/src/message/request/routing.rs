@@ -1,13 +1,14 @@
-//! Route matching: a pure function of the request, the listener and the client.
+//! Finds the route of a request, and the pool within that route.
 
 use std::net::IpAddr;
 
-use evenkeel_http1::{FieldKind, Framing, Method, RequestHead, is_loop};
-use evenkeel_state::{ListenerView, RouteAction, TlsInfo};
+use evenkeel_config::ClientKey;
+use evenkeel_http_filters::{TemplateValues as _, Variable};
+use evenkeel_http1::{FieldKind, Method, RequestHead, cookie, is_loop};
+use evenkeel_state::{EndpointPools, ListenerView, RouteAction, SplitDraw, TlsInfo};
 use evenkeel_types::Reason;
 
-use super::preflight;
-use crate::filters::RequestContext;
+use crate::filters::{self, RequestContext};
 use crate::message::request_context::{RequestTarget, RouteMatch};
 
 pub(super) fn match_route(
@@ -35,21 +36,54 @@ pub(super) fn match_route(
         Err(reason) => RouteMatch::Reject(reason),
     };
     if request.method == Method::Options {
-        preflight::route(view, request, &input, own)
+        filters::route_options_request(view, request, &input, own)
     } else {
         own
     }
 }
 
-/// Whether the request announces a larger body than its route allows.
-#[inline]
-pub(super) fn is_too_large(
-    view: &ListenerView,
-    route_match: RouteMatch,
-    request: &RequestHead<'_>,
-) -> bool {
-    let Framing::Length(length) = request.framing else { return false };
-    route_match.max_body_bytes(view).is_some_and(|max| length > max)
+/// The index of the pool for a request, if its route has several. `draw` is set to its place in a
+/// split.
+pub(super) fn select_pool(ctx: &RequestContext<'_>, draw: &mut SplitDraw) -> usize {
+    let split = match ctx.route_match.plan(ctx.parse_ctx.view).map(|plan| &plan.action) {
+        Ok(RouteAction::PoolSplit(split)) => split,
+        Ok(RouteAction::EndpointPools(endpoints)) => return endpoint_of(ctx.request, endpoints),
+        _ => return 0,
+    };
+    let mut address = ctx.parse_ctx.buffers.byte_vec();
+    let key = match &split.by {
+        None => None,
+        Some(ClientKey::Address) => {
+            ctx.write(&Variable::ClientIp, &mut address);
+            Some(&address[..]).filter(|address| !address.is_empty())
+        }
+        Some(ClientKey::Header(name)) => ctx.request.fields.find(name),
+        Some(ClientKey::Cookie(name)) => cookie(&ctx.request.fields, name),
+        // No token has been verified yet; the configuration does not allow it.
+        Some(ClientKey::Claim(_)) => None,
+    };
+    *draw = SplitDraw::new(key, ctx.parse_ctx.worker.random());
+    split.choose(*draw, &ctx.request.fields, ctx.client_ip()).unwrap_or(0)
+}
+
+/// The index of the endpoint that a request addresses, either by header, as Piko clients do, or by
+/// host.
+fn endpoint_of(request: &RequestHead<'_>, endpoints: &EndpointPools) -> usize {
+    if let Some(name) = request.fields.find("x-piko-endpoint").filter(|name| !name.is_empty()) {
+        return endpoints.find(name).unwrap_or(0);
+    }
+    let host = request.host_name();
+    // No top-level domain is a number, so names are rarely parsed.
+    let may_be_ipv4 = host.ends_with(|last: char| last.is_ascii_digit());
+    if host.starts_with('[') || may_be_ipv4 && host.parse::<IpAddr>().is_ok() {
+        return EndpointPools::UNNAMED;
+    }
+    match host.split_once('.') {
+        Some((label, _)) => endpoints.find(label.as_bytes()).unwrap_or(0),
+        // Such as `localhost`. For Piko it never names an endpoint; for us it does if there is one
+        // of that name.
+        None => endpoints.find(host.as_bytes()).unwrap_or(EndpointPools::UNNAMED),
+    }
 }
 
 /// The redirect location of the matched route, if it depends on the request.

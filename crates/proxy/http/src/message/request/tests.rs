@@ -36,6 +36,10 @@ const CONFIG: &str = "
 struct NoopProxy;
 
 impl ProxyUnderTest for NoopProxy {
+    fn filter_compiler(&self) -> evenkeel_state::FilterCompiler {
+        crate::compile_filters
+    }
+
     fn serve(&self, _: AdmittedConnection, _: Stream, _: DrainSignal) -> ConnectionTask {
         Box::pin(async {})
     }
@@ -53,10 +57,11 @@ fn read(request: &str) -> Result<Request, Reason> {
             client,
             tls: None,
             buffers: &buffers,
+            worker_state: &crate::type_map::WorkerState::default(),
             is_stream: false,
             is_dry_run: false,
             log_fields: None,
-            key_wait: crate::message::request_context::KeyWait::default(),
+            reread: crate::message::request_context::Reread::default(),
         };
         let mut buffer = buffers.buffer();
         buffer.replace(0, request.as_bytes());
@@ -158,7 +163,7 @@ fn route_rejects_an_oversized_body() {
         ))
         .unwrap();
         assert_eq!(
-            (parsed.route_match, parsed.filter_state.rejection),
+            (parsed.route_match, parsed.filter_state.rejection()),
             (RouteMatch::Route(0), rejected)
         );
     }

@@ -2,40 +2,26 @@
 
 use evenkeel_config::PoolProtocol;
 use evenkeel_http1::{FieldKind, Framing, Head, Method, RequestHead, add_forwarded};
-use evenkeel_state::FilterPhases;
+use evenkeel_state::Pool;
 
 use super::routing::forwards_left;
-use crate::filters::{self, FilterState, RequestContext, RewrittenUrl};
+use crate::filters::RequestContext;
 use crate::message::request_context::RequestTarget;
 
-/// `share` is the index of the pool within the route.
-pub(super) fn write_upstream_head(
-    out: &mut Head,
-    ctx: &RequestContext<'_>,
-    pool_index: usize,
-    filter_state: &FilterState,
-    rewritten: Option<&RewrittenUrl>,
-) {
-    let RequestContext { parse_ctx, request, target, route_match, .. } = ctx;
-    let view = parse_ctx.view;
+/// Writes the part that filters may edit.
+pub(super) fn write_end_to_end(out: &mut Head, ctx: &RequestContext<'_>) {
+    let RequestContext { parse_ctx, request, target, .. } = ctx;
     let (forwarding, mut skip) = ctx.forwarding();
-    let pool = route_match.pool(view, pool_index);
     let trace = ctx.trace.filter(|trace| trace.is_propagated);
     if trace.is_some() {
         skip = skip.with(FieldKind::Trace);
     }
-    match rewritten {
-        None => write_target_line(out, request, target),
-        Some(new) => out.start_request(request.method_text, new.target()),
-    }
-    if let Some(host) = rewritten.and_then(RewrittenUrl::host) {
-        out.add("host", host);
-        skip = skip.with(FieldKind::Host);
-    } else if request.fields.get(FieldKind::Host).is_none() {
+    write_target_line(out, request, target);
+    if request.fields.get(FieldKind::Host).is_none() {
         // HTTP/1.0 clients may omit Host, but HTTP/1.1 requires it: take it from the request
         // target, or like nginx use the pool's name.
         let host = if request.host.is_empty() {
-            pool.map_or("", |pool| pool.name().as_str())
+            pool_of(ctx).map_or("", |pool| pool.name().as_str())
         } else {
             request.host
         };
@@ -52,18 +38,29 @@ pub(super) fn write_upstream_head(
     if let Some(identity) = parse_ctx.tls.and_then(|tls| tls.identity.as_ref()) {
         out.add_lines(identity.as_bytes());
     }
-    if let Some(parts) =
-        route_match.filters(view).filter(|parts| parts.phases.has(FilterPhases::REQUEST))
-    {
-        filters::edit_request(parts, ctx, filter_state, out);
-    }
-    let may_use_http2 = || pool.is_some_and(|pool| pool.config.protocol != PoolProtocol::Http1);
+}
+
+/// Adds the hop-by-hop headers, after the filters have run.
+pub(super) fn write_hop_by_hop(out: &mut Head, ctx: &RequestContext<'_>) {
+    let request = ctx.request;
+    let may_use_http2 =
+        || pool_of(ctx).is_some_and(|pool| pool.config.protocol != PoolProtocol::Http1);
     if request.kinds.has(FieldKind::Te) && accepts_trailers(request) && may_use_http2() {
         // gRPC servers require `TE: trailers`.
         out.add("connection", b"te");
         out.add("te", b"trailers");
     }
-    finish_head(out, request);
+    if request.framing == Framing::Chunked {
+        out.add("transfer-encoding", "chunked");
+    }
+    if let Some(protocol) = request.upgrade {
+        out.add("connection", b"upgrade");
+        out.add("upgrade", protocol);
+    }
+}
+
+fn pool_of<'r>(ctx: &RequestContext<'r>) -> Option<&'r Pool> {
+    ctx.route_match.pool(ctx.parse_ctx.view, ctx.pool_index)
 }
 
 fn accepts_trailers(request: &RequestHead<'_>) -> bool {
@@ -81,17 +78,6 @@ fn write_max_forwards(out: &mut Head, request: &RequestHead<'_>) {
             out.add("max-forwards", left.saturating_sub(1).to_string().as_bytes());
         }
         None => out.add("max-forwards", value),
-    }
-}
-
-/// Adds the hop-by-hop headers.
-fn finish_head(out: &mut Head, request: &RequestHead<'_>) {
-    if request.framing == Framing::Chunked {
-        out.add("transfer-encoding", "chunked");
-    }
-    if let Some(protocol) = request.upgrade {
-        out.add("connection", b"upgrade");
-        out.add("upgrade", protocol);
     }
 }
 

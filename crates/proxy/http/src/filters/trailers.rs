@@ -1,5 +1,4 @@
-//! Removes the request trailers that a client could not have sent as headers, because some targets
-//! merge the two.
+//! The body filter that runs [`Phase::RequestTrailers`](super::Phase::RequestTrailers).
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -8,9 +7,10 @@ use evenkeel_http1::Head;
 use evenkeel_state::RouteFilters;
 use evenkeel_types::Reason;
 
+use super::chain::FilterChain;
 use crate::body::filter::{BodyFilter, Frame};
 
-/// Applies the header rules of a route to the trailers of one request.
+/// Removes the trailers of one request that the filters of its route drop.
 #[derive(Debug)]
 pub(crate) struct TrailerRules {
     filters: Arc<RouteFilters>,
@@ -24,20 +24,6 @@ impl TrailerRules {
     pub(crate) fn new(filters: Arc<RouteFilters>) -> Self {
         Self { filters, allowed: Head::default(), has_trailers: false, has_end: false }
     }
-
-    fn remove_protected(&self, trailers: &mut Head) {
-        let policies = &self.filters.policies;
-        // Filters may protect any name, and never see trailers.
-        let is_filtered = policies.subrequests.external.is_some() || !policies.filters.is_empty();
-        trailers.remove_if(|own| {
-            let copied =
-                policies.subrequests.forward_auth.iter().flat_map(|auth| auth.copy_headers.iter());
-            let mut protected = self.filters.identity_headers.iter().chain(copied);
-            (is_filtered && !own.is("content-digest"))
-                || policies.request.drops(|name| own.is_read_as(name))
-                || protected.any(|name| own.is_read_as(name))
-        });
-    }
 }
 
 impl BodyFilter for TrailerRules {
@@ -49,7 +35,9 @@ impl BodyFilter for TrailerRules {
         match frame {
             Frame::Data(_) => {}
             Frame::Trailers(trailers) => {
-                self.remove_protected(trailers);
+                if let Some(chain) = FilterChain::within(&self.filters) {
+                    chain.request_trailers(trailers);
+                }
                 self.allowed = std::mem::take(trailers);
                 self.has_trailers = true;
             }

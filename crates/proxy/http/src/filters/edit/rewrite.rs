@@ -1,26 +1,35 @@
-//! The URL that a target gets instead of the one that the client has sent.
+//! `rewrite`: the URL that a target gets instead of the one that the client has sent.
 
 use std::borrow::Cow;
 
 use evenkeel_http_filters::Rewrite;
-use evenkeel_net::Pooled;
+use evenkeel_http1::Head;
 use evenkeel_route::{canonical_path, is_plain_path, may_traverse};
 use evenkeel_types::Reason;
 
-use super::RequestContext;
+use crate::filters::{CompileContext, Filter, FilterState, Flow, Phase, RequestContext, Stop};
 
-/// A new URL.
-#[derive(Debug)]
-pub(crate) struct RewrittenUrl {
-    /// Path and query, then the host if that changes.
-    text: Pooled<Vec<u8>>,
-    target_end: usize,
+pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let rules = &ctx.policies()?.rewrite;
+    (!rules.is_empty()).then(|| Box::new(RewriteFilter(rules.clone())) as _)
 }
 
-impl RewrittenUrl {
-    /// Applies the rules. The result is validated like client input, since parts of it come from
-    /// the client.
-    pub(super) fn new(rules: &Rewrite, ctx: &RequestContext<'_>) -> Result<Self, Reason> {
+#[derive(Debug)]
+struct RewriteFilter(Rewrite);
+
+impl Filter for RewriteFilter {
+    fn phases(&self) -> &'static [Phase] {
+        &[Phase::RequestHead]
+    }
+
+    /// The result is validated like client input, since parts of it come from the client.
+    fn request_head(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        _: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        let rules = &self.0;
         let mut text = ctx.parse_ctx.buffers.byte_vec();
         match &*ctx.target.path {
             path if path == "*" || rules.keeps_path() => text.extend_from_slice(path.as_bytes()),
@@ -32,24 +41,21 @@ impl RewrittenUrl {
             }
         }
         rules.query.write(ctx.target.query, ctx, &mut text);
-        let target_end = text.len();
+        let mut rewritten = ctx.parse_ctx.buffers.head();
+        rewritten.start_request(ctx.request.method_text, &*text);
         if let Some(host) = &rules.host {
+            text.clear();
             host.write(ctx, &mut text);
             let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte);
-            if text.len() == target_end || !text[target_end..].iter().all(is_host) {
-                return Err(Reason::BadHost);
+            if text.is_empty() || !text.iter().all(is_host) {
+                return Err(Reason::BadHost.into());
             }
+            rewritten.add("host", &*text);
+            head.remove("host");
         }
-        Ok(Self { text, target_end })
-    }
-
-    /// Path and query.
-    pub(crate) fn target(&self) -> &[u8] {
-        &self.text[..self.target_end]
-    }
-
-    pub(crate) fn host(&self) -> Option<&[u8]> {
-        Some(&self.text[self.target_end..]).filter(|host| !host.is_empty())
+        rewritten.append(head);
+        std::mem::swap(head, &mut rewritten);
+        Ok(Flow::Continue)
     }
 }
 

@@ -10,19 +10,20 @@ use evenkeel_http1::RequestHead;
 use evenkeel_route::AnnouncedRequest;
 use evenkeel_state::ListenerView;
 
-use crate::filters;
+use super::{CorsFilter, parse_preflight};
+use crate::filters::FilterChain;
 use crate::message::request_context::RouteMatch;
 
 /// The route for an `OPTIONS` request that itself matches `own`.
 #[cold]
-pub(super) fn route(
+pub(crate) fn route_options_request(
     view: &ListenerView,
     request: &RequestHead<'_>,
     input: &impl evenkeel_route::Request,
     own: RouteMatch,
 ) -> RouteMatch {
-    let Some(preflight) = filters::preflight(request) else { return own };
-    let cors_of = |route: RouteMatch| route.filters(view)?.policies.cors.on();
+    let Some(preflight) = parse_preflight(request) else { return own };
+    let cors_of = |route: RouteMatch| Some(&FilterChain::of(route, view)?.find::<CorsFilter>()?.0);
     if cors_of(own).is_none() && own.route(view).is_some_and(is_for_preflights) {
         return own;
     }

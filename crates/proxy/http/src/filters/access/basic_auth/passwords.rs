@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use evenkeel_auth::CredentialCache;
 use evenkeel_config::{BasicAuth, ClientKey, RateLimit};
+use evenkeel_net::rt::oneshot;
 use evenkeel_rate_limit::{Quota, Rate};
+use evenkeel_state::RateLimiter;
 use evenkeel_types::Reason;
-use tokio::sync::oneshot;
-
-use crate::admission::limits::RateLimiter;
 
 /// How many passwords may wait: three seconds' worth.
 const MAX_PENDING_CHECKS: usize = 64;
@@ -24,16 +23,16 @@ const ATTEMPT_QUOTA: Quota = Quota { rate: Rate::per_second(5), burst: 50 };
 
 /// The users of a route.
 #[derive(Debug)]
-pub struct PasswordVerifier {
+pub(super) struct PasswordVerifier {
     /// As configured.
-    pub config: BasicAuth,
+    pub(super) config: BasicAuth,
     cache: CredentialCache,
     attempts: RateLimiter,
 }
 
 /// A password that is being verified.
 #[derive(Debug)]
-pub struct PasswordCheck(oneshot::Receiver<bool>);
+pub(super) struct PasswordCheck(oneshot::Receiver<bool>);
 
 struct VerifyJob {
     passwords: Arc<PasswordVerifier>,
@@ -43,7 +42,7 @@ struct VerifyJob {
 }
 
 impl PasswordVerifier {
-    pub(crate) fn new(config: &BasicAuth, now: Duration) -> Self {
+    pub(super) fn new(config: &BasicAuth, now: Duration) -> Self {
         let attempts = RateLimit { key: ClientKey::Address, quota: ATTEMPT_QUOTA };
         Self {
             config: config.clone(),
@@ -53,12 +52,12 @@ impl PasswordVerifier {
     }
 
     /// Whether this is a user whose password has been verified before.
-    pub fn is_cached(&self, name: &str, password: &[u8]) -> bool {
+    pub(super) fn is_cached(&self, name: &str, password: &[u8]) -> bool {
         self.cache.has(name, password)
     }
 
     /// The per-client limit on verifications. Check it before calling [`PasswordVerifier::check`].
-    pub fn attempts(&self) -> &RateLimiter {
+    pub(super) fn attempts(&self) -> &RateLimiter {
         &self.attempts
     }
 
@@ -66,7 +65,11 @@ impl PasswordVerifier {
     ///
     /// # Errors
     /// If too many are waiting.
-    pub fn check(self: &Arc<Self>, name: &str, password: &[u8]) -> Result<PasswordCheck, Reason> {
+    pub(super) fn check(
+        self: &Arc<Self>,
+        name: &str,
+        password: &[u8],
+    ) -> Result<PasswordCheck, Reason> {
         let (result, check) = oneshot::channel();
         let job = VerifyJob {
             passwords: Arc::clone(self),
@@ -85,7 +88,7 @@ impl PasswordCheck {
     ///
     /// # Errors
     /// If the user does not exist or has another password.
-    pub async fn result(self) -> Result<(), Reason> {
+    pub(super) async fn result(self) -> Result<(), Reason> {
         match self.0.await {
             Ok(true) => Ok(()),
             Ok(false) => Err(Reason::CredentialsRefused),

@@ -1,43 +1,30 @@
 //! Piko's rules for the tokens of clients that address agents.
 
 use evenkeel_config::{Action, DiscoverySource};
-use evenkeel_state::{EndpointPools, Pool, RouteAction};
+use evenkeel_state::{EndpointPools, Pool, RouteAction, VerifiedToken};
 use evenkeel_types::Reason;
 
-use super::{FilterState, RequestContext};
+use crate::filters::RequestContext;
 
-/// Rejects a request whose token lists endpoints, but not the one that it goes to. `pool_index` is
-/// the index of its pool within the route.
+/// Whether a token lists no endpoints, or the one that the request goes to.
 #[inline]
-pub(crate) fn check_endpoint(
-    ctx: &RequestContext<'_>,
-    pool_index: usize,
-    filter_state: &mut FilterState,
-) {
-    if let Some(bearer) = &filter_state.bearer
-        && bearer.endpoints.is_some()
-        && addressed_endpoint(ctx, pool_index).is_some_and(|endpoint| !bearer.permits(endpoint))
-    {
-        filter_state.rejection.get_or_insert(Reason::EndpointDenied);
-    }
+pub(super) fn permits_request(token: &VerifiedToken, ctx: &RequestContext<'_>) -> bool {
+    token.endpoints.is_none() || addressed_endpoint(ctx).is_none_or(|name| token.permits(name))
 }
 
-impl FilterState {
-    /// Whether the request's token permits the endpoint of this pool, if it has one.
-    pub(crate) fn permits_pool(&self, pool: &Pool) -> bool {
-        let source = pool.config.discover.as_ref().map(|discover| &discover.discovery_source);
-        match (&self.bearer, source) {
-            (Some(bearer), Some(DiscoverySource::Agents(Some(endpoint)))) => {
-                bearer.permits(endpoint.as_str().as_bytes())
-            }
-            _ => true,
+/// Whether a token permits the endpoint of this pool, if it has one.
+pub(super) fn permits_pool(token: &VerifiedToken, pool: &Pool) -> bool {
+    match pool.config.discover.as_ref().map(|discover| &discover.discovery_source) {
+        Some(DiscoverySource::Agents(Some(endpoint))) => {
+            token.permits(endpoint.as_str().as_bytes())
         }
+        _ => true,
     }
 }
 
 /// The value of `x-piko-authorization`, which leaves `Authorization` to the agent's server. It
 /// counts only for wildcard pools: other targets may rely on `Authorization` being verified.
-pub(super) fn piko_authorization<'r>(ctx: &RequestContext<'r>) -> Result<Option<&'r [u8]>, Reason> {
+pub(super) fn authorization<'r>(ctx: &RequestContext<'r>) -> Result<Option<&'r [u8]>, Reason> {
     let view = ctx.parse_ctx.view;
     let is_wildcard = match ctx.route_match.plan(view).map(|plan| &plan.action) {
         Ok(RouteAction::EndpointPools(_)) => true,
@@ -52,7 +39,8 @@ pub(super) fn piko_authorization<'r>(ctx: &RequestContext<'r>) -> Result<Option<
 }
 
 /// The endpoint that a request goes to, whether or not it has agents.
-fn addressed_endpoint<'r>(ctx: &RequestContext<'r>, pool_index: usize) -> Option<&'r [u8]> {
+fn addressed_endpoint<'r>(ctx: &RequestContext<'r>) -> Option<&'r [u8]> {
+    let pool_index = ctx.pool_index;
     let action = &ctx.route_match.plan(ctx.parse_ctx.view).ok()?.action;
     let discover = action.pool(pool_index)?.config.discover.as_ref()?;
     match (&discover.discovery_source, action) {

@@ -10,6 +10,7 @@ use evenkeel_state::CachedView;
 use evenkeel_types::{ContentCoding, Reason, WorkerId};
 
 use crate::body::filter::{BodyFilter, Frame};
+use crate::type_map::PerWorker;
 
 /// The maximum number of compressors in use per worker. Each takes 300 KiB (gzip) to 1.5 MiB
 /// (Brotli). Further responses are not compressed.
@@ -17,7 +18,7 @@ const MAX_COMPRESSORS: usize = 256;
 
 /// This worker's compressors.
 #[derive(Debug)]
-pub(crate) struct CompressorPool {
+pub(super) struct CompressorPool {
     free: [ObjectPool<Option<Compressor>>; ContentCoding::ALL.len()],
     /// Every compressor in use holds a reference.
     permits: Rc<()>,
@@ -37,7 +38,7 @@ impl Default for CompressorPool {
 
 impl CompressorPool {
     /// A compressor for one body; `None` if too many are in use, or memory is short.
-    pub(crate) fn take(&self, coding: ContentCoding) -> Option<CompressedBody> {
+    pub(super) fn take(&self, coding: ContentCoding) -> Option<CompressedBody> {
         if Rc::strong_count(&self.permits) > MAX_COMPRESSORS {
             return None;
         }
@@ -55,14 +56,14 @@ impl CompressorPool {
             listener: None,
         })
     }
+}
 
-    /// See [`ObjectPool::tick`].
-    pub(crate) fn tick(&self) {
+impl PerWorker for CompressorPool {
+    fn tick(&self) {
         self.free.iter().for_each(ObjectPool::tick);
     }
 
-    /// Drops all idle compressors.
-    pub(crate) fn clear(&self) {
+    fn release(&self) {
         self.free.iter().for_each(ObjectPool::clear);
     }
 }
@@ -70,7 +71,7 @@ impl CompressorPool {
 /// Compresses one body. Dropping it returns the compressor to the pool, even if the body is
 /// incomplete.
 #[derive(Debug)]
-pub(crate) struct CompressedBody {
+pub(super) struct CompressedBody {
     coder: Pooled<Option<Compressor>>,
     _permit: Rc<()>,
     /// Compressed output.
@@ -89,7 +90,7 @@ pub(crate) struct CompressedBody {
 
 impl CompressedBody {
     /// Counts its bytes for this listener.
-    pub(crate) fn counted_for(mut self, view: &CachedView, worker: WorkerId) -> Self {
+    pub(super) fn counted_for(mut self, view: &CachedView, worker: WorkerId) -> Self {
         self.listener = Some((view.clone(), worker));
         self
     }
@@ -163,7 +164,7 @@ mod tests {
         drop(all);
         assert_eq!(coders.free[ContentCoding::Brotli as usize].len(), MAX_COMPRESSORS);
         assert!(coders.take(ContentCoding::Gzip).is_some());
-        coders.clear();
+        coders.release();
         assert_eq!(coders.free[ContentCoding::Brotli as usize].len(), 0);
     }
 }

@@ -1,0 +1,140 @@
+//! Runs the phases of the route's [filter chain](crate::filters) that follow the request's head.
+
+use std::sync::Arc;
+
+use evenkeel_http1::{Framing, Head};
+use evenkeel_types::Reason;
+
+use super::{ConnectionNext, Exchange};
+use crate::body::transfer::Transfer;
+use crate::filters::{
+    FilterChain, Interrupt, Phase, RequestBody, RequestBodyPlan, ResponseBodyPlan, ResponseInfo,
+    SentRequest, SuspendedRequest, TrailerRules,
+};
+use crate::message::local_response;
+use crate::message::request::request_limits;
+use crate::message::response::Response;
+
+impl<'a> Exchange<'a> {
+    /// The filters of the request's route, if it has any.
+    #[inline]
+    pub(super) fn chain(&self) -> Option<&'a FilterChain> {
+        FilterChain::of(self.request.route_match, self.view)
+    }
+
+    /// Resumes the suspended filters. Returns `None` if the request continues.
+    pub(super) async fn resume_filters(&mut self, chain: &FilterChain) -> Option<ConnectionNext> {
+        let client = self.client_addr();
+        let request = &mut self.request;
+        let settings = &self.view.http.settings;
+        let body = RequestBody {
+            client: self.client,
+            buffers: &self.shared.buffers,
+            settings,
+            limits: request_limits(settings),
+            whole: &mut request.body,
+            framing: &mut request.framing,
+            expects_continue: &mut request.expects_continue,
+            has_continued: false,
+        };
+        let mut suspended = SuspendedRequest {
+            shared: self.shared,
+            worker: &self.admitted.worker,
+            client,
+            head: &mut request.outgoing,
+            body,
+            state: &mut request.filter_state,
+        };
+        Some(match chain.resume(&mut suspended).await.err()? {
+            Interrupt::Reject(reason) => {
+                self.add_rejection_fields(chain, reason);
+                self.reject(reason).await
+            }
+            Interrupt::Respond { reason, status, body } => {
+                self.stats.reason = Some(reason);
+                self.send_local_response(status, |out, options| {
+                    local_response::write_route_response(out, status, &body, options);
+                })
+                .await
+            }
+            Interrupt::Forward(reason, received) => {
+                self.stats.reason = Some(reason);
+                let Response { status, head, .. } = &received.response;
+                self.send_local_response(*status, |out, options| {
+                    local_response::write_subrequest_response(
+                        out,
+                        *status,
+                        head,
+                        &received.body,
+                        options,
+                    );
+                })
+                .await
+            }
+            Interrupt::ClientAbort => self.handle_client_abort().await,
+            Interrupt::Close(reason) => self.close_with(reason),
+        })
+    }
+
+    pub(super) fn add_rejection_fields(&mut self, chain: &FilterChain, reason: Reason) {
+        chain.rejection(reason, &mut self.request.filter_state, &self.shared.buffers);
+    }
+
+    /// Lets the filters transform the request's body, and check its trailers if it may have any.
+    pub(super) fn filter_request_body(&mut self, chain: &FilterChain) {
+        let request = &mut self.request;
+        if chain.has(Phase::RequestTrailers)
+            && self.client.transport.may_have_trailers(request.framing)
+            && let Ok(plan) = request.route_match.plan(self.view)
+            && let Some(filters) = &plan.filters
+        {
+            request.body_filters.push(Box::new(TrailerRules::new(Arc::clone(filters))));
+        }
+        let mut plan =
+            RequestBodyPlan { head: &mut request.outgoing, filters: &mut request.body_filters };
+        chain.request_body(&mut plan, &mut request.filter_state);
+    }
+
+    /// Reports the request whose response the client will get.
+    #[inline]
+    pub(super) fn report_sent(&self, sent: &Transfer) {
+        let Some(chain) = self.chain() else { return };
+        chain.request_sent(&SentRequest {
+            shared: self.shared,
+            admitted: self.admitted,
+            client: self.client_addr(),
+            method: self.request.method,
+            is_upgrade: self.request.upgrade,
+            head: &self.request.outgoing,
+            copy_body: &|| sent.copy_payload(self.request.message()),
+        });
+    }
+
+    /// Applies the route's filters to a response head, whether local or from a target.
+    #[inline]
+    pub(super) fn edit_response(&self, head: &mut Head) {
+        if let Some(chain) = self.chain() {
+            let is_secure = self.request.client.is_secure;
+            let info = ResponseInfo { is_secure, is_local: self.stats.reason.is_some() };
+            chain.response_head(head, info, &self.request.filter_state);
+        }
+    }
+
+    /// Lets the filters transform the body of a target's response, whose head has been edited.
+    #[inline]
+    pub(super) fn filter_response_body(&mut self, response: &mut Response) {
+        let Some(chain) = self.chain() else { return };
+        let mut plan = ResponseBodyPlan {
+            shared: self.shared,
+            admitted: self.admitted,
+            view: self.view,
+            head: &mut response.head,
+            has_body: response.framing != Framing::None,
+            filters: &mut response.body_filters,
+        };
+        chain.response_body(&mut plan, &mut self.request.filter_state);
+        if !response.body_filters.is_empty() {
+            response.reframe(self.request.version);
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! `basic_auth`: user names and passwords (RFC 7617).
+
+mod passwords;
+
+use std::sync::Arc;
+
+use data_encoding::BASE64;
+use evenkeel_http1::Head;
+use evenkeel_state::ExportedRateLimit;
+use evenkeel_types::Reason;
+
+use self::passwords::{PasswordCheck, PasswordVerifier};
+use super::budget;
+use super::credentials::{self, Credentials, Schemes};
+use crate::filters::{
+    CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
+    Resumed, Stop, SuspendedRequest,
+};
+
+/// The name of the limit on verifications, in response headers and in an upgrade.
+const ATTEMPTS: &str = "passwords";
+
+pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let config = ctx.policies()?.access_control.basic_auth.as_ref()?;
+    let passwords = match ctx.previous::<BasicAuth>() {
+        Some(old) if old.passwords.config == *config => Arc::clone(&old.passwords),
+        _ => Arc::new(PasswordVerifier::new(config, ctx.input.now)),
+    };
+    let limiter = passwords.attempts().clone();
+    ctx.exports.rate_limits.push(ExportedRateLimit {
+        kind: ATTEMPTS,
+        is_configured: false,
+        limiter,
+    });
+    Some(Box::new(BasicAuth { passwords, schemes: Schemes::of(ctx) }))
+}
+
+#[derive(Debug)]
+struct BasicAuth {
+    passwords: Arc<PasswordVerifier>,
+    schemes: Schemes,
+}
+
+impl BasicAuth {
+    /// Accepts a password that is cached as verified, and otherwise begins to verify it.
+    fn authenticate(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Reason> {
+        let Credentials::Password = self.schemes.choose(ctx)? else { return Ok(Flow::Continue) };
+        let passwords = &self.passwords;
+        let credentials = decode(ctx)?;
+        let (name, password) = split(&credentials).ok_or(Reason::CredentialsRefused)?;
+        // The users file only contains names that are valid in a header. If the password turns out
+        // wrong, the request is not forwarded.
+        if let Some(header) = &passwords.config.user_header
+            && passwords.config.users.has(name)
+        {
+            head.add(header, name);
+        }
+        if passwords.is_cached(name, password) {
+            return Ok(Flow::Continue);
+        }
+        budget::charge(passwords.attempts(), ATTEMPTS, ctx, state)?;
+        if !ctx.parse_ctx.is_dry_run {
+            state.insert(ctx.parse_ctx.worker_state, passwords.check(name, password)?);
+        }
+        Ok(Flow::Suspend)
+    }
+}
+
+impl Filter for BasicAuth {
+    fn phases(&self) -> &'static [Phase] {
+        &[Phase::RequestHead, Phase::Rejection]
+    }
+
+    fn request_head(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        self.authenticate(ctx, head, state).map_err(Stop::Deny)
+    }
+
+    /// If the client leaves, a check that has not begun is skipped.
+    fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
+        Box::pin(async {
+            let check = request.state.take::<PasswordCheck>();
+            let check = check.ok_or(Interrupt::Reject(Reason::Internal))?;
+            request.wait(check.result()).await?.map_err(Interrupt::Reject)
+        })
+    }
+
+    fn rejection(&self, reason: Reason, fields: &mut Head) {
+        if matches!(reason, Reason::CredentialsMissing | Reason::CredentialsRefused) {
+            let realm = &self.passwords.config.realm;
+            fields.add("www-authenticate", format!("Basic realm=\"{realm}\", charset=\"UTF-8\""));
+        }
+    }
+
+    fn explain(&self, ctx: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {
+        let credentials = decode(ctx).unwrap_or_default();
+        let user = split(&credentials);
+        let state = match user {
+            None => format!("requires a user of {}, and a password", self.passwords.config.file),
+            Some((name, password)) if self.passwords.is_cached(name, password) => {
+                format!("{name} has the right password")
+            }
+            Some((name, _)) => format!("the password of {name} is not verified by explain"),
+        };
+        out.require("basic_auth", user.is_some(), state);
+    }
+}
+
+/// The request's credentials, `NAME:PASSWORD`.
+fn decode(ctx: &RequestContext<'_>) -> Result<Vec<u8>, Reason> {
+    let encoded = credentials::authorization(ctx, "basic").ok_or(Reason::CredentialsMissing)?;
+    BASE64.decode(encoded).map_err(|_| Reason::CredentialsRefused)
+}
+
+fn split(credentials: &[u8]) -> Option<(&str, &[u8])> {
+    let colon = credentials.iter().position(|&b| b == b':')?;
+    Some((std::str::from_utf8(&credentials[..colon]).ok()?, &credentials[colon + 1..]))
+}

@@ -1,0 +1,142 @@
+//! `jwt`: signed tokens (RFC 6750). A valid token is kept for later filters as an
+//! `Rc<VerifiedToken>`.
+
+use std::io::Write as _;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use evenkeel_config::TokenLocation;
+use evenkeel_http1::{Head, cookie};
+use evenkeel_net::rt;
+use evenkeel_state::{KeyFetch, KeyRefresh, Pool, TokenVerifier, VerifiedToken};
+use evenkeel_types::Reason;
+
+use super::credentials::{self, Credentials, Schemes};
+use super::piko;
+use crate::filters::{
+    CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
+};
+
+pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let config = credentials::token_config(ctx)?;
+    // Routes share the listener's verifier, and so its entries in the workers' token caches.
+    let tokens = match ctx.input.listener_tokens {
+        Some(tokens) if tokens.config == *config => Arc::clone(tokens),
+        _ => ctx.input.token_verifier(config),
+    };
+    ctx.exports.key_sets.push(Arc::clone(tokens.keys()));
+    Some(Box::new(Jwt { tokens, schemes: Schemes::of(ctx) }))
+}
+
+#[derive(Debug)]
+struct Jwt {
+    tokens: Arc<TokenVerifier>,
+    schemes: Schemes,
+}
+
+impl Jwt {
+    /// Verifies the request's token. Returns `None` if it needs none.
+    fn authenticate(&self, ctx: &RequestContext<'_>) -> Result<Option<Rc<VerifiedToken>>, Reason> {
+        let config = &self.tokens.config;
+        let token = match self.schemes.choose(ctx)? {
+            Credentials::Password => return Ok(None),
+            Credentials::Token(Some(value)) => {
+                Some(credentials::strip_scheme(value, "bearer").ok_or(Reason::TokenMalformed)?)
+            }
+            Credentials::Token(None) => find_token(&config.from, ctx),
+        };
+        let Some(token) = token else {
+            return if config.is_optional { Ok(None) } else { Err(Reason::CredentialsMissing) };
+        };
+        let token = std::str::from_utf8(token).map_err(|_| Reason::TokenMalformed)?;
+        let verified = ctx.parse_ctx.worker.verify(&self.tokens, token);
+        verified.map(Some).inspect_err(|reason| self.refresh_keys(token, *reason, ctx))
+    }
+
+    /// Makes the request wait for newer keys, if they might verify its rejected token.
+    #[cold]
+    fn refresh_keys(&self, token: &str, reason: Reason, ctx: &RequestContext<'_>) {
+        let reread = &ctx.parse_ctx.reread;
+        if !ctx.parse_ctx.is_dry_run
+            && !reread.is_over()
+            && let KeyRefresh::Fetching(fetch) = self.tokens.refresh_keys(token, reason)
+        {
+            reread.after(async move {
+                rt::timeout(KeyFetch::TIMEOUT, fetch.wait()).await;
+            });
+        }
+    }
+}
+
+impl Filter for Jwt {
+    fn phases(&self) -> &'static [Phase] {
+        &[Phase::RequestHead, Phase::Rejection]
+    }
+
+    fn request_head(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        let Some(token) = self.authenticate(ctx).map_err(Stop::Deny)? else {
+            return Ok(Flow::Continue);
+        };
+        head.add_lines(&token.lines);
+        let result = if !token.is_entitled {
+            Err(Stop::Deny(Reason::ClaimsMissing))
+        } else if !piko::permits_request(&token, ctx) {
+            Err(Stop::Deny(Reason::EndpointDenied))
+        } else {
+            Ok(Flow::Continue)
+        };
+        state.insert(ctx.parse_ctx.worker_state, token);
+        result
+    }
+
+    /// Adds the challenge, including what is wrong with the request's token.
+    fn rejection(&self, reason: Reason, fields: &mut Head) {
+        let error = match reason {
+            Reason::CredentialsMissing => None,
+            Reason::CredentialsRepeated => Some("invalid_request"),
+            Reason::ClaimsMissing | Reason::EndpointDenied => Some("insufficient_scope"),
+            Reason::TokenMalformed
+            | Reason::TokenUntrusted
+            | Reason::TokenKeyUnknown
+            | Reason::TokenExpired
+            | Reason::TokenEarly
+            | Reason::TokenMisdirected => Some("invalid_token"),
+            _ => return,
+        };
+        fields.add_with("www-authenticate", |out| {
+            out.extend_from_slice(b"Bearer realm=\"restricted\"");
+            if let Some(error) = error {
+                // Writing to memory does not fail.
+                let _ = write!(out, ", error=\"{error}\", error_description=\"{reason}\"");
+            }
+        });
+    }
+
+    fn permits_pool(&self, pool: &Pool, state: &FilterState) -> bool {
+        state.get::<Rc<VerifiedToken>>().is_none_or(|token| piko::permits_pool(token, pool))
+    }
+
+    fn explain(&self, _: &RequestContext<'_>, state: &FilterState, out: &mut Explanation) {
+        let is_entitled = state.get::<Rc<VerifiedToken>>().map(|token| token.is_entitled);
+        let text = match is_entitled {
+            None => "requires a valid token",
+            Some(true) => "the token is valid",
+            Some(false) => "the token is valid, but lacks a claim",
+        };
+        out.require("jwt", is_entitled == Some(true), text);
+    }
+}
+
+fn find_token<'r>(from: &TokenLocation, ctx: &RequestContext<'r>) -> Option<&'r [u8]> {
+    credentials::authorization(ctx, "bearer").or_else(|| match from {
+        TokenLocation::Header => None,
+        TokenLocation::Cookie(name) => {
+            cookie(&ctx.request.fields, name).filter(|token| !token.is_empty())
+        }
+    })
+}

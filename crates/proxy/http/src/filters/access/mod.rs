@@ -1,0 +1,12 @@
+//! Filters that decide who may use a route, and how much.
+
+pub(super) mod address;
+pub(super) mod basic_auth;
+pub(super) mod body_limit;
+mod budget;
+pub(super) mod concurrency_limit;
+pub(super) mod credentials;
+pub(super) mod identity_headers;
+pub(super) mod jwt;
+mod piko;
+pub(super) mod rate_limit;

@@ -1,0 +1,183 @@
+//! A request as filters see it, and the values of template variables.
+
+use std::cell::OnceCell;
+use std::io::Write as _;
+use std::net::IpAddr;
+
+use evenkeel_http_filters::{TemplateValues, Variable};
+use evenkeel_http1::{FieldKind, FieldKinds, ForwardingInfo, RequestHead, write_ip};
+
+use crate::message::grpc::GrpcCall;
+use crate::message::request_context::{
+    ParseContext, RequestClient, RequestTarget, RouteMatch, scheme,
+};
+use crate::telemetry::trace::Trace;
+
+/// A request as the client sent it, with the context that policies need.
+pub(crate) struct RequestContext<'r> {
+    pub(crate) parse_ctx: &'r ParseContext<'r>,
+    pub(crate) request: &'r RequestHead<'r>,
+    pub(crate) target: &'r RequestTarget<'r>,
+    pub(crate) client: RequestClient,
+    pub(crate) route_match: RouteMatch,
+    /// The index of the pool, if the route has several.
+    pub(crate) pool_index: usize,
+    /// The request's trace, if known.
+    pub(crate) trace: Option<Trace>,
+    /// What the groups of the route's regular expression match.
+    groups: OnceCell<Vec<String>>,
+    /// Generated on first use, unless the request has a usable id.
+    id: OnceCell<[u8; 32]>,
+}
+
+impl<'r> RequestContext<'r> {
+    pub(crate) fn new(
+        parse_ctx: &'r ParseContext<'r>,
+        request: &'r RequestHead<'r>,
+        target: &'r RequestTarget<'r>,
+        client: RequestClient,
+        route_match: RouteMatch,
+        trace: Option<Trace>,
+    ) -> Self {
+        Self {
+            parse_ctx,
+            request,
+            target,
+            client,
+            route_match,
+            pool_index: 0,
+            trace,
+            groups: OnceCell::new(),
+            id: OnceCell::new(),
+        }
+    }
+
+    fn group(&self, number: usize) -> &str {
+        let groups = self.groups.get_or_init(|| {
+            let RouteMatch::Route(index) = self.route_match else { return Vec::new() };
+            let path = self
+                .parse_ctx
+                .view
+                .config
+                .routes()
+                .get(index)
+                .and_then(|route| route.when.path.as_ref());
+            path.map(|path| path.groups(&self.target.path)).unwrap_or_default()
+        });
+        groups.get(number).map(String::as_str).unwrap_or_default()
+    }
+
+    /// The forwarding headers to send about the client, and the kinds of client headers to drop.
+    #[inline]
+    pub(crate) fn forwarding(&self) -> (ForwardingInfo<'r>, FieldKinds) {
+        let parse_ctx = self.parse_ctx;
+        let view = self.parse_ctx.view;
+        let trust = parse_ctx.trusts_peer();
+        let client = parse_ctx.client.ip();
+        let proto = scheme(parse_ctx.has_tls());
+        let host = self.request.host;
+        let forwarding = ForwardingInfo { client, proto, host, trust, mark: &view.mark };
+        let mut skip = forwarding.skip();
+        if view.config.tls.as_ref().is_some_and(|tls| tls.clients.is_some()) {
+            // The listener verifies client certificates itself, so its result replaces the headers
+            // of a trusted proxy.
+            skip = skip.with(FieldKind::ClientCert);
+        }
+        (forwarding, skip)
+    }
+
+    /// See [`ParseContext::client_of`].
+    pub(crate) fn client_ip(&self) -> Option<IpAddr> {
+        self.client.addr(self.parse_ctx.client).ip()
+    }
+
+    pub(super) fn scheme(&self) -> &'static str {
+        scheme(self.client.is_secure)
+    }
+
+    pub(super) fn is_grpc(&self) -> bool {
+        GrpcCall::of(self.request).is_some()
+    }
+
+    /// The id that was chosen for the request, or else the one that it came with.
+    pub(crate) fn known_request_id(&self) -> Option<&[u8]> {
+        self.id.get().map(|id| &id[..]).or_else(|| self.request.fields.find("x-request-id"))
+    }
+
+    /// The request's own id if it has a usable one, so that it stays the same over several proxies.
+    fn request_id(&self) -> &[u8] {
+        let is_usable = |id: &&[u8]| {
+            (1..=MAX_ID_BYTES).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
+        };
+        let generate = || {
+            let [low, high] = [(); 2].map(|()| self.parse_ctx.worker.random());
+            let mut id = [0; 32];
+            id.copy_from_slice([low, low >> 4, high, high >> 4].map(hex_digits).as_flattened());
+            id
+        };
+        match self.id.get() {
+            Some(generated) => generated,
+            None => self
+                .request
+                .fields
+                .find("x-request-id")
+                .filter(is_usable)
+                .unwrap_or_else(|| self.id.get_or_init(generate)),
+        }
+    }
+}
+
+/// The low half of each byte as a hexadecimal digit, all eight at once.
+fn hex_digits(bits: u64) -> [u8; 8] {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let values = bits & (15 * ONES);
+    let letters = (values + 6 * ONES) >> 4 & ONES;
+    (values + u64::from(b'0') * ONES + letters * u64::from(b'a' - b'0' - 10)).to_le_bytes()
+}
+
+/// A longer id is replaced: it would be repeated in every log on the way.
+const MAX_ID_BYTES: usize = 128;
+
+impl TemplateValues for RequestContext<'_> {
+    fn write(&self, variable: &Variable, out: &mut Vec<u8>) {
+        let tls = self.parse_ctx.tls;
+        let text = match variable {
+            Variable::ClientIp => {
+                if let Some(ip) = self.client_ip() {
+                    write_ip(out, ip);
+                }
+                return;
+            }
+            Variable::ClientPort => {
+                if let evenkeel_types::ClientAddr::Ip(address) = self.parse_ctx.client
+                    && self.client.forwarded().is_none()
+                {
+                    // Writing to memory does not fail.
+                    let _ = write!(out, "{}", address.port());
+                }
+                return;
+            }
+            Variable::Scheme => self.scheme(),
+            Variable::Method => self.request.method_text,
+            Variable::Host => self.request.host_name(),
+            Variable::Path => &self.target.path,
+            Variable::Query => {
+                if let Some(query) = self.target.query {
+                    out.push(b'?');
+                    out.extend_from_slice(query.as_bytes());
+                }
+                return;
+            }
+            Variable::RequestId => return out.extend_from_slice(self.request_id()),
+            Variable::TlsVersion => tls.and_then(|tls| tls.version).unwrap_or_default(),
+            Variable::TlsServerName => {
+                tls.and_then(|tls| tls.server_name.as_deref()).unwrap_or_default()
+            }
+            Variable::Group(number) => self.group(*number),
+            Variable::Header(name) => {
+                return out.extend_from_slice(self.request.fields.find(name).unwrap_or_default());
+            }
+        };
+        out.extend_from_slice(text.as_bytes());
+    }
+}

@@ -1,0 +1,8 @@
+//! Filters that change requests and responses by the route's rules.
+
+pub(super) mod compression;
+pub(super) mod cors;
+pub(super) mod request_headers;
+pub(super) mod response_headers;
+pub(super) mod rewrite;
+pub(super) mod security_headers;

@@ -1,0 +1,135 @@
+//! The body of a request, before it is forwarded.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
+use evenkeel_config::HttpSettings;
+use evenkeel_http1::{Framing, Head, HeadLimits};
+use evenkeel_net::rt::Instant;
+use evenkeel_net::{BufferPool, Pooled};
+use evenkeel_types::Reason;
+
+use crate::body::framing::{BodyDecoder, FrameDecoder};
+use crate::downstream::client::Downstream;
+
+/// The body of a suspended request, and the client that sends it.
+#[derive(Debug)]
+pub(crate) struct RequestBody<'a> {
+    pub(crate) client: &'a mut Downstream,
+    pub(crate) buffers: &'a BufferPool,
+    pub(crate) settings: &'a HttpSettings,
+    pub(crate) limits: HeadLimits,
+    /// The body, if all of it is in memory.
+    pub(crate) whole: &'a mut Option<Pooled<Vec<u8>>>,
+    /// The framing of what is still to be read.
+    pub(crate) framing: &'a mut Framing,
+    pub(crate) expects_continue: &'a mut bool,
+    /// The client has been sent `100 (Continue)`.
+    pub(crate) has_continued: bool,
+}
+
+/// Why a body cannot be read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ReadError {
+    /// The client gets an error response.
+    Reject(Reason),
+    /// The connection has failed.
+    Close(Reason),
+}
+
+impl RequestBody<'_> {
+    /// The first bytes of the body, at most this many, and whether there are no more. Waits for
+    /// them, but does not consume them.
+    pub(super) async fn peek(&mut self, max: usize) -> Result<(Vec<u8>, bool), ReadError> {
+        if *self.framing == Framing::None {
+            let body = self.whole.as_deref().map(Vec::as_slice).unwrap_or_default();
+            return Ok((body[..body.len().min(max)].to_vec(), body.len() <= max));
+        }
+        if max == 0 {
+            return Ok((Vec::new(), false));
+        }
+        self.send_continue().await?;
+        let rest = self.client.transport.decoder(*self.framing, &self.limits, false);
+        let mut peek = BodyPeek { rest, offset: 0, body: Vec::new() };
+        // Stop buffering if chunk overhead exceeds the limit.
+        while !peek.rest.is_done() && peek.body.len() <= max && peek.offset <= 4 * max {
+            if peek.offset == self.client.buffer.len() && !self.read_more().await? {
+                peek.rest = BodyDecoder::Done;
+            }
+            peek.advance(self.client.buffer.filled()).map_err(ReadError::Reject)?;
+        }
+        let is_complete = peek.rest.is_done() && peek.body.len() <= max;
+        peek.body.truncate(max);
+        Ok((peek.body, is_complete))
+    }
+
+    /// Adapts the head that a target gets to what has been done with the body.
+    pub(super) fn update_head(&self, head: &mut Head) {
+        if self.has_continued {
+            head.remove("expect");
+        }
+    }
+
+    async fn send_continue(&mut self) -> Result<(), ReadError> {
+        if std::mem::take(self.expects_continue) {
+            self.has_continued = true;
+            let mut head = Head::default();
+            head.start_response(100, b"Continue");
+            let sent =
+                self.client.send_head(&head, self.buffers, self.settings.write_timeout).await;
+            self.client.response_started = false;
+            sent.map_err(ReadError::Close)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `false` at the end of a body in frames.
+    async fn read_more(&mut self) -> Result<bool, ReadError> {
+        match receive(self.client, self.settings, Downstream::poll_read_more).await? {
+            Ok(1..) => Ok(true),
+            Ok(0) if self.client.transport.http1().is_none() => Ok(false),
+            Ok(0) => Err(ReadError::Close(Reason::ClientClosed)),
+            Err(_) => Err(ReadError::Close(Reason::ClientReset)),
+        }
+    }
+}
+
+/// Waits for `poll`, at most for the body timeout.
+async fn receive<T>(
+    client: &mut Downstream,
+    settings: &HttpSettings,
+    mut poll: impl FnMut(&mut Downstream, &mut Context<'_>) -> Poll<T>,
+) -> Result<T, ReadError> {
+    client.set_deadline(Instant::now(), settings.body_timeout);
+    let received = poll_fn(|cx| match poll(client, cx) {
+        Poll::Ready(received) => Poll::Ready(Some(received)),
+        Poll::Pending => client.deadline.poll_expired(cx).map(|()| None),
+    });
+    match received.await {
+        Some(received) => Ok(received),
+        None if client.is_past_deadline() => Err(ReadError::Reject(Reason::DeadlineExceeded)),
+        None => Err(ReadError::Reject(Reason::BodyTimeout)),
+    }
+}
+
+/// The part of a body that has been decoded so far.
+struct BodyPeek {
+    rest: BodyDecoder,
+    /// How much of the client's buffer has been looked at.
+    offset: usize,
+    body: Vec<u8>,
+}
+
+impl BodyPeek {
+    /// Decodes new bytes in the buffer, up to one run of payload.
+    fn advance(&mut self, buffer: &[u8]) -> Result<(), Reason> {
+        let new = &buffer[self.offset..];
+        let segment = self.rest.next_segment(new, false)?;
+        self.body.extend_from_slice(&new[segment.skipped..][..segment.ready]);
+        self.offset += segment.skipped + segment.ready;
+        if matches!(self.rest, BodyDecoder::Frames(FrameDecoder { left: Some(0), .. })) {
+            self.rest = BodyDecoder::Done;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! `forward_auth`: asks an authentication service about each request.
+
+use std::cell::RefCell;
+use std::hash::RandomState;
+use std::sync::Arc;
+
+use evenkeel_auth::DecisionCache;
+use evenkeel_config::{AuthCache, ForwardAuth};
+use evenkeel_http_filters::{TemplateValues as _, Variable};
+use evenkeel_http1::{FieldName, Head, Method};
+use evenkeel_net::Pooled;
+use evenkeel_state::uptime;
+use evenkeel_types::Reason;
+
+use super::subrequest::{HeaderEdits, Service, forward_cookies};
+use crate::body::endpoints::Message;
+use crate::filters::{
+    CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
+    Resumed, Stop, SuspendedRequest,
+};
+use crate::type_map::PerWorker;
+
+pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let config = ctx.policies()?.subrequests.forward_auth.clone()?;
+    let service = Service::new(&config.pool, &config.path, config.timeout, ctx);
+    let copied = config.copy_headers.iter().cloned().collect();
+    Some(Box::new(ForwardAuthFilter { config, service, copied }))
+}
+
+#[derive(Debug)]
+struct ForwardAuthFilter {
+    config: ForwardAuth,
+    service: Service,
+    /// The headers of the service's response that the target gets.
+    copied: Arc<[Box<str>]>,
+}
+
+/// The subrequest for one request.
+struct AuthSubrequest {
+    head: Pooled<Head>,
+    /// Everything that the decision may depend on, if it may be cached.
+    cache_key: Option<Pooled<Vec<u8>>>,
+}
+
+/// A worker's cache of positive decisions.
+struct Decisions(RefCell<DecisionCache>);
+
+impl Default for Decisions {
+    fn default() -> Self {
+        Self(RefCell::new(DecisionCache::new([RandomState::new(), RandomState::new()])))
+    }
+}
+
+impl PerWorker for Decisions {
+    fn release(&self) {
+        self.0.borrow_mut().clear();
+    }
+}
+
+impl ForwardAuthFilter {
+    /// Returns the fields that identify the user to the target.
+    async fn authenticate(&self, request: &mut SuspendedRequest<'_>) -> Result<Head, Interrupt> {
+        let AuthSubrequest { head, cache_key } =
+            request.state.take().ok_or(Interrupt::Reject(Reason::Internal))?;
+        let decisions = request.shared.state.get::<Decisions>();
+        let mut fields = Head::default();
+        if let Some(key) = &cache_key
+            && let Some(lines) = decisions.0.borrow().find(key, uptime())
+        {
+            fields.add_lines(lines);
+            return Ok(fields);
+        }
+        let received =
+            self.service.send(Method::Get, Message { head: &head, body: &[] }, request).await?;
+        let received = received.ok_or(Interrupt::Reject(Reason::AuthFailed))?;
+        if !(200..300).contains(&received.response.status) {
+            return Err(Interrupt::Forward(Reason::AuthRefused, Box::new(received)));
+        }
+        let response = &received.response.head;
+        forward_cookies(response, request);
+        fields.append_if(response, |own| self.copied.iter().any(|name| own.is(name)));
+        if let (Some(key), Some(cache)) = (cache_key, &self.config.cache) {
+            decisions.0.borrow_mut().add(&key, fields.field_text(), uptime() + cache.ttl);
+        }
+        Ok(fields)
+    }
+}
+
+impl Filter for ForwardAuthFilter {
+    fn phases(&self) -> &'static [Phase] {
+        &[Phase::RequestHead, Phase::RequestTrailers]
+    }
+
+    fn request_head(
+        &self,
+        ctx: &RequestContext<'_>,
+        _: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        let head = self.service.head("GET", ctx);
+        let cache = self.config.cache.as_ref();
+        let cache_key = cache.and_then(|cache| cache_key(&self.config, cache, ctx));
+        state.insert(ctx.parse_ctx.worker_state, AuthSubrequest { head, cache_key });
+        Ok(Flow::Suspend)
+    }
+
+    fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
+        Box::pin(async {
+            let added = self.authenticate(request).await?;
+            let edits = HeaderEdits { removed: Arc::clone(&self.copied), added };
+            edits.apply(request.head);
+            request.state.insert(&request.shared.state, edits);
+            Ok(())
+        })
+    }
+
+    fn drops_trailer(&self, name: FieldName<'_>) -> bool {
+        self.copied.iter().any(|copied| name.is_read_as(copied))
+    }
+
+    fn explain(&self, _: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {
+        out.require("forward_auth", true, self.service.describe());
+    }
+}
+
+/// Returns `None` if the request has none of the headers that identify its user: any other key
+/// could be shared by different users.
+fn cache_key(
+    auth: &ForwardAuth,
+    cache: &AuthCache,
+    ctx: &RequestContext<'_>,
+) -> Option<Pooled<Vec<u8>>> {
+    let mut out = ctx.parse_ctx.buffers.byte_vec();
+    // Prefix each part with its length, so that different requests cannot produce the same key.
+    let add = |out: &mut Vec<u8>, part: &[u8]| {
+        out.extend_from_slice(&part.len().to_le_bytes());
+        out.extend_from_slice(part);
+    };
+    let rule = [auth.pool.as_str(), &auth.path, &auth.copy_headers.join(",")];
+    let url = [ctx.request.method_text, ctx.scheme(), ctx.request.host, &ctx.target.path];
+    rule.iter().chain(&url).for_each(|part| add(&mut out, part.as_bytes()));
+    add(&mut out, ctx.target.query.map(|query| format!("?{query}")).unwrap_or_default().as_bytes());
+    let mut client = Vec::new();
+    ctx.write(&Variable::ClientIp, &mut client);
+    add(&mut out, &client);
+    let identity = ctx.parse_ctx.tls.and_then(|tls| tls.identity.as_ref());
+    add(&mut out, identity.map(String::as_bytes).unwrap_or_default());
+    // A cached decision must not outlive the settings that it was cached under.
+    add(&mut out, &cache.ttl.as_nanos().to_le_bytes());
+    let mut has_identity = false;
+    for name in &cache.by {
+        let values = || ctx.request.fields.find_all(name);
+        has_identity |= values().next().is_some();
+        add(&mut out, name.as_bytes());
+        add(&mut out, &values().count().to_le_bytes());
+        values().for_each(|value| add(&mut out, value));
+    }
+    has_identity.then_some(out)
+}
