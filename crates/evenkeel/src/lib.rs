@@ -35,7 +35,7 @@ pub use server::Server;
 
 /// Algorithms, health checks, discovery sources and filters of your own.
 ///
-/// Implement one of the four traits, give it a name in [`Extensions`](extend::Extensions), and use
+/// Implement one of the traits, give it a name in [`Extensions`](extend::Extensions), and use
 /// that name in the configuration. This crate's `examples` have a complete program for each.
 pub mod extend {
     pub use evenkeel_balance::{Loads, PickContext, Picker, TargetIndex};
@@ -45,7 +45,8 @@ pub mod extend {
     };
     pub use evenkeel_http_filters::FieldNameError;
     pub use evenkeel_http_filters::filter::{
-        Decision, Filter, HeaderName, Headers, Request, Response,
+        AsyncFilter, AsyncRequest, Body, BodyTooLarge, Decision, Filter, HeaderName, Headers,
+        Request, Response,
     };
     pub use evenkeel_types::TargetAddr;
 

@@ -3,6 +3,8 @@
 
 #[path = "../../examples/algorithm.rs"]
 mod algorithm;
+#[path = "../../examples/async_filter.rs"]
+mod async_filter;
 #[path = "../../examples/check.rs"]
 mod check;
 #[path = "../../examples/discovery.rs"]
@@ -12,7 +14,9 @@ mod filter;
 
 use std::fs;
 
-use evenkeel_testkit::{HangPoint, Origin, TempDir, WAIT_TIMEOUT, command, need, wait_until};
+use evenkeel_testkit::{
+    AfterScript, HangPoint, Origin, ResponseStyle, TempDir, WAIT_TIMEOUT, command, need, wait_until,
+};
 
 use crate::helpers::{EmbeddedProxy, builder};
 
@@ -100,4 +104,20 @@ async fn filter_example_edits_messages_or_responds_locally() {
             [Some("tea")]
         );
     }
+}
+
+#[tokio::test]
+async fn async_filter_example_checks_requests_and_transforms_responses() {
+    let origin = Origin::start("a");
+    let response =
+        "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: 8\r\n\r\npin 1234";
+    let style = ResponseStyle::Script(response.into(), AfterScript::KeepAlive);
+    origin.set(|origin| origin.response_style = style);
+    let program = EmbeddedProxy::start(async_filter::extended(builder(&[&origin]))).await;
+    let mut client = program.client();
+    for (body, expected) in [("hello", "pin ****"), ("oh darn", "mind your language\n")] {
+        assert!(client.send_request("POST", body, body.as_bytes()));
+        assert_eq!(client.response("POST").text(), expected);
+    }
+    assert_eq!(origin.journal().len(), 1);
 }

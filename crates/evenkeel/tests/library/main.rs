@@ -1,6 +1,7 @@
 //! The library as an embedding application uses it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // tests
 
+mod async_filters;
 mod events;
 mod examples;
 mod faulty_extensions;

@@ -1,18 +1,25 @@
 //! Filters of the embedding application, and what they may do to requests and responses.
 
+mod asynchronous;
+mod body;
+
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
 use evenkeel_http1::Head;
 
+pub use self::asynchronous::{
+    AsyncFilter, AsyncRequest, BodyEdits, DynFilter, EditedBody, SyncAdapter,
+};
+pub use self::body::{Body, BodyTooLarge, BoxError, Transform, TransformStep};
 use crate::{FieldNameError, HeaderRules};
 
 /// Inspects the head of each request, and may change it, respond to it, or register a change to its
 /// response head.
 ///
 /// It runs on the worker, after all other policies of the route, and must not block. A panic fails
-/// only that request.
+/// only that request. To wait for something or to see bodies, use an [`AsyncFilter`].
 pub trait Filter: Send + Sync + 'static {
     /// Decides about a request.
     fn request(&self, request: &mut Request<'_>) -> Decision;
@@ -63,7 +70,7 @@ impl Headers<'_> {
     /// Removes all fields with this name, also if they have `_` for `-`, which many programs read
     /// alike.
     pub fn remove(&mut self, name: &HeaderName) {
-        self.0.remove_if(|own| own.is_read_as(&name.0));
+        self.0.remove_if(|own| HeaderRules::removes(&name.0, own));
     }
 
     /// Replaces all fields with this name.
@@ -129,33 +136,28 @@ impl Response<'_> {
 pub struct FilterChainState {
     client: Option<IpAddr>,
     edits: Vec<ResponseEdit>,
+    transforms: Vec<SelectTransform>,
 }
 
 type ResponseEdit = Box<dyn Fn(&mut Response<'_>)>;
+type SelectTransform = Box<dyn FnOnce(&mut Response<'_>) -> Option<Transform>>;
 
 impl FilterChainState {
     /// For a request of this client.
     pub fn new(client: Option<IpAddr>) -> Self {
-        Self { client, edits: Vec::new() }
-    }
-
-    /// Passes a head to each filter in turn, until one responds.
-    pub fn run_request<'f>(
-        &mut self,
-        filters: impl Iterator<Item = &'f dyn Filter>,
-        head: &mut Head,
-    ) -> Decision {
-        let mut request = Request { headers: Headers(head), filtering: self };
-        filters
-            .map(|filter| filter.request(&mut request))
-            .find(|decision| *decision != Decision::Pass)
-            .unwrap_or(Decision::Pass)
+        Self { client, edits: Vec::new(), transforms: Vec::new() }
     }
 
     /// Applies the filters' response edits, in reverse order.
     pub fn response(&self, head: &mut Head) {
         let mut response = Response { headers: Headers(head) };
         self.edits.iter().rev().for_each(|edit| edit(&mut response));
+    }
+
+    /// The transformations for the body of this response, in the order in which it passes them.
+    pub fn response_transforms(&mut self, head: &mut Head) -> Vec<Transform> {
+        let mut response = Response { headers: Headers(head) };
+        self.transforms.drain(..).rev().filter_map(|select| select(&mut response)).collect()
     }
 }
 
@@ -169,41 +171,6 @@ impl fmt::Debug for FilterChainState {
 mod tests {
     use super::*;
 
-    /// Adds its name to both heads, and responds to requests for that path.
-    struct MarkerFilter(&'static str);
-
-    impl Filter for MarkerFilter {
-        fn request(&self, request: &mut Request<'_>) -> Decision {
-            let name = "x-by".parse().unwrap();
-            let mark = self.0;
-            request.headers.add(&name, format!("{mark} {}", request.method()));
-            request.on_response(move |response| {
-                response.headers.add(&name, format!("{mark} {}", response.status()));
-            });
-            if request.path_and_query() == mark {
-                Decision::Respond { status: 403, body: mark.into() }
-            } else {
-                Decision::Pass
-            }
-        }
-    }
-
-    #[test]
-    fn filters_run_until_one_responds_and_see_the_response_in_reverse_order() {
-        let filters: [&dyn Filter; 3] =
-            [&MarkerFilter("/a"), &MarkerFilter("/b"), &MarkerFilter("/c")];
-        let mut filtering = FilterChainState::new(None);
-        let mut head = Head::from_text("PUT /b HTTP/1.1\r\n\r\n");
-        assert_eq!(
-            filtering.run_request(filters.into_iter(), &mut head),
-            Decision::Respond { status: 403, body: "/b".into() }
-        );
-        assert_eq!(head.as_bytes(), b"PUT /b HTTP/1.1\r\nx-by: /a PUT\r\nx-by: /b PUT\r\n\r\n");
-        let mut head = Head::from_text("HTTP/1.1 403 \r\n\r\n");
-        filtering.response(&mut head);
-        assert_eq!(head.as_bytes(), b"HTTP/1.1 403 \r\nx-by: /b 403\r\nx-by: /a 403\r\n\r\n");
-    }
-
     #[test]
     fn no_filter_can_change_where_a_message_ends() {
         for name in ["Content-Length", "transfer-encoding", "a: b\r\nc", ""] {
@@ -214,5 +181,10 @@ mod tests {
         assert_eq!(headers.values("x-a").collect::<Vec<_>>(), [b"1"]);
         headers.set(&"x-a".parse().unwrap(), "3\r\n\r\nGET");
         assert_eq!(head.as_bytes(), b"PUT / HTTP/1.1\r\nx-a: 3    GET\r\n\r\n");
+
+        let mut head =
+            Head::from_text("PUT / HTTP/1.1\r\nContent-Length: 1\r\ncontent_length: 2\r\n\r\n");
+        Headers(&mut head).remove(&"content_length".parse().unwrap());
+        assert_eq!(head.as_bytes(), b"PUT / HTTP/1.1\r\nContent-Length: 1\r\n\r\n");
     }
 }

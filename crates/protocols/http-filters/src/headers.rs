@@ -1,6 +1,6 @@
 //! Rules that set, add and remove header fields.
 
-use evenkeel_http1::Head;
+use evenkeel_http1::{FieldName, Head};
 
 use crate::{FieldNameError, Template, TemplateValues, field_name};
 
@@ -84,6 +84,16 @@ pub fn add_security_headers(head: &mut Head, is_secure: bool) {
 }
 
 impl HeaderRules {
+    /// Whether a rule for `name` removes this field of a request. The client controls the spelling,
+    /// so every variant matches, except one that no rule may change: a rule for `content_length`
+    /// leaves `Content-Length`.
+    #[inline]
+    pub fn removes(name: &str, field: FieldName<'_>) -> bool {
+        let may_change =
+            || str::from_utf8(field.as_bytes()).is_ok_and(|own| Self::name(own).is_ok());
+        field.is_read_as(name) && (field.is(name) || may_change())
+    }
+
     /// The name of a field that a rule may change, in lower case.
     ///
     /// # Errors

@@ -100,6 +100,10 @@ impl TypeMap {
         (&**slot as &dyn Any).downcast_ref::<Option<T>>()?.as_ref()
     }
 
+    pub(crate) fn get_mut<T: 'static>(&mut self) -> Option<&mut T> {
+        self.slot()?.as_mut()
+    }
+
     pub(crate) fn take<T: 'static>(&mut self) -> Option<T> {
         self.slot()?.take()
     }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use evenkeel_balance::{Picker, TargetIndex};
-use evenkeel_http_filters::filter::Filter;
+use evenkeel_http_filters::filter::{AsyncFilter, DynFilter, Filter, SyncAdapter};
 use evenkeel_types::{PoolName, TargetAddr};
 
 use crate::schema::definition::quoted;
@@ -80,7 +80,7 @@ pub struct Extensions {
     pub(crate) checks: Vec<NamedExtension<AsyncCallback<TargetAddr, ()>>>,
     pub(crate) discovery_sources:
         Vec<NamedExtension<AsyncCallback<PoolName, Vec<DiscoveredTarget>>>>,
-    pub(crate) filters: Vec<NamedExtension<dyn Filter>>,
+    pub(crate) filters: Vec<NamedExtension<dyn DynFilter>>,
 }
 
 impl Extensions {
@@ -122,7 +122,13 @@ impl Extensions {
 
     /// Allows `filters = ["NAME"]` in HTTP listeners and their routes.
     #[must_use]
-    pub fn filter(mut self, name: &str, filter: impl Filter) -> Self {
+    pub fn filter(self, name: &str, filter: impl Filter) -> Self {
+        self.async_filter(name, SyncAdapter(filter))
+    }
+
+    /// The same for a filter that waits, or sees bodies. Both kinds share their names.
+    #[must_use]
+    pub fn async_filter(mut self, name: &str, filter: impl AsyncFilter) -> Self {
         self.filters.push(NamedExtension::new(name, Arc::new(filter)));
         self
     }
@@ -215,6 +221,6 @@ pub(crate) fn find<T: ?Sized>(
 pub(crate) fn filters<T: Table, V>(
     reader: &Reader<'_, T>,
     key: Key<T, V>,
-) -> Vec<NamedExtension<dyn Filter>> {
+) -> Vec<NamedExtension<dyn DynFilter>> {
     reader.entries(key).iter().filter_map(|item| find(item, "filter", |all| &all.filters)).collect()
 }

@@ -35,7 +35,9 @@ impl<'a> Exchange<'a> {
             whole: &mut request.body,
             framing: &mut request.framing,
             expects_continue: &mut request.expects_continue,
+            max_bytes: request.filter_state.max_body_bytes,
             has_continued: false,
+            reading: None,
         };
         let mut suspended = SuspendedRequest {
             shared: self.shared,

@@ -10,6 +10,7 @@ use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_types::Reason;
 
 use crate::body::framing::{BodyDecoder, FrameDecoder};
+use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::downstream::client::Downstream;
 
 /// The body of a suspended request, and the client that sends it.
@@ -26,6 +27,10 @@ pub(crate) struct RequestBody<'a> {
     pub(crate) expects_continue: &'a mut bool,
     /// The client has been sent `100 (Continue)`.
     pub(crate) has_continued: bool,
+    /// The route's limit.
+    pub(crate) max_bytes: Option<u64>,
+    /// Set once any of the body is consumed, with the number of bytes so far.
+    pub(crate) reading: Option<(BodyReader, u64)>,
 }
 
 /// Why a body cannot be read.
@@ -37,7 +42,47 @@ pub(crate) enum ReadError {
     Close(Reason),
 }
 
+impl From<TransferError> for ReadError {
+    fn from(error: TransferError) -> Self {
+        match error {
+            TransferError::Rejected(reason) => Self::Reject(reason),
+            TransferError::Truncated => Self::Close(Reason::ClientClosed),
+            _ => Self::Close(Reason::ClientReset),
+        }
+    }
+}
+
 impl RequestBody<'_> {
+    /// Whether the request has a body.
+    pub(super) fn exists(&self) -> bool {
+        self.framing.has_body() || self.whole.as_ref().is_some_and(|body| !body.is_empty())
+    }
+
+    /// Consumes the whole body; `None` if it has more than `max` bytes. The request can then be
+    /// forwarded only after [`Self::replace`].
+    pub(super) async fn read(&mut self, max: usize) -> Result<Option<Vec<u8>>, ReadError> {
+        if matches!(*self.framing, Framing::Length(length) if length > max as u64) {
+            return Ok(None);
+        }
+        let mut body = self.whole.as_deref().cloned().unwrap_or_default();
+        self.consume(|data| {
+            body.extend_from_slice(data);
+            body.len() <= max
+        })
+        .await?;
+        Ok((body.len() <= max).then_some(body))
+    }
+
+    /// Discards what is left of the client's body, and declares `body` in the `head` instead.
+    pub(super) async fn replace(&mut self, body: &[u8], head: &mut Head) -> Result<(), ReadError> {
+        self.consume(|_| true).await?;
+        *self.framing = Framing::None;
+        self.whole.insert(self.buffers.byte_vec()).extend_from_slice(body);
+        head.remove_if(|name| name.is("transfer-encoding") || name.is("trailer"));
+        head.set("content-length", body.len().to_string());
+        Ok(())
+    }
+
     /// The first bytes of the body, at most this many, and whether there are no more. Waits for
     /// them, but does not consume them.
     pub(super) async fn peek(&mut self, max: usize) -> Result<(Vec<u8>, bool), ReadError> {
@@ -67,6 +112,37 @@ impl RequestBody<'_> {
     pub(super) fn update_head(&self, head: &mut Head) {
         if self.has_continued {
             head.remove("expect");
+        }
+    }
+
+    /// Passes what is still to be read to `take`, until the end or until that returns `false`.
+    async fn consume(&mut self, mut take: impl FnMut(&[u8]) -> bool) -> Result<(), ReadError> {
+        if !self.framing.has_body() {
+            return Ok(());
+        }
+        self.send_continue().await?;
+        let client = &mut *self.client;
+        let (reader, total) = self.reading.get_or_insert_with(|| {
+            (BodyReader::new(client.transport.decoder(*self.framing, &self.limits, false), 0), 0)
+        });
+        loop {
+            reader.decode(&mut client.buffer, ReadOptions::default())?;
+            let length = reader.ready();
+            *total += length as u64;
+            if self.max_bytes.is_some_and(|max| *total > max) {
+                return Err(ReadError::Reject(Reason::BodyTooLarge));
+            }
+            let wants_more = take(reader.data(&[], &client.buffer));
+            reader.consume(&mut client.buffer, length);
+            if reader.is_done() || !wants_more {
+                return Ok(());
+            }
+            if client.buffer.is_empty() {
+                receive(client, self.settings, |client, cx| {
+                    reader.poll_fill(cx, &mut client.source())
+                })
+                .await??;
+            }
         }
     }
 

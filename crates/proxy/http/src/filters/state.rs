@@ -64,6 +64,10 @@ impl FilterState {
         self.values.as_ref()?.get()
     }
 
+    pub(super) fn get_mut<T: 'static>(&mut self) -> Option<&mut T> {
+        self.values.as_mut()?.get_mut()
+    }
+
     pub(super) fn take<T: 'static>(&mut self) -> Option<T> {
         self.values.as_mut()?.take()
     }

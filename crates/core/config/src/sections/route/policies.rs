@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_http_filters::filter::Filter;
+use evenkeel_http_filters::filter::DynFilter;
 use evenkeel_http_filters::{Compression, Cors, HeaderRules, Rewrite};
 use evenkeel_types::{PoolName, Regex, RouteName};
 
@@ -103,7 +103,7 @@ section! {
         print |policies, out| out.put(ROUTE.external, &policies.subrequests.external);
     /// Filters added by an application that embeds [the library](../guides/library.md). They run in
     /// this order, after those of the listener.
-    pub filters: Vec<NamedExtension<dyn Filter>> = one_or_list(&FILTER, MAX_ENTRIES),
+    pub filters: Vec<NamedExtension<dyn DynFilter>> = one_or_list(&FILTER, MAX_ENTRIES),
         read extension::filters(reader, ROUTE.filters),
         print |policies, out| out.texts(ROUTE.filters, policies.filters.iter().map(NamedExtension::name));
     mirror: Option<Mirror> = one(),

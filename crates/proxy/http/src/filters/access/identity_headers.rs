@@ -1,5 +1,6 @@
 //! Removes the client's own copies of the headers that identify it to targets.
 
+use evenkeel_http_filters::HeaderRules;
 use evenkeel_http1::{FieldName, Head};
 
 use super::credentials::identity_header_names;
@@ -29,7 +30,6 @@ impl Filter for IdentityHeaders {
     }
 
     fn drops_trailer(&self, name: FieldName<'_>) -> bool {
-        // The client controls the spelling, so match every variant of a name.
-        self.0.iter().any(|own| name.is_read_as(own))
+        self.0.iter().any(|own| HeaderRules::removes(own, name))
     }
 }

@@ -29,7 +29,6 @@ impl Filter for RequestHeaders {
     }
 
     fn drops_trailer(&self, name: FieldName<'_>) -> bool {
-        // The client controls the spelling, so match every variant of a name.
-        self.0.drops(|dropped| name.is_read_as(dropped))
+        self.0.drops(|dropped| HeaderRules::removes(dropped, name))
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_http_filters::HeaderRules;
 use evenkeel_http1::{FieldKind, Head, Method, add_forwarded};
 use evenkeel_net::Pooled;
 use evenkeel_types::PoolName;
@@ -107,7 +108,7 @@ pub(super) struct HeaderEdits {
 impl HeaderEdits {
     /// Removes headers regardless of their origin and spelling.
     pub(super) fn apply(&self, head: &mut Head) {
-        head.remove_if(|own| self.removed.iter().any(|name| own.is_read_as(name)));
+        head.remove_if(|own| self.removed.iter().any(|name| HeaderRules::removes(name, own)));
         head.append(&self.added);
     }
 }
