@@ -19,10 +19,10 @@ use evenkeel_types::{Reason, TargetId};
 use crate::body::framing::FramingMode;
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
-use crate::message::local_response;
 use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
 use crate::sources::delivery::ResponseSource;
+use crate::sources::local;
 use crate::sources::pool::PoolSource;
 use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError};
 use crate::upstream::connect::ConnectOptions;
@@ -129,7 +129,7 @@ impl Exchange<'_> {
             Action::Forward(pool) => self.forward(pool).await,
             Action::Respond(status, body) => {
                 self.send_local_response(status, |out, options| {
-                    local_response::write_route_response(out, status, body, options);
+                    local::write_route_response(out, status, body, options);
                 })
                 .await
             }
@@ -137,11 +137,11 @@ impl Exchange<'_> {
                 let existing = self.request.location.take();
                 let location = existing.as_deref().unwrap_or(to.as_str());
                 self.send_local_response(status, |out, options| {
-                    local_response::write_redirect(out, status, location, to, options);
+                    local::write_redirect(out, status, location, to, options);
                 })
                 .await
             }
-            Action::Options => self.send_local_response(204, local_response::write_options).await,
+            Action::Options => self.send_local_response(204, local::write_options).await,
             Action::Reject(reason) => self.reject(reason).await,
         }
     }

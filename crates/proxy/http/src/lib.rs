@@ -26,6 +26,7 @@ mod fixture;
 mod h2_io;
 mod h2_log;
 mod message;
+mod piko;
 mod proxy;
 mod sources;
 mod telemetry;
@@ -36,6 +37,6 @@ mod upstream;
 mod worker_context;
 
 pub use filters::{RouteRequirement, compile_filters};
-pub use message::local_response::ErrorFormat;
 pub use message::request::explain::{ExplainRequest, ExplainedAction, RequestExplanation, explain};
 pub use proxy::HttpProxy;
+pub use sources::local::ErrorFormat;

@@ -17,10 +17,10 @@ use crate::downstream::h2::stream::H2ServerStream;
 use crate::downstream::unix_host::replace_socket_path;
 use crate::exchange::{ConnectionNext, Exchange, PinnedUpstream, RequestStats};
 use crate::message::grpc::GrpcFormat;
-use crate::message::local_response::{self, LocalResponse, ResponseOptions};
 use crate::message::malformed::MalformedHead;
 use crate::message::request::Request;
 use crate::message::request_context::{ParseContext, Reread};
+use crate::sources::local::{self, LocalResponse, ResponseOptions};
 use crate::telemetry::access_log;
 use crate::transport::Transport;
 use crate::worker_context::WorkerContext;
@@ -397,7 +397,7 @@ impl Connection {
         // There is no gRPC over HTTP/1, and a malformed HTTP/1 request must never get status 200.
         let grpc = self.client.stream_number > 0 && content_type.is_some_and(is_grpc);
         let grpc_format = content_type.map(GrpcFormat::of).unwrap_or_default();
-        local_response::write_error(
+        local::write_error(
             &mut out,
             reason,
             ResponseOptions { grpc, grpc_format, ..ResponseOptions::closing(&self.shared.clock) },
@@ -429,7 +429,7 @@ pub(crate) async fn reject(
     reason: Reason,
 ) {
     let mut out = LocalResponse::new(&shared.buffers);
-    local_response::write_error(&mut out, reason, ResponseOptions::closing(&shared.clock));
+    local::write_error(&mut out, reason, ResponseOptions::closing(&shared.clock));
     let mut client = Downstream::new(
         Transport::Http1(stream),
         shared.buffers.buffer(),

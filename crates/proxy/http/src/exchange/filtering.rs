@@ -11,9 +11,9 @@ use crate::filters::{
     FilterChain, Interrupt, Phase, RequestBody, RequestBodyPlan, ResponseBodyPlan, ResponseInfo,
     SentRequest, SuspendedRequest, TrailerRules,
 };
-use crate::message::local_response;
 use crate::message::request::request_limits;
 use crate::message::response::Response;
+use crate::sources::local;
 
 impl<'a> Exchange<'a> {
     /// The filters of the request's route, if it has any.
@@ -55,7 +55,7 @@ impl<'a> Exchange<'a> {
             Interrupt::Respond { reason, status, body } => {
                 self.stats.reason = Some(reason);
                 self.send_local_response(status, |out, options| {
-                    local_response::write_route_response(out, status, &body, options);
+                    local::write_route_response(out, status, &body, options);
                 })
                 .await
             }
@@ -63,13 +63,7 @@ impl<'a> Exchange<'a> {
                 self.stats.reason = Some(reason);
                 let Response { status, head, .. } = &received.response;
                 self.send_local_response(*status, |out, options| {
-                    local_response::write_subrequest_response(
-                        out,
-                        *status,
-                        head,
-                        &received.body,
-                        options,
-                    );
+                    local::write_subrequest_response(out, *status, head, &received.body, options);
                 })
                 .await
             }

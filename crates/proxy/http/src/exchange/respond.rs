@@ -12,9 +12,9 @@ use super::{ConnectionNext, Exchange};
 use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
 use crate::message::grpc::error_trailers;
-use crate::message::local_response::{self, ErrorFormat, LocalResponse, ResponseOptions};
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::sources::delivery::{Delivery, DeliveryError, ResponseSource};
+use crate::sources::local::{self, ErrorFormat, LocalResponse, ResponseOptions};
 use crate::transport::Transport;
 use crate::upstream::bad_response::record_body_error;
 use crate::upstream::wait_clock::WaitClock;
@@ -151,7 +151,7 @@ impl Exchange<'_> {
                 && !reason.is_local_exhaustion());
         let is_unsent = is_down && !self.stats.may_be_read && self.client.transport.is_tunnelled();
         let responding = self.send_local_response(status, move |out, options| {
-            local_response::write_error(out, reason, options);
+            local::write_error(out, reason, options);
             if is_unsent {
                 out.head.add(UNSENT_HEADER, reason.as_str());
             }
@@ -173,9 +173,9 @@ impl Exchange<'_> {
             || self.request.upgrade;
         self.stats.reason.get_or_insert(Reason::RouteResponse);
         let buffers = &self.shared.buffers;
-        let mut local = LocalResponse::new(buffers);
-        write(&mut local, self.response_options(close));
-        let LocalResponse { head, framing, close, body, stream } = local;
+        let mut made = LocalResponse::new(buffers);
+        write(&mut made, self.response_options(close));
+        let LocalResponse { head, framing, close, body, stream } = made;
         let mut response = Response::local(status, head, framing, close);
         let begun = Instant::now();
         let mut source = if let Some(stream) = &stream {

@@ -11,6 +11,7 @@ use crate::message::grpc::GrpcCall;
 use crate::message::request_context::{
     ParseContext, RequestClient, RequestTarget, RouteMatch, scheme,
 };
+use crate::piko::RoutedRequest;
 use crate::telemetry::trace::Trace;
 
 /// A request as the client sent it, with the context that policies need.
@@ -31,6 +32,12 @@ pub(crate) struct RequestContext<'r> {
 }
 
 impl<'r> RequestContext<'r> {
+    /// The request with its route, for the rules of [`piko`](crate::piko).
+    pub(crate) fn routed(&self) -> RoutedRequest<'r> {
+        let Self { request, route_match, pool_index, .. } = *self;
+        RoutedRequest { view: self.parse_ctx.view, request, route_match, pool_index }
+    }
+
     pub(crate) fn new(
         parse_ctx: &'r ParseContext<'r>,
         request: &'r RequestHead<'r>,

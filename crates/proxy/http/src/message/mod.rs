@@ -1,7 +1,6 @@
-//! HTTP messages: parsed requests and responses, and local responses.
+//! HTTP messages: parsed requests and responses.
 
 pub(crate) mod grpc;
-pub(crate) mod local_response;
 pub(crate) mod malformed;
 pub(crate) mod request;
 pub(crate) mod request_context;

@@ -12,6 +12,7 @@ use evenkeel_types::Reason;
 
 use crate::body::filter_chain::BodyFilters;
 use crate::body::framing::FramingMode;
+use crate::piko;
 use crate::worker_context::{DateCache, WorkerContext};
 
 /// The header that reports how many attempts we made before an error. A balancer in front of us
@@ -40,7 +41,7 @@ pub(crate) struct Response {
     /// Why no server has seen the request, if the response says so; see [`UNSENT_HEADER`].
     pub(crate) unsent: Option<Reason>,
     /// The response looks like the error of a Piko agent that got no response from its server; see
-    /// [`is_piko_unreachable`].
+    /// [`piko::is_unreachable`].
     pub(crate) is_piko_unreachable: bool,
     /// The status of a gRPC call, if the head has it already.
     pub(crate) grpc_status: Option<GrpcStatus>,
@@ -172,7 +173,7 @@ impl ResponseContext {
             is_retried: upstream.status >= 400 && upstream.fields.find(ATTEMPTS_HEADER).is_some(),
             unsent: None,
             is_piko_unreachable: upstream.status == 502
-                && is_piko_unreachable(&upstream, buffer.filled()),
+                && piko::is_unreachable(&upstream, buffer.filled()),
             grpc_status: None,
             head: shared.buffers.head(),
             body_filters: BodyFilters::default(),
@@ -220,19 +221,6 @@ fn unsent_reason(value: &[u8]) -> Reason {
         .into_iter()
         .find(|reason| reason.as_str().as_bytes() == value)
         .unwrap_or(Reason::ConnectFailed)
-}
-
-/// Whether a 502 is Piko's "upstream unreachable". Piko writes head and body at once, so a body
-/// that was not `received` with its head is not awaited. Our own errors in Piko's format differ by
-/// their `x-evenkeel-reason` header.
-#[cold]
-fn is_piko_unreachable(upstream: &ResponseHead<'_>, received: &[u8]) -> bool {
-    const BODY: &[u8; 33] = b"{\"error\":\"upstream unreachable\"}\n";
-    let fields = &upstream.fields;
-    fields.find("content-length").is_some_and(|length| length == b"33")
-        && fields.find("content-type").is_some_and(|kind| kind.starts_with(b"application/json"))
-        && fields.find("x-evenkeel-reason").is_none()
-        && received.get(upstream.head_len..) == Some(BODY)
 }
 
 fn is_valid_websocket_response(upstream: &ResponseHead<'_>, accept: &AcceptKey) -> bool {

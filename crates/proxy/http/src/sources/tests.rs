@@ -25,7 +25,7 @@ use crate::downstream::connection::Connection;
 use crate::downstream::h2::connection::H2ServerConnection;
 use crate::downstream::request_slot::{ClientConnection, RequestSlot, new_pool};
 use crate::exchange::{ConnectionNext, Exchange, RequestStats};
-use crate::message::local_response::finish_with_stream;
+use crate::sources::local::finish_with_stream;
 use crate::worker_context::WorkerContext;
 
 const CONFIG: &str = "[listener.front]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'app'\n\

@@ -8,8 +8,8 @@ use evenkeel_config::{Jwt, JwtRule};
 use evenkeel_http1::FieldKind;
 use evenkeel_types::Reason;
 
-use super::piko;
 use crate::filters::{CompileContext, RequestContext};
+use crate::piko;
 
 /// The schemes that a route accepts. With both, one of them is enough.
 #[derive(Debug, Clone, Copy)]
@@ -39,7 +39,7 @@ impl Schemes {
         if !self.tokens {
             return Ok(Credentials::Password);
         }
-        Ok(match piko::authorization(ctx)? {
+        Ok(match piko::authorization(ctx.routed())? {
             None if self.passwords && authorization(ctx, "basic").is_some() => {
                 Credentials::Password
             }

@@ -12,10 +12,10 @@ use evenkeel_state::{KeyFetch, KeyRefresh, Pool, TokenVerifier, VerifiedToken};
 use evenkeel_types::Reason;
 
 use super::credentials::{self, Credentials, Schemes};
-use super::piko;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
+use crate::piko;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let config = credentials::token_config(ctx)?;
@@ -85,7 +85,7 @@ impl Filter for Jwt {
         head.add_lines(&token.lines);
         let result = if !token.is_entitled {
             Err(Stop::Deny(Reason::ClaimsMissing))
-        } else if !piko::permits_request(&token, ctx) {
+        } else if !piko::permits_request(&token, ctx.routed()) {
             Err(Stop::Deny(Reason::EndpointDenied))
         } else {
             Ok(Flow::Continue)

@@ -8,5 +8,4 @@ pub(super) mod concurrency_limit;
 pub(super) mod credentials;
 pub(super) mod identity_headers;
 pub(super) mod jwt;
-mod piko;
 pub(super) mod rate_limit;

@@ -12,8 +12,8 @@ use evenkeel_types::{ClientAddr, Reason};
 use super::routing::RouteInput;
 use super::{Action, request_limits};
 use crate::filters::{Explanation, FilterChain, RequestContext, ResponseInfo, RouteRequirement};
-use crate::message::local_response::ErrorFormat;
 use crate::message::request_context::{ParseContext, RequestTarget, Reread};
+use crate::sources::local::ErrorFormat;
 use crate::type_map::WorkerState;
 
 /// A request to be explained.

@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use evenkeel_config::ClientKey;
 use evenkeel_http_filters::{TemplateValues as _, Variable};
 use evenkeel_http1::{FieldKind, Method, RequestHead, cookie, is_loop};
-use evenkeel_state::{EndpointPools, ListenerView, RouteAction, SplitDraw, TlsInfo};
+use evenkeel_state::{ListenerView, RouteAction, SplitDraw, TlsInfo};
 use evenkeel_types::Reason;
 
 use crate::filters::{self, RequestContext};
 use crate::message::request_context::{RequestTarget, RouteMatch};
+use crate::piko;
 
 pub(super) fn match_route(
     view: &ListenerView,
@@ -47,7 +48,9 @@ pub(super) fn match_route(
 pub(super) fn select_pool(ctx: &RequestContext<'_>, draw: &mut SplitDraw) -> usize {
     let split = match ctx.route_match.plan(ctx.parse_ctx.view).map(|plan| &plan.action) {
         Ok(RouteAction::PoolSplit(split)) => split,
-        Ok(RouteAction::EndpointPools(endpoints)) => return endpoint_of(ctx.request, endpoints),
+        Ok(RouteAction::EndpointPools(endpoints)) => {
+            return piko::endpoint_of(ctx.request, endpoints);
+        }
         _ => return 0,
     };
     let mut address = ctx.parse_ctx.buffers.byte_vec();
@@ -64,26 +67,6 @@ pub(super) fn select_pool(ctx: &RequestContext<'_>, draw: &mut SplitDraw) -> usi
     };
     *draw = SplitDraw::new(key, ctx.parse_ctx.worker.random());
     split.choose(*draw, &ctx.request.fields, ctx.client_ip()).unwrap_or(0)
-}
-
-/// The index of the endpoint that a request addresses, either by header, as Piko clients do, or by
-/// host.
-fn endpoint_of(request: &RequestHead<'_>, endpoints: &EndpointPools) -> usize {
-    if let Some(name) = request.fields.find("x-piko-endpoint").filter(|name| !name.is_empty()) {
-        return endpoints.find(name).unwrap_or(0);
-    }
-    let host = request.host_name();
-    // No top-level domain is a number, so names are rarely parsed.
-    let may_be_ipv4 = host.ends_with(|last: char| last.is_ascii_digit());
-    if host.starts_with('[') || may_be_ipv4 && host.parse::<IpAddr>().is_ok() {
-        return EndpointPools::UNNAMED;
-    }
-    match host.split_once('.') {
-        Some((label, _)) => endpoints.find(label.as_bytes()).unwrap_or(0),
-        // Such as `localhost`. For Piko it never names an endpoint; for us it does if there is one
-        // of that name.
-        None => endpoints.find(host.as_bytes()).unwrap_or(EndpointPools::UNNAMED),
-    }
 }
 
 /// The redirect location of the matched route, if it depends on the request.

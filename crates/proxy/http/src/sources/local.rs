@@ -11,6 +11,7 @@ use crate::body::endpoints::{FrameSource, Message};
 use crate::message::grpc::GrpcFormat;
 use crate::message::request_context::RouteMatch;
 use crate::message::response::ATTEMPTS_HEADER;
+use crate::piko;
 use crate::worker_context::DateCache;
 
 /// The format of error responses that a client expects.
@@ -40,20 +41,7 @@ impl ErrorFormat {
 
     /// Piko's status and message for this reason, or `None` if the native format applies.
     fn piko_error(self, reason: Reason) -> Option<(u16, &'static str)> {
-        if self == Self::Native {
-            return None;
-        }
-        let is_unreached =
-            matches!(reason, Reason::ConnectRefused | Reason::ConnectFailed | Reason::Unreachable);
-        match (reason, reason.status()) {
-            (Reason::EndpointMissing, _) => Some((400, "missing endpoint id")),
-            (Reason::EndpointDenied, _) => Some((401, "endpoint not permitted")),
-            (Reason::NoTarget | Reason::AgentGone | Reason::LinkFailed, _) => {
-                Some((502, "no available upstreams"))
-            }
-            (_, 504) => Some((504, "upstream timeout")),
-            (_, status) => (status == 502 || is_unreached).then_some((502, "upstream unreachable")),
-        }
+        if self == Self::Piko { piko::error(reason) } else { None }
     }
 }
 
