@@ -27,6 +27,11 @@ impl BodyFilters {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
+
+    /// Whether one of them reads the payload.
+    pub(crate) fn reads_data(&self) -> bool {
+        self.0.as_ref().is_some_and(|chain| chain.reads_data)
+    }
 }
 
 /// What a chain needs next.

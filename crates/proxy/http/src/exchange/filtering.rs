@@ -116,7 +116,7 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Lets the filters transform the body of a target's response, whose head has been edited.
+    /// Lets the filters transform a streamed response body, whose head has been edited.
     #[inline]
     pub(super) fn filter_response_body(&mut self, response: &mut Response) {
         let Some(chain) = self.chain() else { return };

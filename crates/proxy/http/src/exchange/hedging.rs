@@ -24,7 +24,7 @@ impl Exchange<'_> {
         }
         let is_safe = matches!(self.request.method, Method::Get | Method::Head | Method::Options);
         // A hedged request would bypass the filters of its body.
-        let is_filtered = self.request.body.is_some() && !self.request.body_filters.is_empty();
+        let is_filtered = self.request.body_filters.reads_data();
         let is_plain = self.request.framing == Framing::None
             && !self.request.upgrade
             && !self.is_pinned()

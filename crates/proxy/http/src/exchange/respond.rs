@@ -30,12 +30,14 @@ impl Exchange<'_> {
     ) -> ConnectionNext {
         self.stats.status = response.status;
         self.edit_response(&mut response.head);
-        if let ResponseSource::Pool(pool) = source {
-            if response.upgrade {
+        match source {
+            ResponseSource::Pool(pool) if response.upgrade => {
                 // Boxed: large and rarely needed, so it must not enlarge the state of every request.
                 return Box::pin(self.relay_upgraded(response, pool)).await;
             }
-            self.filter_response_body(response);
+            // The short texts of the proxy are sent as they are.
+            ResponseSource::Whole(..) => {}
+            _ => self.filter_response_body(response),
         }
         let message = Message { head: &response.head, body: source.whole_body() };
         let decoder = source.decoder(response.framing);

@@ -73,7 +73,10 @@ impl<'a> Exchange<'a> {
     #[inline]
     pub(super) fn end_attempt(&mut self, begun: Instant, clock: &WaitClock) -> Instant {
         let now = Instant::now();
-        self.stats.uploading += clock.phase_since() - begun;
+        // Most requests are sent at once, and a comparison is much cheaper than a subtraction.
+        if clock.phase_since() != begun {
+            self.stats.uploading += clock.phase_since() - begun;
+        }
         self.stats.waited += now - clock.phase_since();
         now
     }

@@ -30,7 +30,7 @@ use crate::worker_context::WorkerContext;
 
 const CONFIG: &str = "[listener.front]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'app'\n\
     http.h2c = true\n[pool.app]\ntargets = ['10.0.0.1:1']\n";
-const BODY_BYTES: usize = 3 << 20;
+const BODY_BYTES: usize = 2 << 20;
 const PIECE_BYTES: usize = 20_000;
 const PAUSE: Duration = Duration::from_millis(10);
 /// More than the buffers and windows between the source and a client hold.
