@@ -169,7 +169,6 @@ pub(crate) struct ResponseInfo {
     /// The client uses TLS, to the listener or to a trusted proxy.
     pub(crate) is_secure: bool,
     /// It is not from the route's pool, but from the proxy or a service that a filter has asked.
-    #[allow(dead_code, reason = "a filter cannot tell it from the head")]
     pub(crate) is_local: bool,
 }
 

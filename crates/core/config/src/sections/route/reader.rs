@@ -104,41 +104,32 @@ fn reject_http_only(reader: &RouteReader<'_>, when: &WhenReader<'_>) {
             "a TCP listener only has the conditions `host` and `alpn` (of TLS clients) and `from`",
         );
     }
-    let access_keys = [
-        ROUTE.allow.untyped(),
-        ROUTE.deny.untyped(),
-        ROUTE.rate_limit.untyped(),
-        ROUTE.max_requests.untyped(),
-        ROUTE.max_body_bytes.untyped(),
-        ROUTE.basic_auth.untyped(),
-        ROUTE.forward_auth.untyped(),
-        ROUTE.jwt.untyped(),
+    let of_tcp = [
+        ROUTE.name.name(),
+        ROUTE.when.name(),
+        ROUTE.order.name(),
+        ROUTE.pool.name(),
+        ROUTE.endpoint.name(),
+        ROUTE.split_by.name(),
     ];
-    for key in access_keys.into_iter().filter(|key| reader.has(*key)) {
-        let message = format!("`{}` is only for protocol = \"http\"", key.name());
-        reader.conflict(
-            key,
-            message,
-            "on a TCP listener, set `allow`, `deny` and `max_connections` on the listener; they apply to all its routes",
-        );
-    }
-    let actions = [
-        ROUTE.respond.untyped(),
-        ROUTE.redirect.untyped(),
-        ROUTE.split.untyped(),
-        ROUTE.rewrite.untyped(),
-        ROUTE.headers.untyped(),
-        ROUTE.cors.untyped(),
-        ROUTE.security_headers.untyped(),
-        ROUTE.external.untyped(),
-        ROUTE.filters.untyped(),
-        ROUTE.mirror.untyped(),
-        ROUTE.timeouts.untyped(),
-        ROUTE.compress.untyped(),
+    let of_access = [
+        ROUTE.allow.name(),
+        ROUTE.deny.name(),
+        ROUTE.rate_limit.name(),
+        ROUTE.max_requests.name(),
+        ROUTE.max_body_bytes.name(),
+        ROUTE.basic_auth.name(),
+        ROUTE.forward_auth.name(),
+        ROUTE.jwt.name(),
     ];
-    for key in actions.into_iter().filter(|key| reader.has(*key)) {
-        let message = format!("`{}` is only for protocol = \"http\"", key.name());
-        reader.conflict(key, message, "in a TCP listener, a route has only `when` and `pool`");
+    let keys = RouteKeys::SECTION.keys.iter().map(|key| Key::<RouteKeys, ()>::new(key));
+    for key in keys.filter(|key| reader.has(*key) && !of_tcp.contains(&key.name())) {
+        let advice = if of_access.contains(&key.name()) {
+            "on a TCP listener, set `allow`, `deny` and `max_connections` on the listener; they apply to all its routes"
+        } else {
+            "in a TCP listener, a route has only `when` and `pool`"
+        };
+        reader.conflict(key, format!("`{}` is only for protocol = \"http\"", key.name()), advice);
     }
 }
 
