@@ -52,8 +52,8 @@ pub struct AsyncRequest<'r> {
 }
 
 impl AsyncRequest<'_> {
-    /// Waits for the whole body, with the changes of earlier filters, and returns a copy. The target
-    /// gets it with a `Content-Length`, and without trailers.
+    /// Waits for the whole body, with the changes of earlier filters, and returns a copy. The
+    /// target gets it with a `Content-Length`, and may not get its trailers.
     ///
     /// # Errors
     /// [`BodyTooLarge`] if it is longer than `max_bytes`, or the error of an earlier
@@ -188,7 +188,7 @@ impl<F: Filter> AsyncFilter for SyncAdapter<F> {
     }
 }
 
-/// What the filters of a request do with its body. The proxy receives the body when they ask for it.
+/// What the filters of a request do with its body. The proxy receives it when they ask for it.
 #[derive(Debug)]
 pub struct BodyEdits(RefCell<Edits>);
 

@@ -24,8 +24,8 @@ pub(crate) trait Filter: Any + Debug + Send + Sync {
     /// The phases that it takes part in. The method of any other phase is not called.
     fn phases(&self) -> &'static [Phase];
 
-    /// [`Phase::RequestHead`]: checks the request as the client sent it, and edits the `head` that a
-    /// target gets. In a [dry run](crate::message::request_context::ParseContext::is_dry_run), it
+    /// [`Phase::RequestHead`]: checks the request as the client sent it, and edits the `head` that
+    /// a target gets. In a [dry run](crate::message::request_context::ParseContext::is_dry_run), it
     /// must not consume or start anything.
     fn request_head(
         &self,

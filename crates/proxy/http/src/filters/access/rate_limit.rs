@@ -126,7 +126,7 @@ impl Filter for ClaimRateLimits {
         Ok(Flow::Continue)
     }
 
-    /// A client without a valid token is limited by address, so that guessing tokens is limited too.
+    /// A client without a valid token is limited by address, which slows down guessing.
     fn stopped_request(
         &self,
         ctx: &RequestContext<'_>,
