@@ -24,6 +24,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("mux tunnel-io", "bytes"),
     ("tls", "aws-lc-rs data-encoding rustls x509-parser"),
     ("config admin-api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
+    ("config-tools", "serde_json toml_edit"),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
     ("telemetry", "arc-swap jiff libc opentelemetry-proto prost rustix tokio tracing-subscriber"),

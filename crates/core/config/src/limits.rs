@@ -1,4 +1,4 @@
-//! Every limit on configurations, with its reason. Defaults and their reasons are in `keys`.
+//! Every limit on configurations, with its reason. Defaults and their reasons are in `sections`.
 
 use std::time::Duration;
 

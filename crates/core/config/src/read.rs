@@ -1,5 +1,5 @@
-//! Reads typed values from a value tree according to the definitions in `keys`, and collects every
-//! problem.
+//! Reads typed values from a value tree according to the definitions of their keys, and collects
+//! every problem.
 
 mod context;
 mod item;

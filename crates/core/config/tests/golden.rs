@@ -10,7 +10,7 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use evenkeel_config::{Files, Source, load, load_with_hints, reference_markdown, to_toml};
+use evenkeel_config::{Files, Source, load, load_with_hints, to_toml};
 
 /// The files, environment and secrets that golden configurations refer to.
 struct GoldenSource;
@@ -209,16 +209,6 @@ fn every_example_loads() {
             file.display()
         );
     }
-}
-
-#[test]
-fn the_manual_lists_every_key() {
-    let mut failures = Vec::new();
-    compare(&root().join("docs/reference/configuration.md"), &reference_markdown(), &mut failures);
-    assert!(
-        failures.is_empty(),
-        "docs/reference/configuration.md is not what the keys say; run with UPDATE_GOLDEN=1"
-    );
 }
 
 const REASONS_INTRODUCTION: &str = "# Reasons (error codes)

@@ -29,7 +29,7 @@ const CONNECTION_ID: IdForm = IdForm {
 
 /// Takes the keys of a route from the schema of the configuration, so that both always agree.
 pub(super) fn describe_routes(document: &mut Value) {
-    let config = evenkeel_config::json_schema();
+    let config = evenkeel_config_tools::json_schema();
     let listener = &config["properties"]["listener"]["additionalProperties"];
     let keys = &listener["properties"]["route"]["items"]["properties"];
     let names: Vec<&String> = keys.as_object().into_iter().flat_map(|keys| keys.keys()).collect();

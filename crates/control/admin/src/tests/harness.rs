@@ -143,8 +143,8 @@ impl ProcessControl for FakeProcess {
         let at = edit::find_route(&config, listener, route).map_err(rejected)?.map(|(at, _)| at);
         let keys = change.result(&config, listener, route).map_err(rejected)?;
         let text = match &keys {
-            Some(keys) => edit::set_route(&text, listener, at, keys),
-            None => edit::remove_route(&text, listener, at.unwrap()),
+            Some(keys) => evenkeel_config_tools::edit::set_route(&text, listener, at, keys),
+            None => evenkeel_config_tools::edit::remove_route(&text, listener, at.unwrap()),
         };
         Ok((self.apply(&text.unwrap(), false)?, keys))
     }

@@ -6,30 +6,36 @@ use std::time::Duration;
 use crate::tree::Data;
 
 /// Begins the last part of a key's doc comment, which gives the reason for its default.
-pub(crate) const RATIONALE_MARKER: &str = "Why this default:";
+pub const RATIONALE_MARKER: &str = "Why this default:";
 
 /// A table of the configuration.
 #[derive(Debug)]
-pub(crate) struct Section {
+pub struct Section {
     /// Its path, such as `pool.NAME.health`; empty for the top level.
-    pub(crate) path: &'static str,
+    pub path: &'static str,
     /// The key that is probably meant if a value is written instead of the table.
     pub(crate) alone: Option<&'static str>,
-    pub(crate) doc: &'static str,
-    pub(crate) keys: &'static [&'static KeyDefinition],
+    /// The manual's text.
+    pub doc: &'static str,
+    /// In the order of the manual.
+    pub keys: &'static [&'static KeyDefinition],
 }
 
 /// One key of a table.
 #[derive(Debug)]
-pub(crate) struct KeyDefinition {
-    pub(crate) name: &'static str,
-    pub(crate) kind: ValueKind,
-    pub(crate) default_value: DefaultValue,
+pub struct KeyDefinition {
+    /// As it is written.
+    pub name: &'static str,
+    /// The allowed values.
+    pub kind: ValueKind,
+    /// What applies if it is not set.
+    pub default_value: DefaultValue,
     /// A change takes effect only after a restart.
     pub(crate) needs_restart: bool,
     /// A table is printed as `key = { … }`, without a header of its own.
     pub(crate) is_inline: bool,
-    pub(crate) doc: &'static str,
+    /// The manual's text; empty for a table, which has its own.
+    pub doc: &'static str,
 }
 
 /// A table as a type, so that its reader accepts no keys of other tables.
@@ -39,23 +45,27 @@ pub(crate) trait Table: 'static {
 
 /// A key's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DefaultValue {
+pub enum DefaultValue {
     /// None: the key is required.
     Required,
     /// None; the description says what that means.
     Absent,
+    /// `true` or `false`.
     Flag(bool),
     /// A count or a size in bytes.
     Number(u64),
+    /// A duration.
     Time(Duration),
     /// Also for words.
     Text(&'static str),
+    /// A list.
     Texts(&'static [&'static str]),
 }
 
 /// What is allowed for a key.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum ValueKind {
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum ValueKind {
     Flag,
     /// A flag, or this [`List`](Self::List).
     FlagOr(&'static ValueKind),
@@ -154,7 +164,7 @@ impl Section {
 
 impl KeyDefinition {
     /// What it means: its description in the manual and the schema.
-    pub(crate) fn description(&self) -> Cow<'static, str> {
+    pub fn description(&self) -> Cow<'static, str> {
         let restart = "A change takes effect only after a restart.";
         let meaning = self.doc.split_once(RATIONALE_MARKER).map_or(self.doc, |(text, _)| text);
         let meaning = meaning.trim_end();
@@ -162,7 +172,7 @@ impl KeyDefinition {
     }
 
     /// Why its default was chosen: the part of its doc comment after [`RATIONALE_MARKER`].
-    pub(crate) fn default_rationale(&self) -> Option<&'static str> {
+    pub fn default_rationale(&self) -> Option<&'static str> {
         self.doc.split_once(RATIONALE_MARKER).map(|(_, rationale)| rationale.trim_start())
     }
 
@@ -186,7 +196,7 @@ impl KeyDefinition {
 
 impl ValueKind {
     /// A phrase to follow "must be".
-    pub(crate) fn expects(&self) -> String {
+    pub fn expects(&self) -> String {
         match self {
             Self::Flag => "true or false".into(),
             Self::FlagOr(list) => format!("true, false, {}", list.expects()),
@@ -238,7 +248,7 @@ impl ValueKind {
     }
 
     /// The inner table, if any.
-    pub(crate) fn section(&self) -> Option<&'static Section> {
+    pub fn section(&self) -> Option<&'static Section> {
         match self {
             Self::Table(table) | Self::Tables(table) | Self::Named(table) => Some(table),
             Self::CustomSyntaxOr { table, .. } | Self::Switch { table, .. } => Some(table),

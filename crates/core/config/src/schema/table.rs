@@ -1,4 +1,9 @@
 //! Keys as constants, and the macro that defines a table of them.
+//!
+//! Each table is a constant with its keys as fields, such as `LIMITS.pending`, so a key's name is
+//! written only once. The key's type says which table it belongs to and what it holds: a misspelt
+//! key, one of another table, or a number read as a duration does not compile. A test of `load`
+//! ensures that every key is read.
 
 use std::marker::PhantomData;
 

@@ -5,7 +5,7 @@ use crate::schema::definition::{Section, Table};
 
 /// All sections, parents before children, in the order of the manual. One that several tables have
 /// appears once.
-pub(crate) fn all_sections() -> Vec<&'static Section> {
+pub fn all_sections() -> Vec<&'static Section> {
     let mut all = vec![TopKeys::SECTION];
     let mut next = 0;
     while let Some(section) = all.get(next) {

@@ -1,6 +1,6 @@
 //! The checked configuration: complete and valid, with every default filled in, and without serde.
 
-pub(crate) use super::catalog::all_sections;
+pub use super::catalog::all_sections;
 pub use super::cluster::affinity_sync::AffinitySyncConfig;
 pub use super::cluster::node::{Cluster, ClusterKeySource, Rebalance};
 pub use super::cluster::vrrp::VirtualRouter;

@@ -96,7 +96,7 @@ pub(crate) fn size(text: &str) -> Result<u64, ValueError> {
 }
 
 /// The shortest form that [`size`] reads back.
-pub(crate) fn size_text(bytes: u64) -> String {
+pub fn size_text(bytes: u64) -> String {
     let fits = SIZE_UNITS.iter().find(|(_, unit)| bytes > 0 && bytes.is_multiple_of(*unit));
     match fits {
         Some((name, unit)) if *unit > 1 => format!("{}{name}", bytes / unit),
@@ -136,7 +136,7 @@ pub(crate) fn statuses_text(ranges: &[(u16, u16)]) -> String {
 }
 
 /// A number in TOML with separators, such as `50_000`.
-pub(crate) fn grouped(count: u64) -> String {
+pub fn grouped(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::new();
     for (index, digit) in digits.chars().enumerate() {

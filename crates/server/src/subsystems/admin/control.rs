@@ -10,9 +10,10 @@ use evenkeel_admin::{
     SavedEdit,
 };
 use evenkeel_admin_api::{Explain, Explanation, Plan};
-use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
+use evenkeel_config::edit::{EditError, RouteChange, RouteKeys};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
+use evenkeel_config_tools::edit;
 use evenkeel_net::replace_file;
 use evenkeel_types::Reason;
 

@@ -177,7 +177,7 @@ fn one_liners_take_options_before_and_after() {
 
 #[test]
 fn algorithms_are_those_of_the_configuration() {
-    let schema = evenkeel_config::json_schema();
+    let schema = evenkeel_config_tools::json_schema();
     let known =
         &schema["properties"]["pool"]["additionalProperties"]["properties"]["algorithm"]["enum"];
     assert_eq!(*known, serde_json::json!(algorithms().collect::<Vec<_>>()));

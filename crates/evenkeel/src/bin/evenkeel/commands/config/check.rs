@@ -13,7 +13,7 @@ use crate::output::{self, CliError};
 /// Prints that everything is fine, or every problem; or the schema.
 pub(crate) fn run(check: &Check) -> Result<Exit, CliError> {
     let Some(file) = check.file() else {
-        return output::print(&format!("{:#}\n", evenkeel_config::json_schema()));
+        return output::print(&format!("{:#}\n", evenkeel_config_tools::json_schema()));
     };
     match evenkeel_server::check(file) {
         Ok((config, hints)) => {

@@ -2,12 +2,10 @@
 
 use std::fmt::Write as _;
 
-use crate::all_sections;
-use crate::limits;
-use crate::schema::definition::{
-    DefaultValue, KeyDefinition, RATIONALE_MARKER, Section, ValueKind,
+use evenkeel_config::{
+    DefaultValue, KeyDefinition, RATIONALE_MARKER, Section, ValueKind, all_sections, duration_text,
+    grouped, limits, size_text,
 };
-use crate::values::units::{duration_text, grouped, size_text};
 
 /// `docs/reference/configuration.md`: every key with its meaning, unit, default and limits.
 pub fn reference_markdown() -> String {
@@ -21,7 +19,7 @@ pub fn reference_markdown() -> String {
 
 const PREFACE: &str = r#"# Configuration reference
 
-<!-- Generated from crates/core/config/src/keys. To update: UPDATE_GOLDEN=1 cargo test -p evenkeel-config --test golden -->
+<!-- Generated from crates/core/config/src/sections. To update: UPDATE_GOLDEN=1 cargo test -p evenkeel-config-tools -->
 
 This page lists every configuration key with its allowed values, its default and the reason for that
 default. For complete files, see the [examples](../getting-started/examples.md). For values that
@@ -212,4 +210,24 @@ fn totals() -> String {
         let _ = writeln!(text, "| {what} | {max} |");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::disallowed_methods, reason = "a test may look at the world")]
+
+    use std::fs;
+
+    #[test]
+    fn the_manual_lists_every_key() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/configuration.md");
+        let page = super::reference_markdown();
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+            fs::write(path, &page).unwrap();
+        }
+        assert!(
+            fs::read_to_string(path).unwrap() == page,
+            "docs/reference/configuration.md is not what the keys say; run with UPDATE_GOLDEN=1"
+        );
+    }
 }

@@ -1,16 +1,15 @@
 //! Generates the JSON schema of a configuration from the definitions of its keys.
 
+use evenkeel_config::{
+    DefaultValue, KeyDefinition, Section, ValueKind, all_sections, duration_text, size_text,
+};
 use serde_json::{Map, Value, json};
 
-use crate::schema::definition::{DefaultValue, KeyDefinition, Section, Table, ValueKind};
-use crate::sections::top_level::TopKeys;
-use crate::values::units::{duration_text, size_text};
-
 /// The JSON schema (draft 2020-12) of the file, for editors that use it to complete and check TOML.
-/// It accepts more than [`load`](crate::load) where a schema cannot express a rule, for example
+/// It accepts more than [`load`](evenkeel_config::load) where a schema cannot express a rule, for example
 /// that a name must exist.
 pub fn json_schema() -> Value {
-    let mut schema = section(TopKeys::SECTION);
+    let mut schema = section(all_sections()[0]);
     if let Some(fields) = schema.as_object_mut() {
         fields.insert("$schema".into(), json!("https://json-schema.org/draft/2020-12/schema"));
         fields.insert("title".into(), json!("Evenkeel configuration"));
@@ -111,7 +110,6 @@ fn kind(of: &ValueKind) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::all_sections;
 
     #[test]
     fn every_key_is_in_the_schema() {

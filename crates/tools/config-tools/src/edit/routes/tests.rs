@@ -1,5 +1,8 @@
+use evenkeel_config::edit::{RouteChange, find_route, route_key, tree_with_route};
+use evenkeel_config::{Config, EmptySource, load, load_tree};
+use serde_json::{Value as Json, json};
+
 use super::*;
-use crate::{EmptySource, load};
 
 const FILE: &str = "\
 # the web
@@ -236,7 +239,7 @@ fn a_changed_tree_means_the_same_as_the_changed_text() {
         (1, None, remove_route(FILE, "web", 1)),
     ] {
         let tree = tree_with_route(&config(FILE), "web", at, keys);
-        assert_eq!(crate::load_tree(tree, "x", &EmptySource).unwrap().0, config(&text.unwrap()));
+        assert_eq!(load_tree(tree, "x", &EmptySource).unwrap().0, config(&text.unwrap()));
     }
 }
 
@@ -244,7 +247,7 @@ fn a_changed_tree_means_the_same_as_the_changed_text() {
 fn problems_of_a_changed_tree_name_the_keys_of_the_route() {
     let keys = keys(&["name=a b", "when.path=buy", "when.method=['GET', 'x']", "respond.status=1"]);
     let tree = tree_with_route(&config(FILE), "web", 1, Some(&keys));
-    let problems = crate::load_tree(tree, "x", &EmptySource).unwrap_err();
+    let problems = load_tree(tree, "x", &EmptySource).unwrap_err();
     let of_route = |at| -> Vec<_> {
         problems.list.iter().filter_map(|problem| route_key(problem, "web", at)).collect()
     };
@@ -255,5 +258,5 @@ fn problems_of_a_changed_tree_name_the_keys_of_the_route() {
 #[test]
 fn the_value_of_a_word_cannot_set_other_keys() {
     let keys = keys(&["order=1\npool = 'other'"]);
-    assert_eq!(Json::from(keys.0), json!({ "order": "1\npool = 'other'" }));
+    assert_eq!(Json::from(keys.json().clone()), json!({ "order": "1\npool = 'other'" }));
 }

@@ -1,7 +1,7 @@
+use evenkeel_config::{Config, EmptySource, load};
 use evenkeel_types::SplitMix64;
 
 use super::*;
-use crate::{Config, EmptySource, load};
 
 /// A complete file around a pool, so that every result can be loaded again.
 fn file(pool: &str) -> String {
