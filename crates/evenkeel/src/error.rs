@@ -28,7 +28,7 @@ pub enum ErrorKind {
     Bind,
     /// The cluster cannot be joined.
     Cluster,
-    /// The balancer is stopping.
+    /// The balancer is stopping, or is not running.
     Stopping,
     /// A thread cannot be started, or Evenkeel has a bug.
     Internal,
@@ -42,6 +42,10 @@ impl Error {
 
     pub(crate) fn new(kind: ErrorKind, inner: impl Into<BoxError>) -> Self {
         Self { kind, inner: AssertUnwindSafe(inner.into().into()) }
+    }
+
+    pub(crate) fn not_running() -> Self {
+        Self::new(ErrorKind::Stopping, "the balancer is not running")
     }
 
     pub(crate) fn of_start(error: StartError) -> Self {

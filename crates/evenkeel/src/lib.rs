@@ -25,6 +25,7 @@
 //! Does not know: how a balancer is built; that is the task of `evenkeel-server`.
 
 mod config;
+pub mod contribute;
 mod error;
 mod server;
 

@@ -2,23 +2,33 @@
 
 use std::net::SocketAddr;
 
-use evenkeel_server::ServerHandle;
+use evenkeel_server::{Options, ServerHandle};
 use evenkeel_telemetry::log::inherit;
 use tokio::sync::oneshot;
 
+use crate::contribute::Source;
 use crate::{Config, Error, ErrorKind};
 
 /// A balancer. Dropping it stops it: open connections get the configured `grace`, and are then cut.
 #[derive(Debug)]
 pub struct Server {
     config: Config,
+    options: Options,
     running: Option<ServerHandle>,
 }
 
 impl Server {
     /// A balancer that has not started yet.
     pub fn new(config: Config) -> Self {
-        Self { config, running: None }
+        Self { config, options: Options::default(), running: None }
+    }
+
+    /// Keeps `/ready` of the admin API failing from the start until this [source](Server::source)
+    /// has made its first contribution, which may be empty. Clients are served in the meantime.
+    #[must_use]
+    pub fn ready_after(mut self, source: &str) -> Self {
+        self.options.awaited_sources.push(source.to_owned());
+        self
     }
 
     /// Starts it, and returns once it accepts clients. Does nothing if it has started.
@@ -30,11 +40,12 @@ impl Server {
             return Ok(());
         }
         let config = self.config.0.clone()?;
+        let options = self.options.clone();
         let (sender, started) = oneshot::channel();
         // Starting waits for names and sockets, which would block the caller's runtime.
         let thread =
             std::thread::Builder::new().name("start-evenkeel".into()).spawn(inherit(move || {
-                let _ = sender.send(evenkeel_server::Server::start(config));
+                let _ = sender.send(evenkeel_server::Server::start_with(config, options));
             }));
         thread.map_err(|error| Error::new(ErrorKind::Internal, error))?;
         let started = started
@@ -69,6 +80,16 @@ impl Server {
         }
         self.config = config;
         Ok(())
+    }
+
+    /// The source with this name, through which the application [contributes](crate::contribute)
+    /// routes, pools and certificates. Handles with the same name replace each other's objects.
+    ///
+    /// # Errors
+    /// It has not started.
+    pub fn source(&self, name: &str) -> Result<Source, Error> {
+        let running = self.running.as_ref().ok_or_else(Error::not_running)?;
+        Ok(Source(running.source(name)))
     }
 
     /// Where clients on this machine can reach it, once it has started.

@@ -59,7 +59,7 @@ impl Balancer {
         logs: Arc<Logs>,
     ) -> Self {
         Self {
-            file_state: Mutex::new(FileState::new(Arc::clone(&registry.snapshot().config))),
+            file_state: Mutex::new(FileState::new(Arc::clone(&registry.snapshot().base))),
             registry,
             file,
             workers: listeners.worker_count(),
@@ -155,13 +155,13 @@ impl Balancer {
             OpenedLogs::of(&effective_config(&self.registry.snapshot().config, &config)).await;
         debug!("reload: opening new sockets");
         let publish = |config| {
-            let before = Arc::clone(&self.registry.snapshot().config);
+            let before = Arc::clone(&self.registry.snapshot().base);
             let changes = self.registry.apply(config);
             debug!(changes = changes.len(), "reload: snapshot published");
             if is_from_file {
                 // Before the next await, so that the API never reports the reload as an unsaved
                 // change.
-                *self.file_state() = FileState::new(Arc::clone(&self.registry.snapshot().config));
+                *self.file_state() = FileState::new(Arc::clone(&self.registry.snapshot().base));
             }
             (before, changes)
         };

@@ -26,6 +26,8 @@ keyword_enum! {
         Router "router",
         /// The configuration.
         Config "config",
+        /// A contributed route, pool or certificate that was rejected.
+        Contribution "contribution",
     }
 }
 

@@ -91,6 +91,10 @@ pub struct ExplainedRoute {
     pub name: String,
     /// Its conditions.
     pub when: String,
+    /// The object and the source that it was contributed from; omitted for other routes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub origin: Option<String>,
 }
 
 /// A route that a request does not take.

@@ -193,7 +193,7 @@ pub struct ListenerTls {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Certificate {
-    /// The file, as written in the configuration.
+    /// The file, as written in the configuration; `SOURCE:NAME` for a contributed certificate.
     pub file: String,
     /// The host names in the certificate.
     pub names: Vec<String>,

@@ -1,15 +1,16 @@
 //! The certificate store: what each TLS listener presents to clients, and verifies them with.
 //!
 //! A configuration names files, and brings their content as it was when they were read. From then
-//! on, the content lives here. Replacing a certificate changes only its listener's entry, and no
-//! configuration.
+//! on, the content lives here, beside the certificates that sources contribute. Replacing a
+//! certificate changes only its listener's entry, and no configuration.
+
+pub(crate) mod contributed;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use evenkeel_config::{CertificateEntry, Config, Listener, TlsFiles};
 use evenkeel_tls::CertificateResolver;
-use evenkeel_types::ListenerName;
 
 /// The certificates of all TLS listeners, in the order of the configuration. A clone shares them.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +24,8 @@ pub struct CertificateStore {
 pub struct ListenerCertificates {
     /// The listener's TLS settings, and the content of the files that they name.
     pub files: Arc<TlsFiles>,
+    /// The certificates that sources have contributed, each named `SOURCE:NAME`.
+    pub contributed: Vec<CertificateEntry>,
     /// Chooses among the usable certificates, by host name.
     pub resolver: Arc<CertificateResolver>,
 }
@@ -52,70 +55,97 @@ impl CertificateStore {
         self.listeners.iter().flat_map(|listener| listener.entries())
     }
 
+    /// Whether both have the very same entries.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.listeners.iter().map(Arc::as_ptr).eq(other.listeners.iter().map(Arc::as_ptr))
+    }
+
     /// A copy of `config` with the content that is in use.
     pub(crate) fn with_files(&self, config: &Config) -> Config {
         Config { tls_files: self.files(), ..config.clone() }
     }
 
-    /// Follows a new configuration. `loaded` is what was read with it; a listener that is missing
-    /// there keeps its content. `now` is in seconds since 1970.
+    /// Follows a new configuration, or new contributions. `loaded` is what was read from files; a
+    /// listener that is missing there keeps its content. `now` is in seconds since 1970. Returns
+    /// whether anything has changed.
     pub(crate) fn apply(
         &mut self,
         listeners: &[Arc<Listener>],
         loaded: Vec<Arc<TlsFiles>>,
+        mut contributed: contributed::ByListener,
         now: i64,
-    ) {
+    ) -> bool {
         let in_use = self.files();
         let by_listener = |files: Arc<TlsFiles>| (files.listener.clone(), files);
         let mut loaded: HashMap<_, _> = loaded.into_iter().map(by_listener).collect();
-        let mut known: HashMap<ListenerName, _> =
-            self.listeners.drain(..).map(|known| (known.files.listener.clone(), known)).collect();
-        for listener in listeners {
-            let known = known.remove(&listener.name);
+        let known: HashMap<_, _> =
+            self.listeners.iter().map(|known| (&known.files.listener, known)).collect();
+        let next = listeners.iter().filter_map(|listener| {
+            let known = known.get(&listener.name).copied();
             let files = loaded.remove(&listener.name).map(|files| files.or_last_valid(&in_use));
-            let files = files.or_else(|| Some(Arc::clone(&known.as_ref()?.files)));
-            if let Some(files) =
-                files.filter(|files| listener.tls.as_ref() == Some(&files.settings))
-            {
-                self.listeners.push(ListenerCertificates::updated(known, files, now));
-            }
-        }
+            let files = files.or_else(|| Some(Arc::clone(&known?.files)))?;
+            let contributed = contributed.remove(&listener.name).unwrap_or_default();
+            (listener.tls.as_ref() == Some(&files.settings))
+                .then(|| ListenerCertificates::updated(known, files, contributed, now))
+        });
+        let next = next.collect();
+        self.replace(next)
     }
 
     /// Takes files that were read again, and prefers the certificates that are valid `now`. A
     /// listener whose files a reload has replaced in the meantime keeps those. Returns whether
     /// anything has changed.
     pub(crate) fn renew(&mut self, renewals: &[CertificateRenewal], now: i64) -> bool {
-        let mut has_changed = false;
-        for known in &mut self.listeners {
+        let next = self.listeners.iter().map(|known| {
             let renewal = renewals.iter().find(|one| Arc::ptr_eq(&one.old, &known.files));
             let files = Arc::clone(renewal.map_or(&known.files, |renewal| &renewal.new));
-            let next = ListenerCertificates::updated(Some(Arc::clone(known)), files, now);
-            has_changed |= !Arc::ptr_eq(known, &next);
-            *known = next;
-        }
-        has_changed
+            ListenerCertificates::updated(Some(known), files, known.contributed.clone(), now)
+        });
+        let next = next.collect();
+        self.replace(next)
+    }
+
+    fn replace(&mut self, listeners: Vec<Arc<ListenerCertificates>>) -> bool {
+        let before = std::mem::replace(self, Self { listeners });
+        !self.is_same(&before)
     }
 }
 
 impl ListenerCertificates {
     /// Its certificates, including broken ones.
     pub fn entries(&self) -> impl Iterator<Item = &CertificateEntry> {
-        self.files.certificates.iter()
+        self.files.certificates.iter().chain(&self.contributed)
     }
 
     /// `known` itself if clients would notice no difference, so that nothing derived from it has to
     /// be made again.
-    fn updated(known: Option<Arc<Self>>, files: Arc<TlsFiles>, now: i64) -> Arc<Self> {
-        let files = match known {
-            Some(known) if known.files != files => files,
-            Some(known) if known.resolver.is_outdated(now) => Arc::clone(&known.files),
-            Some(known) => return known,
-            None => files,
-        };
-        let usable = files.certificates.iter().filter_map(|entry| entry.certificate.clone());
+    fn updated(
+        known: Option<&Arc<Self>>,
+        mut files: Arc<TlsFiles>,
+        contributed: Vec<CertificateEntry>,
+        now: i64,
+    ) -> Arc<Self> {
+        if let Some(known) = known.filter(|known| known.files == files) {
+            if known.contributed == contributed && !known.resolver.is_outdated(now) {
+                return Arc::clone(known);
+            }
+            files = Arc::clone(&known.files);
+        }
+        // The files come first, so that the default certificate is one of theirs.
+        let all = files.certificates.iter().chain(&contributed);
+        let usable = all.filter_map(|entry| entry.certificate.clone());
         let resolver = Arc::new(CertificateResolver::new(usable.collect(), Some(now)));
-        Arc::new(Self { files, resolver })
+        Arc::new(Self { files, contributed, resolver })
+    }
+
+    /// The names of the contributed certificates that have replaced one in `before`.
+    pub(crate) fn renewed_since<'s>(&'s self, before: &Self) -> Vec<&'s str> {
+        let was: HashMap<_, _> =
+            before.contributed.iter().map(|entry| (&entry.name, &entry.certificate)).collect();
+        let is_renewed = |entry: &&CertificateEntry| {
+            was.get(&entry.name).is_some_and(|was| **was != entry.certificate)
+        };
+        self.contributed.iter().filter(is_renewed).map(|entry| entry.name.as_str()).collect()
     }
 }
 

@@ -98,6 +98,11 @@ pub enum EventKind {
         /// What keeps it from taking part.
         error: Option<String>,
     },
+    /// A contributed route, pool or certificate was rejected.
+    Contribution {
+        /// One line per problem, each naming the object and its source.
+        lines: Vec<String>,
+    },
     /// A configuration was applied or rejected.
     Config {
         /// One line per change or problem.

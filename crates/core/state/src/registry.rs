@@ -1,9 +1,9 @@
 //! The only writer of routing state.
 //!
-//! Everything that changes a target's status (a configuration, an operator, a probe, a lease's
-//! outcome, a resolved name) enters here, passes through the [store](crate::store), and results in
-//! one new snapshot and one event per change. Only the control plane calls it; the proxies never
-//! wait for its lock.
+//! Everything that changes a target's status (a configuration, a contribution, an operator, a
+//! probe, a lease's outcome, a resolved name) enters here, passes through the
+//! [store](crate::store), and results in one new snapshot and one event per change. Only the
+//! control plane calls it; the proxies never wait for its lock.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel_auth::jwt::VerifyingKeys;
+use evenkeel_config::contribution::{Contribution, Contributions, Rejection};
 use evenkeel_config::edit::TargetEdit;
 use evenkeel_config::{Change, Config, ExpiryWarning};
 use evenkeel_health::Outcome;
@@ -60,6 +61,8 @@ pub struct Registry {
     deferred: Notify,
     store: Mutex<RoutingState>,
     changing: tokio::sync::Mutex<()>,
+    /// The sources whose first contribution readiness waits for.
+    awaited_sources: Mutex<Vec<String>>,
     own_key: TokenKey,
     process_stats: ProcessStats,
 }
@@ -99,6 +102,7 @@ impl Registry {
             deferred: Notify::new(),
             store: Mutex::new(store),
             changing: tokio::sync::Mutex::default(),
+            awaited_sources: Mutex::default(),
             own_key,
             process_stats: ProcessStats::default(),
         }
@@ -192,6 +196,27 @@ impl Registry {
         let lines = effects.changes.iter().map(ToString::to_string).collect();
         self.events.emit(EventKind::Config { lines, applied: true }, Reason::Finished);
         effects.changes
+    }
+
+    /// Sets what keeps and checks contributions, before the first one, and the sources that
+    /// readiness waits for.
+    pub fn accept_contributions(&self, sources: Contributions, awaited: Vec<String>) {
+        self.lock().accept_contributions(sources);
+        *self.awaited_sources() = awaited;
+    }
+
+    /// Replaces the objects of a source in one swap or, with `None`, removes the source. Returns
+    /// its rejected objects.
+    pub fn contribute(&self, source: &str, objects: Option<Contribution>) -> Vec<Rejection> {
+        // Only commands about a single target can fail.
+        let _ = self.change(Command::Contribute { source, objects }, ChangeOrigin::Operator);
+        self.awaited_sources().retain(|awaited| awaited != source);
+        self.snapshot().rejections_of(source)
+    }
+
+    /// A source that readiness still waits for.
+    pub fn awaited_source(&self) -> Option<String> {
+        self.awaited_sources().first().cloned()
     }
 
     /// Records that a configuration was rejected.
@@ -415,6 +440,10 @@ impl Registry {
             self.deferred.notify_one();
         }
         Ok(effects)
+    }
+
+    fn awaited_sources(&self) -> MutexGuard<'_, Vec<String>> {
+        self.awaited_sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, RoutingState> {

@@ -17,6 +17,7 @@ mod agents;
 mod apply;
 mod build;
 mod compile;
+mod contributions;
 mod events;
 mod inheritance;
 mod membership;
@@ -33,6 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use evenkeel_config::contribution::{Contribution, Origin};
 use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_config::{Change, Config};
 use evenkeel_health::{HealthState, Outcome, PoolHealth, SlowStart, Transition};
@@ -69,9 +71,11 @@ pub(crate) enum ChangeOrigin {
 /// What can be changed.
 #[derive(Debug)]
 pub(crate) enum Command<'c> {
-    /// Applies a configuration, except for what needs a restart. Unchanged objects keep their
+    /// Applies a base configuration, except for what needs a restart. Unchanged objects keep their
     /// counters, health states and admin states.
     Apply(Arc<Config>),
+    /// Replaces the objects of a source, or removes the source.
+    Contribute { source: &'c str, objects: Option<Contribution> },
     /// Applies certificate files that have changed on disk.
     Renew(&'c [CertificateRenewal]),
     /// Adds a target to a pool.
@@ -139,6 +143,9 @@ pub enum RegistryError {
         "the target {0} was discovered; change it where it is listed, or drain or disable it here"
     )]
     Discovered(TargetAddr),
+    /// The pool is contributed, so only its source can change it.
+    #[error("this is the {0}; change it at its source, or drain or disable its targets here")]
+    Contributed(Origin),
 }
 
 impl RegistryError {
@@ -147,7 +154,7 @@ impl RegistryError {
         match self {
             Self::NoPool(_) | Self::NoTarget(_) => Reason::NotFound,
             Self::TargetExists(_) => Reason::AlreadyExists,
-            Self::TooManyTargets | Self::Discovered(_) => Reason::BadInput,
+            Self::TooManyTargets | Self::Discovered(_) | Self::Contributed(_) => Reason::BadInput,
         }
     }
 }
@@ -173,6 +180,10 @@ struct CompiledListener {
 #[derive(Debug)]
 pub(crate) struct RoutingState {
     workers: usize,
+    /// The configuration from the file and the admin API.
+    base: Arc<Config>,
+    contributed: contributions::ContributedObjects,
+    /// Both together.
     config: Arc<Config>,
     pools: HashMap<PoolName, PoolState>,
     listeners: HashMap<ListenerName, Arc<ListenerLive>>,
@@ -260,6 +271,8 @@ impl RoutingState {
         let config = Arc::new(config);
         let mut store = Self {
             workers,
+            base: Arc::clone(&config),
+            contributed: contributions::ContributedObjects::default(),
             config: Arc::clone(&config),
             pools: HashMap::new(),
             listeners: HashMap::new(),
@@ -317,10 +330,11 @@ impl RoutingState {
         let mut leaving = None;
         match command {
             Command::Apply(config) => {
-                let running = self.certificates.with_files(&self.config);
+                let running = self.certificates.with_files(&self.base);
                 effects.changes = evenkeel_config::diff(&running, &config);
                 self.apply(evenkeel_config::effective_config(&running, &config), now);
             }
+            Command::Contribute { source, objects } => self.contribute(source, objects, now),
             Command::Renew(files) => self.is_changed |= self.certificates.renew(files, unix_time()),
             Command::Add { pool, target } => self.add(pool, target, now)?,
             Command::Remove { pool, address } => {
@@ -381,7 +395,8 @@ impl RoutingState {
             self.pools.get(pool).and_then(|state| state.transitions.get(&target))
         });
         effects.events.extend(primary::changes(&before, &next));
-        effects.events.extend(events::certificates(&before.certificates, &next.certificates));
+        effects.events.extend(events::certificates(&before, &next));
+        effects.events.extend(events::rejections(&before, &next));
         self.pools.values_mut().for_each(|state| state.transitions.clear());
         self.is_changed = false;
         effects.snapshot = Some(next);
@@ -412,8 +427,9 @@ impl RoutingState {
         edit: TargetEdit,
         now: Duration,
     ) -> Result<(), RegistryError> {
-        let is_discovered = self.reject_if_discovered(pool, address);
-        if is_discovered.is_ok() {
+        let is_editable =
+            self.reject_if_discovered(pool, address).and(self.reject_if_contributed(pool));
+        if is_editable.is_ok() {
             self.edit_pool(pool, now, |pool| {
                 let index = position(pool, address)?;
                 edit.apply_to(&mut pool.targets[index]);
@@ -422,7 +438,9 @@ impl RoutingState {
         } else if matches!(address, TargetAddr::Agent(_)) {
             self.edit_agent(pool, address, edit);
         } else if (TargetEdit { admin_state: None, ..edit }) != TargetEdit::default() {
-            return is_discovered;
+            return is_editable;
+        } else if !self.pools.get(pool).is_some_and(|state| state.members.contains_key(address)) {
+            return Err(RegistryError::NoTarget(address.clone()));
         }
         if let (Some(admin_state), Some(state)) = (edit.admin_state, self.pools.get_mut(pool))
             && let Some(member) = state.members.get_mut(address)
@@ -458,6 +476,11 @@ impl RoutingState {
         if is_found { Err(RegistryError::Discovered(address.clone())) } else { Ok(()) }
     }
 
+    fn reject_if_contributed(&self, pool: &str) -> Result<(), RegistryError> {
+        let origin = self.pools.get(pool).and_then(|state| state.config.origin.clone());
+        origin.map_or(Ok(()), |origin| Err(RegistryError::Contributed(origin)))
+    }
+
     /// Changes a pool as if its configuration had been edited.
     fn edit_pool(
         &mut self,
@@ -465,7 +488,8 @@ impl RoutingState {
         now: Duration,
         edit: impl FnOnce(&mut evenkeel_config::Pool) -> Result<(), RegistryError>,
     ) -> Result<(), RegistryError> {
-        let mut next = Config::clone(&self.config);
+        self.reject_if_contributed(pool)?;
+        let mut next = Config::clone(&self.base);
         let found = next.pools.iter_mut().find(|p| p.name.as_str() == pool);
         edit(Arc::make_mut(found.ok_or_else(|| RegistryError::NoPool(pool.to_owned()))?))?;
         self.apply(next, now);

@@ -7,6 +7,8 @@ mod algorithm;
 mod async_filter;
 #[path = "../../examples/check.rs"]
 mod check;
+#[path = "../../examples/contributions.rs"]
+mod contributions;
 #[path = "../../examples/discovery.rs"]
 mod discovery;
 #[path = "../../examples/filter.rs"]
@@ -56,6 +58,17 @@ async fn check_example_marks_a_lagging_target_down_with_a_reason() {
     wait_until("its words", WAIT_TIMEOUT, || error().as_deref() == Some("it is 99 s behind"));
     lag(&a, "1");
     wait_until("its return", WAIT_TIMEOUT, || program.client().get("/").origin() == "a");
+}
+
+#[tokio::test]
+async fn contributions_example_serves_valid_sites_beside_an_invalid_one() {
+    let [own, a] = ["own", "a"].map(Origin::start);
+    let program = EmbeddedProxy::start(builder(&[&own])).await;
+    let sites = contributions::sites(&format!("broken.example no-port\n\ntest.example {a}\n"));
+    let rejected = program.server.source("sites").unwrap().set(sites).await.unwrap();
+    let names: Vec<_> = rejected.iter().map(|rejection| &*rejection.origin.name).collect();
+    assert_eq!(names, ["broken.example"; 2], "its pool, and so its route");
+    assert_eq!(program.client().get("/").origin(), "a");
 }
 
 #[tokio::test]

@@ -16,10 +16,16 @@ pub(crate) fn builder(origins: &[&Origin]) -> ConfigBuilder {
 
 impl EmbeddedProxy {
     pub(crate) async fn start(builder: ConfigBuilder) -> Self {
+        Self::start_with(builder, Server::new).await
+    }
+
+    pub(crate) async fn start_with(
+        builder: ConfigBuilder,
+        server: impl FnOnce(evenkeel::Config) -> Server,
+    ) -> Self {
         let dir = TempDir::new();
-        let mut server = Server::new(
-            builder.toml(dir.expand("[admin]\nbind = 'unix:{dir}/admin.sock'")).build(),
-        );
+        let mut server =
+            server(builder.toml(dir.expand("[admin]\nbind = 'unix:{dir}/admin.sock'")).build());
         server.start().await.unwrap();
         Self {
             server,

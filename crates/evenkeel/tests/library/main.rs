@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // tests
 
 mod async_filters;
+mod contributions;
 mod events;
 mod examples;
 mod faulty_extensions;

@@ -39,8 +39,7 @@ pub(crate) async fn warn_of_expiry(balancer: Arc<Balancer>) {
         let certificates = snapshot.certificates.clone();
         drop(snapshot);
         let changed = wait_for(&balancer, &mut changes, |next| {
-            !Arc::ptr_eq(&config, &next.config)
-                || !are_same(certificates.listeners(), next.certificates.listeners())
+            !Arc::ptr_eq(&config, &next.config) || !certificates.is_same(&next.certificates)
         });
         if let Ok(false) = tokio::time::timeout(RECHECK_INTERVAL, changed).await {
             return;
@@ -104,11 +103,9 @@ async fn wait_for(
 }
 
 fn has_other_files(known: &[Arc<TlsFiles>]) -> impl Fn(&Snapshot) -> bool {
-    |snapshot| !are_same(&snapshot.certificates.files(), known)
-}
-
-fn are_same<T>(one: &[Arc<T>], other: &[Arc<T>]) -> bool {
-    one.iter().map(Arc::as_ptr).eq(other.iter().map(Arc::as_ptr))
+    |snapshot| {
+        !snapshot.certificates.files().iter().map(Arc::as_ptr).eq(known.iter().map(Arc::as_ptr))
+    }
 }
 
 /// Reads each listener's files. Returns their content, and the paths to watch.

@@ -16,15 +16,17 @@ use crate::worker::listen_addr::ListenAddr;
 pub(crate) fn effects(now: &Snapshot, new: &Config) -> Vec<Effect> {
     let mut effects = ImpactReport::default();
     effects.addresses(&now.config, new);
-    for view in now.config.listeners.iter().filter_map(|old| now.listeners.get(&old.name)) {
-        effects.listener(view, new);
+    for old in &now.base.listeners {
+        if let Some(view) = now.listeners.get(&old.name) {
+            effects.listener(old, view, new);
+        }
     }
     for listener in &new.listeners {
         effects.limits(now.listeners.get(&listener.name).map(|view| &*view.config), listener);
     }
     let mut pools: BTreeMap<_, &Pool> =
         new.pools.iter().map(|pool| (&pool.name, &**pool)).collect();
-    for pool in now.config.pools.iter().filter_map(|old| now.pools.get(&old.name)) {
+    for pool in now.base.pools.iter().filter_map(|old| now.pools.get(&old.name)) {
         effects.pool(pool, pools.remove(pool.name()));
     }
     pools.values().for_each(|pool| effects.joining(pool, &BTreeSet::new()));
@@ -58,9 +60,8 @@ impl ImpactReport {
         }
     }
 
-    fn listener(&mut self, view: &ListenerView, config: &Config) {
-        let old = &*view.config;
-        let name = &view.config.name;
+    fn listener(&mut self, old: &Listener, view: &ListenerView, config: &Config) {
+        let name = &old.name;
         let how = match config.listener(name.as_str()) {
             Some(new) if new.protocol() == old.protocol() => return self.routes(old, new),
             Some(new) => format!("only new ones are served as {}", new.protocol().as_str()),

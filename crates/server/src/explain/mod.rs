@@ -261,6 +261,7 @@ impl ExplainContext<'_> {
         explanation.route = found.and_then(|index| routes.get(index)).map(|route| ExplainedRoute {
             name: route.label.to_string(),
             when: conditions_text(&route.when),
+            origin: route.origin.as_ref().map(ToString::to_string),
         });
         let missed = |(index, unmet): &(usize, RouteConditions)| MissedRoute {
             name: routes[*index].label.to_string(),

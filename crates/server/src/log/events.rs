@@ -112,6 +112,9 @@ fn log_event(event: &Event) {
         EventKind::Keys { source, error } => {
             log_keys(source, error.as_deref(), event.reason);
         }
+        EventKind::Contribution { lines } => {
+            warn!(%reason, "a contributed object was rejected: {}", lines.join("; "));
+        }
         EventKind::Collector { url, error } => {
             let what = error.as_deref().unwrap_or("works again");
             let message = format!("collector {url}: {what} ({reason})");

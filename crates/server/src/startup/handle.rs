@@ -11,6 +11,7 @@ use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{BindAddr, ListenerName};
 use tokio::sync::oneshot;
 
+use crate::config::contributions::ContributionSource;
 use crate::config::loader::load_file;
 use crate::config::reload_error::ReloadError;
 use crate::process::shutdown::ShutdownOutcome;
@@ -146,6 +147,15 @@ impl ServerHandle {
         });
         // A runtime that has ended drops the task.
         applied.recv().unwrap_or(Err(ReloadError::Draining))
+    }
+
+    /// The source of contributions with this name.
+    pub fn source(&self, name: &str) -> ContributionSource {
+        ContributionSource {
+            name: name.into(),
+            registry: Arc::clone(&self.started.balancer.registry),
+            runtime: self.started.runtime.clone(),
+        }
     }
 
     /// Stops accepting clients, lets connections finish within the configured `grace`, closes the

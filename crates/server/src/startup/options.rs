@@ -34,6 +34,9 @@ pub struct Options {
     pub pid_file: bool,
     /// If the address of the admin API is in use, take any free port on loopback instead.
     pub admin_may_move: bool,
+    /// The sources of contributions that readiness waits for: `/ready` fails until each has made
+    /// its first.
+    pub awaited_sources: Vec<String>,
     /// Makes this process's allocator return the calling thread's unused memory to the system.
     /// Every thread of the balancer calls it after a peak. Without it, the allocator decides.
     pub release_memory: Option<fn()>,
@@ -55,6 +58,7 @@ impl Options {
             raise_limits: true,
             pid_file: true,
             admin_may_move: false,
+            awaited_sources: Vec::new(),
             release_memory: None,
         }
     }

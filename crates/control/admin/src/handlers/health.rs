@@ -27,6 +27,10 @@ pub(crate) async fn ready(State(app): SharedState) -> ApiResult<Json<Health>> {
     if app.registry.nodes().is_drained.load(std::sync::atomic::Ordering::Relaxed) {
         return Err(ApiRejection::new(Reason::Draining, "the node is drained"));
     }
+    if let Some(source) = app.registry.awaited_source() {
+        let message = format!("the source {source:?} has not contributed yet");
+        return Err(ApiRejection::new(Reason::Starting, message));
+    }
     if !process_info.ready {
         return Err(ApiRejection::new(Reason::Starting, "not all listeners are ready yet"));
     }

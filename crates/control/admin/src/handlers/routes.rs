@@ -231,6 +231,7 @@ impl AppState {
         headers: &HeaderMap,
     ) -> ApiResult<(bool, Plan)> {
         self.can_save(save)?;
+        self.reject_if_contributed(&locator)?;
         let before = self.keys(&locator)?;
         let current = etag(before.as_ref());
         if if_match(headers, current.clone())?.is_some_and(|wanted| wanted != current) {
@@ -242,6 +243,14 @@ impl AppState {
         let (plan, keys) = self.control.change_route(locator.clone(), change).await?;
         self.save(save, SavedEdit::Route { place: locator, keys }).await?;
         Ok((before.is_some(), plan))
+    }
+
+    fn reject_if_contributed(&self, locator: &RouteLocator) -> ApiResult<()> {
+        let listener = self.listener(&locator.listener)?;
+        let found = listener.config.routes().iter().find(|route| *route.label == *locator.route);
+        let Some(origin) = found.and_then(|route| route.origin.as_ref()) else { return Ok(()) };
+        let message = format!("this is the {origin}; change it at its source; nothing was changed");
+        Err(bad_input(message).at("route"))
     }
 
     /// A route's configuration keys; `None` if the listener has no such route.

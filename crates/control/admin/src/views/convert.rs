@@ -389,6 +389,10 @@ pub(crate) fn event(event: &Event) -> api::Event {
             view.file = Some(source.clone());
             view.lines.extend(error.clone());
         }
+        EventKind::Contribution { lines } => {
+            view.kind = api::EventKind::Contribution;
+            view.lines.clone_from(lines);
+        }
         EventKind::Collector { url, error } => {
             view.kind = api::EventKind::Collector;
             view.lines =

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, ExpiryWarning, Percentage};
 use evenkeel_route::RouteTable;
 use evenkeel_telemetry::access_log::DropCounter;
@@ -29,8 +30,12 @@ use crate::stats::route_stats::RouteStats;
 pub struct Snapshot {
     /// Increases with each swap.
     pub generation: u64,
-    /// The configuration behind it, runtime changes included.
+    /// The configuration behind it, runtime changes and contributions included.
     pub config: Arc<Config>,
+    /// The same without contributions: what is printed, edited and kept as a revision.
+    pub base: Arc<Config>,
+    /// The contributed objects that are rejected.
+    pub rejected: Arc<[Rejection]>,
     /// All listeners.
     pub listeners: HashMap<ListenerName, Arc<ListenerView>>,
     /// All pools.
@@ -42,10 +47,15 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// The configuration that a new one is compared with and replaces. It has the content of the
-    /// certificate files in use, which the new one keeps for files that are broken.
+    /// The configuration that a new one is compared with and replaces: [`Snapshot::base`], with the
+    /// content of the certificate files in use, which the new one keeps for files that are broken.
     pub fn running_config(&self) -> Arc<Config> {
-        Arc::new(self.certificates.with_files(&self.config))
+        Arc::new(self.certificates.with_files(&self.base))
+    }
+
+    /// The rejected objects of one source.
+    pub fn rejections_of(&self, source: &str) -> Vec<Rejection> {
+        self.rejected.iter().filter(|one| *one.origin.source == *source).cloned().collect()
     }
 
     /// All certificates in use that expire soon. `now` is in seconds since 1970.
@@ -57,6 +67,8 @@ impl Snapshot {
     pub(crate) fn empty(config: Arc<Config>) -> Self {
         Self {
             generation: 0,
+            base: Arc::clone(&config),
+            rejected: Arc::default(),
             config,
             listeners: HashMap::new(),
             pools: HashMap::new(),

@@ -15,7 +15,6 @@ use super::agents::Vacancy;
 use super::membership::DiscoveredTargets;
 use super::primary::PrimarySelection;
 use super::{PoolState, RoutingState, TargetState};
-use crate::clock::unix_time;
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
 use crate::snapshot::pool::PoolLive;
@@ -23,9 +22,8 @@ use crate::snapshot::target::TargetLive;
 use crate::snapshot::view::ListenerLive;
 
 impl RoutingState {
-    pub(super) fn apply(&mut self, mut config: Config, now: Duration) {
-        let loaded = std::mem::take(&mut config.tls_files);
-        self.certificates.apply(&config.listeners, loaded, unix_time());
+    /// `config` includes the contributions.
+    pub(super) fn apply_merged(&mut self, config: Config, now: Duration) {
         let mut old_pools = std::mem::take(&mut self.pools);
         for pool in &config.pools {
             let old = old_pools.remove(&pool.name);

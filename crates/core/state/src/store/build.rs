@@ -94,6 +94,8 @@ impl RoutingState {
         Snapshot {
             generation,
             config: Arc::clone(&self.config),
+            base: Arc::clone(&self.base),
+            rejected: Arc::clone(&self.contributed.rejected),
             listeners,
             pools,
             key_sets: self.key_sets.all(),

@@ -1,11 +1,13 @@
 //! Which events a change causes: compares two snapshots, target by target.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
+use evenkeel_config::contribution::Rejection;
+use evenkeel_config::{CertificateChange, certificate_changes};
 use evenkeel_health::Transition;
 use evenkeel_types::{IdMap, PoolName, Reason, TargetId};
 
-use crate::certificates::CertificateStore;
 use crate::events::EventKind;
 use crate::snapshot::pool::Pool;
 use crate::snapshot::target::{ErrorDetail, Target, TargetStatus};
@@ -99,19 +101,39 @@ pub(super) fn changes<'v>(
     health_events
 }
 
-/// Every certificate file that was renewed or is broken.
-pub(super) fn certificates(
-    before: &CertificateStore,
-    after: &CertificateStore,
-) -> impl Iterator<Item = PendingEvent> {
-    evenkeel_config::certificate_changes(&before.files(), &after.files()).into_iter().map(|news| {
-        let reason = if news.error.is_some() {
-            Reason::CertificateBroken
-        } else {
-            Reason::CertificateRenewed
-        };
-        (EventKind::Certificate { file: news.file, error: news.error }, reason)
-    })
+/// Every certificate that was renewed, and every file that is broken.
+pub(super) fn certificates(before: &Snapshot, after: &Snapshot) -> Vec<PendingEvent> {
+    if before.certificates.is_same(&after.certificates) {
+        return Vec::new();
+    }
+    let mut changes =
+        certificate_changes(&before.certificates.files(), &after.certificates.files());
+    for now in after.certificates.listeners() {
+        let was = before.listeners.get(&now.files.listener);
+        let was = was.and_then(|view| view.certificates.as_ref());
+        for name in was.map(|was| now.renewed_since(was)).unwrap_or_default() {
+            changes.push(CertificateChange { file: name.to_owned(), error: None });
+        }
+    }
+    let event = |CertificateChange { file, error }| {
+        let reason =
+            if error.is_some() { Reason::CertificateBroken } else { Reason::CertificateRenewed };
+        (EventKind::Certificate { file, error }, reason)
+    };
+    changes.into_iter().map(event).collect()
+}
+
+/// Every contributed object that was not rejected with the same problems before.
+pub(super) fn rejections(before: &Snapshot, after: &Snapshot) -> Vec<PendingEvent> {
+    if Arc::ptr_eq(&before.rejected, &after.rejected) {
+        return Vec::new();
+    }
+    let lines = |rejection: &Rejection| -> Vec<String> {
+        rejection.problems.iter().map(ToString::to_string).collect()
+    };
+    let mut reported: HashSet<_> = before.rejected.iter().map(lines).collect();
+    let new = after.rejected.iter().map(lines).filter(|lines| reported.insert(lines.clone()));
+    new.map(|lines| (EventKind::Contribution { lines }, Reason::BadConfig)).collect()
 }
 
 fn target_event(

@@ -60,7 +60,7 @@ fn inherited_settings(listener: &Listener) -> impl PartialEq + '_ {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::time::Duration;
 
     use evenkeel_config::{Action, Config, EmptySource, Service, load};
@@ -86,7 +86,7 @@ mod tests {
         load(&text, "test", &EmptySource).unwrap()
     }
 
-    fn edited(config: &Config, edit: impl FnOnce(&mut Vec<Route>)) -> Config {
+    fn edited(config: &Config, edit: impl FnOnce(&mut Vec<Arc<Route>>)) -> Config {
         let mut config = config.clone();
         let Service::Http(http) = &mut Arc::make_mut(&mut config.listeners[0]).service else {
             panic!("not an HTTP listener");
@@ -95,7 +95,8 @@ mod tests {
         config
     }
 
-    fn empty_chain(_: &crate::FilterInput<'_>) -> Option<crate::RouteFilters> {
+    /// Gives every route filters of its own.
+    pub(crate) fn empty_chain(_: &crate::FilterInput<'_>) -> Option<crate::RouteFilters> {
         Some(crate::RouteFilters { chain: Box::new(()), exports: crate::FilterExports::default() })
     }
 
@@ -129,8 +130,8 @@ mod tests {
     fn one_changed_route_among_ten_thousand_is_compiled_alone() {
         let before = config("", 0..10_000);
         let after = edited(&before, |routes| {
-            routes[5_000].policies.access_control.max_requests = Some(1);
-            routes[7].action = Action::Respond { status: 204, body: "".into() };
+            Arc::make_mut(&mut routes[5_000]).policies.access_control.max_requests = Some(1);
+            Arc::make_mut(&mut routes[7]).action = Action::Respond { status: 204, body: "".into() };
         });
         let views = reload(before, after);
         assert_eq!(recompiled(&views), ["path=/5000"]);

@@ -97,7 +97,7 @@ impl ProcessControl for BalancerControl {
 
     async fn rollback(&self, steps: usize, dry_run: bool) -> Result<Plan, ApiRejection> {
         let config = rollback::earlier(&self.balancer, steps).await?;
-        if let Some(program) = new_program(&self.balancer.registry.snapshot().config, &config) {
+        if let Some(program) = new_program(&self.balancer.registry.snapshot().base, &config) {
             return Err(ApiRejection::new(Reason::BadConfig, program_not_allowed(program)));
         }
         if dry_run {
@@ -162,7 +162,7 @@ impl ProcessControl for BalancerControl {
     }
 
     fn config(&self) -> (String, String) {
-        let text = evenkeel_config::to_toml(&self.balancer.registry.snapshot().config);
+        let text = evenkeel_config::to_toml(&self.balancer.registry.snapshot().base);
         let etag = format!("{:016x}", evenkeel_balance::hash_bytes(text.as_bytes()));
         (text, etag)
     }
@@ -205,7 +205,7 @@ impl ProcessControl for BalancerControl {
         if self.balancer.file.is_none() {
             return FileStatus::default();
         }
-        self.balancer.file_state().status(&self.balancer.registry.snapshot().config)
+        self.balancer.file_state().status(&self.balancer.registry.snapshot().base)
     }
 
     fn process_info(&self) -> ProcessInfo {
@@ -218,7 +218,7 @@ impl ProcessControl for BalancerControl {
             config_file: self.balancer.file.clone(),
             rollback_in_s: self.balancer.revisions().rollback_in_s(),
             draining,
-            ready: !draining,
+            ready: !draining && self.balancer.registry.awaited_source().is_none(),
         }
     }
 }

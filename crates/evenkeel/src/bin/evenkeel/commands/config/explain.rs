@@ -50,6 +50,9 @@ fn render(explanation: &Explanation) -> String {
         None if explanation.routes_before.is_empty() => {}
         None => page.row("route", "none"),
     }
+    if let Some(origin) = route.as_ref().and_then(|route| route.origin.as_ref()) {
+        page.row("origin", origin);
+    }
     for missed in &explanation.routes_before {
         page.row("", &format!("not {}: it requires {}", missed.name, missed.unmet));
     }
