@@ -22,7 +22,7 @@ use evenkeel_config::EXPIRY_WARNING_DAYS;
 
 use crate::color;
 use evenkeel_telemetry::humanize::{age, bytes, count, latency, plural};
-use layout::{number, render, text};
+use layout::{Columns, number, render, text};
 pub(crate) use routes::routes;
 
 /// The width without a terminal, so that output looks the same in a file, a mail and a pager.
@@ -77,48 +77,42 @@ pub(crate) fn problems(problems: &[Problem], table_style: TableStyle) -> String 
 
 /// Targets of any pools.
 pub(crate) fn targets(targets: &[Target], table_style: TableStyle) -> String {
-    let columns = [
-        text("POOL"),
-        text("TARGET"),
-        text("STATE"),
-        text("REASON"),
-        number("WEIGHT").drop_order(5),
-        number("IN-FLIGHT").drop_order(8),
-        number("REQUESTS").drop_order(9),
-        number("5XX").drop_order(4).kept_when_piped(),
-        number("ERRORS").drop_order(7).kept_when_piped(),
-        number("P50").drop_order(3),
-        number("P99").drop_order(6),
-        number("IN").drop_order(1),
-        number("OUT").drop_order(2),
+    let columns: Columns<Target, _> = [
+        (text("POOL"), |target| target.pool.clone()),
+        (text("TARGET"), marked_label),
+        (text("STATE"), |target| target.state.to_string()),
+        (text("REASON"), why),
+        (number("WEIGHT").drop_order(5), |target| target.weight.to_string()),
+        (number("IN-FLIGHT").drop_order(8), |target| count(target.in_flight)),
+        (number("REQUESTS").drop_order(9), |target| count(target.requests)),
+        (number("5XX").drop_order(4).kept_when_piped(), |target| {
+            count(target.answers.server_error)
+        }),
+        (number("ERRORS").drop_order(7).kept_when_piped(), |target| count(target.failures)),
+        (number("P50").drop_order(3), |target| {
+            latency(target.latency.p50_us, target.latency.p99_us)
+        }),
+        (number("P99").drop_order(6), |target| {
+            latency(target.latency.p99_us, target.latency.p99_us)
+        }),
+        // From the clients' point of view: "in" goes to the target, "out" comes back.
+        (number("IN").drop_order(1), |target| bytes(target.bytes_to)),
+        (number("OUT").drop_order(2), |target| bytes(target.bytes_from)),
     ];
-    let row = |target: &Target| {
-        let mark = match target {
-            Target { emergency: true, .. } => " (emergency)",
-            Target { standby: true, .. } => " (standby)",
-            _ => "",
-        };
-        let cells = [
-            target.pool.clone(),
-            format!("{}{mark}", target.label()),
-            target.state.to_string(),
-            why(target),
-            target.weight.to_string(),
-            count(target.in_flight),
-            count(target.requests),
-            count(target.answers.server_error),
-            count(target.failures),
-            latency(target.latency.p50_us, target.latency.p99_us),
-            latency(target.latency.p99_us, target.latency.p99_us),
-            // From the clients' point of view: "in" goes to the target, "out" comes back.
-            bytes(target.bytes_to),
-            bytes(target.bytes_from),
-        ];
-        let is_in_doubt = target.state == TargetState::Up && target.stale_since.is_some();
-        let style = if target.standby { PLAIN } else { style_of(target.state) };
-        (if is_in_doubt { WARNING } else { style }, cells)
+    render(table_style, columns, targets, |target| match target.state {
+        TargetState::Up if target.stale_since.is_some() => WARNING,
+        _ if target.standby => PLAIN,
+        state => style_of(state),
+    })
+}
+
+fn marked_label(target: &Target) -> String {
+    let mark = match target {
+        Target { emergency: true, .. } => " (emergency)",
+        Target { standby: true, .. } => " (standby)",
+        _ => "",
     };
-    render(table_style, columns, targets.iter().map(row))
+    format!("{}{mark}", target.label())
 }
 
 /// Why it is not up, or since when its addresses are stale.
@@ -145,32 +139,19 @@ fn style_of(state: TargetState) -> Style {
 
 /// Pools.
 pub(crate) fn pools(pools: &[Pool], table_style: TableStyle) -> String {
-    let columns = [
-        text("POOL"),
-        text("ALGORITHM").drop_order(5),
-        number("AVAILABLE"),
-        number("TARGETS"),
-        number("IN-FLIGHT"),
-        number("WAITING").drop_order(4),
-        number("CLIENTS").drop_order(2),
-        text("CHECK").drop_order(3),
-        text("EMERGENCY").drop_order(1),
+    let columns: Columns<Pool, _> = [
+        (text("POOL"), |pool| pool.name.clone()),
+        (text("ALGORITHM").drop_order(5), |pool| pool.algorithm.clone()),
+        (number("AVAILABLE"), |pool| pool.available.to_string()),
+        (number("TARGETS"), |pool| pool.targets.to_string()),
+        (number("IN-FLIGHT"), |pool| count(pool.in_flight)),
+        (number("WAITING").drop_order(4), |pool| count(pool.waiting)),
+        (number("CLIENTS").drop_order(2), |pool| or_dash(pool.clients.map(|n| count(n as u64)))),
+        (text("CHECK").drop_order(3), |pool| or_dash(pool.check.as_deref())),
+        (text("EMERGENCY").drop_order(1), |pool| or_dash(pool.emergency.as_deref())),
     ];
-    let row = |pool: &Pool| {
-        let cells = [
-            pool.name.clone(),
-            pool.algorithm.clone(),
-            pool.available.to_string(),
-            pool.targets.to_string(),
-            count(pool.in_flight),
-            count(pool.waiting),
-            pool.clients.map_or_else(|| "-".to_owned(), |clients| count(clients as u64)),
-            or_dash(pool.check.as_deref()),
-            or_dash(pool.emergency.as_deref()),
-        ];
-        (if pool.available == 0 && pool.targets > 0 { BAD } else { PLAIN }, cells)
-    };
-    render(table_style, columns, pools.iter().map(row))
+    let style = |pool: &Pool| if pool.available == 0 && pool.targets > 0 { BAD } else { PLAIN };
+    render(table_style, columns, pools, style)
 }
 
 /// One line per pool with its discovery source and any error.
@@ -212,38 +193,23 @@ pub(crate) fn target_errors(targets: &[Target], table_style: TableStyle) -> Stri
 
 /// Listeners.
 pub(crate) fn listeners(listeners: &[Listener], table_style: TableStyle) -> String {
-    let columns = [
-        text("LISTENER"),
-        text("PROTOCOL").drop_order(5),
-        text("ADDRESS"),
-        text("POOL"),
-        text("HANDSHAKES").drop_order(7).kept_when_piped(),
-        number("ROUTES").drop_order(1),
-        number("OPEN"),
-        number("ACCEPTED").drop_order(2),
-        number("HTTP/2").drop_order(0),
-        number("REQUESTS").drop_order(6),
-        number("IN").drop_order(3),
-        number("OUT").drop_order(4),
+    let columns: Columns<Listener, _> = [
+        (text("LISTENER"), |listener| listener.name.clone()),
+        (text("PROTOCOL").drop_order(5), |listener| listener.protocol.clone()),
+        (text("ADDRESS"), |listener| listener.bound.join(" ")),
+        (text("POOL"), |listener| or_dash(listener.pool.as_deref())),
+        (text("HANDSHAKES").drop_order(7).kept_when_piped(), |listener| {
+            or_dash(listener.tls.as_ref().map(handshakes))
+        }),
+        (number("ROUTES").drop_order(1), |listener| listener.routes.to_string()),
+        (number("OPEN"), |listener| count(listener.open)),
+        (number("ACCEPTED").drop_order(2), |listener| count(listener.accepted)),
+        (number("HTTP/2").drop_order(0), |listener| count(listener.http2)),
+        (number("REQUESTS").drop_order(6), |listener| count(listener.requests)),
+        (number("IN").drop_order(3), |listener| bytes(listener.bytes_in)),
+        (number("OUT").drop_order(4), |listener| bytes(listener.bytes_out)),
     ];
-    let row = |listener: &Listener| {
-        let cells = [
-            listener.name.clone(),
-            listener.protocol.clone(),
-            listener.bound.join(" "),
-            or_dash(listener.pool.as_deref()),
-            listener.tls.as_ref().map_or_else(|| "-".to_owned(), handshakes),
-            listener.routes.to_string(),
-            count(listener.open),
-            count(listener.accepted),
-            count(listener.http2),
-            count(listener.requests),
-            bytes(listener.bytes_in),
-            bytes(listener.bytes_out),
-        ];
-        (PLAIN, cells)
-    };
-    render(table_style, columns, listeners.iter().map(row))
+    render(table_style, columns, listeners, |_| PLAIN)
 }
 
 /// How many handshakes there were, and how many failed.
@@ -265,59 +231,43 @@ pub(crate) fn certificates(certificates: &[Certificate], table_style: TableStyle
     } else {
         TableStyle { width: u16::MAX, ..table_style }
     };
-    let columns = [
-        text("FILE"),
-        text("NAMES"),
-        number("DAYS-LEFT"),
-        text("ISSUER").drop_order(2),
-        text("KEY").drop_order(1),
-        text("USED-BY").drop_order(3),
-        text("FAULT").elastic(),
+    let columns: Columns<Certificate, _> = [
+        (text("FILE"), |one| one.file.clone()),
+        (text("NAMES"), |one| summarize_names(&one.names)),
+        (number("DAYS-LEFT"), |one| or_dash(one.days_left)),
+        (text("ISSUER").drop_order(2), |one| one.issuer.clone()),
+        (text("KEY").drop_order(1), |one| one.kind.clone()),
+        (text("USED-BY").drop_order(3), |one| {
+            summarize_names(&[&one.listeners[..], &one.pools[..]].concat())
+        }),
+        (text("FAULT").elastic(), |one| or_dash(one.fault.as_deref())),
     ];
-    let row = |one: &Certificate| {
-        let cells = [
-            one.file.clone(),
-            summarize_names(&one.names),
-            one.days_left.map_or_else(|| "-".to_owned(), |days| days.to_string()),
-            one.issuer.clone(),
-            one.kind.clone(),
-            summarize_names(&[&one.listeners[..], &one.pools[..]].concat()),
-            or_dash(one.fault.as_deref()),
-        ];
-        (urgency(one), cells)
-    };
-    render(table_style, columns, certificates.iter().map(row))
+    render(table_style, columns, certificates, urgency)
 }
 
 /// Virtual routers.
 pub(crate) fn routers(routers: &[VirtualRouter], table_style: TableStyle) -> String {
-    let columns = [
-        text("ROUTER"),
-        text("ROLE"),
-        text("ADDRESSES"),
-        number("PRIORITY").drop_order(2),
-        text("PEER").drop_order(3),
-        text("REASON").drop_order(1).kept_when_piped(),
-        text("FAULT").elastic(),
+    let columns: Columns<VirtualRouter, _> = [
+        (text("ROUTER"), |router| router.name.clone()),
+        (text("ROLE"), |router| router.role.clone()),
+        (text("ADDRESSES"), |router| summarize_names(&router.addresses)),
+        (number("PRIORITY").drop_order(2), |router| router.priority.to_string()),
+        (text("PEER").drop_order(3), |router| match (&router.peer, router.peer_priority) {
+            (Some(peer), Some(priority)) => format!("{peer} ({priority})"),
+            (peer, _) => or_dash(peer.as_deref()),
+        }),
+        (text("REASON").drop_order(1).kept_when_piped(), |router| {
+            or_dash(router.reason.as_deref())
+        }),
+        (text("FAULT").elastic(), |router| {
+            or_dash(router_fault(router).or(router.last_ignored.as_deref()))
+        }),
     ];
-    let row = |router: &VirtualRouter| {
-        let peer = router.peer.as_ref().map(|peer| match router.peer_priority {
-            Some(priority) => format!("{peer} ({priority})"),
-            None => peer.clone(),
-        });
-        let fault = router.fault.as_deref().or(router.send_error.as_deref());
-        let cells = [
-            router.name.clone(),
-            router.role.clone(),
-            summarize_names(&router.addresses),
-            router.priority.to_string(),
-            or_dash(peer.as_deref()),
-            or_dash(router.reason.as_deref()),
-            or_dash(fault.or(router.last_ignored.as_deref())),
-        ];
-        (if fault.is_some() { BAD } else { PLAIN }, cells)
-    };
-    render(table_style, columns, routers.iter().map(row))
+    render(table_style, columns, routers, |router| router_fault(router).map_or(PLAIN, |_| BAD))
+}
+
+fn router_fault(router: &VirtualRouter) -> Option<&str> {
+    router.fault.as_deref().or(router.send_error.as_deref())
 }
 
 fn urgency(one: &Certificate) -> Style {
@@ -338,7 +288,7 @@ pub(crate) fn needs_attention(one: &Certificate) -> bool {
 fn summarize_names(names: &[String]) -> String {
     const SHOWN: usize = 3;
     if names.is_empty() {
-        return or_dash(None);
+        return "-".to_owned();
     }
     let more =
         if names.len() > SHOWN { format!(" +{}", names.len() - SHOWN) } else { String::new() };
@@ -347,56 +297,33 @@ fn summarize_names(names: &[String]) -> String {
 
 /// Remembered clients.
 pub(crate) fn clients(clients: &[Client], table_style: TableStyle) -> String {
-    let columns = [
-        text("CLIENT"),
-        text("POOL"),
-        text("TARGET"),
-        number("USES").drop_order(1),
-        number("LAST-SEEN").drop_order(2),
+    let columns: Columns<Client, _> = [
+        (text("CLIENT"), |client| client.address.clone()),
+        (text("POOL"), |client| client.pool.clone()),
+        (text("TARGET"), |client| client.target.clone()),
+        (number("USES").drop_order(1), |client| count(client.uses.into())),
+        (number("LAST-SEEN").drop_order(2), |client| format!("{} ago", age(client.last_seen_s))),
     ];
-    let row = |client: &Client| {
-        let cells = [
-            client.address.clone(),
-            client.pool.clone(),
-            client.target.clone(),
-            count(client.uses.into()),
-            format!("{} ago", age(client.last_seen_s)),
-        ];
-        (PLAIN, cells)
-    };
-    render(table_style, columns, clients.iter().map(row))
+    render(table_style, columns, clients, |_| PLAIN)
 }
 
 /// Open connections.
 pub(crate) fn connections(connections: &[Connection], table_style: TableStyle) -> String {
-    let columns = [
-        text("ID"),
-        text("CLIENT"),
-        text("LISTENER").drop_order(4),
-        text("TARGET"),
-        number("AGE").drop_order(5),
-        number("REQUESTS").drop_order(1),
-        number("IN").drop_order(2),
-        number("OUT").drop_order(3),
+    let columns: Columns<Connection, _> = [
+        (text("ID"), |connection| connection.id.clone()),
+        (text("CLIENT"), |connection| connection.client.clone()),
+        (text("LISTENER").drop_order(4), |connection| connection.listener.clone()),
+        (text("TARGET"), |connection| or_dash(connection.target.as_deref())),
+        (number("AGE").drop_order(5), |connection| age(connection.age_s)),
+        (number("REQUESTS").drop_order(1), |connection| count(connection.requests)),
+        (number("IN").drop_order(2), |connection| bytes(connection.bytes_in)),
+        (number("OUT").drop_order(3), |connection| bytes(connection.bytes_out)),
     ];
-    let row = |connection: &Connection| {
-        let cells = [
-            connection.id.clone(),
-            connection.client.clone(),
-            connection.listener.clone(),
-            or_dash(connection.target.as_deref()),
-            age(connection.age_s),
-            count(connection.requests),
-            bytes(connection.bytes_in),
-            bytes(connection.bytes_out),
-        ];
-        (PLAIN, cells)
-    };
-    render(table_style, columns, connections.iter().map(row))
+    render(table_style, columns, connections, |_| PLAIN)
 }
 
-fn or_dash(text: Option<&str>) -> String {
-    text.unwrap_or("-").to_owned()
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use evenkeel_telemetry::humanize::count;
 use evenkeel_types::Reason;
 use serde::Serialize;
 
-use super::{BAD, PLAIN, TableStyle, number, render, text};
+use super::{BAD, Columns, PLAIN, TableStyle, number, or_dash, render, text};
 
 /// How often something of a listener has ended for one reason.
 #[derive(Debug, Serialize)]
@@ -16,24 +16,22 @@ pub(crate) struct ReasonCount {
     pub(crate) count: u64,
 }
 
+impl ReasonCount {
+    /// `None` if this version does not know the reason.
+    fn known(&self) -> Option<Reason> {
+        self.reason.parse().ok()
+    }
+}
+
 pub(crate) fn reasons(counts: &[ReasonCount], table_style: TableStyle) -> String {
-    let columns = [
-        text("LISTENER"),
-        text("REASON"),
-        number("COUNT"),
-        text("ENDED"),
-        text("MEANING").elastic(),
+    let columns: Columns<ReasonCount, _> = [
+        (text("LISTENER"), |one| one.listener.clone()),
+        (text("REASON"), |one| one.reason.clone()),
+        (number("COUNT"), |one| count(one.count)),
+        (text("ENDED"), |one| one.ended.to_owned()),
+        (text("MEANING").elastic(), |one| or_dash(one.known().map(Reason::meaning))),
     ];
-    let row = |one: &ReasonCount| {
-        let reason = one.reason.parse::<Reason>().ok();
-        let cells = [
-            one.listener.clone(),
-            one.reason.clone(),
-            count(one.count),
-            one.ended.to_owned(),
-            reason.map_or("-", Reason::meaning).to_owned(),
-        ];
-        (if reason.is_some_and(Reason::is_failure) { BAD } else { PLAIN }, cells)
-    };
-    render(table_style, columns, counts.iter().map(row))
+    render(table_style, columns, counts, |one| {
+        if one.known().is_some_and(Reason::is_failure) { BAD } else { PLAIN }
+    })
 }

@@ -22,6 +22,9 @@ pub(super) struct Column {
     wraps: bool,
 }
 
+/// The columns of a table, each with the function that formats its cell of a row.
+pub(super) type Columns<Row, const N: usize> = [(Column, fn(&Row) -> String); N];
+
 pub(super) const fn text(heading: &'static str) -> Column {
     Column {
         heading,
@@ -34,14 +37,7 @@ pub(super) const fn text(heading: &'static str) -> Column {
 }
 
 pub(super) const fn number(heading: &'static str) -> Column {
-    Column {
-        heading,
-        is_number: true,
-        drop_order: 0,
-        is_kept_when_piped: false,
-        is_elastic: false,
-        wraps: false,
-    }
+    Column { is_number: true, ..text(heading) }
 }
 
 impl Column {
@@ -63,12 +59,14 @@ impl Column {
 }
 
 /// Formats a table: headings first, and no spaces at the ends of lines.
-pub(super) fn render<const N: usize>(
+pub(super) fn render<Row, const N: usize>(
     table_style: TableStyle,
-    columns: [Column; N],
-    rows: impl Iterator<Item = (Style, [String; N])>,
+    columns: Columns<Row, N>,
+    rows: &[Row],
+    style_of: impl Fn(&Row) -> Style,
 ) -> String {
-    let columns = columns.map(|column| {
+    let cells = columns.map(|(_, cell)| cell);
+    let columns = columns.map(|(column, _)| {
         if column.is_kept_when_piped && !table_style.is_terminal {
             column.drop_order(0)
         } else {
@@ -77,9 +75,9 @@ pub(super) fn render<const N: usize>(
     });
     let mut styles = vec![PLAIN];
     let mut all = vec![columns.map(|column| column.heading.to_owned())];
-    for (style, cells) in rows {
-        styles.push(style);
-        all.push(cells.map(|cell| sanitize(&cell)));
+    for row in rows {
+        styles.push(style_of(row));
+        all.push(cells.map(|cell| sanitize(&cell(row))));
     }
     let mut widths = widths(&all);
     let mut needed = widths;

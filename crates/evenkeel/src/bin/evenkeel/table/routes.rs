@@ -3,34 +3,20 @@
 use evenkeel_admin_api::RouteFigures;
 use evenkeel_telemetry::humanize::{count, latency};
 
-use super::{PLAIN, TableStyle, number, render, text};
+use super::{Columns, PLAIN, TableStyle, number, render, text};
 
 /// Routes of any listeners.
 pub(crate) fn routes(routes: &[RouteFigures], table_style: TableStyle) -> String {
-    let columns = [
-        text("LISTENER"),
-        text("ROUTE").elastic(),
-        number("REQUESTS"),
-        number("2XX").drop_order(2),
-        number("3XX").drop_order(1),
-        number("4XX").drop_order(4).kept_when_piped(),
-        number("5XX"),
-        number("P50").drop_order(3),
-        number("P99"),
+    let columns: Columns<RouteFigures, _> = [
+        (text("LISTENER"), |route| route.listener.clone()),
+        (text("ROUTE").elastic(), |route| route.route.clone()),
+        (number("REQUESTS"), |route| count(route.requests)),
+        (number("2XX").drop_order(2), |route| count(route.answers.successful)),
+        (number("3XX").drop_order(1), |route| count(route.answers.redirection)),
+        (number("4XX").drop_order(4).kept_when_piped(), |route| count(route.answers.client_error)),
+        (number("5XX"), |route| count(route.answers.server_error)),
+        (number("P50").drop_order(3), |route| latency(route.latency.p50_us, route.latency.count)),
+        (number("P99"), |route| latency(route.latency.p99_us, route.latency.count)),
     ];
-    let row = |route: &RouteFigures| {
-        let cells = [
-            route.listener.clone(),
-            route.route.clone(),
-            count(route.requests),
-            count(route.answers.successful),
-            count(route.answers.redirection),
-            count(route.answers.client_error),
-            count(route.answers.server_error),
-            latency(route.latency.p50_us, route.latency.count),
-            latency(route.latency.p99_us, route.latency.count),
-        ];
-        (PLAIN, cells)
-    };
-    render(table_style, columns, routes.iter().map(row))
+    render(table_style, columns, routes, |_| PLAIN)
 }
