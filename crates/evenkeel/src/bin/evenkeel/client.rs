@@ -14,6 +14,7 @@ use evenkeel_admin_api::{ErrorBody, NODE_HEADER, PREFIX};
 use evenkeel_http_client::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use evenkeel_http_client::{Bytes, Connection, Error, Method, Request, StatusCode};
 use evenkeel_telemetry::humanize::cause;
+use evenkeel_types::Reason;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
@@ -101,7 +102,19 @@ impl ApiClient {
         self.decode(&response)
     }
 
-    /// Makes a change. Use [`ApiClient::decode`] to read the response.
+    /// Like [`ApiClient::read`], but a resource that is not found is empty. The running process may
+    /// be older than this program, or have removed the resource since it was listed.
+    pub(crate) fn read_or_default<T: DeserializeOwned + Default>(
+        &mut self,
+        path: &str,
+    ) -> Result<T, ApiError> {
+        match self.read(path) {
+            Err(error) if error.is(Reason::NotFound) => Ok(T::default()),
+            read => read,
+        }
+    }
+
+    /// Makes a change, and returns the response body.
     ///
     /// # Errors
     /// See [`ApiError`].
@@ -109,11 +122,19 @@ impl ApiClient {
         self.call(&change.method, change.path, change.body)
     }
 
-    /// Decodes a response body.
+    /// Makes a change, and decodes the response.
     ///
     /// # Errors
-    /// [`ApiError::InvalidResponse`].
-    pub(crate) fn decode<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ApiError> {
+    /// See [`ApiError`].
+    pub(crate) fn submit<T: DeserializeOwned>(
+        &mut self,
+        change: ChangeRequest<'_>,
+    ) -> Result<T, ApiError> {
+        let response = self.change(change)?;
+        self.decode(&response)
+    }
+
+    fn decode<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ApiError> {
         serde_json::from_slice(body)
             .map_err(|error| self.invalid_response(&format!("unexpected response body: {error}")))
     }

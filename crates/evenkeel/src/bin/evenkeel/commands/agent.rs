@@ -33,9 +33,8 @@ pub(crate) fn run(global: &GlobalArgs, args: AgentCommand) -> Result<Exit, CliEr
             let query = to.as_ref().map(|node| format!("?to={node}")).unwrap_or_default();
             let mut client = ApiClient::new(global)?;
             client.set_node(at.node.as_ref());
-            let response =
-                client.change(ChangeRequest::post(&format!("{PREFIX}/agents/{id}/move{query}")))?;
-            let Moved { node, finished, switched } = client.decode(&response)?;
+            let Moved { node, finished, switched } =
+                client.submit(ChangeRequest::post(&format!("{PREFIX}/agents/{id}/move{query}")))?;
             output::print(&format!(
                 "agent {id}: moved to {}; streams: {finished} finished, {switched} switched\n",
                 sanitize(&node)

@@ -1,6 +1,7 @@
 //! `evenkeel connection`: act on open client connections.
 
 use evenkeel_admin_api::{Closed, connection_path, connections_path};
+use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::PoolName;
 
 use crate::cli::{Connection, GlobalArgs};
@@ -31,10 +32,9 @@ pub(crate) fn close_served(
     pool: Option<&str>,
     target: Option<&str>,
 ) -> Result<String, CliError> {
-    let response = client.change(ChangeRequest::delete(&connections_path(pool, target)))?;
-    let Closed { closed } = client.decode(&response)?;
-    let plural = if closed == 1 { "" } else { "s" };
+    let Closed { closed } =
+        client.submit(ChangeRequest::delete(&connections_path(pool, target)))?;
     let of = target.map_or_else(String::new, |target| format!(" of {target}"));
     let within = pool.map_or_else(String::new, |pool| format!(" in {pool}"));
-    Ok(format!("closed {closed} connection{plural}{of}{within}\n"))
+    Ok(format!("closed {}{of}{within}\n", plural(closed, "connection")))
 }

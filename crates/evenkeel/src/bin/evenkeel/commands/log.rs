@@ -20,7 +20,7 @@ pub(crate) fn run(global: &GlobalArgs, args: &LogArgs) -> Result<Exit, CliError>
         None => args.reset.then(|| ChangeRequest::delete(&path)),
     };
     let status: LogStatus = match change {
-        Some(change) => client.change(change).and_then(|response| client.decode(&response))?,
+        Some(change) => client.submit(change)?,
         None => client.read(&path)?,
     };
     status.hints.iter().for_each(|hint| output::warning(&sanitize(hint)));

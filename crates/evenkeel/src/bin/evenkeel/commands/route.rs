@@ -74,8 +74,8 @@ fn send_change(
     change: ChangeRequest<'_>,
     save: SaveArgs,
 ) -> Result<String, CliError> {
-    let response = client.change(change)?;
+    let plan = client.submit(change)?;
     let lasts =
         if save.save { "saved" } else { "until the next reload or restart; --save keeps it" };
-    Ok(format!("{}{lasts}\n", reload::render(&client.decode(&response)?)))
+    Ok(format!("{}{lasts}\n", reload::render(&plan)))
 }

@@ -8,18 +8,20 @@ use std::thread;
 use std::time::Duration;
 
 use evenkeel_admin_api::{
-    Certificate, Client as AffinityClient, Connection, Listener, NodeState, PREFIX, Pool, Status,
-    Target, VirtualRouter, slow_path, targets_path,
+    Certificate, Client as AffinityClient, Listener, NodeState, PREFIX, Pool, Status, Target,
+    VirtualRouter, slow_path, targets_path,
 };
 use evenkeel_telemetry::humanize::{age, bytes, count, plural};
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_types::PoolName;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::cli::{self, GlobalArgs, StatusView, selects_target, target_states, target_words};
 use crate::client::{ApiClient, ApiError};
 use crate::exit::Exit;
 use crate::output::{self, CliError, sanitize};
 use crate::slow_requests;
+use crate::table::cluster::{agents, endpoints, links, nodes};
 use crate::table::protocols;
 use crate::table::{self, TableStyle};
 
@@ -169,40 +171,41 @@ fn page(
         }
         StatusView::Listeners => {
             pools(client, args)?;
-            let mut listeners: Vec<Listener> = client.read(&format!("{PREFIX}/listeners"))?;
+            let mut listeners: Vec<Listener> = list(client, "listeners")?;
             listeners.retain(|listener| matches_pool_filter(args, listener.pool.as_deref()));
             Ok(render(args, &listeners, table_style, |listeners, table_style| {
                 table::listeners(listeners, table_style) + &protocols::lines(listeners, table_style)
             }))
         }
-        StatusView::Routes => Ok(render(
-            args,
-            &client.read::<Vec<_>>(&format!("{PREFIX}/routes"))?,
-            table_style,
-            table::routes,
-        )),
+        StatusView::Routes => {
+            Ok(render(args, &list(client, "routes")?, table_style, table::routes))
+        }
         StatusView::Certificates => {
-            let certificates: Vec<Certificate> = client.read(&format!("{PREFIX}/certificates"))?;
-            Ok(render(args, &certificates, table_style, table::certificates))
+            Ok(render(args, &list(client, "certificates")?, table_style, table::certificates))
         }
-        StatusView::Nodes | StatusView::Agents | StatusView::Endpoints | StatusView::Links => {
-            cluster::page(client, view, args, table_style)
+        StatusView::Nodes => {
+            Ok(render(args, &cluster::nodes(client, &args.states)?, table_style, nodes))
         }
+        StatusView::Agents => Ok(render(args, &list(client, "agents")?, table_style, agents)),
+        StatusView::Endpoints => {
+            Ok(render(args, &list(client, "endpoints")?, table_style, endpoints))
+        }
+        StatusView::Links => Ok(render(args, &list(client, "links")?, table_style, links)),
         StatusView::Clients => {
             pools(client, args)?;
-            let mut clients: Vec<AffinityClient> = client.read(&format!("{PREFIX}/clients"))?;
+            let mut clients: Vec<AffinityClient> = list(client, "clients")?;
             clients.retain(|remembered| matches_pool_filter(args, Some(&remembered.pool)));
             Ok(render(args, &clients, table_style, table::clients))
         }
-        StatusView::Vrrp => {
-            let routers: Vec<VirtualRouter> = client.read(&format!("{PREFIX}/vrrp"))?;
-            Ok(render(args, &routers, table_style, table::routers))
-        }
+        StatusView::Vrrp => Ok(render(args, &list(client, "vrrp")?, table_style, table::routers)),
         StatusView::Connections => {
-            let connections: Vec<Connection> = client.read(&format!("{PREFIX}/connections"))?;
-            Ok(render(args, &connections, table_style, table::connections))
+            Ok(render(args, &list(client, "connections")?, table_style, table::connections))
         }
     }
+}
+
+fn list<T: DeserializeOwned>(client: &mut ApiClient, path: &str) -> Result<Vec<T>, PageError> {
+    Ok(client.read(&format!("{PREFIX}/{path}"))?)
 }
 
 fn matches_pool_filter(args: &cli::Status, pool: Option<&str>) -> bool {
@@ -229,7 +232,7 @@ fn json<T: Serialize + ?Sized>(args: &cli::Status, value: &T) -> String {
 /// The pools, or only the requested one. An unknown pool is an error, not an empty table.
 fn pools(client: &mut ApiClient, args: &cli::Status) -> Result<Vec<Pool>, PageError> {
     const SHOWN: usize = 10;
-    let mut pools: Vec<Pool> = client.read(&format!("{PREFIX}/pools"))?;
+    let mut pools: Vec<Pool> = list(client, "pools")?;
     let Some(wanted) = &args.pool else { return Ok(pools) };
     if !pools.iter().any(|pool| pool.name == wanted.as_str()) {
         let known: Vec<String> =
@@ -249,12 +252,7 @@ fn targets_of<'p>(
 ) -> Result<Vec<Target>, ApiError> {
     let mut all = Vec::new();
     for pool in pools {
-        match client.read::<Vec<Target>>(&targets_path(&pool.name)) {
-            Ok(targets) => all.extend(targets),
-            // A reload removed it after it was listed.
-            Err(error) if error.is(Reason::NotFound) => {}
-            Err(error) => return Err(error),
-        }
+        all.extend(client.read_or_default::<Vec<Target>>(&targets_path(&pool.name))?);
     }
     Ok(all)
 }
@@ -268,8 +266,8 @@ fn overview(
     if args.json {
         return Ok(json(args, &status));
     }
-    let listeners: Vec<Listener> = client.read(&format!("{PREFIX}/listeners"))?;
-    let pools: Vec<Pool> = client.read(&format!("{PREFIX}/pools"))?;
+    let listeners: Vec<Listener> = list(client, "listeners")?;
+    let pools: Vec<Pool> = list(client, "pools")?;
     let has_problems =
         |pool: &&Pool| pool.available + pool.standby < pool.targets || pool.stale > 0;
     let targets = targets_of(client, pools.iter().filter(has_problems))?;
@@ -296,17 +294,13 @@ fn overview(
         }
     }
     text.push_str(&errors::of_targets_in_use(client, &pools, table_style)?);
-    let mut certificates: Vec<Certificate> = client.read(&format!("{PREFIX}/certificates"))?;
+    let mut certificates: Vec<Certificate> = list(client, "certificates")?;
     certificates.retain(table::needs_attention);
     if !certificates.is_empty() {
         text.push_str("\nCertificates that are broken or expire soon:\n");
         text.push_str(&table::certificates(&certificates, table_style));
     }
-    let routers: Vec<VirtualRouter> = match client.read(&format!("{PREFIX}/vrrp")) {
-        // The running process may be older than this one.
-        Err(error) if error.is(Reason::NotFound) => Vec::new(),
-        routers => routers?,
-    };
+    let routers: Vec<VirtualRouter> = client.read_or_default(&format!("{PREFIX}/vrrp"))?;
     if !routers.is_empty() {
         text.push_str("\nVirtual routers:\n");
         text.push_str(&table::routers(&routers, table_style));

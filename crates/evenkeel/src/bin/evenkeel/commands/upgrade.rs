@@ -12,8 +12,7 @@ use crate::progress::Progress;
 pub(crate) fn run(global: &GlobalArgs) -> Result<Exit, CliError> {
     let mut client = ApiClient::new(global)?;
     let progress = Progress::waiting("waiting for the new process");
-    let response = client.change(ChangeRequest::post(&format!("{PREFIX}/upgrade")))?;
+    let Upgrade { pid } = client.submit(ChangeRequest::post(&format!("{PREFIX}/upgrade")))?;
     drop(progress);
-    let Upgrade { pid } = client.decode(&response)?;
     output::print(&format!("process {pid} is now serving; the old one finishes its connections\n"))
 }

@@ -222,13 +222,9 @@ fn move_one(from: &DemoNode) -> Option<String> {
     let mut client = client(&from.api).ok()?;
     let agents: Vec<Agent> = client.read(&format!("{PREFIX}/agents")).ok()?;
     let id = agents.into_iter().max_by_key(|agent| agent.age_s)?.id;
-    let response =
-        client.change(ChangeRequest::post(&format!("{PREFIX}/agents/{id}/move"))).ok()?;
-    Some(format!(
-        "; agent {id} moved from {} to {}",
-        from.name,
-        client.decode::<Moved>(&response).ok()?.node
-    ))
+    let path = format!("{PREFIX}/agents/{id}/move");
+    let Moved { node, .. } = client.submit(ChangeRequest::post(&path)).ok()?;
+    Some(format!("; agent {id} moved from {} to {node}", from.name))
 }
 
 fn client(api: &str) -> Result<ApiClient, CliError> {

@@ -34,9 +34,7 @@ pub(crate) fn run(global: &GlobalArgs, args: &cli::ExplainArgs) -> Result<Exit, 
 
 fn explain_live(global: &GlobalArgs, request: &Explain) -> Result<Explanation, CliError> {
     let mut client = ApiClient::new(global)?;
-    let response =
-        client.change(ChangeRequest::post(&format!("{PREFIX}/explain")).with_json(request))?;
-    Ok(client.decode(&response)?)
+    Ok(client.submit(ChangeRequest::post(&format!("{PREFIX}/explain")).with_json(request))?)
 }
 
 /// Renders labelled lines, in the order in which a request is processed.

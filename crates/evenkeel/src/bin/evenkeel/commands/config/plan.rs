@@ -14,11 +14,7 @@ use crate::output::{self, CliError, sanitize};
 pub(crate) fn run(global: &GlobalArgs, args: &cli::PlanArgs) -> Result<Exit, CliError> {
     let mut client = ApiClient::new(global)?;
     let plan = match args.file.as_deref().map(evenkeel_server::read_config_text) {
-        None => {
-            let response =
-                client.change(ChangeRequest::post(&format!("{PREFIX}/reload?dry_run=1")))?;
-            client.decode(&response)?
-        }
+        None => client.submit(ChangeRequest::post(&format!("{PREFIX}/reload?dry_run=1")))?,
         Some(Ok((text, path))) => of_text(&mut client, text, &path)?,
         Some(Err(error)) => return output::config_error(error),
     };
@@ -36,12 +32,12 @@ fn of_text(client: &mut ApiClient, text: String, path: &Path) -> Result<Plan, Ap
         }
     };
     // With a line end, even an empty file is a body.
-    let mut response =
-        client.change(ChangeRequest::put(&format!("{PREFIX}/config?dry_run=1"), text + "\n"));
+    let mut response = client
+        .submit::<Plan>(ChangeRequest::put(&format!("{PREFIX}/config?dry_run=1"), text + "\n"));
     if let Err(ApiError::Rejected(detail)) = &mut response {
         detail.problems.iter_mut().for_each(rename);
     }
-    let mut plan: Plan = client.decode(&response?)?;
+    let mut plan = response?;
     plan.hints.iter_mut().for_each(rename);
     Ok(plan)
 }

@@ -16,8 +16,8 @@ pub(crate) fn run(global: &GlobalArgs, args: &ReloadArgs) -> Result<Exit, CliErr
     let mut client = ApiClient::new(global)?;
     let query =
         args.confirm.map(|time| format!("?confirm={}", duration_text(time))).unwrap_or_default();
-    let response = client.change(ChangeRequest::post(&format!("{PREFIX}/reload{query}")))?;
-    output::print(&render(&client.decode(&response)?))
+    let plan = client.submit(ChangeRequest::post(&format!("{PREFIX}/reload{query}")))?;
+    output::print(&render(&plan))
 }
 
 /// Keeps the configuration that waits for a confirmation.

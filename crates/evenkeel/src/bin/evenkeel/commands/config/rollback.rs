@@ -21,8 +21,7 @@ pub(crate) fn run(global: &GlobalArgs, args: &RollbackArgs) -> Result<Exit, CliE
         });
     }
     let path = format!("{PREFIX}/rollback?steps={}&dry_run={}", args.steps, args.dry_run);
-    let response = client.change(ChangeRequest::post(&path))?;
-    let changes = client.decode(&response)?;
+    let changes = client.submit(ChangeRequest::post(&path))?;
     if args.dry_run {
         return output::print(&plan::render(&changes));
     }

@@ -75,11 +75,7 @@ pub(super) fn of_targets_in_use(
     pools: &[Pool],
     table_style: TableStyle,
 ) -> Result<String, PageError> {
-    let slow: Slow = match client.read(&slow_path(None)) {
-        // The running process may be older than this one.
-        Err(error) if error.is(Reason::NotFound) => Slow::default(),
-        slow => slow?,
-    };
+    let slow: Slow = client.read_or_default(&slow_path(None))?;
     let has_failed = |pool: &&Pool| {
         slow.failed.iter().any(|request| request.pool == pool.name && request.detail.is_some())
     };

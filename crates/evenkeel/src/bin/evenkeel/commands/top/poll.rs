@@ -70,8 +70,8 @@ fn execute(client: &mut ApiClient, action: Action) -> Result<PollerResponse, Api
 }
 
 fn plan_reload(client: &mut ApiClient) -> Result<Action, ApiError> {
-    let response = client.change(ChangeRequest::post(&format!("{PREFIX}/reload?dry_run=1")))?;
-    let Plan { mut changes, effects, hints, .. } = client.decode(&response)?;
+    let Plan { mut changes, effects, hints, .. } =
+        client.submit(ChangeRequest::post(&format!("{PREFIX}/reload?dry_run=1")))?;
     if changes.is_empty() {
         changes.push("Nothing would change.".to_owned());
     }
