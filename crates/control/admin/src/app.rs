@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::access::AdminAccess;
 use crate::audit::{AuditEntry, AuditLog};
-use crate::control::{ApiRejection, DynProcessControl};
+use crate::control::{ApiRejection, ProcessControl};
 use crate::server::work_limiter::WorkLimiter;
 use crate::stats::history::TrafficHistory;
 use crate::stats::tls_rates::TlsRates;
@@ -30,7 +30,7 @@ const MAX_CONCURRENT_SCRAPES: usize = 4;
 /// The state shared by all handlers.
 pub(crate) struct AppState {
     pub(crate) registry: Arc<Registry>,
-    pub(crate) control: Arc<dyn DynProcessControl>,
+    pub(crate) control: Arc<dyn ProcessControl>,
     pub(crate) access: AdminAccess,
     pub(crate) audit: Arc<dyn AuditLog>,
     pub(crate) transitions: Arc<TransitionCounters>,
@@ -67,7 +67,7 @@ pub(crate) struct PeerInfo {
 impl AppState {
     pub(crate) fn new(
         registry: Arc<Registry>,
-        control: Arc<dyn DynProcessControl>,
+        control: Arc<dyn ProcessControl>,
         access: AdminAccess,
         audit: Arc<dyn AuditLog>,
     ) -> Self {

@@ -21,10 +21,14 @@ pub enum ExplainError {
     Listener(String),
 }
 
+/// The result of an asynchronous operation of [`ProcessControl`]. It is boxed so that the trait can
+/// be an object, and handlers are not compiled for each implementation.
+pub type ControlFuture<'c, T> = Pin<Box<dyn Future<Output = Result<T, ApiRejection>> + Send + 'c>>;
+
 /// The operations that the API needs from the process that hosts it.
 pub trait ProcessControl: Send + Sync + 'static {
     /// Reads the configuration file again and applies it.
-    fn reload(&self, mode: ReloadMode) -> impl Future<Output = Result<Plan, ApiRejection>> + Send;
+    fn reload(&self, mode: ReloadMode) -> ControlFuture<'_, Plan>;
 
     /// Confirms the configuration of a [`ReloadMode::UntilConfirmed`]; `false` if none is pending.
     /// The caller must hold the change lock.
@@ -36,14 +40,10 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// Applies the configuration from `steps` revisions ago, or with `dry_run` only returns what
     /// that would change. The caller must hold the change lock.
-    fn rollback(
-        &self,
-        steps: usize,
-        dry_run: bool,
-    ) -> impl Future<Output = Result<Plan, ApiRejection>> + Send;
+    fn rollback(&self, steps: usize, dry_run: bool) -> ControlFuture<'_, Plan>;
 
     /// Replaces the process by a new one, and returns its id once it serves.
-    fn upgrade(&self) -> impl Future<Output = Result<u32, ApiRejection>> + Send;
+    fn upgrade(&self) -> ControlFuture<'_, u32>;
 
     /// Applies a configuration text, or with `dry_run` only returns what it would change.
     /// `if_match` is the required ETag of the current configuration; a mismatch is rejected with
@@ -53,7 +53,7 @@ pub trait ProcessControl: Send + Sync + 'static {
         text: String,
         if_match: Option<String>,
         dry_run: bool,
-    ) -> impl Future<Output = Result<Plan, ApiRejection>> + Send;
+    ) -> ControlFuture<'_, Plan>;
 
     /// Changes one route of the current configuration and applies the result, like
     /// [`ProcessControl::replace`]. Returns what changed, and the route's new keys for
@@ -62,7 +62,7 @@ pub trait ProcessControl: Send + Sync + 'static {
         &self,
         place: RouteLocator,
         change: RouteChange,
-    ) -> impl Future<Output = Result<(Plan, Option<RouteKeys>), ApiRejection>> + Send;
+    ) -> ControlFuture<'_, (Plan, Option<RouteKeys>)>;
 
     /// The current configuration as TOML, without secrets, and its etag (letters, digits and `-`,
     /// without quotes).
@@ -70,7 +70,7 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// Writes a runtime change, which is already in effect, to the configuration file, keeping its
     /// comments.
-    fn save(&self, edit: SavedEdit) -> impl Future<Output = Result<(), ApiRejection>> + Send;
+    fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()>;
 
     /// Explains how a request would currently be handled.
     ///
@@ -209,96 +209,5 @@ impl ApiRejection {
             at: problems.list.first().map(|p| format!("{}:{}", p.line, p.column)),
             problems: problems.lines(),
         }
-    }
-}
-
-type ControlFuture<'c, T> = Pin<Box<dyn Future<Output = Result<T, ApiRejection>> + Send + 'c>>;
-
-/// [`ProcessControl`] as a trait object, so that handlers are not compiled for each implementation.
-pub(crate) trait DynProcessControl: Send + Sync {
-    fn reload(&self, mode: ReloadMode) -> ControlFuture<'_, Plan>;
-    fn confirm(&self) -> bool;
-    fn revisions(&self) -> Vec<(SystemTime, Vec<String>)>;
-    fn rollback(&self, steps: usize, dry_run: bool) -> ControlFuture<'_, Plan>;
-    fn upgrade(&self) -> ControlFuture<'_, u32>;
-    fn replace(
-        &self,
-        text: String,
-        if_match: Option<String>,
-        dry_run: bool,
-    ) -> ControlFuture<'_, Plan>;
-    fn change_route(
-        &self,
-        place: RouteLocator,
-        change: RouteChange,
-    ) -> ControlFuture<'_, (Plan, Option<RouteKeys>)>;
-    fn config(&self) -> (String, String);
-    fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()>;
-    fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError>;
-    fn bound_addrs(&self) -> Vec<(String, Vec<String>)>;
-    fn process_info(&self) -> ProcessInfo;
-    fn file_status(&self) -> FileStatus;
-}
-
-impl<C: ProcessControl> DynProcessControl for C {
-    fn reload(&self, mode: ReloadMode) -> ControlFuture<'_, Plan> {
-        Box::pin(ProcessControl::reload(self, mode))
-    }
-
-    fn confirm(&self) -> bool {
-        ProcessControl::confirm(self)
-    }
-
-    fn revisions(&self) -> Vec<(SystemTime, Vec<String>)> {
-        ProcessControl::revisions(self)
-    }
-
-    fn rollback(&self, steps: usize, dry_run: bool) -> ControlFuture<'_, Plan> {
-        Box::pin(ProcessControl::rollback(self, steps, dry_run))
-    }
-
-    fn upgrade(&self) -> ControlFuture<'_, u32> {
-        Box::pin(ProcessControl::upgrade(self))
-    }
-
-    fn replace(
-        &self,
-        text: String,
-        if_match: Option<String>,
-        dry_run: bool,
-    ) -> ControlFuture<'_, Plan> {
-        Box::pin(ProcessControl::replace(self, text, if_match, dry_run))
-    }
-
-    fn change_route(
-        &self,
-        place: RouteLocator,
-        change: RouteChange,
-    ) -> ControlFuture<'_, (Plan, Option<RouteKeys>)> {
-        Box::pin(ProcessControl::change_route(self, place, change))
-    }
-
-    fn config(&self) -> (String, String) {
-        ProcessControl::config(self)
-    }
-
-    fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()> {
-        Box::pin(ProcessControl::save(self, edit))
-    }
-
-    fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError> {
-        ProcessControl::explain(self, request)
-    }
-
-    fn bound_addrs(&self) -> Vec<(String, Vec<String>)> {
-        ProcessControl::bound_addrs(self)
-    }
-
-    fn process_info(&self) -> ProcessInfo {
-        ProcessControl::process_info(self)
-    }
-
-    fn file_status(&self) -> FileStatus {
-        ProcessControl::file_status(self)
     }
 }

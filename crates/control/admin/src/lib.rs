@@ -32,8 +32,8 @@ mod views;
 pub use access::AdminAccess;
 pub use audit::{AuditEntry, AuditLog};
 pub use control::{
-    ApiRejection, ExplainError, FileStatus, ProcessControl, ProcessInfo, ReloadMode, RouteLocator,
-    SavedEdit,
+    ApiRejection, ControlFuture, ExplainError, FileStatus, ProcessControl, ProcessInfo, ReloadMode,
+    RouteLocator, SavedEdit,
 };
 pub use router::AdminApi;
 pub use server::accept::{AdminSocket, serve};

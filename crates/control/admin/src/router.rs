@@ -34,9 +34,9 @@ pub struct AdminApi(Arc<AppState>);
 impl AdminApi {
     /// Must be called within a tokio runtime: it starts small tasks that count transitions and
     /// handshakes until the API or the registry is dropped.
-    pub fn new<C: ProcessControl>(
+    pub fn new(
         registry: Arc<Registry>,
-        control: Arc<C>,
+        control: Arc<dyn ProcessControl>,
         access: AdminAccess,
         audit: Arc<dyn AuditLog>,
     ) -> Self {

@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 use super::contract;
 use crate::server::accept::{SHUTDOWN_GRACE, serve_until};
 use crate::{
-    AdminAccess, AdminApi, AdminSocket, ApiRejection, AuditEntry, AuditLog, FileStatus,
-    ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
+    AdminAccess, AdminApi, AdminSocket, ApiRejection, AuditEntry, AuditLog, ControlFuture,
+    FileStatus, ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
 
 pub(super) const CONFIG: &str = r#"
@@ -95,9 +95,11 @@ impl FakeProcess {
 }
 
 impl ProcessControl for FakeProcess {
-    async fn reload(&self, how: ReloadMode) -> Result<Plan, ApiRejection> {
-        let text = self.state().file_text.clone();
-        self.apply(&text, how == ReloadMode::DryRun)
+    fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
+        Box::pin(async move {
+            let text = self.state().file_text.clone();
+            self.apply(&text, how == ReloadMode::DryRun)
+        })
     }
 
     fn confirm(&self) -> bool {
@@ -108,45 +110,51 @@ impl ProcessControl for FakeProcess {
         vec![(SystemTime::UNIX_EPOCH, vec!["pool old: removed".to_owned()])]
     }
 
-    async fn rollback(&self, _steps: usize, dry_run: bool) -> Result<Plan, ApiRejection> {
-        self.apply(CONFIG, dry_run)
+    fn rollback(&self, _steps: usize, dry_run: bool) -> ControlFuture<'_, Plan> {
+        Box::pin(async move { self.apply(CONFIG, dry_run) })
     }
 
-    async fn upgrade(&self) -> Result<u32, ApiRejection> {
-        Ok(4343)
+    fn upgrade(&self) -> ControlFuture<'_, u32> {
+        Box::pin(async move { Ok(4343) })
     }
 
-    async fn replace(
+    fn replace(
         &self,
         text: String,
         if_match: Option<String>,
         dry_run: bool,
-    ) -> Result<Plan, ApiRejection> {
-        if if_match.is_some_and(|etag| etag != self.config().1) {
-            return Err(ApiRejection::new(
-                Reason::Conflict,
-                "the configuration changed since it was read",
-            ));
-        }
-        self.apply(&text, dry_run)
+    ) -> ControlFuture<'_, Plan> {
+        Box::pin(async move {
+            if if_match.is_some_and(|etag| etag != self.config().1) {
+                return Err(ApiRejection::new(
+                    Reason::Conflict,
+                    "the configuration changed since it was read",
+                ));
+            }
+            self.apply(&text, dry_run)
+        })
     }
 
-    async fn change_route(
+    fn change_route(
         &self,
         place: RouteLocator,
         change: RouteChange,
-    ) -> Result<(Plan, Option<RouteKeys>), ApiRejection> {
-        let RouteLocator { listener, route } = &place;
-        let rejected = |error: EditError| ApiRejection::new(Reason::NotFound, error.to_string());
-        let text = self.config().0;
-        let config = Arc::clone(&self.registry.snapshot().config);
-        let at = edit::find_route(&config, listener, route).map_err(rejected)?.map(|(at, _)| at);
-        let keys = change.result(&config, listener, route).map_err(rejected)?;
-        let text = match &keys {
-            Some(keys) => evenkeel_config_tools::edit::set_route(&text, listener, at, keys),
-            None => evenkeel_config_tools::edit::remove_route(&text, listener, at.unwrap()),
-        };
-        Ok((self.apply(&text.unwrap(), false)?, keys))
+    ) -> ControlFuture<'_, (Plan, Option<RouteKeys>)> {
+        Box::pin(async move {
+            let RouteLocator { listener, route } = &place;
+            let rejected =
+                |error: EditError| ApiRejection::new(Reason::NotFound, error.to_string());
+            let text = self.config().0;
+            let config = Arc::clone(&self.registry.snapshot().config);
+            let at =
+                edit::find_route(&config, listener, route).map_err(rejected)?.map(|(at, _)| at);
+            let keys = change.result(&config, listener, route).map_err(rejected)?;
+            let text = match &keys {
+                Some(keys) => evenkeel_config_tools::edit::set_route(&text, listener, at, keys),
+                None => evenkeel_config_tools::edit::remove_route(&text, listener, at.unwrap()),
+            };
+            Ok((self.apply(&text.unwrap(), false)?, keys))
+        })
     }
 
     fn config(&self) -> (String, String) {
@@ -154,13 +162,15 @@ impl ProcessControl for FakeProcess {
         (evenkeel_config::to_toml(&snapshot.config), format!("g{}", snapshot.generation))
     }
 
-    async fn save(&self, edit: SavedEdit) -> Result<(), ApiRejection> {
-        let mut state = self.state();
-        if state.save_fails {
-            return Err(ApiRejection::new(Reason::Internal, "the disk is full"));
-        }
-        state.saved.push(edit);
-        Ok(())
+    fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()> {
+        Box::pin(async move {
+            let mut state = self.state();
+            if state.save_fails {
+                return Err(ApiRejection::new(Reason::Internal, "the disk is full"));
+            }
+            state.saved.push(edit);
+            Ok(())
+        })
     }
 
     fn explain(&self, request: &Explain) -> Result<Explanation, crate::ExplainError> {

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use evenkeel_admin::{
-    ApiRejection, ExplainError, FileStatus, ProcessControl, ProcessInfo, ReloadMode, RouteLocator,
-    SavedEdit,
+    ApiRejection, ControlFuture, ExplainError, FileStatus, ProcessControl, ProcessInfo, ReloadMode,
+    RouteLocator, SavedEdit,
 };
 use evenkeel_admin_api::{Explain, Explanation, Plan};
 use evenkeel_config::edit::{EditError, RouteChange, RouteKeys};
@@ -60,26 +60,28 @@ impl BalancerControl {
 }
 
 impl ProcessControl for BalancerControl {
-    async fn reload(&self, how: ReloadMode) -> Result<Plan, ApiRejection> {
-        let (changes, hints) = match how {
-            ReloadMode::Now => self.balancer.reload().await?,
-            ReloadMode::DryRun => {
-                let (config, hints) = self.balancer.load().await?;
-                return self.dry_run(&config, &hints).await;
-            }
-            ReloadMode::UntilConfirmed(time) => {
-                // Spawn a task, so that the rollback timer is set even if the reload closes the
-                // caller's connection.
-                let task = tokio::spawn(rollback::reload_until_confirmed(
-                    Arc::clone(&self.balancer),
-                    time,
-                ));
-                task.await.map_err(|_| {
-                    ApiRejection::new(Reason::Internal, "an internal error; see the log")
-                })??
-            }
-        };
-        Ok(self.applied_plan(&changes, &hints))
+    fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
+        Box::pin(async move {
+            let (changes, hints) = match how {
+                ReloadMode::Now => self.balancer.reload().await?,
+                ReloadMode::DryRun => {
+                    let (config, hints) = self.balancer.load().await?;
+                    return self.dry_run(&config, &hints).await;
+                }
+                ReloadMode::UntilConfirmed(time) => {
+                    // Spawn a task, so that the rollback timer is set even if the reload closes the
+                    // caller's connection.
+                    let task = tokio::spawn(rollback::reload_until_confirmed(
+                        Arc::clone(&self.balancer),
+                        time,
+                    ));
+                    task.await.map_err(|_| {
+                        ApiRejection::new(Reason::Internal, "an internal error; see the log")
+                    })??
+                }
+            };
+            Ok(self.applied_plan(&changes, &hints))
+        })
     }
 
     fn confirm(&self) -> bool {
@@ -95,70 +97,84 @@ impl ProcessControl for BalancerControl {
             .collect()
     }
 
-    async fn rollback(&self, steps: usize, dry_run: bool) -> Result<Plan, ApiRejection> {
-        let config = rollback::earlier(&self.balancer, steps).await?;
-        if let Some(program) = new_program(&self.balancer.registry.snapshot().base, &config) {
-            return Err(ApiRejection::new(Reason::BadConfig, program_not_allowed(program)));
-        }
-        if dry_run {
-            return self.dry_run(&config, &Hints::default()).await;
-        }
-        let changes = self.balancer.apply(config).await?;
-        self.balancer.revisions().returned_to(&self.balancer.registry.snapshot().running_config());
-        Ok(self.applied_plan(&changes, &Hints::default()))
-    }
-
-    async fn upgrade(&self) -> Result<u32, ApiRejection> {
-        let replaced = replace_process(&self.balancer).await;
-        replaced.map_err(|why| {
-            ApiRejection::new(Reason::UpgradeFailed, format!("this process keeps serving: {why}"))
+    fn rollback(&self, steps: usize, dry_run: bool) -> ControlFuture<'_, Plan> {
+        Box::pin(async move {
+            let config = rollback::earlier(&self.balancer, steps).await?;
+            if let Some(program) = new_program(&self.balancer.registry.snapshot().base, &config) {
+                return Err(ApiRejection::new(Reason::BadConfig, program_not_allowed(program)));
+            }
+            if dry_run {
+                return self.dry_run(&config, &Hints::default()).await;
+            }
+            let changes = self.balancer.apply(config).await?;
+            self.balancer
+                .revisions()
+                .returned_to(&self.balancer.registry.snapshot().running_config());
+            Ok(self.applied_plan(&changes, &Hints::default()))
         })
     }
 
-    async fn replace(
+    fn upgrade(&self) -> ControlFuture<'_, u32> {
+        Box::pin(async move {
+            let replaced = replace_process(&self.balancer).await;
+            replaced.map_err(|why| {
+                ApiRejection::new(
+                    Reason::UpgradeFailed,
+                    format!("this process keeps serving: {why}"),
+                )
+            })
+        })
+    }
+
+    fn replace(
         &self,
         text: String,
         if_match: Option<String>,
         dry_run: bool,
-    ) -> Result<Plan, ApiRejection> {
-        if if_match.is_some_and(|etag| etag != self.config().1) {
-            let message = "the configuration has changed since it was read; read it again";
-            return Err(ApiRejection::new(Reason::Conflict, message));
-        }
-        let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
-        let now = self.balancer.registry.snapshot().running_config();
-        let running = Arc::clone(&now);
-        let loaded = run_in_background(move || reload_text(&text, &path, &running))
-            .await
-            .ok_or_else(no_thread)?;
-        let (config, hints) =
-            loaded.map_err(|error| ApiRejection::from(ReloadError::from(error)))?;
-        let only_in_file = new_program(&now, &config).map(program_not_allowed);
-        if dry_run {
-            // The caller may intend to write the text to the file, so this is only a hint.
-            let mut plan = self.dry_run(&config, &hints).await?;
-            plan.hints.extend(only_in_file);
-            return Ok(plan);
-        }
-        if let Some(message) = only_in_file {
-            return Err(ApiRejection::new(Reason::BadConfig, message));
-        }
-        let changes = self.balancer.apply(config).await?;
-        Ok(self.applied_plan(&changes, &hints))
+    ) -> ControlFuture<'_, Plan> {
+        Box::pin(async move {
+            if if_match.is_some_and(|etag| etag != self.config().1) {
+                let message = "the configuration has changed since it was read; read it again";
+                return Err(ApiRejection::new(Reason::Conflict, message));
+            }
+            let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
+            let now = self.balancer.registry.snapshot().running_config();
+            let running = Arc::clone(&now);
+            let loaded = run_in_background(move || reload_text(&text, &path, &running))
+                .await
+                .ok_or_else(no_thread)?;
+            let (config, hints) =
+                loaded.map_err(|error| ApiRejection::from(ReloadError::from(error)))?;
+            let only_in_file = new_program(&now, &config).map(program_not_allowed);
+            if dry_run {
+                // The caller may intend to write the text to the file, so this is only a hint.
+                let mut plan = self.dry_run(&config, &hints).await?;
+                plan.hints.extend(only_in_file);
+                return Ok(plan);
+            }
+            if let Some(message) = only_in_file {
+                return Err(ApiRejection::new(Reason::BadConfig, message));
+            }
+            let changes = self.balancer.apply(config).await?;
+            Ok(self.applied_plan(&changes, &hints))
+        })
     }
 
-    async fn change_route(
+    fn change_route(
         &self,
         place: RouteLocator,
         change: RouteChange,
-    ) -> Result<(Plan, Option<RouteKeys>), ApiRejection> {
-        let now = self.balancer.registry.snapshot().running_config();
-        let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
-        // With ten thousand routes, checking them takes a while.
-        let edited = run_in_background(move || edit_route::edit(&now, &path, &place, change)).await;
-        let EditedConfig { config, keys, hints } = edited.ok_or_else(no_thread)??;
-        let changes = self.balancer.apply(config).await.map_err(ApiRejection::from)?;
-        Ok((Plan { hints, ..self.applied_plan(&changes, &Hints::default()) }, keys))
+    ) -> ControlFuture<'_, (Plan, Option<RouteKeys>)> {
+        Box::pin(async move {
+            let now = self.balancer.registry.snapshot().running_config();
+            let path = self.balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
+            // With ten thousand routes, checking them takes a while.
+            let edited =
+                run_in_background(move || edit_route::edit(&now, &path, &place, change)).await;
+            let EditedConfig { config, keys, hints } = edited.ok_or_else(no_thread)??;
+            let changes = self.balancer.apply(config).await.map_err(ApiRejection::from)?;
+            Ok((Plan { hints, ..self.applied_plan(&changes, &Hints::default()) }, keys))
+        })
     }
 
     fn config(&self) -> (String, String) {
@@ -167,30 +183,32 @@ impl ProcessControl for BalancerControl {
         (text, etag)
     }
 
-    async fn save(&self, edit: SavedEdit) -> Result<(), ApiRejection> {
-        let Some(path) = &self.balancer.file else {
-            return Err(ApiRejection::new(
-                Reason::SaveFailed,
-                "the change is in effect, but the process has no configuration file",
-            ));
-        };
-        let save_failed = |cause: String| {
-            ApiRejection::new(
-                Reason::SaveFailed,
-                format!("the change is in effect, but was not saved: {cause}"),
-            )
-        };
-        let path = path.clone();
-        let running = self.balancer.registry.snapshot().running_config();
-        let saved = run_in_background(move || save(&path, &edit, &running)).await;
-        let saved = saved.unwrap_or_else(|| Err("no thread could be started".to_owned()));
-        saved.map_err(save_failed)?;
-        // Earlier changes may still be unsaved, so the file is read again.
-        if let Ok((file, _)) = self.balancer.load().await {
-            let saved = effective_config(&self.balancer.registry.snapshot().config, &file);
-            self.balancer.file_state().set_saved(Arc::new(saved));
-        }
-        Ok(())
+    fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(path) = &self.balancer.file else {
+                return Err(ApiRejection::new(
+                    Reason::SaveFailed,
+                    "the change is in effect, but the process has no configuration file",
+                ));
+            };
+            let save_failed = |cause: String| {
+                ApiRejection::new(
+                    Reason::SaveFailed,
+                    format!("the change is in effect, but was not saved: {cause}"),
+                )
+            };
+            let path = path.clone();
+            let running = self.balancer.registry.snapshot().running_config();
+            let saved = run_in_background(move || save(&path, &edit, &running)).await;
+            let saved = saved.unwrap_or_else(|| Err("no thread could be started".to_owned()));
+            saved.map_err(save_failed)?;
+            // Earlier changes may still be unsaved, so the file is read again.
+            if let Ok((file, _)) = self.balancer.load().await {
+                let saved = effective_config(&self.balancer.registry.snapshot().config, &file);
+                self.balancer.file_state().set_saved(Arc::new(saved));
+            }
+            Ok(())
+        })
     }
 
     fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError> {
