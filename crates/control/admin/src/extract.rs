@@ -106,6 +106,9 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for PathPar
 #[serde(deny_unknown_fields)]
 pub(crate) struct NoParams {}
 
+/// The extractor for paths without query parameters.
+pub(crate) type EmptyQuery = QueryParams<NoParams>;
+
 /// A target's address in a path, a query or a body; `at` is its position for errors.
 pub(crate) fn address(text: &str, at: &str) -> ApiResult<TargetAddr> {
     evenkeel_config::target_address(text).map_err(|error| bad_input(error).at(at))

@@ -16,7 +16,7 @@ use crate::access::AdminAccess;
 use crate::app::AppState;
 use crate::audit::AuditLog;
 use crate::control::{ApiRejection, ProcessControl};
-use crate::extract::{NoParams, QueryParams};
+use crate::extract::EmptyQuery;
 use crate::handlers::{
     cluster, configuration, events, explain, health, history, listing, log, revisions, routes,
     slow_requests, target_changes, targets, traffic, vrrp,
@@ -148,7 +148,7 @@ api_routes! {
 /// This description.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/openapi.json", operation_id = "describe", tag = "status",
     responses((status = 200, description = "OpenAPI 3.1", content_type = "application/json"))))]
-async fn describe(QueryParams(NoParams {}): QueryParams<NoParams>) -> impl IntoResponse {
+async fn describe(_: EmptyQuery) -> impl IntoResponse {
     // A test generates the file from the handlers and types, so utoipa is not part of the binary.
     ([(header::CONTENT_TYPE, "application/json")], include_str!("../../../../docs/openapi.json"))
 }

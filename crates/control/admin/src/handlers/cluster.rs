@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{EmptyBody, NoParams, PathParams, QueryParams, bad_input};
+use crate::extract::{EmptyBody, EmptyQuery, PathParams, QueryParams, bad_input};
 use crate::node_forwarding::no_cluster;
 use crate::views::cluster;
 
@@ -44,28 +44,19 @@ pub(crate) async fn nodes(
 
 /// The agents of this process and of all other nodes, by endpoint.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/agents", tag = "status", responses((status = 200, body = Vec<Agent>))))]
-pub(crate) async fn agents(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<Agent>> {
+pub(crate) async fn agents(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Agent>> {
     Json(cluster::agents(&app.registry))
 }
 
 /// The endpoints that have agents, by name.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/endpoints", tag = "status", responses((status = 200, body = Vec<Endpoint>))))]
-pub(crate) async fn endpoints(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<Endpoint>> {
+pub(crate) async fn endpoints(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Endpoint>> {
     Json(cluster::endpoints(&app.registry))
 }
 
 /// The links that this node has opened to others.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/links", tag = "status", responses((status = 200, body = Vec<Link>))))]
-pub(crate) async fn links(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<Link>> {
+pub(crate) async fn links(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Link>> {
     Json(cluster::links(&app.registry))
 }
 
@@ -92,7 +83,7 @@ pub(crate) async fn move_agent(
     Extension(peer): Extension<PeerInfo>,
     PathParams(id): PathParams<String>,
     QueryParams(MoveQuery { to }): QueryParams<MoveQuery>,
-    EmptyBody: EmptyBody,
+    _: EmptyBody,
 ) -> ApiResult<Json<Moved>> {
     let moved = request_move(&app.registry, &id, to.as_deref()).await;
     app.record(&peer, "move-agent", &id, moved).map(Json)
@@ -121,8 +112,8 @@ pub(crate) async fn drain_agent(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     PathParams(id): PathParams<String>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<StatusCode> {
     app.record(
         &peer,
@@ -140,8 +131,8 @@ pub(crate) async fn enable_agent(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     PathParams(id): PathParams<String>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<StatusCode> {
     app.record(
         &peer,
@@ -189,8 +180,8 @@ fn parse_agent_id(id: &str) -> ApiResult<AgentId> {
 pub(crate) async fn drain_node(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<StatusCode> {
     app.record(&peer, "drain-node", "", set_drained(&app.registry, true))
 }
@@ -201,8 +192,8 @@ pub(crate) async fn drain_node(
 pub(crate) async fn enable_node(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<StatusCode> {
     app.record(&peer, "enable-node", "", set_drained(&app.registry, false))
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState, outcome};
 use crate::audit::AuditEntry;
 use crate::control::ReloadMode;
-use crate::extract::{EmptyBody, NoParams, QueryParams, TomlBody, bad_input, flag};
+use crate::extract::{EmptyBody, EmptyQuery, QueryParams, TomlBody, bad_input, flag};
 
 pub(crate) type Headers<const N: usize> = [(HeaderName, HeaderValue); N];
 
@@ -19,10 +19,7 @@ pub(crate) type Headers<const N: usize> = [(HeaderName, HeaderValue); N];
 /// `ETag` as the `If-Match` of a `PUT`.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/config", operation_id = "show_config", tag = "configuration",
     responses((status = 200, body = String, content_type = "application/toml", headers(("ETag" = String))))))]
-pub(crate) async fn show(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> (Headers<2>, String) {
+pub(crate) async fn show(State(app): SharedState, _: EmptyQuery) -> (Headers<2>, String) {
     let (text, etag) = app.control.config();
     (
         [(header::CONTENT_TYPE, HeaderValue::from_static("application/toml")), etag_header(&etag)],
@@ -38,7 +35,6 @@ pub(crate) async fn show(
 pub(crate) struct ReplaceQuery {
     /// `1`: only report what would change.
     #[serde(default, deserialize_with = "flag")]
-    #[cfg_attr(test, param(required = false))]
     dry_run: bool,
 }
 
@@ -86,10 +82,8 @@ const CONFIRM_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> =
 pub(crate) struct ReloadQuery {
     /// `1`: only report what would change.
     #[serde(default, deserialize_with = "flag")]
-    #[cfg_attr(test, param(required = false))]
     dry_run: bool,
     /// Roll back after this time, from `1s` to `24h`, unless `POST confirm` comes first.
-    #[cfg_attr(test, param(required = false))]
     confirm: Option<String>,
 }
 
@@ -121,7 +115,7 @@ pub(crate) async fn reload(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     QueryParams(query): QueryParams<ReloadQuery>,
-    EmptyBody: EmptyBody,
+    _: EmptyBody,
 ) -> ApiResult<Json<Plan>> {
     let mode = query.mode().map_err(|error| bad_input(error).at("confirm"))?;
     let result = app.control.reload(mode).await;
@@ -164,8 +158,8 @@ impl AppState {
 pub(crate) async fn upgrade(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<Json<Upgrade>> {
     let upgraded = app.control.upgrade().await;
     Ok(Json(Upgrade { pid: app.record(&peer, "upgrade", "", upgraded)? }))

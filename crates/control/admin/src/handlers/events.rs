@@ -40,11 +40,9 @@ const MAX_QUEUED_CHUNKS: usize = 8;
 pub(crate) struct EventsQuery {
     /// `0`: return the recent events as a JSON list instead of a stream.
     #[serde(default = "default_true", deserialize_with = "flag")]
-    #[cfg_attr(test, param(required = false))]
     follow: bool,
     /// How many of the recent events to return, starting from the newest; all stored ones (1,024)
     /// by default.
-    #[cfg_attr(test, param(required = false))]
     limit: Option<u32>,
 }
 

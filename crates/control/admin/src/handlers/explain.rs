@@ -5,7 +5,7 @@ use axum::extract::State;
 use evenkeel_admin_api::{Explain, Explanation};
 
 use crate::app::{ApiResult, SharedState};
-use crate::extract::{JsonObject, NoParams, QueryParams, bad_input};
+use crate::extract::{EmptyQuery, JsonObject, bad_input};
 
 /// Explains how a request would be handled now: its route, pool and target, and why. Nothing is
 /// sent or counted.
@@ -13,7 +13,7 @@ use crate::extract::{JsonObject, NoParams, QueryParams, bad_input};
     request_body = Explain, responses((status = 200, body = Explanation))))]
 pub(crate) async fn explain(
     State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
     JsonObject(request): JsonObject<Explain>,
 ) -> ApiResult<Json<Explanation>> {
     app.control

@@ -12,17 +12,14 @@ use serde::Deserialize;
 
 use crate::app::{ApiResult, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{NoParams, QueryParams, bad_input};
+use crate::extract::{EmptyQuery, QueryParams, bad_input};
 use crate::stats::history::SeriesKey;
 use crate::time_format::rfc3339;
 
 /// An overview of the process, with the traffic of the last second. It is cached for a second,
 /// unless something changes.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/overview", tag = "status", responses((status = 200, body = evenkeel_admin_api::Overview))))]
-pub(crate) async fn overview(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> impl IntoResponse {
+pub(crate) async fn overview(State(app): SharedState, _: EmptyQuery) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "application/json")], app.overview())
 }
 
@@ -33,14 +30,11 @@ pub(crate) async fn overview(
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct HistoryQuery {
     /// Only the traffic of this pool.
-    #[cfg_attr(test, param(required = false))]
     pool: Option<String>,
     /// Only the traffic of this listener.
-    #[cfg_attr(test, param(required = false))]
     listener: Option<String>,
     /// Only the seconds after this one: the `newest` of an earlier response.
     #[serde(default)]
-    #[cfg_attr(test, param(required = false))]
     after: u64,
 }
 
@@ -77,18 +71,14 @@ pub(crate) async fn history(
 /// What each reason means, in one sentence.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/reasons", tag = "status",
     responses((status = 200, body = BTreeMap<String, String>))))]
-pub(crate) async fn reasons(
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<BTreeMap<&'static str, &'static str>> {
+pub(crate) async fn reasons(_: EmptyQuery) -> Json<BTreeMap<&'static str, &'static str>> {
     Json(Reason::ALL.iter().map(|reason| (reason.as_str(), reason.meaning())).collect())
 }
 
 /// The class of each reason, which tells normal endings from rejections and failures.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/reasons/classes", tag = "status",
     responses((status = 200, body = BTreeMap<String, ReasonClass>))))]
-pub(crate) async fn reason_classes(
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<BTreeMap<&'static str, ReasonClass>> {
+pub(crate) async fn reason_classes(_: EmptyQuery) -> Json<BTreeMap<&'static str, ReasonClass>> {
     let class = |reason: Reason| match reason {
         _ if reason.is_normal() => ReasonClass::Normal,
         _ if reason.is_failure() => ReasonClass::Failure,

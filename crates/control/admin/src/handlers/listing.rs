@@ -8,43 +8,31 @@ use serde::Deserialize;
 
 use crate::app::{ApiResult, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{NoParams, PathParams, QueryParams};
+use crate::extract::{EmptyQuery, PathParams, QueryParams};
 use crate::views::convert::{self, ordered_pools};
 
 /// An overview of the process.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/status", tag = "status", responses((status = 200, body = Status))))]
-pub(crate) async fn status(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Status> {
+pub(crate) async fn status(State(app): SharedState, _: EmptyQuery) -> Json<Status> {
     Json(app.status(&app.registry.snapshot()))
 }
 
 /// Every listener, in the order of the configuration.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/listeners", tag = "status", responses((status = 200, body = Vec<Listener>))))]
-pub(crate) async fn listeners(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<Listener>> {
+pub(crate) async fn listeners(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Listener>> {
     Json(app.listeners(&app.registry.snapshot()))
 }
 
 /// The certificates of all listeners: broken files first, then by expiry.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/certificates", tag = "status",
     responses((status = 200, body = Vec<Certificate>))))]
-pub(crate) async fn certificates(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<Certificate>> {
+pub(crate) async fn certificates(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Certificate>> {
     Json(crate::views::certificates::list(&app.registry.snapshot()))
 }
 
 /// Every pool, in the order of the configuration.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/pools", tag = "status", responses((status = 200, body = Vec<Pool>))))]
-pub(crate) async fn pools(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<Pool>> {
+pub(crate) async fn pools(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Pool>> {
     let snapshot = app.registry.snapshot();
     Json(ordered_pools(&snapshot).map(|pool| convert::pool(pool, &app.history)).collect())
 }
@@ -56,7 +44,7 @@ pub(crate) async fn pools(
 pub(crate) async fn pool(
     State(app): SharedState,
     PathParams(name): PathParams<String>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
 ) -> ApiResult<Json<Pool>> {
     let pool = app.pool(&name)?;
     Ok(Json(convert::pool(&pool, &app.history)))
@@ -72,7 +60,7 @@ pub(crate) async fn pool(
 pub(crate) async fn target(
     State(app): SharedState,
     PathParams((pool, target)): PathParams<(String, String)>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
 ) -> ApiResult<Json<Target>> {
     let address = app.target_address(Some(&pool), &target)?;
     let pool = app.pool(&pool)?;
@@ -91,10 +79,8 @@ pub(crate) async fn target(
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct TargetsQuery {
     /// Only targets in this state.
-    #[cfg_attr(test, param(required = false))]
     status: Option<TargetState>,
     /// Only targets of this pool.
-    #[cfg_attr(test, param(required = false))]
     pool: Option<String>,
 }
 

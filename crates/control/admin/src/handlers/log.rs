@@ -12,7 +12,7 @@ use evenkeel_types::Reason;
 
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{EmptyBody, JsonObject, NoParams, QueryParams, bad_input};
+use crate::extract::{EmptyBody, EmptyQuery, JsonObject, bad_input};
 
 const EXPIRY_RANGE_S: RangeInclusive<u64> = 1..=24 * 3600;
 
@@ -22,9 +22,7 @@ const EXPIRY_RANGE_S: RangeInclusive<u64> = 1..=24 * 3600;
         (status = 200, body = LogStatus),
         (status = 404, description = "An embedding application receives and filters the events.", body = evenkeel_admin_api::ErrorBody),
     )))]
-pub(crate) async fn show(
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> ApiResult<Json<LogStatus>> {
+pub(crate) async fn show(_: EmptyQuery) -> ApiResult<Json<LogStatus>> {
     Ok(status(&process_log()?))
 }
 
@@ -39,7 +37,7 @@ pub(crate) async fn show(
 pub(crate) async fn set(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
     JsonObject(body): JsonObject<SetLogFilter>,
 ) -> ApiResult<Json<LogStatus>> {
     let filter = body.filter.parse::<LogFilter>().map_err(|error| bad_input(error).at("filter"))?;
@@ -60,8 +58,8 @@ pub(crate) async fn set(
 pub(crate) async fn reset(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<Json<LogStatus>> {
     let log = process_log().inspect(ProcessLog::end_override);
     app.record(&peer, "reset-log-filter", "", log).map(|log| status(&log))

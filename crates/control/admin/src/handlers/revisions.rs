@@ -12,16 +12,13 @@ use serde::Deserialize;
 use super::configuration::{Headers, etag_header, if_match};
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{EmptyBody, NoParams, QueryParams, flag};
+use crate::extract::{EmptyBody, EmptyQuery, QueryParams, flag};
 use crate::time_format::rfc3339;
 
 /// The last ten configurations before the current one, the newest first.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/revisions", operation_id = "revisions", tag = "configuration",
     responses((status = 200, body = Vec<Revision>))))]
-pub(crate) async fn list(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<Revision>> {
+pub(crate) async fn list(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Revision>> {
     let all = app.control.revisions().into_iter().zip(1..);
     Json(
         all.map(|((until, changes), steps)| Revision { steps, until: rfc3339(until), changes })
@@ -36,11 +33,10 @@ pub(crate) async fn list(
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct RollbackQuery {
     /// How many steps back, as `GET revisions` counts them; 1 by default.
-    #[cfg_attr(test, param(required = false, value_type = Option<u32>, minimum = 1))]
+    #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1))]
     steps: Option<NonZeroUsize>,
     /// `1`: only report what would change.
     #[serde(default, deserialize_with = "flag")]
-    #[cfg_attr(test, param(required = false))]
     dry_run: bool,
 }
 
@@ -59,7 +55,7 @@ pub(crate) async fn rollback(
     Extension(peer): Extension<PeerInfo>,
     QueryParams(query): QueryParams<RollbackQuery>,
     headers: HeaderMap,
-    EmptyBody: EmptyBody,
+    _: EmptyBody,
 ) -> ApiResult<(Headers<1>, Json<Plan>)> {
     let _alone = app.registry.lock_changes().await;
     let current = app.control.config().1;
@@ -85,8 +81,8 @@ pub(crate) async fn rollback(
 pub(crate) async fn confirm(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<StatusCode> {
     let _alone = app.registry.lock_changes().await;
     let late = "no configuration is waiting for confirmation; if it was already rolled back, reload it again";

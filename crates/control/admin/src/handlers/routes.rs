@@ -17,17 +17,14 @@ use super::target_changes::SaveQuery;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState, outcome};
 use crate::audit::AuditEntry;
 use crate::control::{ApiRejection, RouteLocator, SavedEdit};
-use crate::extract::{EmptyBody, JsonObject, NoParams, PathParams, QueryParams, bad_input};
+use crate::extract::{EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, bad_input};
 use crate::views::convert;
 
 /// Requests, statuses and latencies of the routes of all HTTP listeners, in the order of the
 /// configuration.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/routes", operation_id = "route_figures", tag = "routes",
     responses((status = 200, body = Vec<RouteFigures>))))]
-pub(crate) async fn figures(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<RouteFigures>> {
+pub(crate) async fn figures(State(app): SharedState, _: EmptyQuery) -> Json<Vec<RouteFigures>> {
     let snapshot = app.registry.snapshot();
     let routes = convert::route_totals(&snapshot).map(|(listener, route, totals)| RouteFigures {
         listener: listener.to_owned(),
@@ -46,7 +43,7 @@ pub(crate) async fn figures(
 pub(crate) async fn list(
     State(app): SharedState,
     PathParams(listener): PathParams<String>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
 ) -> ApiResult<Json<Vec<Route>>> {
     Ok(Json(convert::routes(&*app.listener(&listener)?)))
 }
@@ -64,7 +61,7 @@ pub(crate) async fn list(
 pub(crate) async fn show(
     State(app): SharedState,
     PathParams((listener, route)): PathParams<(String, String)>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
 ) -> ApiResult<(Headers<1>, Json<RouteKeys>)> {
     let locator = RouteLocator { listener, route };
     let keys = app.keys(&locator)?.ok_or_else(|| {
@@ -191,7 +188,7 @@ pub(crate) async fn remove(
     PathParams((listener, route)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<SaveQuery>,
     headers: HeaderMap,
-    EmptyBody: EmptyBody,
+    _: EmptyBody,
 ) -> ApiResult<Json<Plan>> {
     let locator = RouteLocator { listener, route };
     let (_, plan) = app

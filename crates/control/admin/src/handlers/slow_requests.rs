@@ -24,7 +24,6 @@ const MAX_SHOWN: usize = 100;
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct SlowQuery {
     /// Only those of this pool.
-    #[cfg_attr(test, param(required = false))]
     pool: Option<String>,
 }
 

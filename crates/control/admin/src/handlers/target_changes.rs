@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
 use crate::control::{ApiRejection, SavedEdit};
 use crate::extract::{
-    EmptyBody, JsonObject, NoParams, PathParams, QueryParams, address, bad_input, flag,
+    EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, address, bad_input, flag,
 };
 use crate::views::convert;
 
@@ -34,7 +34,7 @@ pub(crate) async fn add(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     PathParams(pool): PathParams<String>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
     JsonObject(new): JsonObject<NewTarget>,
 ) -> ApiResult<(StatusCode, Json<Target>)> {
     let save = new.save;
@@ -62,7 +62,7 @@ pub(crate) async fn edit(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     PathParams((pool, target)): PathParams<(String, String)>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
+    _: EmptyQuery,
     JsonObject(edit): JsonObject<EditTarget>,
 ) -> ApiResult<Json<Target>> {
     let address = app.target_address(Some(&pool), &target)?;
@@ -88,8 +88,8 @@ pub(crate) async fn drain(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     PathParams((pool, target)): PathParams<(String, String)>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<Json<Target>> {
     let address = app.target_address(Some(&pool), &target)?;
     let edit = TargetEdit { admin_state: Some(AdminState::Draining), ..TargetEdit::default() };
@@ -107,7 +107,6 @@ pub(crate) struct SaveQuery {
     /// `1`: also write the change to the configuration file; its comments are kept. Otherwise, the
     /// next reload undoes it.
     #[serde(default, deserialize_with = "flag")]
-    #[cfg_attr(test, param(required = false))]
     pub(crate) save: bool,
 }
 
@@ -128,7 +127,7 @@ pub(crate) async fn remove(
     Extension(peer): Extension<PeerInfo>,
     PathParams((pool, target)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<SaveQuery>,
-    EmptyBody: EmptyBody,
+    _: EmptyBody,
 ) -> ApiResult<StatusCode> {
     let address = app.target_address(Some(&pool), &target)?;
     let result = app.remove(&pool, &address, query.save).await;

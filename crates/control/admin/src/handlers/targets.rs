@@ -23,20 +23,16 @@ use crate::views::convert;
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct TargetPageQuery {
     /// Only those with this text in their address, state or reason.
-    #[cfg_attr(test, param(required = false))]
     search: Option<String>,
     /// The order; by default that of the configuration, with the emergency target last.
-    #[cfg_attr(test, param(required = false, inline))]
+    #[cfg_attr(test, param(inline))]
     sort: Option<TargetOrder>,
     /// `1`: reverse the order.
     #[serde(default, deserialize_with = "flag")]
-    #[cfg_attr(test, param(required = false))]
     reverse: bool,
     /// How many to skip.
-    #[cfg_attr(test, param(required = false))]
     offset: Option<usize>,
     /// The maximum number to return; all by default.
-    #[cfg_attr(test, param(required = false))]
     limit: Option<usize>,
 }
 

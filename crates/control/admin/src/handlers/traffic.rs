@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{EmptyBody, NoParams, PathParams, QueryParams, bad_input};
+use crate::extract::{EmptyBody, EmptyQuery, PathParams, QueryParams, bad_input};
 use crate::views::convert;
 
 /// The default number of entries: as many as a person might scroll through.
@@ -35,10 +35,9 @@ pub(super) type TotalCountHeader = [(HeaderName, HeaderValue); 1];
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct ClientsQuery {
     /// Only clients of this pool.
-    #[cfg_attr(test, param(required = false))]
     pool: Option<String>,
     /// The maximum number of entries, 1 to 10,000; 1,000 by default.
-    #[cfg_attr(test, param(required = false, minimum = 1, maximum = 10_000))]
+    #[cfg_attr(test, param(minimum = 1, maximum = 10_000))]
     limit: Option<u32>,
 }
 
@@ -90,7 +89,7 @@ pub(crate) async fn clients(
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct ConnectionsQuery {
     /// The maximum number of entries, 1 to 10,000; 1,000 by default.
-    #[cfg_attr(test, param(required = false, minimum = 1, maximum = 10_000))]
+    #[cfg_attr(test, param(minimum = 1, maximum = 10_000))]
     limit: Option<u32>,
 }
 
@@ -129,8 +128,8 @@ pub(crate) async fn close(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     PathParams(id): PathParams<String>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<StatusCode> {
     let parsed: ConnectionId = id.parse().map_err(|()| {
         bad_input("a connection's id is WORKER-NUMBER, as GET connections lists it").at("id")
@@ -146,10 +145,8 @@ pub(crate) async fn close(
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct CloseConnectionsQuery {
     /// Only connections that this pool serves.
-    #[cfg_attr(test, param(required = false))]
     pool: Option<String>,
     /// Only connections that this target serves; without `pool`, in every pool that has it.
-    #[cfg_attr(test, param(required = false))]
     target: Option<String>,
 }
 
@@ -166,7 +163,7 @@ pub(crate) async fn close_served(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     QueryParams(CloseConnectionsQuery { pool, target }): QueryParams<CloseConnectionsQuery>,
-    EmptyBody: EmptyBody,
+    _: EmptyBody,
 ) -> ApiResult<Json<Closed>> {
     let find = |text| app.target_address(pool.as_deref(), text);
     let target = target.as_deref().map(find).transpose()?;

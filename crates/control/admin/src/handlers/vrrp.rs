@@ -8,16 +8,13 @@ use evenkeel_types::Reason;
 
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{EmptyBody, NoParams, PathParams, QueryParams};
+use crate::extract::{EmptyBody, EmptyQuery, PathParams};
 use crate::time_format::rfc3339;
 
 /// The virtual routers, as this machine sees them.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/vrrp", operation_id = "vrrp", tag = "status",
     responses((status = 200, body = Vec<VirtualRouter>))))]
-pub(crate) async fn list(
-    State(app): SharedState,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-) -> Json<Vec<VirtualRouter>> {
+pub(crate) async fn list(State(app): SharedState, _: EmptyQuery) -> Json<Vec<VirtualRouter>> {
     let snapshot = app.registry.snapshot();
     let all = app.registry.routers().list();
     Json(all.iter().filter_map(|(name, live)| view(&snapshot, name.as_str(), live)).collect())
@@ -35,8 +32,8 @@ pub(crate) async fn give_up(
     State(app): SharedState,
     Extension(peer): Extension<PeerInfo>,
     PathParams(name): PathParams<String>,
-    QueryParams(NoParams {}): QueryParams<NoParams>,
-    EmptyBody: EmptyBody,
+    _: EmptyQuery,
+    _: EmptyBody,
 ) -> ApiResult<axum::http::StatusCode> {
     let found = app.registry.routers().find(&name);
     let result = found.map(|live| live.request_give_up()).ok_or_else(|| {
