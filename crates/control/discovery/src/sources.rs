@@ -65,34 +65,23 @@ pub struct DiscoverySources {
     lookups: Arc<Mutex<DnsClientCache>>,
     /// The configuration whose sources are being watched.
     config: Option<Arc<Config>>,
-    source_tasks: HashMap<PoolName, SourceTask>,
+    source_tasks: HashMap<PoolName, WatchTask<Discovery>>,
     /// See [`DiscoverySources::set_changed_sources`].
     changed_sources: Vec<PoolName>,
-    keys: Vec<KeySetTask>,
+    keys: Vec<WatchTask<KeySet>>,
     /// Notifies the watchers that `state_dir` has changed.
     state_dir_changed: watch::Sender<()>,
     random: SplitMix64,
 }
 
+/// The task that watches a source or a key set. Dropping it aborts the task.
 #[derive(Debug)]
-struct SourceTask {
-    discover: Arc<Discovery>,
+struct WatchTask<T> {
+    watched: Arc<T>,
     task: AbortHandle,
 }
 
-impl Drop for SourceTask {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-#[derive(Debug)]
-struct KeySetTask {
-    set: Arc<KeySet>,
-    task: AbortHandle,
-}
-
-impl Drop for KeySetTask {
+impl<T> Drop for WatchTask<T> {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -164,12 +153,12 @@ impl DiscoverySources {
         for pool in &snapshot.config.pools {
             let Some(discover) = &pool.discover else { continue };
             let source_tasks = match before.remove(&pool.name) {
-                Some(same) if same.discover == *discover => same,
+                Some(same) if same.watched == *discover => same,
                 known => {
                     // The previous source's target count says nothing about how many this one
                     // should list.
                     let source_changed = known.is_some_and(|known| {
-                        !known.discover.discovery_source.is_same_source(&discover.discovery_source)
+                        !known.watched.discovery_source.is_same_source(&discover.discovery_source)
                     }) || changed_sources.contains(&pool.name);
                     self.spawn_watcher(&pool.name, Arc::clone(discover), first, source_changed)
                 }
@@ -182,7 +171,7 @@ impl DiscoverySources {
     fn apply_key_sets(&mut self, sets: &[Arc<KeySet>], first: Option<&mpsc::Sender<()>>) {
         let mut before = std::mem::take(&mut self.keys);
         for set in sets {
-            let known = before.iter().position(|known| Arc::ptr_eq(&known.set, set));
+            let known = before.iter().position(|known| Arc::ptr_eq(&known.watched, set));
             let followed = known.map(|index| before.swap_remove(index)).unwrap_or_else(|| {
                 let task = key_sets::follow(
                     Arc::clone(&self.registry),
@@ -192,7 +181,7 @@ impl DiscoverySources {
                     SplitMix64::new(self.random.next_u64()),
                     first.cloned(),
                 );
-                KeySetTask { set: Arc::clone(set), task: tokio::spawn(task).abort_handle() }
+                WatchTask { watched: Arc::clone(set), task: tokio::spawn(task).abort_handle() }
             });
             self.keys.push(followed);
         }
@@ -204,7 +193,7 @@ impl DiscoverySources {
         discover: Arc<Discovery>,
         first: Option<&mpsc::Sender<()>>,
         source_changed: bool,
-    ) -> SourceTask {
+    ) -> WatchTask<Discovery> {
         let follower = SourceWatcher {
             registry: Arc::clone(&self.registry),
             pool: pool.clone(),
@@ -217,6 +206,6 @@ impl DiscoverySources {
             has_confirmed_removal: false,
         };
         let task = tokio::spawn(follower.run(first.cloned())).abort_handle();
-        SourceTask { discover, task }
+        WatchTask { watched: discover, task }
     }
 }

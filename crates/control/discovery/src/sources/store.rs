@@ -1,6 +1,5 @@
 //! Persists the last applied list of a discovery source, for the next start.
 
-use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -111,25 +110,16 @@ struct StoredTargets {
 }
 
 /// Why an existing file cannot be used.
+#[derive(Debug, thiserror::Error)]
 enum LoadError {
+    #[error("the file cannot be read ({})", describe_io_error(.0))]
     Io(io::Error),
+    #[error("the file is damaged ({0})")]
     Damaged(String),
+    #[error(
+        "the file has format version {0}, but this program supports only version {FORMAT_VERSION}"
+    )]
     UnknownVersion(u64),
-}
-
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => write!(f, "the file cannot be read ({})", describe_io_error(error)),
-            Self::Damaged(cause) => write!(f, "the file is damaged ({cause})"),
-            Self::UnknownVersion(version) => {
-                write!(
-                    f,
-                    "the file has format version {version}, but this program supports only version {FORMAT_VERSION}"
-                )
-            }
-        }
-    }
 }
 
 /// Reads and validates the file. Returns `None` if it does not exist, or has not changed since

@@ -7,6 +7,7 @@ use std::process::Stdio;
 
 use evenkeel_config::{is_script_argument, is_shell_safe};
 use evenkeel_types::{Destination, DialAddr, Reason};
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
@@ -62,9 +63,9 @@ pub async fn run_program(words: Vec<String>) -> Result<(), ProgramError> {
 
 async fn execute(words: &[String]) -> Result<(), ProbeError> {
     let Some((program, arguments)) = words.split_first() else { return Err(ProbeError::Local) };
-    let failed = |error: std::io::Error| match error.raw_os_error() {
+    let failed = |error: std::io::Error| match Errno::from_io_error(&error) {
         // Running out of descriptors, processes or memory does not count against the target.
-        Some(errno::EMFILE | errno::ENFILE | errno::EAGAIN | errno::ENOMEM) => ProbeError::Local,
+        Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM) => ProbeError::Local,
         _ => ProbeError::with_detail(
             Reason::ProbeCommand,
             format!("{program:?} cannot be run: {error}"),
@@ -114,14 +115,6 @@ async fn execute(words: &[String]) -> Result<(), ProbeError> {
         Reason::ProbeCommand,
         format!("{program:?} ended with {status}{output_bytes}"),
     ))
-}
-
-/// Error numbers that are the same on all kinds of Linux.
-mod errno {
-    pub(super) const EAGAIN: i32 = 11;
-    pub(super) const ENOMEM: i32 = 12;
-    pub(super) const ENFILE: i32 = 23;
-    pub(super) const EMFILE: i32 = 24;
 }
 
 fn append_output(output_bytes: &mut Vec<u8>, piece: &[u8]) {

@@ -15,6 +15,12 @@ const MAX_LINE_BYTES: usize = 4096;
 /// How long a server may take to close a connection. It does not affect the result.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// Writes all bytes, and flushes them.
+pub(crate) async fn send(transport: &mut impl Transport, bytes: &[u8]) -> Result<(), ProbeError> {
+    transport.write_all(bytes).await.map_err(|_| Reason::ProbeFailed)?;
+    transport.flush().await.map_err(|_| Reason::ProbeFailed.into())
+}
+
 /// Reads more bytes. EOF is an error.
 pub(crate) async fn receive(
     transport: &mut impl Transport,
@@ -53,9 +59,7 @@ impl<W: Transport> LineConnection<W> {
     }
 
     pub(crate) async fn send(&mut self, text: &[u8]) -> Result<(), ProbeError> {
-        let failed = |_| ProbeError::from(Reason::ProbeFailed);
-        self.transport.write_all(text).await.map_err(failed)?;
-        self.transport.flush().await.map_err(failed)
+        send(&mut self.transport, text).await
     }
 
     /// The next line, without its end.

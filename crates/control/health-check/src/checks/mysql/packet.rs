@@ -1,9 +1,10 @@
 //! Packets of the MySQL client/server protocol.
 
 use evenkeel_types::Reason;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 
 use crate::checks::http::Transport;
+use crate::checks::line_protocol::send;
 use crate::error::ProbeError;
 
 /// The first bytes of the generic responses.
@@ -46,12 +47,10 @@ impl<W: Transport> Connection<W> {
     }
 
     pub(super) async fn write(&mut self, packet: &[u8]) -> Result<(), ProbeError> {
-        let failed = |_| ProbeError::from(Reason::ProbeFailed);
         let length = (packet.len() as u32).to_le_bytes();
         let bytes = [&[length[0], length[1], length[2], self.sequence], packet].concat();
         self.sequence = self.sequence.wrapping_add(1);
-        self.transport.write_all(&bytes).await.map_err(failed)?;
-        self.transport.flush().await.map_err(failed)
+        send(&mut self.transport, &bytes).await
     }
 
     /// Sends the first packet of a command.

@@ -9,11 +9,10 @@ use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
 use postgres_protocol::message::backend::{DataRowBody, Message};
 use postgres_protocol::message::frontend;
-use tokio::io::AsyncWriteExt;
 
 use self::error::ServerError;
 use crate::checks::http::Transport;
-use crate::checks::line_protocol::{close, receive};
+use crate::checks::line_protocol::{close, receive, send};
 use crate::checks::starttls::{self, Secured, StartTls};
 use crate::error::ProbeError;
 
@@ -139,11 +138,9 @@ impl<W: Transport> Session<W> {
         &mut self,
         write: impl FnOnce(&mut BytesMut) -> std::io::Result<()>,
     ) -> Result<(), ProbeError> {
-        let failed = |_| ProbeError::from(Reason::ProbeFailed);
         let mut out = BytesMut::new();
-        write(&mut out).map_err(failed)?;
-        self.transport.write_all(&out).await.map_err(failed)?;
-        self.transport.flush().await.map_err(failed)
+        write(&mut out).map_err(|_| Reason::ProbeFailed)?;
+        send(&mut self.transport, &out).await
     }
 
     /// Returns the next message other than notices and parameter updates. A server error fails the
