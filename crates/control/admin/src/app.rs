@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use axum::body::Bytes;
 use axum::extract::State;
 use evenkeel_state::{ListenerView, Pool, Registry};
-use evenkeel_types::{ClientAddr, Reason};
+use evenkeel_types::ClientAddr;
 use tokio::sync::{Semaphore, watch};
 
 use crate::access::AdminAccess;
@@ -94,11 +94,8 @@ impl AppState {
         let snapshot = self.registry.snapshot();
         snapshot.pools.get(name).cloned().ok_or_else(|| {
             let known = summarize_names(ordered_pools(&snapshot).map(|pool| pool.name().as_str()));
-            ApiRejection::new(
-                Reason::NotFound,
-                format!("there is no pool {name:?}; known pools: {known}"),
-            )
-            .at("pool")
+            ApiRejection::not_found(format!("there is no pool {name:?}; known pools: {known}"))
+                .at("pool")
         })
     }
 
@@ -110,7 +107,7 @@ impl AppState {
                 snapshot.config.listeners.iter().map(|listener| listener.name.as_str()),
             );
             let message = format!("there is no listener {name:?}; known listeners: {known}");
-            ApiRejection::new(Reason::NotFound, message).at("listener")
+            ApiRejection::not_found(message).at("listener")
         })
     }
 

@@ -192,6 +192,10 @@ impl ApiRejection {
         Self { reason, message: message.into(), at: None, problems: Vec::new() }
     }
 
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self::new(Reason::NotFound, message)
+    }
+
     /// Adds the position.
     #[must_use]
     pub fn at(mut self, at: impl Into<String>) -> Self {

@@ -35,17 +35,13 @@ pub(crate) fn requested_node(app: &AppState, request: &Request) -> ApiResult<Opt
     }
     let named = directory.others.values().filter(|node| name == node.name.as_str());
     let unknown = || {
-        ApiRejection::new(
-            Reason::NotFound,
-            format!("there is no node {name:?}; see `evenkeel status nodes`"),
-        )
+        ApiRejection::not_found(format!("there is no node {name:?}; see `evenkeel status nodes`"))
     };
     named.max_by_key(|node| node.last_seen).cloned().map(Some).ok_or_else(unknown)
 }
 
 pub(crate) fn no_cluster() -> ApiRejection {
-    ApiRejection::new(
-        Reason::NotFound,
+    ApiRejection::not_found(
         "this process is not a node of a cluster: it was started without [cluster]",
     )
 }

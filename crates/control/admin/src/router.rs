@@ -156,7 +156,7 @@ async fn describe(_: EmptyQuery) -> impl IntoResponse {
 async fn unknown_path(uri: Uri) -> ApiRejection {
     let message =
         format!("there is nothing at {:?}; GET /api/v1/openapi.json lists all paths", uri.path());
-    ApiRejection::new(Reason::NotFound, message).at("path")
+    ApiRejection::not_found(message).at("path")
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> ApiRejection {

@@ -156,10 +156,9 @@ fn set_admin_state(
 ) -> ApiResult<StatusCode> {
     let address = TargetAddr::Agent(parse_agent_id(id)?);
     let edit = TargetEdit { admin_state: Some(admin_state), ..TargetEdit::default() };
-    let mut done = Err(ApiRejection::new(
-        Reason::NotFound,
-        format!("no pool has the agent {id}; see `evenkeel status agents`"),
-    ));
+    let mut done = Err(ApiRejection::not_found(format!(
+        "no pool has the agent {id}; see `evenkeel status agents`"
+    )));
     for (name, pool) in &registry.snapshot().pools {
         if pool.targets.iter().any(|target| target.address == address) {
             registry.edit_target(name.as_str(), &address, edit)?;

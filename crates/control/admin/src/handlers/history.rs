@@ -55,9 +55,7 @@ pub(crate) async fn history(
         (None, Some(listener)) => {
             let snapshot = app.registry.snapshot();
             let known = snapshot.listeners.keys().find(|name| name.as_str() == listener).cloned();
-            let unknown = || {
-                ApiRejection::new(Reason::NotFound, format!("there is no listener {listener:?}"))
-            };
+            let unknown = || ApiRejection::not_found(format!("there is no listener {listener:?}"));
             SeriesKey::Listener(known.ok_or_else(|| unknown().at("listener"))?)
         }
         (Some(_), Some(_)) => {

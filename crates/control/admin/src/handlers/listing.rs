@@ -3,7 +3,6 @@
 use axum::Json;
 use axum::extract::State;
 use evenkeel_admin_api::{Certificate, Listener, Pool, Status, Target, TargetState};
-use evenkeel_types::Reason;
 use serde::Deserialize;
 
 use crate::app::{ApiResult, SharedState};
@@ -67,7 +66,7 @@ pub(crate) async fn target(
     let found = pool.targets.iter().find(|target| target.address == address);
     let found = found.ok_or_else(|| {
         let message = format!("pool {} has no target {address}", pool.name());
-        ApiRejection::new(Reason::NotFound, message).at("target")
+        ApiRejection::not_found(message).at("target")
     })?;
     Ok(Json(convert::target(&pool, found, &app.history)))
 }

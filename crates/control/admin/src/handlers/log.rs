@@ -8,7 +8,6 @@ use axum::{Extension, Json};
 use evenkeel_admin_api::{LogStatus, SetLogFilter};
 use evenkeel_config::LogFilter;
 use evenkeel_telemetry::log::{LogFilters, ProcessLog};
-use evenkeel_types::Reason;
 
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
@@ -67,7 +66,7 @@ pub(crate) async fn reset(
 
 fn process_log() -> ApiResult<ProcessLog> {
     let message = "this balancer is embedded; its application receives and filters the log events";
-    ProcessLog::current().ok_or_else(|| ApiRejection::new(Reason::NotFound, message))
+    ProcessLog::current().ok_or_else(|| ApiRejection::not_found(message))
 }
 
 fn status(log: &ProcessLog) -> Json<LogStatus> {

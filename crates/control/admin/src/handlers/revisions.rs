@@ -87,10 +87,5 @@ pub(crate) async fn confirm(
     let _alone = app.registry.lock_changes().await;
     let late = "no configuration is waiting for confirmation; if it was already rolled back, reload it again";
     let confirmed = app.control.confirm().then_some(StatusCode::NO_CONTENT);
-    app.record(
-        &peer,
-        "confirm",
-        "",
-        confirmed.ok_or_else(|| ApiRejection::new(Reason::NotFound, late)),
-    )
+    app.record(&peer, "confirm", "", confirmed.ok_or_else(|| ApiRejection::not_found(late)))
 }

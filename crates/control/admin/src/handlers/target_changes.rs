@@ -212,12 +212,7 @@ impl AppState {
     fn target_view(&self, pool: &str, address: &TargetAddr) -> ApiResult<Json<Target>> {
         let pool = self.pool(pool)?;
         let found = pool.targets.iter().find(|target| target.address == *address);
-        let gone = || {
-            ApiRejection::new(
-                Reason::NotFound,
-                "the target was changed, but has since been removed",
-            )
-        };
+        let gone = || ApiRejection::not_found("the target was changed, but has since been removed");
         found.map(|target| Json(convert::target(&pool, target, &self.history))).ok_or_else(gone)
     }
 }

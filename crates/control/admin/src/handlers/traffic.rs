@@ -190,8 +190,7 @@ impl AppState {
         } else {
             self.registry.connections().close(id)
         };
-        let unknown =
-            || ApiRejection::new(Reason::NotFound, format!("there is no connection {id}")).at("id");
+        let unknown = || ApiRejection::not_found(format!("there is no connection {id}")).at("id");
         is_closed.then_some(StatusCode::NO_CONTENT).ok_or_else(unknown)
     }
 
@@ -206,11 +205,9 @@ impl AppState {
             targets.filter(|target| address.is_none_or(|address| target.address == *address));
         let target_ids: HashSet<TargetId> = target_ids.map(|target| target.id).collect();
         if let Some(address) = address.filter(|_| target_ids.is_empty()) {
-            return Err(ApiRejection::new(
-                Reason::NotFound,
-                format!("there is no target {address}"),
-            )
-            .at("target"));
+            return Err(
+                ApiRejection::not_found(format!("there is no target {address}")).at("target")
+            );
         }
         let connections = self.registry.connections();
         let open = connections.list().into_iter();

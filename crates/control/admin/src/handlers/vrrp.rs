@@ -4,7 +4,6 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use evenkeel_admin_api::VirtualRouter;
 use evenkeel_state::{RouterLive, Snapshot};
-use evenkeel_types::Reason;
 
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
@@ -37,8 +36,7 @@ pub(crate) async fn give_up(
 ) -> ApiResult<axum::http::StatusCode> {
     let found = app.registry.routers().find(&name);
     let result = found.map(|live| live.request_give_up()).ok_or_else(|| {
-        ApiRejection::new(Reason::NotFound, format!("there is no virtual router {name:?}"))
-            .at("name")
+        ApiRejection::not_found(format!("there is no virtual router {name:?}")).at("name")
     });
     app.record(&peer, "give-up", &name, result)?;
     Ok(axum::http::StatusCode::ACCEPTED)
