@@ -9,6 +9,7 @@ mod limits;
 mod local_responses;
 mod messages;
 mod pinning_and_loops;
+mod prefixes;
 mod proxy_protocol;
 mod routes;
 mod timeouts;

@@ -54,6 +54,7 @@ const FILTERS: &[Compile] = &[
     access::jwt::compile,
     access::rate_limit::compile_by_claim,
     edit::rewrite::compile,
+    edit::rewrite_response::compile,
     services::forward_auth::compile,
     services::external::compile,
     services::library::compile,

@@ -3,8 +3,8 @@
 use evenkeel_testkit::{Client, Config, have};
 
 use super::{
-    Backends, CERTIFICATES, KeyCase, MATCHING_REQUEST, SHORT_TIMEOUT, ends_soon, from, headers,
-    subrequests,
+    Backends, CERTIFICATES, Fixture, KeyCase, MATCHING_REQUEST, SHORT_TIMEOUT, ends_soon, from,
+    headers, subrequests,
 };
 
 impl Backends {
@@ -17,6 +17,21 @@ impl Backends {
             self.observable(after, move |world| {
                 world.get("/r");
                 world.backends.c.journal().last().is_some_and(|request| request.path == to)
+            })
+        };
+        let mapped = |key: &str, seen: fn(&Fixture) -> bool| {
+            let with = |is_on: bool| {
+                routed(&format!(
+                    "pool = 'other'\nrewrite.strip_prefix = '/r'\nrewrite_response{key} = {is_on}"
+                ))
+            };
+            from(with(false), with(true), move |world| {
+                let headers = [("location", "/a"), ("set-cookie", "a=1; Path=/")];
+                world.backends.c.once(|behaviour| {
+                    behaviour.headers =
+                        headers.map(|(name, value)| (name.into(), value.into())).into();
+                });
+                seen(world)
             })
         };
         let teapot = |when: &str| {
@@ -276,6 +291,18 @@ impl Backends {
                 let after = routed("pool = 'other'\nrewrite = { host = 'z.example' }");
                 self.observable(after, |world| world.other_gets("host") == Some("z.example".into()))
             }
+            "route.rewrite_response" => {
+                mapped("", |world| world.get("/r").header("location") == Some("/r/a"))
+            }
+            "route.rewrite_response.location" => {
+                mapped(".location", |world| world.get("/r").header("location") == Some("/r/a"))
+            }
+            "route.rewrite_response.cookies" => mapped(".cookies", |world| {
+                world.get("/r").header("set-cookie") == Some("a=1; Path=/r")
+            }),
+            "route.rewrite_response.forwarded_prefix" => mapped(".forwarded_prefix", |world| {
+                world.other_gets("x-forwarded-prefix") == Some("/r".into())
+            }),
             "route.when.alpn" => {
                 let route = "[[listener.db.route]]\nwhen = { alpn = 'h2' }\npool = 'other'";
                 self.reported(self.base().append(route))

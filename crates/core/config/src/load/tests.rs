@@ -229,6 +229,12 @@ fn around(path: &str, line: &str) -> String {
             format!("{whole}{route}{line}{pool}")
         }
         "listener.NAME.route" => format!("{whole}{route}pool = \"app\"\n{line}{pool}"),
+        "listener.NAME.route.rewrite_response" => {
+            let rewrite = "rewrite.strip_prefix = \"/a\"\n";
+            format!(
+                "{whole}{route}pool = \"app\"\n{rewrite}rewrite_response = {{ {inline} }}\n{pool}"
+            )
+        }
         "listener.NAME.route.when" => {
             format!("{whole}{route}pool = \"app\"\nwhen = {{ {inline} }}\n{pool}")
         }

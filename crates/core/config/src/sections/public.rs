@@ -57,6 +57,7 @@ pub use super::route::policy::jwt_keys::{
     JwksLocation, KeySource, ParseTokenLocationError, TokenLocation,
 };
 pub use super::route::policy::rate_limit::RateLimit;
+pub use super::route::policy::rewrite_response::ResponseRewrite;
 pub use super::route::policy::subrequests::{
     AuthCache, ExternalFilter, ForwardAuth, Mirror, OnFilterError, Subrequests,
 };

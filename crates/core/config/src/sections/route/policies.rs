@@ -8,6 +8,7 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 
 use super::action::{RedirectKeys, RespondKeys};
 use super::conditions::WhenKeys;
+use super::policy::rewrite_response::ResponseRewrite;
 use super::policy::{headers, jwt, rewrite};
 use crate::schema::prelude::*;
 use crate::sections::extension;
@@ -62,6 +63,8 @@ section! {
     pub rewrite: Rewrite = one(),
         read rewrite::read(&reader.table_or_defaults(ROUTE.rewrite), regex),
         print |policies, out| out.put_table(ROUTE.rewrite.definition, false, |out| rewrite::print(&policies.rewrite, out));
+    pub rewrite_response: Option<ResponseRewrite> = switch(false),
+        read ResponseRewrite::of_route(reader, ROUTE.rewrite_response, &rewrite);
     headers: SubTable<HeadersKeys> = one(),
         print |policies, out| headers::print(ROUTE.headers, &policies.request, &policies.response, out);
     let (request, response) = headers::read(&reader.table_or_defaults(ROUTE.headers), regex);

@@ -5,4 +5,5 @@ pub(super) mod cors;
 pub(super) mod request_headers;
 pub(super) mod response_headers;
 pub(super) mod rewrite;
+pub(super) mod rewrite_response;
 pub(super) mod security_headers;

@@ -11,5 +11,6 @@ pub(crate) mod jwt;
 pub(crate) mod jwt_keys;
 pub(crate) mod rate_limit;
 pub(crate) mod rewrite;
+pub(crate) mod rewrite_response;
 pub(crate) mod subrequests;
 pub(crate) mod timeouts;
