@@ -57,14 +57,14 @@ const LOGGING: &str = "tracing";
 /// The external crates that every crate may use.
 const ALLOWED_EVERYWHERE: &[&str] = &["thiserror"];
 /// The highest layer: the binary.
-const TOP_LAYER: u8 = 7;
+const TOP_LAYER: u8 = 9;
 /// The crates outside the layers that may link any product crate; the other tools only read the
 /// sources.
 pub(super) const MAY_LINK: &[&str] = &["microbench", "test-harness", "test-support", "testkit"];
 
 /// Up to this layer, time, randomness and files are passed in as arguments; clippy rejects their
 /// sources there, as configured in [`PURE_LINTS`].
-const MAX_PURE_LAYER: u8 = 2;
+const MAX_PURE_LAYER: u8 = 4;
 const PURE_LINTS: &str = "crates/core/types/clippy.toml";
 
 /// One package depends on another.
@@ -194,7 +194,7 @@ mod tests {
     use super::super::source::tests::files;
     use super::*;
 
-    const MAP: &str = " layer 7  top  evenkeel\n layer 3  x  state │ net\n layer 2  x  config\n layer 1  x  wire  flow\n layer 4 http tcp";
+    const MAP: &str = " layer 9  top  evenkeel\n layer 5  x  state │ net\n layer 2  x  config\n layer 1  x  wire  flow\n layer 6 http tcp";
 
     /// The message for a dependency of `by` on `of` in a workspace with that map.
     fn violation_for(by: &str, of: &str, is_workspace_member: bool) -> Option<String> {
