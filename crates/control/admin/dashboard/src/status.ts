@@ -109,6 +109,8 @@ export function describeEvent(event: Change): string {
       return `Move of ${event.target} to ${event.node}`;
     case "keys":
       return `Keys for tokens from ${event.file}`;
+    case "contribution":
+      return "Contributed objects were rejected";
     case "collector":
       return "Collector of traces or metrics";
     case "config":
