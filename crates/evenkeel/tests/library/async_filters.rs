@@ -44,7 +44,9 @@ impl AsyncFilter for Scripted {
             "ignore-error" => drop(request.read_body(1).await),
             "set" => request.set_body("replaced"),
             "double" => request.transform_body(double),
-            "bounded" => request.transform_body(async |body| Ok(drop(body.read_to_end(1).await?))),
+            "bounded" => {
+                request.transform_body(async |body| Ok(body.read_to_end(1).await.map(drop)?))
+            }
             "double-response" => request.transform_response(|_| Some(double)),
             "frame-response" => request.transform_response(|_| Some(frame)),
             "fail-response" => request.transform_response(|_| Some(fail)),

@@ -32,7 +32,7 @@ impl Exchange<'_> {
         self.edit_response(&mut response.head);
         match source {
             ResponseSource::Pool(pool) if response.upgrade => {
-                // Boxed: large and rarely needed, so it must not enlarge the state of every request.
+                // Boxed, so that it does not enlarge the future of every request.
                 return Box::pin(self.relay_upgraded(response, pool)).await;
             }
             // The short texts of the proxy are sent as they are.

@@ -182,7 +182,7 @@ impl FrameSink for H2ServerStream {
         let is_last = status >= 200 && (is_last || self.method == Method::Head);
         let mut omitted = "";
         match status {
-            // In HTTP/2, success is a 200, without the fields of the HTTP/1 handshake (RFC 8441 §5).
+            // In HTTP/2, success is a 200 without the fields of the handshake (RFC 8441 §5).
             101 => {
                 self.is_websocket.set(true);
                 status = 200;
