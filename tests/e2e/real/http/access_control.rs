@@ -197,6 +197,30 @@ pub(crate) const USERS: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/users");
 
 #[test]
+fn a_password_that_is_verified_for_the_first_time_does_not_cancel_another_rejection() {
+    let origin = Origin::start("a");
+    let route =
+        format!("pool = 'app'\nbasic_auth.users = '{USERS}'\nrewrite.host = '{{header:x-host}}'");
+    let proxy = start_with_h2c(Config::http().target(&origin).route("path = '/staff'", route));
+    let mut client = Client::connect(proxy.web());
+    client.send("GET /staff HTTP/1.1\r\nhost: a\r\nauthorization: Basic YW5uYTpzZWNyZXQ=\r\n\r\n");
+    assert_eq!(client.response("GET").header("x-evenkeel-reason"), Some("bad-host"));
+    assert!(origin.journal().is_empty());
+}
+
+#[test]
+fn a_rule_for_an_alias_of_content_length_leaves_the_framing_alone() {
+    let origin = Origin::start("a");
+    let proxy = start_with_h2c(
+        Config::http().target(&origin).listener("headers.request.remove = 'content_length'"),
+    );
+    let mut client = Client::connect(proxy.web());
+    client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi");
+    assert_eq!(client.response("POST").status, 200);
+    assert_eq!(origin.journal().last().unwrap().header("content-length"), Some("2"));
+}
+
+#[test]
 fn basic_auth_checks_passwords_and_passes_the_user_to_targets() {
     need!("curl");
     let origin = Origin::start("a");
