@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use evenkeel_types::{ListenerName, PoolName, RouterName};
 
-use crate::print::value_text;
 use crate::restart::effective_config;
+use crate::schema::entries::value_text;
 use crate::schema::entries::{Entry, TableEntries, Value};
 use crate::sections::pool::pools::POOL;
 use crate::sections::route::policies::ROUTE;

@@ -7,7 +7,7 @@ use std::fmt;
 use evenkeel_types::{NameError, TargetAddr, Weight};
 
 use crate::Target;
-use crate::print::value_text;
+use crate::schema::entries::value_text;
 use crate::values::address;
 
 pub use routes::{RouteChange, RouteKeys, find_route, route_key, tree_with_route};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::schema::entries::{TableEntries, Value};
+use crate::schema::entries::{TableEntries, Value, key_text, value_text};
 use crate::sections::pool::pools::POOL;
 use crate::tree;
 use crate::{Config, Pool};
@@ -87,28 +87,6 @@ fn targets_line(pool: &Pool) -> String {
     let lines: String =
         values.iter().map(|value| format!("    {},\n", value_text(value))).collect();
     format!("targets = [\n{lines}]\n")
-}
-
-/// A value as TOML.
-pub(crate) fn value_text(value: &Value) -> String {
-    match value {
-        Value::Text(text) => toml_edit::Value::from(text.as_str()).to_string(),
-        Value::Plain(text) => text.clone(),
-        Value::List(list) => {
-            format!("[{}]", list.iter().map(value_text).collect::<Vec<_>>().join(", "))
-        }
-        Value::Table(pairs) if pairs.is_empty() => "{}".into(),
-        Value::Table(pairs) => {
-            let pair = |(key, value): &(String, Value)| {
-                format!("{} = {}", key_text(key), value_text(value))
-            };
-            format!("{{ {} }}", pairs.iter().map(pair).collect::<Vec<_>>().join(", "))
-        }
-    }
-}
-
-fn key_text(key: &str) -> String {
-    toml_edit::Key::new(key).display_repr().into_owned()
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ async fn contributions_survive_changes_of_the_configuration_and_stay_out_of_it()
     let plan =
         program.admin.request_with("PUT", "/api/v1/config?dry_run=1", &fields, printed.as_bytes());
     assert!(plan.status == 200 && !plan.text().contains("shop"), "{}", plan.text());
-    program.admin.set_route("main", "other", r#"{"when": {"path": "/other"}, "pool": "main"}"#);
+    program.admin.set_route("main", "extra", r#"{"when": {"path": "/other"}, "pool": "main"}"#);
     assert_eq!(program.client().get("/shop").origin(), "a");
     program.admin.change("POST", "/api/v1/rollback", "");
     assert_eq!(program.admin.config(), printed);

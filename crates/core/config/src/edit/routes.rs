@@ -6,9 +6,10 @@ use toml_edit::{Item, Key, TableLike, Value};
 
 use super::EditError;
 use crate::diagnostics::problem::Problem;
-use crate::print::{to_tree, value_text};
+use crate::print::to_tree;
 use crate::schema::definition::{Section, Table as _, ValueKind};
 use crate::schema::entries;
+use crate::schema::entries::value_text;
 use crate::sections::listener::LISTENER;
 use crate::sections::route::policies::{self, ROUTE};
 use crate::sections::top_level::TOP;

@@ -9,9 +9,8 @@ use super::ReadContext;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::diagnostics::suggest::nearest;
 use crate::diagnostics::value_error::{ValueError, reject_unsafe_chars};
-use crate::schema::definition::{Table, ValueKind, quoted};
+use crate::schema::definition::{ValueKind, quoted};
 use crate::schema::keyword::Keyword;
-use crate::sections::listener::tls::TlsKeys;
 use crate::tree::{Data, Value};
 use crate::values::{lists, units};
 
@@ -161,7 +160,7 @@ impl<'a> Item<'a> {
             }
             (ValueKind::Named(section), _) => Some(format!("write [{}]", section.path)),
             (ValueKind::Table(section), Data::Boolean(true))
-                if section.path == TlsKeys::SECTION.path =>
+                if section.path == "listener.NAME.tls" =>
             {
                 let advice = "write tls = { certificates = \"FILE\" }; for a test, `evenkeel http --tls self-signed` \
                               needs no file";

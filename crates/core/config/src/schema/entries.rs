@@ -70,6 +70,28 @@ impl From<Value> for tree::Value {
     }
 }
 
+/// A value as TOML.
+pub(crate) fn value_text(value: &Value) -> String {
+    match value {
+        Value::Text(text) => toml_edit::Value::from(text.as_str()).to_string(),
+        Value::Plain(text) => text.clone(),
+        Value::List(list) => {
+            format!("[{}]", list.iter().map(value_text).collect::<Vec<_>>().join(", "))
+        }
+        Value::Table(pairs) if pairs.is_empty() => "{}".into(),
+        Value::Table(pairs) => {
+            let pair = |(key, value): &(String, Value)| {
+                format!("{} = {}", key_text(key), value_text(value))
+            };
+            format!("{{ {} }}", pairs.iter().map(pair).collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+pub(crate) fn key_text(key: &str) -> String {
+    toml_edit::Key::new(key).display_repr().into_owned()
+}
+
 /// One key and its value.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {

@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod extension;
 pub(crate) mod listener;
 pub(crate) mod networks;
+pub(crate) mod pem_hints;
 pub(crate) mod pool;
 pub(crate) mod process;
 pub(crate) mod public;

@@ -7,14 +7,13 @@ use std::time::Duration;
 use evenkeel_tls::{Certificate, CertificateResolver, ClientCa};
 use evenkeel_types::ListenerName;
 
-use super::certificate_files::{
-    CertificateEntry, CertificateKeys, CertificateLocation, PEM_NOTE_HINT,
-};
+use super::certificate_files::{CertificateEntry, CertificateKeys, CertificateLocation};
 use super::{LISTENER, ListenerKeys};
 use crate::certificate_expiry::SECONDS_PER_DAY;
 use crate::certificates::{AuthorityMessage, KEPT_LAST_VALID_HINT, authority, last_authority};
 use crate::schema::keyword::impl_keyword;
 use crate::schema::prelude::*;
+use crate::sections::pem_hints::PEM_NOTE_HINT;
 use crate::{Listener, Protocol};
 
 type TlsReader<'a> = Reader<'a, TlsKeys>;

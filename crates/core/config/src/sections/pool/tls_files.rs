@@ -8,7 +8,7 @@ use evenkeel_types::TargetAddr;
 use crate::certificates::{KEPT_LAST_VALID_HINT, swapped_advice};
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
-use crate::sections::listener::certificate_files::{hint, hint_notes};
+use crate::sections::pem_hints::{hint, hint_notes};
 use crate::sections::pool::health::settings::HealthCheck;
 use crate::{CertificateFiles, Config};
 

@@ -7,7 +7,7 @@ use evenkeel_http1::is_token;
 use evenkeel_route::{HostPattern, PathPattern, RouteConditions, ValueMatcher};
 use evenkeel_types::{RegexError, RouteName};
 
-use crate::print::value_text;
+use crate::schema::entries::value_text;
 use crate::schema::prelude::*;
 use crate::sections::networks::{NETWORK, networks};
 use crate::sections::pool::tls::alpn_name;

@@ -14,7 +14,7 @@ use super::jwt_keys::{JwksLocation, KeySource, TokenLocation};
 use crate::schema::definition::{KeyDefinition, quoted};
 use crate::schema::field::{PrintField, ReadField};
 use crate::schema::prelude::*;
-use crate::sections::listener::certificate_files::hint_notes;
+use crate::sections::pem_hints::hint_notes;
 use crate::sections::pool::service_url::{service_url, url};
 use crate::sections::secret::{SECRET, SecretKeys, secret};
 use crate::tree::Data;

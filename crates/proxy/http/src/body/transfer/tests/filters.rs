@@ -129,14 +129,14 @@ fn a_pending_filter_holds_the_sender_back() {
     let head = "POST / HTTP/1.1\r\ncontent-length: 1000000\r\n\r\n";
     let mut harness = TransferHarness::filtered(Framing::Length(1_000_000), head, filters);
     let mut accepted = 0;
-    while let taken @ 1.. = harness.sender.put(&[b'x'; 10_000]) {
+    while let taken @ 1.. = harness.sender.put(&[b'y'; 10_000]) {
         accepted += taken;
         assert_eq!(harness.send(""), outcome("Pending", ""));
     }
     assert!(accepted < 200_000, "{accepted}");
     assert_eq!(harness.transfer.blocked(), BlockedOn::Filter);
     is_paused.set(false);
-    assert!(harness.send("").1.starts_with("XXX"));
+    assert!(harness.send("").1.starts_with("YYY"));
 }
 
 #[test]
