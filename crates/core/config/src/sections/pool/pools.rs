@@ -186,9 +186,13 @@ impl Pool {
 
     /// The client certificates of the pool and its checks, each with its file.
     pub fn own_certificates(&self) -> impl Iterator<Item = (&str, &Certificate)> {
-        let of_checks = self.health.iter().flat_map(HealthCheck::own_tls);
         let of_pool = self.tls.iter().filter_map(|tls| tls.own_certificate());
-        of_pool.chain(of_checks.filter_map(HealthTls::own_certificate))
+        of_pool.chain(self.check_tls().filter_map(HealthTls::own_certificate))
+    }
+
+    /// The TLS settings of the checks that have their own.
+    pub(crate) fn check_tls(&self) -> impl Iterator<Item = &HealthTls> {
+        self.health.iter().flat_map(HealthCheck::own_tls)
     }
 
     /// Whether the algorithm may read the smoothed latency of targets.

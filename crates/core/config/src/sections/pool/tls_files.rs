@@ -9,7 +9,6 @@ use crate::certificates::{KEPT_LAST_VALID_HINT, swapped_advice};
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
 use crate::sections::pem_hints::{hint, hint_notes};
-use crate::sections::pool::health::settings::HealthCheck;
 use crate::{CertificateFiles, Config};
 
 /// The name that a target's certificate must have by default.
@@ -74,8 +73,8 @@ pub(crate) fn all_authorities(
 ) -> impl Iterator<Item = (&Vec<String>, &TlsClient)> {
     let of_pools =
         running.pools.iter().filter_map(|pool| pool.tls.as_ref().map(|tls| (&tls.ca, &tls.client)));
-    let checks = running.pools.iter().filter_map(|pool| pool.health.as_ref());
-    let of_checks = checks.flat_map(HealthCheck::own_tls).map(|own| (&own.ca, &own.client));
+    let of_checks =
+        running.pools.iter().flat_map(|pool| pool.check_tls()).map(|own| (&own.ca, &own.client));
     let collectors = running.tracing.iter().map(|tracing| &tracing.collector);
     let collectors = collectors.chain(running.metrics.iter().map(|metrics| &metrics.collector));
     let discovery_sources = running
@@ -167,8 +166,7 @@ fn load(cert: &Item<'_>, key: Option<&Item<'_>>, files: &CertificateFiles) -> Op
 /// same files.
 fn last_certificate(running: &Config, files: &CertificateFiles) -> Option<Certificate> {
     let of_pools = running.pools.iter().filter_map(|pool| pool.tls.as_ref());
-    let checks = running.pools.iter().filter_map(|pool| pool.health.as_ref());
-    let of_checks = checks.flat_map(HealthCheck::own_tls);
+    let of_checks = running.pools.iter().flat_map(|pool| pool.check_tls());
     let mut known = of_pools
         .map(|tls| (&tls.certificate, &tls.client))
         .chain(of_checks.map(|tls| (&tls.certificate, &tls.client)));
