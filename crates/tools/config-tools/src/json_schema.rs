@@ -79,6 +79,9 @@ fn kind(of: &ValueKind) -> Value {
             json!({ "type": "string", "maxLength": max })
         }
         ValueKind::CustomSyntax { .. } => json!({ "type": "string" }),
+        ValueKind::KeywordOr { words, .. } => {
+            json!({ "anyOf": [{ "enum": words }, { "type": "string" }] })
+        }
         ValueKind::Keyword { words, .. } => json!({ "enum": words() }),
         ValueKind::List { of, max, alone } => {
             let list = json!({ "type": "array", "items": kind(of), "maxItems": max });

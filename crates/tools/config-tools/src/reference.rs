@@ -140,7 +140,7 @@ fn value(kind: &ValueKind) -> String {
         }
         ValueKind::Text { what, max } => format!("{what}, at most {}", bytes(*max)),
         ValueKind::MultilineText { max } => format!("a string, at most {}", bytes(*max)),
-        ValueKind::CustomSyntax { what } => (*what).into(),
+        ValueKind::CustomSyntax { what } | ValueKind::KeywordOr { what, .. } => (*what).into(),
         ValueKind::Keyword { words, .. } => {
             words().iter().map(|word| format!("`\"{word}\"`")).collect::<Vec<_>>().join(", ")
         }

@@ -200,6 +200,7 @@ fn takes_text(json: &Json, section: &Section) -> bool {
             kind,
             ValueKind::Text { .. }
                 | ValueKind::CustomSyntax { .. }
+                | ValueKind::KeywordOr { .. }
                 | ValueKind::MultilineText { .. }
         )
     };

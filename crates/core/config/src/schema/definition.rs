@@ -105,6 +105,11 @@ pub enum ValueKind {
     CustomSyntax {
         what: &'static str,
     },
+    /// One of these words, or text with a syntax of its own.
+    KeywordOr {
+        words: &'static [&'static str],
+        what: &'static str,
+    },
     /// Any text of at most `max` bytes, including line breaks.
     MultilineText {
         max: u64,
@@ -205,7 +210,9 @@ impl ValueKind {
             Self::CountOr { word, .. } => format!("a whole number or \"{word}\""),
             Self::Size { .. } => "a size such as \"16KiB\"".into(),
             Self::SizeOr { word, .. } => format!("a size such as \"16KiB\", or \"{word}\""),
-            Self::Text { what, .. } | Self::CustomSyntax { what } => (*what).into(),
+            Self::Text { what, .. }
+            | Self::CustomSyntax { what }
+            | Self::KeywordOr { what, .. } => (*what).into(),
             Self::Keyword { words, .. } => match &words()[..] {
                 [only] => format!("{only:?}"),
                 words => format!("one of {}", quoted(words)),

@@ -230,6 +230,11 @@ pub(crate) const fn form<V>(what: &'static str) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::CustomSyntax { what }, DefaultValue::Absent)
 }
 
+/// Like [`form`], where these words are the usual values; editors offer them.
+pub(crate) const fn word_or<V>(words: &'static [&'static str], what: &'static str) -> ValueSpec<V> {
+    ValueSpec::new(ValueKind::KeywordOr { words, what }, DefaultValue::Absent)
+}
+
 /// A list of at most `max` entries.
 pub(crate) const fn list<V>(of: &'static ValueKind, max: usize) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::List { of, max, alone: false }, DefaultValue::Absent)

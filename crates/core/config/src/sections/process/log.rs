@@ -16,7 +16,8 @@ section! {
     /// The variable `EVENKEEL_LOG` replaces this key.
     /// Why this default: Normal operation logs a few lines a day, all of which help to diagnose a
     /// problem.
-    pub level: LogFilter = form("a level such as \"info\", or a filter such as \"info,evenkeel_discovery=debug\"").or_text("info");
+    pub level: LogFilter = word_or(&["error", "warn", "info", "debug"],
+        "a level such as \"info\", or a filter such as \"info,evenkeel_discovery=debug\"").or_text("info");
     /// The format of each line.
     /// Why this default: This log is mostly read by people.
     pub format: LogFormat = word().or_text("text");
