@@ -78,13 +78,12 @@ pub(crate) fn trim(mut text: &[u8]) -> &[u8] {
 const ONES: u64 = 0x0101_0101_0101_0101;
 const HIGH: u64 = ONES * 0x80;
 
-/// Sets the high bit of each byte that may be a control character. This is exact up to the lowest
-/// real one (other than HTAB); above it, a borrow can add false ones, so the caller must check the
-/// byte itself.
+/// Sets the high bit of each byte that may be a control character. A borrow or a carry can add false
+/// ones, so the caller must check the byte itself.
 #[inline]
 fn maybe_control(word: u64) -> u64 {
-    let below_space = word.wrapping_sub(ONES * 0x20) & !word & HIGH;
-    below_space | zero_bytes(word ^ (ONES * 0x7f))
+    // A byte below the space wraps in the difference, and DEL overflows in the sum.
+    (word.wrapping_sub(ONES * 0x20) | word.wrapping_add(ONES)) & !word & HIGH
 }
 
 /// Sets the high bit of each zero byte; there may be false ones, but only above a real one.

@@ -101,6 +101,10 @@ impl Head {
     #[inline]
     pub fn start_response(&mut self, status: u16, reason: &[u8]) {
         self.clear();
+        if status == 200 && reason == b"OK" {
+            // Most responses; a copy of a fixed size is much cheaper than formatting.
+            return self.text.extend_from_slice(b"HTTP/1.1 200 OK\r\n\r\n");
+        }
         write_status_line(&mut self.text, status, reason);
         self.text.extend_from_slice(b"\r\n");
     }
@@ -287,7 +291,9 @@ impl Head {
                 && entry.line_end == entry.value_end.wrapping_add(2)
                 && fields.buf[entry.name_end as usize + 1] == b' ';
             if !is_canonical || entry.name_at as usize != pending.end {
-                self.text.extend_from_slice(&fields.buf[pending]);
+                if !pending.is_empty() {
+                    self.text.extend_from_slice(&fields.buf[pending]);
+                }
                 pending = entry.name_at as usize..entry.name_at as usize;
             }
             let colon = at.wrapping_add(entry.name_end).wrapping_sub(entry.name_at);

@@ -76,7 +76,7 @@ pub(crate) struct Exchange<'a> {
     pub(crate) view: &'a CachedView,
     pub(crate) client: &'a mut Downstream,
     pub(crate) drain: &'a DrainSignal,
-    pub(crate) request: Request,
+    pub(crate) request: &'a mut Request,
     /// See [`PinnedUpstream`].
     pub(crate) pinned: &'a mut Option<Box<PinnedUpstream>>,
     /// The client's bytes consumed, and those sent to it, before this request.
@@ -366,11 +366,11 @@ impl Exchange<'_> {
             }
         };
         let clock = *attempt.clock();
-        let now = self.end_attempt(begun, &clock);
+        let (now, waited) = self.end_attempt(begun, &clock);
         match result {
             Ok(mut response) => {
                 self.stats.may_be_read = true;
-                outcome::record_response(lease, &response, &upload, &clock, now);
+                outcome::record_response(lease, &response, &upload, &clock, now, waited);
                 if !target.reused {
                     lease.set_protocol_error(None);
                 }
@@ -379,7 +379,8 @@ impl Exchange<'_> {
                     self.restore_request(upload);
                     return AttemptOutcome::RetryOtherTarget;
                 }
-                self.stats.first_byte = now - self.started;
+                let is_at_once = clock.phase_since() == self.started;
+                self.stats.first_byte = if is_at_once { waited } else { now - self.started };
                 self.report_sent(&upload);
                 self.add_attempts_header(lease, &mut response);
                 self.set_affinity_cookie(lease, &mut response.head);

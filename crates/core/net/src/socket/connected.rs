@@ -30,19 +30,24 @@ pub struct Socket {
     uncounted: (Cell<u16>, Cell<u16>),
     /// See [`Socket::limit_unsent`].
     separates_writes: Cell<bool>,
+    /// The last write was complete, so the kernel probably has room for a small one.
+    has_room: Cell<bool>,
 }
 
 /// How much the kernel may append to an unsent segment without checking `TCP_NOTSENT_LOWAT`.
 const MAX_SEGMENT_BYTES: usize = 64 * 1024;
+
+/// Up to this size, a write that follows a complete one is tried without a look at the readiness.
+const MAX_EAGER_WRITE_BYTES: usize = 4096;
 
 const READ_WRITE: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
 impl Socket {
     /// A non-blocking socket that is connected, or about to be.
     pub(crate) fn new(socket: OwnedFd) -> io::Result<Self> {
-        let (resets, write_failed, uncounted, separates_writes) = Default::default();
+        let (resets, write_failed, uncounted, separates_writes, has_room) = Default::default();
         let fd = sys::register_fd(socket, READ_WRITE)?;
-        Ok(Self { fd, resets, write_failed, uncounted, separates_writes })
+        Ok(Self { fd, resets, write_failed, uncounted, separates_writes, has_room })
     }
 
     /// A second descriptor, for another process.
@@ -87,6 +92,15 @@ impl Socket {
     ) -> Poll<io::Result<usize>> {
         let mut flags = SendFlags::NOSIGNAL;
         flags.set(SendFlags::EOR, self.separates_writes.get());
+        if self.has_room.replace(false)
+            && let [one] = bytes
+            && one.len() <= MAX_EAGER_WRITE_BYTES
+        {
+            match rustix::net::send(&self.fd, one, flags) {
+                Err(Errno::AGAIN | Errno::INTR) => {}
+                sent => return Poll::Ready(self.record_write(sent.map_err(Into::into), one.len())),
+            }
+        }
         loop {
             let mut readiness = ready!(self.fd.poll_write_ready(cx))?;
             // Usually there is one slice, and `send` costs the kernel a little less than `sendmsg`.
@@ -104,10 +118,16 @@ impl Socket {
                 readiness.clear_ready();
             }
             if let Some(sent) = finish_io(&mut readiness, sent) {
-                self.write_failed.set(sent.is_err());
-                return Poll::Ready(sent);
+                return Poll::Ready(self.record_write(sent, wanted));
             }
         }
+    }
+
+    #[inline]
+    fn record_write(&self, sent: io::Result<usize>, wanted: usize) -> io::Result<usize> {
+        self.write_failed.set(sent.is_err());
+        self.has_room.set(matches!(sent, Ok(sent) if sent == wanted));
+        sent
     }
 
     /// Half-closes: ends our direction, and leaves the other open.

@@ -260,6 +260,17 @@ impl Transfer {
             // What has arrived with the head goes out with it.
             let _ = self.reader.poll_frames(cx, source, from.buffer);
         }
+        if let BodySink::Http1(stream) = to
+            && self.has_only_head_left()
+        {
+            // Most requests have no body, and need nothing of the loop below.
+            self.blocked = BlockedOn::Write;
+            let written = ready!(self.writer.poll_write_head(cx, message.head, stream));
+            written.map_err(|error| self.record_write_error(&error))?;
+            ready!(self.poll_flush(cx, to))?;
+            self.is_done = true;
+            return Poll::Ready(Ok(()));
+        }
         if self.writer.encoding == Encoding::PassThrough && matches!(to, BodySink::Frames(_)) {
             self.writer.encoding = Encoding::Chunked;
         }
@@ -381,6 +392,16 @@ impl Transfer {
     ) -> Poll<Result<(), TransferError>> {
         self.blocked = BlockedOn::Write;
         self.writer.poll_flush(cx, to).map_err(|error| self.record_write_error(&error))
+    }
+
+    #[inline]
+    fn has_only_head_left(&self) -> bool {
+        let reader = &self.reader;
+        let is_read = reader.is_done() && reader.ready() == 0 && reader.trailers.is_none();
+        is_read
+            && self.writer.encoding == Encoding::Bare
+            && self.filters.is_empty()
+            && self.splice.is_none()
     }
 
     fn record_write_error(&mut self, error: &io::Error) -> TransferError {

@@ -150,6 +150,29 @@ impl MessageWriter {
         Poll::Ready(Ok(written))
     }
 
+    /// Writes what is left of a head that nothing follows.
+    #[inline]
+    pub(super) fn poll_write_head(
+        &mut self,
+        cx: &mut Context<'_>,
+        head: &Head,
+        stream: &Stream,
+    ) -> Poll<io::Result<()>> {
+        self.progress = Progress::Ended;
+        let text = head.as_bytes();
+        while self.head_left > 0 {
+            self.is_unflushed = true;
+            let rest = IoSlice::new(&text[text.len() - self.head_left..]);
+            let written = ready!(stream.poll_write(cx, &[rest]))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.head_left -= written;
+            self.moved += written as u64;
+        }
+        Poll::Ready(Ok(()))
+    }
+
     #[inline]
     pub(super) fn poll_flush(
         &mut self,

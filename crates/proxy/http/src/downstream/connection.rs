@@ -270,7 +270,9 @@ impl Connection {
         if self.admitted.refresh() {
             self.client.abort_on_close = self.admitted.view.config.abort_on_close;
         }
-        let mut request = self.read_request().await?;
+        let mut slot = None;
+        self.read_request(&mut slot).await?;
+        let Some(request) = &mut slot else { return Err(ReadError::Close(Reason::Internal)) };
         // If a reload removed the listener or changed its protocol, this is the connection's last
         // request.
         request.keep_alive &= !self.admitted.view.is_superseded();
@@ -281,30 +283,34 @@ impl Connection {
         self.admitted.counters().requests.add(1);
         self.admitted.live.requests.add(1);
         let view = self.admitted.view.clone();
-        let mut exchange = Exchange {
-            shared: &self.shared,
-            admitted: &self.admitted,
-            view: &view,
-            client: &mut self.client,
-            drain: &self.drain,
-            request,
-            pinned: &mut self.pinned,
-            start_offsets,
-            started,
-            ended: started,
-            stats: RequestStats::default(),
+        let (next, reason, ended) = {
+            let mut exchange = Exchange {
+                shared: &self.shared,
+                admitted: &self.admitted,
+                view: &view,
+                client: &mut self.client,
+                drain: &self.drain,
+                request,
+                pinned: &mut self.pinned,
+                start_offsets,
+                started,
+                ended: started,
+                stats: RequestStats::default(),
+            };
+            let next = exchange.run().await;
+            (next, *exchange.stats.reason.get_or_insert(Reason::Finished), exchange.ended)
         };
-        let next = exchange.run().await;
-        let reason = *exchange.stats.reason.get_or_insert(Reason::Finished);
-        let ended = exchange.ended;
-        drop(exchange);
         if !self.is_stream() {
             self.client.deadline.set_from(ended, view.http.settings.keep_alive_timeout);
         }
         Ok((next, reason))
     }
 
-    pub(crate) async fn read_request(&mut self) -> Result<Request, ReadError> {
+    /// Fills the empty `slot` with the next request.
+    pub(crate) async fn read_request(
+        &mut self,
+        slot: &mut Option<Request>,
+    ) -> Result<(), ReadError> {
         self.client.take_stream_head();
         let view = self.admitted.view.clone();
         let mut has_deadline = false;
@@ -329,10 +335,11 @@ impl Connection {
         loop {
             if self.client.has_bytes() {
                 let mut scratch = shared.scratch.borrow_mut();
-                let read = parse_ctx.read(&mut self.client.buffer, &mut progress, &mut scratch);
+                let read =
+                    parse_ctx.read_into(slot, &mut self.client.buffer, &mut progress, &mut scratch);
                 match read {
-                    Ok(Some(request)) => return Ok(request),
-                    Ok(None) => {}
+                    Ok(()) if slot.is_some() => return Ok(()),
+                    Ok(()) => {}
                     Err(Reason::BadHost)
                         if parse_ctx.client == ClientAddr::Unix
                             && replace_socket_path(&mut self.client.buffer) =>

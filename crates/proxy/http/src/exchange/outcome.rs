@@ -1,5 +1,7 @@
 //! What a response says about its target, and whether it is retried.
 
+use std::time::Duration;
+
 use evenkeel_http1::Framing;
 use evenkeel_net::rt::Instant;
 use evenkeel_state::{AttemptFailure, Lease, RetryDecision, SendState, TargetSelector};
@@ -42,11 +44,13 @@ pub(super) fn record_response(
     upload: &Transfer,
     clock: &WaitClock,
     now: Instant,
+    waited: Duration,
 ) {
     let status = response.status;
-    match clock.latency(upload.moved(), now) {
-        Some(latency) => lease.record_response(status, latency.as_micros() as u64),
-        None => lease.record_early_response(status, !upload.is_done() && clock.is_client_slow(now)),
+    if clock.measures_latency(upload.moved()) {
+        lease.record_response(status, waited.as_micros() as u64);
+    } else {
+        lease.record_early_response(status, !upload.is_done() && clock.is_client_slow(now));
     }
     if let Some(status) = response.grpc_status {
         lease.record_grpc_status(status);

@@ -26,7 +26,7 @@ fn outcome_of(method: Method, is_complete: bool, error: AttemptError) -> Outcome
         let drain = scene.world.drain.signal();
         let view = scene.admitted.view.clone();
         let mut search = TargetSelector::new(scene.pool(), scene.admitted.live.client);
-        let request = Request {
+        let mut request = Request {
             method,
             version: Version::Http11,
             framing: Framing::None,
@@ -60,7 +60,7 @@ fn outcome_of(method: Method, is_complete: bool, error: AttemptError) -> Outcome
             view: &view,
             client: &mut scene.client,
             drain: &drain,
-            request,
+            request: &mut request,
             pinned: &mut bound,
             start_offsets: (0, 0),
             started: now,

@@ -46,6 +46,15 @@ impl<'a> Exchange<'a> {
     /// Lets a configured total timeout end the wait for a lease or a connection.
     #[inline]
     pub(super) fn set_total_deadline(&mut self) {
+        if self.view.http.settings.total_timeout.is_some()
+            || self.request.route_match.filters(self.view).is_some()
+        {
+            self.apply_total_timeout();
+        }
+    }
+
+    #[inline(never)]
+    fn apply_total_timeout(&mut self) {
         let timeouts = self.timeouts();
         if timeouts.total().is_some()
             && let Some(left) = self.time_left(&timeouts)
@@ -69,16 +78,17 @@ impl<'a> Exchange<'a> {
     }
 
     /// Records the times of an attempt that has a response head or an error. Returns the present
-    /// time.
+    /// time, and how long the attempt's last phase took.
     #[inline]
-    pub(super) fn end_attempt(&mut self, begun: Instant, clock: &WaitClock) -> Instant {
+    pub(super) fn end_attempt(&mut self, begun: Instant, clock: &WaitClock) -> (Instant, Duration) {
         let now = Instant::now();
         // Most requests are sent at once, and a comparison is much cheaper than a subtraction.
         if clock.phase_since() != begun {
             self.stats.uploading += clock.phase_since() - begun;
         }
-        self.stats.waited += now - clock.phase_since();
-        now
+        let waited = now - clock.phase_since();
+        self.stats.waited += waited;
+        (now, waited)
     }
 
     /// Updates the timeout in the request head to what is left of it, if the client has sent one.

@@ -145,12 +145,25 @@ impl ParseContext<'_> {
         progress: &mut ParseProgress,
         scratch: &mut HeaderScratch,
     ) -> Result<Option<Request>, Reason> {
+        let mut slot = None;
+        self.read_into(&mut slot, buffer, progress, scratch)?;
+        Ok(slot)
+    }
+
+    /// Like [`read`](Self::read), into an empty `slot`: a request is too large to be moved cheaply.
+    pub(crate) fn read_into(
+        &self,
+        slot: &mut Option<Request>,
+        buffer: &mut Buffer,
+        progress: &mut ParseProgress,
+        scratch: &mut HeaderScratch,
+    ) -> Result<(), Reason> {
         let http = &self.view.http.settings;
         let limits = &request_limits(http);
         let ParseStatus::Complete(request) =
             parse_request(buffer.filled(), limits, progress, scratch)?
         else {
-            return Ok(None);
+            return Ok(());
         };
         failpoint::check(&request.fields);
         let target = RequestTarget::of(&request, self.view.http.settings.path)?;
@@ -169,14 +182,14 @@ impl ParseContext<'_> {
         if let Some(chain) = FilterChain::of(route_match, self.view) {
             chain.request_head(&ctx, &mut outgoing, &mut filter_state);
             if self.reread.is_pending() {
-                return Ok(None);
+                return Ok(());
             }
         }
         upstream_head::write_hop_by_hop(&mut outgoing, &ctx);
         let whole_body = whole_body(&request, buffer.filled());
         let framing = if whole_body.is_some() { Framing::None } else { request.framing };
         let taken = request.head_len + whole_body.map_or(0, <[u8]>::len);
-        let parsed = Request {
+        *slot = Some(Request {
             method: request.method,
             version: request.version,
             framing,
@@ -210,9 +223,9 @@ impl ParseContext<'_> {
             trace,
             logged: trace::fields_to_keep(self.log_fields, trace)
                 .map(|fields| logged_request(self.buffers.byte_vec(), &ctx, fields)),
-        };
+        });
         buffer.consume(taken);
-        Ok(Some(parsed))
+        Ok(())
     }
 }
 

@@ -84,7 +84,9 @@ impl FrameSource for SlowSource {
 
 /// Responds to one request from a [`SlowSource`]. Only the path `/known` declares its length.
 async fn respond(mut connection: Connection) {
-    let request = connection.read_request().await.unwrap();
+    let mut slot = None;
+    connection.read_request(&mut slot).await.unwrap();
+    let request = slot.as_mut().unwrap();
     let path = request.outgoing.target().to_owned();
     let mut parts = connection.into_parts();
     let now = Instant::now();

@@ -120,11 +120,11 @@ impl WaitClock {
         self.since
     }
 
-    /// The time from the request's last byte to `now`. `sent` is its length. `None` if the response
-    /// did not wait for that byte.
+    /// Whether the present phase is the target's latency: the wait after a request of which `sent`
+    /// bytes were all. It is not if the response came earlier.
     #[inline]
-    pub(crate) fn latency(&self, sent: u64, now: Instant) -> Option<Duration> {
-        self.phase.is_none_or(|phase| phase == WaitPhase::Response(sent)).then(|| now - self.since)
+    pub(crate) fn measures_latency(&self, sent: u64) -> bool {
+        self.phase.is_none_or(|phase| phase == WaitPhase::Response(sent))
     }
 
     /// Whether the client has kept the target waiting for a noticeable time.
