@@ -45,7 +45,7 @@ impl AsyncFilter for Scripted {
             "set" => request.set_body("replaced"),
             "double" => request.transform_body(double),
             "bounded" => {
-                request.transform_body(async |body| Ok(body.read_to_end(1).await.map(drop)?))
+                request.transform_body(async |body| Ok(body.read_to_end(1).await.map(drop)?));
             }
             "double-response" => request.transform_response(|_| Some(double)),
             "frame-response" => request.transform_response(|_| Some(frame)),

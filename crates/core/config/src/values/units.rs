@@ -95,7 +95,7 @@ pub(crate) fn size(text: &str) -> Result<u64, ValueError> {
     bytes.ok_or_else(|| ValueError::new(format!("{text:?} is too large"), advice))
 }
 
-/// The shortest form that [`size`] reads back.
+/// The shortest form that [`read_size`] reads back.
 pub fn size_text(bytes: u64) -> String {
     let fits = SIZE_UNITS.iter().find(|(_, unit)| bytes > 0 && bytes.is_multiple_of(*unit));
     match fits {
