@@ -1,7 +1,8 @@
 //! Applications under a prefix or another host: `rewrite_response`.
 
-use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response};
+use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response, TempDir};
 
+use crate::process::helpers::run_cli;
 use crate::support::start;
 
 const SHOP: &str = "pool = 'app'\nrewrite = { strip_prefix = '/shop', host = 'app.internal' }";
@@ -84,4 +85,19 @@ fn the_prefix_follows_that_of_a_trusted_proxy_unless_a_rule_sets_it() {
         get(&proxy, path);
         assert_eq!(announced_prefix(&origin).as_deref(), Some(expected), "{path}");
     }
+}
+
+#[test]
+fn explain_names_the_mapping_among_the_policies() {
+    let dir = TempDir::new();
+    let config = Config::http()
+        .target("192.0.2.1:80")
+        .route("path = '/shop/**'", format!("{SHOP}\nrewrite_response = true"));
+    let file = dir.write("evenkeel.toml", &config.to_string());
+    let page = run_cli(&["explain", file.to_str().unwrap(), "GET", "http://www.example/shop/a"])
+        .expect_success();
+    let line = page.lines().find_map(|line| line.strip_prefix("policies")).map(str::trim);
+    let expected =
+        "rewrite_response: redirects and cookies for app.internal/ are mapped to www.example/shop/";
+    assert_eq!(line, Some(expected), "{page}");
 }

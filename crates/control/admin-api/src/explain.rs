@@ -75,6 +75,9 @@ pub struct Explanation {
     /// A description of whether the response is compressed; null: the route compresses nothing
     /// (HTTP).
     pub compress: Option<String>,
+    /// What other policies of the route do, by the keys that configure them (HTTP).
+    #[serde(default)]
+    pub effects: Vec<Setting>,
     /// The pool.
     pub pool: Option<ExplainedPool>,
     /// Timeouts and retries that apply, by the keys that configure them.

@@ -129,6 +129,7 @@ fn empty_explanation(listener: &ListenerName) -> Explanation {
         answer_headers: Vec::new(),
         mirror: None,
         compress: None,
+        effects: Vec::new(),
         pool: None,
         limits: Vec::new(),
         assumed: Vec::new(),
@@ -225,7 +226,7 @@ impl ExplainContext<'_> {
                     match key {
                         "mirror" => explanation.mirror = Some(value),
                         "compress" => explanation.compress = Some(value),
-                        _ => explanation.limits.push(Setting { key: key.to_owned(), value }),
+                        _ => explanation.effects.push(Setting { key: key.to_owned(), value }),
                     }
                 }
             }

@@ -212,6 +212,7 @@ export interface Explanation {
     targets: { address: string; state: State; reason: string | null }[];
     more_targets: number;
   } | null;
+  effects: { key: string; value: string }[];
   limits: { key: string; value: string }[];
   assumed: string[];
 }

@@ -70,6 +70,7 @@ function ExplanationCard({ of, submitted }: { of: Explanation; submitted: Explai
     ))],
     ["Request", [...of.request_changes, of.mirror]],
     ["Response", [...of.answer_headers, of.compress]],
+    ["Policies", of.effects.map(({ key, value }) => `${key}: ${value}`)],
     ["Pool", pool ? [
       `${pool.name}, ${pool.algorithm}`,
       ...pool.targets.map(({ address, state, reason }) => (

@@ -72,6 +72,9 @@ fn render(explanation: &Explanation) -> String {
     page.rows("response", explanation.answer_headers.iter().map(String::as_str));
     page.rows("compress", explanation.compress.as_deref());
     page.rows("mirror", explanation.mirror.as_deref());
+    let effects: Vec<_> =
+        explanation.effects.iter().map(|one| format!("{}: {}", one.key, one.value)).collect();
+    page.rows("policies", effects.iter().map(String::as_str));
     if let Some(pool) = pool {
         page.pool(pool);
     }
