@@ -2,6 +2,7 @@
 
 mod consul;
 mod docker;
+mod host_names;
 mod lists;
 mod name_servers;
 

@@ -416,6 +416,11 @@ impl Registry {
         self.lock().addresses(host).cloned()
     }
 
+    /// Forgets the addresses of names that are not `in_use`, once there are many of them.
+    pub fn prune_addresses(&self, in_use: &std::collections::BTreeSet<Arc<str>>) {
+        self.lock().prune_addresses(in_use);
+    }
+
     /// The only way in: one change at a time, published and reported in order.
     fn change(
         &self,

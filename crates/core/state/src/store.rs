@@ -305,6 +305,15 @@ impl RoutingState {
         &self.last
     }
 
+    pub(crate) fn prune_addresses(&mut self, in_use: &std::collections::BTreeSet<Arc<str>>) {
+        /// A name that returns, as in a rollback, is served at once if its addresses are kept.
+        const MAX_UNUSED_NAMES: usize = 1024;
+        if self.addresses.len() > in_use.len() + MAX_UNUSED_NAMES {
+            self.addresses.retain(|name, _| in_use.contains(name));
+            self.stale.retain(|name, _| in_use.contains(name));
+        }
+    }
+
     /// The addresses that a name resolved to last.
     pub(crate) fn addresses(&self, host: &str) -> Option<&Arc<[IpAddr]>> {
         self.addresses.get(host)

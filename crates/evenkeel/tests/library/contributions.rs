@@ -215,3 +215,15 @@ async fn an_expired_certificate_is_reported_with_its_origin() {
     });
     assert_eq!(names(&set([expired(), expired()]).await), ["renewed"], "a valid one stays");
 }
+
+#[tokio::test]
+async fn host_name_in_a_contributed_pool_is_resolved() {
+    let [own, a] = ["own", "a"].map(Origin::start);
+    let program = EmbeddedProxy::start(builder(&[&own])).await;
+    let mut objects = Contribution::new();
+    let address = a.to_string().replace("127.0.0.1", "localhost");
+    objects.add_pool(ContributedPool::new("named").targets([address]));
+    objects.add_route(ContributedRoute::new("all", "main").path_prefix("/").pool("named"));
+    assert_eq!(program.server.source("test").unwrap().set(objects).await.unwrap(), []);
+    program.wait_served_only_by("a");
+}

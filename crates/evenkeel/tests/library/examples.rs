@@ -88,6 +88,16 @@ async fn discovery_example_follows_changes_and_ignores_invalid_entries() {
 }
 
 #[tokio::test]
+async fn host_name_from_a_custom_source_is_resolved() {
+    let origin = Origin::start("a");
+    let folder = TempDir::new();
+    let program =
+        EmbeddedProxy::start(discovery::extended(builder(&[]), folder.path().into())).await;
+    folder.write(&origin.to_string().replace("127.0.0.1", "localhost"), "");
+    program.wait_served_only_by("a");
+}
+
+#[tokio::test]
 async fn filter_example_edits_messages_or_responds_locally() {
     need!("curl");
     let origin = Origin::start("a");

@@ -239,3 +239,12 @@ fn udp_ports_ipv6_and_host_networking_give_targets() {
     let proxy = daemon.start_proxy(Config::udp());
     wait_addresses(&proxy, "app", &["127.0.0.1:5353", "127.0.1.1:53", "[::1]:53"]);
 }
+
+#[test]
+fn host_names_of_new_containers_are_resolved() {
+    let daemon = Daemon::start(Engine::Docker, &[]);
+    let discover = daemon.dir.expand("discover.docker = 'unix:{dir}/docker.sock'");
+    super::host_names::assert_follows_names(Config::http().pool(discover), |_, host, port| {
+        daemon.change(&[container("web", &format!("{host}:{port}"))], "container start");
+    });
+}

@@ -48,8 +48,7 @@ pub const MAX_LOOKUPS: usize = 64;
 #[derive(Debug)]
 pub struct DnsWatcher {
     registry: Arc<Registry>,
-    /// The configuration whose names and settings are in use. The same `Arc` means that nothing has
-    /// changed.
+    /// The configuration whose settings are in use.
     config: Option<Arc<Config>>,
     resolver: DnsClientCache,
     scheduler: LookupScheduler,
@@ -101,13 +100,13 @@ impl DnsWatcher {
             // Mark the change as seen before reading the snapshot: one published in between is then
             // processed twice rather than never.
             drop(changes.borrow_and_update());
-            self.apply_config();
+            self.apply_snapshot();
             while !self.step(&mut changes).await {}
         }
     }
 
     async fn lookup_all_once(&mut self) {
-        self.apply_config();
+        self.apply_snapshot();
         let mut left = target_names(&self.registry.snapshot());
         while !left.is_empty() {
             self.start_due().await;
@@ -118,20 +117,19 @@ impl DnsWatcher {
         }
     }
 
-    /// Applies the names and settings of the current snapshot.
-    fn apply_config(&mut self) {
+    /// Applies the names and settings of the current snapshot. Discovery sources change names
+    /// without changing the configuration.
+    fn apply_snapshot(&mut self) {
         let snapshot = self.registry.snapshot();
-        // Many snapshots differ only in health states or addresses, but names and settings come
-        // from the configuration.
-        if self.config.as_ref().is_some_and(|config| Arc::ptr_eq(config, &snapshot.config)) {
-            return;
-        }
         let old = self.config.replace(Arc::clone(&snapshot.config));
         let now = Instant::now();
-        let gone = self.scheduler.update(&target_names(&snapshot), now);
-        self.cache.retain(|name, _| !gone.contains(name));
-        self.reported_errors.retain(|name, _| !gone.contains(name));
-        self.cancel_lookups(|name| gone.contains(name));
+        let names = target_names(&snapshot);
+        if !self.scheduler.update(&names, now).is_empty() {
+            self.cache.retain(|name, _| names.contains(name));
+            self.reported_errors.retain(|name, _| names.contains(name));
+            self.cancel_lookups(|name| !names.contains(name));
+            self.registry.prune_addresses(&names);
+        }
         if old.is_some_and(|old| old.resolver != snapshot.config.resolver) {
             self.cancel_lookups(|_| true);
             self.scheduler.schedule_all_now(now);
