@@ -52,14 +52,19 @@ fn date_header_is_added_only_if_missing() {
 #[test]
 fn response_during_shutdown_has_connection_close() {
     let origin = Origin::start("a");
-    let proxy = start(Config::http().target(&origin));
+    let proxy = start(Config::http().target(&origin).workers(1));
     let web = proxy.web();
-    let mut client = Client::connect(proxy.web());
+    let mut idle = Client::idle(web);
+    origin.journal().take();
+    let mut client = Client::connect(web);
     origin.set(|b| b.hang = Some(HangPoint::Respond));
     client.send(get("/"));
     wait_until("the request", WAIT_TIMEOUT, || origin.journal().len() == 1);
     proxy.signal(signal::SIGTERM);
-    wait_until("the door to be closed", WAIT_TIMEOUT, || TcpStream::connect(web).is_err());
+    // Listening sockets close before connections begin to drain, so a refused connection is too
+    // early a sign. The end of an idle connection shows that the worker drains.
+    idle.assert_closed();
+    assert!(TcpStream::connect(web).is_err());
     origin.set(|b| b.hang = None);
     let response = client.response("GET");
     assert!(response.status == 200 && response.closes());

@@ -97,8 +97,9 @@ fn f29_slow_requests_and_streams_are_finished_before_the_end() {
 #[test]
 fn f29_idle_clients_get_one_more_response_and_ready_turns_503() {
     let origin = Origin::start("a");
-    let proxy = start(with_grace("20s", &origin));
+    let proxy = start(with_grace("20s", &origin).workers(1));
     let web = proxy.web();
+    let busy = std::cell::RefCell::new(Client::idle(web));
     let mut clients: Vec<Client> = (0..20).map(|_| Client::idle(web)).collect();
     let mut fresh = Client::connect(web);
     assert_eq!(ready(&proxy).status, 200);
@@ -106,9 +107,9 @@ fn f29_idle_clients_get_one_more_response_and_ready_turns_503() {
     assert_eq!(ready(&proxy).status_and_reason(), (503, "draining"));
     assert_eq!(proxy.admin.request("GET", "/health", "").status, 200, "it lives, though it drains");
     assert!(proxy.admin.status().draining);
-    wait_until("the door to close", WAIT_TIMEOUT, || {
-        Stream::connect(&web.into(), WAIT_TIMEOUT).is_err()
-    });
+    wait_until("the worker to drain", WAIT_TIMEOUT, || busy.borrow_mut().get("/").closes());
+    drop(busy);
+    assert!(Stream::connect(&web.into(), WAIT_TIMEOUT).is_err());
     assert!(
         clients.iter_mut().all(|client| !client.is_readable()),
         "an idle client met a closed door"
