@@ -18,14 +18,15 @@ const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// another build, such as a released or an optimised one.
 pub fn binary() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
-        std::env::var("EVENKEEL_BINARY").unwrap_or_else(|_| build("evenkeel", &["-p", "evenkeel"]))
+        std::env::var("EVENKEEL_BINARY")
+            .unwrap_or_else(|_| build("evenkeel", &["--bin", "evenkeel"]))
     });
     &PATH
 }
 
 /// The path of an example of `evenkeel-sdk`, built from the current sources.
 pub fn sdk_example(name: &str) -> String {
-    build(&format!("examples/{name}"), &["-p", "evenkeel-sdk", "--example", name])
+    build(&format!("examples/{name}"), &["--example", name])
 }
 
 /// Runs `cargo build` with these arguments unless `program`, a path in the profile's output folder,
@@ -35,7 +36,8 @@ fn build(program: &str, arguments: &[&str]) -> String {
     let path = profile_dir.join(program);
     if modified(&path) < newest_source(&Path::new(WORKSPACE).join("crates")) {
         let mut cargo = Command::new(env!("CARGO"));
-        cargo.current_dir(WORKSPACE).args(["build", "--quiet"]).args(arguments);
+        // With the whole workspace selected, the libraries are those that the tests were built with.
+        cargo.current_dir(WORKSPACE).args(["build", "--quiet", "--workspace"]).args(arguments);
         cargo.arg("--target-dir").arg(profile_dir.parent().expect("a target folder"));
         if let Some(profile) = profile_dir.file_name().filter(|name| *name != "debug") {
             cargo.arg("--profile").arg(profile);

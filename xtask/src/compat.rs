@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{env, fs, io};
 
+use crate::process::{cargo, execute, git};
 use crate::tidy::TaskResult;
 
-/// The commit of release 0.1.0.
-pub(crate) const LAST_RELEASE: &str = "bf573c0d";
+/// The commit of release 0.2.0.
+pub(crate) const LAST_RELEASE: &str = "8368b150";
 /// The path of the earlier binary. The tests read it; if it is already set, that binary is not
 /// built.
 const PREVIOUS_BINARY: &str = "EVENKEEL_PREVIOUS_BINARY";
@@ -68,28 +69,6 @@ fn extract(root: &Path, hash: &str, destination: &Path) -> TaskResult {
     execute(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&partial))?;
     fs::remove_file(&archive).map_err(|error| path_error(&archive, &error))?;
     fs::rename(&partial, destination).map_err(|error| path_error(destination, &error))
-}
-
-fn git(directory: &Path) -> Command {
-    let mut git = Command::new("git");
-    git.current_dir(directory);
-    git
-}
-
-fn cargo(directory: &Path) -> Command {
-    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(directory);
-    cargo
-}
-
-/// Runs a command to completion. Returns its standard output, if that is piped.
-fn execute(command: &mut Command) -> TaskResult<String> {
-    let output = command.spawn().and_then(std::process::Child::wait_with_output);
-    let output = output.map_err(|error| format!("cannot run {command:?}: {error}"))?;
-    if !output.status.success() {
-        return Err(format!("{command:?} failed ({})", output.status));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 fn path_error(path: &Path, error: &io::Error) -> String {

@@ -1,12 +1,14 @@
 //! Workspace tasks: `cargo xtask TASK`.
 //!
-//! Owns: the structural rules as a test (`tidy`), the cross-version tests (`compat`), and the commands
-//! for tasks that live elsewhere (`ci`, `bench`).
+//! Owns: the checks before a commit (`check`), the structural rules (`tidy`), the cross-version
+//! tests (`compat`), and the commands for tasks that live elsewhere (`ci`, `bench`).
 //!
 //! Does not know: any crate of the product. It only reads their sources.
 #![allow(clippy::print_stdout, reason = "a task's output is its result")]
 
+mod check;
 mod compat;
+mod process;
 mod tidy;
 
 use std::os::unix::process::CommandExt;
@@ -18,6 +20,7 @@ use tidy::TaskResult;
 const USAGE: &str = "\
 cargo xtask TASK
 
+  check [FILTER…]      format, tidy, clippy and tests for the changed crates, and the end-to-end tests that match
   tidy                 check the structural rules; list every violation
   ci [--no-install]    what continuous integration runs (.ci/run)
   compat [COMMIT]      test upgrades, pairs, clusters and agents against that commit (default: the last release)
@@ -30,6 +33,9 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let outcome = match words.as_slice() {
+        ["check", filters @ ..] if !filters.iter().any(|filter| filter.starts_with('-')) => {
+            check::run(root, filters)
+        }
         ["tidy"] => tidy::run(root),
         ["compat"] => compat::run(root, compat::LAST_RELEASE),
         ["compat", commit] if !commit.starts_with('-') => compat::run(root, commit),
@@ -53,9 +59,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Uses the cargo that started us, so that a toolchain override applies.
 fn run_bench(root: &Path) -> Command {
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut cargo = process::cargo(Path::new("."));
     cargo
         .args(["run", "--quiet", "--manifest-path"])
         .arg(root.join("bench/load/Cargo.toml"))

@@ -5,7 +5,7 @@
 //! averages are compared with `instructions.toml`. `UPDATE_GOLDEN=1` rewrites that file, so that
 //! every change beyond the tolerance, up or down, is a decision that is committed with its cause.
 //!
-//! * The counts are those of a release build: `cargo test --release -p evenkeel-microbench --test
+//! * The counts are those of a `dist` build: `cargo test --profile dist -p evenkeel-microbench --test
 //!   instructions`, a step of its own in CI. Other builds ignore the test.
 //! * Apart from what `slack_percent` names, the counts do not depend on time, addresses or hash
 //!   seeds.
@@ -25,7 +25,7 @@ const GUARD: &str = env!("CARGO_BIN_EXE_guard");
 /// The function of the guard that is counted, with everything it calls.
 const COUNTED: &str = "guard::counted";
 /// The section with the baselines of this build.
-const PROFILE: &str = "release";
+const PROFILE: &str = "dist";
 /// Makes glibc choose the same `memcpy` on every processor: one that all of them support.
 const TUNABLES: &str = "glibc.cpu.hwcaps=-AVX2_Usable,-AVX2,-AVX_Fast_Unaligned_Load,-AVX512VL,-AVX512BW,-BMI2,\
     -SSE4_2,-SSE4_1,-SSSE3,-ERMS,-FSRM";
@@ -36,7 +36,7 @@ const BUILD_OVERRIDE_VARS: &[&str] = &["CARGO_INCREMENTAL", "CARGO_ENCODED_RUSTF
 type Counts = BTreeMap<String, f64>;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "instructions are counted in a release build")]
+#[cfg_attr(debug_assertions, ignore = "instructions are counted in a dist build")]
 fn instruction_counts_match_their_baselines() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("instructions.toml");
     let mut baselines: DocumentMut = fs::read_to_string(&path).unwrap().parse().unwrap();
@@ -54,7 +54,7 @@ fn instruction_counts_match_their_baselines() {
     let errors = compare(&baselines, &counts);
     assert!(
         errors.is_empty(),
-        "instructions per call, {PROFILE} profile:\n  {}\nIf that is as it should be: UPDATE_GOLDEN=1 cargo test --release -p \
+        "instructions per call, {PROFILE} profile:\n  {}\nIf that is as it should be: UPDATE_GOLDEN=1 cargo test --profile dist -p \
          evenkeel-microbench --test instructions",
         errors.join("\n  ")
     );
@@ -64,6 +64,8 @@ fn reason_to_skip(baselines: &DocumentMut, is_update: bool) -> Option<String> {
     let is_set = |name: &&&str| std::env::var(name).is_ok_and(|text| !matches!(&*text, "" | "0"));
     if !cfg!(all(target_arch = "x86_64", target_os = "linux", target_env = "gnu")) {
         Some("the counts are those of x86_64 with Linux and glibc".to_owned())
+    } else if !Path::new(GUARD).parent().is_some_and(|folder| folder.ends_with(PROFILE)) {
+        Some(format!("the counts are those of the {PROFILE} profile"))
     } else if let Some(name) = BUILD_OVERRIDE_VARS.iter().find(is_set) {
         Some(format!("{name} makes another build than the one whose counts are known"))
     } else if !is_update && baselines.get(PROFILE).is_none() {

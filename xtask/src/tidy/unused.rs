@@ -6,9 +6,15 @@ use super::layers::{ALLOWED_EXTERNAL, DependencyEdge, MAY_LINK, folder, workspac
 use super::source::File;
 use super::violation;
 
+/// The empty crate whose dependencies only unify features.
+const WORKSPACE_HACK: &str = "evenkeel-workspace-hack";
+
 pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
     let mut found = Vec::new();
-    for need in needs.iter().filter(|need| !is_named(need, files)) {
+    let needs: Vec<_> = needs.iter().filter(|need| need.dependent != WORKSPACE_HACK).collect();
+    let only_sets_features =
+        |need: &DependencyEdge| need.name == WORKSPACE_HACK || need.name == need.dependent;
+    for need in needs.iter().filter(|need| !only_sets_features(need) && !is_named(need, files)) {
         let where_it_may_be = if need.for_tests { "tests" } else { "code other than tests" };
         found.push(violation(
             "unused",

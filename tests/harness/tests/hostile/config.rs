@@ -94,18 +94,27 @@ fn seeded_mutations_are_problems_or_configurations() {
     assert!(runs > 0);
 }
 
-/// Far more than a release build needs on an idle machine, and far less than anything quadratic
-/// would take.
+/// CPU time: far more than a debug build needs, and far less than anything quadratic would take.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
+
+/// The CPU time of this thread, which does not grow while other programs run.
+fn cpu_time() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap()
+}
 
 #[track_caller]
 fn assert_rejected_in_time(text: &str, expected: &str) {
-    let started = Instant::now();
+    let started = cpu_time();
+    assert_rejected(text, expected);
+    assert!(cpu_time() - started < TIME_LIMIT, "{:?}", cpu_time() - started);
+}
+
+#[track_caller]
+fn assert_rejected(text: &str, expected: &str) {
     let problems = load(text, "x.toml", &EmptySource).unwrap_err();
     let rendered = problems.render(false);
     assert!(rendered.contains(expected), "{}", &rendered[..rendered.len().min(2_000)]);
     assert!(rendered.len() < 200_000);
-    assert!(started.elapsed() < TIME_LIMIT, "{:?}", started.elapsed());
 }
 
 #[test]
@@ -148,15 +157,18 @@ fn only_so_many_problems_are_shown_and_the_others_counted() {
             format!("[[listener.web.route]]\nwhen = {{ path = \"/{i}\" }}\npool = \"aplication-pool-{i}\"\n")
         })
         .collect();
-    assert_rejected_in_time(
-        &format!("[listener.web]\nbind = \":80\"\nprotocol = \"http\"\n{routes}{pools}"),
-        "did you mean \"application-pool-",
-    );
+    let text = format!("[listener.web]\nbind = \":80\"\nprotocol = \"http\"\n{routes}{pools}");
+    // Comparing two names allocates, so this counts the work. Advice for all 5,000 routes would
+    // take ten million comparisons.
+    let work = allocation_counter::measure(|| {
+        assert_rejected(&text, "did you mean \"application-pool-");
+    });
+    assert!(work.count_total < 5_000_000, "{} allocations", work.count_total);
 }
 
 #[test]
 fn the_largest_configuration_loads_in_time_and_one_more_is_rejected() {
-    let started = Instant::now();
+    let started = cpu_time();
     let targets = |count: usize| -> String {
         (0..count)
             .map(|i| format!("\"10.{}.{}.{}:80\",\n", i >> 16, i >> 8 & 255, i & 255))
@@ -183,5 +195,5 @@ fn the_largest_configuration_loads_in_time_and_one_more_is_rejected() {
         &format!("{listener}{}", pools(limits::MAX_POOLS + 1)),
         "there are 10001 pools",
     );
-    assert!(started.elapsed() < TIME_LIMIT, "{:?}", started.elapsed());
+    assert!(cpu_time() - started < TIME_LIMIT, "{:?}", cpu_time() - started);
 }

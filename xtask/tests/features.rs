@@ -1,0 +1,46 @@
+//! Testing one package compiles nothing that testing the workspace has not compiled.
+
+#![allow(clippy::unwrap_used, reason = "test code")]
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// The packages in `cargo tree` with these arguments, each with its enabled features.
+fn tree(arguments: &[&str]) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--offline", "--prefix=none", "--format={p} [{f}]"]).args(arguments);
+    let output = cargo.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout).unwrap();
+    let lines = text.lines().filter(|line| !line.is_empty());
+    lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn every_package_is_tested_with_the_features_of_the_workspace() {
+    let workspace = tree(&["--workspace"]);
+    let mut differences = Vec::new();
+    for member in tree(&["--workspace", "--depth=0"]) {
+        let name = member.split(' ').next().unwrap();
+        // It is built alone and optimised, where further dependencies would cost minutes.
+        if name != "evenkeel-microbench" {
+            let alone = tree(&["--package", name]);
+            differences.extend(alone.difference(&workspace).map(|line| format!("{name}: {line}")));
+        }
+    }
+    assert!(
+        differences.is_empty(),
+        "add external crates and their features to tests/workspace-hack, and features of our own \
+         crates to the package's dev-dependencies:\n{}",
+        differences.join("\n")
+    );
+}
+
+#[test]
+fn shipped_packages_have_no_features_for_tests() {
+    for line in tree(&["--package=evenkeel", "--package=evenkeel-sdk", "--edges=no-dev"]) {
+        for word in ["evenkeel-workspace-hack", "test-util", "utoipa"] {
+            assert!(!line.contains(word), "{line}");
+        }
+    }
+}
