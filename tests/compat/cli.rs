@@ -1,6 +1,5 @@
 //! Subcommands, flags, exit codes and environment variables.
 
-use std::fs;
 use std::time::Duration;
 
 use evenkeel_testkit::{
@@ -8,8 +7,9 @@ use evenkeel_testkit::{
     wait_until,
 };
 
+use crate::release::{Release, test_each_release};
 use crate::surface::Surface;
-use crate::{binary, command, fixture, stdout};
+use crate::{admin_url, binary, command, stdout};
 
 /// Accepted by every subcommand, and frozen only once.
 const GLOBAL_FLAGS: [&str; 6] = ["--api", "--admin-url", "--token", "--color", "-h", "--help"];
@@ -115,14 +115,14 @@ fn add_defaults(surface: &mut Surface, command: &str, help: &str) {
     }
 }
 
+test_each_release!(released_command_lines_still_parse);
 /// Covers the values that completions do not list. A trailing `--help` makes the parser validate the preceding
 /// arguments without running the command.
-#[test]
-fn released_command_lines_still_parse() {
+fn released_command_lines_still_parse(release: Release) {
     let parse =
         |line: &str| command(&Vec::from_iter(line.split(' '))).arg("--help").output().unwrap();
     assert_eq!(parse("target set app a:1 --max-connections many").status.code(), Some(2));
-    for line in fs::read_to_string(fixture("command-lines.txt")).unwrap().lines() {
+    for line in release.read("command-lines.txt").lines() {
         let output = parse(line);
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     }
@@ -214,6 +214,24 @@ fn environment_variables_are_kept() {
     }
 }
 
-fn admin_url(proxy: &Evenkeel) -> String {
-    format!("unix:{}/admin.sock", proxy.dir().display())
+#[test]
+fn log_and_health_variables_are_kept() {
+    let origin = Origin::start("a");
+    let dir = TempDir::new();
+    let socket = dir.expand("{dir}/health");
+    let proxy = Launcher::new(binary(), Config::http().target(&origin))
+        .env("EVENKEEL_LOG", "info,evenkeel_discovery=debug")
+        .env("EVENKEEL_HEALTH_SOCKET", &socket)
+        .start();
+    let filter = stdout(&mut command(&["log", "--api", &admin_url(&proxy)]));
+    assert!(filter.contains("evenkeel_discovery=debug"), "{filter}");
+
+    let health = || {
+        let mut health = command(&["health"]);
+        health.env("EVENKEEL_ADMIN", dir.expand("unix:{dir}/missing.sock"));
+        health.env("EVENKEEL_HEALTH_SOCKET", &socket).output().unwrap().status.code()
+    };
+    wait_until("`health` to succeed", WAIT_TIMEOUT, || health() == Some(0));
+    drop(proxy);
+    assert_eq!(health(), Some(1));
 }

@@ -1,12 +1,13 @@
-//! Configuration keys and the examples of the release.
+//! Configuration keys and the examples of each release.
 
 use std::fs;
 use std::path::Path;
 
 use evenkeel_testkit::{TempDir, TestCa};
 
+use crate::release::{Release, test_each_release};
 use crate::surface::{Direction, Surface};
-use crate::{command, fixture, stdout};
+use crate::{command, stdout};
 
 /// Longer than any duration key allows.
 const TOO_LONG: &str = "99999d";
@@ -26,7 +27,7 @@ fn keys_keep_their_types_values_ranges_and_defaults() {
 /// The schema has no ranges for durations, so they are read from the error for a value that is out of range.
 #[test]
 fn durations_keep_their_ranges() {
-    let mut keys = Surface::parse(&fs::read_to_string(fixture("config-keys.txt")).unwrap());
+    let mut keys = Surface::parse(&Release::ALL.map(|one| one.read("config-keys.txt")).concat());
     keys.retain(|_, attributes| attributes.contains("type=duration"));
     let dir = TempDir::new();
     let mut surface = Surface::default();
@@ -94,10 +95,10 @@ fn durations_and_sizes_keep_their_units() {
     }
 }
 
-#[test]
-fn released_examples_pass_check() {
+test_each_release!(released_examples_pass_check);
+fn released_examples_pass_check(release: Release) {
     let dir = TempDir::new();
-    copy_dir(&fixture("examples"), dir.path());
+    copy_dir(&release.fixture("examples"), dir.path());
     // The files that the examples refer to. Certificates are generated because frozen ones would expire.
     let tls = dir.path().join("tls");
     let authority = TestCa::new("examples");
@@ -110,7 +111,7 @@ fn released_examples_pass_check() {
     dir.write("users", "anna:$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n");
 
     let secret = "0123456789abcdef".repeat(2);
-    let files = fs::read_dir(fixture("examples")).unwrap().map(Result::unwrap);
+    let files = fs::read_dir(release.fixture("examples")).unwrap().map(Result::unwrap);
     let examples: Vec<_> = files.filter(|file| file.path().is_file()).collect();
     assert_eq!(examples.len(), 57);
     for example in examples {

@@ -5,7 +5,7 @@ use std::fs;
 use evenkeel_testkit::{WAIT_TIMEOUT, reserve_port, wait_until};
 use serde_json::Value;
 
-use crate::surface::{Surface, members, plain};
+use crate::surface::{Surface, json_type, members, plain};
 use crate::traffic::Traffic;
 
 const PROTOCOLS: [&str; 5] = ["http", "tls", "tcp", "udp", "dns"];
@@ -23,18 +23,10 @@ fn wait_for_log(traffic: &Traffic, file: &str, texts: &[String]) -> Vec<String> 
     read().lines().map(str::to_owned).collect()
 }
 
-/// Adds the keys of a line. `null` stands for a missing value, and is not recorded as a type.
+/// Adds the keys of a line.
 fn add_json_keys(surface: &mut Surface, log: &str, line: &Value) {
     for (key, value) in members(line) {
-        let name = match value {
-            Value::Null => None,
-            Value::Bool(_) => Some("boolean"),
-            Value::Number(number) => Some(if number.is_f64() { "number" } else { "integer" }),
-            Value::String(_) => Some("string"),
-            Value::Array(_) => Some("array"),
-            Value::Object(_) => Some("object"),
-        };
-        surface.item(&format!("{log} {key}")).extend(name.map(|name| format!("type={name}")));
+        surface.item(&format!("{log} {key}")).extend(json_type(value));
     }
 }
 

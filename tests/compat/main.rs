@@ -5,26 +5,24 @@
 mod admin_api;
 mod cli;
 mod config;
+mod json_output;
 mod library;
 mod logs;
 mod metrics;
 mod mixed_versions;
+mod release;
 mod restored;
 mod saved_files;
 mod sdk;
 mod stored_state;
 mod surface;
 mod traffic;
+mod upgrade_state;
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use evenkeel_testkit::Evenkeel;
 use evenkeel_tests::binary;
-
-/// The path of a file that was frozen at release 0.1.0.
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/v0.1.0").join(name)
-}
 
 /// A command for the binary, with an empty environment.
 fn command(args: &[&str]) -> Command {
@@ -39,4 +37,9 @@ fn stdout(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// The value of `--api` for this proxy.
+fn admin_url(proxy: &Evenkeel) -> String {
+    format!("unix:{}/admin.sock", proxy.dir().display())
 }

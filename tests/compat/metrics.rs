@@ -1,14 +1,9 @@
 //! Metric names, types and labels.
 
-use std::process::Command;
+use evenkeel_testkit::{Client, Evenkeel, WAIT_TIMEOUT, reserve_port, skip, wait_until};
 
-use evenkeel_testkit::{
-    Client, Config, Evenkeel, Launcher, WAIT_TIMEOUT, reserve_port, skip, wait_until,
-};
-
-use crate::binary;
 use crate::surface::Surface;
-use crate::traffic::Traffic;
+use crate::traffic::{Traffic, start_router};
 
 /// Labels whose values come from a fixed set that is always exported. Queries depend on these values, too.
 const ENUMERATED_LABELS: [&str; 7] = ["answer", "class", "end", "le", "resumed", "state", "way"];
@@ -68,21 +63,7 @@ fn metrics_keep_their_names_types_and_labels() {
 /// VRRP needs a network interface of its own. The names and types are checked above even if this is skipped.
 #[test]
 fn vrrp_metrics_keep_their_labels() {
-    let setup = "PATH=$PATH:/usr/sbin:/sbin; ip link set lo up && ip link add v0 type veth peer name v1 && \
-                 ip address add 192.0.2.1/24 dev v0 && ip link set v0 up && ip link set v1 up && exec \"$@\"";
-    let wrapper = ["unshare", "--map-root-user", "--net", "sh", "-c", setup, "sh"];
-    let probe = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
-    if !probe.is_ok_and(|output| output.status.success()) {
-        skip!("cannot create a network namespace");
-    }
-    let router = "[vrrp.web]\ninterface = 'v0'\nrouter_id = 51\naddresses = '192.0.2.10/24'\n\
-                  advertise_interval = '50ms'\n[log]\nformat = 'json'";
-    let proxy = Launcher::new(binary(), Config::http().target("192.0.2.2:80").append(router))
-        .wrap(&wrapper)
-        .start();
-    wait_until("the router's log line", WAIT_TIMEOUT, || {
-        proxy.stderr().contains(r#""router":"web""#)
-    });
+    let Some(proxy) = start_router() else { skip!("cannot create a network namespace") };
     let mut surface = parse(&scrape(&proxy));
     surface.retain(|name, _| name.starts_with("evenkeel_vrrp_"));
     surface.assert_compatible("metrics-vrrp.txt");

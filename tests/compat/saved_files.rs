@@ -1,17 +1,16 @@
-//! A saved configuration, sticky cookies and an access log that the release wrote.
-
-use std::fs;
+//! A saved configuration, sticky cookies and an access log that each release wrote.
 
 use evenkeel_testkit::{Client, Evenkeel, Launcher, Origin};
 use serde_json::{Value, json};
 
-use crate::{binary, command, fixture, stdout};
+use crate::release::{Release, test_each_release};
+use crate::{binary, command, stdout};
 
 const COOKIE_SECRET: &str = "0123456789abcdef0123456789abcdef";
 
 /// Runs the saved configuration. Its targets are sockets in the proxy's working directory.
-fn start() -> (Evenkeel, [Origin; 3]) {
-    let config = fs::read_to_string(fixture("stored/saved.toml")).unwrap();
+fn start(release: Release) -> (Evenkeel, [Origin; 3]) {
+    let config = release.read("stored/saved.toml");
     let config = config.replace("/proc/self/cwd/admin.sock", "{dir}/admin.sock");
     let proxy = Launcher::new(binary(), config).env("COOKIE_SECRET", COOKIE_SECRET).start();
     let origins = ["a", "b", "c"]
@@ -19,9 +18,9 @@ fn start() -> (Evenkeel, [Origin; 3]) {
     (proxy, origins)
 }
 
-#[test]
-fn saved_configuration_is_applied() {
-    let (proxy, _origins) = start();
+test_each_release!(saved_configuration_is_applied);
+fn saved_configuration_is_applied(release: Release) {
+    let (proxy, _origins) = start(release);
     let added: Value = proxy.admin.read("/api/v1/pools/app/targets");
     assert_eq!(added[2]["address"], "unix:/proc/self/cwd/c.sock");
     assert_eq!((&added[2]["weight"], &added[2]["max_connections"]), (&json!(2), &json!(50)));
@@ -31,10 +30,10 @@ fn saved_configuration_is_applied() {
     (0..4).for_each(|_| assert_eq!(client.get("/api/items").origin(), "a"));
 }
 
-#[test]
-fn sticky_cookies_select_the_same_targets() {
-    let (proxy, _origins) = start();
-    let cookies = fs::read_to_string(fixture("stored/cookies.txt")).unwrap();
+test_each_release!(sticky_cookies_select_the_same_targets);
+fn sticky_cookies_select_the_same_targets(release: Release) {
+    let (proxy, _origins) = start(release);
+    let cookies = release.read("stored/cookies.txt");
     assert_eq!(cookies.lines().count(), 3);
     for (target, set_cookie) in cookies.lines().map(|line| line.split_once('\t').unwrap()) {
         let cookie = set_cookie.split(';').next().unwrap();
@@ -48,10 +47,13 @@ fn sticky_cookies_select_the_same_targets() {
     }
 }
 
-#[test]
-fn access_log_can_be_replayed() {
+test_each_release!(access_log_can_be_replayed);
+fn access_log_can_be_replayed(release: Release) {
     let mut replay = command(&["replay", "--json"]);
-    replay.arg(fixture("stored/saved.toml")).arg("--log").arg(fixture("stored/access.jsonl"));
+    replay
+        .arg(release.fixture("stored/saved.toml"))
+        .arg("--log")
+        .arg(release.fixture("stored/access.jsonl"));
     let report: Value =
         serde_json::from_str(&stdout(replay.env("COOKIE_SECRET", COOKIE_SECRET))).unwrap();
     for (key, count) in

@@ -6,7 +6,7 @@ use std::{env, fmt, fs};
 
 use serde_json::Value;
 
-use crate::fixture;
+use crate::release::Release;
 
 /// Items, such as configuration keys, with their attributes. As text, each item is one tab-separated line.
 #[derive(Debug, Default)]
@@ -118,20 +118,34 @@ impl Surface {
         changes
     }
 
-    /// Fails unless this surface offers everything in the frozen file. With `EVENKEEL_COMPAT_RECORD=DIR`, it
-    /// first writes itself to that directory, unless the file exists there.
+    /// Fails unless this surface offers everything in this frozen file of every release.
     #[track_caller]
     pub(crate) fn assert_compatible(&self, file: &str) {
+        self.assert_compatible_since(Release::V0_1_0, file);
+    }
+
+    /// The same for a file that releases before `first` lack. With `EVENKEEL_COMPAT_RECORD=DIR`, the
+    /// surface is first written to that directory, unless the file exists there.
+    #[track_caller]
+    pub(crate) fn assert_compatible_since(&self, first: Release, file: &str) {
         if let Some(dir) = env::var_os("EVENKEEL_COMPAT_RECORD") {
             let path = Path::new(&dir).join(file);
             if !path.exists() {
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, self.to_string()).unwrap();
             }
         }
-        let frozen = Self::parse(&fs::read_to_string(fixture(file)).expect(file));
-        assert!(!frozen.0.is_empty(), "{file} is empty");
-        let changes = self.breaking_changes(&frozen);
-        assert!(changes.is_empty(), "incompatible with {file}:\n{}", changes.join("\n"));
+        for release in Release::ALL.into_iter().filter(|release| *release >= first) {
+            let frozen = Self::parse(&release.read(file));
+            let folder = release.folder();
+            assert!(!frozen.0.is_empty(), "{folder}/{file} is empty");
+            let changes = self.breaking_changes(&frozen);
+            assert!(
+                changes.is_empty(),
+                "incompatible with {folder}/{file}:\n{}",
+                changes.join("\n")
+            );
+        }
     }
 }
 
@@ -182,6 +196,19 @@ fn types(schema: &Value) -> BTreeSet<String> {
 
 fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
     ["anyOf", "oneOf", "allOf"].into_iter().flat_map(|keyword| elements(&schema[keyword]))
+}
+
+/// The `type` attribute of a value. `null` stands for a missing value, and has none.
+pub(crate) fn json_type(value: &Value) -> Option<String> {
+    let name = match value {
+        Value::Null => None,
+        Value::Bool(_) => Some("boolean"),
+        Value::Number(number) => Some(if number.is_f64() { "number" } else { "integer" }),
+        Value::String(_) => Some("string"),
+        Value::Array(_) => Some("array"),
+        Value::Object(_) => Some("object"),
+    };
+    name.map(|name| format!("type={name}"))
 }
 
 /// The elements of a JSON array; none for any other value.

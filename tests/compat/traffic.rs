@@ -2,10 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::UdpSocket;
+use std::process::Command;
 use std::time::Instant;
 
 use evenkeel_testkit::{
-    Client, Evenkeel, Launcher, Origin, ReservedPort, Stream, TempDir, TestCa, TlsClient,
+    Client, Config, Evenkeel, Launcher, Origin, ReservedPort, Stream, TempDir, TestCa, TlsClient,
     WAIT_TIMEOUT, get, reserve_port, wait_until,
 };
 
@@ -125,6 +126,26 @@ impl Traffic {
         });
         Self { proxy, _origin: origin, _files: files, _closed: closed }
     }
+}
+
+/// Starts a VRRP router in its own network namespace; `None` if that cannot be created.
+pub(crate) fn start_router() -> Option<Evenkeel> {
+    let setup = "PATH=$PATH:/usr/sbin:/sbin; ip link set lo up && ip link add v0 type veth peer name v1 && \
+                 ip address add 192.0.2.1/24 dev v0 && ip link set v0 up && ip link set v1 up && exec \"$@\"";
+    let wrapper = ["unshare", "--map-root-user", "--net", "sh", "-c", setup, "sh"];
+    let probe = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return None;
+    }
+    let router = "[vrrp.web]\ninterface = 'v0'\nrouter_id = 51\naddresses = '192.0.2.10/24'\n\
+                  advertise_interval = '50ms'\n[log]\nformat = 'json'";
+    let proxy = Launcher::new(binary(), Config::http().target("192.0.2.2:80").append(router))
+        .wrap(&wrapper)
+        .start();
+    wait_until("the router's log line", WAIT_TIMEOUT, || {
+        proxy.stderr().contains(r#""router":"web""#)
+    });
+    Some(proxy)
 }
 
 /// The Ed25519 public key of RFC 8037, appendix A.

@@ -1,0 +1,50 @@
+//! The releases, and the files that were frozen at each.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Release {
+    V0_1_0,
+    V0_2_0,
+}
+
+impl Release {
+    pub(crate) const ALL: [Self; 2] = [Self::V0_1_0, Self::V0_2_0];
+
+    pub(crate) fn folder(self) -> &'static str {
+        match self {
+            Self::V0_1_0 => "v0.1.0",
+            Self::V0_2_0 => "v0.2.0",
+        }
+    }
+
+    /// The path of a frozen file.
+    pub(crate) fn fixture(self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(self.folder()).join(name)
+    }
+
+    /// The content of a frozen file.
+    pub(crate) fn read(self, name: &str) -> String {
+        fs::read_to_string(self.fixture(name))
+            .unwrap_or_else(|error| panic!("{}/{name}: {error}", self.folder()))
+    }
+}
+
+/// Defines one test per release for each of these functions, which take a [`Release`].
+macro_rules! test_each_release {
+    ($($test:ident),+ $(,)?) => {$(
+        mod $test {
+            #[test]
+            fn v0_1_0() {
+                super::$test(crate::release::Release::V0_1_0);
+            }
+
+            #[test]
+            fn v0_2_0() {
+                super::$test(crate::release::Release::V0_2_0);
+            }
+        }
+    )+};
+}
+pub(crate) use test_each_release;
