@@ -164,6 +164,7 @@ impl RegistryError {
 struct CompiledListener {
     config: Arc<evenkeel_config::Listener>,
     table: Arc<RouteTable>,
+    identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     zones: Option<Arc<crate::select::dns_selection::DnsListenerState>>,
     /// The filters of each route.
     filters: Arc<[Option<Arc<RouteFilters>>]>,

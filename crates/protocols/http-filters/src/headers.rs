@@ -86,12 +86,45 @@ pub fn add_security_headers(head: &mut Head, is_secure: bool) {
 impl HeaderRules {
     /// Whether a rule for `name` removes this field of a request. The client controls the spelling,
     /// so every variant matches, except one that no rule may change: a rule for `content_length`
-    /// leaves `Content-Length`.
+    /// leaves `Content-Length`. A `*` at the end of `name` stands for any text.
     #[inline]
     pub fn removes(name: &str, field: FieldName<'_>) -> bool {
         let may_change =
             || str::from_utf8(field.as_bytes()).is_ok_and(|own| Self::name(own).is_ok());
-        field.is_read_as(name) && (field.is(name) || may_change())
+        match name.strip_suffix('*') {
+            Some(prefix) => field.truncated(prefix.len()).is_read_as(prefix) && may_change(),
+            None => field.is_read_as(name) && (field.is(name) || may_change()),
+        }
+    }
+
+    /// Whether a name or a [pattern](Self::pattern) matches this field of a response, whose
+    /// spelling a client cannot choose.
+    #[inline]
+    pub fn matches(pattern: &str, field: FieldName<'_>) -> bool {
+        match pattern.strip_suffix('*') {
+            Some(prefix) => field.begins_with(prefix) && Self::removes(pattern, field),
+            None => field.is(pattern),
+        }
+    }
+
+    /// Like [`name`](Self::name), where a prefix followed by `*` may stand for several fields.
+    ///
+    /// # Errors
+    /// Also for any other `*`.
+    pub fn pattern(pattern: &str) -> Result<Box<str>, FieldNameError> {
+        let prefix = pattern.strip_suffix('*').unwrap_or(pattern);
+        if pattern == "*" || prefix.contains('*') {
+            return Err(FieldNameError::Invalid);
+        }
+        Self::name(pattern)
+    }
+
+    /// Like [`name`](Self::name), where a `*` would be mistaken for a pattern.
+    ///
+    /// # Errors
+    /// Also for a `*`.
+    pub fn single_name(name: &str) -> Result<Box<str>, FieldNameError> {
+        if name.contains('*') { Err(FieldNameError::Invalid) } else { Self::name(name) }
     }
 
     /// The name of a field that a rule may change, in lower case.

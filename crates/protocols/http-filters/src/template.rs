@@ -39,6 +39,8 @@ pub enum Variable {
     Path,
     /// `{query}`: with its `?`; nothing if there is none.
     Query,
+    /// `{encoded_url}`: the whole URL, percent-encoded as the value of a query parameter.
+    EncodedUrl,
     /// `{request_id}`
     RequestId,
     /// `{tls_version}`: `1.2` or `1.3`.
@@ -60,6 +62,7 @@ const VARIABLES: &[(&str, Variable)] = &[
     ("host", Variable::Host),
     ("path", Variable::Path),
     ("query", Variable::Query),
+    ("encoded_url", Variable::EncodedUrl),
     ("request_id", Variable::RequestId),
     ("tls_version", Variable::TlsVersion),
     ("tls_server_name", Variable::TlsServerName),
@@ -187,6 +190,14 @@ impl Template {
                 head.add("vary", name.as_bytes());
             }
         }
+    }
+
+    /// The variables in it.
+    pub fn variables(&self) -> impl Iterator<Item = &Variable> {
+        self.parts.iter().filter_map(|part| match part {
+            TemplatePart::Variable(variable) => Some(variable),
+            TemplatePart::Text(_) => None,
+        })
     }
 
     /// Whether it is the same for all requests.

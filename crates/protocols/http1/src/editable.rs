@@ -62,6 +62,18 @@ impl FieldName<'_> {
 }
 
 impl<'h> FieldName<'h> {
+    /// The name that these bytes, a token, spell.
+    #[inline]
+    pub fn new(token: &'h [u8]) -> Self {
+        Self(token)
+    }
+
+    /// Its first `length` bytes, or all of it.
+    #[must_use]
+    pub fn truncated(self, length: usize) -> Self {
+        Self(self.0.get(..length).unwrap_or(self.0))
+    }
+
     /// Its bytes, which are a token.
     #[inline]
     pub fn as_bytes(self) -> &'h [u8] {

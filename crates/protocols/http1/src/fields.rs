@@ -103,6 +103,19 @@ pub struct Field<'b> {
     pub hop: bool,
 }
 
+impl FieldKind {
+    /// The kind of the field with this name, which must be a token.
+    pub fn of(name: &str) -> Self {
+        classify(name.as_bytes())
+    }
+
+    /// Whether a proxy drops or rewrites such a field by itself. Certificates do not count.
+    pub fn is_per_hop(self) -> bool {
+        let kinds = HOP_BY_HOP | FieldKinds::FORWARDED.with(Self::Host).with(Self::Trace);
+        kinds.has(self) && self != Self::ClientCert
+    }
+}
+
 impl FieldKinds {
     /// The empty set.
     pub const NONE: Self = Self(0);
@@ -183,6 +196,18 @@ impl<'b> Fields<'b> {
             kind: entry.kind,
             hop: entry.hop,
         })
+    }
+
+    /// The same fields without the `unwanted` ones.
+    pub fn without(
+        &self,
+        scratch: &'b mut HeaderScratch,
+        unwanted: impl Fn(Field<'_>) -> bool,
+    ) -> Self {
+        let kept = self.entries.iter().zip(self.iter()).filter(|(_, field)| !unwanted(*field));
+        scratch.entries.clear();
+        scratch.entries.extend(kept.map(|(entry, _)| *entry));
+        Self { buf: self.buf, entries: &scratch.entries }
     }
 
     /// The values of all fields of `kind`, in order.

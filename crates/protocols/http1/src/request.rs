@@ -11,7 +11,7 @@
 //! * fields that an origin may take for a special one (`X_Forwarded_For`) are not forwarded;
 //! * `Upgrade` is ignored where RFC 9110 §7.8 says so (in HTTP/1.0, or if not listed in
 //!   `Connection`), for protocols that would change this connection's framing (`h2c`, `TLS`), and
-//!   for a `GET` or a WebSocket handshake with a body.
+//!   for a `GET` with a body, for `OPTIONS` and `HEAD`, and for WebSocket with any method but `GET`.
 
 use evenkeel_types::Reason;
 
@@ -140,7 +140,7 @@ fn parse_head<'b>(
     let expects = summary.has(FieldKind::Expect)
         && expects_to_continue(http11, window, &mut scratch.entries)?;
     let upgrade = if http11 { summary.upgrade() } else { None };
-    let upgrade = upgrade.filter(|list| !framing.has_body() || allows_body(line.method, list));
+    let upgrade = upgrade.filter(|list| may_upgrade(line.method, framing, list));
     summary.mark_nominated(window, &mut scratch.entries)?;
     summary.normalize_length(&mut scratch.entries);
     summary.normalize_host(&mut scratch.entries);
@@ -160,10 +160,16 @@ fn parse_head<'b>(
     }))
 }
 
-/// Whether a request that upgrades to these protocols may have a body, as `docker exec` sends one.
+/// Whether a request may upgrade to these protocols. A WebSocket handshake is a `GET` without a
+/// body (RFC 6455 §4.1); other upgrades may have a body, as `docker exec` sends one.
 #[cold]
-fn allows_body(method: Method, protocols: &[u8]) -> bool {
-    method != Method::Get && !tokens(protocols).any(|name| name.eq_ignore_ascii_case(b"websocket"))
+fn may_upgrade(method: Method, framing: Framing, protocols: &[u8]) -> bool {
+    match method {
+        Method::Get => !framing.has_body(),
+        // Access rules often exempt these, because they transfer nothing.
+        Method::Options | Method::Head => false,
+        _ => !tokens(protocols).any(|name| name.eq_ignore_ascii_case(b"websocket")),
+    }
 }
 
 #[inline]

@@ -90,6 +90,10 @@ fn kind(of: &ValueKind) -> Value {
         ValueKind::CustomSyntaxOr { table, .. } => {
             json!({ "anyOf": [{ "type": "string" }, section(table)] })
         }
+        ValueKind::ListMap => {
+            let value = json!({ "type": ["string", "array"], "items": { "type": "string" } });
+            json!({ "type": "object", "additionalProperties": value })
+        }
         ValueKind::Map => json!({ "type": "object", "additionalProperties": { "type": "string" } }),
         ValueKind::Counts { min, max, .. } => {
             json!({ "type": "object", "additionalProperties": integer(*min, *max) })

@@ -19,6 +19,11 @@ impl Backends {
             let after = routed(&closed, "jwt = false");
             return Some(from(routed(&closed, ""), after, |world| world.get("/r").status == 200));
         }
+        if key == "route.jwt.inherit" {
+            let open = format!("jwt = {{ public_key = '{PUBLIC_KEYS}', optional = true }}");
+            let after = routed(&open, "jwt.inherit = false");
+            return Some(from(routed(&open, ""), after, |world| world.get("/r").status == 401));
+        }
         let after = match key.strip_prefix("route.jwt.") {
             Some(key) => routed("", &accepted(key)?),
             None => routed(&accepted(key.strip_prefix("jwt.")?)?, ""),
@@ -42,6 +47,7 @@ fn accepted(key: &str) -> Option<String> {
         "require" | "from" | "headers" => {
             with("require = { a = 'b' }, from = 'cookie:c', headers = { x-a = 'b' }")
         }
+        "inherit" => with("inherit = false"),
         "optional" => with("optional = false"),
         _ => return None,
     };

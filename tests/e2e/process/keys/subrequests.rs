@@ -81,6 +81,8 @@ impl Backends {
                 other("cache = { by = 'cookie' }"),
                 Fixture::caches_decision,
             ),
+            (_, "credentials") => self.reported(other("credentials = 'x-api-key'")),
+            ("forward_auth", "login") => self.reported(other("login = '/login'")),
             ("forward_auth", "cache.ttl") => self.reported(other("cache = { ttl = '1s' }")),
             ("external", "timeout") => {
                 let within = |time: &str| with(&format!("pool = 'slow', timeout = {time}"));

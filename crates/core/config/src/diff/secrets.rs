@@ -41,7 +41,7 @@ pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
         {
             lines.push(format!("route {}: basic_auth.users changed", route.label));
         }
-        if let (JwtRule::Own(old), JwtRule::Own(new)) = (&old.jwt, &new.jwt)
+        if let (JwtRule::Own(old, _), JwtRule::Own(new, _)) = (&old.jwt, &new.jwt)
             && let Some(line) = of_jwt(old, new)
         {
             lines.push(format!("route {}: {line}", route.label));

@@ -208,6 +208,9 @@ fn takes_text(json: &Json, section: &Section) -> bool {
         (ValueKind::List { of, .. }, Json::String(word)) => is_text(of) && !word.starts_with('['),
         (kind, Json::String(_)) => is_text(kind),
         (ValueKind::Map, _) => true,
+        (ValueKind::ListMap, Json::Object(map)) => {
+            !map.values().filter_map(Json::as_str).any(|word| word.starts_with('['))
+        }
         (kind, _) => kind.section().is_some_and(|section| takes_text(inner, section)),
     }
 }

@@ -38,6 +38,7 @@ impl<'a> Item<'a> {
             ValueKind::List { .. } => true,
             // Their values are entries, too.
             ValueKind::Map
+            | ValueKind::ListMap
             | ValueKind::Counts { .. }
             | ValueKind::Named(_)
             | ValueKind::Tables(_) => false,
@@ -63,8 +64,10 @@ impl<'a> Item<'a> {
     /// on a terminal, so they must not contain characters that disguise them.
     pub(crate) fn text(&self) -> Option<&'a str> {
         let Data::String(text) = self.value else { return self.mismatch() };
-        if !matches!(self.kind, ValueKind::MultilineText { .. } | ValueKind::Map)
-            && let Err(value_error) = reject_unsafe_chars(&format!("`{}`", self.name), text)
+        if !matches!(
+            self.kind,
+            ValueKind::MultilineText { .. } | ValueKind::Map | ValueKind::ListMap
+        ) && let Err(value_error) = reject_unsafe_chars(&format!("`{}`", self.name), text)
         {
             self.report(value_error);
             return None;

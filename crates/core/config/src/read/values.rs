@@ -7,7 +7,7 @@ use super::reader::title_within;
 use super::{Item, NamedTable, Reader};
 use crate::diagnostics::problem::Position;
 use crate::limits::MAX_ENTRIES;
-use crate::schema::definition::{DefaultValue, Table};
+use crate::schema::definition::{DefaultValue, Table, ValueKind};
 use crate::schema::table::Key;
 use crate::schema::value_spec::{Holds, NamedTables, TableArray};
 use crate::tree::Data;
@@ -53,7 +53,19 @@ impl<'a, T: Table> Reader<'a, T> {
         key: Key<T, K>,
         read: impl Fn(&str, &Item<'a>, &str) -> Option<V>,
     ) -> Vec<V> {
-        let written = self.map(key);
+        let mut written = Vec::new();
+        for (name, item) in self.map(key) {
+            match (item.kind, item.value) {
+                (ValueKind::ListMap, Data::Array(list)) if list.is_empty() => {
+                    let advice = Some("write at least one value".to_owned());
+                    item.problem(format!("the list of {name:?} is empty"), advice);
+                }
+                (ValueKind::ListMap, Data::Array(list)) => {
+                    written.extend(list.iter().map(|entry| (name, item.child(entry))));
+                }
+                _ => written.push((name, item)),
+            }
+        }
         if written.len() > MAX_ENTRIES {
             let message = format!("`{}` has {} entries", key.name(), written.len());
             self.conflict(key, message, format!("it can have at most {MAX_ENTRIES}"));

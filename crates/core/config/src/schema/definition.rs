@@ -133,6 +133,8 @@ pub enum ValueKind {
     },
     /// Arbitrary names, each with a text.
     Map,
+    /// Arbitrary names, each with a text or a list of texts.
+    ListMap,
     /// Arbitrary names, each with a whole number; `what` is a phrase for the table.
     Counts {
         what: &'static str,
@@ -221,6 +223,7 @@ impl ValueKind {
             Self::List { of, .. } => format!("a list; each entry is {}", of.expects()),
             Self::CustomSyntaxOr { what, .. } => format!("{what}, or a table"),
             Self::MultilineText { .. } => "a string".into(),
+            Self::ListMap => "a table of names and strings or lists".into(),
             Self::Map => "a table of names and strings".into(),
             Self::Counts { what, .. } => (*what).into(),
             Self::Table(_) | Self::Named(_) => "a table".into(),

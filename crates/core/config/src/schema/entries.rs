@@ -224,6 +224,15 @@ impl TableEntries {
         self.push(key, Value::Table(texts.collect()), pairs.is_empty());
     }
 
+    /// Like [`pairs`](Self::pairs); adjacent values of one name become a list.
+    pub(crate) fn list_pairs<T, V>(&mut self, key: Key<T, V>, pairs: &[(String, impl ToString)]) {
+        let lists = pairs.chunk_by(|one, next| one.0 == next.0).map(|same| match same {
+            [(name, value)] => (name.clone(), Value::Text(value.to_string())),
+            _ => (same[0].0.clone(), Value::texts(same.iter().map(|(_, value)| value.to_string()))),
+        });
+        self.push(key, Value::Table(lists.collect()), pairs.is_empty());
+    }
+
     /// The table as a value, without defaults.
     pub(crate) fn table(self) -> Value {
         let written = self.entries.into_iter().filter(|entry| !entry.is_default);

@@ -245,6 +245,10 @@ pub(crate) const fn one_or_list<V>(of: &'static ValueKind, max: usize) -> ValueS
     ValueSpec::new(ValueKind::List { of, max, alone: true }, DefaultValue::Absent)
 }
 
+pub(crate) const fn list_map<V>() -> ValueSpec<V> {
+    ValueSpec::new(ValueKind::ListMap, DefaultValue::Absent)
+}
+
 pub(crate) const fn map<V>() -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Map, DefaultValue::Absent)
 }

@@ -48,16 +48,18 @@ pub use super::process::resolver::{OnNxdomain, Resolver};
 pub use super::process::telemetry::{Collector, MetricsExport, Tracing, percent_decoded};
 pub use super::process::workers::WorkerCount;
 pub use super::route::action::Action;
+pub use super::route::identity_headers::{HeaderPatterns, IdentityHeaders};
 pub use super::route::policies::{AccessControl, Policies};
 pub use super::route::policy::basic_auth::BasicAuth;
 pub use super::route::policy::client_key::{ClientKey, ParseClientKeyError};
 pub use super::route::policy::inheritance::InheritedSetting;
-pub use super::route::policy::jwt::{Jwt, JwtRule};
+pub use super::route::policy::jwt::Jwt;
 pub use super::route::policy::jwt_keys::{
     JwksLocation, KeySource, ParseTokenLocationError, TokenLocation,
 };
 pub use super::route::policy::rate_limit::RateLimit;
 pub use super::route::policy::rewrite_response::ResponseRewrite;
+pub use super::route::policy::route_jwt::{JwtRule, WrittenJwt};
 pub use super::route::policy::subrequests::{
     AuthCache, ExternalFilter, ForwardAuth, Mirror, OnFilterError, Subrequests,
 };

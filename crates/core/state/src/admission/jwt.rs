@@ -266,7 +266,7 @@ fn sources(config: &Config) -> impl Iterator<Item = &KeySource> {
     config.listeners.iter().flat_map(|listener| {
         let routes =
             listener.routes().iter().filter_map(|route| match &route.policies.access_control.jwt {
-                JwtRule::Own(own) => Some(&own.keys),
+                JwtRule::Own(own, _) => Some(&own.keys),
                 JwtRule::Inherited | JwtRule::Off => None,
             });
         let tenants = listener.tenants().iter().map(|tenant| &tenant.jwt);

@@ -5,7 +5,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{Jwt, Listener, Route};
+use evenkeel_config::{HeaderPatterns, Jwt, Listener, Route};
 
 use crate::admission::jwt::{KeySet, KeySets, TokenVerifier};
 use crate::admission::limits::RateLimiter;
@@ -67,6 +67,8 @@ pub struct FilterInput<'a> {
     pub of_listener: Option<&'a RouteFilters>,
     /// The verifier of the tokens that the whole listener requires.
     pub listener_tokens: Option<&'a Arc<TokenVerifier>>,
+    /// The identity headers of all routes of the listener.
+    pub identity_headers: &'a Arc<HeaderPatterns>,
     /// The [`uptime`](crate::uptime).
     pub now: Duration,
     pub(crate) key_sets: &'a KeySets,

@@ -103,6 +103,8 @@ pub struct ListenerView {
     pub certificates: Option<Arc<ListenerCertificates>>,
     /// Finds the route of a request.
     pub table: Arc<RouteTable>,
+    /// The headers that only guards may set.
+    pub identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     /// The pools behind the names of a DNS listener.
     pub zones: Option<DnsPools>,
     /// How many of the traces that begin here are reported; `None`: requests are not traced.

@@ -174,6 +174,7 @@ fn build_listener(
         mark: format!("_ek{:016x}", identity ^ hash_bytes(config.name.as_str().as_bytes())),
         live: Arc::clone(live),
         table: compiled.table,
+        identity_headers: compiled.identity_headers,
         zones: None,
         certificates: None,
         tokens: compiled.tokens,

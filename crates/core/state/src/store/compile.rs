@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{Listener, Policies, Route};
+use evenkeel_config::{IdentityHeaders, Listener, Policies, Route};
 
 use super::reuse::{UnchangedRoutes, route_table};
 use super::{CompiledListener, RoutingState};
@@ -26,7 +26,9 @@ impl RoutingState {
         let tokens =
             config.jwt().map(|jwt| key_sets.tokens(jwt, old.and_then(|old| old.tokens.as_ref())));
         let compile = |input: FilterInput<'_>| (self.compile_filters)(&input).map(Arc::new);
+        let identity_headers = IdentityHeaders::new(config.routes(), config.jwt(), config.pool());
         let input = FilterInput {
+            identity_headers: &identity_headers.all,
             listener: config,
             scope: FilterScope::Listener,
             previous: old.and_then(|old| old.default.as_deref()),
@@ -35,7 +37,9 @@ impl RoutingState {
             now,
             key_sets,
         };
-        let unchanged = old.and_then(|old| UnchangedRoutes::find(config, old));
+        let unchanged = old
+            .filter(|old| old.identity_headers.all == identity_headers.all)
+            .and_then(|old| UnchangedRoutes::find(config, old));
         let default =
             unchanged.as_ref().map_or_else(|| compile(input), |routes| routes.old.default.clone());
         let previous = old.and_then(|old| old.unrouted.as_deref());
@@ -75,6 +79,7 @@ impl RoutingState {
                 Arc::new(DnsListenerState::new(dns, old.and_then(|old| old.zones.as_deref()), now))
             }),
             table: route_table(config, old),
+            identity_headers: Arc::new(identity_headers),
             filters,
             default,
             unrouted,

@@ -1,16 +1,67 @@
 //! Cookies of a request (RFC 6265 §5.4).
 
+use crate::Head;
 use crate::char_class::trim;
 use crate::fields::{FieldKind, Fields};
 
 /// The value of the first cookie with this name, without quotes around it. Names are
 /// case-sensitive.
 pub fn cookie<'b>(fields: &Fields<'b>, name: &str) -> Option<&'b [u8]> {
-    let pairs = fields.values(FieldKind::Cookie).flat_map(|value| value.split(|&b| b == b';'));
-    let value =
-        |pair: &'b [u8]| trim(pair).strip_prefix(name.as_bytes())?.strip_prefix(b"=").map(trim);
-    let value = pairs.filter_map(value).next()?;
+    cookie_values(fields, name).next()
+}
+
+/// The values of all cookies with this name.
+pub fn cookie_values<'b, 'n>(
+    fields: &Fields<'b>,
+    name: &'n str,
+) -> impl Iterator<Item = &'b [u8]> + use<'b, 'n> {
+    fields.values(FieldKind::Cookie).flat_map(pairs).filter_map(move |pair| value_of(pair, name))
+}
+
+/// Removes every cookie that a target may read as `name`, unless it has the `verified` value.
+pub fn remove_other_cookies(head: &mut Head, name: &str, verified: Option<&[u8]>) {
+    let is_other = |pair: &[u8]| {
+        (verified.is_none() || value_of(pair, name) != verified) && may_be_read_as(pair, name)
+    };
+    let all = || head.get_all("cookie").flat_map(pairs);
+    if all().any(is_other) {
+        let kept: Vec<_> = all().filter(|pair| !is_other(pair)).collect();
+        let kept = kept.join(&b"; "[..]);
+        head.remove("cookie");
+        head.add_with("cookie", |out| out.extend_from_slice(&kept));
+    }
+}
+
+fn pairs(field: &[u8]) -> impl Iterator<Item = &[u8]> {
+    field.split(|&b| b == b';').map(trim)
+}
+
+fn value_of<'b>(pair: &'b [u8], name: &str) -> Option<&'b [u8]> {
+    let value = trim(pair.strip_prefix(name.as_bytes())?.strip_prefix(b"=")?);
     Some(value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\"")).unwrap_or(value))
+}
+
+/// Some frameworks also split cookies at commas and any kind of space.
+fn may_be_read_as(pair: &[u8], name: &str) -> bool {
+    let is_separator = |byte: &u8| !byte.is_ascii_graphic() || *byte == b',';
+    pair.rsplit(|&b| b == b'=').skip(1).any(|before| {
+        let last_word = before.rsplit(is_separator).find(|word| !word.is_empty());
+        [trim(before), last_word.unwrap_or_default()]
+            .iter()
+            .any(|own| lenient_name(own).eq(lenient_name(name.as_bytes())))
+    })
+}
+
+/// A name as the most lenient frameworks read it: percent-decoded, in any case, and with all
+/// punctuation alike.
+fn lenient_name(mut name: &[u8]) -> impl Iterator<Item = u8> {
+    std::iter::from_fn(move || {
+        let hex = name.strip_prefix(b"%").and_then(|rest| str::from_utf8(rest.get(..2)?).ok());
+        let decoded = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok());
+        let byte = decoded.unwrap_or(*name.first()?);
+        name = &name[if decoded.is_some() { 3 } else { 1 }..];
+        Some(if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'_' })
+    })
 }
 
 #[cfg(test)]

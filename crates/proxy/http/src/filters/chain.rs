@@ -95,7 +95,11 @@ impl FilterChain {
     /// Suspended filters precede any that has stopped the request, so they resume even then.
     pub(crate) async fn resume(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Interrupt> {
         for position in Positions(request.state.suspended) {
-            self.filters[position].resume(request).await?;
+            if let Err(interrupt) = self.filters[position].resume(request).await {
+                let mut later = Positions(request.state.suspended).filter(|at| *at > position);
+                let result = later.try_for_each(|at| self.filters[at].interrupted(request));
+                return Err(result.map_or_else(Interrupt::Reject, |()| interrupt));
+            }
             request.body.update_head(request.head);
         }
         Ok(())
@@ -155,8 +159,13 @@ impl FilterChain {
         self.filters.iter().filter_map(|filter| filter.inherit_request()).collect()
     }
 
-    pub(crate) fn explain(&self, ctx: &RequestContext<'_>, state: &FilterState) -> Explanation {
-        let mut explanation = Explanation::default();
+    pub(crate) fn explain(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &Head,
+        state: &FilterState,
+    ) -> Explanation {
+        let mut explanation = Explanation { head: head.clone(), ..Explanation::default() };
         // Nothing is required of a request that a filter responds to.
         if !matches!(state.stop, Some(Stop::Respond(_))) {
             self.filters.iter().for_each(|filter| filter.explain(ctx, state, &mut explanation));

@@ -57,6 +57,11 @@ impl<'a> CompileContext<'a> {
         &self.policies
     }
 
+    /// The headers that `basic_auth` and `jwt` add on this route.
+    pub(super) fn verified_headers(&self) -> impl Iterator<Item = &str> {
+        self.policies.verified_headers(self.input.listener.jwt())
+    }
+
     /// The filter that the route had before this reload.
     pub(super) fn previous<F: Filter>(&self) -> Option<&'a F> {
         FilterChain::within(self.input.previous?)?.find()

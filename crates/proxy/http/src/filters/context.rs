@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::net::IpAddr;
 
 use evenkeel_http_filters::{TemplateValues, Variable};
-use evenkeel_http1::{FieldKind, FieldKinds, ForwardingInfo, RequestHead, write_ip};
+use evenkeel_http1::{FieldKind, FieldKinds, ForwardingInfo, Head, RequestHead, write_ip};
 
 use crate::message::grpc::GrpcCall;
 use crate::message::request_context::{
@@ -14,7 +14,8 @@ use crate::message::request_context::{
 use crate::piko::RoutedRequest;
 use crate::telemetry::trace::Trace;
 
-/// A request as the client sent it, with the context that policies need.
+/// A request as the client sent it, without its copies of identity headers, and with the context
+/// that policies need.
 pub(crate) struct RequestContext<'r> {
     pub(crate) parse_ctx: &'r ParseContext<'r>,
     pub(crate) request: &'r RequestHead<'r>,
@@ -85,12 +86,17 @@ impl<'r> RequestContext<'r> {
         let host = self.request.host;
         let forwarding = ForwardingInfo { client, proto, host, trust, mark: &view.mark };
         let mut skip = forwarding.skip();
-        if view.config.tls.as_ref().is_some_and(|tls| tls.clients.is_some()) {
+        if parse_ctx.verifies_clients() {
             // The listener verifies client certificates itself, so its result replaces the headers
             // of a trusted proxy.
             skip = skip.with(FieldKind::ClientCert);
         }
         (forwarding, skip)
+    }
+
+    /// The values of variables, with the headers as earlier filters have left them in `head`.
+    pub(crate) fn with_head<'a>(&'a self, head: &'a Head) -> impl TemplateValues + use<'a, 'r> {
+        EditedRequest { ctx: self, head }
     }
 
     /// See [`ParseContext::client_of`].
@@ -175,6 +181,18 @@ impl TemplateValues for RequestContext<'_> {
                 }
                 return;
             }
+            Variable::EncodedUrl => {
+                let query = self.target.query.into_iter().flat_map(|query| ["?", query]);
+                let url = [self.scheme(), "://", self.request.host, &self.target.path];
+                for byte in url.into_iter().chain(query).flat_map(str::bytes) {
+                    if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+                        out.push(byte);
+                    } else {
+                        let _ = write!(out, "%{byte:02X}");
+                    }
+                }
+                return;
+            }
             Variable::RequestId => return out.extend_from_slice(self.request_id()),
             Variable::TlsVersion => tls.and_then(|tls| tls.version).unwrap_or_default(),
             Variable::TlsServerName => {
@@ -186,5 +204,23 @@ impl TemplateValues for RequestContext<'_> {
             }
         };
         out.extend_from_slice(text.as_bytes());
+    }
+}
+
+struct EditedRequest<'a, 'r> {
+    ctx: &'a RequestContext<'r>,
+    head: &'a Head,
+}
+
+impl TemplateValues for EditedRequest<'_, '_> {
+    fn write(&self, variable: &Variable, out: &mut Vec<u8>) {
+        let identity = &self.ctx.parse_ctx.view.identity_headers.all;
+        match variable {
+            // Naming a header that each hop writes anew asks for the previous hop's value.
+            Variable::Header(name) if !FieldKind::of(name).is_per_hop() || identity.has(name) => {
+                out.extend_from_slice(self.head.get(name).unwrap_or_default());
+            }
+            _ => self.ctx.write(variable, out),
+        }
     }
 }

@@ -24,8 +24,9 @@ pub(crate) trait Filter: Any + Debug + Send + Sync {
     /// The phases that it takes part in. The method of any other phase is not called.
     fn phases(&self) -> &'static [Phase];
 
-    /// [`Phase::RequestHead`]: checks the request as the client sent it, and edits the `head` that
-    /// a target gets. In a [dry run](crate::message::request_context::ParseContext::is_dry_run), it
+    /// [`Phase::RequestHead`]: checks and edits the `head` that later filters and the target get.
+    /// Credentials are read from `ctx`, since a rule may keep them from the target.
+    /// In a [dry run](crate::message::request_context::ParseContext::is_dry_run), it
     /// must not consume or start anything.
     fn request_head(
         &self,
@@ -50,6 +51,12 @@ pub(crate) trait Filter: Any + Debug + Send + Sync {
     /// Continues after [`Flow::Suspend`]. It runs once, however many attempts follow.
     fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Called instead of [`Filter::resume`] if an earlier filter has ended the request. An error
+    /// replaces its outcome.
+    fn interrupted(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Reason> {
+        Ok(())
     }
 
     /// [`Phase::Rejection`]: adds fields to the response for a request that any filter rejects.
@@ -187,6 +194,8 @@ pub(crate) struct SentRequest<'a> {
 /// What the filters of a route say about a request.
 #[derive(Debug, Default)]
 pub(crate) struct Explanation {
+    /// The head as the filters have left it.
+    pub(super) head: Head,
     pub(crate) requirements: Vec<RouteRequirement>,
     /// What else they do if the request is forwarded, each under its configuration key.
     pub(crate) effects: Vec<(&'static str, String)>,

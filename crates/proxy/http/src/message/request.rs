@@ -7,6 +7,7 @@
 
 mod action;
 pub(crate) mod explain;
+mod hidden_fields;
 mod routing;
 mod upstream_head;
 
@@ -160,19 +161,21 @@ impl ParseContext<'_> {
     ) -> Result<(), Reason> {
         let http = &self.view.http.settings;
         let limits = &request_limits(http);
-        let ParseStatus::Complete(request) =
+        let ParseStatus::Complete(mut request) =
             parse_request(buffer.filled(), limits, progress, scratch)?
         else {
             return Ok(());
         };
         failpoint::check(&request.fields);
+        let [before_routing, after_routing] = &mut [None, None];
+        self.hide_dropped_fields(&mut request, before_routing);
         let target = RequestTarget::of(&request, self.view.http.settings.path)?;
         let client = self.client_of(&request);
         let client_ip = client.addr(self.client).ip();
         let route_match = routing::match_route(self.view, &request, &target, client_ip, self.tls);
+        self.hide_identity_headers(&mut request, after_routing, route_match);
         let trace = Trace::of(self, &request);
         let mut ctx = RequestContext::new(self, &request, &target, client, route_match, trace);
-        let location = routing::redirect_location(self.view, route_match, &ctx)?;
         let mut split_draw = SplitDraw::default();
         let pool_index = routing::select_pool(&ctx, &mut split_draw);
         ctx.pool_index = pool_index;
@@ -185,6 +188,7 @@ impl ParseContext<'_> {
                 return Ok(());
             }
         }
+        let location = routing::redirect_location(&ctx, &outgoing)?;
         upstream_head::write_hop_by_hop(&mut outgoing, &ctx);
         let whole_body = whole_body(&request, buffer.filled());
         let framing = if whole_body.is_some() { Framing::None } else { request.framing };

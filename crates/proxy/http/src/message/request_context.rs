@@ -69,6 +69,12 @@ impl ParseContext<'_> {
         self.view.config.tls.is_some() || self.tls.is_some_and(|tls| tls.version.is_some())
     }
 
+    /// Whether the listener verifies client certificates.
+    #[inline]
+    pub(crate) fn verifies_clients(&self) -> bool {
+        self.view.config.tls.as_ref().is_some_and(|tls| tls.clients.is_some())
+    }
+
     /// Whether the peer is a proxy whose forwarding headers are trusted.
     #[inline]
     pub(crate) fn trusts_peer(&self) -> bool {

@@ -1,6 +1,6 @@
 //! A route's guards: the keys with which it rejects or limits requests.
 
-use crate::{AccessList, Action, JwtRule, Policies, Route};
+use crate::{AccessList, Action, Policies, Route};
 
 impl Route {
     /// The keys of the guards that do not apply to a request that matches this route but reaches a
@@ -33,7 +33,7 @@ impl Route {
                     theirs.basic_auth.as_ref().is_none_or(|theirs| theirs.file != own.file)
                 }),
             ),
-            ("jwt", matches!(own.jwt, JwtRule::Own(_)) && own.jwt != theirs.jwt),
+            ("jwt", differs(own.jwt.own(), theirs.jwt.own())),
             ("forward_auth", differs(services.forward_auth.as_ref(), auth)),
             ("external", differs(services.external.as_ref(), other.subrequests.external.as_ref())),
             ("filters", self.policies.filters.iter().any(|one| !other.filters.contains(one))),

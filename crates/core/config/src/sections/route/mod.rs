@@ -3,6 +3,7 @@
 pub(crate) mod action;
 pub(crate) mod conditions;
 pub(crate) mod guards;
+pub(crate) mod identity_headers;
 pub(crate) mod path_bypass;
 pub(crate) mod policies;
 pub(crate) mod policy;

@@ -2,7 +2,7 @@
 
 use evenkeel_route::PathBypass;
 
-use crate::{AccessList, Action, JwtRule, Listener, Policies, Route};
+use crate::{AccessList, Action, Listener, Policies, Route};
 
 impl Listener {
     /// Whether the request reaches a target without a check that the other route would have
@@ -50,12 +50,7 @@ impl Listener {
     fn requires_more(&self, other: &Policies, taken: &Policies) -> bool {
         let [wanted, shown] = [other, taken].map(|policies| {
             let access_control = &policies.access_control;
-            let jwt = match &access_control.jwt {
-                JwtRule::Own(own) => Some(own),
-                JwtRule::Inherited if access_control.basic_auth.is_none() => self.jwt(),
-                JwtRule::Inherited | JwtRule::Off => None,
-            };
-            (access_control.basic_auth.as_ref(), jwt)
+            (access_control.basic_auth.as_ref(), access_control.tokens(self.jwt()))
         });
         (wanted != (None, None) && wanted != shown)
             || (other.access_control.access != AccessList::default()

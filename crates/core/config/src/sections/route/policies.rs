@@ -9,7 +9,7 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 use super::action::{RedirectKeys, RespondKeys};
 use super::conditions::WhenKeys;
 use super::policy::rewrite_response::ResponseRewrite;
-use super::policy::{headers, jwt, rewrite};
+use super::policy::{headers, rewrite};
 use crate::schema::prelude::*;
 use crate::sections::extension;
 use crate::sections::extension::FILTER;
@@ -18,8 +18,9 @@ use crate::sections::route::policy::basic_auth::BasicAuth;
 use crate::sections::route::policy::client_key::ClientKey;
 use crate::sections::route::policy::headers::HeadersKeys;
 use crate::sections::route::policy::inheritance::InheritedSetting;
-use crate::sections::route::policy::jwt::{Jwt, JwtRule};
+use crate::sections::route::policy::jwt::Jwt;
 use crate::sections::route::policy::rate_limit::RateLimit;
+use crate::sections::route::policy::route_jwt::JwtRule;
 use crate::sections::route::policy::subrequests::{
     ExternalFilter, ForwardAuth, Mirror, Subrequests,
 };
@@ -160,15 +161,34 @@ pub struct AccessControl {
 }
 
 impl AccessControl {
+    /// The tokens that the route accepts, given those of its listener.
+    pub fn tokens<'a>(&'a self, listener: Option<&'a Arc<Jwt>>) -> Option<&'a Arc<Jwt>> {
+        match &self.jwt {
+            // A route that requires a password should not also admit everyone who has a token.
+            JwtRule::Inherited if self.basic_auth.is_none() => listener,
+            rule => rule.own(),
+        }
+    }
+
     /// `listener` is the listener's JWT configuration.
     fn read(route: &Reader<'_, RouteKeys>, listener: Option<&Arc<Jwt>>) -> Self {
         let allow = networks(route, ROUTE.allow);
-        let jwt = jwt::of_route(route, ROUTE.jwt, listener);
         let has_basic_auth = route.has(ROUTE.basic_auth);
+        let jwt = JwtRule::read(route, ROUTE.jwt, listener, has_basic_auth);
+        if has_basic_auth
+            && jwt == JwtRule::Inherited
+            && listener.is_some_and(|jwt| !jwt.is_optional)
+        {
+            route.cx.hint(
+                &route.key_position(ROUTE.basic_auth),
+                "on this route, a password replaces the token that the listener requires",
+                "add jwt = false if this is intended",
+            );
+        }
         let has_token = match &jwt {
             JwtRule::Inherited => listener.is_some() && !has_basic_auth,
             JwtRule::Off => false,
-            JwtRule::Own(_) => true,
+            JwtRule::Own(..) => true,
         };
         Self {
             access: AccessList {

@@ -9,6 +9,7 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 use super::action::Action;
 use super::conditions::WHEN;
 use super::conditions::{self, WhenReader};
+use super::identity_headers::IdentityHeaders;
 use super::policies::{Policies, ROUTE, RouteKeys};
 use super::routes::Route;
 use super::{action, shadowing};
@@ -37,6 +38,17 @@ pub(crate) fn read(
     }
     if let Some(first) = readers.first() {
         shadowing::hint(first.cx, &routes, &positions);
+        let identity = IdentityHeaders::new(&routes, jwt, None).all;
+        for (route, position) in routes.iter().zip(&positions) {
+            if let Some((name, _)) = route.when.headers.iter().find(|(name, _)| identity.has(name))
+            {
+                first.cx.hint(
+                    position,
+                    format!("this route never matches: {name:?} is set by a guard, after routing"),
+                    "to restrict a route to some users, use `jwt.require`",
+                );
+            }
+        }
     }
     routes
 }

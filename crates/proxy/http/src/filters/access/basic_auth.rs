@@ -63,7 +63,7 @@ impl BasicAuth {
         if passwords.is_cached(name, password) {
             return Ok(Flow::Continue);
         }
-        budget::charge(passwords.attempts(), ATTEMPTS, ctx, state)?;
+        budget::charge(passwords.attempts(), ATTEMPTS, ctx, head, state)?;
         if !ctx.parse_ctx.is_dry_run {
             state.insert(ctx.parse_ctx.worker_state, passwords.check(name, password)?);
         }

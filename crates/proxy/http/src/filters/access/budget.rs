@@ -3,15 +3,17 @@
 use std::borrow::Cow;
 use std::fmt::Arguments;
 use std::io::Write as _;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_config::ClientKey;
-use evenkeel_http1::{Head, cookie};
+use evenkeel_http1::{FieldKind, FieldKinds, Head, cookie_values};
 use evenkeel_rate_limit::{Quota, RateLimitKey};
 use evenkeel_state::{RateLimiter, VerifiedToken, uptime};
 use evenkeel_types::Reason;
 
+use super::credentials::only_value;
 use crate::filters::{FilterState, RequestContext};
 
 /// If the budget is exhausted, the response gets headers that name `scope` and say when to retry.
@@ -19,9 +21,10 @@ pub(super) fn charge(
     limiter: &RateLimiter,
     scope: &str,
     ctx: &RequestContext<'_>,
+    head: &Head,
     state: &mut FilterState,
 ) -> Result<(), Reason> {
-    let client = client_key(limiter, ctx, state);
+    let client = client_key(limiter, ctx, head, state);
     let now = uptime();
     let taken = if ctx.parse_ctx.is_dry_run {
         limiter.left(client, now).map(drop)
@@ -36,23 +39,46 @@ pub(super) fn charge(
 }
 
 /// The client's key for this limit. Without the configured header, cookie or claim, the key is the
-/// client's address, so that omitting it does not bypass the limit.
+/// client's address, so that omitting or repeating it does not bypass the limit.
 pub(super) fn client_key(
     limiter: &RateLimiter,
     ctx: &RequestContext<'_>,
+    head: &Head,
     state: &FilterState,
 ) -> RateLimitKey {
     let fields = &ctx.request.fields;
     let name = match limiter.by() {
         ClientKey::Address => None,
-        ClientKey::Header(name) => fields.find(name).map(Cow::Borrowed),
-        ClientKey::Cookie(name) => cookie(fields, name).map(Cow::Borrowed),
+        ClientKey::Header(name) => {
+            // `head` has the address of the nearest proxy appended.
+            let is_reported =
+                FieldKinds::FORWARDED.has(FieldKind::of(name)) && ctx.parse_ctx.trusts_peer();
+            let reported = is_reported.then(|| only_value(fields.find_all(name)).ok()?).flatten();
+            reported.or_else(|| header_value(head, name)).map(Cow::Borrowed)
+        }
+        ClientKey::Cookie(name) => {
+            only_value(cookie_values(fields, name)).ok().flatten().map(Cow::Borrowed)
+        }
         ClientKey::Claim(path) => {
             state.get::<Rc<VerifiedToken>>().and_then(|token| token.key(path))
         }
     };
-    match (name.filter(|name| !name.is_empty()), ctx.client_ip()) {
-        (Some(name), _) => limiter.keys().of_text(&name),
+    key_of(limiter, name.as_deref(), ctx.client_ip())
+}
+
+/// The value of a header, unless a target might read another one.
+pub(super) fn header_value<'h>(head: &'h Head, name: &str) -> Option<&'h [u8]> {
+    let alike = head.iter().filter(|(own, _)| own.is_read_as(name));
+    only_value(alike.map(|(_, value)| value)).ok()?.and(head.get(name))
+}
+
+pub(super) fn key_of(
+    limiter: &RateLimiter,
+    name: Option<&[u8]>,
+    client: Option<IpAddr>,
+) -> RateLimitKey {
+    match (name.filter(|name| !name.is_empty()), client) {
+        (Some(name), _) => limiter.keys().of_text(name),
         (None, Some(client)) => limiter.keys().of_address(client),
         // All clients of a unix socket.
         (None, None) => limiter.keys().of_text(b""),
@@ -61,7 +87,13 @@ pub(super) fn client_key(
 
 /// Adds the headers that state the quota and when to retry
 /// (draft-ietf-httpapi-ratelimit-headers-10).
-fn add_retry_headers(head: &mut Head, scope: &str, quota: Quota, wait: Duration, grpc: bool) {
+pub(super) fn add_retry_headers(
+    head: &mut Head,
+    scope: &str,
+    quota: Quota,
+    wait: Duration,
+    grpc: bool,
+) {
     let count = quota.rate.count();
     let window = quota.rate.window().as_secs();
     // Round up, because an earlier retry would be rejected again.

@@ -1,10 +1,8 @@
-//! What the authentication schemes of a route must agree on: which of them checks a request, and
-//! which headers identify its client to targets.
+//! What the authentication schemes of a route must agree on: which of them checks a request.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use evenkeel_config::{Jwt, JwtRule};
+use evenkeel_config::Jwt;
 use evenkeel_http1::FieldKind;
 use evenkeel_types::Reason;
 
@@ -50,25 +48,7 @@ impl Schemes {
 
 /// The tokens that a route accepts.
 pub(super) fn token_config<'c>(ctx: &'c CompileContext<'_>) -> Option<&'c Arc<Jwt>> {
-    let rules = &ctx.policies()?.access_control;
-    match &rules.jwt {
-        JwtRule::Own(own) => Some(own),
-        // A route that requires a password should not also admit everyone who has a token.
-        JwtRule::Inherited if rules.basic_auth.is_none() => ctx.input.listener.jwt(),
-        JwtRule::Inherited | JwtRule::Off => None,
-    }
-}
-
-/// The names of the headers that identify the client to targets, in lower case. Targets may trust
-/// those of the listener on all its routes.
-pub(in crate::filters) fn identity_header_names(ctx: &CompileContext<'_>) -> Vec<Box<str>> {
-    let Some(policies) = ctx.policies() else { return Vec::new() };
-    let tokens = ctx.input.listener.jwt().into_iter().chain(token_config(ctx));
-    let of_tokens = tokens.flat_map(|jwt| &jwt.headers).map(|(name, _)| &**name);
-    let passwords = policies.access_control.basic_auth.as_ref();
-    let names: BTreeSet<&str> =
-        of_tokens.chain(passwords.and_then(|auth| auth.user_header.as_deref())).collect();
-    names.into_iter().map(Into::into).collect()
+    ctx.policies()?.access_control.tokens(ctx.input.listener.jwt())
 }
 
 /// What follows `scheme` in the request's `Authorization`.
@@ -78,6 +58,18 @@ pub(super) fn authorization<'r>(ctx: &RequestContext<'r>, scheme: &str) -> Optio
 
 pub(super) fn strip_scheme<'v>(value: &'v [u8], scheme: &str) -> Option<&'v [u8]> {
     let (own, rest) = value.split_at_checked(scheme.len())?;
-    let rest = rest.strip_prefix(b" ")?;
-    own.eq_ignore_ascii_case(scheme.as_bytes()).then(|| rest.trim_ascii())
+    // Targets also accept a tab or nothing after the scheme, so that must be verified too.
+    (own.eq_ignore_ascii_case(scheme.as_bytes()) && !rest.is_empty()).then(|| rest.trim_ascii())
+}
+
+/// The value of a header or a cookie, unless it is empty. If repeated values differ, a target might
+/// read another one than we do.
+pub(super) fn only_value<'v>(
+    mut values: impl Iterator<Item = &'v [u8]>,
+) -> Result<Option<&'v [u8]>, Reason> {
+    let first = values.next();
+    if values.any(|other| Some(other) != first) {
+        return Err(Reason::CredentialsRepeated);
+    }
+    Ok(first.filter(|value| !value.is_empty()))
 }

@@ -1,22 +1,37 @@
-//! Removes the client's own copies of the headers that identify it to targets.
+//! Removes the identity headers that are left after routing: those in trailers, and those that a
+//! guard first reads as credentials.
 
-use evenkeel_http_filters::HeaderRules;
+use std::sync::Arc;
+
+use evenkeel_config::HeaderPatterns;
 use evenkeel_http1::{FieldName, Head};
 
-use super::credentials::identity_header_names;
 use crate::filters::{CompileContext, Filter, FilterState, Flow, Phase, RequestContext, Stop};
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
-    let names = identity_header_names(ctx);
-    (!names.is_empty()).then(|| Box::new(IdentityHeaders(names)) as _)
+    let policies = ctx.policies()?;
+    let jwt = ctx.input.listener.jwt();
+    let names = ctx.verified_headers().chain(ctx.http.policies.verified_headers(jwt));
+    let is_kept =
+        |name: &&str| policies.is_credential(name, jwt) || !ctx.input.identity_headers.has(name);
+    let credentials: HeaderPatterns = names.filter(is_kept).collect();
+    let all = Arc::clone(ctx.input.identity_headers);
+    (!all.is_empty() || !credentials.is_empty())
+        .then(|| Box::new(IdentityHeaders { all, credentials }) as _)
 }
 
 #[derive(Debug)]
-struct IdentityHeaders(Vec<Box<str>>);
+struct IdentityHeaders {
+    all: Arc<HeaderPatterns>,
+    credentials: HeaderPatterns,
+}
 
 impl Filter for IdentityHeaders {
     fn phases(&self) -> &'static [Phase] {
-        &[Phase::RequestHead, Phase::RequestTrailers]
+        match self.credentials.is_empty() {
+            true => &[Phase::RequestTrailers],
+            false => &[Phase::RequestHead, Phase::RequestTrailers],
+        }
     }
 
     fn request_head(
@@ -25,11 +40,11 @@ impl Filter for IdentityHeaders {
         head: &mut Head,
         _: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        head.remove_if(|name| self.drops_trailer(name));
+        head.remove_if(|name| self.credentials.matches(name));
         Ok(Flow::Continue)
     }
 
     fn drops_trailer(&self, name: FieldName<'_>) -> bool {
-        self.0.iter().any(|own| HeaderRules::removes(own, name))
+        self.all.matches(name) || self.credentials.matches(name)
     }
 }

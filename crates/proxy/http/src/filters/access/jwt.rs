@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use evenkeel_config::TokenLocation;
-use evenkeel_http1::{Head, cookie};
+use evenkeel_config::{Jwt as JwtConfig, TokenLocation};
+use evenkeel_http1::{FieldName, Head, cookie_values, remove_other_cookies};
 use evenkeel_net::rt;
 use evenkeel_state::{KeyFetch, KeyRefresh, Pool, TokenVerifier, VerifiedToken};
 use evenkeel_types::Reason;
@@ -36,15 +36,23 @@ struct Jwt {
 
 impl Jwt {
     /// Verifies the request's token. Returns `None` if it needs none.
-    fn authenticate(&self, ctx: &RequestContext<'_>) -> Result<Option<Rc<VerifiedToken>>, Reason> {
+    fn authenticate(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+    ) -> Result<Option<Rc<VerifiedToken>>, Reason> {
         let config = &self.tokens.config;
         let token = match self.schemes.choose(ctx)? {
-            Credentials::Password => return Ok(None),
+            Credentials::Password => {
+                remove_other_tokens(head, &config.from, None);
+                return Ok(None);
+            }
             Credentials::Token(Some(value)) => {
                 Some(credentials::strip_scheme(value, "bearer").ok_or(Reason::TokenMalformed)?)
             }
-            Credentials::Token(None) => find_token(&config.from, ctx),
+            Credentials::Token(None) => find_token(&config.from, ctx)?,
         };
+        remove_other_tokens(head, &config.from, token);
         let Some(token) = token else {
             return if config.is_optional { Ok(None) } else { Err(Reason::CredentialsMissing) };
         };
@@ -70,7 +78,7 @@ impl Jwt {
 
 impl Filter for Jwt {
     fn phases(&self) -> &'static [Phase] {
-        &[Phase::RequestHead, Phase::Rejection]
+        &[Phase::RequestHead, Phase::Rejection, Phase::RequestTrailers]
     }
 
     fn request_head(
@@ -79,7 +87,7 @@ impl Filter for Jwt {
         head: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        let Some(token) = self.authenticate(ctx).map_err(Stop::Deny)? else {
+        let Some(token) = self.authenticate(ctx, head).map_err(Stop::Deny)? else {
             return Ok(Flow::Continue);
         };
         head.add_lines(&token.lines);
@@ -117,26 +125,70 @@ impl Filter for Jwt {
         });
     }
 
+    fn drops_trailer(&self, name: FieldName<'_>) -> bool {
+        match &self.tokens.config.from {
+            TokenLocation::NamedHeader(own) => name.is_read_as(own),
+            _ => name.is("authorization") || name.is("cookie"),
+        }
+    }
+
     fn permits_pool(&self, pool: &Pool, state: &FilterState) -> bool {
         state.get::<Rc<VerifiedToken>>().is_none_or(|token| piko::permits_pool(token, pool))
     }
 
     fn explain(&self, _: &RequestContext<'_>, state: &FilterState, out: &mut Explanation) {
         let is_entitled = state.get::<Rc<VerifiedToken>>().map(|token| token.is_entitled);
+        let is_met = is_entitled.unwrap_or(state.stop.is_none());
         let text = match is_entitled {
+            None if is_met => "this request needs no token",
             None => "requires a valid token",
             Some(true) => "the token is valid",
             Some(false) => "the token is valid, but lacks a claim",
         };
-        out.require("jwt", is_entitled == Some(true), text);
+        out.require("jwt", is_met, text.to_owned() + &effective_rules(&self.tokens.config));
     }
 }
 
-fn find_token<'r>(from: &TokenLocation, ctx: &RequestContext<'r>) -> Option<&'r [u8]> {
-    credentials::authorization(ctx, "bearer").or_else(|| match from {
-        TokenLocation::Header => None,
-        TokenLocation::Cookie(name) => {
-            cookie(&ctx.request.fields, name).filter(|token| !token.is_empty())
+/// The rules, inherited or not, each after a semicolon.
+fn effective_rules(config: &JwtConfig) -> String {
+    let rules = &config.rules;
+    let algorithms = rules.algorithms.iter().map(|one| one.as_str().to_owned()).collect();
+    let lists =
+        [("issuer", &rules.issuers), ("audience", &rules.audiences), ("algorithm", &algorithms)];
+    let lists = lists.into_iter().filter(|(_, values)| !values.is_empty());
+    let lists = lists.map(|(key, values)| format!("; {key} {}", values.join(" or ")));
+    let claims = config.require.iter().map(|(claim, value)| format!("; {claim} = {value}"));
+    let from = (config.from != TokenLocation::Header).then(|| format!("; from {}", config.from));
+    lists.chain(claims).chain(from).chain(config.is_optional.then(|| "; optional".into())).collect()
+}
+
+fn find_token<'r>(
+    from: &TokenLocation,
+    ctx: &RequestContext<'r>,
+) -> Result<Option<&'r [u8]>, Reason> {
+    let fields = &ctx.request.fields;
+    match (from, credentials::authorization(ctx, "bearer")) {
+        (TokenLocation::NamedHeader(name), _) => {
+            credentials::only_value(fields.find_all(name).map(without_scheme))
         }
-    })
+        (TokenLocation::Cookie(name), None) => credentials::only_value(cookie_values(fields, name)),
+        (_, bearer) => Ok(bearer),
+    }
+}
+
+fn without_scheme(value: &[u8]) -> &[u8] {
+    credentials::strip_scheme(value, "bearer").unwrap_or(value)
+}
+
+/// Leaves nothing but the `verified` token where a target may look for it.
+fn remove_other_tokens(head: &mut Head, from: &TokenLocation, verified: Option<&[u8]>) {
+    match from {
+        TokenLocation::Header => {}
+        TokenLocation::Cookie(name) => remove_other_cookies(head, name, verified),
+        TokenLocation::NamedHeader(name) => {
+            let is_verified =
+                head.get_all(name).all(|value| Some(without_scheme(value)) == verified);
+            head.remove_if(|own| own.is_read_as(name) && !(is_verified && own.is(name)));
+        }
+    }
 }

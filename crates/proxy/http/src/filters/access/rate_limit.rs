@@ -1,14 +1,15 @@
-//! `rate_limit` of a listener and of a route. Limits by a claim must wait until the token is
-//! verified, so they have a second place in the chain.
+//! `rate_limit` of a listener and of a route. A limit is applied as soon as its key is verified, so
+//! limits have three places in the chain.
 
-use evenkeel_config::{ClientKey, RateLimit};
+use evenkeel_config::{ClientKey, HeaderPatterns, RateLimit};
 use evenkeel_http1::Head;
 use evenkeel_state::{ExportedRateLimit, FilterScope, RateLimiter, uptime};
 use evenkeel_types::Reason;
 
 use super::budget;
 use crate::filters::{
-    CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
+    CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
+    Resumed, Stop, SuspendedRequest,
 };
 
 /// The names of the limits, in response headers and in an upgrade.
@@ -19,7 +20,9 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let of_route = ctx.policies()?.access_control.rate_limit.clone();
     let limits = match ctx.input.scope {
         FilterScope::Route(_) => [
-            ctx.of_listener::<RateLimits>().and_then(|limits| limits.find(LISTENER)).cloned(),
+            ctx.of_listener::<RateLimits>().and_then(|limits| limits.find(LISTENER)).map(
+                |shared| Limit { stage: Stage::of(shared.limiter.by(), ctx), ..shared.clone() },
+            ),
             of_route.map(|config| Limit::new(ROUTE, &config, ctx)),
         ],
         _ => [ctx.http.rate_limit.as_ref().map(|config| Limit::new(LISTENER, config, ctx)), None],
@@ -28,16 +31,62 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     (!limits.is_empty()).then(|| Box::new(RateLimits(limits)) as _)
 }
 
-pub(in crate::filters) fn compile_by_claim(
+pub(in crate::filters) fn compile_after_edits(
     ctx: &mut CompileContext<'_>,
 ) -> Option<Box<dyn Filter>> {
+    Some(Box::new(LimitsAfterEdits(limits_of(Stage::AfterEdits, ctx)?)))
+}
+
+pub(in crate::filters) fn compile_after_waiting(
+    ctx: &mut CompileContext<'_>,
+) -> Option<Box<dyn Filter>> {
+    Some(Box::new(LimitsAfterWaiting(limits_of(Stage::AfterWaiting, ctx)?)))
+}
+
+fn limits_of(stage: Stage, ctx: &CompileContext<'_>) -> Option<Vec<Limit>> {
     let all = ctx.earlier::<RateLimits>()?.0.iter();
-    let limits: Vec<Limit> = all.filter(|limit| limit.is_by_claim()).cloned().collect();
-    (!limits.is_empty()).then(|| Box::new(ClaimRateLimits(limits)) as _)
+    let limits: Vec<Limit> = all.filter(|limit| limit.stage == stage).cloned().collect();
+    (!limits.is_empty()).then_some(limits)
+}
+
+/// When the key of a limit is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    First,
+    /// After tokens and header rules.
+    AfterEdits,
+    /// After passwords and `forward_auth`.
+    AfterWaiting,
+}
+
+impl Stage {
+    fn of(key: &ClientKey, ctx: &CompileContext<'_>) -> Self {
+        let name = match key {
+            ClientKey::Address | ClientKey::Cookie(_) => return Self::First,
+            ClientKey::Claim(_) => return Self::AfterEdits,
+            ClientKey::Header(name) => &**name,
+        };
+        let policies = ctx.policies_or_listeners();
+        let copied = policies.subrequests.forward_auth.iter().flat_map(|auth| &auth.copy_headers);
+        let is_edited = ctx.verified_headers().any(|own| own == name)
+            || policies.request.set.iter().any(|(own, _)| **own == *name);
+        if policies.is_credential(name, ctx.input.listener.jwt()) {
+            Self::First
+        } else if copied.collect::<HeaderPatterns>().has(name)
+            || is_edited && policies.access_control.basic_auth.is_some()
+        {
+            Self::AfterWaiting
+        } else if is_edited {
+            Self::AfterEdits
+        } else {
+            Self::First
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
 struct Limit {
+    stage: Stage,
     scope: &'static str,
     limiter: RateLimiter,
 }
@@ -50,19 +99,20 @@ impl Limit {
         let export =
             ExportedRateLimit { kind: scope, is_configured: true, limiter: limiter.clone() };
         ctx.exports.rate_limits.push(export);
-        Self { scope, limiter }
+        Self { stage: Stage::of(&config.key, ctx), scope, limiter }
     }
 
-    fn is_by_claim(&self) -> bool {
-        matches!(self.limiter.by(), ClientKey::Claim(_))
-    }
-
-    fn charge(&self, ctx: &RequestContext<'_>, state: &mut FilterState) -> Result<(), Reason> {
-        budget::charge(&self.limiter, self.scope, ctx, state)
+    fn charge(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &Head,
+        state: &mut FilterState,
+    ) -> Result<(), Reason> {
+        budget::charge(&self.limiter, self.scope, ctx, head, state)
     }
 }
 
-/// All limits of a route. It applies those that need no token.
+/// All limits of a route. It applies those of the first stage.
 #[derive(Debug)]
 struct RateLimits(Vec<Limit>);
 
@@ -80,21 +130,21 @@ impl Filter for RateLimits {
     fn request_head(
         &self,
         ctx: &RequestContext<'_>,
-        _: &mut Head,
+        head: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
         // A request that is read again was charged the first time.
         if !ctx.parse_ctx.reread.is_over() {
-            let mut limits = self.0.iter().filter(|limit| !limit.is_by_claim());
-            limits.try_for_each(|limit| limit.charge(ctx, state))?;
+            let mut limits = self.0.iter().filter(|limit| limit.stage == Stage::First);
+            limits.try_for_each(|limit| limit.charge(ctx, head, state))?;
         }
         Ok(Flow::Continue)
     }
 
     fn explain(&self, ctx: &RequestContext<'_>, state: &FilterState, out: &mut Explanation) {
-        for Limit { scope, limiter } in &self.0 {
+        for Limit { scope, limiter, .. } in &self.0 {
             let quota = limiter.quota();
-            let left = limiter.left(budget::client_key(limiter, ctx, state), uptime());
+            let left = limiter.left(budget::client_key(limiter, ctx, &out.head, state), uptime());
             let now = match left {
                 Ok(left) => format!("{left} left"),
                 Err(wait) => format!("none left for {} ms", wait.as_millis() + 1),
@@ -107,11 +157,72 @@ impl Filter for RateLimits {
     }
 }
 
-/// The limits by a claim.
 #[derive(Debug)]
-struct ClaimRateLimits(Vec<Limit>);
+struct LimitsAfterEdits(Vec<Limit>);
 
-impl Filter for ClaimRateLimits {
+impl Filter for LimitsAfterEdits {
+    fn phases(&self) -> &'static [Phase] {
+        &[Phase::RequestHead, Phase::StoppedRequest]
+    }
+
+    fn request_head(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        self.0.iter().try_for_each(|limit| limit.charge(ctx, head, state))?;
+        Ok(Flow::Continue)
+    }
+
+    fn stopped_request(
+        &self,
+        ctx: &RequestContext<'_>,
+        stop: Stop,
+        state: &mut FilterState,
+    ) -> Result<(), Reason> {
+        charge_denied(&self.0, ctx, stop, state)
+    }
+}
+
+/// A client without valid credentials is limited by address, which slows down guessing.
+fn charge_denied(
+    limits: &[Limit],
+    ctx: &RequestContext<'_>,
+    stop: Stop,
+    state: &mut FilterState,
+) -> Result<(), Reason> {
+    if !matches!(stop, Stop::Deny(_)) || ctx.parse_ctx.reread.is_pending() {
+        return Ok(());
+    }
+    limits.iter().try_for_each(|limit| limit.charge(ctx, &Head::default(), state))
+}
+
+#[derive(Debug)]
+struct LimitsAfterWaiting(Vec<Limit>);
+
+struct IsGrpc(bool);
+
+impl LimitsAfterWaiting {
+    fn charge(&self, request: &mut SuspendedRequest<'_>, is_verified: bool) -> Result<(), Reason> {
+        for Limit { scope, limiter, .. } in &self.0 {
+            let value = match limiter.by() {
+                ClientKey::Header(name) if is_verified => budget::header_value(request.head, name),
+                _ => None,
+            };
+            let key = budget::key_of(limiter, value, request.client.ip());
+            if let Err(wait) = limiter.take(key, uptime()) {
+                let is_grpc = matches!(request.state.get(), Some(IsGrpc(true)));
+                let fields = request.state.response_fields(&request.shared.buffers);
+                budget::add_retry_headers(fields, scope, limiter.quota(), wait, is_grpc);
+                return Err(Reason::RateLimited);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Filter for LimitsAfterWaiting {
     fn phases(&self) -> &'static [Phase] {
         &[Phase::RequestHead, Phase::StoppedRequest]
     }
@@ -122,20 +233,24 @@ impl Filter for ClaimRateLimits {
         _: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        self.0.iter().try_for_each(|limit| limit.charge(ctx, state))?;
-        Ok(Flow::Continue)
+        state.insert(ctx.parse_ctx.worker_state, IsGrpc(ctx.is_grpc()));
+        Ok(Flow::Suspend)
     }
 
-    /// A client without a valid token is limited by address, which slows down guessing.
     fn stopped_request(
         &self,
         ctx: &RequestContext<'_>,
         stop: Stop,
         state: &mut FilterState,
     ) -> Result<(), Reason> {
-        if !matches!(stop, Stop::Deny(_)) || ctx.parse_ctx.reread.is_pending() {
-            return Ok(());
-        }
-        self.0.iter().try_for_each(|limit| limit.charge(ctx, state))
+        charge_denied(&self.0, ctx, stop, state)
+    }
+
+    fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
+        Box::pin(async { self.charge(request, true).map_err(Interrupt::Reject) })
+    }
+
+    fn interrupted(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Reason> {
+        self.charge(request, false)
     }
 }

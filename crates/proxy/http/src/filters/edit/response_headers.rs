@@ -33,6 +33,6 @@ impl Filter for ResponseHeaders {
     }
 
     fn response_head(&self, head: &mut Head, _: ResponseInfo, _: &FilterState) {
-        head.remove_if(|name| self.0.drops(|dropped| name.is(dropped)));
+        head.remove_if(|name| self.0.drops(|dropped| HeaderRules::matches(dropped, name)));
     }
 }

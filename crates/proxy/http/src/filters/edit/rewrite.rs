@@ -34,18 +34,18 @@ impl Filter for RewriteFilter {
         match &*ctx.target.path {
             path if path == "*" || rules.keeps_path() => text.extend_from_slice(path.as_bytes()),
             path => {
-                rules.write_path(path, ctx, &mut text);
+                rules.write_path(path, &ctx.with_head(head), &mut text);
                 if !is_plain_path(&text) || !text.starts_with(b"/") {
                     make_canonical(&mut text, path)?;
                 }
             }
         }
-        rules.query.write(ctx.target.query, ctx, &mut text);
+        rules.query.write(ctx.target.query, &ctx.with_head(head), &mut text);
         let mut rewritten = ctx.parse_ctx.buffers.head();
         rewritten.start_request(ctx.request.method_text, &*text);
         if let Some(host) = &rules.host {
             text.clear();
-            host.write(ctx, &mut text);
+            host.write(&ctx.with_head(head), &mut text);
             let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte);
             if text.is_empty() || !text.iter().all(is_host) {
                 return Err(Reason::BadHost.into());

@@ -16,7 +16,7 @@ use crate::filters::{
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let config = ctx.policies()?.subrequests.external.as_ref()?;
     Some(Box::new(External {
-        service: Service::new(&config.pool, &config.path, config.timeout, ctx),
+        service: Service::new(&config.pool, &config.path, config.timeout, &config.credentials, ctx),
         body_bytes: config.body_bytes as usize,
         on_error: config.on_error,
     }))
@@ -73,10 +73,13 @@ impl Filter for External {
     fn request_head(
         &self,
         ctx: &RequestContext<'_>,
-        _: &mut Head,
+        head: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        state.insert(ctx.parse_ctx.worker_state, SubrequestHead(self.service.head("POST", ctx)));
+        state.insert(
+            ctx.parse_ctx.worker_state,
+            SubrequestHead(self.service.head("POST", ctx, head)),
+        );
         Ok(Flow::Suspend)
     }
 

@@ -5,8 +5,8 @@ use std::hash::RandomState;
 use std::sync::Arc;
 
 use evenkeel_auth::DecisionCache;
-use evenkeel_config::{AuthCache, ForwardAuth};
-use evenkeel_http_filters::{TemplateValues as _, Variable};
+use evenkeel_config::{AuthCache, ForwardAuth, HeaderPatterns};
+use evenkeel_http_filters::{HeaderRules, TemplateValues as _, Variable};
 use evenkeel_http1::{FieldName, Head, Method};
 use evenkeel_net::Pooled;
 use evenkeel_state::uptime;
@@ -22,9 +22,17 @@ use crate::type_map::PerWorker;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let config = ctx.policies()?.subrequests.forward_auth.clone()?;
-    let service = Service::new(&config.pool, &config.path, config.timeout, ctx);
+    let service =
+        Service::new(&config.pool, &config.path, config.timeout, &config.credentials, ctx);
     let copied = config.copy_headers.iter().cloned().collect();
-    Some(Box::new(ForwardAuthFilter { config, service, copied }))
+    let rules = &ctx.policies()?.request;
+    // A value that differs for every request would make the cache useless.
+    let is_unique =
+        |variable: &Variable| matches!(variable, Variable::RequestId | Variable::ClientPort);
+    let stable =
+        rules.set.iter().chain(&rules.add).filter(|(_, value)| !value.variables().any(is_unique));
+    let added = stable.map(|(name, _)| &**name).chain(ctx.verified_headers()).collect();
+    Some(Box::new(ForwardAuthFilter { config, service, copied, added }))
 }
 
 #[derive(Debug)]
@@ -33,6 +41,8 @@ struct ForwardAuthFilter {
     service: Service,
     /// The headers of the service's response that the target gets.
     copied: Arc<[Box<str>]>,
+    /// The headers that earlier filters add, on which a cached decision may depend.
+    added: HeaderPatterns,
 }
 
 /// The subrequest for one request.
@@ -40,6 +50,8 @@ struct AuthSubrequest {
     head: Pooled<Head>,
     /// Everything that the decision may depend on, if it may be cached.
     cache_key: Option<Pooled<Vec<u8>>>,
+    /// Where to redirect the client instead of a 401.
+    login: Option<String>,
 }
 
 /// A worker's cache of positive decisions.
@@ -60,7 +72,7 @@ impl PerWorker for Decisions {
 impl ForwardAuthFilter {
     /// Returns the fields that identify the user to the target.
     async fn authenticate(&self, request: &mut SuspendedRequest<'_>) -> Result<Head, Interrupt> {
-        let AuthSubrequest { head, cache_key } =
+        let AuthSubrequest { head, cache_key, login } =
             request.state.take().ok_or(Interrupt::Reject(Reason::Internal))?;
         let decisions = request.shared.state.get::<Decisions>();
         let mut fields = Head::default();
@@ -72,13 +84,24 @@ impl ForwardAuthFilter {
         }
         let received =
             self.service.send(Method::Get, Message { head: &head, body: &[] }, request).await?;
-        let received = received.ok_or(Interrupt::Reject(Reason::AuthFailed))?;
+        let mut received = received.ok_or(Interrupt::Reject(Reason::AuthFailed))?;
+        if let (401, Some(login)) = (received.response.status, login) {
+            let response = &mut received.response;
+            forward_cookies(&response.head, request);
+            response.status = 302;
+            response.head.start_response(302, b"Found");
+            response.head.add("location", login);
+            response.head.add("cache-control", "no-store");
+            received.body.clear();
+        }
         if !(200..300).contains(&received.response.status) {
             return Err(Interrupt::Forward(Reason::AuthRefused, Box::new(received)));
         }
         let response = &received.response.head;
         forward_cookies(response, request);
-        fields.append_if(response, |own| self.copied.iter().any(|name| own.is(name)));
+        fields.append_if(response, |own| {
+            self.copied.iter().any(|name| HeaderRules::matches(name, own))
+        });
         if let (Some(key), Some(cache)) = (cache_key, &self.config.cache) {
             decisions.0.borrow_mut().add(&key, fields.field_text(), uptime() + cache.ttl);
         }
@@ -94,13 +117,14 @@ impl Filter for ForwardAuthFilter {
     fn request_head(
         &self,
         ctx: &RequestContext<'_>,
-        _: &mut Head,
+        edited: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        let head = self.service.head("GET", ctx);
+        let head = self.service.head("GET", ctx, edited);
         let cache = self.config.cache.as_ref();
-        let cache_key = cache.and_then(|cache| cache_key(&self.config, cache, ctx));
-        state.insert(ctx.parse_ctx.worker_state, AuthSubrequest { head, cache_key });
+        let cache_key = cache.and_then(|cache| cache_key(self, cache, ctx, &head));
+        let login = self.config.login.as_ref().filter(|_| can_log_in(ctx)).map(|to| to.of(ctx));
+        state.insert(ctx.parse_ctx.worker_state, AuthSubrequest { head, cache_key, login });
         Ok(Flow::Suspend)
     }
 
@@ -115,7 +139,7 @@ impl Filter for ForwardAuthFilter {
     }
 
     fn drops_trailer(&self, name: FieldName<'_>) -> bool {
-        self.copied.iter().any(|copied| name.is_read_as(copied))
+        self.copied.iter().any(|copied| HeaderRules::removes(copied, name))
     }
 
     fn explain(&self, _: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {
@@ -123,13 +147,21 @@ impl Filter for ForwardAuthFilter {
     }
 }
 
+/// Whether the client may be a browser that can show a login page.
+fn can_log_in(ctx: &RequestContext<'_>) -> bool {
+    let accept = ctx.request.fields.find("accept").unwrap_or_default();
+    !accept.starts_with(b"application/json") && !ctx.is_grpc() && ctx.request.upgrade.is_none()
+}
+
 /// Returns `None` if the request has none of the headers that identify its user: any other key
 /// could be shared by different users.
 fn cache_key(
-    auth: &ForwardAuth,
+    filter: &ForwardAuthFilter,
     cache: &AuthCache,
     ctx: &RequestContext<'_>,
+    subrequest: &Head,
 ) -> Option<Pooled<Vec<u8>>> {
+    let auth = &filter.config;
     let mut out = ctx.parse_ctx.buffers.byte_vec();
     // Prefix each part with its length, so that different requests cannot produce the same key.
     let add = |out: &mut Vec<u8>, part: &[u8]| {
@@ -147,13 +179,16 @@ fn cache_key(
     add(&mut out, identity.map(String::as_bytes).unwrap_or_default());
     // A cached decision must not outlive the settings that it was cached under.
     add(&mut out, &cache.ttl.as_nanos().to_le_bytes());
+    add(&mut out, &cache.by.len().to_le_bytes());
+    cache.by.iter().for_each(|name| add(&mut out, name.as_bytes()));
     let mut has_identity = false;
-    for name in &cache.by {
-        let values = || ctx.request.fields.find_all(name);
-        has_identity |= values().next().is_some();
-        add(&mut out, name.as_bytes());
-        add(&mut out, &values().count().to_le_bytes());
-        values().for_each(|value| add(&mut out, value));
+    for (name, value) in subrequest.iter() {
+        let identifies = cache.by.iter().any(|pattern| HeaderRules::removes(pattern, name));
+        has_identity |= identifies;
+        if identifies || filter.added.matches(name) {
+            add(&mut out, name.as_bytes());
+            add(&mut out, value);
+        }
     }
     has_identity.then_some(out)
 }

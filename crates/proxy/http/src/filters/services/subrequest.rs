@@ -3,21 +3,57 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_config::HeaderPatterns;
 use evenkeel_http_filters::HeaderRules;
-use evenkeel_http1::{FieldKind, Head, Method, add_forwarded};
+use evenkeel_http1::{FieldName, ForwardingInfo, Head, Method, add_forwarded, write_ip};
 use evenkeel_net::Pooled;
 use evenkeel_types::PoolName;
 
 use crate::body::endpoints::Message;
-use crate::filters::access::credentials::identity_header_names;
 use crate::filters::{CompileContext, Interrupt, RequestContext, SuspendedRequest};
 use crate::upstream::subrequest::{Subrequest, SubrequestResponse};
 
 /// The maximum body size of a response. At most it is an error or login page for the client.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
-/// These headers select content and do not identify the client.
-const CONDITIONAL_HEADERS: [&str; 6] =
-    ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "if-range", "range"];
+/// These headers select or frame content and do not identify the client.
+const CONTENT_HEADERS: [&str; 10] = [
+    "if-match",
+    "if-none-match",
+    "if-modified-since",
+    "if-unmodified-since",
+    "if-range",
+    "range",
+    "content-length",
+    "expect",
+    "trailer",
+    "max-forwards",
+];
+/// The headers in which we describe the request.
+const OWN_HEADERS: [&str; 8] = [
+    "host",
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    METHOD_HEADER,
+    URI_HEADER,
+    BODY_HEADER,
+];
+/// The headers in which other proxies describe it, and which some services prefer to ours.
+const FOREIGN_HEADERS: [&str; 11] = [
+    "x-original-url",
+    "x-original-uri",
+    "x-original-method",
+    "x-original-host",
+    "x-original-forwarded-for",
+    "x-rewrite-url",
+    "x-forwarded-prefix",
+    "x-forwarded-server",
+    "x-forwarded-scheme",
+    "x-forwarded-ssl",
+    REAL_IP_HEADER,
+];
+const REAL_IP_HEADER: &str = "x-real-ip";
 const METHOD_HEADER: &str = "X-Forwarded-Method";
 const URI_HEADER: &str = "X-Forwarded-Uri";
 /// The header that says whether a service gets the whole body.
@@ -29,8 +65,10 @@ pub(super) struct Service {
     pool: PoolName,
     path: Box<str>,
     timeout: Duration,
-    /// The service does not get these from the client.
-    identity_headers: Vec<Box<str>>,
+    /// The service gets these as the client sent them.
+    credentials: HeaderPatterns,
+    /// It does not get these from the target's head.
+    omitted: Vec<&'static str>,
 }
 
 impl Service {
@@ -38,32 +76,46 @@ impl Service {
         pool: &PoolName,
         path: &str,
         timeout: Duration,
+        credentials: &[Box<str>],
         ctx: &CompileContext<'_>,
     ) -> Self {
-        let identity_headers = identity_header_names(ctx);
-        Self { pool: pool.clone(), path: path.into(), timeout, identity_headers }
+        let set = &ctx.policies_or_listeners().request.set;
+        let foreign =
+            FOREIGN_HEADERS.into_iter().filter(|name| set.iter().all(|rule| *rule.0 != **name));
+        let omitted = foreign.chain(CONTENT_HEADERS).chain(OWN_HEADERS).collect();
+        let credentials = credentials.iter().collect();
+        Self { pool: pool.clone(), path: path.into(), timeout, credentials, omitted }
     }
 
-    /// A subrequest head that describes the client's request.
-    pub(super) fn head(&self, method: &str, ctx: &RequestContext<'_>) -> Pooled<Head> {
+    /// A subrequest head that describes a request: the URL and the client by which it was routed,
+    /// and the headers of `edited`, which the target gets.
+    pub(super) fn head(
+        &self,
+        method: &str,
+        ctx: &RequestContext<'_>,
+        edited: &Head,
+    ) -> Pooled<Head> {
         let mut head = ctx.parse_ctx.buffers.head();
         head.start_request(method, &*self.path);
         let request = ctx.request;
+        head.add("host", request.host);
+        let is_omitted = |own: FieldName<'_>| self.omitted.iter().any(|name| own.is_read_as(name));
+        head.append_if(edited, |name| !is_omitted(name) && !self.credentials.matches(name));
         let (forwarding, skip) = ctx.forwarding();
-        if request.fields.get(FieldKind::Host).is_none() {
-            head.add("host", request.host);
+        for field in request.fields.iter().filter(|field| !field.hop && !skip.has(field.kind)) {
+            let name = FieldName::new(field.name);
+            if self.credentials.matches(name) && !is_omitted(name) {
+                head.add(str::from_utf8(field.name).unwrap_or_default(), field.value);
+            }
         }
-        let skip =
-            skip.with(FieldKind::ContentLength).with(FieldKind::Expect).with(FieldKind::Trailer);
-        head.add_received(&request.fields, skip);
-        head.remove_if(|own| {
-            CONDITIONAL_HEADERS.iter().any(|name| own.is(name))
-                || [METHOD_HEADER, URI_HEADER, BODY_HEADER].iter().any(|name| own.is_read_as(name))
-                || self.identity_headers.iter().any(|name| own.is_read_as(name))
-        });
-        add_forwarded(&mut head, &request.fields, &forwarding);
-        if let Some(identity) = ctx.parse_ctx.tls.and_then(|tls| tls.identity.as_ref()) {
-            head.add_lines(identity.as_bytes());
+        // A trusted proxy passes on what its client wrote, so only our own conclusions are sent.
+        let client = ctx.client_ip();
+        let resolved = ForwardingInfo { client, proto: ctx.scheme(), trust: false, ..forwarding };
+        add_forwarded(&mut head, &request.fields, &resolved);
+        if let (Some(client), Some(_), None) =
+            (client, edited.get(REAL_IP_HEADER), head.get(REAL_IP_HEADER))
+        {
+            head.add_with(REAL_IP_HEADER, |out| write_ip(out, client));
         }
         head.add(METHOD_HEADER, request.method_text);
         let query = ctx.target.query.map(|query| format!("?{query}")).unwrap_or_default();

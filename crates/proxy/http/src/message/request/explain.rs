@@ -98,14 +98,21 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
     // Parse again, because the owned request above does not keep the head.
     let limits = request_limits(&view.http.settings);
     let mut scratch = HeaderScratch::new();
-    let ParseStatus::Complete(request) =
+    let ParseStatus::Complete(mut request) =
         parse_request(head, &limits, &mut ParseProgress::new(), &mut scratch)?
     else {
         return Err(Reason::BadRequestLine);
     };
+    let [before_routing, after_routing] = &mut [None, None];
+    parse_ctx.hide_dropped_fields(&mut request, before_routing);
+    parse_ctx.hide_identity_headers(&mut request, after_routing, parsed.route_match);
     let target = RequestTarget::of(&request, view.http.settings.path)?;
-    let routed =
-        RouteInput { request: &request, target: &target, client: parsed.client.addr(client).ip() };
+    let routed = RouteInput {
+        view,
+        request: &request,
+        target: &target,
+        client: parsed.client.addr(client).ip(),
+    };
     let own = view.table.find(&routed);
     // They differ for a preflight that is routed as the request that it announces.
     let route = parsed.route_match.index().or(own);
@@ -115,7 +122,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
     let mut filters = Explanation::default();
     let mut response = Head::default();
     if let Some(chain) = FilterChain::of(parsed.route_match, view) {
-        filters = chain.explain(&ctx, &parsed.filter_state);
+        filters = chain.explain(&ctx, &parsed.outgoing, &parsed.filter_state);
         let info = ResponseInfo { is_secure: parsed.client.is_secure, is_local: true };
         chain.response_head(&mut response, info, &parsed.filter_state);
     }

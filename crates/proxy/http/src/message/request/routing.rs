@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use evenkeel_config::ClientKey;
 use evenkeel_http_filters::{TemplateValues as _, Variable};
-use evenkeel_http1::{FieldKind, Method, RequestHead, cookie, is_loop};
+use evenkeel_http1::{FieldKind, Head, Method, RequestHead, cookie, is_loop};
 use evenkeel_state::{ListenerView, RouteAction, SplitDraw, TlsInfo};
 use evenkeel_types::Reason;
 
@@ -31,7 +31,7 @@ pub(super) fn match_route(
     if view.table.is_empty() {
         return RouteMatch::of(None, view);
     }
-    let input = RouteInput { request, target, client };
+    let input = RouteInput { view, request, target, client };
     let own = match view.table.route(&input, |bypass| view.config.is_bypassed_by(bypass)) {
         Ok(found) => RouteMatch::of(found, view),
         Err(reason) => RouteMatch::Reject(reason),
@@ -71,18 +71,17 @@ pub(super) fn select_pool(ctx: &RequestContext<'_>, draw: &mut SplitDraw) -> usi
 
 /// The redirect location of the matched route, if it depends on the request.
 pub(super) fn redirect_location(
-    view: &ListenerView,
-    route_match: RouteMatch,
     ctx: &RequestContext<'_>,
+    head: &Head,
 ) -> Result<Option<String>, Reason> {
-    let Ok(RouteAction::Redirect { to, .. }) = route_match.plan(view).map(|plan| &plan.action)
-    else {
+    let plan = ctx.route_match.plan(ctx.parse_ctx.view);
+    let Ok(RouteAction::Redirect { to, .. }) = plan.map(|plan| &plan.action) else {
         return Ok(None);
     };
     if to.needs_host() && ctx.request.host_name().is_empty() {
         return Err(Reason::MissingHost);
     }
-    Ok((!to.is_fixed()).then(|| to.of(ctx)))
+    Ok((!to.is_fixed()).then(|| to.of(&ctx.with_head(head))))
 }
 
 /// Whether the request is for another host than the TLS handshake was. A client certificate
@@ -101,6 +100,7 @@ pub(super) fn forwards_left(request: &RequestHead<'_>) -> Option<u32> {
 
 /// Adapts a request to the interface of the route table.
 pub(super) struct RouteInput<'r> {
+    pub(super) view: &'r ListenerView,
     pub(super) request: &'r RequestHead<'r>,
     pub(super) target: &'r RequestTarget<'r>,
     pub(super) client: Option<IpAddr>,
@@ -124,7 +124,7 @@ impl evenkeel_route::Request for RouteInput<'_> {
     }
 
     fn has_header(&self, name: &str, fits: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.request.fields.find_all(name).any(fits)
+        self.request.fields.find_all(name).any(fits) && !self.view.identity_headers.all.has(name)
     }
 
     fn client(&self) -> Option<IpAddr> {

@@ -48,7 +48,7 @@ fn read_realm(reader: &Reader<'_, BasicAuthKeys>) -> String {
 }
 
 fn read_user_header(reader: &Reader<'_, BasicAuthKeys>) -> Option<String> {
-    reader.plain(BASIC_AUTH.user_header).and_then(|name| match HeaderRules::name(name) {
+    reader.plain(BASIC_AUTH.user_header).and_then(|name| match HeaderRules::single_name(name) {
         Ok(name) => Some(name.into()),
         Err(error) => {
             let message = format!("{name:?} cannot be used as `user_header`");

@@ -12,7 +12,7 @@ table! {
     /// Changes header fields. Values may contain `{client_ip}`, `{client_port}`, `{scheme}`,
     /// `{method}`, `{host}` (without its port), `{path}` (in canonical form), `{query}` (with its
     /// `?`), `{request_id}`, `{tls_version}`, `{tls_server_name}` and `{header:NAME}`, all of them
-    /// of the client's request; write `{{`, `}}` and `$$` for the characters themselves. A field
+    /// of the client's request, in which only verified identity headers count; write `{{`, `}}` and `$$` for the characters themselves. A field
     /// whose value comes out empty is left out.
     HEADERS: HeadersKeys = "listener.NAME.route.headers";
 
@@ -30,7 +30,7 @@ table! {
     set: Map = map();
     /// These fields are added, even if the client has sent others of the same name.
     add: Map = map();
-    /// These fields are removed.
+    /// These fields are removed; `x-debug-*` stands for all that begin like this.
     remove: List = one_or_list(&HEADER, MAX_ENTRIES);
 }
 
@@ -42,7 +42,7 @@ table! {
     set: Map = map();
     /// These fields are added, even if the target has sent others of the same name.
     add: Map = map();
-    /// These fields are removed.
+    /// These fields are removed; `x-debug-*` stands for all that begin like this.
     remove: List = one_or_list(&HEADER, MAX_ENTRIES);
 }
 
@@ -120,7 +120,7 @@ pub(super) fn template(item: &Item<'_>, regex: Option<&Regex>) -> Option<Templat
 }
 
 fn name(item: &Item<'_>, written: &str) -> Option<Box<str>> {
-    let name = HeaderRules::name(written);
+    let name = HeaderRules::pattern(written);
     let rejected = |error: &evenkeel_http_filters::FieldNameError| {
         item.problem(format!("{written:?} cannot be changed here"), Some(error.to_string()));
     };

@@ -11,13 +11,11 @@ use evenkeel_types::TargetAddr;
 
 use super::jwks_redirect::redirect_tls;
 use super::jwt_keys::{JwksLocation, KeySource, TokenLocation};
-use crate::schema::definition::{KeyDefinition, quoted};
-use crate::schema::field::{PrintField, ReadField};
+use crate::schema::definition::quoted;
 use crate::schema::prelude::*;
 use crate::sections::pem_hints::hint_notes;
 use crate::sections::pool::service_url::{service_url, url};
 use crate::sections::secret::{SECRET, SecretKeys, secret};
-use crate::tree::Data;
 
 const TEXT: ValueKind =
     ValueKind::Text { what: "a string such as \"https://id.example.com\"", max: MAX_URL_BYTES };
@@ -27,16 +25,14 @@ section! {
     /// get 401, with a reason that says what is wrong with the token. Tokens must be signed, and
     /// must expire (`exp`). A listener's table applies to all its routes, except those with
     /// `jwt = false` and those that require a password instead (`basic_auth`). A route's own table
-    /// may omit the verification keys; it then inherits every setting that it does not mention from
-    /// the listener. A client whose token has the claim `piko.endpoints` reaches only the agents of
+    /// adds to the listener's; see `inherit`. A client whose token has the claim `piko.endpoints` reaches only the agents of
     /// those endpoints. With `protocol = "tunnel"`, agents need such a token, and that claim limits
     /// the endpoints that they may serve. As in Piko, their tokens need no `exp`.
     JWT: JwtKeys = "listener.NAME.jwt";
     pub struct Jwt, read(reader, listener: Option<&Arc<Self>>);
 
-    let is_complete = KEY_SOURCE_KEYS.into_iter().any(|key| reader.has(key));
-    let base = listener.filter(|_| !is_complete).map(|base| &**base);
-    let keys = base.map_or_else(|| source(reader), |base| Some(base.keys.clone()));
+    let has_keys = KEY_SOURCE_KEYS.into_iter().any(|key| reader.has(key));
+    let keys = listener.filter(|_| !has_keys).map_or_else(|| source(reader), |base| Some(base.keys.clone()));
     /// The verification keys.
     pub keys: KeySource => keys?;
     /// The secret that signs tokens (HS256, HS384 or HS512), of at least 32 bytes, stored in `env`
@@ -78,66 +74,40 @@ section! {
         print |jwt, out| out.put(JWT.leeway, &jwt.rules.leeway);
     /// Claims that the token must have, with these values, such as `{ scope = "read" }`; after a
     /// `~`, a regular expression that must match a whole value. Otherwise the client gets 403
-    /// (`claims-missing`). If a claim has several values, one of them must fit. A dot leads into an
-    /// object: `"realm_access.roles" = "staff"`.
-    pub require: Vec<(String, ValueMatcher)> = map(),
-        read base.filter(|_| !reader.has(JWT.require))
-            .map_or_else(|| reader.texts(JWT.require, required_claim), |base| base.require.clone()),
-        print |jwt, out| out.pairs(JWT.require, &jwt.require);
+    /// (`claims-missing`). If a claim has several values, one of them must fit. A list requires all
+    /// of its values: `{ scope = ["read", "write"] }`. A dot leads into an object:
+    /// `"realm_access.roles" = "staff"`. Those of a route apply in addition to the listener's.
+    pub require: Vec<(String, ValueMatcher)> = list_map(),
+        read reader.texts(JWT.require, required_claim),
+        print |jwt, out| out.list_pairs(JWT.require, &jwt.require);
     /// Where the token is: `header` is `Authorization`. With `cookie:NAME`, it may also be in this
-    /// cookie.
+    /// cookie. With `header:NAME`, it is in this header, with or without `Bearer`, and
+    /// `Authorization` is left to the target.
     /// Why this default: Only browsers need cookies, and they also send them with cross-site
     /// requests.
-    pub from: TokenLocation = form("\"header\" or \"cookie:NAME\"").or_text("header"),
-        read inherited(reader, JWT.from, base.map(|base| &base.from));
+    pub from: TokenLocation = form("\"header\", \"header:NAME\" or \"cookie:NAME\"").or_text("header");
     /// Headers that pass claims to targets: `{ x-user = "sub" }`. If a client sends such a header
-    /// itself, it is removed, on all routes that this table applies to, including those with
-    /// `jwt = false`.
+    /// itself, it is [removed](../guides/access-control.md#identity-headers) before routing.
     pub headers: Vec<(Box<str>, String)> = map(),
-        read base.filter(|_| !reader.has(JWT.headers))
-            .map_or_else(|| reader.texts(JWT.headers, header), |base| base.headers.clone()),
+        read reader.texts(JWT.headers, header),
         print |jwt, out| out.pairs(JWT.headers, &jwt.headers);
     /// Also accept clients without a token; targets get no claims for them. Invalid tokens are
-    /// still rejected.
+    /// still rejected. A route with requirements of its own does not inherit this.
     /// Why this default: Configuring `jwt` should protect every request.
-    pub optional as is_optional: bool = flag(false),
-        read inherited(reader, JWT.optional, base.map(|base| &base.is_optional));
+    pub optional as is_optional: bool = flag(false);
+    /// On a route: whether the listener's rules apply too. Without this key they do, unless the
+    /// route has other verification keys. With `false`, at most the keys are inherited.
+    pub inherit: Option<bool> = inherited_flag();
 
-    let rules = rules(reader, base.map(|base| &base.rules));
+    let rules = rules(reader);
     /// The validation rules.
     pub rules: ValidationRules => rules;
 }
 
-/// `jwt` of a route.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum JwtRule {
-    /// What the listener requires.
-    #[default]
-    Inherited,
-    /// No token is required.
-    Off,
-    /// Its own requirements.
-    Own(Arc<Jwt>),
-}
-
-impl Holds for JwtRule {
-    type One = JwtKeys;
-}
-
-impl PrintField for JwtRule {
-    fn print_field(&self, key: &'static KeyDefinition, _: bool, out: &mut TableEntries) {
-        match self {
-            Self::Inherited => {}
-            Self::Off => out.push(Key::<(), ()>::new(key), Value::Plain("false".into()), false),
-            Self::Own(own) => own.print_field(key, true, out),
-        }
-    }
-}
-
-type JwtReader<'a> = Reader<'a, JwtKeys>;
+pub(super) type JwtReader<'a> = Reader<'a, JwtKeys>;
 
 /// The configuration keys that name a source of verification keys. Exactly one is required.
-const KEY_SOURCE_KEYS: [Key<JwtKeys, ()>; 3] =
+pub(super) const KEY_SOURCE_KEYS: [Key<JwtKeys, ()>; 3] =
     [JWT.secret.untyped(), JWT.public_key.untyped(), JWT.jwks.untyped()];
 
 /// The tokens that the agents of a listener or a tenant must have.
@@ -158,48 +128,15 @@ pub(crate) fn of_agents<T: Table, V: Holds<One = JwtKeys>>(
     Some(Arc::new(jwt))
 }
 
-/// Reads a route's `jwt`. `listener` applies if the route has no table of its own.
-pub(crate) fn of_route<T: Table, V>(
-    route: &Reader<'_, T>,
-    key: Key<T, V>,
-    listener: Option<&Arc<Jwt>>,
-) -> JwtRule {
-    let Some(item) = route.item(key) else { return JwtRule::Inherited };
-    match item.value {
-        Data::Boolean(false) => JwtRule::Off,
-        Data::Boolean(true) => {
-            if listener.is_none() {
-                let advice = "write a table with `secret`, `public_key` or `jwks`, or add `jwt` to the listener";
-                route.conflict(key, "`jwt` has no key to verify tokens with", advice);
-            }
-            JwtRule::Inherited
-        }
-        _ => {
-            let own =
-                item.table(route.title_of(key.name())).and_then(|own| Jwt::read(&own, listener));
-            own.map_or(JwtRule::Off, |own| JwtRule::Own(Arc::new(own)))
-        }
-    }
-}
-
-/// The value of a key; if it is not set, the listener's.
-fn inherited<V: ReadField + Clone>(
-    reader: &JwtReader<'_>,
-    key: Key<JwtKeys, V>,
-    base: Option<&V>,
-) -> V {
-    base.filter(|_| !reader.has(key)).cloned().unwrap_or_else(|| reader.get(key))
-}
-
-fn rules(reader: &JwtReader<'_>, base: Option<&ValidationRules>) -> ValidationRules {
+fn rules(reader: &JwtReader<'_>) -> ValidationRules {
     reject_empty(reader, JWT.algorithms);
     reject_empty(reader, JWT.issuer);
     reject_empty(reader, JWT.audience);
     ValidationRules {
-        algorithms: inherited(reader, JWT.algorithms, base.map(|base| &base.algorithms)),
-        issuers: inherited(reader, JWT.issuer, base.map(|base| &base.issuers)),
-        audiences: inherited(reader, JWT.audience, base.map(|base| &base.audiences)),
-        leeway: inherited(reader, JWT.leeway, base.map(|base| &base.leeway)),
+        algorithms: reader.get(JWT.algorithms),
+        issuers: reader.get(JWT.issuer),
+        audiences: reader.get(JWT.audience),
+        leeway: reader.get(JWT.leeway),
         allow_missing_exp: false,
     }
 }
@@ -344,5 +281,5 @@ fn header(name: &str, item: &Item<'_>, claim: &str) -> Option<(Box<str>, String)
         item.problem("the name of the claim is missing", Some("write one such as \"sub\"".into()));
         return None;
     }
-    Some((HeaderRules::name(name).map_err(rejected).ok()?, claim.to_owned()))
+    Some((HeaderRules::single_name(name).map_err(rejected).ok()?, claim.to_owned()))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_auth::jwt::VerifyingKeys;
+use evenkeel_http_filters::HeaderRules;
 use evenkeel_http1::is_token;
 use evenkeel_tls::PemFile;
 use evenkeel_types::decode_text;
@@ -89,6 +90,8 @@ pub enum TokenLocation {
     Header,
     /// In this cookie, unless it is in `Authorization`.
     Cookie(Box<str>),
+    /// In the header with this name, in lower case.
+    NamedHeader(Box<str>),
 }
 
 /// The text is not a valid [`TokenLocation`].
@@ -96,14 +99,18 @@ pub enum TokenLocation {
 pub struct ParseTokenLocationError;
 
 const HEADER: &str = "header";
-const COOKIE: &str = "cookie:";
+const COOKIE: &str = "cookie";
 
 impl FromStr for TokenLocation {
     type Err = ParseTokenLocationError;
 
     fn from_str(text: &str) -> Result<Self, ParseTokenLocationError> {
-        match text.strip_prefix(COOKIE) {
-            Some(name) if is_token(name.as_bytes()) => Ok(Self::Cookie(name.into())),
+        match text.split_once(':') {
+            Some((COOKIE, name)) if is_token(name.as_bytes()) => Ok(Self::Cookie(name.into())),
+            Some((HEADER, name)) if name.eq_ignore_ascii_case("authorization") => Ok(Self::Header),
+            Some((HEADER, name)) => HeaderRules::single_name(name)
+                .map(Self::NamedHeader)
+                .map_err(|_| ParseTokenLocationError),
             None if text == HEADER => Ok(Self::Header),
             _ => Err(ParseTokenLocationError),
         }
@@ -114,14 +121,18 @@ impl fmt::Display for TokenLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Header => f.write_str(HEADER),
-            Self::Cookie(name) => write!(f, "{COOKIE}{name}"),
+            Self::Cookie(name) => write!(f, "{COOKIE}:{name}"),
+            Self::NamedHeader(name) => write!(f, "{HEADER}:{name}"),
         }
     }
 }
 
 impl fmt::Display for ParseTokenLocationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "this is not a valid token location: write \"{HEADER}\" or \"{COOKIE}NAME\"")
+        write!(
+            f,
+            "this is not a valid token location: write \"{HEADER}\", \"{HEADER}:NAME\" or \"{COOKIE}:NAME\""
+        )
     }
 }
 

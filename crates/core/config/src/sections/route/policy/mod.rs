@@ -12,5 +12,6 @@ pub(crate) mod jwt_keys;
 pub(crate) mod rate_limit;
 pub(crate) mod rewrite;
 pub(crate) mod rewrite_response;
+pub(crate) mod route_jwt;
 pub(crate) mod subrequests;
 pub(crate) mod timeouts;

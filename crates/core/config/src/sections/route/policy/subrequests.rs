@@ -6,6 +6,7 @@ use evenkeel_http_filters::HeaderRules;
 use evenkeel_types::PoolName;
 
 use crate::schema::prelude::*;
+use crate::values::redirect_location::{RedirectLocation, location};
 
 const HEADER: ValueKind = ValueKind::CustomSyntax { what: "a header name such as \"x-user\"" };
 
@@ -29,10 +30,21 @@ section! {
     /// Why this default: Every request waits for it, but there is time to try a second target after
     /// a lost packet.
     pub timeout: Duration = wait(seconds(5));
-    /// Response headers to copy to the forwarded request, such as `x-user`. If a client sends them
-    /// itself, they are removed.
+    /// Response headers to copy to the forwarded request, such as `x-user` or `x-auth-*`. If a
+    /// client sends them itself, they are removed.
     pub copy_headers: Vec<Box<str>> = one_or_list(&HEADER, MAX_ENTRIES),
         parse header_name;
+    /// The headers that the service gets as the client sent them. All others are as the target gets
+    /// them, after `headers.request`.
+    /// Why this default: Rules often keep these from targets, or replace them.
+    pub credentials: Vec<Box<str>> = one_or_list(&HEADER, MAX_ENTRIES).or_texts(&["authorization", "cookie"]),
+        parse header_name;
+    /// Where to redirect a client if the service responds with 401, such as
+    /// `/oauth2/start?rd={encoded_url}`. It has the variables of `redirect.to`. Clients that ask for
+    /// JSON, gRPC or an upgrade get the 401.
+    pub login: Option<RedirectLocation> = text("a URL or a path such as \"/login?next={encoded_url}\"", MAX_URL_BYTES),
+        read reader.item(FORWARD_AUTH.login).and_then(|item| item.read(|text| location(text, None))),
+        print |auth, out| out.maybe_text(FORWARD_AUTH.login, auth.login.as_ref());
     pub cache: Option<AuthCache> = switch(false);
 }
 
@@ -90,6 +102,11 @@ section! {
     /// Why this default: Most decisions need only the head, and a request has to wait until this
     /// much of its body has arrived.
     pub body_bytes: u32 = size(0, 64 << 10).or(0);
+    /// The headers that the service gets as the client sent them. All others are as the target gets
+    /// them, after `headers.request`.
+    /// Why this default: Rules often keep these from targets, or replace them.
+    pub credentials: Vec<Box<str>> = one_or_list(&HEADER, MAX_ENTRIES).or_texts(&["authorization", "cookie"]),
+        parse header_name;
     /// What to do with a request if the program gives no valid response. `refuse`: reject it with
     /// `filter-failed` (503). `pass`: forward it unchanged.
     /// Why this default: Overloading a filter must not bypass it.
@@ -133,7 +150,7 @@ impl Subrequests {
 
 /// The name of a header, in lower case.
 fn header_name(written: &str) -> Result<Box<str>, ValueError> {
-    HeaderRules::name(written).map_err(|error| {
+    HeaderRules::pattern(written).map_err(|error| {
         ValueError::new(format!("{written:?} cannot be used here"), error.to_string())
     })
 }

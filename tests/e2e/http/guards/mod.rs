@@ -1,0 +1,8 @@
+//! Guards in combination: with each other, with their listener's, and with other filters.
+
+mod combinations;
+mod credentials;
+mod helpers;
+mod identity_headers;
+mod inheritance;
+mod services;
