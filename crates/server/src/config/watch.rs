@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use evenkeel_config::Config;
 use evenkeel_config::limits::MAX_FILE_BYTES;
 
@@ -12,30 +11,31 @@ use crate::config::file_watcher::{
     self, FileWatcher, WatchedPaths, log_watch_error, run_in_background,
 };
 use crate::config::loader::{ReferencedFiles, included_by, read_regular, reload_file};
-use crate::lifecycle::{Subsystem, Task, Tasks};
+use crate::lifecycle::{BoxFuture, Subsystem, Task, Tasks};
 
 /// Watches for as long as the configuration enables it.
 pub(crate) struct ConfigWatch(pub(crate) Arc<Balancer>);
 
-#[async_trait]
 impl Subsystem for ConfigWatch {
     /// Returns once the first watch is in place.
-    async fn run(&mut self, tasks: &Tasks) {
-        let balancer = Arc::clone(&self.0);
-        let mut changes = balancer.registry.subscribe();
-        let mut was_enabled = is_enabled(&balancer);
-        let mut watching = if was_enabled { start(&balancer).await } else { None };
-        tasks.spawn("watch setting", async move {
-            while changes.changed().await.is_ok() {
-                let is_wanted = is_enabled(&balancer);
-                // If watching could not start, retry the next time that it is enabled.
-                let is_due = watching.as_ref().map_or(!was_enabled, Task::is_finished);
-                if is_wanted && is_due {
-                    watching = start(&balancer).await;
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            let balancer = Arc::clone(&self.0);
+            let mut changes = balancer.registry.subscribe();
+            let mut was_enabled = is_enabled(&balancer);
+            let mut watching = if was_enabled { start(&balancer).await } else { None };
+            tasks.spawn("watch setting", async move {
+                while changes.changed().await.is_ok() {
+                    let is_wanted = is_enabled(&balancer);
+                    // If watching could not start, retry the next time that it is enabled.
+                    let is_due = watching.as_ref().map_or(!was_enabled, Task::is_finished);
+                    if is_wanted && is_due {
+                        watching = start(&balancer).await;
+                    }
+                    was_enabled = is_wanted;
                 }
-                was_enabled = is_wanted;
-            }
-        });
+            });
+        })
     }
 }
 

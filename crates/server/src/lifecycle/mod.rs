@@ -9,6 +9,7 @@ mod tasks;
 mod tests;
 
 use std::io;
+use std::pin::Pin;
 
 use async_trait::async_trait;
 use evenkeel_config::Config;
@@ -20,28 +21,42 @@ use crate::upgrade::protocol::InheritedState;
 
 pub(crate) use tasks::{Task, Tasks, finite_task, task};
 
+/// The result of a phase. `async_trait` would add lifetime bounds to each method, with which the
+/// compiler cannot cache its proofs of `Send`; that adds more than a minute to every build.
+pub(crate) type BoxFuture<'f, T> = Pin<Box<dyn Future<Output = T> + Send + 'f>>;
+
 /// A part of the control plane. It implements only the phases that concern it, and releases its
 /// resources on drop, which is all that happens after a failed start.
-#[async_trait]
 pub(crate) trait Subsystem: Send {
     /// For a dry run: whether [`Subsystem::prepare`] is likely to succeed. Has no effects.
-    async fn check(&mut self, _config: &Config) -> Result<(), ReloadError> {
-        Ok(())
+    fn check<'f>(&'f mut self, _config: &'f Config) -> BoxFuture<'f, Result<(), ReloadError>> {
+        Box::pin(async move { Ok(()) })
     }
 
     /// Does every step towards a configuration that can fail, at the start and in each reload.
     /// Dropping the result must undo those steps.
-    async fn prepare<'s>(&'s mut self, _to: &mut Transition<'_>) -> PrepareResult<'s> {
-        Ok(Box::new(async {}))
+    fn prepare<'s, 'f>(
+        &'s mut self,
+        _to: &'f mut Transition<'_>,
+    ) -> BoxFuture<'f, PrepareResult<'s>>
+    where
+        's: 'f,
+    {
+        Box::pin(async move { Ok(prepared(async {})) })
     }
 
     /// Starts its tasks, once the first configuration is committed. The next subsystem waits until
     /// this returns.
-    async fn run(&mut self, _tasks: &Tasks) {}
+    fn run<'f>(&'f mut self, _tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {})
+    }
 
     /// Adds copies of what the new process of an upgrade needs, and keeps working.
-    async fn hand_over(&mut self, _state: &mut InheritedState) -> io::Result<()> {
-        Ok(())
+    fn hand_over<'f>(
+        &'f mut self,
+        _state: &'f mut InheritedState,
+    ) -> BoxFuture<'f, io::Result<()>> {
+        Box::pin(async move { Ok(()) })
     }
 
     /// The new process has failed to start, and this one keeps serving.
@@ -51,10 +66,14 @@ pub(crate) trait Subsystem: Send {
     fn replaced(&mut self) {}
 
     /// Stops attracting new clients. Open connections continue.
-    async fn drain(&mut self) {}
+    fn drain(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {})
+    }
 
     /// Finishes its work, once the workers have ended.
-    async fn stop(&mut self) {}
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {})
+    }
 }
 
 /// The configuration that is about to take effect.
@@ -68,6 +87,11 @@ pub(crate) struct Transition<'c> {
 }
 
 pub(crate) type PrepareResult<'s> = Result<Box<dyn Prepared + 's>, ReloadError>;
+
+/// Erases the type of a change.
+pub(crate) fn prepared<'s>(change: impl Prepared + 's) -> Box<dyn Prepared + 's> {
+    Box::new(change)
+}
 
 /// A change that cannot fail any more. An `async` block is one: it runs at the commit.
 #[async_trait]

@@ -4,12 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use async_trait::async_trait;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, timeout_at};
 use tracing::error;
 
-use super::Subsystem;
+use super::{BoxFuture, Subsystem};
 
 /// Spawns tasks on the control plane, and logs those that fail.
 #[derive(Debug, Clone, Default)]
@@ -115,11 +114,12 @@ struct SingleTask {
     may_end: bool,
 }
 
-#[async_trait]
 impl Subsystem for SingleTask {
-    async fn run(&mut self, tasks: &Tasks) {
-        if let Some(work) = self.work.take() {
-            tasks.supervise(self.name, tokio::spawn(work), self.may_end);
-        }
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            if let Some(work) = self.work.take() {
+                tasks.supervise(self.name, tokio::spawn(work), self.may_end);
+            }
+        })
     }
 }

@@ -43,24 +43,32 @@ impl Recorder {
     }
 }
 
-#[async_trait]
 impl Subsystem for Recorder {
-    async fn prepare<'s>(&'s mut self, _: &mut Transition<'_>) -> PrepareResult<'s> {
-        self.record("prepare");
-        if self.0 == "c" && self.1.fails.load(Relaxed) {
-            return Err(ReloadError::NoFile);
-        }
-        Ok(Box::new(RecordedChange(Some(self.clone()))))
+    fn prepare<'s, 'f>(&'s mut self, _: &'f mut Transition<'_>) -> BoxFuture<'f, PrepareResult<'s>>
+    where
+        's: 'f,
+    {
+        Box::pin(async move {
+            self.record("prepare");
+            if self.0 == "c" && self.1.fails.load(Relaxed) {
+                return Err(ReloadError::NoFile);
+            }
+            Ok(prepared(RecordedChange(Some(self.clone()))))
+        })
     }
 
-    async fn run(&mut self, _: &Tasks) {
-        tokio::task::yield_now().await;
-        self.record("run");
+    fn run<'f>(&'f mut self, _: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            self.record("run");
+        })
     }
 
-    async fn hand_over(&mut self, _: &mut InheritedState) -> io::Result<()> {
-        self.record("hand_over");
-        Ok(())
+    fn hand_over<'f>(&'f mut self, _: &'f mut InheritedState) -> BoxFuture<'f, io::Result<()>> {
+        Box::pin(async move {
+            self.record("hand_over");
+            Ok(())
+        })
     }
 
     fn upgrade_failed(&mut self) {
@@ -71,12 +79,16 @@ impl Subsystem for Recorder {
         self.record("replaced");
     }
 
-    async fn drain(&mut self) {
-        self.record("drain");
+    fn drain(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.record("drain");
+        })
     }
 
-    async fn stop(&mut self) {
-        self.record("stop");
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.record("stop");
+        })
     }
 }
 

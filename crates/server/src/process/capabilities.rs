@@ -1,24 +1,27 @@
 //! What the process is allowed to do, compared with what a configuration needs.
 
-use async_trait::async_trait;
 use evenkeel_config::Config;
 use evenkeel_types::Capability;
 
 use crate::config::reload_error::ReloadError;
-use crate::lifecycle::{PrepareResult, Subsystem, Transition};
+use crate::lifecycle::{BoxFuture, PrepareResult, Subsystem, Transition, prepared};
 
 /// Rejects configurations for which the process lacks a capability.
 pub(crate) struct Capabilities;
 
-#[async_trait]
 impl Subsystem for Capabilities {
-    async fn check(&mut self, config: &Config) -> Result<(), ReloadError> {
-        check(config).map_err(ReloadError::File)
+    fn check<'f>(&'f mut self, config: &'f Config) -> BoxFuture<'f, Result<(), ReloadError>> {
+        Box::pin(async move { check(config).map_err(ReloadError::File) })
     }
 
-    async fn prepare<'s>(&'s mut self, to: &mut Transition<'_>) -> PrepareResult<'s> {
-        self.check(to.config).await?;
-        Ok(Box::new(async {}))
+    fn prepare<'s, 'f>(&'s mut self, to: &'f mut Transition<'_>) -> BoxFuture<'f, PrepareResult<'s>>
+    where
+        's: 'f,
+    {
+        Box::pin(async move {
+            self.check(to.config).await?;
+            Ok(prepared(async {}))
+        })
     }
 }
 

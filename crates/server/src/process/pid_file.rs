@@ -3,13 +3,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use async_trait::async_trait;
 use evenkeel_net::replace_file;
 
 use crate::config::loader::{read_regular, require_regular};
 use crate::config::paths::resolve_path;
 use crate::config::reload_error::ReloadError;
-use crate::lifecycle::{PrepareResult, Subsystem, Transition};
+use crate::lifecycle::{BoxFuture, PrepareResult, Subsystem, Transition, prepared};
 use crate::startup::error::StartError;
 
 /// Longer than any process id.
@@ -50,12 +49,16 @@ impl PidFile {
     }
 }
 
-#[async_trait]
 impl Subsystem for PidFile {
-    async fn prepare<'s>(&'s mut self, to: &mut Transition<'_>) -> PrepareResult<'s> {
-        let staged = self.stage(to.config.pid_file.as_deref());
-        let commit = staged.map_err(|error| ReloadError::File(error.to_string()))?;
-        Ok(Box::new(async move { commit() }))
+    fn prepare<'s, 'f>(&'s mut self, to: &'f mut Transition<'_>) -> BoxFuture<'f, PrepareResult<'s>>
+    where
+        's: 'f,
+    {
+        Box::pin(async move {
+            let staged = self.stage(to.config.pid_file.as_deref());
+            let commit = staged.map_err(|error| ReloadError::File(error.to_string()))?;
+            Ok(prepared(async move { commit() }))
+        })
     }
 
     /// Writes the file again, since the new process has overwritten or removed it.
@@ -67,8 +70,10 @@ impl Subsystem for PidFile {
         }
     }
 
-    async fn stop(&mut self) {
-        self.written = None;
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.written = None;
+        })
     }
 }
 

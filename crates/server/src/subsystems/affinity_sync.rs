@@ -8,7 +8,6 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use evenkeel_config::{AffinitySyncConfig, Config};
 use evenkeel_net::{AcceptQueue, BindError, Transport};
 use evenkeel_types::BindAddr;
@@ -16,7 +15,7 @@ use tokio::net::TcpListener;
 
 use crate::balancer::Balancer;
 use crate::config::reload_error::ReloadError;
-use crate::lifecycle::{PrepareResult, Subsystem, Task, Transition};
+use crate::lifecycle::{BoxFuture, PrepareResult, Subsystem, Task, Transition, prepared};
 use crate::upgrade::protocol::InheritedState;
 use crate::worker::listen_addr::ListenAddr;
 
@@ -32,36 +31,44 @@ pub(super) struct AffinitySync {
 /// The settings and two handles to their socket.
 type PreparedSync = (Arc<AffinitySyncConfig>, OwnedFd, TcpListener);
 
-#[async_trait]
 impl Subsystem for AffinitySync {
     /// Binds a new port for a moment, without listening. As with listeners, a port of ours is not
     /// tried.
-    async fn check(&mut self, config: &Config) -> Result<(), ReloadError> {
-        let Some(sync) = &config.sync else { return Ok(()) };
-        let wanted = port(&sync.bind);
-        if wanted.is_some() && self.socket.as_ref().is_none_or(|(at, _)| port(at) != wanted) {
-            evenkeel_net::bind(Transport::Stream, &sync.bind, 1, false, false)?;
-        }
-        Ok(())
+    fn check<'f>(&'f mut self, config: &'f Config) -> BoxFuture<'f, Result<(), ReloadError>> {
+        Box::pin(async move {
+            let Some(sync) = &config.sync else { return Ok(()) };
+            let wanted = port(&sync.bind);
+            if wanted.is_some() && self.socket.as_ref().is_none_or(|(at, _)| port(at) != wanted) {
+                evenkeel_net::bind(Transport::Stream, &sync.bind, 1, false, false)?;
+            }
+            Ok(())
+        })
     }
 
-    async fn prepare<'s>(&'s mut self, to: &mut Transition<'_>) -> PrepareResult<'s> {
-        let prepare = |sync: &Arc<AffinitySyncConfig>| {
-            let opened = self.open(&sync.bind).and_then(|socket| {
-                let listener = TcpListener::from_std(socket.try_clone()?.into())?;
-                Ok((Arc::clone(sync), socket, listener))
-            });
-            opened.map_err(|source| BindError { address: sync.bind.clone(), source })
-        };
-        let prepared = to.config.sync.as_ref().map(prepare).transpose()?;
-        Ok(Box::new(async move { self.switch_to(prepared) }))
+    fn prepare<'s, 'f>(&'s mut self, to: &'f mut Transition<'_>) -> BoxFuture<'f, PrepareResult<'s>>
+    where
+        's: 'f,
+    {
+        Box::pin(async move {
+            let prepare = |sync: &Arc<AffinitySyncConfig>| {
+                let opened = self.open(&sync.bind).and_then(|socket| {
+                    let listener = TcpListener::from_std(socket.try_clone()?.into())?;
+                    Ok((Arc::clone(sync), socket, listener))
+                });
+                opened.map_err(|source| BindError { address: sync.bind.clone(), source })
+            };
+            let opened = to.config.sync.as_ref().map(prepare).transpose()?;
+            Ok(prepared(async move { self.switch_to(opened) }))
+        })
     }
 
-    async fn hand_over(&mut self, state: &mut InheritedState) -> io::Result<()> {
-        if let Some((at, socket)) = &self.socket {
-            state.sync = Some((at.clone(), socket.try_clone()?));
-        }
-        Ok(())
+    fn hand_over<'f>(&'f mut self, state: &'f mut InheritedState) -> BoxFuture<'f, io::Result<()>> {
+        Box::pin(async move {
+            if let Some((at, socket)) = &self.socket {
+                state.sync = Some((at.clone(), socket.try_clone()?));
+            }
+            Ok(())
+        })
     }
 
     fn replaced(&mut self) {

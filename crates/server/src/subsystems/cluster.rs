@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use evenkeel_cluster::{Cluster, ClusterDeps, JoinError};
 use evenkeel_tunnel_server::WorkerRouter;
 use evenkeel_types::BindAddr;
 use tracing::info;
 
 use crate::balancer::Balancer;
-use crate::lifecycle::{Subsystem, Tasks};
+use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::log::events;
 use crate::process::signals::ShutdownSignal;
 use crate::startup::error::StartError;
@@ -54,24 +53,29 @@ pub(super) async fn join(
     Ok(ClusterNode { cluster: Some(joined.map_err(StartError::Cluster)?), is_replaced: false })
 }
 
-#[async_trait]
 impl Subsystem for ClusterNode {
-    async fn run(&mut self, _: &Tasks) {
-        self.cluster.iter().for_each(Cluster::serve);
+    fn run<'f>(&'f mut self, _: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            self.cluster.iter().for_each(Cluster::serve);
+        })
     }
 
     fn replaced(&mut self) {
         self.is_replaced = true;
     }
 
-    async fn drain(&mut self) {
-        self.cluster.iter().for_each(|cluster| cluster.drain(self.is_replaced));
+    fn drain(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.cluster.iter().for_each(|cluster| cluster.drain(self.is_replaced));
+        })
     }
 
-    async fn stop(&mut self) {
-        if let Some(cluster) = self.cluster.take() {
-            cluster.leave().await;
-        }
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(cluster) = self.cluster.take() {
+                cluster.leave().await;
+            }
+        })
     }
 }
 

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use evenkeel_discovery::{DiscoveryPaths, DiscoverySources, DnsWatcher};
 
 use crate::balancer::Balancer;
-use crate::lifecycle::{Subsystem, Tasks};
+use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::upgrade::carry_over;
 use crate::upgrade::preserved::PreservedState;
 
@@ -35,13 +34,14 @@ impl Discovery {
     }
 }
 
-#[async_trait]
 impl Subsystem for Discovery {
-    async fn run(&mut self, tasks: &Tasks) {
-        if let Some((sources, names)) = self.0.take() {
-            tasks.spawn("name resolution", names.run());
-            tasks.spawn("discovery sources", sources.run());
-        }
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            if let Some((sources, names)) = self.0.take() {
+                tasks.spawn("name resolution", names.run());
+                tasks.spawn("discovery sources", sources.run());
+            }
+        })
     }
 }
 

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use evenkeel_dsr::DsrController;
 use evenkeel_state::Registry;
 
-use crate::lifecycle::{PrepareResult, Subsystem, Tasks, Transition};
+use crate::lifecycle::{BoxFuture, PrepareResult, Subsystem, Tasks, Transition, prepared};
 
 pub(super) struct Dsr(DsrController);
 
@@ -16,18 +15,26 @@ impl Dsr {
     }
 }
 
-#[async_trait]
 impl Subsystem for Dsr {
-    async fn prepare<'s>(&'s mut self, to: &mut Transition<'_>) -> PrepareResult<'s> {
-        let programs = self.0.prepare(to.config, to.takes_over).await?;
-        Ok(Box::new(self.0.commit(programs)))
+    fn prepare<'s, 'f>(&'s mut self, to: &'f mut Transition<'_>) -> BoxFuture<'f, PrepareResult<'s>>
+    where
+        's: 'f,
+    {
+        Box::pin(async move {
+            let programs = self.0.prepare(to.config, to.takes_over).await?;
+            Ok(prepared(self.0.commit(programs)))
+        })
     }
 
-    async fn run(&mut self, tasks: &Tasks) {
-        tasks.spawn("direct server return", self.0.clone().run());
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            tasks.spawn("direct server return", self.0.clone().run());
+        })
     }
 
-    async fn drain(&mut self) {
-        self.0.stop().await;
+    fn drain(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.0.stop().await;
+        })
     }
 }

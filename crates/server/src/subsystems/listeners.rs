@@ -10,7 +10,7 @@ use evenkeel_types::ListenerName;
 
 use crate::balancer::Balancer;
 use crate::config::reload_error::ReloadError;
-use crate::lifecycle::{PrepareResult, Prepared, Subsystem, Transition};
+use crate::lifecycle::{BoxFuture, PrepareResult, Prepared, Subsystem, Transition, prepared};
 use crate::upgrade::protocol::InheritedState;
 use crate::worker::listener_manager::PreparedSockets;
 
@@ -21,23 +21,29 @@ struct PreparedListeners<'b> {
     sockets: PreparedSockets,
 }
 
-#[async_trait]
 impl Subsystem for Listeners {
-    async fn check(&mut self, config: &Config) -> Result<(), ReloadError> {
-        Ok(self.0.listeners.lock().await.can_bind(config)?)
+    fn check<'f>(&'f mut self, config: &'f Config) -> BoxFuture<'f, Result<(), ReloadError>> {
+        Box::pin(async move { Ok(self.0.listeners.lock().await.can_bind(config)?) })
     }
 
-    async fn prepare<'s>(&'s mut self, to: &mut Transition<'_>) -> PrepareResult<'s> {
-        let sockets = self.0.listeners.lock().await.prepare(to.config)?;
-        Ok(Box::new(PreparedListeners { balancer: &self.0, sockets }))
+    fn prepare<'s, 'f>(&'s mut self, to: &'f mut Transition<'_>) -> BoxFuture<'f, PrepareResult<'s>>
+    where
+        's: 'f,
+    {
+        Box::pin(async move {
+            let sockets = self.0.listeners.lock().await.prepare(to.config)?;
+            Ok(prepared(PreparedListeners { balancer: &self.0, sockets }))
+        })
     }
 
-    async fn hand_over(&mut self, state: &mut InheritedState) -> io::Result<()> {
-        self.0.listeners.lock().await.clone_sockets(state).await
+    fn hand_over<'f>(&'f mut self, state: &'f mut InheritedState) -> BoxFuture<'f, io::Result<()>> {
+        Box::pin(async move { self.0.listeners.lock().await.clone_sockets(state).await })
     }
 
-    async fn drain(&mut self) {
-        self.0.listeners.lock().await.drain(self.0.new_process.get()).await;
+    fn drain(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.0.listeners.lock().await.drain(self.0.new_process.get()).await;
+        })
     }
 }
 

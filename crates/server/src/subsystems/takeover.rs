@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use evenkeel_net::FdChannel;
 use evenkeel_types::RouterName;
 
 use crate::balancer::Balancer;
-use crate::lifecycle::{Subsystem, Tasks};
+use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::startup::error::StartError;
 use crate::upgrade::receive::OldProcess;
 use crate::worker::event_loop::{WorkerCommand, WorkerHandles};
@@ -43,16 +42,17 @@ impl Takeover {
     }
 }
 
-#[async_trait]
 impl Subsystem for Takeover {
-    async fn run(&mut self, tasks: &Tasks) {
-        if let Some(mut old_process) = self.old_process.take() {
-            udp_agents::wait_for_tunnels(&self.balancer.registry).await;
-            old_process.take_over().await;
-            tasks.spawn_finite("takeover", old_process.receive_rest());
-        }
-        for worker in 0..self.balancer.workers {
-            self.workers.send(worker, WorkerCommand::Receive).await;
-        }
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            if let Some(mut old_process) = self.old_process.take() {
+                udp_agents::wait_for_tunnels(&self.balancer.registry).await;
+                old_process.take_over().await;
+                tasks.spawn_finite("takeover", old_process.receive_rest());
+            }
+            for worker in 0..self.balancer.workers {
+                self.workers.send(worker, WorkerCommand::Receive).await;
+            }
+        })
     }
 }

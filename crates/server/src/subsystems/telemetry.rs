@@ -6,7 +6,6 @@ mod environment;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use async_trait::async_trait;
 use evenkeel_admin::AdminApi;
 use evenkeel_config::Collector;
 use evenkeel_config::limits::MAX_FILE_BYTES;
@@ -20,7 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::admin::SharedApi;
 use crate::balancer::Balancer;
-use crate::lifecycle::{Subsystem, Task, Tasks};
+use crate::lifecycle::{BoxFuture, Subsystem, Task, Tasks};
 use crate::process::seed::seed;
 
 /// How long spans are collected for one export request.
@@ -59,42 +58,45 @@ impl Telemetry {
     }
 }
 
-#[async_trait]
 impl Subsystem for Telemetry {
     /// Starts the export tasks, which follow the configuration across reloads.
-    async fn run(&mut self, tasks: &Tasks) {
-        let Self { balancer, stopping, .. } = &*self;
-        let Some(api) = self.api.get() else { return };
-        let host = evenkeel_net::host_name().unwrap_or_default();
-        let instance = format!("{host}-{}", std::process::id());
-        balancer.registry.metric_history().begin(instance, nanoseconds(balancer.started));
-        let instance = balancer.registry.metric_history().instance().to_owned();
-        let exporter = |what, path| Exporter {
-            registry: Arc::clone(&balancer.registry),
-            stopping: stopping.subscribe(),
-            what,
-            path,
-            to: None,
-            failing: None,
-            instance: instance.clone(),
-            throttled_until: Instant::now(),
-            random: SplitMix64::new(seed()),
-        };
-        let spans = tasks.spawn("span export", send_spans(exporter("traces", "/v1/traces")));
-        let metrics = tasks.spawn(
-            "metrics export",
-            send_metrics(exporter("metrics", "/v1/metrics"), api.clone(), Arc::clone(balancer)),
-        );
-        self.tasks = vec![spans, metrics];
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            let Self { balancer, stopping, .. } = &*self;
+            let Some(api) = self.api.get() else { return };
+            let host = evenkeel_net::host_name().unwrap_or_default();
+            let instance = format!("{host}-{}", std::process::id());
+            balancer.registry.metric_history().begin(instance, nanoseconds(balancer.started));
+            let instance = balancer.registry.metric_history().instance().to_owned();
+            let exporter = |what, path| Exporter {
+                registry: Arc::clone(&balancer.registry),
+                stopping: stopping.subscribe(),
+                what,
+                path,
+                to: None,
+                failing: None,
+                instance: instance.clone(),
+                throttled_until: Instant::now(),
+                random: SplitMix64::new(seed()),
+            };
+            let spans = tasks.spawn("span export", send_spans(exporter("traces", "/v1/traces")));
+            let metrics = tasks.spawn(
+                "metrics export",
+                send_metrics(exporter("metrics", "/v1/metrics"), api.clone(), Arc::clone(balancer)),
+            );
+            self.tasks = vec![spans, metrics];
+        })
     }
 
     /// Sends what is left, once the workers have ended.
-    async fn stop(&mut self) {
-        self.stopping.send_replace(true);
-        let until = Instant::now() + FLUSH_TIMEOUT;
-        for task in self.tasks.drain(..) {
-            task.finish_by(until).await;
-        }
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.stopping.send_replace(true);
+            let until = Instant::now() + FLUSH_TIMEOUT;
+            for task in self.tasks.drain(..) {
+                task.finish_by(until).await;
+            }
+        })
     }
 }
 

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use async_trait::async_trait;
 use evenkeel_health_check::run_program;
 use evenkeel_state::Registry;
 use evenkeel_types::RouterName;
 use evenkeel_vrrp::{HookRunner, InheritedState};
 
-use crate::lifecycle::{Subsystem, Task, Tasks};
+use crate::lifecycle::{BoxFuture, Subsystem, Task, Tasks};
 
 pub(super) struct Vrrp {
     registry: Arc<Registry>,
@@ -28,14 +27,16 @@ impl Vrrp {
     }
 }
 
-#[async_trait]
 impl Subsystem for Vrrp {
-    async fn run(&mut self, tasks: &Tasks) {
-        let programs =
-            HookRunner { run: |words| Box::pin(async { Ok(run_program(words).await?) }) };
-        let registry = Arc::clone(&self.registry);
-        let elections = evenkeel_vrrp::run(registry, programs, std::mem::take(&mut self.inherited));
-        self.elections = Some(tasks.spawn("vrrp", elections));
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            let programs =
+                HookRunner { run: |words| Box::pin(async { Ok(run_program(words).await?) }) };
+            let registry = Arc::clone(&self.registry);
+            let elections =
+                evenkeel_vrrp::run(registry, programs, std::mem::take(&mut self.inherited));
+            self.elections = Some(tasks.spawn("vrrp", elections));
+        })
     }
 
     /// The addresses stay on this machine.
@@ -45,9 +46,11 @@ impl Subsystem for Vrrp {
         }
     }
 
-    async fn drain(&mut self) {
-        if let Some(elections) = self.elections.take() {
-            elections.cancel().await;
-        }
+    fn drain(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(elections) = self.elections.take() {
+                elections.cancel().await;
+            }
+        })
     }
 }

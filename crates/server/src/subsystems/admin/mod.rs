@@ -6,7 +6,6 @@ pub(super) mod socket;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use async_trait::async_trait;
 use evenkeel_admin::{AdminAccess, AdminApi, AuditLog};
 use evenkeel_net::BoundSocket;
 use evenkeel_state::Registry;
@@ -14,7 +13,7 @@ use tokio::sync::Notify;
 use tracing::error;
 
 use crate::balancer::Balancer;
-use crate::lifecycle::{Subsystem, Tasks};
+use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::process::fd_limits::max_api_connections;
 use crate::upgrade::protocol::InheritedState;
 use control::BalancerControl;
@@ -42,31 +41,35 @@ impl Admin {
     }
 }
 
-#[async_trait]
 impl Subsystem for Admin {
-    async fn run(&mut self, tasks: &Tasks) {
-        let balancer = &self.balancer;
-        let registry = Arc::clone(&balancer.registry);
-        let admin = registry.snapshot().config.admin.clone();
-        let (token, is_open) =
-            admin.map(|admin| (admin.token, admin.open_metrics)).unwrap_or_default();
-        let access = AdminAccess::new(token, is_open);
-        tasks.spawn("admin token", follow_token(Arc::clone(&registry), access.clone()));
-        let control = Arc::new(BalancerControl { balancer: Arc::clone(balancer) });
-        let audit = Arc::clone(&balancer.logs) as Arc<dyn AuditLog>;
-        let api = self.api.get_or_init(|| AdminApi::new(registry, control, access, audit)).clone();
-        let Some(socket) = self.socket.as_mut().and_then(AdminSocket::take_listener) else {
-            return;
-        };
-        if balancer.registry.nodes().directory().is_some() {
-            tasks.spawn_finite("admin API for nodes", api.clone().serve_nodes());
-        }
-        tasks.spawn_finite("admin API", serve(api, socket, Arc::clone(&self.replaced)));
+    fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
+        Box::pin(async move {
+            let balancer = &self.balancer;
+            let registry = Arc::clone(&balancer.registry);
+            let admin = registry.snapshot().config.admin.clone();
+            let (token, is_open) =
+                admin.map(|admin| (admin.token, admin.open_metrics)).unwrap_or_default();
+            let access = AdminAccess::new(token, is_open);
+            tasks.spawn("admin token", follow_token(Arc::clone(&registry), access.clone()));
+            let control = Arc::new(BalancerControl { balancer: Arc::clone(balancer) });
+            let audit = Arc::clone(&balancer.logs) as Arc<dyn AuditLog>;
+            let api =
+                self.api.get_or_init(|| AdminApi::new(registry, control, access, audit)).clone();
+            let Some(socket) = self.socket.as_mut().and_then(AdminSocket::take_listener) else {
+                return;
+            };
+            if balancer.registry.nodes().directory().is_some() {
+                tasks.spawn_finite("admin API for nodes", api.clone().serve_nodes());
+            }
+            tasks.spawn_finite("admin API", serve(api, socket, Arc::clone(&self.replaced)));
+        })
     }
 
-    async fn hand_over(&mut self, state: &mut InheritedState) -> io::Result<()> {
-        state.admin = self.socket.as_ref().map(AdminSocket::share).transpose()?;
-        Ok(())
+    fn hand_over<'f>(&'f mut self, state: &'f mut InheritedState) -> BoxFuture<'f, io::Result<()>> {
+        Box::pin(async move {
+            state.admin = self.socket.as_ref().map(AdminSocket::share).transpose()?;
+            Ok(())
+        })
     }
 
     fn replaced(&mut self) {
