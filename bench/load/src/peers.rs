@@ -128,7 +128,7 @@ impl Peer {
             _ if work.tunnel.is_some() => self.is_ours(),
             "pen" => work.tcp || work.udp,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),
-            "haproxy" => !work.udp,
+            "haproxy" => !work.udp && !work.files,
             _ => true,
         }
     }
@@ -142,6 +142,9 @@ impl Peer {
         listen: SocketAddr,
         generation: u64,
     ) -> Result<()> {
+        if work.files {
+            bench_env.write("static.bin", &"x".repeat(work.body))?;
+        }
         let values = context! {
             dir => bench_env.dir(),
             listen => listen.to_string(),

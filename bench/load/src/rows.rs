@@ -109,6 +109,8 @@ pub(crate) struct Workload {
     pub(crate) streams: u32,
     /// One log line per request.
     pub(crate) access_log: bool,
+    /// The proxy itself serves the body, from a file.
+    pub(crate) files: bool,
     /// Targets are probed.
     pub(crate) probes: bool,
     /// The size of a response body in bytes.
@@ -198,6 +200,7 @@ impl Default for Workload {
             http2: false,
             streams: 1,
             access_log: false,
+            files: false,
             probes: true,
             body: 128,
             upload: 0,

@@ -4,6 +4,7 @@ mod abuse;
 mod access;
 mod accounting;
 mod cors;
+mod files;
 mod guards;
 mod http2_clients;
 mod limits;

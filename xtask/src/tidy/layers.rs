@@ -33,7 +33,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "backtrace bytes libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls",
     ),
     ("dsr", "aya ipnet libc tokio"),
-    ("http", "data-encoding http httpdate"),
+    ("http", "data-encoding http httpdate mime_guess percent-encoding"),
     ("dns", "hickory-proto ipnet"),
     // The transport of chitchat is a trait with `anyhow` and `async-trait`; its messages are packed
     // with `zstd`.
@@ -250,7 +250,7 @@ mod tests {
             (
                 "evenkeel-http",
                 "tokio",
-                "granted in xtask/src/tidy/layers.rs: data-encoding http httpdate",
+                "granted in xtask/src/tidy/layers.rs: data-encoding http httpdate mime_guess percent-encoding",
             ),
             ("evenkeel-tcp", "tokio", "granted in xtask/src/tidy/layers.rs: none"),
             ("evenkeel", "openssl", "it is not in [workspace.dependencies]"),

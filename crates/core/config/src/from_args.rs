@@ -41,18 +41,15 @@ pub fn tree_from_args(
     algorithm: Option<&str>,
     source: &dyn Source,
 ) -> Result<Table, UsageError> {
-    let cannot = format!("cannot listen on {listen:?}");
-    let bind = read(&address::with_any_host(listen), address::bind)
-        .map_err(|value_error| usage(&cannot, value_error))?;
-    let mut tree = Table::new()
-        .with("listener.main.bind", bind.to_string())
-        .with("listener.main.protocol", protocol.as_str())
-        .with("listener.main.pool", "main");
+    let bind = listen_address(listen)?;
+    let mut tree = listener(&bind, protocol).with("listener.main.pool", "main");
     if let Some(algorithm) = algorithm {
         tree.set("pool.main.algorithm", named_algorithm(algorithm)?.as_str());
     }
     if protocol == Protocol::Udp && matches!(bind, BindAddr::Unix(_)) {
-        return Err(UsageError(format!("{cannot}: UDP needs a port, such as :53")));
+        return Err(UsageError(format!(
+            "cannot listen on {listen:?}: UDP needs a port, such as :53"
+        )));
     }
     if protocol == Protocol::Udp && is_dns(&bind) {
         tree.set("listener.main.udp.answers", 1);
@@ -65,6 +62,38 @@ pub fn tree_from_args(
         tree.set("pool.main.tls", Table::new());
     }
     Ok(tree)
+}
+
+/// The keys of a listener `main` on `listen` that serves the files in `root`.
+///
+/// # Errors
+/// The first invalid argument.
+pub fn tree_for_files(
+    listen: &str,
+    root: &str,
+    fallback: Option<&str>,
+    source: &dyn Source,
+) -> Result<Table, UsageError> {
+    let bind = listen_address(listen)?;
+    if let Some(cause) = source.served_folder(root).map_or_else(Some, |folder| folder.problem) {
+        return Err(UsageError(format!("cannot serve files from {root:?}: {cause}")));
+    }
+    let mut route = Table::new().with("files.root", root);
+    if let Some(fallback) = fallback {
+        route.set("files.fallback", fallback);
+    }
+    Ok(listener(&bind, Protocol::Http).with("listener.main.route", [route]))
+}
+
+fn listen_address(listen: &str) -> Result<BindAddr, UsageError> {
+    read(&address::with_any_host(listen), address::bind)
+        .map_err(|value_error| usage(&format!("cannot listen on {listen:?}"), value_error))
+}
+
+fn listener(bind: &BindAddr, protocol: Protocol) -> Table {
+    Table::new()
+        .with("listener.main.bind", bind.to_string())
+        .with("listener.main.protocol", protocol.as_str())
 }
 
 /// Whether this is the DNS port, where each query gets one reply.

@@ -37,7 +37,7 @@ pub use diagnostics::problem::{Hints, Problem, Problems};
 pub use diff::{Change, ChangeSubject, diff, route_texts};
 pub use evenkeel_auth::unwrap_secret;
 pub use export_files::export_files;
-pub use from_args::{UsageError, tree_from_args};
+pub use from_args::{UsageError, tree_for_files, tree_from_args};
 pub use inherited_files::{InheritedFile, InheritedFiles};
 pub use load::{load, load_tree, load_with_hints, parse_tree};
 pub use origin::{ObjectKind, Origin};
@@ -47,7 +47,7 @@ pub use schema::definition::{DefaultValue, KeyDefinition, RATIONALE_MARKER, Sect
 pub use sections::public::*;
 pub use sections::route::conditions::conditions_text;
 pub use sections::route::policy::jwks_redirect::redirected_url;
-pub use source::{EmptySource, Files, Source};
+pub use source::{EmptySource, Files, ServedFolder, Source};
 pub use target_list::{TargetList, targets_of_json, targets_of_toml, targets_to_json};
 pub use tree::{KeyPath, PathStep, Table, Value};
 pub use values::address::{bind_address, target_address, with_any_host, with_default_host};

@@ -1,6 +1,7 @@
 //! Access to what a configuration refers to, provided by the caller.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use crate::inherited_files::InheritedFiles;
 use crate::{Config, Extensions};
@@ -86,6 +87,14 @@ pub trait Source {
         Err("files cannot be read here".into())
     }
 
+    /// Finds a folder whose files are to be served.
+    ///
+    /// # Errors
+    /// Why it cannot be served, in an operator's terms.
+    fn served_folder(&self, _path: &str) -> Result<ServedFolder, String> {
+        Err("files cannot be served here".into())
+    }
+
     /// The configuration in use, which the new one replaces; `None` at a start. Certificate files
     /// that are broken now keep their last valid content from there.
     fn running(&self) -> Option<&Config> {
@@ -106,6 +115,15 @@ pub trait Source {
     fn has_address(&self, _address: IpAddr) -> bool {
         true
     }
+}
+
+/// The result of [`Source::served_folder`].
+#[derive(Debug)]
+pub struct ServedFolder {
+    /// The path by which the process opens it.
+    pub path: PathBuf,
+    /// Why it cannot be opened at present.
+    pub problem: Option<String>,
 }
 
 /// Included files, each read only when its turn comes: name (for messages) and text, at most

@@ -1,8 +1,8 @@
 //! The lowest layer: the only crate that touches sockets, timers and the kernel.
 //!
 //! Owns: the async runtime's types under our own names ([`rt`]), listening, dialling, buffers, the
-//! byte relay with `splice(2)`, batches of datagrams ([`datagram`]), replacing a file safely, and
-//! every line of `unsafe` in the product.
+//! byte relay with `splice(2)`, batches of datagrams ([`datagram`]), reading files without blocking
+//! ([`disk`]), replacing a file safely, and every line of `unsafe` in the product.
 //!
 //! Does not know: pools, routes, health, HTTP, or what a connection is for.
 
@@ -11,6 +11,7 @@
 
 mod buffer;
 pub mod datagram;
+pub mod disk;
 mod drain;
 mod fd_reserve;
 mod files;

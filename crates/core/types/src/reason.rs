@@ -154,6 +154,9 @@ reasons! {
     EndpointUnknown "endpoint-unknown" [503] "No pool discovers agents for the endpoint that the agent wants to serve.";
     EndpointMissing "endpoint-missing" [400] "The request names no endpoint, either in x-piko-endpoint or in its host.";
     RouteResponse "route-response" [500] "A route responded directly, without a target.";
+    FileMissing "file-missing" [404] "There is no such file.";
+    FileForbidden "file-forbidden" [403] "The process has no permission to read the file.";
+    FileMethodRefused "file-method-refused" [405] "Files can only be read, with GET or HEAD.";
     NoRoute "no-route" [404] "No route matches, and the listener has no default pool.";
 
     // Proxy and target errors (HTTP 5xx, TCP reset).
@@ -209,6 +212,7 @@ reasons! {
     TargetFailed "target-failed" [502] "The target responded with a server error.";
     TargetDown "target-down" [502] "Probes marked the target as down, and its pool has `health.close_on_down`.";
     WriteTimeout "write-timeout" [504] "The receiver accepted no data for too long.";
+    FileFailed "file-failed" [500] "Reading the file failed or timed out, or it shrank while it was sent.";
     Overloaded "overloaded" [503, api = 503] "The process has run out of memory, descriptors or another shared resource.";
     Internal "internal" [500] "A bug in Evenkeel. It aborted this request, but the process continues.";
 

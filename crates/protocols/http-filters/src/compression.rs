@@ -32,6 +32,45 @@ pub struct AcceptedEncoding {
 }
 
 impl AcceptedEncoding {
+    /// Chooses one of `offered` by the client's `Accept-Encoding` fields; the first, if it likes
+    /// several equally.
+    pub fn among<'v>(
+        offered: impl Iterator<Item = ContentCoding>,
+        fields: impl Iterator<Item = &'v [u8]>,
+    ) -> Self {
+        // `x-gzip` is the old alias of gzip (RFC 9110 §8.4.1.3).
+        const NAMES: [&str; 6] = ["zstd", "br", "gzip", "x-gzip", "identity", "*"];
+        let mut weights = [None; NAMES.len()];
+        for entry in fields.flat_map(|value| value.split(|byte| *byte == b',')) {
+            let (coding, weight) = parse_weighted_coding(entry);
+            if let Some(at) =
+                NAMES.iter().position(|name| coding.eq_ignore_ascii_case(name.as_bytes()))
+            {
+                weights[at].get_or_insert(weight);
+            }
+        }
+        let [zstd, brotli, gzip, old_gzip, identity, any] = weights;
+        let mut best = None;
+        for coding in offered {
+            let own = match coding {
+                ContentCoding::Zstd => zstd,
+                ContentCoding::Brotli => brotli,
+                ContentCoding::Gzip => gzip.or(old_gzip),
+            };
+            let weight = own.or(any).unwrap_or(0);
+            if weight > best.map_or(0, |(_, max)| max) {
+                best = Some((coding, weight));
+            }
+        }
+        Self {
+            coding: best
+                .filter(|(_, weight)| *weight >= identity.unwrap_or(0))
+                .map(|(coding, _)| coding),
+            needs_coding: identity.or(any) == Some(0),
+            has_uncompressed_copy: false,
+        }
+    }
+
     /// Takes note of the client's `If-None-Match`. Compressed responses have weak tags, so a client
     /// with only strong ones has an uncompressed copy, whose tag a 304 must not weaken.
     #[must_use]
@@ -59,38 +98,7 @@ pub enum CompressionDecision {
 impl Compression {
     /// Chooses a coding by the client's `Accept-Encoding` fields.
     pub fn accepted<'v>(&self, fields: impl Iterator<Item = &'v [u8]>) -> AcceptedEncoding {
-        let preferences: Vec<_> = fields
-            .flat_map(|value| value.split(|byte| *byte == b','))
-            .map(parse_weighted_coding)
-            .collect();
-        let find = |name: &str| {
-            preferences
-                .iter()
-                .find(|(coding, _)| coding.eq_ignore_ascii_case(name.as_bytes()))
-                .map(|(_, q)| *q)
-        };
-        let any = find("*");
-        let identity = find("identity");
-        let weight = |coding: ContentCoding| {
-            let own = find(coding.as_str());
-            // The old alias of gzip (RFC 9110 §8.4.1.3).
-            let old = || if coding == ContentCoding::Gzip { find("x-gzip") } else { None };
-            own.or_else(old).or(any).unwrap_or(0)
-        };
-        let mut best = None;
-        for coding in &self.codings {
-            let weight = weight(*coding);
-            if weight > best.map_or(0, |(_, max)| max) {
-                best = Some((*coding, weight));
-            }
-        }
-        AcceptedEncoding {
-            coding: best
-                .filter(|(_, weight)| *weight >= identity.unwrap_or(0))
-                .map(|(coding, _)| coding),
-            needs_coding: identity.or(any) == Some(0),
-            has_uncompressed_copy: false,
-        }
+        AcceptedEncoding::among(self.codings.iter().copied(), fields)
     }
 
     /// Decides whether to compress a response, based on its head.

@@ -19,6 +19,7 @@ use evenkeel_types::{Reason, TargetId};
 use crate::body::framing::FramingMode;
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
+use crate::filters::FileRequest;
 use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
 use crate::sources::delivery::ResponseSource;
@@ -120,6 +121,11 @@ impl Exchange<'_> {
             match self.request.filter_state.rejection() {
                 Some(reason) => self.add_rejection_fields(chain, reason),
                 None => {
+                    if let Some(file) = FileRequest::take(&mut self.request.filter_state)
+                        && let Some(next) = self.serve_file(file, chain).await
+                    {
+                        return next;
+                    }
                     self.request.detect_added_connection_auth();
                     self.filter_request_body(chain);
                 }
@@ -523,6 +529,7 @@ impl Exchange<'_> {
     }
 }
 
+mod files;
 mod filtering;
 mod flight_recorder;
 mod hedging;

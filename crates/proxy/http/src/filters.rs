@@ -30,6 +30,7 @@ pub(crate) use self::filter::{
     Explanation, Filter, Flow, Phase, RequestBodyPlan, ResponseBodyPlan, ResponseInfo, SentRequest,
 };
 pub(crate) use self::request_body::RequestBody;
+pub(crate) use self::services::files::FileRequest;
 pub(crate) use self::state::{FilterState, Stop};
 pub(crate) use self::suspended::{Interrupt, Resumed, SuspendedRequest};
 pub(crate) use self::trailers::TrailerRules;
@@ -60,6 +61,7 @@ const FILTERS: &[Compile] = &[
     services::external::compile,
     services::library::compile,
     services::mirror::compile,
+    services::files::compile,
 ];
 
 const _: () = assert!(FILTERS.len() <= FilterChain::MAX_FILTERS);

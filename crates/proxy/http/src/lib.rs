@@ -20,6 +20,7 @@ mod body;
 mod downstream;
 mod exchange;
 mod failpoint;
+mod files;
 mod filters;
 #[cfg(test)]
 mod fixture;

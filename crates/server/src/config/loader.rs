@@ -16,7 +16,8 @@ use evenkeel_config::limits::{
     MAX_SECRET_BYTES, MAX_USERS_BYTES,
 };
 use evenkeel_config::{
-    Config, Extensions, Hints, InheritedFiles, Problems, Source, Table, load_tree, load_with_hints,
+    Config, Extensions, Hints, InheritedFiles, Problems, ServedFolder, Source, Table, load_tree,
+    load_with_hints,
 };
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_tls::pem_text;
@@ -253,6 +254,14 @@ impl Source for FileSource {
         let value = if is_valid_name { std::env::var(name).ok()? } else { return None };
         // A variable that was set from a file has the file's byte order mark.
         decode_text(value.as_bytes()).ok().map(Cow::into_owned)
+    }
+
+    fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
+        let path = self.folder.join(path);
+        match path.metadata() {
+            Ok(found) if !found.is_dir() => Err("it is not a folder".into()),
+            found => Ok(ServedFolder { problem: found.err().map(|error| cause(&error)), path }),
+        }
     }
 
     fn now(&self) -> Option<i64> {

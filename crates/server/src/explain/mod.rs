@@ -199,6 +199,10 @@ impl ExplainContext<'_> {
             ExplainContext { dialect: explained.error_format, client: explained.client, ..*self };
         match explained.action {
             ExplainedAction::Reject(reason) => routed.reject(reason, explanation),
+            ExplainedAction::File(file) => {
+                explanation.outcome = Outcome::Respond;
+                explanation.summary = format!("the balancer {file}");
+            }
             ExplainedAction::LocalResponse(status, to) => {
                 explanation.outcome = Outcome::Respond;
                 explanation.status = Some(status);

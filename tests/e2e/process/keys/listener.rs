@@ -86,6 +86,15 @@ impl Backends {
             key if key.starts_with("tunnel.") || key == "route.endpoint" => self.tunnel(key)?,
             key if key.contains("jwt") => self.jwt(key)?,
             key if key.starts_with("agent.") => self.agent(key)?,
+            key if key.starts_with("route.files.") => {
+                let folder = super::CERTIFICATES;
+                let files = format!(
+                    "files = {{ root = '{folder}', index = 'a', fallback = 'ca.crt', precompressed = false }}"
+                );
+                self.observable(self.base().route("path = '/r'", files), |world| {
+                    world.get("/r").text().contains("CERTIFICATE")
+                })
+            }
             key if headers::covers(key) => self.headers(key)?,
             key if key.contains("compress") => self.compress(key)?,
             key if key.starts_with("tls.") => self.tls_of_listener(key)?,

@@ -39,8 +39,40 @@ fn a_page_reads_a_cached_file_a_route_by_header_and_a_grpc_web_rejection() {
     let html = "headers.response.set = { content-type = 'text/html' }";
     let action = format!("respond = {{ status = 200, body = '''{page}''' }}\n{html}");
     let site = start(Config::http().route("path = '/'", action));
+    let dom = rendered(&format!("http://{}/", site.web()));
+    assert!(dom.contains("result: 200 200 14"), "{dom}");
+}
+
+#[test]
+fn a_single_page_app_loads_and_reloads_on_a_deep_link() {
+    need!("chromium");
+    let origin = Origin::start("api");
+    let dir = TempDir::new();
+    dir.write("index.html", "<!doctype html><link rel=stylesheet href=/app.css><script type=module src=/app.js></script><body>");
+    dir.write("app.css", "body { order: 7 }");
+    dir.write("view.mjs", "export const title = 'Zürich';");
+    dir.write(
+        "app.js",
+        "import { title } from './view.mjs';
+         if (location.pathname == '/') { history.pushState(0, '', '/users/1'); location.reload(); }
+         else document.body.textContent = [title, location.pathname, getComputedStyle(document.body).order,
+           (await fetch('/api/users/1')).headers.get('x-origin')].join(' ');",
+    );
+    let files = dir.expand("files = { root = '{dir}', fallback = '/index.html' }");
+    let site = start(
+        Config::http()
+            .target(&origin)
+            .route("path = '/api/**'", "pool = 'app'")
+            .route("path = '/**'", files),
+    );
+    let dom = rendered(&format!("http://{}/", site.web()));
+    assert!(dom.contains("Zürich /users/1 7 api"), "{dom}");
+}
+
+/// The document after its scripts have run.
+fn rendered(url: &str) -> String {
     let profile = TempDir::new();
-    let dom = run_ok(
+    run_ok(
         "chromium",
         &[
             "--headless",
@@ -52,8 +84,7 @@ fn a_page_reads_a_cached_file_a_route_by_header_and_a_grpc_web_rejection() {
             &format!("--user-data-dir={}", profile.path().display()),
             "--virtual-time-budget=20000",
             "--dump-dom",
-            &format!("http://{}/", site.web()),
+            url,
         ],
-    );
-    assert!(dom.contains("result: 200 200 14"), "{dom}");
+    )
 }

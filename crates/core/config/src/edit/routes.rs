@@ -287,6 +287,14 @@ fn drop_other_actions(keys: &mut Map<String, Json>, change: &Map<String, Json>) 
     let actions =
         [ROUTE.pool.name(), ROUTE.split.name(), ROUTE.respond.name(), ROUTE.redirect.name()];
     let is_set = |action: &&&str| change.get(**action).is_some_and(|value| !value.is_null());
+    // `files` can go with a pool, but not with these.
+    for fixed in [ROUTE.respond.name(), ROUTE.redirect.name()] {
+        if is_set(&&fixed) {
+            keys.remove(ROUTE.files.name());
+        } else if is_set(&&ROUTE.files.name()) {
+            keys.remove(fixed);
+        }
+    }
     if let Some(new) = actions.iter().find(is_set) {
         actions
             .iter()

@@ -285,6 +285,24 @@ impl Socket {
         }
     }
 
+    /// Waits until the socket is writable, then sends as much of a file's range as it takes.
+    pub(crate) fn poll_send_file(
+        &self,
+        cx: &mut Context<'_>,
+        file: &std::fs::File,
+        range: std::ops::Range<u64>,
+    ) -> Poll<io::Result<usize>> {
+        let wanted = (range.end - range.start) as usize;
+        loop {
+            let mut readiness = ready!(self.fd.poll_write_ready(cx))?;
+            let mut offset = range.start;
+            let sent = rustix::fs::sendfile(&self.fd, file, Some(&mut offset), wanted);
+            if let Some(sent) = finish_io(&mut readiness, sent) {
+                return Poll::Ready(self.record_write(sent, wanted));
+            }
+        }
+    }
+
     /// Splices out of a pipe: waits until the socket is writable, then moves up to `len` bytes.
     pub(crate) fn poll_splice_out(
         &self,

@@ -27,6 +27,8 @@ pub enum RouteAction {
     PoolSplit(PoolSplit),
     /// Forward to the pool of the endpoint that the request names.
     EndpointPools(EndpointPools),
+    /// Serve static files, and nothing else.
+    Files,
     /// Respond directly.
     Respond {
         /// Status code.
@@ -85,7 +87,7 @@ impl RouteAction {
             Self::Pool(pool) => Some(pool),
             Self::PoolSplit(split) => split.pool(share),
             Self::EndpointPools(endpoints) => endpoints.pool(share),
-            Self::Respond { .. } | Self::Redirect { .. } => None,
+            Self::Files | Self::Respond { .. } | Self::Redirect { .. } => None,
         }
     }
 

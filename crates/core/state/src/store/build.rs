@@ -159,6 +159,7 @@ fn build_listener(
         Action::Respond { status, body } => {
             RouteAction::Respond { status: *status, body: Arc::clone(body) }
         }
+        Action::Files => RouteAction::Files,
         Action::Redirect { to, status } => {
             RouteAction::Redirect { to: to.clone(), status: *status }
         }

@@ -127,6 +127,9 @@ pub(crate) enum CliCommand {
     /// Balance UDP without a configuration file
     #[command(after_help = examples::UDP)]
     Udp(OneLineArgs),
+    /// Serve the files of a folder without a configuration file
+    #[command(after_help = examples::FILES)]
+    Files(FilesArgs),
     /// Serve from behind a NAT, through connections to a balancer; or move or drain such an agent
     #[command(subcommand, after_help = cluster::AGENT)]
     Agent(AgentCommand),
@@ -322,6 +325,28 @@ pub(crate) struct OneLineArgs {
     /// Send each client (by IP address) to its previous target
     #[arg(long)]
     pub(crate) sticky: bool,
+    #[command(flatten)]
+    pub(crate) serve: ServeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FilesArgs {
+    /// Address to listen on: 8080 or :8080 for every address, 127.0.0.1:8080, [::1]:8080 or
+    /// unix:/run/app.sock
+    pub(crate) listen: String,
+    /// The folder to serve
+    #[arg(value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
+    pub(crate) root: String,
+    /// The file to serve instead of a missing one, such as /index.html for a single-page app
+    #[arg(long, value_name = "PATH")]
+    pub(crate) fallback: Option<String>,
+    #[command(flatten)]
+    pub(crate) serve: ServeArgs,
+}
+
+// The options of every listener that is given in one line.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ServeArgs {
     /// Terminate TLS, with a certificate and its key in one or two files; self-signed creates one
     /// for testing
     #[arg(long, value_name = "CERT[,KEY]|self-signed")]

@@ -56,6 +56,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Http(line) => commands::one_line::run(Protocol::Http, &line),
         CliCommand::Tcp(line) => commands::one_line::run(Protocol::Tcp, &line),
         CliCommand::Udp(line) => commands::one_line::run(Protocol::Udp, &line),
+        CliCommand::Files(args) => commands::one_line::run_files(&args),
         CliCommand::Agent(args) => commands::agent::run(&global, args),
         CliCommand::Forward(args) => commands::forward::run(&args),
         CliCommand::Node(args) => commands::node::run(&global, &args),

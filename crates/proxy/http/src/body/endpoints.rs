@@ -6,6 +6,7 @@ use std::io;
 use std::task::{Context, Poll};
 
 use evenkeel_http1::Head;
+use evenkeel_net::disk::SendFile;
 use evenkeel_net::{Buffer, Stream};
 use evenkeel_types::Reason;
 
@@ -32,6 +33,11 @@ pub(crate) trait FrameSource: Debug {
         space: &'f mut [u8],
         trailers: &'f mut Head,
     ) -> Poll<Result<Frame<'f>, Reason>>;
+
+    /// Writes the next data of a body of known length straight to a connection, if it can.
+    fn send_to(&self, _cx: &mut Context<'_>, _to: &Stream) -> SendFile {
+        SendFile::Unavailable
+    }
 }
 
 /// Sends a message as a head and frames.

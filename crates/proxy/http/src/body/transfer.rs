@@ -8,6 +8,7 @@ use std::io;
 use std::task::{Context, Poll, ready};
 
 use evenkeel_http1::Head;
+use evenkeel_net::disk::SendFile;
 use evenkeel_net::{Buffer, BufferPool, RelayDirection, RelayError};
 use evenkeel_types::Reason;
 
@@ -290,6 +291,8 @@ impl Transfer {
                 return self.wait(cx, BlockedOn::Filter, from.input, to);
             } else if !from.buffer.is_empty() {
                 // Only framing was consumed; payload may follow it in the buffer.
+            } else if let Some(sent) = self.poll_send_file(cx, from.input, to) {
+                ready!(sent);
             } else if let Poll::Ready(filled) = self.reader.poll_fill(cx, from) {
                 filled?;
                 self.begin_splice(from, to)?;
@@ -407,6 +410,35 @@ impl Transfer {
     fn record_write_error(&mut self, error: &io::Error) -> TransferError {
         self.write_error = Some(error.kind());
         TransferError::Write
+    }
+
+    /// Lets a file bypass the empty buffer; `None` if the body is none, or must be copied.
+    #[inline]
+    fn poll_send_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: BodyInput<'_>,
+        to: BodySink<'_>,
+    ) -> Option<Poll<()>> {
+        let (BodyInput::Frames(source), BodySink::Http1(stream)) = (from, to) else { return None };
+        let BodyDecoder::Frames(FrameDecoder { left: Some(left), .. }) = &mut self.reader.decoder
+        else {
+            return None;
+        };
+        if self.writer.encoding != Encoding::Bare || !self.filters.is_empty() {
+            return None;
+        }
+        self.blocked = match source.send_to(cx, stream) {
+            SendFile::Sent(bytes) => {
+                *left -= bytes as u64;
+                self.writer.moved += bytes as u64;
+                return Some(Poll::Ready(()));
+            }
+            SendFile::WaitsForDisk => BlockedOn::Read,
+            SendFile::WaitsForSocket => BlockedOn::Write,
+            SendFile::Unavailable => return None,
+        };
+        Some(Poll::Pending)
     }
 
     /// Called after each read into the empty buffer. Lets `splice` take over if that is worthwhile.

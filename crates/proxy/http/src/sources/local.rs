@@ -151,7 +151,9 @@ pub(crate) fn write_error(out: &mut LocalResponse, reason: Reason, options: Resp
     if status == 503 {
         out.head.add("retry-after", b"1");
     }
-    if status == 405 {
+    if reason == Reason::FileMethodRefused {
+        out.head.add("allow", "GET, HEAD");
+    } else if status == 405 {
         out.head.add("allow", ALLOWED_METHODS);
     }
     finish_with_body(out, body.as_bytes(), options);
@@ -226,7 +228,7 @@ pub(crate) fn write_options(out: &mut LocalResponse, options: ResponseOptions<'_
 
 const ALLOWED_METHODS: &[u8] = b"GET, HEAD, POST, PUT, DELETE, OPTIONS, PATCH";
 
-fn finish_with_body(out: &mut LocalResponse, body: &[u8], options: ResponseOptions<'_>) {
+pub(super) fn finish_with_body(out: &mut LocalResponse, body: &[u8], options: ResponseOptions<'_>) {
     out.head.add_number("content-length", body.len() as u64);
     finish_head(out, options);
     if !options.head_only {
@@ -237,7 +239,6 @@ fn finish_with_body(out: &mut LocalResponse, body: &[u8], options: ResponseOptio
 
 /// Completes a response whose head has its status and its own fields, with a body that `source`
 /// produces as fast as the client takes it. `length` is its length, if that is known.
-#[cfg_attr(not(test), expect(dead_code, reason = "no action produces such a body yet"))]
 pub(crate) fn finish_with_stream(
     out: &mut LocalResponse,
     source: Box<dyn FrameSource>,
@@ -258,12 +259,13 @@ pub(crate) fn finish_with_stream(
     if !options.head_only {
         options.close |= framing == Framing::UntilClose;
         out.framing = framing;
-        out.stream = Some(source);
     }
+    // Also for `HEAD`, where it is not read, so that filters describe the body as for `GET`.
+    out.stream = Some(source);
     finish_head(out, options);
 }
 
-fn finish_head(out: &mut LocalResponse, options: ResponseOptions<'_>) {
+pub(super) fn finish_head(out: &mut LocalResponse, options: ResponseOptions<'_>) {
     options.clock.add_date(&mut out.head);
     out.close = options.close;
     if options.close {
@@ -273,34 +275,15 @@ fn finish_head(out: &mut LocalResponse, options: ResponseOptions<'_>) {
     }
 }
 
-fn reason_phrase(status: u16) -> &'static str {
+pub(super) fn reason_phrase(status: u16) -> &'static str {
     match status {
-        200 => "OK",
-        204 => "No Content",
-        301 => "Moved Permanently",
-        302 => "Found",
-        303 => "See Other",
-        307 => "Temporary Redirect",
-        308 => "Permanent Redirect",
-        400 => "Bad Request",
-        403 => "Forbidden",
-        404 => "Not Found",
-        405 => "Method Not Allowed",
-        408 => "Request Timeout",
+        // RFC 9110 has renamed these.
         413 => "Content Too Large",
-        414 => "URI Too Long",
-        417 => "Expectation Failed",
-        421 => "Misdirected Request",
-        429 => "Too Many Requests",
-        431 => "Request Header Fields Too Large",
-        500 => "Internal Server Error",
-        501 => "Not Implemented",
-        502 => "Bad Gateway",
-        503 => "Service Unavailable",
-        504 => "Gateway Timeout",
-        505 => "HTTP Version Not Supported",
-        508 => "Loop Detected",
-        _ => "",
+        422 => "Unprocessable Content",
+        _ => http::StatusCode::from_u16(status)
+            .ok()
+            .and_then(|known| known.canonical_reason())
+            .unwrap_or(""),
     }
 }
 

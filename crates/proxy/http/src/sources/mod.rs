@@ -5,6 +5,7 @@
 //! that is produced piece by piece. [`delivery`] sends either kind.
 
 pub(crate) mod delivery;
+pub(crate) mod file;
 pub(crate) mod local;
 pub(crate) mod pool;
 #[cfg(test)]

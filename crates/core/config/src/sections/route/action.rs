@@ -54,6 +54,8 @@ pub enum Action {
         /// What keeps a client in the same pool.
         by: Option<ClientKey>,
     },
+    /// Serve the route's `files`, and nothing else.
+    Files,
     /// Send a local response.
     Respond {
         /// 200 to 599.
@@ -71,12 +73,17 @@ pub enum Action {
 }
 
 impl Action {
+    /// Whether the response depends on how a target or the file system reads the request's path.
+    pub fn serves_path(&self) -> bool {
+        !matches!(self, Self::Respond { .. } | Self::Redirect { .. })
+    }
+
     /// The pools that it may lead to.
     pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
         let (one, several) = match self {
             Self::Pool(pool) | Self::Endpoint { pool, .. } => (Some(pool), &[][..]),
             Self::Split { shares, .. } => (None, &shares[..]),
-            Self::Respond { .. } | Self::Redirect { .. } => (None, &[][..]),
+            Self::Files | Self::Respond { .. } | Self::Redirect { .. } => (None, &[][..]),
         };
         one.into_iter().chain(several.iter().map(|(pool, _)| pool))
     }

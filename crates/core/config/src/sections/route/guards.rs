@@ -6,7 +6,7 @@ impl Route {
     /// The keys of the guards that do not apply to a request that matches this route but reaches a
     /// target through `taken`.
     pub fn guards_skipped_by(&self, taken: &Self) -> Vec<&'static str> {
-        if taken.action.pools().next().is_none() {
+        if !taken.action.serves_path() {
             return Vec::new();
         }
         self.guards_missing_in(&taken.policies)

@@ -13,7 +13,7 @@ impl Listener {
         if bypass.is_more_specific && other.is_some_and(|other| self.diverges(taken, other)) {
             return true;
         }
-        if !taken.map_or(self.pool().is_some(), |route| route.action.pools().next().is_some()) {
+        if !taken.map_or(self.pool().is_some(), |route| route.action.serves_path()) {
             return false;
         }
         let is_rejected = match other.map(|route| &route.action) {
@@ -42,6 +42,7 @@ impl Listener {
         let taken = taken.map_or(&nothing, |route| &route.policies);
         let other = &other.policies;
         !has_same_action
+            || other.files != taken.files
             || other.rewrite != taken.rewrite
             || (!other.request.is_empty() && other.request != taken.request)
     }

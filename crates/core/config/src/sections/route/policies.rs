@@ -8,6 +8,7 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 
 use super::action::{RedirectKeys, RespondKeys};
 use super::conditions::WhenKeys;
+use super::policy::files::StaticFiles;
 use super::policy::rewrite_response::ResponseRewrite;
 use super::policy::{headers, rewrite};
 use crate::schema::prelude::*;
@@ -29,7 +30,8 @@ use crate::{AccessList, NamedExtension};
 
 section! {
     /// Sends requests that match `when` to a `pool`, divides them between several by `split`, or
-    /// responds directly with `respond` or `redirect`. The most specific route wins, regardless of
+    /// responds directly with `files`, `respond` or `redirect`. The most specific route wins,
+    /// regardless of
     /// the order in the file: an exact host before the longest wildcard before a regular expression
     /// before any host; then the longest literal path prefix, with a regular expression before an
     /// exact path before a prefix; then the number of further conditions; then the order in the
@@ -61,6 +63,7 @@ section! {
     split_by: ClientKey = form("\"client-ip\", \"header:NAME\" or \"cookie:NAME\"");
     respond: SubTable<RespondKeys> = one();
     redirect: SubTable<RedirectKeys> = one();
+    pub files: Option<Arc<StaticFiles>> = one();
     pub rewrite: Rewrite = one(),
         read rewrite::read(&reader.table_or_defaults(ROUTE.rewrite), regex),
         print |policies, out| out.put_table(ROUTE.rewrite.definition, false, |out| rewrite::print(&policies.rewrite, out));

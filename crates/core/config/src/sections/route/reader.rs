@@ -95,6 +95,19 @@ pub(crate) fn read_route(
     let regex = when.path.as_ref().and_then(PathPattern::regex);
     let policies = Policies::read(reader, regex, jwt).unwrap_or_default();
     let action = read_action(reader, regex)?;
+    if let Some(files) = &policies.files {
+        if !action.serves_path() {
+            let message = "`files` cannot be combined with `respond` or `redirect`";
+            reader.conflict(ROUTE.files, message, "keep one of them");
+        } else if action != Action::Files && files.fallback.is_some() {
+            let message = "both `files.fallback` and a pool are to respond if a file is missing";
+            reader.conflict(
+                ROUTE.files,
+                message,
+                "give the pool a route of its own, such as /api/**",
+            );
+        }
+    }
     let label = conditions::label(name.as_ref(), &when);
     Some(Route { name, label, when, action, policies, origin: None })
 }
@@ -188,7 +201,10 @@ fn read_action(reader: &RouteReader<'_>, regex: Option<&Regex>) -> Option<Action
     if reader.has(ROUTE.redirect) {
         return action::redirect(&reader.table(ROUTE.redirect)?, regex);
     }
-    let advice = "add one of `pool`, `split`, `respond` or `redirect`";
+    if reader.has(ROUTE.files) {
+        return Some(Action::Files);
+    }
+    let advice = "add one of `pool`, `split`, `files`, `respond` or `redirect`";
     reader.cx.problem(&reader.position, "this route has no action", Some(advice.into()));
     None
 }

@@ -46,6 +46,7 @@ impl Route {
         out.push(ROUTE.when, conditions, is_empty);
         out.put(ROUTE.order, &self.when.order);
         match &self.action {
+            Action::Files => {}
             Action::Pool(pool) => out.text(ROUTE.pool, pool),
             Action::Endpoint { pool, endpoint } => {
                 out.text(ROUTE.pool, pool);

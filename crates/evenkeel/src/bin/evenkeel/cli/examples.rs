@@ -58,6 +58,11 @@ Examples:
   evenkeel udp :53 10.0.0.2:53 10.0.0.3:53 --health dns
   evenkeel udp :514 logs1:514 logs2:514 --print-config > evenkeel.toml";
 
+pub(super) const FILES: &str = "\
+Examples:
+  evenkeel files :8080 public
+  evenkeel files 127.0.0.1:8080 dist --fallback /index.html";
+
 pub(super) const CHECK: &str = "\
 Examples:
   evenkeel check

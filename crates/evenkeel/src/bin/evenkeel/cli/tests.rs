@@ -159,15 +159,20 @@ fn one_liners_take_options_before_and_after() {
     };
     assert_eq!((line.listen.as_str(), line.targets.len()), (":3306", 2));
     assert_eq!(line.algorithm, "least-connections");
-    assert!(line.health.is_none() && !line.sticky && !line.print_config && line.workers.is_none());
+    assert!(
+        line.health.is_none()
+            && !line.sticky
+            && !line.serve.print_config
+            && line.serve.workers.is_none()
+    );
     let CliCommand::Http(line) =
         subcommand("http --sticky --health /up --admin off --workers 2 --print-config :80 a:1 b:1")
     else {
         panic!()
     };
     assert_eq!(line.health, Some(HealthArg::Http("/up".into())));
-    assert_eq!((line.admin, line.workers), (Some(AdminBind::Off), Some(2)));
-    assert!(line.sticky && line.print_config);
+    assert_eq!((line.serve.admin, line.serve.workers), (Some(AdminBind::Off), Some(2)));
+    assert!(line.sticky && line.serve.print_config);
     assert!(parse_error("http :80").contains("TARGET"));
     assert!(parse_error("http :80 a:1 --algorithm fastest").contains("least-connections"));
     assert!(parse_error("http :80 a:1 --workers 0").contains("1..=1024"));

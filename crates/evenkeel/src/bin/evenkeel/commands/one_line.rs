@@ -1,15 +1,15 @@
-//! `evenkeel http`, `tcp` and `udp`: a balancer without a configuration file.
+//! `evenkeel http`, `tcp`, `udp` and `files`: a balancer without a configuration file.
 //!
 //! The arguments are turned into a value tree, which is checked like any file, so that there is
 //! only one set of defaults and rules.
 
 use evenkeel_config::{
-    Config, Problem, Protocol, Table, Value, load_tree, to_toml, tree_from_args,
+    Config, Problem, Protocol, Table, Value, load_tree, to_toml, tree_for_files, tree_from_args,
 };
 use evenkeel_server::FileSource;
 use evenkeel_types::BindAddr;
 
-use crate::cli::{AdminBind, HealthArg, OneLineArgs, TlsFiles};
+use crate::cli::{AdminBind, FilesArgs, HealthArg, OneLineArgs, ServeArgs, TlsFiles};
 use crate::exit::Exit;
 use crate::output::{self, CliError};
 use crate::self_signed::SelfSignedCert;
@@ -19,8 +19,19 @@ use crate::serve;
 /// command; the client reads it too.
 const TOKEN_VARIABLE: &str = "EVENKEEL_ADMIN_TOKEN";
 
-/// Serves, or prints the configuration.
+/// Balances over targets.
 pub(crate) fn run(protocol: Protocol, line: &OneLineArgs) -> Result<Exit, CliError> {
+    serve_or_print(balancer_tree(protocol, line)?, &line.serve)
+}
+
+/// Serves a folder.
+pub(crate) fn run_files(args: &FilesArgs) -> Result<Exit, CliError> {
+    let tree =
+        tree_for_files(&args.listen, &args.root, args.fallback.as_deref(), &FileSource::here());
+    serve_or_print(tree.map_err(|error| CliError::usage(error.to_string()))?, &args.serve)
+}
+
+fn serve_or_print(tree: Table, line: &ServeArgs) -> Result<Exit, CliError> {
     let made = match &line.tls {
         Some(TlsFiles::SelfSigned) if line.print_config => {
             let message = "a configuration file needs certificate files: write --tls CERT,KEY";
@@ -34,7 +45,7 @@ pub(crate) fn run(protocol: Protocol, line: &OneLineArgs) -> Result<Exit, CliErr
     };
     let certificate = made.as_ref().map(|made| made.path().to_string_lossy());
     let has_token = std::env::var_os(TOKEN_VARIABLE).is_some_and(|token| !token.is_empty());
-    let config = config(protocol, line, has_token, certificate.as_deref())?;
+    let config = config(tree, line, has_token, certificate.as_deref())?;
     if line.print_config {
         return output::print(&to_toml(&config));
     }
@@ -46,8 +57,8 @@ pub(crate) fn run(protocol: Protocol, line: &OneLineArgs) -> Result<Exit, CliErr
 
 /// `made`: the path of the self-signed certificate.
 fn config(
-    protocol: Protocol,
-    line: &OneLineArgs,
+    tree: Table,
+    line: &ServeArgs,
     has_token: bool,
     made: Option<&str>,
 ) -> Result<Config, CliError> {
@@ -61,10 +72,6 @@ fn config(
              {TOKEN_VARIABLE}, or --admin 127.0.0.1:9900 or unix:/path"
         )));
     }
-    let algorithm = Some(line.algorithm.as_str());
-    let tree =
-        tree_from_args(protocol, &line.listen, &line.targets, algorithm, &FileSource::here())
-            .map_err(|error| CliError::usage(error.to_string()))?;
     check(with_options(tree, line, has_token, made))
 }
 
@@ -86,7 +93,7 @@ fn is_local(address: &BindAddr) -> bool {
 }
 
 /// Adds the keys that correspond to the options.
-fn with_options(mut tree: Table, line: &OneLineArgs, has_token: bool, made: Option<&str>) -> Table {
+fn with_options(mut tree: Table, line: &ServeArgs, has_token: bool, made: Option<&str>) -> Table {
     let admin = line.admin.clone().unwrap_or_default();
     tree.set("admin.bind", admin.to_string());
     if has_token && admin != AdminBind::Off {
@@ -106,6 +113,15 @@ fn with_options(mut tree: Table, line: &OneLineArgs, has_token: bool, made: Opti
     if let Some(certificate) = certificate {
         tree.set("listener.main.tls.certificates", [certificate]);
     }
+    tree
+}
+
+/// The keys of the listener and its pool.
+fn balancer_tree(protocol: Protocol, line: &OneLineArgs) -> Result<Table, CliError> {
+    let algorithm = Some(line.algorithm.as_str());
+    let mut tree =
+        tree_from_args(protocol, &line.listen, &line.targets, algorithm, &FileSource::here())
+            .map_err(|error| CliError::usage(error.to_string()))?;
     match &line.health {
         Some(HealthArg::Check(name)) => tree.set("pool.main.health.check", *name),
         Some(HealthArg::Http(path)) => {
@@ -116,7 +132,7 @@ fn with_options(mut tree: Table, line: &OneLineArgs, has_token: bool, made: Opti
     if line.sticky {
         tree.set("pool.main.affinity.by", "client-ip");
     }
-    tree
+    Ok(tree)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Filters that involve other services, or the embedding application.
 
 pub(super) mod external;
+pub(super) mod files;
 pub(super) mod forward_auth;
 pub(super) mod library;
 pub(super) mod mirror;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_config::RedirectLocation;
+use evenkeel_http1::Method;
 use evenkeel_state::{EndpointPools, ListenerView, Pool, RouteAction};
 use evenkeel_types::Reason;
 
@@ -53,6 +54,11 @@ impl Request {
                     None => Action::Reject(Reason::NoTarget),
                 }
             }
+            // A file that exists has been served before this is asked.
+            RouteAction::Files => Action::Reject(match self.method {
+                Method::Get | Method::Head => Reason::FileMissing,
+                _ => Reason::FileMethodRefused,
+            }),
             RouteAction::Respond { status, body } => Action::Respond(*status, body),
             RouteAction::Redirect { to, status } => Action::Redirect(*status, to),
         }

@@ -66,6 +66,8 @@ pub enum ExplainedAction {
     Pool(Arc<Pool>, Option<AffinityKey>),
     /// Send a local response with this status and, for a redirect, this location.
     LocalResponse(u16, Option<String>),
+    /// Serve a static file, as this phrase describes.
+    File(String),
     /// Reject with this reason.
     Reject(Reason),
 }
@@ -133,6 +135,11 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
             status,
             Some(parsed.location.unwrap_or_else(|| to.as_str().to_owned())),
         ),
+        Action::Reject(Reason::FileMissing) => {
+            let file = filters.effects.iter().find(|(key, _)| *key == "files");
+            let missing = ExplainedAction::Reject(Reason::FileMissing);
+            file.map_or(missing, |(_, text)| ExplainedAction::File(text.clone()))
+        }
         Action::Options => ExplainedAction::LocalResponse(204, None),
         Action::Reject(reason) => ExplainedAction::Reject(reason),
     };

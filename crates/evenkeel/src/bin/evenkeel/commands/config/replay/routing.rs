@@ -173,6 +173,11 @@ impl ReplayedRequest<'_> {
             return rejection_label(Reason::AddressDenied);
         }
         match &route.action {
+            _ if route.policies.files.is_some() && from.starts_with("respond ") => {
+                self.unknown.borrow_mut().get_or_insert_with(|| "which files exist".to_owned());
+                from.to_owned()
+            }
+            Action::Files => "files".to_owned(),
             Action::Pool(pool) => format!("pool {pool}"),
             Action::Endpoint { pool, endpoint } => format!("pool {pool}:{endpoint}"),
             Action::Respond { status, .. } | Action::Redirect { status, .. } => {

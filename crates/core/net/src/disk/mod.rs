@@ -1,0 +1,9 @@
+//! Reads files for workers, which must never wait for a disk.
+
+mod folder;
+mod reader;
+mod threads;
+
+pub use folder::Folder;
+pub use reader::{FileReader, SendFile, SharedFile};
+pub use threads::{DiskTask, spawn};

@@ -1,0 +1,204 @@
+//! Reads or sends part of an open file.
+//!
+//! A worker reads only with `RWF_NOWAIT`, which fails instead of waiting for the disk; a disk
+//! thread then reads for it. `sendfile` has no such flag, so a worker uses it only for a range that
+//! a disk thread has just brought into the page cache.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::{self, Cursor, IoSliceMut, Read as _};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+use super::threads::{DiskTask, spawn};
+use crate::stream::byte_stream::Stream;
+
+/// How much a disk thread reads at a time.
+const CHUNK_BYTES: u64 = 128 << 10;
+/// After this much, one read goes to a disk thread anyway, so that the worker serves others.
+const MAX_INLINE_BYTES: usize = 1 << 20;
+/// How much is brought into the page cache at a time, and how long it is assumed to stay there.
+const PREFETCH_BYTES: u64 = 2 << 20;
+const PREFETCH_TTL: Duration = Duration::from_secs(1);
+
+/// An open file that the requests of one worker share.
+#[derive(Debug)]
+pub struct SharedFile {
+    /// `None` only while it is dropped.
+    file: Option<Arc<File>>,
+    last_prefetched: RefCell<Option<Prefetched>>,
+}
+
+impl From<File> for SharedFile {
+    fn from(file: File) -> Self {
+        Self { file: Some(Arc::new(file)), last_prefetched: RefCell::default() }
+    }
+}
+
+impl SharedFile {
+    fn file(&self) -> io::Result<&Arc<File>> {
+        self.file.as_ref().ok_or(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl Drop for SharedFile {
+    /// Closing a deleted file, or one on a network file system, can block.
+    fn drop(&mut self) {
+        let file = self.file.take();
+        drop(spawn(move || Ok(file.is_some())));
+    }
+}
+
+/// The result of [`FileReader::send_to`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SendFile {
+    /// This many bytes were sent.
+    Sent(usize),
+    /// The task is woken when the disk has delivered.
+    WaitsForDisk,
+    /// The task is woken when the socket has room.
+    WaitsForSocket,
+    /// The next bytes must be read and written instead, which also reports any error.
+    Unavailable,
+}
+
+/// A range of a file, read from front to back.
+#[derive(Debug)]
+pub struct FileReader {
+    shared: Rc<SharedFile>,
+    left: Range<u64>,
+    reading: Option<DiskTask<Vec<u8>>>,
+    chunk: Option<Cursor<Vec<u8>>>,
+    inline_bytes: usize,
+    prefetching: Option<DiskTask<Prefetched>>,
+    prefetched: Option<Prefetched>,
+    /// The file system supports `RWF_NOWAIT`, and so serves from the page cache. `None`: not known
+    /// before the first read.
+    may_send: Option<bool>,
+}
+
+#[derive(Debug, Clone)]
+struct Prefetched {
+    range: Range<u64>,
+    at: Instant,
+}
+
+impl FileReader {
+    /// Reads nothing yet.
+    pub fn new(shared: Rc<SharedFile>, range: Range<u64>) -> Self {
+        let prefetched = shared.last_prefetched.borrow().clone();
+        Self {
+            shared,
+            left: range,
+            reading: None,
+            chunk: None,
+            inline_bytes: 0,
+            prefetching: None,
+            prefetched,
+            may_send: None,
+        }
+    }
+
+    /// Reads the next bytes into `space`, which is not empty; none at the end of the range.
+    ///
+    /// # Errors
+    /// Also if the file ends before the range.
+    pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        let wanted = (self.left.end - self.left.start).min(space.len() as u64) as usize;
+        if wanted == 0 {
+            return Poll::Ready(Ok(0));
+        }
+        let read = ready!(self.poll_fill(cx, &mut space[..wanted]))?;
+        self.left.start += read as u64;
+        Poll::Ready(if read == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(read) })
+    }
+
+    /// Sends the next bytes without copying them, if `to` is a socket without TLS.
+    pub fn send_to(&mut self, cx: &mut Context<'_>, to: &Stream) -> SendFile {
+        let is_ready =
+            self.may_send == Some(true) && self.reading.is_none() && self.chunk.is_none();
+        let Some(socket) = to.socket().filter(|_| is_ready) else { return SendFile::Unavailable };
+        let Poll::Ready(end) = self.poll_prefetch(cx) else { return SendFile::WaitsForDisk };
+        if let (Ok(end), Ok(file)) = (end, self.shared.file()) {
+            match socket.poll_send_file(cx, file, self.left.start..end.min(self.left.end)) {
+                Poll::Pending => return SendFile::WaitsForSocket,
+                Poll::Ready(Ok(sent @ 1..)) => {
+                    self.left.start += sent as u64;
+                    to.add_bypassed(0, sent);
+                    return SendFile::Sent(sent);
+                }
+                Poll::Ready(_) => {}
+            }
+        }
+        self.may_send = Some(false);
+        SendFile::Unavailable
+    }
+
+    fn poll_fill(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        loop {
+            if let Some(reading) = &mut self.reading {
+                let read = ready!(Pin::new(reading).poll(cx));
+                self.reading = None;
+                self.chunk = Some(Cursor::new(read?));
+            }
+            if let Some(chunk) = &mut self.chunk {
+                let read = chunk.read(space);
+                self.chunk.take_if(|chunk| chunk.position() == chunk.get_ref().len() as u64);
+                return Poll::Ready(read);
+            }
+            let Range { start, end } = self.left;
+            let file = self.shared.file()?;
+            if self.inline_bytes < MAX_INLINE_BYTES {
+                let read =
+                    preadv2(file, &mut [IoSliceMut::new(space)], start, ReadWriteFlags::NOWAIT);
+                self.may_send.get_or_insert(matches!(read, Ok(_) | Err(Errno::AGAIN)));
+                // Linux 5.9 and 5.10 may also return 0 before the end of the file.
+                if let Ok(read @ 1..) = read {
+                    self.inline_bytes += read;
+                    return Poll::Ready(Ok(read));
+                }
+            }
+            self.inline_bytes = 0;
+            let file = Arc::clone(file);
+            self.reading = Some(spawn(move || {
+                let mut chunk = vec![0; CHUNK_BYTES.min(end - start) as usize];
+                file.read_exact_at(&mut chunk, start).map(|()| chunk)
+            }));
+        }
+    }
+
+    /// The offset up to which the next bytes are in the page cache.
+    fn poll_prefetch(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        let Range { start, end } = self.left;
+        if let Some(known) = &self.prefetched
+            && known.range.contains(&start)
+            && known.at.elapsed() < PREFETCH_TTL
+        {
+            return Poll::Ready(Ok(known.range.end));
+        }
+        let file = Arc::clone(self.shared.file()?);
+        let range = start..end.min(start + PREFETCH_BYTES);
+        let task = self.prefetching.get_or_insert_with(|| spawn(move || prefetch(&file, range)));
+        let done = ready!(Pin::new(task).poll(cx));
+        self.prefetching = None;
+        let done = self.prefetched.insert(done?);
+        self.shared.last_prefetched.replace(Some(done.clone()));
+        Poll::Ready(Ok(done.range.end))
+    }
+}
+
+/// Unlike `readahead`, sending to `/dev/null` returns only when the data has arrived. It copies
+/// nothing.
+fn prefetch(file: &File, range: Range<u64>) -> io::Result<Prefetched> {
+    let sink = File::options().write(true).open("/dev/null")?;
+    let mut end = range.start;
+    rustix::fs::sendfile(&sink, file, Some(&mut end), (range.end - range.start) as usize)?;
+    Ok(Prefetched { range: range.start..end, at: Instant::now() })
+}

@@ -1,0 +1,98 @@
+//! A worker's cache of look-ups, for paths that are requested very often.
+//!
+//! Any other path is looked up for each request, so a change to a file shows at once. A frequent
+//! one is looked up once per tick, and may be that much out of date.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_config::StaticFiles;
+use evenkeel_net::{disk, rt};
+use evenkeel_types::Reason;
+
+use super::body::Content;
+use super::lookup::{self, FoundFile};
+use crate::type_map::PerWorker;
+
+/// How many requests within one tick make a path frequent.
+const FREQUENT_REQUESTS: u32 = 16;
+/// How many paths are counted. Each frequent one holds up to four descriptors or small files.
+const MAX_PATHS: usize = 512;
+
+pub(crate) type LookupResult = Result<Rc<FoundFile<Content>>, Reason>;
+
+/// The key of an entry is the number of a route, followed by the path.
+#[derive(Debug, Default)]
+pub(crate) struct FileCache(RefCell<HashMap<Box<[u8]>, Entry>>);
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// Since the last tick.
+    requests: u32,
+    is_frequent: bool,
+    result: Option<LookupResult>,
+}
+
+impl FileCache {
+    /// Counts a request, and returns its result if that is cached.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<LookupResult> {
+        let mut entries = self.0.borrow_mut();
+        if let Some(entry) = entries.get_mut(key) {
+            entry.requests = entry.requests.saturating_add(1);
+            entry.is_frequent |= entry.requests >= FREQUENT_REQUESTS;
+            return entry.result.clone();
+        }
+        if entries.len() < MAX_PATHS {
+            entries.insert(key.into(), Entry::default());
+        }
+        None
+    }
+
+    /// Looks a path up on a disk thread.
+    pub(crate) async fn load(
+        &self,
+        config: &Arc<StaticFiles>,
+        key: &[u8],
+        timeout: Duration,
+    ) -> LookupResult {
+        let config = Arc::clone(config);
+        let path = key[size_of::<u64>()..].to_vec();
+        let task = disk::spawn(move || lookup::find(&config, &path));
+        let result = match rt::timeout(timeout, task).await.ok_or(Reason::FileFailed)? {
+            Ok(FoundFile { role, variants }) => {
+                let variants = variants.into_iter().map(|(variant, bytes)| (variant, bytes.into()));
+                Ok(Rc::new(FoundFile { role, variants: variants.collect() }))
+            }
+            Err(error) => Err(match error.kind() {
+                ErrorKind::NotFound => Reason::FileMissing,
+                ErrorKind::PermissionDenied => Reason::FileForbidden,
+                ErrorKind::OutOfMemory => return Err(Reason::Overloaded),
+                _ => {
+                    tracing::debug!("a file cannot be opened: {error}");
+                    return Err(Reason::FileFailed);
+                }
+            }),
+        };
+        match self.0.borrow_mut().get_mut(key).filter(|entry| entry.is_frequent) {
+            Some(entry) => entry.result.get_or_insert(result).clone(),
+            None => result,
+        }
+    }
+}
+
+impl PerWorker for FileCache {
+    fn tick(&self) {
+        self.0.borrow_mut().retain(|_, entry| {
+            entry.result = None;
+            std::mem::take(&mut entry.requests) >= FREQUENT_REQUESTS
+        });
+    }
+
+    fn release(&self) {
+        self.0.take();
+    }
+}

@@ -1,0 +1,11 @@
+//! Static files.
+//!
+//! [`path`] turns a request target into a path below the root. [`lookup`] finds and opens the file
+//! on a disk thread, unless it is in the worker's [`cache`]. [`conditions`] evaluates the request's
+//! validators and range, and [`body`] yields the bytes.
+
+pub(crate) mod body;
+pub(crate) mod cache;
+pub(crate) mod conditions;
+pub(crate) mod lookup;
+pub(crate) mod path;

@@ -1,0 +1,48 @@
+//! The file path for a request target.
+
+use percent_encoding::percent_decode_str;
+
+/// Appends the decoded path of `target`, relative to the root. For a folder, it is empty or ends
+/// with a slash. Returns `false` if no file is served under such a name.
+pub(crate) fn write_file_path(target: &str, out: &mut Vec<u8>) -> bool {
+    let path = target.split('?').next().unwrap_or_default();
+    let Some(path) = path.strip_prefix('/') else { return false };
+    for segment in path.split_inclusive('/').filter(|segment| *segment != "/") {
+        let begin = out.len();
+        out.extend(percent_decode_str(segment.trim_end_matches('/')));
+        let name = &out[begin..];
+        // Routes have read an encoded separator as part of a name.
+        if name.iter().any(|byte| matches!(byte, b'/' | b'\\') || byte.is_ascii_control())
+            || name.starts_with(b".") && name != b".well-known"
+        {
+            return false;
+        }
+        out.extend(segment.ends_with('/').then_some(b'/'));
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_types::SplitMix64;
+
+    use super::*;
+
+    #[test]
+    fn no_path_is_absolute_or_has_a_hidden_name() {
+        let parts = ["/", "/", "a", ".", "..", "%2e", "%2F", "%5c", "%00", "%", "%25", ";", "?"];
+        let mut random = SplitMix64::new(48);
+        let mut accepted = 0;
+        for _ in 0..20_000 {
+            let rest: String =
+                (0..5).map(|_| parts[random.below(parts.len() as u64) as usize]).collect();
+            let mut path = b"/".to_vec();
+            if write_file_path(&format!("/{rest}"), &mut path) {
+                accepted += 1;
+                let path = String::from_utf8_lossy(&path);
+                assert!(["//", "/.", "\\", "\0"].iter().all(|bad| !path.contains(bad)), "{rest}");
+            }
+        }
+        assert!(accepted > 1_000);
+    }
+}

@@ -1,0 +1,7 @@
+//! Static files.
+
+mod downloads;
+mod helpers;
+mod paths;
+mod responses;
+mod routes;

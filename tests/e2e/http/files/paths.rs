@@ -1,0 +1,134 @@
+//! Which file a path leads to.
+
+use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixListener;
+
+use evenkeel_testkit::command;
+
+use super::helpers::{Site, get};
+use crate::support::start;
+
+const HOSTILE_PATHS: &str = r"
+    /../secret /a/../../secret /%2e%2e/secret /%2E%2e/secret /.%2e/secret /%2e./secret /..%2fsecret
+    /%2e%2e%2fsecret /..%5csecret /..\secret /%252e%252e/secret /%252e%252e%252fsecret /..;/secret
+    /....//secret /.../secret //../secret /a//..//..//secret /%c0%ae%c0%ae/secret /..%c0%afsecret
+    /%ef%bc%8e%ef%bc%8e/secret /%u002e%u002e/secret /..%00/secret /a/ok%00 /a/ok%00.html /a/ok%0a
+    /../public-old/secret /{dir}/secret /%2f{dir}/secret /.env /%2eenv /a/../.env /a/.env /a%2f.env
+    /.git/config /.git/ /.git /.well-known/.env /.well-known/../.env /.well-known-x /relative
+    /absolute /parent/secret /parent/public/a/ok /chain /loop /proc/environ /a/ /pipe /socket
+    /a/ok/ /a/ok/. /a/ok/x /a%2fok /static../secret /static/../../secret /static/..%2fsecret";
+
+#[test]
+fn no_path_leaves_the_root_or_reaches_a_hidden_file() {
+    let site = Site::with(&["a/ok"]);
+    for name in [
+        "../secret",
+        "../public-old/secret",
+        ".env",
+        "a/.env",
+        ".git/config",
+        ".git/index.html",
+        ".well-known/.env",
+        ".well-known-x",
+    ] {
+        site.write(name, "SECRET");
+    }
+    for (link, to) in [
+        ("relative", "../secret"),
+        ("absolute", "{dir}/secret"),
+        ("parent", ".."),
+        ("chain", "relative"),
+        ("loop", "loop"),
+        ("proc", "/proc/self"),
+        ("a/index.html", "../../secret"),
+        ("a/ok.gz", "../../secret"),
+    ] {
+        symlink(site.0.expand(to), site.path(link)).unwrap();
+    }
+    assert!(command("mkfifo").arg(site.path("pipe")).status().unwrap().success());
+    let _socket = UnixListener::bind(site.path("socket")).unwrap();
+    let paths =
+        format!("{} /{} {}", site.0.expand(HOSTILE_PATHS), "x".repeat(300), "/a".repeat(3_000));
+    for form in ["canonical", "as-received"] {
+        let config = site.config("").listener(format!("http.path = '{form}'"));
+        let proxy = start(
+            config.route("path = '/static/**'", site.keys("rewrite.strip_prefix = '/static'")),
+        );
+        assert_eq!(get(&proxy, "/static/a/ok").text(), "a/ok");
+        assert_eq!(get(&proxy, "/a/ok").header("vary"), None, "the sibling is outside");
+        for path in paths.split_whitespace() {
+            let response = get(&proxy, path);
+            assert!([400, 404].contains(&response.status), "{form} {path}: {response:?}");
+        }
+    }
+}
+
+#[test]
+fn ordinary_names_and_links_are_served() {
+    let site = Site::with(&[
+        "a b+c",
+        "Zürich",
+        "100%",
+        "a?b",
+        "a..b",
+        "@x/[id].js",
+        ".well-known/x",
+        "..data/v",
+    ]);
+    // Kubernetes mounts a ConfigMap like this.
+    symlink("..data/v", site.path("v")).unwrap();
+    let proxy = site.serve("");
+    for (path, name) in [
+        ("/a%20b+c?x=/y", "a b+c"),
+        ("/Z%C3%BCrich", "Zürich"),
+        ("/100%25", "100%"),
+        ("/a%3Fb", "a?b"),
+        ("//a..b", "a..b"),
+        ("/%40x/[id].js", "@x/[id].js"),
+        ("/.well-known/x", ".well-known/x"),
+        ("/v", "..data/v"),
+    ] {
+        assert_eq!(get(&proxy, path).text(), name);
+    }
+}
+
+#[test]
+fn a_folder_gets_its_slash_and_its_index() {
+    let site = Site::with(&["index.html", "docs/main.htm", "bare/a"]);
+    let config = site.config("files.index = ['index.html', 'main.htm']");
+    let proxy = start(config.route("path = '/app/**'", site.keys("rewrite.strip_prefix = '/app'")));
+    assert_eq!(
+        ["/", "/docs/", "/app/"].map(|path| get(&proxy, path).text()),
+        ["index.html", "docs/main.htm", "index.html"]
+    );
+    for (path, to) in [("/docs?a=1", "/docs/?a=1"), ("//docs", "/docs/"), ("/app", "/app/")] {
+        assert_eq!(get(&proxy, path).header("location"), Some(to));
+    }
+    for path in ["/bare", "/bare/"] {
+        assert_eq!(get(&proxy, path).status_and_reason(), (404, "file-missing"));
+    }
+}
+
+#[test]
+fn no_spelling_bypasses_the_guard_of_another_route() {
+    let site = Site::with(&["@staff/pay", "r/pay", "a+b", "ü/pay"]);
+    let mut config = site.config("");
+    for path in ["/@staff/**", "~/r/pay", "/a+b", "/%C3%BC/**"] {
+        config = config.route(format!("path = '{path}'"), site.keys("allow = []"));
+    }
+    let proxy = start(config);
+    for path in [
+        "/@staff/pay",
+        "/%40staff/pay",
+        "//@staff/pay",
+        "/@staff%2Fpay",
+        "//r//pay",
+        "/r/%70ay",
+        "/a%2Bb",
+        "/a+b/",
+        "/%c3%bc/pay",
+    ] {
+        let status = get(&proxy, path).status;
+        assert!([400, 403, 404].contains(&status), "{path}: {status}");
+    }
+}
