@@ -14,7 +14,7 @@ use super::{TaskResult, text, violation};
 pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     // Sans-I/O crates only compute; they need nothing but a hash that must agree across nodes.
     ("balance flow rate-limit", "xxhash-rust"),
-    ("auth", "argon2 aws-lc-rs bcrypt data-encoding jsonwebtoken md-5 serde serde_json"),
+    ("auth", "argon2 aws-lc-rs bcrypt data-encoding jsonwebtoken md-5 serde serde_json sha-crypt"),
     ("compression", "brotli flate2 zstd"),
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("types", "regex"),
@@ -22,7 +22,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("tunnel-transport", "data-encoding sha1"),
     // A resumable stream and its tunnel refer to the same bytes.
     ("mux tunnel-io", "bytes"),
-    ("tls", "aws-lc-rs data-encoding rustls x509-parser"),
+    ("tls", "aws-lc-rs data-encoding rustls rustls-webpki x509-parser"),
     ("config admin-api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
     ("config-tools", "serde_json toml_edit"),
     ("import", "ipnet regex-syntax shlex"),
@@ -40,8 +40,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("cluster", "anyhow async-trait chitchat serde serde_json tokio tokio-rustls zstd"),
     (
         "health-check",
-        "aws-lc-rs bytes curve25519-dalek fallible-iterator hickory-resolver postgres-protocol \
-         rustix tokio",
+        "aws-lc-rs bytes ed25519-dalek fallible-iterator hickory-resolver postgres-protocol \
+         rustix sha2 tokio",
     ),
     ("discovery", "hickory-resolver serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),

@@ -211,14 +211,8 @@ pub(crate) fn authority(
         (0..crl.len()).map(|index| read(Some(index))).collect::<Result<_, _>>()?;
     let is_required = policy == ClientPolicy::Required;
     let authority = ClientCa::read(&authorities, &lists, is_required).map_err(|error| {
-        let in_list = |(index, list)| {
-            let error =
-                ClientCa::read(&authorities, std::slice::from_ref(list), is_required).err()?;
-            Some(about(Some(index), error.to_string()))
-        };
-        let is_crl = matches!(error, ClientCaError::BadCrl | ClientCaError::CrlPem(_));
-        let found = lists.iter().enumerate().filter(|_| is_crl).find_map(in_list);
-        found.unwrap_or_else(|| about(None, error.to_string()))
+        let list = if let ClientCaError::Crl(index, _) = error { Some(index) } else { None };
+        about(list, error.to_string())
     })?;
     let files = lists.iter().enumerate().map(|(index, list)| (Some(index), list));
     let mut notes = Vec::new();

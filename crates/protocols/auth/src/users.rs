@@ -184,6 +184,7 @@ mod tests {
             ("{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=", "secret", true),
             ("{SSHA}gVK8WC9YyFT1gMsQHTGCgT3sSv5zYWx0", "secret", true),
             ("$5$saltsalt$0IyaXrmV7.sGNS6tirgqHLqX/G.FBvgkYA.lpPdS5sA", "secret", false),
+            ("$5$my_salt@$lQuXNx6MoY/yqzgTPyt7lj..0zIanGBQeEOiRqYVE4A", "secret", false),
             ("$5$ab$8cj4tTTKk8Scl0N8o47GgEU9ApfNMHSsDvcwIuGv7l9", long, false),
             (
                 "$6$ab$nNdFfZP3MF91MPd5SzT.no8E2BbzWIeSeIRpq23DyXfkPL8bd2STzgNeHfmQ9QdCQViP7SqKZVHyVX.ZVUSyZ/",

@@ -27,9 +27,10 @@ pub struct Certificate {
     issuer: String,
     not_before: i64,
     not_after: i64,
+    pub(crate) staple_expiry: Option<i64>,
     expiring_issuer: Option<ExpiringIssuer>,
-    notes: Vec<String>,
-    key_notes: Vec<String>,
+    notes: Box<[String]>,
+    key_notes: Box<[String]>,
 }
 
 /// An issuer in a chain that expires before the certificate itself.
@@ -143,9 +144,10 @@ impl Certificate {
             issuer,
             not_before,
             not_after,
+            staple_expiry: None,
             expiring_issuer,
-            notes,
-            key_notes,
+            notes: notes.into(),
+            key_notes: key_notes.into(),
         })
     }
 
@@ -163,7 +165,9 @@ impl Certificate {
         let leaf = self.key.end_entity_cert().map_err(|_| CertificateLoadError::NoCertificate)?;
         let (_, parsed) =
             parse_x509_certificate(leaf).map_err(|_| CertificateLoadError::BadCertificate)?;
-        ocsp::check(response, parsed.raw_serial(), now).map_err(CertificateLoadError::Ocsp)?;
+        self.staple_expiry =
+            ocsp::check(response, parsed.issuer().as_raw(), parsed.raw_serial(), now)
+                .map_err(CertificateLoadError::Ocsp)?;
         Arc::make_mut(&mut self.key).ocsp = Some(response.to_vec());
         Ok(())
     }
@@ -179,9 +183,9 @@ impl Certificate {
         self.key.ocsp.as_deref()
     }
 
-    /// Whether it has an OCSP response.
-    pub fn is_stapled(&self) -> bool {
-        self.key.ocsp.is_some()
+    /// Whether it has an OCSP response that has not expired at `now`, in seconds since 1970.
+    pub fn is_stapled(&self, now: i64) -> bool {
+        self.key.ocsp.is_some() && self.staple_expiry.is_none_or(|expiry| now < expiry)
     }
 
     /// The host names and addresses it is valid for, in lower case. `*.example.com` stands for
@@ -303,7 +307,7 @@ mod tests {
         let read = Certificate::read(&chain, &key).unwrap();
         assert_eq!(read.names(), ["example.com", "*.example.com", "10.0.0.1", "::1"]);
         assert!(read.not_before() < read.not_after());
-        assert_eq!((read.kind(), read.is_stapled()), ("ecdsa", false));
+        assert_eq!((read.kind(), read.is_stapled(0)), ("ecdsa", false));
         assert_eq!(Certificate::read(format!("{key}{chain}"), format!("{chain}{key}")), Ok(read));
     }
 

@@ -1,5 +1,9 @@
 //! Client certificates: who must have issued them, and the identities that they contain.
 
+mod crl;
+mod fields;
+mod revocation;
+mod signature;
 mod verifier;
 
 use std::fmt::Write as _;
@@ -9,14 +13,17 @@ use data_encoding::{BASE64, HEXLOWER};
 use rustls::RootCertStore;
 use rustls::SupportedCipherSuite;
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use x509_parser::extensions::GeneralName;
+use x509_parser::parse_x509_certificate;
 use x509_parser::prelude::X509Certificate;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
-use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
+use self::crl::Crl;
+pub use self::crl::CrlError;
+use self::revocation::RevocationStore;
 use self::verifier::ClientVerifier;
 use crate::pem::write::blocks;
 use crate::pem::{PemError, PemFile, PemKind};
@@ -24,14 +31,14 @@ use crate::provider::PROVIDER;
 
 /// The most names to forward: a certificate may have thousands, and every request would carry them.
 const MAX_NAMES: usize = 16;
+/// Raised when verification becomes stricter, since session tickets survive an upgrade.
+const RULES_VERSION: u32 = 2;
 
 /// The authorities that issue client certificates, and their revocation lists.
 #[derive(Debug, Clone)]
 pub struct ClientCa {
-    anchors: Vec<CertificateDer<'static>>,
-    revoked: Arc<[CertificateRevocationListDer<'static>]>,
     is_required: bool,
-    verifier: Arc<dyn ClientCertVerifier>,
+    verifier: Arc<ClientVerifier>,
 }
 
 /// Why these files cannot be used to verify clients.
@@ -40,18 +47,15 @@ pub enum ClientCaError {
     /// The file with the authorities is not valid PEM.
     #[error(transparent)]
     Pem(PemError),
-    /// A file with revocation lists is not valid PEM.
-    #[error(transparent)]
-    CrlPem(PemError),
+    /// The file with revocation lists at this index cannot be used.
+    #[error("{1}")]
+    Crl(usize, #[source] CrlError),
     /// There is no certificate.
     #[error("it contains no certificate (no `BEGIN CERTIFICATE` line)")]
     NoCertificate,
     /// A certificate is malformed.
     #[error("a certificate in it is damaged")]
     BadCertificate,
-    /// There is no revocation list, or it is malformed.
-    #[error("it contains no valid revocation list (`BEGIN X509 CRL`)")]
-    BadCrl,
 }
 
 impl ClientCa {
@@ -77,27 +81,25 @@ impl ClientCa {
         for anchor in &anchors {
             roots.add(anchor.clone()).map_err(|_| ClientCaError::BadCertificate)?;
         }
-        let mut revoked = Vec::new();
-        for list in lists {
-            revoked.extend(parse_crls(list)?);
+        let mut parsed = Vec::new();
+        for (index, file) in lists.iter().enumerate() {
+            parsed.extend(Crl::read_all(file).map_err(|error| ClientCaError::Crl(index, error))?);
         }
+        let revocation =
+            RevocationStore::new(&anchors, parsed).ok_or(ClientCaError::BadCertificate)?;
+        let roots = Arc::new(roots);
         let provider = Arc::clone(&PROVIDER);
-        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let builder = builder.with_crls(revoked.iter().cloned());
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
         let builder = if is_required { builder } else { builder.allow_unauthenticated() };
-        let chains = builder.build().map_err(|_| ClientCaError::BadCrl)?;
-        let revoked: Arc<[_]> = revoked.into();
-        let verifier = Arc::new(ClientVerifier {
-            chains,
-            listed: anchors.clone(),
-            revoked: Arc::clone(&revoked),
-        });
-        Ok(Self { anchors, revoked, is_required, verifier })
+        let chains = builder.build().map_err(|_| ClientCaError::NoCertificate)?;
+        let verifier = Arc::new(ClientVerifier { chains, listed: anchors, roots, revocation });
+        Ok(Self { is_required, verifier })
     }
 
     /// The authorities and the revocation lists, as one file for [`ClientCa::read`].
     pub fn to_pem(&self) -> String {
-        blocks("CERTIFICATE", &self.anchors) + &blocks("X509 CRL", &self.revoked[..])
+        blocks("CERTIFICATE", &self.verifier.listed)
+            + &blocks("X509 CRL", &self.verifier.revocation.lists())
     }
 
     /// Whether clients without a certificate are rejected.
@@ -107,52 +109,39 @@ impl ClientCa {
 
     /// The verifier for TLS handshakes.
     pub fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        Arc::clone(&self.verifier)
+        Arc::<ClientVerifier>::clone(&self.verifier)
     }
 
-    /// When the first of its revocation lists is due for replacement, in seconds since 1970.
-    pub fn next_crl_update(&self) -> Option<i64> {
-        let end =
-            |list: &CertificateRevocationListDer<'_>| parse_x509_crl(list).ok()?.1.next_update();
-        self.revoked.iter().filter_map(end).map(|end| end.timestamp()).min()
+    /// When the first of the revocation lists in effect at `now` is due for replacement. Both are
+    /// in seconds since 1970.
+    pub fn next_crl_update(&self, now: i64) -> Option<i64> {
+        self.verifier.revocation.next_update(now)
+    }
+
+    /// A sentence for each authority whose clients are all rejected at `now`.
+    pub fn warnings(&self, now: i64) -> Vec<String> {
+        self.verifier.revocation.warnings(now)
     }
 
     /// Identifies these requirements: a session accepted under others must not be resumed.
     pub fn fingerprint(&self) -> String {
-        let all = self
-            .anchors
-            .iter()
-            .map(AsRef::<[u8]>::as_ref)
-            .chain(self.revoked.iter().map(AsRef::as_ref));
-        let each: Vec<String> = all.map(sha256).collect();
-        sha256(format!("{} {}", self.is_required, each.join(" ")).as_bytes())
+        let each: Vec<String> = self.contents().map(sha256).collect();
+        sha256(format!("{RULES_VERSION} {} {}", self.is_required, each.join(" ")).as_bytes())
+    }
+
+    fn contents(&self) -> impl Iterator<Item = &[u8]> {
+        self.verifier.listed.iter().map(AsRef::as_ref).chain(self.verifier.revocation.lists())
     }
 }
 
 /// Equal if they accept the same clients.
 impl PartialEq for ClientCa {
     fn eq(&self, other: &Self) -> bool {
-        (&self.anchors, &self.revoked, self.is_required)
-            == (&other.anchors, &other.revoked, other.is_required)
+        self.is_required == other.is_required && self.contents().eq(other.contents())
     }
 }
 
 impl Eq for ClientCa {}
-
-/// The revocation lists in a file, in PEM or DER format; at least one.
-fn parse_crls(list: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, ClientCaError> {
-    let file = PemFile::parse(list);
-    // DER starts with this byte, but so may a comment.
-    if list.first() == Some(&0x30) && !file.as_ref().is_ok_and(|file| file.has(PemKind::Crl)) {
-        return Ok(vec![list.to_vec().into()]);
-    }
-    let file = file.map_err(ClientCaError::CrlPem)?;
-    let all = file.contents(PemKind::Crl).map_err(ClientCaError::CrlPem)?;
-    if all.is_empty() {
-        return Err(ClientCaError::BadCrl);
-    }
-    Ok(all.iter().map(|der| der.to_vec().into()).collect())
-}
 
 /// The identity in a client's certificate. All texts are safe in an HTTP header: anything that is
 /// not allowed there, or is ambiguous, is escaped.
@@ -334,7 +323,7 @@ mod tests {
         };
         let required = read(&pem, &[], true).unwrap();
         assert_eq!(read(&pem, &[], true).as_ref(), Ok(&required));
-        assert_eq!(required.next_crl_update(), None);
+        assert_eq!(required.next_crl_update(0), None);
         let optional = read(&pem, &[], false).unwrap();
         assert_ne!(optional, required);
         assert_ne!(optional.fingerprint(), required.fingerprint());
@@ -343,8 +332,54 @@ mod tests {
             read(&pem.replacen("MII", "AAA", 1), &[], true),
             Err(ClientCaError::BadCertificate)
         );
-        for list in [&b""[..], b"\x30\x00", b"text"] {
-            assert_eq!(read(&pem, &[list.to_vec()], true), Err(ClientCaError::BadCrl));
+        let damaged = CrlError::Der("is damaged".to_owned());
+        for (list, error) in
+            [("", CrlError::Missing), ("text", CrlError::Missing), ("0\0", damaged)]
+        {
+            assert_eq!(read(&pem, &[list.into()], true), Err(ClientCaError::Crl(0, error)));
         }
+    }
+
+    #[test]
+    fn no_damage_to_a_list_admits_its_revoked_client() {
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.serial_number = Some(7.into());
+        let client = params.clone();
+        params.serial_number = None;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, "Root");
+        let root =
+            rcgen::CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let client = client.signed_by(&KeyPair::generate().unwrap(), &root).unwrap();
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: rcgen::date_time_ymd(2020, 1, 1),
+            next_update: rcgen::date_time_ymd(2120, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![rcgen::RevokedCertParams {
+                serial_number: 7.into(),
+                revocation_time: rcgen::date_time_ymd(2020, 1, 1),
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        let list = list.signed_by(&root).unwrap().der().to_vec();
+        let rejection = |list: &[u8]| {
+            let ca = ClientCa::read(root.pem().as_bytes(), &[list.to_vec()], true).ok()?;
+            let now = rustls::pki_types::UnixTime::now();
+            Some(ca.verifier().verify_client_cert(client.der(), &[], now).unwrap_err())
+        };
+        assert_eq!(rejection(&list), Some(rustls::CertificateError::Revoked.into()));
+        for index in 0..list.len() {
+            assert_eq!(rejection(&list[..index]), None);
+            let mut damaged = list.clone();
+            damaged[index] ^= 0x41;
+            rejection(&damaged);
+        }
+        // An unreadable entry must not make the list count as empty.
+        let mut damaged = list.clone();
+        damaged[list.windows(3).position(|bytes| bytes == [2, 1, 7]).unwrap()] = 4;
+        assert_eq!(rejection(&damaged), None);
     }
 }

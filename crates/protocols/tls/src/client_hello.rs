@@ -11,7 +11,7 @@ const MAX_HELLO_BYTES: usize = 16 * 1024;
 /// RFC 8446 §5.1.
 const MAX_RECORD_BYTES: usize = 16 * 1024;
 pub(crate) const RECORD_HEAD_BYTES: usize = 5;
-const HANDSHAKE: u8 = 22;
+pub(crate) const HANDSHAKE: u8 = 22;
 pub(crate) const CLIENT_HELLO: u8 = 1;
 pub(crate) const SERVER_NAME: u16 = 0;
 pub(crate) const HOST_NAME: u8 = 0;

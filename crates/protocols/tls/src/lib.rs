@@ -12,6 +12,8 @@ mod client;
 mod client_auth;
 mod client_hello;
 mod cluster;
+mod der;
+mod hello_retry;
 mod ja4;
 mod key_exchange;
 mod ocsp;
@@ -27,11 +29,14 @@ mod verify;
 pub use certificate::{Certificate, CertificateLoadError, ExpiringIssuer};
 pub use cipher::MessageCipher;
 pub use client::{ClientTlsConfig, TlsClient, TlsConnector, is_server_name};
-pub use client_auth::{ClientCa, ClientCaError, ClientIdentity, client_cert, is_same_hash, sha256};
+pub use client_auth::{
+    ClientCa, ClientCaError, ClientIdentity, CrlError, client_cert, is_same_hash, sha256,
+};
 pub use client_hello::{
     ClientHelloPeek, is_partial_hello, lacks_common_group, peek_hello, sni_host,
 };
 pub use cluster::{ClusterKeys, NodeCertificateError};
+pub use hello_retry::{HelloRetry, RetryInput};
 pub use ja4::{Ja4, ja4};
 pub use ocsp::OcspError;
 pub use pem::{PemError, PemFile, PemKind, pem_text};

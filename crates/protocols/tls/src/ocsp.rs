@@ -1,8 +1,12 @@
 //! OCSP responses (RFC 6960): checks whether one can be sent along with a certificate. Its
 //! signature is for the client to check.
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA224, SHA256, SHA384, SHA512, digest};
+use x509_parser::parse_x509_certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
+
+use crate::der::{DerReader, SEQUENCE};
 
 /// Why a response cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -24,28 +28,33 @@ pub enum OcspError {
 const INTEGER: u8 = 0x02;
 const OCTET_STRING: u8 = 0x04;
 const ENUMERATED: u8 = 0x0a;
-const SEQUENCE: u8 = 0x30;
 /// `[0]`, which contains another element.
 const EXPLICIT_0: u8 = 0xa0;
 /// `[0] IMPLICIT NULL`.
 const GOOD: u8 = 0x80;
 
-/// Whether the response says that the certificate with this serial number is good at `now`.
-pub(crate) fn check(response: &[u8], serial: &[u8], now: Option<i64>) -> Result<(), OcspError> {
-    let singles = single_responses(response).ok_or(OcspError::Malformed)?;
-    let mut rest = DerReader(singles);
+/// Whether the response says that the certificate with this issuer name and serial number is good
+/// at `now`. Returns when the response expires, if it does.
+pub(crate) fn check(
+    response: &[u8],
+    issuer: &[u8],
+    serial: &[u8],
+    now: Option<i64>,
+) -> Result<Option<i64>, OcspError> {
+    let basic = basic_response(response).ok_or(OcspError::Malformed)?;
+    let mut rest = DerReader(single_responses(basic).ok_or(OcspError::Malformed)?);
     while let Some((_, single)) = rest.next() {
         let single = SingleResponse::read(single).ok_or(OcspError::Malformed)?;
-        if single.serial == serial {
+        if single.serial == serial && single.has_issuer(issuer) {
+            let expiry = single.not_after.into_iter().chain(responder_expiry(basic)).min();
             return match now {
                 _ if !single.is_good => Err(OcspError::NotGood),
                 Some(now)
-                    if now < single.not_before
-                        || single.not_after.is_some_and(|not_after| not_after <= now) =>
+                    if now < single.not_before || expiry.is_some_and(|expiry| expiry <= now) =>
                 {
                     Err(OcspError::OutOfDate)
                 }
-                _ => Ok(()),
+                _ => Ok(expiry),
             };
         }
     }
@@ -54,6 +63,7 @@ pub(crate) fn check(response: &[u8], serial: &[u8], now: Option<i64>) -> Result<
 
 /// The status of one certificate.
 struct SingleResponse<'d> {
+    issuer_hash: &'d [u8],
     serial: &'d [u8],
     is_good: bool,
     not_before: i64,
@@ -65,7 +75,7 @@ impl<'d> SingleResponse<'d> {
         let mut fields = DerReader(der);
         let mut id = DerReader(fields.take(SEQUENCE)?);
         id.take(SEQUENCE)?;
-        id.take(OCTET_STRING)?;
+        let issuer_hash = id.take(OCTET_STRING)?;
         id.take(OCTET_STRING)?;
         let serial = id.take(INTEGER)?;
         let (status, _) = fields.next()?;
@@ -76,56 +86,51 @@ impl<'d> SingleResponse<'d> {
             None => None,
         };
         Some(Self {
+            issuer_hash,
             serial,
             is_good: status == GOOD,
             not_before: not_before.timestamp(),
             not_after,
         })
     }
+
+    fn has_issuer(&self, name: &[u8]) -> bool {
+        [&SHA1_FOR_LEGACY_USE_ONLY, &SHA224, &SHA256, &SHA384, &SHA512]
+            .into_iter()
+            .any(|algorithm| digest(algorithm, name).as_ref() == self.issuer_hash)
+    }
 }
 
-/// The list of statuses inside a response.
-fn single_responses(response: &[u8]) -> Option<&[u8]> {
+/// The fields of the `BasicOCSPResponse` inside a response.
+fn basic_response(response: &[u8]) -> Option<&[u8]> {
     let mut outer = DerReader(DerReader(response).take(SEQUENCE)?);
     if outer.take(ENUMERATED)? != [0] {
         return None;
     }
     let mut typed = DerReader(DerReader(outer.take(EXPLICIT_0)?).take(SEQUENCE)?);
     typed.next()?;
-    let mut data = DerReader(DerReader(typed.take(OCTET_STRING)?).take(SEQUENCE)?);
-    let mut data = DerReader(data.take(SEQUENCE)?);
+    DerReader(typed.take(OCTET_STRING)?).take(SEQUENCE)
+}
+
+/// When the responder's certificate expires, if it is included. Clients then reject the response.
+fn responder_expiry(basic: &[u8]) -> Option<i64> {
+    let mut fields = DerReader(basic);
+    // Skip the data, the signature algorithm and the signature.
+    fields.next()?;
+    fields.next()?;
+    fields.next()?;
+    let certificates = DerReader(fields.take(EXPLICIT_0)?).take(SEQUENCE)?;
+    Some(parse_x509_certificate(certificates).ok()?.1.validity.not_after.timestamp())
+}
+
+/// The list of statuses.
+fn single_responses(basic: &[u8]) -> Option<&[u8]> {
+    let mut data = DerReader(DerReader(basic).take(SEQUENCE)?);
     // Skip the optional version, the responder and the time.
     data.take(EXPLICIT_0);
     data.next()?;
     data.next()?;
     data.take(SEQUENCE)
-}
-
-/// A sequence of DER elements.
-struct DerReader<'d>(&'d [u8]);
-
-impl<'d> DerReader<'d> {
-    /// The next element's content, if it has this tag.
-    fn take(&mut self, tag: u8) -> Option<&'d [u8]> {
-        if self.0.first() == Some(&tag) { self.next().map(|(_, content)| content) } else { None }
-    }
-
-    /// The next element's tag and content.
-    fn next(&mut self) -> Option<(u8, &'d [u8])> {
-        let (&[tag, short], rest) = self.0.split_first_chunk()?;
-        let (length, rest) = match short {
-            0..=0x7f => (usize::from(short), rest),
-            // A length of up to three bytes; 16 MiB are enough.
-            0x81..=0x83 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(short & 0x7f))?;
-                (digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some((tag, content))
-    }
 }
 
 #[cfg(test)]
@@ -149,7 +154,7 @@ mod tests {
             SEQUENCE,
             &[
                 &element(SEQUENCE, &[]),
-                &element(OCTET_STRING, &[b"name"]),
+                &element(OCTET_STRING, &[digest(&SHA256, b"name").as_ref()]),
                 &element(OCTET_STRING, &[b"key"]),
                 &element(INTEGER, &[&[5]]),
             ],
@@ -175,8 +180,10 @@ mod tests {
     fn accepts_only_a_current_good_response_for_this_certificate() {
         const NEW_YEAR: i64 = 1_798_761_600;
         let good = response(&[GOOD, 0]);
-        assert_eq!(check(&good, &[5], Some(NEW_YEAR)), Ok(()));
-        assert_eq!(check(&good, &[5], None), Ok(()));
+        assert_eq!(check(&good, b"other", &[5], None), Err(OcspError::WrongCertificate));
+        let check = |response: &[u8], serial: &[u8], now| check(response, b"name", serial, now);
+        assert_eq!(check(&good, &[5], Some(NEW_YEAR)), Ok(Some(NEW_YEAR + 86_400)));
+        assert_eq!(check(&good, &[5], None), Ok(Some(NEW_YEAR + 86_400)));
         assert_eq!(check(&good, &[6], Some(NEW_YEAR)), Err(OcspError::WrongCertificate));
         for now in [NEW_YEAR - 1, NEW_YEAR + 86_400] {
             assert_eq!(check(&good, &[5], Some(now)), Err(OcspError::OutOfDate));

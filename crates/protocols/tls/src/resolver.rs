@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::ClientHello;
 use rustls::sign::CertifiedKey;
 use rustls::{NamedGroup, SignatureScheme};
 
 use crate::certificate::{Certificate, curve};
 
 /// By host name, best first. Those for `*.example.com` are stored under `.example.com`.
-type NameIndex = HashMap<String, Vec<Arc<CertifiedKey>>>;
+type NameIndex = HashMap<String, Vec<Candidate>>;
 
 /// A listener's certificates, selected by the name that a client requests (SNI). One name may have
 /// several, for clients that support different key types.
@@ -21,7 +21,7 @@ pub struct CertificateResolver {
     by_name: NameIndex,
     /// For clients that request no host or an unknown one, so that they at least see which server
     /// they have reached.
-    default: Vec<Arc<CertifiedKey>>,
+    default: Vec<Candidate>,
     ranked_at: Option<i64>,
 }
 
@@ -46,6 +46,31 @@ impl CertificateResolver {
         self.all.iter().any(|one| is_valid(one, self.ranked_at) != is_valid(one, Some(now)))
     }
 
+    /// The next time after `now` at which a certificate becomes valid, or it or its OCSP response
+    /// expires.
+    pub fn next_change(&self, now: i64) -> Option<i64> {
+        let times = |one: &Certificate| {
+            [one.not_before(), one.chain_not_after()].into_iter().chain(one.staple_expiry)
+        };
+        self.all.iter().flat_map(times).filter(|time| *time > now).min()
+    }
+
+    /// The certificate for this client, without its OCSP response if that has expired at `now`.
+    pub fn resolve(&self, hello: &ClientHello<'_>, now: i64) -> Option<Arc<CertifiedKey>> {
+        let offer = Offer {
+            schemes: hello.signature_schemes(),
+            groups: hello.named_groups(),
+            // The numbers of all TLS 1.3 suites start with this byte.
+            is_tls13: hello.cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13),
+        };
+        let chosen = self.choose(hello.server_name(), &offer)?;
+        let mut key = Arc::clone(&chosen.key);
+        if chosen.staple_expiry.is_some_and(|expiry| expiry <= now) {
+            Arc::make_mut(&mut key).ocsp = None;
+        }
+        Some(key)
+    }
+
     /// All certificates, in the original order.
     pub fn all(&self) -> &[Certificate] {
         &self.all
@@ -56,18 +81,26 @@ impl CertificateResolver {
         self.of_host(host).is_some()
     }
 
-    fn of_host(&self, host: &str) -> Option<&Vec<Arc<CertifiedKey>>> {
+    fn of_host(&self, host: &str) -> Option<&Vec<Candidate>> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         self.by_name.get(&host).or_else(|| self.by_name.get(&host[host.find('.')?..]))
     }
 
-    fn choose(&self, name: Option<&str>, offer: &Offer<'_>) -> Option<&Arc<CertifiedKey>> {
+    fn choose(&self, name: Option<&str>, offer: &Offer<'_>) -> Option<&Candidate> {
         let fitting = name.and_then(|name| self.of_host(name)).unwrap_or(&self.default);
-        let usable = fitting.iter().find(|key| offer.allows(key));
+        let usable = fitting.iter().find(|one| offer.allows(&one.key));
         // Most clients accept a curve that they have not listed.
-        let signable = || fitting.iter().find(|key| key.key.choose_scheme(offer.schemes).is_some());
+        let signable =
+            || fitting.iter().find(|one| one.key.key.choose_scheme(offer.schemes).is_some());
         usable.or_else(signable).or(fitting.first())
     }
+}
+
+/// What a handshake needs of a certificate.
+#[derive(Debug, Clone)]
+struct Candidate {
+    key: Arc<CertifiedKey>,
+    staple_expiry: Option<i64>,
 }
 
 /// What a ClientHello says about the certificates that the client can use.
@@ -115,20 +148,11 @@ fn add(by_name: &mut NameIndex, certificates: &[&Certificate]) {
     for certificate in certificates {
         for name in certificate.names() {
             let name = name.strip_prefix('*').unwrap_or(name);
-            by_name.entry(name.to_owned()).or_default().push(Arc::clone(&certificate.key));
+            by_name.entry(name.to_owned()).or_default().push(Candidate {
+                key: Arc::clone(&certificate.key),
+                staple_expiry: certificate.staple_expiry,
+            });
         }
-    }
-}
-
-impl ResolvesServerCert for CertificateResolver {
-    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let offer = Offer {
-            schemes: hello.signature_schemes(),
-            groups: hello.named_groups(),
-            // The numbers of all TLS 1.3 suites start with this byte.
-            is_tls13: hello.cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13),
-        };
-        self.choose(hello.server_name(), &offer).cloned()
     }
 }
 
@@ -191,7 +215,7 @@ pub(crate) mod tests {
         for (now, expected) in [(1, 0), (5, 1), (29, 1), (31, 3), (95, 1)] {
             let all = CertificateResolver::new(all(), Some(now * 31_557_600 + 10_000_000));
             let chosen = all.choose(Some("a.test"), &offer(&schemes)).unwrap();
-            assert!(Arc::ptr_eq(chosen, &all.all[expected].key), "in year {now}");
+            assert!(Arc::ptr_eq(&chosen.key, &all.all[expected].key), "in year {now}");
         }
     }
 
@@ -208,7 +232,7 @@ pub(crate) mod tests {
             let chosen = all
                 .choose(Some("a.b.test"), &offer(&[SignatureScheme::ECDSA_NISTP256_SHA256]))
                 .unwrap();
-            assert!(Arc::ptr_eq(chosen, &all.all[expected].key), "in year {year}");
+            assert!(Arc::ptr_eq(&chosen.key, &all.all[expected].key), "in year {year}");
         }
         let outdated = [6, 10].map(|year| in_year(5).is_outdated(year * 31_557_600 + 10_000_000));
         assert_eq!(outdated, [false, true], "a running process would keep its first choice");
@@ -250,7 +274,7 @@ pub(crate) mod tests {
         ] {
             let chosen = all.choose(name, &offer(schemes)).unwrap();
             assert!(
-                Arc::ptr_eq(chosen, &all.all[expected].key),
+                Arc::ptr_eq(&chosen.key, &all.all[expected].key),
                 "{name:?} gets another than {expected}"
             );
         }

@@ -22,10 +22,8 @@ use crate::client_hello::{
 };
 
 /// An extension type for private use (RFC 8446 §11).
-const HIDDEN_SERVER_NAME: u16 = 0xff7e;
-const MESSAGE_HEAD_BYTES: usize = 4;
-/// The record that a TLS 1.3 client may send before its second hello (RFC 8446 §D.4).
-const CHANGE_CIPHER_SPEC: &[u8] = b"\x14\x03\x03\x00\x01\x01";
+pub(crate) const HIDDEN_SERVER_NAME: u16 = 0xff7e;
+pub(crate) const MESSAGE_HEAD_BYTES: usize = 4;
 
 /// The result of [`hide_sni_port`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,15 +47,9 @@ struct Edit {
     value: u16,
 }
 
-/// Hides the port in the ClientHello that these records start with. It must also be applied to the
-/// hello that follows a HelloRetryRequest.
+/// Hides the port in the ClientHello that these records start with. For the hello that follows a
+/// HelloRetryRequest, use [`HelloRetry`](crate::HelloRetry).
 pub fn hide_sni_port(records: &mut [u8]) -> SniPort {
-    if CHANGE_CIPHER_SPEC.starts_with(records) {
-        return SniPort::Partial;
-    }
-    let skipped =
-        if records.starts_with(CHANGE_CIPHER_SPEC) { CHANGE_CIPHER_SPEC.len() } else { 0 };
-    let records = &mut records[skipped..];
     let edit = match client_hello(records) {
         Ok(body) if restoring_edit(&body).is_some() => return SniPort::AlreadyHidden,
         Ok(body) => hiding_edit(&body),
@@ -236,10 +228,6 @@ mod tests {
                 assert_eq!(restore_sni_port(&message(&hidden)), message(&sent), "{name}");
                 let again = hide_sni_port(&mut hidden.clone());
                 assert_eq!(again == SniPort::AlreadyHidden, expected == SniPort::Hidden, "{name}");
-
-                let mut second = [CHANGE_CIPHER_SPEC, &sent].concat();
-                assert_eq!(hide_sni_port(&mut second), expected, "{name}");
-                assert_eq!(second, [CHANGE_CIPHER_SPEC, &hidden].concat());
             }
         }
     }

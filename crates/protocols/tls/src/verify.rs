@@ -192,6 +192,37 @@ impl fmt::Display for UnknownIssuerError {
     }
 }
 
+/// Why a client's chain is rejected although its signatures are valid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RevocationError {
+    #[error("its certificate is revoked")]
+    Revoked,
+    #[error("the authority \"{0}\" is revoked")]
+    AuthorityRevoked(String),
+    #[error("the authority \"{0}\" has expired, or is not valid yet")]
+    OutOfDate(String),
+    #[error("client_crl lacks a list from \"{0}\"")]
+    NoList(String),
+    #[error(
+        "the signature of the list from \"{0}\" is invalid, or of an unsupported type such as SHA-1"
+    )]
+    BadSignature(String),
+    #[error("the key usage of \"{0}\" does not allow it to sign revocation lists")]
+    NotCrlSigner(String),
+    #[error("a certificate in its chain is damaged")]
+    Malformed,
+}
+
+impl From<RevocationError> for Error {
+    fn from(error: RevocationError) -> Self {
+        match error {
+            // Only this variant sends the alert `certificate_revoked`.
+            RevocationError::Revoked => CertificateError::Revoked.into(),
+            error => CertificateError::Other(OtherError(Arc::new(error))).into(),
+        }
+    }
+}
+
 /// Why TLS with a server failed: the reason, and a description of what is wrong with the server or
 /// its certificate.
 pub fn describe_server_error(error: &Error) -> (Reason, String) {
@@ -219,12 +250,8 @@ pub fn describe_client_error(error: &Error) -> Option<String> {
     let message = match error {
         CertificateError::UnknownIssuer => "no authority in client_ca has issued its certificate",
         CertificateError::Revoked => "its certificate is revoked",
-        CertificateError::UnknownRevocationStatus => {
-            "client_crl has no list of the issuer of its certificate"
-        }
-        CertificateError::ExpiredRevocationList
-        | CertificateError::ExpiredRevocationListContext { .. } => {
-            "the list of the issuer of its certificate in client_crl is out of date"
+        CertificateError::Other(OtherError(error)) if error.is::<RevocationError>() => {
+            return Some(error.to_string());
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "its certificate is not for clients"
@@ -276,9 +303,8 @@ fn describe_certificate_error(error: &CertificateError) -> String {
         CertificateError::Other(OtherError(error)) if error.is::<UnknownIssuerError>() => {
             error.to_string()
         }
-        // An error of a library that we do not use directly.
         CertificateError::Other(OtherError(error))
-            if format!("{error:?}") == "UnsupportedCertVersion" =>
+            if error.downcast_ref() == Some(&rustls_webpki::Error::UnsupportedCertVersion) =>
         {
             "version 1 certificates are not supported; issue one of version 3".to_owned()
         }
@@ -346,7 +372,7 @@ fn day(time: UnixTime) -> String {
 }
 
 /// Limits untrusted text to one short line.
-fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     text.chars().take(MAX_NAME_CHARS).flat_map(char::escape_debug).collect()
 }
 

@@ -68,6 +68,7 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
             },
         };
         let path = beside.clone();
+        let read_at = unix_time();
         let loaded = run_in_background(move || {
             let renewals = watcher.scan(|| read_certificates(&listeners, &path));
             (watcher, renewals)
@@ -76,16 +77,26 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
         balancer.registry.renew(&renewals);
         // Unless a reload has replaced them meanwhile, which ends the wait at once.
         let in_use: Vec<_> = renewals.into_iter().map(|renewal| renewal.new).collect();
+        let recheck_delay = recheck_delay(&balancer.registry.snapshot(), read_at);
         tokio::select! {
             changed = watcher.changed() => if changed.is_err() { return },
             is_alive = wait_for(&balancer, &mut changes, has_other_files(&in_use)) => {
                 if !is_alive { return }
             }
-            () = tokio::time::sleep(RECHECK_INTERVAL) => {}
+            () = tokio::time::sleep(recheck_delay) => {}
         }
         watcher.debounce().await;
         watching = Some(watcher);
     }
+}
+
+/// How long the files that were read at `read_at` need no recheck.
+fn recheck_delay(snapshot: &Snapshot, read_at: i64) -> Duration {
+    let listeners = snapshot.certificates.listeners().iter();
+    let next = listeners.filter_map(|listener| listener.resolver.next_change(read_at)).min();
+    next.map_or(RECHECK_INTERVAL, |next| {
+        Duration::from_secs(next.abs_diff(read_at)).min(RECHECK_INTERVAL)
+    })
 }
 
 /// Waits for a snapshot that `is_wanted`; `false` if the balancer is gone.

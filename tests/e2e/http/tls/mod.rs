@@ -5,6 +5,7 @@ mod cert_reload;
 mod client_certs;
 mod floods;
 mod observability;
+mod second_hello;
 mod tickets;
 
 use std::io::{self, Write};

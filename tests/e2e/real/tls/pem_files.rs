@@ -22,12 +22,12 @@ pub(super) fn openssl(dir: &TempDir, args: &str) -> Vec<u8> {
     output.stdout
 }
 
-fn read(dir: &TempDir, name: &str) -> String {
+pub(super) fn read(dir: &TempDir, name: &str) -> String {
     fs::read_to_string(dir.path().join(name)).unwrap()
 }
 
 /// Writes `root`, `middle` and `leaf`, each as `.pem` and `.key`. The intermediate expires first.
-fn chain() -> TempDir {
+pub(super) fn chain() -> TempDir {
     let dir = TempDir::new();
     let new = format!("req -x509 {NEW_KEY}");
     openssl(&dir, &format!("{new} -subj /CN=Root -days 900 -keyout root.key -out root.pem"));
@@ -52,7 +52,7 @@ fn issue_leaf(dir: &TempDir, host: &str) {
 }
 
 /// Whether curl, which trusts only the root, is served.
-fn is_served(dir: &TempDir, web: SocketAddr, host: &str, more: &[&str]) -> bool {
+pub(super) fn is_served(dir: &TempDir, web: SocketAddr, host: &str, more: &[&str]) -> bool {
     let resolve = format!("{host}:{}:{}", web.port(), web.ip());
     let url = format!("https://{host}:{}/", web.port());
     let root = dir.expand("{dir}/root.pem");
@@ -71,12 +71,12 @@ fn is_served(dir: &TempDir, web: SocketAddr, host: &str, more: &[&str]) -> bool 
     stdout_of(&run("curl", &[&args, more].concat())) == "200"
 }
 
-fn serve(dir: &TempDir, origin: &Origin, keys: &str) -> Evenkeel {
+pub(super) fn serve(dir: &TempDir, origin: &Origin, keys: &str) -> Evenkeel {
     start(Config::http().target(origin).listener(dir.expand(keys)))
 }
 
 /// Checks a configuration whose listener has these keys, from line 5 on.
-fn check(dir: &TempDir, keys: &str) -> (bool, String) {
+pub(super) fn check(dir: &TempDir, keys: &str) -> (bool, String) {
     let listener = "[listener.web]\nbind = '127.0.0.1:8443'\nprotocol = 'http'\npool = 'app'";
     dir.write(
         "check.toml",

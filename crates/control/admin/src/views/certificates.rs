@@ -78,7 +78,7 @@ fn certificate(
         begins: known.map(|known| time(known.not_before())),
         ends: known.map(|known| time(known.chain_not_after())),
         days_left: known.map(|known| (known.chain_not_after() - now).div_euclid(DAY)),
-        stapled: known.iter().any(|known| known.is_stapled()),
+        stapled: known.iter().any(|known| known.is_stapled(now)),
         listeners: Vec::new(),
         pools: Vec::new(),
         fault: error,

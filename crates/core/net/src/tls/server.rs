@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 
 use evenkeel_proxy_protocol::{ProxyHeaderParse, read_proxy_header};
 use evenkeel_tls::{
-    SniPort, describe_client_error, fallback_server_provider, hide_sni_port, is_partial_hello,
-    lacks_common_group, server_provider,
+    CertificateResolver, HelloRetry, RetryInput, SniPort, describe_client_error,
+    fallback_server_provider, hide_sni_port, is_partial_hello, lacks_common_group, server_provider,
 };
 use evenkeel_types::Reason;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
-use rustls::{AlertDescription, Error, ServerConfig, ServerConnection};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{AlertDescription, Error, PeerMisbehaved, ServerConfig, ServerConnection};
 
 use crate::buffer::io_buffer::BufferPool;
 use crate::stream::byte_stream::Stream;
@@ -28,7 +30,7 @@ pub struct TlsServerConfig<'o> {
     /// The listener's name; tickets are valid only for this listener.
     pub listener: &'o str,
     /// Chooses a certificate for each client.
-    pub certificates: Arc<dyn ResolvesServerCert>,
+    pub certificates: Arc<CertificateResolver>,
     /// Also allow TLS 1.2.
     pub allow_tls12: bool,
     /// The allowed cipher suites, by number; empty: all that are safe.
@@ -82,7 +84,8 @@ impl TlsServer {
                 Some(verifier) => builder.with_client_cert_verifier(Arc::clone(verifier)),
                 None => builder.with_no_client_auth(),
             };
-            let mut config = builder.with_cert_resolver(Arc::clone(&settings.certificates));
+            let resolver = ClockedResolver(Arc::clone(&settings.certificates));
+            let mut config = builder.with_cert_resolver(Arc::new(resolver));
             config.alpn_protocols =
                 settings.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             config.ticketer = Arc::clone(&ticketer);
@@ -95,6 +98,16 @@ impl TlsServer {
             fallback: build(fallback_server_provider())?,
             max_handshakes: settings.max_handshakes,
         })
+    }
+}
+
+/// Gives a resolver the time of each handshake.
+#[derive(Debug)]
+struct ClockedResolver(Arc<CertificateResolver>);
+
+impl ResolvesServerCert for ClockedResolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.0.resolve(&hello, i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX))
     }
 }
 
@@ -164,12 +177,14 @@ pub async fn accept_tls(
         port => port == SniPort::Hidden,
     };
     let is_unusual = has_port || lacks_common_group(first.filled());
+    let retry =
+        is_unusual.then(|| HelloRetry::new(first.filled()).ok_or(Reason::TlsFailed)).transpose()?;
     let config = if is_unusual { &server.fallback } else { &server.config };
     let session = ServerConnection::new(Arc::clone(config));
     let session = session.map_err(|error| reason_of(&error))?;
     let transport = stream.into_transport().map_err(|_| Reason::TlsFailed)?;
     let session = TlsSession::new(transport, session.into(), first);
-    match drive_handshake(&session, &permit, handshakes, has_port, on_cpu_time).await {
+    match drive_handshake(&session, &permit, handshakes, retry, on_cpu_time).await {
         Some(Ok(())) => Ok(Stream::from_tls(session)),
         Some(Err(error)) => {
             let Some(error) = error.get_ref().and_then(|detail| detail.downcast_ref::<Error>())
@@ -184,27 +199,40 @@ pub async fn accept_tls(
     }
 }
 
-/// `None` if this handshake was evicted to admit another.
+/// `None` if this handshake was evicted to admit another. With `retry`, rustls gets the hellos one
+/// at a time, after they were inspected.
 async fn drive_handshake(
     session: &TlsSession,
     permit: &HandshakePermit<'_>,
     handshakes: &HandshakeLimiter,
-    mut has_port: bool,
+    mut retry: Option<HelloRetry>,
     on_cpu_time: impl Fn(Duration),
 ) -> Option<io::Result<()>> {
+    let mut first_hello_bytes = retry.as_ref().map(HelloRetry::hello_bytes);
     while session.is_handshaking() {
-        if has_port && session.has_requested_retry() {
-            has_port = false;
-            if let Err(error) = permit.wait(|cx| session.poll_second_hello(cx)).await? {
-                return Some(Err(error));
+        let mut length = first_hello_bytes.take();
+        if let Some(first) = retry.as_ref().filter(|_| session.has_requested_retry()) {
+            match permit.wait(|cx| session.poll_retry_input(cx, first)).await? {
+                Ok(RetryInput::Other(bytes)) => length = Some(bytes),
+                Ok(RetryInput::Hello(bytes)) => {
+                    length = Some(bytes);
+                    retry = None;
+                }
+                Ok(RetryInput::Partial | RetryInput::Invalid) => {
+                    let error = Error::from(PeerMisbehaved::ServerNameDifferedOnRetry);
+                    return Some(Err(io::Error::new(io::ErrorKind::InvalidData, error)));
+                }
+                Err(error) => return Some(Err(error)),
             }
-        }
-        if let Err(error) = permit.wait(|cx| session.poll_input(cx)).await? {
+        } else if let Err(error) = permit.wait(|cx| session.poll_input(cx)).await? {
             return Some(Err(error));
         }
         let compute = || {
             let started_at = Instant::now();
-            let taken = session.process_input();
+            let taken = match length {
+                Some(length) => session.process_prefix(length),
+                None => session.process_input(),
+            };
             on_cpu_time(started_at.elapsed());
             taken
         };

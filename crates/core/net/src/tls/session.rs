@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
 use std::task::{Context, Poll, Waker, ready};
 
-use evenkeel_tls::{SniPort, describe_server_error, hide_sni_port, sni_host};
+use evenkeel_tls::{HelloRetry, RetryInput, describe_server_error, sni_host};
 use rustls::{Connection, HandshakeKind, Reader};
 
 use crate::buffer::io_buffer::Buffer;
@@ -226,18 +226,43 @@ impl TlsSession {
         self.state.borrow().tls.handshake_kind() == Some(HandshakeKind::FullWithHelloRetryRequest)
     }
 
-    /// Ready when the second ClientHello has arrived, and the port in its server name is hidden.
-    pub(crate) fn poll_second_hello(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Ready when `retry` has a result for the input. [`RetryInput::Partial`] means that the buffer
+    /// is full.
+    pub(crate) fn poll_retry_input(
+        &self,
+        cx: &mut Context<'_>,
+        retry: &HelloRetry,
+    ) -> Poll<io::Result<RetryInput>> {
         let state = &mut *self.state.borrow_mut();
         ready!(state.poll_send(cx, &self.transport))?;
-        while hide_sni_port(state.incoming.filled_mut()) == SniPort::Partial
-            && !state.incoming.is_full()
-        {
+        loop {
+            let input = retry.inspect(state.incoming.filled_mut());
+            if input != RetryInput::Partial || state.incoming.is_full() {
+                return Poll::Ready(Ok(input));
+            }
             if ready!(self.transport.poll_read(cx, &mut state.incoming, usize::MAX))? == 0 {
                 return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
             }
         }
-        Poll::Ready(Ok(()))
+    }
+
+    /// Like [`TlsSession::process_input`], but only for the first `length` bytes of the input.
+    pub(crate) fn process_prefix(&self, mut length: usize) -> io::Result<()> {
+        let state = &mut *self.state.borrow_mut();
+        while length > 0 {
+            let taken = state.tls.read_tls(&mut &state.incoming.filled()[..length])?;
+            if taken == 0 {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
+            state.incoming.consume(taken);
+            length -= taken;
+            if let Err(error) = state.tls.process_new_packets() {
+                // Send the alert.
+                let _ = state.poll_send(&mut Context::from_waker(Waker::noop()), &self.transport);
+                return Err(io::Error::new(ErrorKind::InvalidData, error));
+            }
+        }
+        Ok(())
     }
 
     /// Continues the handshake with the input that has arrived. This is where the cryptography

@@ -2,15 +2,16 @@
 //! (`-s`).
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512};
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use data_encoding::BASE64;
 use md5::{Digest, Md5};
+use sha_crypt::{BLOCK_SIZE_SHA256, Params, sha256_crypt, sha512_crypt};
 
 /// The longest password that `htpasswd` accepts. The time to verify one grows with its length.
 const MAX_PASSWORD_BYTES: usize = 255;
 /// The most rounds of SHA-crypt: a second or so.
-const MAX_ROUNDS: usize = 1_000_000;
-const DEFAULT_ROUNDS: usize = 5_000;
+const MAX_ROUNDS: u32 = 1_000_000;
+const DEFAULT_ROUNDS: u32 = 5_000;
 const MD5_ROUNDS: usize = 1_000;
 const SHA1_BYTES: usize = 20;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
@@ -30,10 +31,8 @@ enum Scheme {
     Md5 {
         prefix: &'static str,
     },
-    Sha2 {
-        algorithm: &'static digest::Algorithm,
-        rounds: usize,
-    },
+    Sha256(Params),
+    Sha512(Params),
     Sha1,
 }
 
@@ -45,10 +44,11 @@ impl CryptHash {
                 return Some(Self::salted(Scheme::Md5 { prefix }, rest, 8, 22));
             }
         }
-        for (prefix, algorithm) in [("$5$", &SHA256), ("$6$", &SHA512)] {
-            if let Some(rest) = hash.strip_prefix(prefix) {
-                return Some(Self::sha2(algorithm, rest));
-            }
+        if let Some(rest) = hash.strip_prefix("$5$") {
+            return Some(Self::sha2(Scheme::Sha256, rest, 43));
+        }
+        if let Some(rest) = hash.strip_prefix("$6$") {
+            return Some(Self::sha2(Scheme::Sha512, rest, 86));
         }
         let encoded = hash.strip_prefix("{SHA}").or_else(|| hash.strip_prefix("{SSHA}"))?;
         let bytes = BASE64.decode(encoded.as_bytes()).unwrap_or_default();
@@ -61,7 +61,7 @@ impl CryptHash {
 
     /// Whether passwords can be guessed quickly from the hash.
     pub(super) fn is_weak(&self) -> bool {
-        !matches!(self.scheme, Scheme::Sha2 { .. })
+        !matches!(self.scheme, Scheme::Sha256(_) | Scheme::Sha512(_))
     }
 
     pub(super) fn matches(&self, password: &[u8]) -> bool {
@@ -70,16 +70,21 @@ impl CryptHash {
         }
         let actual = match self.scheme {
             Scheme::Md5 { prefix } => md5_crypt(password, &self.salt, prefix),
-            Scheme::Sha2 { algorithm, rounds } => {
-                sha_crypt(password, &self.salt, algorithm, rounds)
-            }
-            Scheme::Sha1 => sha(&SHA1_FOR_LEGACY_USE_ONLY, &[password, &self.salt].concat()),
+            Scheme::Sha256(params) => encode_sha2(&sha256_crypt(password, &self.salt, params)),
+            Scheme::Sha512(params) => encode_sha2(&sha512_crypt(password, &self.salt, params)),
+            Scheme::Sha1 => digest(&SHA1_FOR_LEGACY_USE_ONLY, &[password, &self.salt].concat())
+                .as_ref()
+                .to_vec(),
         };
         verify_slices_are_equal(&actual, &self.expected).is_ok()
     }
 
     /// Parses `[rounds=N$]SALT$DIGEST`.
-    fn sha2(algorithm: &'static digest::Algorithm, text: &str) -> Result<Self, &'static str> {
+    fn sha2(
+        scheme: fn(Params) -> Scheme,
+        text: &str,
+        digest_chars: usize,
+    ) -> Result<Self, &'static str> {
         let (rounds, rest) = match text.strip_prefix("rounds=") {
             Some(rest) => {
                 let (rounds, rest) = rest.split_once('$').ok_or(INCOMPLETE)?;
@@ -90,8 +95,9 @@ impl CryptHash {
         if rounds > MAX_ROUNDS {
             return Err("the hash has more than 1,000,000 rounds");
         }
-        let digest_chars = (algorithm.output_len() * 8).div_ceil(6);
-        Self::salted(Scheme::Sha2 { algorithm, rounds }, rest, 16, digest_chars)
+        // The specification raises a lower number to the minimum.
+        let params = Params::new(rounds.max(Params::ROUNDS_MIN)).map_err(|_| INCOMPLETE)?;
+        Self::salted(scheme(params), rest, 16, digest_chars)
     }
 
     /// Parses `SALT$DIGEST`.
@@ -117,48 +123,7 @@ fn md5_crypt(password: &[u8], salt: &[u8], prefix: &str) -> Vec<u8> {
         [password, prefix.as_bytes(), salt, &repeated(&alternate, password.len())].concat();
     let first = password.first().copied().unwrap_or_default();
     input.extend(bits(password.len()).map(|is_set| if is_set { 0 } else { first }));
-    let sum = stretch(md5, md5(&input), password, salt, MD5_ROUNDS);
-    encode(&sum, &[0, 6, 12, 1, 7, 13, 2, 8, 14, 3, 9, 15, 4, 10, 5, 11])
-}
-
-/// As specified in Ulrich Drepper's "Unix crypt using SHA-256 and SHA-512".
-fn sha_crypt(
-    password: &[u8],
-    salt: &[u8],
-    algorithm: &'static digest::Algorithm,
-    rounds: usize,
-) -> Vec<u8> {
-    let hash = |input: &[u8]| sha(algorithm, input);
-    let alternate = hash(&[password, salt, password].concat());
-    let mut input = [password, salt, &repeated(&alternate, password.len())].concat();
-    for is_set in bits(password.len()) {
-        input.extend_from_slice(if is_set { &alternate } else { password });
-    }
-    let initial = hash(&input);
-    let password = repeated(&hash(&password.repeat(password.len())), password.len());
-    let salt = repeated(&hash(&salt.repeat(16 + usize::from(initial[0]))), salt.len());
-    let sum = stretch(hash, initial, &password, &salt, rounds);
-    // Each group takes one byte from each third of the digest, in a rotating order.
-    let third = sum.len() / 3;
-    let is_sha256 = sum.len() == SHA256.output_len();
-    let group = |index: usize| {
-        let mut group = [index, index + third, index + 2 * third];
-        group.rotate_left(if is_sha256 { 2 * index % 3 } else { index % 3 });
-        group
-    };
-    let order: Vec<_> = (0..third).flat_map(group).chain((3 * third..sum.len()).rev()).collect();
-    encode(&sum, &order)
-}
-
-/// The rounds that MD5-crypt and SHA-crypt have in common.
-fn stretch(
-    hash: impl Fn(&[u8]) -> Vec<u8>,
-    initial: Vec<u8>,
-    password: &[u8],
-    salt: &[u8],
-    rounds: usize,
-) -> Vec<u8> {
-    (0..rounds).fold(initial, |sum, round| {
+    let sum = (0..MD5_ROUNDS).fold(md5(&input), |sum, round| {
         let mut parts = [&sum[..], salt, password, password];
         if round % 3 == 0 {
             parts[1] = &[];
@@ -169,12 +134,24 @@ fn stretch(
         if round % 2 == 1 {
             parts.swap(0, 3);
         }
-        hash(&parts.concat())
-    })
+        md5(&parts.concat())
+    });
+    encode(&sum, &[0, 6, 12, 1, 7, 13, 2, 8, 14, 3, 9, 15, 4, 10, 5, 11])
 }
 
-fn sha(algorithm: &'static digest::Algorithm, input: &[u8]) -> Vec<u8> {
-    digest::digest(algorithm, input).as_ref().to_vec()
+/// The text form of a SHA-crypt digest. The verifier of `sha-crypt` would do this too, but rejects
+/// salts with characters that `openssl passwd` allows.
+fn encode_sha2(sum: &[u8]) -> Vec<u8> {
+    // Each group takes one byte from each third of the digest, in a rotating order.
+    let third = sum.len() / 3;
+    let is_sha256 = sum.len() == BLOCK_SIZE_SHA256;
+    let group = |index: usize| {
+        let mut group = [index, index + third, index + 2 * third];
+        group.rotate_left(if is_sha256 { 2 * index % 3 } else { index % 3 });
+        group
+    };
+    let order: Vec<_> = (0..third).flat_map(group).chain((3 * third..sum.len()).rev()).collect();
+    encode(sum, &order)
 }
 
 fn repeated(bytes: &[u8], length: usize) -> Vec<u8> {

@@ -76,7 +76,8 @@ section! {
     /// `optional`: they are accepted. Invalid certificates are rejected in either case.
     client_certificate: Option<ClientPolicy> = word();
     /// Certificate revocation lists, in PEM or DER format. There must be one from every authority
-    /// in a client's certificate chain.
+    /// in a client's certificate chain, including its issuers in `client_ca`. Of several lists from
+    /// one authority, the newest counts.
     client_crl: Vec<String> = one_or_list(&ValueKind::Text { what: "a file name", max: MAX_PATH_BYTES }, MAX_ENTRIES);
     /// Also send the whole client certificate to HTTP targets, as `Client-Cert` (RFC 9440).
     /// Why this default: The certificate adds a kilobyte or more to every request, and most targets
@@ -364,7 +365,16 @@ fn clients(
             (last, Some(error))
         }
     };
-    if let (Some(now), Some(end)) = (reader.cx.source.now(), authority.next_crl_update())
+    let now = reader.cx.source.now();
+    for warning in now.into_iter().flat_map(|now| authority.warnings(now)) {
+        reader.cx.hint(
+            &item.position,
+            warning,
+            "if that is not intended, update `client_ca` or `client_crl`",
+        );
+    }
+    if let Some(now) = now
+        && let Some(end) = authority.next_crl_update(now)
         && end < now
     {
         let message = format!(
