@@ -1,6 +1,8 @@
 //! Applications under a prefix or another host: `rewrite_response`.
 
-use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response, TempDir};
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, Nginx, Origin, Response, TempDir, need, reserve_port,
+};
 
 use crate::process::helpers::run_cli;
 use crate::support::start;
@@ -100,4 +102,90 @@ fn explain_names_the_mapping_among_the_policies() {
     let expected =
         "rewrite_response: redirects and cookies for app.internal/ are mapped to www.example/shop/";
     assert_eq!(line, Some(expected), "{page}");
+}
+
+/// `rewrite` has these further keys.
+fn under_api(target: impl std::fmt::Display, rewrite: &str) -> Config {
+    let keys = format!(
+        "pool = 'app'\nrewrite = {{ strip_prefix = '/api', {rewrite} }}\nrewrite_response = true"
+    );
+    Config::http()
+        .target(target)
+        .listener("http.trust_forwarded = true")
+        .route("path = '/api/**'", keys)
+}
+
+/// A request of a client that uses HTTPS.
+fn request(proxy: &Evenkeel, line: &str, fields: &str) -> Response {
+    let mut client = Client::connect(proxy.web());
+    client.send(format!(
+        "{line} HTTP/1.1\r\nhost: www.test\r\nx-forwarded-proto: https\r\n{fields}\r\n"
+    ));
+    client.response("GET")
+}
+
+#[test]
+fn every_way_in_which_a_target_names_itself_is_mapped() {
+    let origin = Origin::start("a");
+    let port = origin.to_string().rsplit(':').next().unwrap().to_owned();
+    let proxy = start(under_api(&origin, "add_prefix = '/api/v2'"));
+    for (name, sent, expected) in [
+        ("location", "/api/v2/login", "/api/login"),
+        ("location", "/api/login", "/api/login"),
+        ("location", "/api/api/v2/login", "/api/login"),
+        ("location", "http://www.test/api/v2/a", "https://www.test/api/a"),
+        ("location", "http://www.test:PORT/api/v2/a", "https://www.test/api/a"),
+        ("location", "http://127.0.0.1:PORT/api/v2/a", "https://www.test/api/a"),
+        ("location", "http://localhost:PORT/api/v2/a", "https://www.test/api/a"),
+        ("location", "http://0.0.0.0:PORT/api/v2/a", "https://www.test/api/a"),
+        ("location", "http://www.test:1/api/v2/docs/", "https://www.test/api/docs/"),
+        ("location", "http://www.test:1/other", "http://www.test:1/other"),
+        ("location", "http://localhost:1/callback", "http://localhost:1/callback"),
+        ("set-cookie", "a=1; Path=/api/v2", "a=1; Path=/api"),
+        (
+            "link",
+            r#"</api/v2/a?b,c>; title="\"</api/v2>", <http://www.test/api/v2/d>, <//cdn.test/e>"#,
+            r#"</api/a?b,c>; title="\"</api/v2>", <https://www.test/api/d>, <//cdn.test/e>"#,
+        ),
+    ] {
+        origin.set(|origin| origin.headers = vec![(name.into(), sent.replace("PORT", &port))]);
+        assert_eq!(request(&proxy, "GET /api/docs", "").header(name), Some(expected), "{sent}");
+    }
+}
+
+#[test]
+fn the_bare_prefix_gets_its_slash() {
+    let origin = Origin::start("a");
+    let proxy = start(under_api(&origin, ""));
+    let response = request(&proxy, "GET /api?a=1", "");
+    assert_eq!((response.status, response.header("location")), (308, Some("/api/?a=1")));
+    assert_eq!(["GET /api/", "POST /api"].map(|line| request(&proxy, line, "").status), [200; 2]);
+}
+
+#[test]
+fn webdav_headers_are_mapped_to_the_target() {
+    let origin = Origin::start("a");
+    let proxy = start(under_api(&origin, "add_prefix = '/dav', host = 'inner'"));
+    request(
+        &proxy,
+        "MOVE /api/a",
+        "destination: https://www.test/api/b\r\nif: </api/b> (<urn:uuid:1>)\r\n",
+    );
+    let got = origin.journal().last().unwrap();
+    assert_eq!(got.header("destination"), Some("http://inner/dav/b"));
+    assert_eq!(got.header("if"), Some("</dav/b> (<urn:uuid:1>)"));
+}
+
+#[test]
+fn a_stock_nginx_redirects_under_the_prefix() {
+    need!("nginx");
+    let port = reserve_port();
+    let nginx =
+        Nginx::start(&format!("access_log off; server {{ listen {port}; root .; }}"), port.addr());
+    std::fs::create_dir(nginx.dir().join("docs")).unwrap();
+    let proxy = start(under_api(&port, ""));
+    assert_eq!(
+        request(&proxy, "GET /api/docs", "").header("location"),
+        Some("https://www.test/api/docs/")
+    );
 }

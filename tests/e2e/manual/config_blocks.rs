@@ -22,6 +22,8 @@ fn example_folder() -> TempDir {
     fs::create_dir(&certs).unwrap();
     authority.issue(&["example.org"]).write_separately(&certs, "example.org");
     folder.write("users", "anna:$2b$05$UnAisJHRz2njGqqD2VYL/.a9Yzh76.8hKft.z6CZjFlPNcFAZ.rTS\n");
+    folder.write("404.html", "Not found");
+    folder.write("error.html", "Error {{status}}");
     folder.write("jwks.json", JWKS);
     folder.write("token", &"0123456789abcdef".repeat(2));
     folder.write("secret", &"fedcba9876543210".repeat(2));

@@ -9,6 +9,7 @@ mod jwt;
 mod listener;
 mod observe;
 mod other_suites;
+mod pages;
 mod pool;
 mod subrequests;
 mod telemetry;

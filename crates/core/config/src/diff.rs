@@ -557,8 +557,9 @@ fn action_text(action: &Action) -> String {
             let share = |(pool, share): &(PoolName, u32)| format!("{pool} {share}");
             format!("split {}", shares.iter().map(share).collect::<Vec<_>>().join(", "))
         }
-        Action::Respond { status, body } if body.is_empty() => format!("respond {status}"),
-        Action::Respond { status, body } => format!("respond {status} {body:?}"),
+        Action::Respond { status, file: Some(file), .. } => format!("respond {status} with {file}"),
+        Action::Respond { status, body, .. } if body.is_empty() => format!("respond {status}"),
+        Action::Respond { status, body, .. } => format!("respond {status} {body:?}"),
         Action::Redirect { to, status } => format!("redirect {status} {to}"),
     }
 }

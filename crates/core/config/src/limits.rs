@@ -85,6 +85,8 @@ pub const MAX_INTERFACE_BYTES: u64 = 15;
 
 /// The most problems reported in detail; further ones are only counted.
 pub const MAX_PROBLEMS: usize = 100;
+/// The size of an error page or a `respond.file`, which stays in memory.
+pub const MAX_PAGE_BYTES: usize = 1 << 20;
 
 /// The most hints reported; further ones are only counted. Every reload repeats them.
 pub const MAX_HINTS: usize = 10;

@@ -87,6 +87,15 @@ pub trait Source {
         Err("files cannot be read here".into())
     }
 
+    /// The content of a file that is the body of a response, at most
+    /// [`MAX_PAGE_BYTES`](crate::limits::MAX_PAGE_BYTES) long.
+    ///
+    /// # Errors
+    /// Why it could not be read, in an operator's terms.
+    fn page_file(&self, path: &str) -> Result<Vec<u8>, String> {
+        self.key_file(path)
+    }
+
     /// Finds a folder whose files are to be served.
     ///
     /// # Errors

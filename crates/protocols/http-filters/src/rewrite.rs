@@ -103,7 +103,7 @@ impl<V: TemplateValues> TemplateValues for ValuesWithGroups<'_, V> {
 
 /// The path without these segments at its beginning, whole ones only; repeated slashes count as
 /// one.
-fn without_prefix<'p>(path: &'p str, prefix: &str) -> &'p str {
+pub fn without_prefix<'p>(path: &'p str, prefix: &str) -> &'p str {
     let mut rest = path;
     for wanted in prefix.split('/').filter(|segment| !segment.is_empty()) {
         let inner = rest.trim_start_matches('/');

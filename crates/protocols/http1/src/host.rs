@@ -42,7 +42,7 @@ pub(crate) fn is_same_authority(a: &[u8], b: &[u8], default: &[u8]) -> bool {
 }
 
 /// `host` without its port; an IPv6 address keeps its brackets.
-pub(crate) fn without_port(host: &str) -> &str {
+pub fn without_port(host: &str) -> &str {
     match host.rfind([':', ']']) {
         Some(at) if host.as_bytes()[at] == b':' => &host[..at],
         _ => host,

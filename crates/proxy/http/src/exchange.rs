@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use evenkeel_config::PoolProtocol;
+use evenkeel_config::{PoolProtocol, Route};
 use evenkeel_http1::{Framing, Head, RequestInfo};
 use evenkeel_net::DrainSignal;
 use evenkeel_net::rt::{self, Instant};
@@ -23,8 +23,8 @@ use crate::filters::FileRequest;
 use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
 use crate::sources::delivery::ResponseSource;
-use crate::sources::local;
 use crate::sources::pool::PoolSource;
+use crate::sources::{file, local};
 use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError};
 use crate::upstream::connect::ConnectOptions;
 use crate::upstream::connection::Upstream;
@@ -134,8 +134,17 @@ impl Exchange<'_> {
         match self.request.action(view) {
             Action::Forward(pool) => self.forward(pool).await,
             Action::Respond(status, body) => {
+                // The response of a filter, as to a preflight, must not get the route's file.
+                let route = self
+                    .request
+                    .route_match
+                    .route(view)
+                    .filter(|_| self.request.filter_state.stop.is_none());
                 self.send_local_response(status, |out, options| {
-                    local::write_route_response(out, status, body, options);
+                    match route.and_then(Route::respond_file) {
+                        Some(page) => file::write_page(out, status, page, options),
+                        None => local::write_route_response(out, status, body, options),
+                    }
                 })
                 .await
             }

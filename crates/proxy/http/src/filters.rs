@@ -25,6 +25,7 @@ pub(crate) use self::chain::FilterChain;
 use self::compile::{Compile, CompileContext};
 pub(crate) use self::context::RequestContext;
 pub(crate) use self::edit::cors::preflight::route_options_request;
+pub(crate) use self::edit::error_pages::{error_page, page_without_request};
 pub use self::filter::RouteRequirement;
 pub(crate) use self::filter::{
     Explanation, Filter, Flow, Phase, RequestBodyPlan, ResponseBodyPlan, ResponseInfo, SentRequest,
@@ -40,6 +41,7 @@ pub(crate) use self::trailers::TrailerRules;
 const FILTERS: &[Compile] = &[
     // These come first, so that they also apply to the response if a later filter stops a request.
     edit::compression::compile,
+    edit::error_pages::compile,
     edit::security_headers::compile,
     edit::response_headers::compile,
     edit::cors::compile,

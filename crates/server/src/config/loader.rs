@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 use evenkeel_config::limits::{
     MAX_AUTHORITIES_BYTES, MAX_CERTIFICATE_BYTES, MAX_CERTIFICATE_FILES, MAX_FILE_BYTES,
-    MAX_SECRET_BYTES, MAX_USERS_BYTES,
+    MAX_PAGE_BYTES, MAX_SECRET_BYTES, MAX_USERS_BYTES,
 };
 use evenkeel_config::{
     Config, Extensions, Hints, InheritedFiles, Problems, ServedFolder, Source, Table, load_tree,
@@ -254,6 +254,12 @@ impl Source for FileSource {
         let value = if is_valid_name { std::env::var(name).ok()? } else { return None };
         // A variable that was set from a file has the file's byte order mark.
         decode_text(value.as_bytes()).ok().map(Cow::into_owned)
+    }
+
+    fn page_file(&self, path: &str) -> Result<Vec<u8>, String> {
+        let path = self.folder.join(path);
+        self.included.borrow_mut().others.push(path.clone());
+        read_bytes(&path, MAX_PAGE_BYTES)
     }
 
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {

@@ -13,13 +13,13 @@ fn templates_get_the_verified_value_or_none() {
     let rules = "headers.request.set.x-copy = '{header:x-user}'\nrewrite.query.set.user = '{header:x-user}'\n\
                  headers.response.set.x-copy = '{header:x-user}'";
     let config = with_jwt(&origin, "headers.x-user = 'sub', optional = true")
-        .route("path = '/go'", "redirect.to = '/home/{header:x-user}'");
+        .route("path = '/go'", "redirect.to = '/users/{header:x-user}'");
     let proxy = start(with_routes(config, &[("/r", rules)]));
     let forged = [&bearer("otto"), "X-User: admin"];
     assert_eq!(get(&proxy, "/r", &forged).header("x-copy"), None);
     assert_eq!(received(&origin, "x-copy"), ["otto"]);
     assert_eq!(origin.journal().last().unwrap().path, "/r?user=otto");
-    assert_eq!(get(&proxy, "/go", &forged).header("location"), Some("/home/otto"));
+    assert_eq!(get(&proxy, "/go", &forged).header("location"), Some("/users/otto"));
     assert_eq!(get(&proxy, "/r", &["X-User: admin"]).status, 200);
     assert!(received(&origin, "x-copy").is_empty());
 }

@@ -41,6 +41,7 @@ bind = "127.0.0.1:8443"
 protocol = "http"
 pool = "app"
 jwt.public_key = "public.pem" # [listener.NAME.jwt]: public_key
+errors.pages.404 = "users"
 tls.client_ca = "ca.pem" # [listener.NAME.tls]: client_ca
 tls.client_crl = "crl.pem" # [listener.NAME.tls]: client_crl
 tls.certificates = [
@@ -101,7 +102,11 @@ health.key = "key.pem" # [pool.NAME.health]: key
 "#;
 
 /// Keys that name something that is written, or that only a running process reads.
-const OTHER_KEYS: [&str; 7] = [
+const OTHER_KEYS: [&str; 10] = [
+    // These are sent as they are.
+    "files = { … } in [[listener.NAME.route]]: index",
+    "files = { … } in [[listener.NAME.route]]: root",
+    "respond = { … } in [[listener.NAME.route]]: file",
     "Top-level keys: pid_file",
     "Top-level keys: state_dir",
     "[admin]: audit_log",
@@ -113,11 +118,12 @@ const OTHER_KEYS: [&str; 7] = [
 ];
 
 /// Source files that read only what the kernel or a child process wrote, or systemd's unit files,
-/// or that pass the bytes on to the PEM reader.
-const OTHER_READERS: [&str; 7] = [
+/// or that pass the bytes on to the PEM reader or to a client.
+const OTHER_READERS: [&str; 8] = [
     "control/vrrp/src/virtual_mac.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",
     "proxy/dsr/src/pins.rs",
+    "proxy/http/src/files/lookup.rs",
     "sdk/src/client.rs",
     "server/src/doctor/capabilities.rs",
     "server/src/process/cgroup.rs",

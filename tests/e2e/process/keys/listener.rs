@@ -4,7 +4,7 @@ use evenkeel_testkit::{Client, Config, have};
 
 use super::{
     Backends, CERTIFICATES, Fixture, KeyCase, MATCHING_REQUEST, SHORT_TIMEOUT, ends_soon, from,
-    headers, subrequests,
+    headers, pages, subrequests,
 };
 
 impl Backends {
@@ -86,15 +86,7 @@ impl Backends {
             key if key.starts_with("tunnel.") || key == "route.endpoint" => self.tunnel(key)?,
             key if key.contains("jwt") => self.jwt(key)?,
             key if key.starts_with("agent.") => self.agent(key)?,
-            key if key.starts_with("route.files.") => {
-                let folder = super::CERTIFICATES;
-                let files = format!(
-                    "files = {{ root = '{folder}', index = 'a', fallback = 'ca.crt', precompressed = false }}"
-                );
-                self.observable(self.base().route("path = '/r'", files), |world| {
-                    world.get("/r").text().contains("CERTIFICATE")
-                })
-            }
+            key if pages::covers(key) => self.page(key),
             key if headers::covers(key) => self.headers(key)?,
             key if key.contains("compress") => self.compress(key)?,
             key if key.starts_with("tls.") => self.tls_of_listener(key)?,

@@ -238,7 +238,7 @@ fn literals_are_not_syntax() {
     let Action::Redirect { to, status: 308 } = &route.action else { panic!("{route:?}") };
     assert_eq!(to.as_str(), "/{{path}}/$$1");
     let body = "\"\"\"\n[admin]\nbind = ':1'";
-    let expected = Action::Respond { status: 200, body: body.into() };
+    let expected = Action::Respond { status: 200, body: body.into(), file: None };
     assert_eq!(accepted(self::route("r").respond(200, body)).action, expected);
 }
 

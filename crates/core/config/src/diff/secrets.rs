@@ -1,13 +1,13 @@
 //! Finds secrets and CAs whose content changed although their source did not. A changed source is
 //! reported like any other value.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use evenkeel_tls::TlsClient;
 
 use crate::{
     AffinityCookie, AffinitySource, Check, HealthCheck, HealthTls, JwksLocation, Jwt, JwtRule,
-    Listener, Login, Pool, SecretSource, ServiceUrl, StaticToken,
+    Listener, Login, Page, Pool, SecretSource, ServiceUrl, StaticToken,
 };
 
 pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
@@ -47,7 +47,26 @@ pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
             lines.push(format!("route {}: {line}", route.label));
         }
     }
+    let before = pages(old);
+    for (name, page) in pages(new) {
+        if before.get(name).is_some_and(|old| *old != page) {
+            lines.push(format!("the page {name:?} changed"));
+        }
+    }
     lines
+}
+
+/// Error pages and the files of `respond`, by name.
+fn pages(listener: &Listener) -> BTreeMap<&str, &Page> {
+    let routes = listener.routes().iter();
+    let policies = routes
+        .clone()
+        .map(|route| &route.policies)
+        .chain(listener.http().map(|http| &http.policies));
+    let of_errors = policies.filter_map(|own| own.errors.on()).flat_map(|errors| &errors.pages);
+    let all =
+        of_errors.map(|(_, page)| page).chain(routes.filter_map(|route| route.respond_file()));
+    all.map(|page| (&*page.name, page)).collect()
 }
 
 pub(super) fn of_pool(old: &Pool, new: &Pool) -> Vec<String> {

@@ -29,6 +29,9 @@ impl Source for CertificateSource {
             if path == "users" { users } else { include_str!("../../tests/golden/tls/b.pem") };
         Ok(text.to_owned())
     }
+    fn served_folder(&self, path: &str) -> Result<crate::ServedFolder, String> {
+        Ok(crate::ServedFolder { path: path.into(), problem: None })
+    }
     fn authorities(&self, _: Option<&str>) -> Result<String, String> {
         self.secret_file("")
     }
@@ -258,6 +261,9 @@ fn around(path: &str, line: &str) -> String {
             let key = path.rsplit('.').next().unwrap();
             let named = field("pool", "pool = \"app\", ");
             format!("{whole}{route}pool = \"app\"\n{key} = {{ {named}{inline} }}\n{pool}")
+        }
+        "listener.NAME.route.files" => {
+            format!("{whole}{route}files = {{ root = \"a\", {inline} }}\n{pool}")
         }
         "listener.NAME.route.forward_auth.cache" => {
             let auth = format!("forward_auth = {{ pool = \"app\", cache = {{ {inline} }} }}");

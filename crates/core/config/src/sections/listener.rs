@@ -140,6 +140,9 @@ section! {
     /// Why this default: Compression costs CPU time, many applications do it themselves, and it can
     /// expose secrets in pages ([BREACH](../guides/routing.md#compression)).
     compress: InheritedSetting<Arc<Compression>> = switch(false).inline();
+    /// Error pages for all routes, written like `errors` of a route. Only with `protocol = "http"`.
+    /// Why this default: The built-in page names the status and its reason.
+    errors: InheritedSetting<Arc<crate::ErrorPages>> = switch(false).inline();
     /// Changes header fields on all routes, written like `headers` of a route. If a route sets or
     /// removes a field, these rules do not set or add it there. Only with `protocol = "http"`.
     headers: SubTable<HeadersKeys> = one().inline();

@@ -52,6 +52,7 @@ pub use super::route::identity_headers::{HeaderPatterns, IdentityHeaders};
 pub use super::route::policies::{AccessControl, Policies};
 pub use super::route::policy::basic_auth::BasicAuth;
 pub use super::route::policy::client_key::{ClientKey, ParseClientKeyError};
+pub use super::route::policy::errors::{ErrorPages, Page};
 pub use super::route::policy::files::StaticFiles;
 pub use super::route::policy::inheritance::InheritedSetting;
 pub use super::route::policy::jwt::Jwt;

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     fn route(label: &str) -> Arc<Route> {
-        let action = Action::Respond { status: 200, body: "".into() };
+        let action = Action::Respond { status: 200, body: "".into(), file: None };
         Arc::new(Route {
             name: label.parse().ok(),
             label: label.into(),

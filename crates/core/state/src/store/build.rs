@@ -156,7 +156,7 @@ fn build_listener(
                 .filter_map(|(name, share)| Some((Arc::clone(pools.get(name)?), *share)));
             RouteAction::PoolSplit(PoolSplit::new(known, by.clone()))
         }
-        Action::Respond { status, body } => {
+        Action::Respond { status, body, .. } => {
             RouteAction::Respond { status: *status, body: Arc::clone(body) }
         }
         Action::Files => RouteAction::Files,

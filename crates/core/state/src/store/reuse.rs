@@ -131,7 +131,8 @@ pub(super) mod tests {
         let before = config("", 0..10_000);
         let after = edited(&before, |routes| {
             Arc::make_mut(&mut routes[5_000]).policies.access_control.max_requests = Some(1);
-            Arc::make_mut(&mut routes[7]).action = Action::Respond { status: 204, body: "".into() };
+            Arc::make_mut(&mut routes[7]).action =
+                Action::Respond { status: 204, body: "".into(), file: None };
         });
         let views = reload(before, after);
         assert_eq!(recompiled(&views), ["path=/5000"]);

@@ -404,12 +404,21 @@ impl Connection {
         // There is no gRPC over HTTP/1, and a malformed HTTP/1 request must never get status 200.
         let grpc = self.client.stream_number > 0 && content_type.is_some_and(is_grpc);
         let grpc_format = content_type.map(GrpcFormat::of).unwrap_or_default();
+        let head = MalformedHead::of(self.client.buffer.filled());
+        let page = head.and_then(|head| {
+            head.error_page(&self.admitted.view, self.admitted.live.client, reason)
+        });
         local::write_error(
             &mut out,
             reason,
-            ResponseOptions { grpc, grpc_format, ..ResponseOptions::closing(&self.shared.clock) },
+            ResponseOptions {
+                grpc,
+                grpc_format,
+                page: page.as_deref(),
+                ..ResponseOptions::closing(&self.shared.clock)
+            },
         );
-        if let Some(head) = MalformedHead::of(self.client.buffer.filled()) {
+        if let Some(head) = head {
             head.filter_response(&self.admitted.view, self.admitted.live.client, &mut out.head);
         }
         let timeout = self.admitted.view.http.settings.write_timeout;

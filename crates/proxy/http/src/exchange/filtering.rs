@@ -13,6 +13,7 @@ use crate::filters::{
 };
 use crate::message::request::request_limits;
 use crate::message::response::Response;
+use crate::sources::delivery::ResponseSource;
 use crate::sources::local;
 
 impl<'a> Exchange<'a> {
@@ -108,10 +109,14 @@ impl<'a> Exchange<'a> {
 
     /// Applies the route's filters to a response head, whether local or from a target.
     #[inline]
-    pub(super) fn edit_response(&self, head: &mut Head) {
+    pub(super) fn edit_response(&self, head: &mut Head, source: &ResponseSource<'_>) {
         if let Some(chain) = self.chain() {
             let is_secure = self.request.client.is_secure;
-            let info = ResponseInfo { is_secure, is_local: self.stats.reason.is_some() };
+            let target = match source {
+                ResponseSource::Pool(pool) => Some(&**pool.lease.target()),
+                _ => None,
+            };
+            let info = ResponseInfo { is_secure, target };
             chain.response_head(head, info, &self.request.filter_state);
         }
     }

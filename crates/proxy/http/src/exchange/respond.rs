@@ -11,6 +11,7 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange};
 use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
+use crate::filters::error_page;
 use crate::message::grpc::error_trailers;
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::sources::delivery::{Delivery, DeliveryError, ResponseSource};
@@ -29,7 +30,7 @@ impl Exchange<'_> {
         begun: Instant,
     ) -> ConnectionNext {
         self.stats.status = response.status;
-        self.edit_response(&mut response.head);
+        self.edit_response(&mut response.head, source);
         match source {
             ResponseSource::Pool(pool) if response.upgrade => {
                 // Boxed, so that it does not enlarge the future of every request.
@@ -152,8 +153,11 @@ impl Exchange<'_> {
                 && reason != Reason::Loop
                 && !reason.is_local_exhaustion());
         let is_unsent = is_down && !self.stats.may_be_read && self.client.transport.is_tunnelled();
+        let page = self
+            .chain()
+            .and_then(|chain| error_page(chain, status, reason, &self.request.filter_state));
         let responding = self.send_local_response(status, move |out, options| {
-            local::write_error(out, reason, options);
+            local::write_error(out, reason, ResponseOptions { page: page.as_deref(), ..options });
             if is_unsent {
                 out.head.add(UNSENT_HEADER, reason.as_str());
             }
@@ -195,6 +199,7 @@ impl Exchange<'_> {
         ResponseOptions {
             clock: &self.shared.clock,
             html: self.request.prefers_html,
+            page: None,
             head_only: self.request.method == Method::Head,
             close,
             is_http10: self.request.version == Version::Http10,

@@ -118,13 +118,19 @@ fn open_regular(root: &Folder, path: &Path) -> io::Result<(File, Metadata)> {
     if metadata.is_file() { Ok((file, metadata)) } else { Err(ErrorKind::NotFound.into()) }
 }
 
-/// The fields that follow from a file's name.
-fn type_fields(path: &Path) -> Head {
+/// The `Content-Type` of a file with this name.
+pub(crate) fn content_type(path: &Path) -> String {
     let media_type = mime_guess::from_path(path).first_raw().unwrap_or("application/octet-stream");
     let charset = if media_type.starts_with("text/") { "; charset=utf-8" } else { "" };
+    [media_type, charset].concat()
+}
+
+/// The fields that follow from a file's name.
+fn type_fields(path: &Path) -> Head {
     let mut fields = Head::default();
-    fields.add("content-type", [media_type, charset].concat());
-    if media_type == "text/html" {
+    let content_type = content_type(path);
+    fields.add("content-type", &content_type);
+    if content_type.starts_with("text/html") {
         // Otherwise browsers guess a lifetime, and keep a page whose scripts have been replaced.
         fields.add("cache-control", "no-cache");
     }

@@ -127,7 +127,12 @@ impl FilterChain {
     }
 
     /// Runs both phases for the head, and adds the filters' fields between them.
-    pub(crate) fn response_head(&self, head: &mut Head, info: ResponseInfo, state: &FilterState) {
+    pub(crate) fn response_head(
+        &self,
+        head: &mut Head,
+        info: ResponseInfo<'_>,
+        state: &FilterState,
+    ) {
         for filter in self.during(Phase::ResponseHead).rev() {
             filter.response_head(head, info, state);
         }

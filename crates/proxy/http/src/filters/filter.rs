@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt::Debug;
 
 use evenkeel_http1::{FieldName, Head, Method};
-use evenkeel_state::{AdmittedConnection, CachedView, Pool};
+use evenkeel_state::{AdmittedConnection, CachedView, Pool, Target};
 use evenkeel_types::{ClientAddr, Reason};
 
 use super::context::RequestContext;
@@ -75,11 +75,11 @@ pub(crate) trait Filter: Any + Debug + Send + Sync {
     fn request_sent(&self, request: &SentRequest<'_>) {}
 
     /// [`Phase::ResponseHead`]: edits the head of any response, as its source made it.
-    fn response_head(&self, head: &mut Head, response: ResponseInfo, state: &FilterState) {}
+    fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {}
 
     /// [`Phase::FinalResponseHead`]: edits that head once it has the
     /// [fields that filters add](FilterState::response_fields).
-    fn final_response_head(&self, head: &mut Head, response: ResponseInfo) {}
+    fn final_response_head(&self, head: &mut Head, response: ResponseInfo<'_>) {}
 
     /// [`Phase::ResponseBody`]: transforms the body of a target's response, and adapts its head.
     fn response_body(&self, body: &mut ResponseBodyPlan<'_>, state: &mut FilterState) {}
@@ -172,11 +172,11 @@ impl ResponseBodyPlan<'_> {
 
 /// What is known about a response besides its head.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ResponseInfo {
+pub(crate) struct ResponseInfo<'a> {
     /// The client uses TLS, to the listener or to a trusted proxy.
     pub(crate) is_secure: bool,
-    /// It is not from the route's pool, but from the proxy or a service that a filter has asked.
-    pub(crate) is_local: bool,
+    /// `None` if it is from the proxy, or from a service that a filter has asked.
+    pub(crate) target: Option<&'a Target>,
 }
 
 /// A request that a target has received.

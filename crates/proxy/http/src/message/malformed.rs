@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use evenkeel_http1::Head;
 use evenkeel_state::ListenerView;
-use evenkeel_types::ClientAddr;
+use evenkeel_types::{ClientAddr, Reason};
 
-use crate::filters::FilterChain;
-use crate::message::request_context::RouteMatch;
+use crate::filters::{FilterChain, page_without_request};
+use crate::message::request_context::{RouteMatch, prefers_html};
 
 /// The beginning of a rejected head, as received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,10 +55,25 @@ impl<'b> MalformedHead<'b> {
         peer: ClientAddr,
         response: &mut Head,
     ) {
-        let found = view.table.find(&MalformedRequest { head: self, client: peer.ip() });
-        if let Some(chain) = FilterChain::of(RouteMatch::of(found, view), view) {
+        if let Some(chain) = self.likely_chain(view, peer) {
             chain.malformed_request(&|name| self.field(name).map(<[u8]>::to_vec), response);
         }
+    }
+
+    /// The error page of that route, if the client prefers HTML.
+    pub(crate) fn error_page(
+        self,
+        view: &ListenerView,
+        peer: ClientAddr,
+        reason: Reason,
+    ) -> Option<String> {
+        self.field("accept").filter(|accept| prefers_html(accept))?;
+        page_without_request(self.likely_chain(view, peer)?, reason)
+    }
+
+    fn likely_chain(self, view: &ListenerView, peer: ClientAddr) -> Option<&FilterChain> {
+        let found = view.table.find(&MalformedRequest { head: self, client: peer.ip() });
+        FilterChain::of(RouteMatch::of(found, view), view)
     }
 }
 

@@ -28,7 +28,9 @@ use crate::body::filter_chain::BodyFilters;
 use crate::failpoint;
 use crate::filters::{FilterChain, FilterState, RequestContext};
 use crate::message::grpc::GrpcCall;
-use crate::message::request_context::{ParseContext, RequestClient, RequestTarget, RouteMatch};
+use crate::message::request_context::{
+    ParseContext, RequestClient, RequestTarget, RouteMatch, prefers_html,
+};
 use crate::telemetry::trace::{self, Trace};
 pub(crate) use action::Action;
 
@@ -344,13 +346,6 @@ fn logged_request(
         headers: headers.map(|format| (format, begin)),
         span_fields,
     }
-}
-
-/// Whether `Accept` begins with `text/html`, as browsers send it. Tools send nothing or `*/*`, and
-/// get JSON.
-fn prefers_html(accept: &[u8]) -> bool {
-    let html = b"text/html";
-    accept.len() >= html.len() && accept[..html.len()].eq_ignore_ascii_case(html)
 }
 
 /// Limits on what a client sends, other than its body.

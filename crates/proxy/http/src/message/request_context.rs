@@ -117,6 +117,13 @@ impl RequestClient {
     }
 }
 
+/// Whether `Accept` begins with `text/html`, as browsers send it. Tools send nothing or `*/*`, and
+/// get JSON.
+pub(crate) fn prefers_html(accept: &[u8]) -> bool {
+    let html = b"text/html";
+    accept.len() >= html.len() && accept[..html.len()].eq_ignore_ascii_case(html)
+}
+
 /// `https` or `http`.
 pub(crate) fn scheme(is_secure: bool) -> &'static str {
     if is_secure { "https" } else { "http" }

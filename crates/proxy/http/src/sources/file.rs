@@ -1,12 +1,14 @@
 //! Responses with a [static file](crate::files).
 
+use evenkeel_config::Page;
+
 use super::local::{
     LocalResponse, ResponseOptions, finish_head, finish_with_body, finish_with_stream,
     reason_phrase,
 };
 use crate::files::body::Content;
 use crate::files::conditions::Selection;
-use crate::files::lookup::Representation;
+use crate::files::lookup::{Representation, content_type};
 
 /// Writes the response with the selected part of a file. `has_body_filters`: the route has filters
 /// for response bodies, which see only streams.
@@ -62,4 +64,16 @@ pub(crate) fn write_folder_redirect(
     out.head.start_response(301, reason_phrase(301).as_bytes());
     out.head.add("location", url);
     finish_with_body(out, b"", options);
+}
+
+/// Writes the response of a route with `respond.file`.
+pub(crate) fn write_page(
+    out: &mut LocalResponse,
+    status: u16,
+    page: &Page,
+    options: ResponseOptions<'_>,
+) {
+    out.head.start_response(status, reason_phrase(status).as_bytes());
+    out.head.add("content-type", content_type((*page.name).as_ref()));
+    finish_with_body(out, &page.content, options);
 }

@@ -53,6 +53,8 @@ pub(crate) struct ResponseOptions<'m> {
     pub(crate) clock: &'m DateCache,
     /// The client prefers HTML.
     pub(crate) html: bool,
+    /// The configured page for an error, if the client prefers HTML.
+    pub(crate) page: Option<&'m str>,
     /// Send only the head, as for `HEAD`.
     pub(crate) head_only: bool,
     /// The connection closes after this response.
@@ -76,6 +78,7 @@ impl<'m> ResponseOptions<'m> {
         Self {
             clock,
             html: false,
+            page: None,
             head_only: false,
             close: true,
             is_http10: false,
@@ -119,9 +122,11 @@ pub(crate) fn write_error(out: &mut LocalResponse, reason: Reason, options: Resp
         return write_grpc_error(out, reason, options);
     }
     let status = options.error_format.status(reason);
-    let piko_error = options.error_format.piko_error(reason);
-    let is_html = options.html && piko_error.is_none();
-    let body = if let Some((_, text)) = piko_error {
+    let piko_error = options.error_format.piko_error(reason).filter(|_| options.page.is_none());
+    let is_html = options.page.is_some() || options.html && piko_error.is_none();
+    let body = if let Some(page) = options.page {
+        page.to_owned()
+    } else if let Some((_, text)) = piko_error {
         format!("{{\"error\":\"{text}\"}}\n")
     } else if is_html {
         let phrase = reason_phrase(status);

@@ -100,6 +100,7 @@ const HTTP_ONLY: &[Key<ListenerKeys, ()>] = &[
     LISTENER.timeouts.untyped(),
     LISTENER.rate_limit.untyped(),
     LISTENER.compress.untyped(),
+    LISTENER.errors.untyped(),
     LISTENER.jwt.untyped(),
     LISTENER.headers.untyped(),
     LISTENER.cors.untyped(),
@@ -200,6 +201,7 @@ fn http(reader: &ListenerReader<'_>) -> Option<HttpService> {
             cors: reader.get(LISTENER.cors),
             security_headers: reader.get(LISTENER.security_headers).then_some(true),
             compress: reader.get(LISTENER.compress),
+            errors: reader.get(LISTENER.errors),
             filters: extension::filters(reader, LISTENER.filters),
             ..Policies::default()
         },
@@ -289,6 +291,7 @@ pub(super) fn print_policies(listener: &Listener, out: &mut TableEntries) {
     if let Some(HttpService { rate_limit, policies, .. }) = listener.http() {
         out.put(LISTENER.rate_limit, rate_limit);
         out.put(LISTENER.compress, &policies.compress);
+        out.put(LISTENER.errors, &policies.errors);
         headers::print(LISTENER.headers, &policies.request, &policies.response, out);
         out.put(LISTENER.cors, &policies.cors);
         out.put(LISTENER.security_headers, &(policies.security_headers == Some(true)));

@@ -6,6 +6,7 @@ use evenkeel_types::{PoolName, Regex};
 
 use crate::schema::prelude::*;
 use crate::sections::route::policy::client_key::ClientKey;
+use crate::sections::route::policy::errors::Page;
 use crate::tree::Data;
 use crate::values::redirect_location::{RedirectLocation, location};
 
@@ -18,6 +19,9 @@ table! {
     /// The body, in plain text.
     /// Why this default: The status is usually enough.
     body: Text = prose(MAX_TEXT_BYTES).or_text("");
+    /// A file with the body, of at most 1 MiB, which is read at a reload. Its extension gives the
+    /// media type.
+    file: Text = text("a file name", MAX_PATH_BYTES);
 }
 
 table! {
@@ -62,6 +66,8 @@ pub enum Action {
         status: u16,
         /// The body, as plain text.
         body: Arc<str>,
+        /// The file that is the body instead.
+        file: Option<Page>,
     },
     /// Redirect the client.
     Redirect {
@@ -93,13 +99,17 @@ pub(super) fn respond(reader: &Reader<'_, RespondKeys>) -> Option<Action> {
     reader.required(RESPOND.status)?;
     let status = reader.get(RESPOND.status);
     let body = reader.text(RESPOND.body).unwrap_or_default();
-    if let Some(status @ (204 | 205 | 304)) = status
-        && !body.is_empty()
+    let file = reader.item(RESPOND.file).and_then(|item| Page::read(&item));
+    if file.is_some() && reader.has(RESPOND.body) {
+        reader.conflict(RESPOND.file, "a response has either `body` or `file`", "remove one");
+    } else if let Some(status @ (204 | 205 | 304)) = status
+        && (!body.is_empty() || file.is_some())
     {
+        let key = if file.is_some() { RESPOND.file } else { RESPOND.body };
         let message = format!("a response with status {status} cannot have a body");
-        reader.conflict(RESPOND.body, message, "remove `body`");
+        reader.conflict(key, message, format!("remove `{}`", key.name()));
     }
-    Some(Action::Respond { status: status?, body: body.into() })
+    Some(Action::Respond { status: status?, body: body.into(), file })
 }
 
 pub(super) fn redirect(reader: &Reader<'_, RedirectKeys>, regex: Option<&Regex>) -> Option<Action> {

@@ -8,6 +8,7 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 
 use super::action::{RedirectKeys, RespondKeys};
 use super::conditions::WhenKeys;
+use super::policy::errors::ErrorPages;
 use super::policy::files::StaticFiles;
 use super::policy::rewrite_response::ResponseRewrite;
 use super::policy::{headers, rewrite};
@@ -87,6 +88,9 @@ section! {
     /// Compresses responses with the settings of this table instead of the listener's; `false`
     /// disables compression. Without this key, the listener's setting applies.
     pub compress: InheritedSetting<Arc<Compression>> = inherited_switch();
+    /// Error pages that come before the listener's; `false` uses none. Without this key, the
+    /// listener's apply.
+    pub errors: InheritedSetting<Arc<ErrorPages>> = inherited_switch();
     /// If set, only requests from these networks are accepted (`address-denied`, 403), in addition
     /// to the listener's own list; an empty list rejects all. Unlike with `from`, other clients do
     /// not fall through to another route.

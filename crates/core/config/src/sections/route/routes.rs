@@ -8,6 +8,7 @@ use evenkeel_types::{PoolName, RouteName};
 use super::action::{Action, REDIRECT, RESPOND};
 use super::conditions;
 use super::policies::{Policies, ROUTE};
+use super::policy::errors::Page;
 use crate::origin::Origin;
 use crate::schema::prelude::*;
 
@@ -36,6 +37,11 @@ impl Route {
     /// The stats label for all routes beyond the maximum number that have stats of their own.
     pub const OTHER: &str = "other";
 
+    /// The `file` of its `respond`.
+    pub fn respond_file(&self) -> Option<&Page> {
+        if let Action::Respond { file, .. } = &self.action { file.as_ref() } else { None }
+    }
+
     /// Its table in this listener, to print or to compare.
     pub(crate) fn table(&self, listener: &str) -> TableEntries {
         let mut out = TableEntries::new(&["listener", listener, "route"]).always_written();
@@ -59,10 +65,11 @@ impl Route {
                 out.push(ROUTE.split, Value::Table(shares.iter().map(share).collect()), false);
                 out.maybe_text(ROUTE.split_by, by.as_ref());
             }
-            Action::Respond { status, body } => {
+            Action::Respond { status, body, file } => {
                 let mut respond = TableEntries::inline();
                 respond.put(RESPOND.status, &Some(*status));
                 respond.text(RESPOND.body, body);
+                respond.maybe_text(RESPOND.file, file.as_ref());
                 out.push(ROUTE.respond, respond.table(), false);
             }
             Action::Redirect { to, status } => {

@@ -37,11 +37,11 @@ impl Filter for CorsFilter {
         if preflight.is_some() { Err(Stop::Respond(204)) } else { Ok(Flow::Continue) }
     }
 
-    fn response_head(&self, head: &mut Head, _: ResponseInfo, _: &FilterState) {
+    fn response_head(&self, head: &mut Head, _: ResponseInfo<'_>, _: &FilterState) {
         head.remove_if(Cors::replaces);
     }
 
-    fn final_response_head(&self, head: &mut Head, _: ResponseInfo) {
+    fn final_response_head(&self, head: &mut Head, _: ResponseInfo<'_>) {
         Cors::expose_error(head);
     }
 

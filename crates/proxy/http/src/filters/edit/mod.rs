@@ -2,6 +2,7 @@
 
 pub(super) mod compression;
 pub(super) mod cors;
+pub(super) mod error_pages;
 pub(super) mod request_headers;
 pub(super) mod response_headers;
 pub(super) mod rewrite;

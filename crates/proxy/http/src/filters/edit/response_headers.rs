@@ -32,7 +32,7 @@ impl Filter for ResponseHeaders {
         Ok(Flow::Continue)
     }
 
-    fn response_head(&self, head: &mut Head, _: ResponseInfo, _: &FilterState) {
+    fn response_head(&self, head: &mut Head, _: ResponseInfo<'_>, _: &FilterState) {
         head.remove_if(|name| self.0.drops(|dropped| HeaderRules::matches(dropped, name)));
     }
 }

@@ -18,7 +18,7 @@ impl Filter for SecurityHeaders {
         &[Phase::FinalResponseHead]
     }
 
-    fn final_response_head(&self, head: &mut Head, response: ResponseInfo) {
+    fn final_response_head(&self, head: &mut Head, response: ResponseInfo<'_>) {
         add_security_headers(head, response.is_secure);
     }
 }

@@ -146,7 +146,7 @@ impl Filter for LibraryFilters {
         !name.is("content-digest")
     }
 
-    fn response_head(&self, head: &mut Head, _: ResponseInfo, state: &FilterState) {
+    fn response_head(&self, head: &mut Head, _: ResponseInfo<'_>, state: &FilterState) {
         if let Some(state) = state.get::<FilterChainState>() {
             state.response(head);
         }

@@ -125,7 +125,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
     let mut response = Head::default();
     if let Some(chain) = FilterChain::of(parsed.route_match, view) {
         filters = chain.explain(&ctx, &parsed.outgoing, &parsed.filter_state);
-        let info = ResponseInfo { is_secure: parsed.client.is_secure, is_local: true };
+        let info = ResponseInfo { is_secure: parsed.client.is_secure, target: None };
         chain.response_head(&mut response, info, &parsed.filter_state);
     }
     let action = match parsed.action(view) {

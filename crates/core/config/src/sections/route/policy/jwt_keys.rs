@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn tokens_are_in_a_header_or_a_cookie() {
-        for text in ["header", "cookie:session"] {
+        for text in ["header", "cookie:session", "header:x-token"] {
             assert_eq!(text.parse::<TokenLocation>().unwrap().to_string(), text);
         }
-        for text in ["", "cookie", "cookie:", "cookie:a b", "header:x-token"] {
+        for text in ["", "cookie", "cookie:", "cookie:a b", "header:", "header:host"] {
             assert_eq!(text.parse::<TokenLocation>(), Err(ParseTokenLocationError), "{text}");
         }
     }

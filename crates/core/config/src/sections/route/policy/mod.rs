@@ -4,6 +4,7 @@ pub(crate) mod basic_auth;
 pub(crate) mod client_key;
 pub(crate) mod compress;
 pub(crate) mod cors;
+pub(crate) mod errors;
 pub(crate) mod files;
 pub(crate) mod headers;
 pub(crate) mod inheritance;

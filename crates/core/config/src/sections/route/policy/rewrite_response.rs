@@ -12,7 +12,8 @@ section! {
     REWRITE_RESPONSE: ResponseRewriteKeys = "listener.NAME.route.rewrite_response";
     pub struct ResponseRewrite;
 
-    /// Map the URLs in `Location`, `Content-Location` and `Refresh`, unless they are of other sites.
+    /// Map the URLs in `Location`, `Link` and similar headers, unless they are of other sites, and
+    /// those in WebDAV's `Destination` and `If` the other way.
     /// Why this default: A redirect would otherwise leave the prefix, or name an internal host.
     pub location: bool = flag(true);
     /// Map the `Path` of cookies, and remove a `Domain` that only the target's host is in.
@@ -22,6 +23,9 @@ section! {
     /// then taken to be mapped already.
     /// Why this default: Many frameworks use it for the links in their pages.
     pub forwarded_prefix: bool = flag(true);
+    /// Redirect `GET` and `HEAD` for the bare prefix, such as `/app`, to `/app/` (308).
+    /// Why this default: Relative links in the first page would otherwise leave the prefix.
+    pub add_slash: bool = flag(true);
 }
 
 impl ResponseRewrite {
