@@ -148,6 +148,7 @@ fn rate_limit_login_filter_and_token_examples_work() {
         let example = Example::start(name, &[]);
         for status in [200, 401] {
             example.origins[service].set(|origin| origin.status = status);
+            let status = if name == "forward-auth" && status == 401 { 302 } else { status };
             // On a busy machine, the service may miss its deadline.
             wait_until(name, WAIT_TIMEOUT, || example.statuses("/orders") == [status; 2]);
         }

@@ -8,6 +8,7 @@ mod tls;
 mod dashboard;
 mod dsr;
 mod examples;
+mod identity;
 mod import;
 mod otel_collector;
 mod recipes;

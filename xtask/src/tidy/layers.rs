@@ -14,7 +14,10 @@ use super::{TaskResult, text, violation};
 pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     // Sans-I/O crates only compute; they need nothing but a hash that must agree across nodes.
     ("balance flow rate-limit", "xxhash-rust"),
-    ("auth", "argon2 aws-lc-rs bcrypt data-encoding jsonwebtoken md-5 serde serde_json sha-crypt"),
+    (
+        "auth",
+        "argon2 aws-lc-rs bcrypt data-encoding jsonwebtoken md-5 serde serde_json sha-crypt x509-parser",
+    ),
     ("compression", "brotli flate2 zstd"),
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("types", "regex"),

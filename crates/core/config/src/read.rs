@@ -2,6 +2,7 @@
 //! every problem.
 
 mod context;
+mod file_cache;
 mod item;
 mod misplaced_key;
 mod reader;

@@ -3,7 +3,10 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-const SLOT_COUNT: usize = 1_024;
+/// With this many slots, few users share one.
+const SLOTS_PER_USER: usize = 16;
+const MIN_SLOTS: usize = 1 << 10;
+const MAX_SLOTS: usize = 1 << 18;
 
 /// Remembers credentials by a keyed hash (SipHash) of 128 bits, from which they cannot be derived.
 /// All workers share it without a lock.
@@ -16,15 +19,16 @@ pub struct CredentialCache {
 }
 
 impl CredentialCache {
-    /// An empty cache. The keys must be random.
-    pub fn new(keys: [RandomState; 2]) -> Self {
-        Self { keys, slots: (0..SLOT_COUNT).map(|_| Default::default()).collect() }
+    /// An empty cache for this many users. The keys must be random.
+    pub fn new(keys: [RandomState; 2], users: usize) -> Self {
+        let count = users.saturating_mul(SLOTS_PER_USER).clamp(MIN_SLOTS, MAX_SLOTS);
+        Self { keys, slots: (0..count).map(|_| Default::default()).collect() }
     }
 
     /// Remembers verified credentials.
     pub fn add(&self, name: &str, password: &[u8]) {
         let [first, second] = self.tag(name, password);
-        let slot = &self.slots[first as usize % SLOT_COUNT];
+        let slot = &self.slots[first as usize % self.slots.len()];
         slot[0].store(first, Relaxed);
         slot[1].store(second, Relaxed);
     }
@@ -32,7 +36,7 @@ impl CredentialCache {
     /// Whether these credentials have been verified.
     pub fn has(&self, name: &str, password: &[u8]) -> bool {
         let [first, second] = self.tag(name, password);
-        let slot = &self.slots[first as usize % SLOT_COUNT];
+        let slot = &self.slots[first as usize % self.slots.len()];
         slot[0].load(Relaxed) == first && slot[1].load(Relaxed) == second
     }
 
@@ -48,7 +52,7 @@ mod tests {
 
     #[test]
     fn only_identical_credentials_hit_the_cache() {
-        let cache = CredentialCache::new([RandomState::new(), RandomState::new()]);
+        let cache = CredentialCache::new([RandomState::new(), RandomState::new()], 1);
         assert!(!cache.has("anna", b"secret"));
         cache.add("anna", b"secret");
         assert!(cache.has("anna", b"secret"));

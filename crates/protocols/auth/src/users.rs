@@ -74,6 +74,11 @@ impl Users {
         self.hashes.is_empty()
     }
 
+    /// The number of users.
+    pub fn len(&self) -> usize {
+        self.hashes.len()
+    }
+
     /// Whether there is such a user.
     pub fn has(&self, name: &str) -> bool {
         self.hashes.contains_key(name)

@@ -285,7 +285,8 @@ fn each_skipped_key_is_named_with_its_reason() {
     let secret = BASE64URL_NOPAD.encode(SECRET);
     for (key, why) in [
         ("7".to_owned(), Some("key number 1 is skipped: it has no `kty`")),
-        (r#"{"kty":"RSA","x5c":["AAAA"]}"#.to_owned(), Some("it has no `n`")),
+        (r#"{"kty":"RSA","x5c":["AAAA"]}"#.to_owned(), Some("`x5c` has no certificate")),
+        (r#"{"kty":"RSA"}"#.to_owned(), Some("it has no `n`")),
         (r#"{"kty":"oct","k":"?"}"#.to_owned(), Some("`k` is not Base64")),
         (r#"{"kty":"RSA","alg":"RSA-OAEP"}"#.to_owned(), Some("`alg` is \"RSA-OAEP\"")),
         (format!(r#"{{"kty":"oct","alg":"ES256","k":"{secret}"}}"#), Some("does not fit")),
@@ -315,6 +316,7 @@ fn wrapped_secrets_are_joined_and_separate_ones_stay_valid() {
         ("X\nY\n", &["X", "Y", "XY"], &["YX"]),
         ("X\nZ\nY\nZ\n", &["XZ", "YZ"], &["X", "Y"]),
         ("X\nY\nZ\n", &["XYZ", "X", "YZ"], &["Y"]),
+        (&("X\nZ\n".repeat(40) + "Y\nZ\n"), &["XZ", "YZ"], &["Y"]),
         ("X1 X2 X3 X4 X5", &["X1", "X5"], &["X"]),
     ] {
         let keys = Arc::new(VerifyingKeys::secrets(expand(file).as_bytes()).unwrap());

@@ -42,6 +42,12 @@ fn accepted(key: &str) -> Option<String> {
         "jwks" | "ca" | "refresh" => {
             format!("jwks = 'https://127.0.0.1:1/', ca = '{CERTIFICATES}/ca.crt', refresh = '1m'")
         }
+        "openid" | "token.env" => {
+            "openid = 'http://127.0.0.1:1', token.env = 'COOKIE_SECRET'".to_owned()
+        }
+        "token.file" => {
+            "jwks = 'http://127.0.0.1:1/', token.file = '{dir}/cookie-secret'".to_owned()
+        }
         "public_key" | "algorithms" => with("algorithms = 'RS256'"),
         "issuer" | "audience" | "leeway" => with("issuer = 'a', audience = 'b', leeway = '1s'"),
         "require" | "from" | "headers" => {

@@ -11,7 +11,7 @@ use crate::real::http::jwks::{sign, status};
 use crate::support::{binary, launch, start};
 
 /// `secret`, with the lowest cost.
-const BCRYPT: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+pub(crate) const BCRYPT: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
 
 fn random_base64(bytes: &str) -> String {
     let text = run_ok("openssl", &["rand", "-base64", bytes]);

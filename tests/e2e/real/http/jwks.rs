@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use evenkeel_testkit::timing::{TimedStep, retry_if_late};
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Origin, ScriptedServer, TempDir, TestCa, TlsTerminator, WAIT_TIMEOUT,
-    need, wait_until,
+    Client, Config, Evenkeel, Head, Origin, ScriptedServer, TempDir, TestCa, TlsTerminator,
+    WAIT_TIMEOUT, need, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -40,8 +40,9 @@ pub(crate) fn token_of_key(number: usize) -> String {
 
 /// A server for key sets. It does not respond to a path that it has no response for.
 pub(crate) struct Issuer {
-    server: ScriptedServer,
+    pub(crate) server: ScriptedServer,
     responses: Arc<Mutex<HashMap<String, String>>>,
+    requests: Arc<Mutex<Vec<Head>>>,
 }
 
 impl Issuer {
@@ -49,17 +50,20 @@ impl Issuer {
     pub(crate) fn start() -> Self {
         let responses = Arc::new(Mutex::new(HashMap::<String, String>::new()));
         let its = Arc::clone(&responses);
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let seen = Arc::clone(&requests);
         let server = ScriptedServer::start(move |call| {
             let mut wire = call.into_reader();
             while let Ok(head) = wire.head() {
                 let path = head.first_line.split(' ').nth(1).unwrap();
                 let response = its.lock().unwrap().get(path).cloned().unwrap_or_default();
+                seen.lock().unwrap().push(head);
                 if wire.stream().write_all(response.as_bytes()).is_err() {
                     return;
                 }
             }
         });
-        let issuer = Self { server, responses };
+        let issuer = Self { server, responses, requests };
         issuer.publish(0);
         issuer
     }
@@ -79,11 +83,21 @@ impl Issuer {
     }
 
     pub(crate) fn serve(&self, set: &str) {
-        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{set}", set.len());
-        self.responses.lock().unwrap().insert("/keys".to_owned(), response);
+        self.serve_at("/keys", set);
     }
 
-    fn redirect(&self, path: &str, status: u16, to: &str) {
+    pub(crate) fn serve_at(&self, path: &str, body: &str) {
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        self.responses.lock().unwrap().insert(path.to_owned(), response);
+    }
+
+    /// A header of the last request for this path, which must exist.
+    pub(crate) fn received(&self, path: &str, name: &str) -> Option<String> {
+        let requests = self.requests.lock().unwrap();
+        requests.iter().rfind(|head| head.word(1) == path).unwrap().header(name).map(str::to_owned)
+    }
+
+    pub(crate) fn redirect(&self, path: &str, status: u16, to: &str) {
         let response =
             format!("HTTP/1.1 {status} X\r\nlocation: {to}\r\ncontent-length: 0\r\n\r\n");
         self.responses.lock().unwrap().insert(path.to_owned(), response);
@@ -95,7 +109,7 @@ pub(crate) fn wait_keys(proxy: &Evenkeel, listener: &str) {
     wait_until("the keys", WAIT_TIMEOUT, || proxy.admin.listener(listener).keys[0].known);
 }
 
-fn request(token: &str) -> String {
+pub(crate) fn request(token: &str) -> String {
     format!("GET / HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {token}\r\n\r\n")
 }
 

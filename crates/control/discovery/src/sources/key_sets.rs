@@ -1,31 +1,31 @@
 //! Keeps the key sets for token verification up to date.
 
+mod fetch;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::limits::{MAX_CERTIFICATE_BYTES, MAX_FILE_BYTES};
-use evenkeel_config::{JwksLocation, redirected_url};
-use evenkeel_http_client::Error;
+use evenkeel_config::JwksLocation;
+use evenkeel_config::limits::MAX_CERTIFICATE_BYTES;
 use evenkeel_state::{KeySet, Registry};
 use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::remote_service::{NameResolver, RemoteService};
+use self::fetch::KeySetClient;
+use super::remote_service::NameResolver;
 use super::watcher::FAILURE_THRESHOLD;
 use crate::dns::scheduler::retry_delay;
 use crate::dns::system_files::{WatchedFile, describe_io_error};
 
 /// How often to look whether a file has changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The most redirects of one fetch.
-const MAX_REDIRECTS: usize = 5;
 
 /// Where the keys of one set are.
 enum KeyLocation {
     File(WatchedFile),
-    Url(Box<RemoteService>),
+    Url(Box<KeySetClient>),
 }
 
 /// Keeps a key set up to date until aborted. Drops `first` after the first result or failure.
@@ -43,7 +43,7 @@ pub(super) async fn follow(
             KeyLocation::File(WatchedFile::new(folder.as_ref().join(name)))
         }
         JwksLocation::Url(endpoint) => {
-            KeyLocation::Url(Box::new(RemoteService::of(endpoint, names)))
+            KeyLocation::Url(Box::new(KeySetClient::new(endpoint, folder.as_ref(), names)))
         }
     };
     let mut failures = 0;
@@ -92,7 +92,7 @@ impl KeyLocation {
     /// The text that is there now; `None`: it has not changed.
     async fn next(&mut self, set: &KeySet) -> Result<Option<Vec<u8>>, String> {
         match self {
-            Self::Url(service) => fetch(service, set).await.map(Some),
+            Self::Url(client) => client.fetch(&set.source).await.map(Some),
             Self::File(watched) => {
                 let mut looked = watched.clone();
                 // A disk may be slow, and a network file system may hang.
@@ -114,32 +114,4 @@ impl KeyLocation {
             watched.invalidate();
         }
     }
-}
-
-/// Gets a key set, and follows redirects.
-async fn fetch(configured: &RemoteService, set: &KeySet) -> Result<Vec<u8>, String> {
-    let mut redirected = None;
-    for _ in 0..=MAX_REDIRECTS {
-        let service = redirected.as_ref().unwrap_or(configured);
-        let url = service.endpoint.as_ref().ok_or("it has no URL")?;
-        let located = |what: Error| match redirected {
-            Some(_) => format!("it redirects to {}; {what}", url.url),
-            None => what.to_string(),
-        };
-        let client = service.client().await.map_err(located)?;
-        let reply = client.get(&url.path, &[], Duration::ZERO).await.map_err(located)?;
-        let is_redirect = matches!(reply.status.as_u16(), 301..=303 | 307 | 308);
-        let Some(location) = reply.header("location").filter(|_| is_redirect) else {
-            return Ok(reply
-                .require_ok()
-                .map_err(located)?
-                .body(MAX_FILE_BYTES)
-                .await
-                .map_err(located)?
-                .into());
-        };
-        let next = redirected_url(url, location, set.source.redirect_tls.as_ref())?;
-        redirected = Some(configured.with_url(&next));
-    }
-    Err(format!("it redirects more than {MAX_REDIRECTS} times"))
 }

@@ -85,11 +85,6 @@ impl RemoteService {
         Self { address: endpoint.address.clone(), endpoint: Some(endpoint.clone()), names }
     }
 
-    /// The server of another URL, with the same resolver.
-    pub(super) fn with_url(&self, endpoint: &ServiceUrl) -> Self {
-        Self::of(endpoint, self.names.clone())
-    }
-
     /// Resolves the server's current address, and returns a client for it.
     ///
     /// # Errors

@@ -3,9 +3,12 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
+use evenkeel_auth::Users;
+use evenkeel_auth::jwt::VerifyingKeys;
 use evenkeel_tls::TrustStore;
 use evenkeel_types::BindAddr;
 
+use super::file_cache::FileCache;
 use crate::TlsFiles;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::limits::{MAX_HINTS, MAX_PROBLEMS};
@@ -18,6 +21,7 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) is_incomplete: Cell<bool>,
     /// The content of the files of the TLS listeners so far.
     pub(crate) tls_files: RefCell<Vec<Arc<TlsFiles>>>,
+    pub(crate) parsed: ParsedFiles,
     /// The authorities that the system trusts, read once for all pools.
     authorities: OnceCell<Result<Arc<TrustStore>, String>>,
     /// The pools that were named so far, for the checks across tables.
@@ -26,6 +30,15 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) binds: RefCell<Vec<Bind>>,
     problems: DiagnosticList,
     hints: DiagnosticList,
+}
+
+/// The files that many routes or pools may share.
+#[derive(Default)]
+pub(crate) struct ParsedFiles {
+    pub(crate) users: FileCache<Arc<Users>>,
+    pub(crate) public_keys: FileCache<Arc<VerifyingKeys>>,
+    pub(crate) key_sets: FileCache<Arc<VerifyingKeys>>,
+    pub(crate) authorities: FileCache<Arc<TrustStore>>,
 }
 
 /// Where a pool's name is used.
@@ -64,6 +77,7 @@ impl<'s> ReadContext<'s> {
             source,
             is_incomplete,
             tls_files,
+            parsed: ParsedFiles::default(),
             authorities,
             pool_references,
             binds,

@@ -59,6 +59,7 @@ pub use super::route::policy::jwt::Jwt;
 pub use super::route::policy::jwt_keys::{
     JwksLocation, KeySource, ParseTokenLocationError, TokenLocation,
 };
+pub use super::route::policy::openid::OpenId;
 pub use super::route::policy::rate_limit::RateLimit;
 pub use super::route::policy::rewrite_response::ResponseRewrite;
 pub use super::route::policy::route_jwt::{JwtRule, WrittenJwt};

@@ -1,9 +1,11 @@
 //! Authorization of routes by signed tokens (JWT), and the keys that verify them.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwapOption;
@@ -193,13 +195,21 @@ impl KeySet {
 
 /// All key sets of a configuration.
 #[derive(Debug, Default)]
-pub(crate) struct KeySets(Vec<(KeySource, Arc<KeySet>)>);
+pub(crate) struct KeySets {
+    sets: Vec<(KeySource, Arc<KeySet>)>,
+    /// The verifiers in use, by the values that they require.
+    verifiers: RefCell<HashMap<Vec<String>, Vec<Weak<TokenVerifier>>>>,
+}
 
 impl KeySets {
     /// Applies a new configuration. Sets from the same source are kept, updated with any keys that
     /// were just read.
     pub(crate) fn apply(&mut self, config: &Config) {
-        let before = std::mem::take(&mut self.0);
+        self.verifiers.get_mut().retain(|_, similar| {
+            similar.retain(|verifier| verifier.strong_count() > 0);
+            !similar.is_empty()
+        });
+        let before = std::mem::take(&mut self.sets);
         for source in sources(config) {
             if self.find(source).is_some() {
                 continue;
@@ -212,19 +222,20 @@ impl KeySets {
             }
             let set =
                 known.map_or_else(|| new_key_set(source, &before), |(_, set)| Arc::clone(set));
-            self.0.push((source.clone(), set));
+            self.sets.push((source.clone(), set));
         }
     }
 
     fn find(&self, source: &KeySource) -> Option<&Arc<KeySet>> {
-        self.0.iter().find(|(known, _)| is_same(known, source)).map(|(_, set)| set)
+        self.sets.iter().find(|(known, _)| is_same(known, source)).map(|(_, set)| set)
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<KeySet>> {
-        self.0.iter().map(|(_, set)| Arc::clone(set)).collect()
+        self.sets.iter().map(|(_, set)| Arc::clone(set)).collect()
     }
 
-    /// A verifier for these tokens: `old`, if it is for the same ones.
+    /// A verifier for these tokens: `old`, if it is for the same ones. Routes with equal rules share
+    /// one, and so its entries in the workers' token caches.
     pub(crate) fn tokens(
         &self,
         config: &Arc<Jwt>,
@@ -235,7 +246,19 @@ impl KeySets {
         }
         let keys =
             self.find(&config.keys).map_or_else(|| Arc::new(KeySet::new(&config.keys)), Arc::clone);
-        Arc::new(TokenVerifier { config: Arc::clone(config), keys, number: next_number() })
+        let claims = config.require.iter().map(|(_, value)| value.to_string());
+        let names = config.rules.issuers.iter().chain(&config.rules.audiences).cloned();
+        let mut verifiers = self.verifiers.borrow_mut();
+        let similar = verifiers.entry(claims.chain(names).collect()).or_default();
+        let mut known = similar.iter().filter_map(Weak::upgrade);
+        if let Some(same) = known.find(|one| Arc::ptr_eq(&one.keys, &keys) && one.config == *config)
+        {
+            return same;
+        }
+        let new =
+            Arc::new(TokenVerifier { config: Arc::clone(config), keys, number: next_number() });
+        similar.push(Arc::downgrade(&new));
+        new
     }
 }
 
@@ -258,8 +281,8 @@ fn new_key_set(source: &KeySource, before: &[(KeySource, Arc<KeySet>)]) -> Arc<K
 }
 
 fn is_same(one: &KeySource, other: &KeySource) -> bool {
-    (&one.location, one.refresh, &one.redirect_tls)
-        == (&other.location, other.refresh, &other.redirect_tls)
+    (&one.location, one.refresh, &one.redirect_tls, &one.openid)
+        == (&other.location, other.refresh, &other.redirect_tls, &other.openid)
 }
 
 fn sources(config: &Config) -> impl Iterator<Item = &KeySource> {
@@ -307,6 +330,18 @@ mod tests {
 
     fn keys(secret: &str) -> Arc<VerifyingKeys> {
         Arc::new(VerifyingKeys::secrets(secret.as_bytes()).unwrap())
+    }
+
+    #[test]
+    fn only_equal_rules_share_a_verifier() {
+        let mut sets = KeySets::default();
+        let [first, same, other] = ["a", "a", "b"].map(|claim| {
+            let config = config(&format!("jwks = 'http://[::1]/', require.{claim} = 'x'"), "");
+            sets.apply(&config);
+            sets.tokens(config.listeners[0].jwt().unwrap(), None)
+        });
+        assert!(Arc::ptr_eq(&first, &same));
+        assert_ne!(first.number, other.number);
     }
 
     #[test]

@@ -65,6 +65,10 @@ impl FromStr for Algorithm {
 
     /// Case-sensitive, as in tokens: `hs256` is invalid.
     fn from_str(text: &str) -> Result<Self, UnknownAlgorithm> {
+        // The newer, fully specified name of the same algorithm.
+        if text == "Ed25519" {
+            return Ok(Self::EdDsa);
+        }
         Self::ALL
             .iter()
             .copied()

@@ -7,6 +7,7 @@ use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rsa::PublicKeyComponents;
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::Value;
+use x509_parser::parse_x509_certificate;
 
 use super::algorithm::Algorithm;
 
@@ -20,21 +21,24 @@ pub(super) struct Jwk<'j> {
     /// `alg`: the only algorithm that it may be used with.
     pub(super) algorithm: Option<Algorithm>,
     pub(super) is_secret: bool,
-    /// A secret, an RSA key in DER, or a point of a curve.
+    /// A secret, a public key in DER, or a point of a curve.
     pub(super) bytes: Vec<u8>,
 }
 
 impl<'j> Jwk<'j> {
     /// The error says why the key cannot be used, and contains no key material.
     pub(super) fn read(key: &'j Value) -> Result<Self, String> {
-        let text = |name: &str| key.get(name).and_then(Value::as_str);
+        // Some issuers write an empty string for a member that is not set.
+        let text = |name: &str| key.get(name)?.as_str().filter(|text| !text.is_empty());
         if let Some(purpose) = text("use").filter(|purpose| *purpose != "sig") {
             return Err(format!("it is not for signatures: `use` is {}", quoted(purpose)));
         }
         let parse = |name: &str| name.parse::<Algorithm>().map_err(|_| unsupported("alg", name));
         let algorithm = text("alg").map(parse).transpose()?;
         let kind = text("kty").ok_or("it has no `kty`")?;
+        let has_only_certificate = key["x5c"].is_array() && text("n").or(text("x")).is_none();
         let bytes = match (kind, text("crv")) {
+            ("RSA" | "EC" | "OKP", _) if has_only_certificate => certificate_key(key)?,
             ("RSA", _) => {
                 let components = PublicKeyComponents { n: number(key, "n")?, e: number(key, "e")? };
                 let der = components.as_der().map_err(|_| "`n` and `e` are not an RSA key")?;
@@ -69,10 +73,20 @@ fn quoted(text: &str) -> String {
     format!("{:?}", text.chars().take(MAX_QUOTED_CHARS).collect::<String>())
 }
 
-/// A member in either Base64 alphabet, with or without padding and line breaks.
+/// The key of the first certificate in `x5c`. The key set itself is trusted, so the chain and the
+/// dates are not checked.
+fn certificate_key(key: &Value) -> Result<Vec<u8>, String> {
+    let der = base64(key["x5c"][0].as_str().unwrap_or_default(), "x5c")?;
+    let (_, leaf) = parse_x509_certificate(&der).map_err(|_| "`x5c` has no certificate")?;
+    Ok(leaf.public_key().raw.to_vec())
+}
+
 fn decoded(key: &Value, name: &str) -> Result<Vec<u8>, String> {
-    let text =
-        key.get(name).and_then(Value::as_str).ok_or_else(|| format!("it has no `{name}`"))?;
+    base64(key[name].as_str().ok_or_else(|| format!("it has no `{name}`"))?, name)
+}
+
+/// A member in either Base64 alphabet, with or without padding and line breaks.
+fn base64(text: &str, name: &str) -> Result<Vec<u8>, String> {
     let compact: String = text.split_ascii_whitespace().collect();
     let canonical = compact.trim_end_matches('=').replace('+', "-").replace('/', "_");
     BASE64URL_NOPAD.decode(canonical.as_bytes()).map_err(|_| format!("`{name}` is not Base64"))

@@ -6,16 +6,15 @@ use aws_lc_rs::digest;
 use evenkeel_types::Reason;
 use serde_json::Value;
 
-use super::algorithm::{Algorithm, KeyType};
+use super::algorithm::Algorithm;
 use super::jwk::{Jwk, label};
 use super::signature::{MIN_SECRET_BYTES, VerifyingKey};
 use super::strict_json::JsonObject;
 use crate::wrapped_secret::secret_lines;
 
-/// The most keys of a set. Large providers have a dozen.
+/// The most keys of a set, and so the most signature checks for a token that names no key. Large
+/// providers have a dozen.
 const MAX_KEYS: usize = 64;
-/// How many public keys are tried for a token that does not name its own: each takes some 50 µs.
-const MAX_KEYS_TRIED: usize = 4;
 
 /// Keys, each with the algorithms that it may be used with.
 #[derive(Clone)]
@@ -37,7 +36,7 @@ struct Key {
 }
 
 /// Why keys cannot be used, in an operator's terms. Contains no secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum KeySetError {
@@ -51,9 +50,11 @@ pub enum KeySetError {
         "a key must be RSA with 2048 to 8192 bits, of the curve P-256, P-384 or P-521, or Ed25519"
     )]
     UnsupportedKey,
-    #[error("it is not JSON, or has a duplicate member")]
-    NotJson,
-    #[error("it is an OpenID configuration; the key set is at its `jwks_uri`")]
+    #[error("it is not JSON: {0}")]
+    NotJson(String),
+    #[error(
+        "it is an OpenID configuration; the key set is at its `jwks_uri`, which `openid` follows"
+    )]
     OpenIdConfiguration,
     #[error("it is a single key; write it in a list: {{\"keys\": [KEY]}}")]
     SingleKey,
@@ -88,11 +89,7 @@ impl VerifyingKeys {
         let secrets = secret_lines(std::str::from_utf8(text).unwrap_or_default());
         let is_long = |lines: &Vec<&str>| lines.concat().len() >= MIN_SECRET_BYTES;
         // Lines that are long enough may be separate secrets, even if they look like a wrapped one.
-        let mut keys = match words
-            .iter()
-            .map(|word| Key::secret(word))
-            .collect::<Result<Vec<_>, _>>()
-        {
+        let keys = match words.iter().map(|word| Key::secret(word)).collect::<Result<Vec<_>, _>>() {
             Ok(keys) => keys,
             Err(error) if words.len() == 1 || secrets.is_empty() => return Err(error),
             Err(_) if !secrets.iter().all(is_long) => return Err(KeySetError::ShortSecretInList),
@@ -102,9 +99,10 @@ impl VerifyingKeys {
             }
         };
         let spellings = secrets.iter().flat_map(|lines| wrapped_spellings(lines));
-        let room = MAX_KEYS.saturating_sub(keys.len());
-        keys.extend(spellings.filter_map(|secret| Key::secret(secret.as_bytes()).ok()).take(room));
-        Self::new(text, keys)
+        // The spellings of a wrapped secret do not count against the limit.
+        let mut all = Self::new(text, keys)?;
+        all.keys.extend(spellings.filter_map(|secret| Key::secret(secret.as_bytes()).ok()));
+        Ok(all)
     }
 
     /// Public keys, each a SubjectPublicKeyInfo in DER.
@@ -122,7 +120,8 @@ impl VerifyingKeys {
     /// # Errors
     /// If it is no key set, or no key is left.
     pub fn jwks(json: &[u8]) -> Result<Self, KeySetError> {
-        let set = JsonObject::parse(json).ok_or(KeySetError::NotJson)?;
+        let set =
+            JsonObject::parse(json).map_err(|error| KeySetError::NotJson(error.to_string()))?;
         let Some(Value::Array(all)) = set.0.get("keys") else {
             return Err(if set.has("jwks_uri") {
                 KeySetError::OpenIdConfiguration
@@ -147,7 +146,7 @@ impl VerifyingKeys {
     /// Names each key that [`VerifyingKeys::jwks`] leaves out of this set, and says why; `None` if
     /// it uses all.
     pub fn skipped_keys(json: &[u8]) -> Option<String> {
-        let set = JsonObject::parse(json)?;
+        let set = JsonObject::parse(json).ok()?;
         let all = set.0.get("keys")?.as_array()?.iter().enumerate();
         let mut skipped = all.filter_map(|(index, key)| {
             let why = Key::read(key).err()?;
@@ -185,17 +184,15 @@ impl VerifyingKeys {
         signature: &Vec<u8>,
     ) -> Result<(), Reason> {
         let is_meant = |key: &&Key| match (id, &key.id) {
-            (Some(id), Some(own)) => id == &**own,
+            (Some(id), Some(own)) if !id.is_empty() => id == &**own,
             _ => true,
         };
         let mut meant = self.keys.iter().filter(is_meant).peekable();
         if meant.peek().is_none() {
             return Err(Reason::TokenKeyUnknown);
         }
-        let is_secret = algorithm.key_type() == KeyType::Secret;
         let is_valid = meant
             .filter(|key| key.fits(algorithm))
-            .take(if is_secret { MAX_KEYS } else { MAX_KEYS_TRIED })
             .any(|key| key.key.verify(algorithm, message, signature));
         if is_valid { Ok(()) } else { Err(Reason::TokenUntrusted) }
     }

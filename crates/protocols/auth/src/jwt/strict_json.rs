@@ -21,13 +21,13 @@ pub(super) fn decode(part: &str) -> Result<Vec<u8>, Reason> {
 impl JsonObject {
     /// Decodes a part of a token.
     pub(super) fn decode(part: &str) -> Result<Self, Reason> {
-        Self::parse(&decode(part)?).ok_or(Reason::TokenMalformed)
+        Self::parse(&decode(part)?).map_err(|_| Reason::TokenMalformed)
     }
 
-    pub(super) fn parse(json: &[u8]) -> Option<Self> {
-        match serde_json::from_slice(json) {
-            Ok(StrictValue(Value::Object(members))) => Some(Self(members)),
-            _ => None,
+    pub(super) fn parse(json: &[u8]) -> Result<Self, serde_json::Error> {
+        match serde_json::from_slice(json)? {
+            StrictValue(Value::Object(members)) => Ok(Self(members)),
+            _ => Err(Error::custom("expected an object")),
         }
     }
 
@@ -97,10 +97,12 @@ impl<'de> Visitor<'de> for StrictVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
         let mut all = Map::new();
-        while let Some((name, StrictValue(value))) = members.next_entry::<String, _>()? {
-            if all.insert(name, value).is_some() {
+        while let Some(name) = members.next_key::<String>()? {
+            // Checked before the value is read, so that the error has the line of the name.
+            if all.contains_key(&name) {
                 return Err(A::Error::custom("a member is repeated"));
             }
+            all.insert(name, members.next_value::<StrictValue>()?.0);
         }
         Ok(all.into())
     }

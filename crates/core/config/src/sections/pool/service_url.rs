@@ -61,13 +61,20 @@ pub(crate) fn service_url_without_token<T: Table, V>(
     let (is_secure, address, path) = item.read(url)?;
     let tls = match is_secure {
         true => {
+            let entries = reader.entries(ca);
+            let files: Vec<_> = entries.iter().filter_map(Item::text).collect();
+            let read = || authorities(reader, ca, &item.position);
+            let trusted = match !files.is_empty() && files.len() == entries.len() {
+                true => reader.cx.parsed.authorities.get_or_read(&files, read),
+                false => read(),
+            };
             let terms = ClientTlsConfig {
-                authorities: Some(authorities(reader, ca, &item.position)?),
+                authorities: Some(trusted?),
                 certificate: None,
                 allow_tls12: true,
                 protocols: Vec::new(),
             };
-            let ca = reader.entries(ca).iter().filter_map(Item::text).map(str::to_owned).collect();
+            let ca = files.into_iter().map(str::to_owned).collect();
             Some(ServiceUrlTls { ca, client: TlsClient::new(terms).ok()? })
         }
         false => None,

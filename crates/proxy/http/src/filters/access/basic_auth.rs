@@ -1,6 +1,7 @@
 //! `basic_auth`: user names and passwords (RFC 7617).
 
 mod passwords;
+mod shared_users;
 
 use std::sync::Arc;
 

@@ -30,9 +30,11 @@ section! {
     pub user_header: Option<String> = text("a header name such as \"x-user\"", 64),
         read read_user_header(reader);
 
-    let users = file.as_ref().and_then(|file| read_users(reader, file));
-    /// The parsed file. Shared, so that a reload can detect a change.
-    pub users: Arc<Users> => Arc::new(users?);
+    let users = file.as_ref().and_then(|file| {
+        reader.cx.parsed.users.get_or_read(&[file], || read_users(reader, file).map(Arc::new))
+    });
+    /// The parsed file, shared by all routes that name it.
+    pub users: Arc<Users> => users?;
 }
 
 fn read_realm(reader: &Reader<'_, BasicAuthKeys>) -> String {

@@ -9,8 +9,8 @@ use crate::schema::prelude::*;
 use crate::sections::pool::service_url::url;
 use crate::{ServiceUrl, ServiceUrlTls};
 
-/// The URL that a `Location` header refers to (RFC 3986 §5.2). It has no token. `tls` applies if
-/// the redirect leads from `http://` to `https://`.
+/// The URL that a `Location` header refers to (RFC 3986 §5.2). It keeps the token only within
+/// the same origin. `tls` applies if the redirect leads from `http://` to `https://`.
 ///
 /// # Errors
 /// Why the redirect is not followed, in one phrase.
@@ -34,7 +34,9 @@ pub fn redirected_url(
             format!("it redirects to {text}, but the trusted authorities cannot be read")
         })?),
     };
-    Ok(ServiceUrl { url: text, address, path, tls, token: None, token_from: None })
+    let is_same_origin = address == from.address && is_secure == from.tls.is_some();
+    let token = from.token.clone().filter(|_| is_same_origin);
+    Ok(ServiceUrl { url: text, address, path, tls, token, token_from: None })
 }
 
 /// The TLS settings for redirects of an `http://` URL. Most have none, so authorities that cannot

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_auth::jwt::{Algorithm, ValidationRules};
+use evenkeel_auth::jwt::{Algorithm, ValidationRules, VerifyingKeys};
 use evenkeel_http_filters::HeaderRules;
 use evenkeel_route::ValueMatcher;
 use evenkeel_tls::{PemFile, PemKind};
@@ -11,11 +11,12 @@ use evenkeel_types::TargetAddr;
 
 use super::jwks_redirect::redirect_tls;
 use super::jwt_keys::{JwksLocation, KeySource, TokenLocation};
+use super::openid::{OpenId, metadata_path};
 use crate::schema::definition::quoted;
 use crate::schema::prelude::*;
 use crate::sections::pem_hints::hint_notes;
 use crate::sections::pool::service_url::{service_url, url};
-use crate::sections::secret::{SECRET, SecretKeys, secret};
+use crate::sections::secret::{SECRET, SecretKeys, SecretSource, secret, token};
 
 const TEXT: ValueKind =
     ValueKind::Text { what: "a string such as \"https://id.example.com\"", max: MAX_URL_BYTES };
@@ -50,10 +51,18 @@ section! {
     /// use, and `evenkeel status listeners` reports it. Redirects are followed, except from
     /// `https://` to `http://`.
     jwks: Text = text("a URL such as \"https://id.example.com/jwks.json\", or a file name", MAX_URL_BYTES);
-    /// `jwks = "https://…"`: files with the certificates of trusted authorities. Without this key,
+    /// The URL of an OpenID provider, or of its `/.well-known/openid-configuration`. The key set is
+    /// found there at each fetch. Without `issuer`, the provider and its tokens must name this URL
+    /// as their issuer.
+    openid: Text = text("a URL such as \"https://id.example.com\"", MAX_URL_BYTES);
+    /// A bearer token for the URL in `jwks` or `openid`, stored in `env` or `file` as for
+    /// `[admin]`. A file is read at each fetch. The token is never sent to another scheme, host or
+    /// port.
+    token: SubTable<SecretKeys> = one();
+    /// For an `https://` URL: files with the certificates of trusted authorities. Without this key,
     /// those that the system trusts.
     ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
-    /// How often to fetch the URL in `jwks`. It is also fetched when a token names an unknown key,
+    /// How often to fetch the key set from a URL. It is also fetched when a token names an unknown key,
     /// with a backoff while that finds no new keys. The token waits up to 3 s for the result.
     /// Why this default: Issuers publish a key long before they use it, and an unknown key triggers
     /// a refresh anyway.
@@ -63,7 +72,7 @@ section! {
         print |jwt, out| out.put(JWT.algorithms, &jwt.rules.algorithms);
     /// The accepted issuers (`iss`).
     issuer: Vec<String> = one_or_list(&TEXT, MAX_ENTRIES),
-        print |jwt, out| out.put(JWT.issuer, &jwt.rules.issuers);
+        print print_issuers;
     /// The accepted audiences (`aud`). Without this key, tokens that the issuer has made for other
     /// services are accepted, too.
     audience: Vec<String> = one_or_list(&TEXT, MAX_ENTRIES),
@@ -99,7 +108,7 @@ section! {
     /// route has other verification keys. With `false`, at most the keys are inherited.
     pub inherit: Option<bool> = inherited_flag();
 
-    let rules = rules(reader);
+    let rules = rules(reader, keys.as_ref().and_then(|keys| keys.openid.as_ref()));
     /// The validation rules.
     pub rules: ValidationRules => rules;
 }
@@ -107,8 +116,8 @@ section! {
 pub(super) type JwtReader<'a> = Reader<'a, JwtKeys>;
 
 /// The configuration keys that name a source of verification keys. Exactly one is required.
-pub(super) const KEY_SOURCE_KEYS: [Key<JwtKeys, ()>; 3] =
-    [JWT.secret.untyped(), JWT.public_key.untyped(), JWT.jwks.untyped()];
+pub(super) const KEY_SOURCE_KEYS: [Key<JwtKeys, ()>; 4] =
+    [JWT.secret.untyped(), JWT.public_key.untyped(), JWT.jwks.untyped(), JWT.openid.untyped()];
 
 /// The tokens that the agents of a listener or a tenant must have.
 pub(crate) fn of_agents<T: Table, V: Holds<One = JwtKeys>>(
@@ -128,16 +137,27 @@ pub(crate) fn of_agents<T: Table, V: Holds<One = JwtKeys>>(
     Some(Arc::new(jwt))
 }
 
-fn rules(reader: &JwtReader<'_>) -> ValidationRules {
+fn rules(reader: &JwtReader<'_>, openid: Option<&OpenId>) -> ValidationRules {
     reject_empty(reader, JWT.algorithms);
     reject_empty(reader, JWT.issuer);
     reject_empty(reader, JWT.audience);
     ValidationRules {
         algorithms: reader.get(JWT.algorithms),
-        issuers: reader.get(JWT.issuer),
+        issuers: match openid {
+            Some(openid) if !reader.has(JWT.issuer) => openid.issuers.to_vec(),
+            _ => reader.get(JWT.issuer),
+        },
         audiences: reader.get(JWT.audience),
         leeway: reader.get(JWT.leeway),
         allow_missing_exp: false,
+    }
+}
+
+/// Leaves out the issuers that `openid` implies.
+fn print_issuers(jwt: &Jwt, out: &mut TableEntries) {
+    let implies = |openid: &OpenId| openid.verifies_issuer && jwt.rules.issuers == openid.issuers;
+    if !jwt.keys.openid.as_ref().is_some_and(implies) {
+        out.put(JWT.issuer, &jwt.rules.issuers);
     }
 }
 
@@ -147,7 +167,10 @@ fn print_source(keys: &KeySource, out: &mut TableEntries) {
         JwksLocation::PublicKey(file) => out.text(JWT.public_key, file),
         JwksLocation::JwksFile(file) => out.text(JWT.jwks, file),
         JwksLocation::Url(endpoint) => {
-            out.text(JWT.jwks, &endpoint.url);
+            out.text(if keys.openid.is_some() { JWT.openid } else { JWT.jwks }, &endpoint.url);
+            if let Some(from) = &endpoint.token_from {
+                out.push(JWT.token, from.to_value(), false);
+            }
             let tls = endpoint.tls.iter().chain(&keys.redirect_tls);
             out.texts(JWT.ca, tls.flat_map(|tls| &tls.ca));
             out.put(JWT.refresh, &keys.refresh);
@@ -179,46 +202,50 @@ fn source(reader: &JwtReader<'_>) -> Option<KeySource> {
             return None;
         }
     }
-    let jwks = reader.item(JWT.jwks);
-    let is_url = jwks.as_ref().and_then(Item::text).is_some_and(|text| text.contains("://"));
-    for key in [JWT.ca.untyped(), JWT.refresh.untyped()] {
-        if reader.has(key) && !is_url {
-            let message = format!("`{}` is only for a URL in `jwks`", key.name());
+    let is_url = |item: &Item<'_>| item.text().is_some_and(|text| text.contains("://"));
+    if let Some(item) = reader.item(JWT.openid).or_else(|| reader.item(JWT.jwks).filter(is_url)) {
+        return remote(reader, &item);
+    }
+    for key in [JWT.ca.untyped(), JWT.refresh.untyped(), JWT.token.untyped()] {
+        if reader.has(key) {
+            let message = format!("`{}` is only for a URL in `jwks` or `openid`", key.name());
             reader.conflict(key, message, "remove it: files are read again when they change");
         }
     }
     let refresh = reader.get(JWT.refresh);
-    if let Some(item) = jwks.filter(|_| is_url) {
-        let (is_secure, address, _) = item.read(url)?;
-        if !is_secure && !is_local(&address) {
-            let advice = "use https://, unless you trust the network path";
-            item.cx.hint(
-                &item.position,
-                "an attacker who can change the response can forge valid tokens",
-                advice.to_owned(),
-            );
-        }
-        let endpoint = service_url(reader, &item, JWT.ca, || None)?;
-        return Some(KeySource {
-            location: JwksLocation::Url(Box::new(endpoint)),
-            keys: None,
-            refresh,
-            redirect_tls: if is_secure { None } else { redirect_tls(reader, JWT.ca) },
-        });
+    let (location, keys) = stored(reader)?;
+    Some(KeySource { location, keys: Some(keys), refresh, redirect_tls: None, openid: None })
+}
+
+/// Keys behind the URL in `item`.
+fn remote(reader: &JwtReader<'_>, item: &Item<'_>) -> Option<KeySource> {
+    let refresh = reader.get(JWT.refresh);
+    let (is_secure, address, _) = item.read(url)?;
+    if !is_secure && !is_local(&address) {
+        item.cx.hint(
+            &item.position,
+            "an attacker who can change the response can forge valid tokens",
+            "use https://, unless you trust the network path",
+        );
     }
-    let (item, location, text) = stored(reader)?;
-    let keys = location.read(&text).map_err(|what| {
-        let advice = match &location {
-            JwksLocation::Secret(_) => Some("create one with: openssl rand -base64 48".to_owned()),
-            _ => None,
-        };
-        item.problem(format!("these keys cannot be used: {what}"), advice);
-    });
-    let keys = Some(Arc::new(keys.ok()?));
-    if let Some(skipped) = location.skipped_keys(&text) {
-        item.cx.hint(&item.position, skipped, "tokens that such a key has signed are rejected");
+    let mut endpoint =
+        service_url(reader, item, JWT.ca, || token(reader, JWT.token, "JWKS_TOKEN"))?;
+    if matches!(endpoint.token_from, Some(SecretSource::File(_))) {
+        // A rotated token is not a change of the configuration.
+        endpoint.token = None;
     }
-    Some(KeySource { location, keys, refresh, redirect_tls: None })
+    let openid =
+        reader.has(JWT.openid).then(|| OpenId::new(&endpoint.url, !reader.has(JWT.issuer)));
+    if openid.is_some() {
+        endpoint.path = metadata_path(&endpoint.path);
+    }
+    Some(KeySource {
+        location: JwksLocation::Url(Box::new(endpoint)),
+        keys: None,
+        refresh,
+        redirect_tls: if is_secure { None } else { redirect_tls(reader, JWT.ca) },
+        openid,
+    })
 }
 
 /// Whether the address is on this machine, so that traffic cannot be intercepted.
@@ -231,19 +258,31 @@ fn is_local(address: &TargetAddr) -> bool {
 }
 
 /// Keys in a file or a variable.
-fn stored<'a>(reader: &JwtReader<'a>) -> Option<(Item<'a>, JwksLocation, Vec<u8>)> {
+fn stored(reader: &JwtReader<'_>) -> Option<(JwksLocation, Arc<VerifyingKeys>)> {
     if let Some(item) = reader.item(JWT.secret) {
         let title = reader.title_of(JWT.secret.name());
         let (text, from) = secret(&item, title, SECRET.env, SECRET.file, "JWT_SECRET")?;
-        return Some((item, JwksLocation::Secret(from), text.into_bytes()));
+        let location = JwksLocation::Secret(from);
+        return parse_keys(&item, &location, text.as_bytes()).map(|keys| (location, keys));
     }
-    let (key, location): (_, fn(String) -> JwksLocation) = match reader.has(JWT.public_key) {
-        true => (JWT.public_key, JwksLocation::PublicKey),
-        false => (JWT.jwks, JwksLocation::JwksFile),
-    };
+    let is_pem = reader.has(JWT.public_key);
+    let key = if is_pem { JWT.public_key } else { JWT.jwks };
     let item = reader.item(key)?;
     let name = reader.plain(key)?;
-    let text = match reader.cx.source.certificate_file(name) {
+    let (location, cache) = match is_pem {
+        true => (JwksLocation::PublicKey(name.to_owned()), &reader.cx.parsed.public_keys),
+        false => (JwksLocation::JwksFile(name.to_owned()), &reader.cx.parsed.key_sets),
+    };
+    let keys = cache.get_or_read(&[name], || read_key_file(&item, &location, name))?;
+    Some((location, keys))
+}
+
+fn read_key_file(
+    item: &Item<'_>,
+    location: &JwksLocation,
+    name: &str,
+) -> Option<Arc<VerifyingKeys>> {
+    let text = match item.cx.source.certificate_file(name) {
         Ok(Some(text)) => text,
         Ok(None) => {
             item.problem(format!("{name:?} cannot be read: no such file"), None);
@@ -254,13 +293,28 @@ fn stored<'a>(reader: &JwtReader<'a>) -> Option<(Item<'a>, JwksLocation, Vec<u8>
             return None;
         }
     };
-    if reader.has(JWT.public_key)
+    if matches!(location, JwksLocation::PublicKey(_))
         && let Ok(file) = PemFile::parse(&text)
         && file.public_keys().is_ok()
     {
-        hint_notes(&item, name, &file.unused(&[PemKind::PublicKey, PemKind::Certificate]));
+        hint_notes(item, name, &file.unused(&[PemKind::PublicKey, PemKind::Certificate]));
     }
-    Some((item, location(name.to_owned()), text))
+    parse_keys(item, location, &text)
+}
+
+fn parse_keys(item: &Item<'_>, location: &JwksLocation, text: &[u8]) -> Option<Arc<VerifyingKeys>> {
+    let keys = location.read(text).map_err(|what| {
+        let advice = match location {
+            JwksLocation::Secret(_) => Some("create one with: openssl rand -base64 48".to_owned()),
+            _ => None,
+        };
+        item.problem(format!("these keys cannot be used: {what}"), advice);
+    });
+    let keys = keys.ok()?;
+    if let Some(skipped) = location.skipped_keys(text) {
+        item.cx.hint(&item.position, skipped, "tokens that such a key has signed are rejected");
+    }
+    Some(Arc::new(keys))
 }
 
 /// A claim, and the value that it must have.

@@ -11,6 +11,7 @@ use evenkeel_http1::is_token;
 use evenkeel_tls::PemFile;
 use evenkeel_types::decode_text;
 
+use super::openid::OpenId;
 use crate::SecretSource;
 use crate::schema::prelude::*;
 use crate::sections::pool::service_url::{ServiceUrl, ServiceUrlTls};
@@ -26,6 +27,20 @@ pub struct KeySource {
     pub refresh: Duration,
     /// For an `http://` URL: how to verify the server if it redirects to `https://`.
     pub redirect_tls: Option<ServiceUrlTls>,
+    /// Set if the URL is that of an OpenID provider, and not of the key set itself.
+    pub openid: Option<OpenId>,
+}
+
+impl KeySource {
+    /// Whether both provide the same keys, even if they fetch them with other settings.
+    pub(super) fn has_same_keys(&self, other: &Self) -> bool {
+        match (&self.location, &other.location) {
+            (JwksLocation::Url(own), JwksLocation::Url(other)) => {
+                own.address == other.address && own.path == other.path
+            }
+            _ => self.location == other.location || self.keys == other.keys,
+        }
+    }
 }
 
 /// Where keys are stored.
@@ -37,7 +52,7 @@ pub enum JwksLocation {
     PublicKey(String),
     /// A file with a key set.
     JwksFile(String),
-    /// A key set on an HTTP server.
+    /// A key set on an HTTP server. A token from a file is left out, since each fetch reads it.
     Url(Box<ServiceUrl>),
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod inheritance;
 pub(crate) mod jwks_redirect;
 pub(crate) mod jwt;
 pub(crate) mod jwt_keys;
+pub(crate) mod openid;
 pub(crate) mod rate_limit;
 pub(crate) mod rewrite;
 pub(crate) mod rewrite_response;

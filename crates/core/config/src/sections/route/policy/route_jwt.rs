@@ -43,7 +43,7 @@ impl JwtRule {
             Data::Boolean(false) => Self::Off,
             Data::Boolean(true) => {
                 if listener.is_none() {
-                    let advice = "write a table with `secret`, `public_key` or `jwks`, or add `jwt` to the listener";
+                    let advice = "write a table with `secret`, `public_key`, `jwks` or `openid`, or add `jwt` to the listener";
                     route.conflict(key, "`jwt` has no key to verify tokens with", advice);
                 }
                 Self::Inherited
@@ -70,9 +70,7 @@ impl JwtRule {
             }
         });
         if let Some(base) = listener {
-            let has_same_keys = own.keys.location == base.keys.location
-                || own.keys.keys.is_some() && own.keys.keys == base.keys.keys;
-            if own.inherit.unwrap_or(has_same_keys) {
+            if own.inherit.unwrap_or_else(|| own.keys.has_same_keys(&base.keys)) {
                 inherit_restrictions(&mut own, base, reader);
                 // A table with verification keys may have been saved without its defaults.
                 if !KEY_SOURCE_KEYS.into_iter().any(|key| reader.has(key)) {
@@ -109,7 +107,14 @@ fn inherit_restrictions(own: &mut Jwt, base: &Jwt, reader: &JwtReader<'_>) {
         }
     }
     fill(&mut own.rules.algorithms, &base.rules.algorithms);
-    fill(&mut own.rules.issuers, &base.rules.issuers);
+    match (&own.keys.openid, &base.keys.openid) {
+        // The listener's `issuer` replaces the one that the provider's URL implies.
+        (Some(_), Some(_)) if !reader.has(JWT.issuer) && own.keys.has_same_keys(&base.keys) => {
+            own.keys.openid.clone_from(&base.keys.openid);
+            own.rules.issuers.clone_from(&base.rules.issuers);
+        }
+        _ => fill(&mut own.rules.issuers, &base.rules.issuers),
+    }
     fill(&mut own.rules.audiences, &base.rules.audiences);
     if !reader.has(JWT.leeway) {
         own.rules.leeway = own.rules.leeway.min(base.rules.leeway);

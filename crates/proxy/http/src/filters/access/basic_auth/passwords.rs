@@ -1,19 +1,19 @@
 //! Verifies passwords on a dedicated thread, because hashing is slow by design and must not block a
 //! worker.
 
-use std::hash::RandomState;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-use evenkeel_auth::CredentialCache;
 use evenkeel_config::{BasicAuth, ClientKey, RateLimit};
 use evenkeel_net::rt::oneshot;
 use evenkeel_rate_limit::{Quota, Rate};
 use evenkeel_state::RateLimiter;
 use evenkeel_types::Reason;
+
+use super::shared_users::SharedUsers;
 
 /// How many passwords may wait: three seconds' worth.
 const MAX_PENDING_CHECKS: usize = 64;
@@ -26,7 +26,7 @@ const ATTEMPT_QUOTA: Quota = Quota { rate: Rate::per_second(5), burst: 50 };
 pub(super) struct PasswordVerifier {
     /// As configured.
     pub(super) config: BasicAuth,
-    cache: CredentialCache,
+    shared: Arc<SharedUsers>,
     attempts: RateLimiter,
 }
 
@@ -44,16 +44,17 @@ struct VerifyJob {
 impl PasswordVerifier {
     pub(super) fn new(config: &BasicAuth, now: Duration) -> Self {
         let attempts = RateLimit { key: ClientKey::Address, quota: ATTEMPT_QUOTA };
+        let shared = SharedUsers::of(config);
         Self {
-            config: config.clone(),
-            cache: CredentialCache::new([RandomState::new(), RandomState::new()]),
+            config: BasicAuth { users: Arc::clone(&shared.users), ..config.clone() },
+            shared,
             attempts: RateLimiter::new(&attempts, None, now),
         }
     }
 
     /// Whether this is a user whose password has been verified before.
     pub(super) fn is_cached(&self, name: &str, password: &[u8]) -> bool {
-        self.cache.has(name, password)
+        self.shared.cache.has(name, password)
     }
 
     /// The per-client limit on verifications. Check it before calling [`PasswordVerifier::check`].
@@ -109,7 +110,7 @@ impl VerifyJob {
         let is_right = passwords.is_cached(&name, &password)
             || passwords.config.users.verify(&name, &password);
         if is_right {
-            passwords.cache.add(&name, &password);
+            passwords.shared.cache.add(&name, &password);
         }
         let _ = result.send(is_right);
     }
