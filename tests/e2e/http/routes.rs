@@ -266,3 +266,28 @@ fn rule_04_unread_body_of_a_local_response_is_not_parsed_as_a_request() {
     let paths: Vec<String> = app.journal().entries().into_iter().map(|entry| entry.path).collect();
     assert_eq!(paths, ["/next"]);
 }
+
+#[test]
+fn each_entry_of_a_list_has_its_own_precedence() {
+    let app = Origin::start("app");
+    let others = ["list", "single"].map(Origin::start);
+    let proxy = start(
+        pools(&app, &others)
+            .route("host = ['a.test', '*.b.test'], path = ['/x/**', '/x/y/z']", "pool = 'list'")
+            .route("host = 'a.test', path = '/x/y/**'", "pool = 'single'")
+            .route("path = ['/private', '/admin/**']", "respond.status = 403")
+            .route("path = ['~/u/(.+)', '~/users/(.+)']", "redirect.to = '/people/$1'"),
+    );
+    for (host, path, expected) in [
+        ("a.test", "/x", "list"),
+        ("c.b.test", "/x/y", "list"),
+        ("a.test", "/x/y", "single"),
+        ("a.test", "/x/y/z", "list"),
+        ("b.test", "/x", "app"),
+        ("a.test", "/admin%2Fx", "400 bad-target"),
+    ] {
+        let client = &mut Client::connect(proxy.web());
+        assert_eq!(served_by(client, &format!("GET {path}"), host, ""), expected, "{host}{path}");
+    }
+    assert_eq!(Client::connect(proxy.web()).get("/users/7").header("location"), Some("/people/7"));
+}

@@ -375,3 +375,24 @@ fn rule_06_lingering_close_after_a_rejection_is_bounded() {
     }
     proxy.admin.assert_idle();
 }
+
+#[test]
+fn send_timeout_replaces_the_write_timeout_for_targets() {
+    let origin = Origin::start("a");
+    origin.set(|b| b.hang = Some(HangPoint::Read));
+    let base =
+        Config::http().target(&origin).listener("timeouts.write = '1h'\ntimeouts.response = '1h'");
+    let proxy = start(&base);
+    for config in [
+        base.clone().listener("timeouts.send = '300ms'"),
+        base.listener("timeouts.send = '1h'")
+            .route("path = '/'", "pool = 'app'\ntimeouts.send = '300ms'"),
+    ] {
+        proxy.reload(config);
+        let mut client = Client::connect(proxy.web());
+        let body = vec![b'x'; 50 << 20];
+        let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", body.len());
+        client.send_in_background(vec![head.into_bytes(), body]);
+        assert_eq!(client.response("POST").status_and_reason(), (504, "request-timeout"));
+    }
+}

@@ -186,6 +186,14 @@ impl Backends {
             "include" => {
                 self.observable(top("include = 'more.toml'"), |world| world.has_pool("included"))
             }
+            "expand_env" => {
+                let literal = self
+                    .base()
+                    .route("path = '/r'", "respond = { status = 200, body = '${UNSET:-x}' }");
+                from(literal.clone(), literal.top_level("expand_env = true"), |world| {
+                    world.get("/r").text() == "x"
+                })
+            }
             "watch" => self.reported(top("watch = true")),
             "grace" => self.reported(top("grace = '5s'")),
             "upgrade_grace" => self.reported(top("upgrade_grace = '5m'")),

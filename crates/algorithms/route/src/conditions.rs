@@ -1,5 +1,6 @@
 //! A route's conditions, and the requests that they apply to.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::fmt;
 use std::net::IpAddr;
@@ -112,19 +113,39 @@ impl RouteConditions {
     pub fn matches(&self, request: &impl Request) -> bool {
         self.host.as_ref().is_none_or(|host| host.matches(request.host()))
             && self.path.as_ref().is_none_or(|path| path.matches(request.path()))
-            && self.rest_matches(request)
+            && self.further_match(request)
     }
 
-    /// Whether all conditions are met, except those that the table has looked up: the host's name
-    /// and the path's segments.
-    pub(crate) fn rest_matches(&self, request: &impl Request) -> bool {
-        (self.path.as_ref().is_none_or(|path| path.matches_regex(request.path())))
-            && self
-                .host
-                .as_ref()
-                .is_none_or(|host| !host.is_regex() || host.matches(request.host()))
-            && (self.methods.is_empty()
-                || self.methods.iter().any(|method| method == request.method()))
+    /// The conditions once for each combination of a host and a path in their lists.
+    pub fn expanded(&self) -> impl Iterator<Item = Cow<'_, Self>> {
+        let is_single = self.combinations().nth(1).is_none();
+        self.combinations().map(move |at| {
+            if is_single {
+                Cow::Borrowed(self)
+            } else {
+                Cow::Owned(self.alternative(at).to_conditions())
+            }
+        })
+    }
+
+    pub(crate) fn combinations(&self) -> impl Iterator<Item = Combination> {
+        let hosts = self.host.as_ref().map_or(1, |host| host.entries().len());
+        let paths = self.path.as_ref().map_or(1, |path| path.entries().len());
+        (0..hosts).flat_map(move |host| (0..paths).map(move |path| Combination { host, path }))
+    }
+
+    #[inline]
+    pub(crate) fn alternative(&self, at: Combination) -> Alternative<'_> {
+        Alternative {
+            when: self,
+            host: self.host.as_ref().map(|host| &host.entries()[at.host]),
+            path: self.path.as_ref().map(|path| &path.entries()[at.path]),
+        }
+    }
+
+    /// Whether the conditions other than host and path are met.
+    fn further_match(&self, request: &impl Request) -> bool {
+        (self.methods.is_empty() || self.methods.iter().any(|method| method == request.method()))
             && (self.from.is_empty()
                 || request.client().is_some_and(|ip| {
                     self.from.iter().any(|&(net, prefix)| contains(net, prefix, ip))
@@ -182,25 +203,14 @@ impl RouteConditions {
 
     /// Of the routes that match a request, the one with the highest precedence is taken, and among
     /// equals the first. Like [`RouteConditions::matches`], this defines what the table computes
-    /// faster.
+    /// faster. Each entry of a list has its own precedence; this is the highest.
     pub(crate) fn precedence(&self) -> Precedence {
-        let host = match self.host.as_ref().map(HostPattern::host) {
-            None => 0,
-            Some(HostMatcher::Regex(_)) => 1,
-            Some(HostMatcher::Below(parent)) => 1 + parent.len(),
-            Some(HostMatcher::Exact(_)) => usize::MAX,
-        };
-        let order = Reverse(self.order.map_or(u32::MAX, u32::from));
-        (order, host, self.path_rank(), self.further_conditions())
+        self.combinations().map(|at| self.alternative(at).precedence()).max().unwrap_or_default()
     }
 
     /// Whether this route wins over the other where both match, whichever comes first in the file.
     pub fn outranks(&self, other: &Self) -> bool {
         self.precedence() > other.precedence()
-    }
-
-    pub(crate) fn path_rank(&self) -> PathRank {
-        self.path.as_ref().map_or_else(PathRank::default, PathPattern::rank)
     }
 
     pub(crate) fn further_conditions(&self) -> usize {
@@ -210,6 +220,51 @@ impl RouteConditions {
             + self.headers.len()
             + self.query.len()
             + self.cookies.len()
+    }
+}
+
+/// Indices into a route's lists of hosts and paths.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Combination {
+    host: usize,
+    path: usize,
+}
+
+/// A route's conditions with one of its hosts and one of its paths.
+#[derive(Clone, Copy)]
+pub(crate) struct Alternative<'r> {
+    pub(crate) when: &'r RouteConditions,
+    pub(crate) host: Option<&'r HostPattern>,
+    pub(crate) path: Option<&'r PathPattern>,
+}
+
+impl Alternative<'_> {
+    /// Whether all conditions are met, except those that the table has looked up: the host's name
+    /// and the path's segments.
+    pub(crate) fn rest_matches(self, request: &impl Request) -> bool {
+        self.path.is_none_or(|path| path.matches_regex(request.path()))
+            && self.host.is_none_or(|host| !host.is_regex() || host.matches(request.host()))
+            && self.when.further_match(request)
+    }
+
+    /// See [`RouteConditions::precedence`].
+    pub(crate) fn precedence(self) -> Precedence {
+        let host = match self.host.map(HostPattern::host) {
+            None => 0,
+            Some(HostMatcher::Regex(_)) => 1,
+            Some(HostMatcher::Below(parent)) => 1 + parent.len(),
+            Some(HostMatcher::Exact(_)) => usize::MAX,
+        };
+        let order = Reverse(self.when.order.map_or(u32::MAX, u32::from));
+        (order, host, self.path_rank(), self.when.further_conditions())
+    }
+
+    pub(crate) fn path_rank(self) -> PathRank {
+        self.path.map_or_else(PathRank::default, PathPattern::rank)
+    }
+
+    pub(crate) fn to_conditions(self) -> RouteConditions {
+        RouteConditions { host: self.host.cloned(), path: self.path.cloned(), ..self.when.clone() }
     }
 }
 

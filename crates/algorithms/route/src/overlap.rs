@@ -4,6 +4,7 @@
 //! expression, and by its literal prefix.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::net::IpAddr;
 
 use crate::conditions::{RouteConditions, ValueMatcher, contains};
@@ -19,6 +20,29 @@ const MAX_COMPARISONS: usize = 1_000_000;
 /// Returns the index of each with that of the first such route for which `matters(candidate, route)`
 /// holds.
 pub fn shadowed_routes(
+    routes: &[&RouteConditions],
+    candidates: impl Iterator<Item = usize>,
+    matters: impl Fn(usize, usize) -> bool,
+) -> Vec<(usize, usize)> {
+    let mut candidates: HashSet<usize> = candidates.collect();
+    if candidates.is_empty() {
+        return Vec::new();
+    }
+    let (owners, expanded): (Vec<_>, Vec<_>) = routes
+        .iter()
+        .enumerate()
+        .flat_map(|(at, route)| route.expanded().map(move |when| (at, when)))
+        .unzip();
+    let found = shadowed_without_lists(
+        &expanded.iter().map(AsRef::as_ref).collect::<Vec<_>>(),
+        (0..owners.len()).filter(|at| candidates.contains(&owners[*at])),
+        |loser, winner| owners[loser] != owners[winner] && matters(owners[loser], owners[winner]),
+    );
+    let found = found.into_iter().map(|(loser, winner)| (owners[loser], owners[winner]));
+    found.filter(|(loser, _)| candidates.remove(loser)).collect()
+}
+
+fn shadowed_without_lists(
     routes: &[&RouteConditions],
     candidates: impl Iterator<Item = usize>,
     matters: impl Fn(usize, usize) -> bool,
@@ -60,7 +84,7 @@ pub fn shadowed_routes(
 impl RouteConditions {
     /// Whether every request matches.
     pub fn matches_all(&self) -> bool {
-        self.covers(&Self::default())
+        self.expanded().any(|when| when.covers(&Self::default()))
     }
 
     /// Whether this matches every request that `other` matches.

@@ -83,7 +83,12 @@ pub enum PatternError {
 /// depth (but not `example.com` itself), or `~` and a regular expression for the whole name.
 /// Ignores case, the port, and a final dot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct HostPattern(HostMatcher);
+pub struct HostPattern {
+    /// In a list, that of the first entry.
+    matcher: HostMatcher,
+    /// The entries, if there are several.
+    list: Box<[Self]>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum HostMatcher {
@@ -95,18 +100,41 @@ pub(crate) enum HostMatcher {
 }
 
 impl HostPattern {
+    /// A list that matches what one of `patterns` matches; `None` if there are none.
+    pub fn any_of(patterns: &[Self]) -> Option<Self> {
+        let list: Box<[Self]> = patterns.iter().flat_map(Self::entries).cloned().collect();
+        let first = list.first()?.clone();
+        Some(if list.len() == 1 { first } else { Self { list, ..first } })
+    }
+
+    /// The entries of a list, or else the pattern itself.
+    pub fn entries(&self) -> &[Self] {
+        if self.list.is_empty() { std::slice::from_ref(self) } else { &self.list }
+    }
+
     /// The host, if it matches only one.
     pub fn exact(&self) -> Option<&str> {
-        if let HostMatcher::Exact(name) = &self.0 { Some(name) } else { None }
+        match &self.matcher {
+            HostMatcher::Exact(name) if self.list.is_empty() => Some(name),
+            _ => None,
+        }
     }
 
     /// Whether it matches this host (without a port; IPv6 addresses in brackets).
     pub fn matches(&self, host: &str) -> bool {
+        self.entries().iter().any(|entry| entry.entry_matches(host))
+    }
+
+    fn single(matcher: HostMatcher) -> Self {
+        Self { matcher, list: Box::default() }
+    }
+
+    fn entry_matches(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
         if host.len() > MAX_HOST_BYTES {
             return false;
         }
-        match &self.0 {
+        match &self.matcher {
             HostMatcher::Exact(name) => name.eq_ignore_ascii_case(host),
             HostMatcher::Regex(regex) => regex.matches(host.as_bytes()),
             HostMatcher::Below(parent) => host
@@ -121,11 +149,11 @@ impl HostPattern {
     }
 
     pub(crate) fn is_regex(&self) -> bool {
-        matches!(self.0, HostMatcher::Regex(_))
+        matches!(self.matcher, HostMatcher::Regex(_))
     }
 
     pub(crate) fn host(&self) -> &HostMatcher {
-        &self.0
+        &self.matcher
     }
 }
 
@@ -142,7 +170,7 @@ impl FromStr for HostPattern {
         if let Some(regex) = text.strip_prefix('~') {
             return Regex::whole_ignore_case(regex)
                 .map(HostMatcher::Regex)
-                .map(Self)
+                .map(Self::single)
                 .map_err(PatternError::Regex);
         }
         if let Some(host) = host_of_url(text) {
@@ -157,7 +185,7 @@ impl FromStr for HostPattern {
             }
             let address: std::net::Ipv6Addr =
                 address.parse().map_err(|_| PatternError::HostCharacter('['))?;
-            return Ok(Self(HostMatcher::Exact(format!("[{address}]").into())));
+            return Ok(Self::single(HostMatcher::Exact(format!("[{address}]").into())));
         }
         let (name, wildcard) = text.strip_prefix("*.").map_or((text, false), |name| (name, true));
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -173,7 +201,7 @@ impl FromStr for HostPattern {
             return Err(PatternError::HostLabel);
         }
         let name = name.to_ascii_lowercase().into();
-        Ok(Self(if wildcard { HostMatcher::Below(name) } else { HostMatcher::Exact(name) }))
+        Ok(Self::single(if wildcard { HostMatcher::Below(name) } else { HostMatcher::Exact(name) }))
     }
 }
 
@@ -189,7 +217,11 @@ fn host_of_url(text: &str) -> Option<&str> {
 
 impl fmt::Display for HostPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
+        if let [first, rest @ ..] = &*self.list {
+            write!(f, "{first}")?;
+            return rest.iter().try_for_each(|entry| write!(f, ",{entry}"));
+        }
+        match &self.matcher {
             HostMatcher::Exact(name) => f.write_str(name),
             HostMatcher::Below(parent) => write!(f, "*.{parent}"),
             HostMatcher::Regex(regex) => write!(f, "~{regex}"),
@@ -207,6 +239,8 @@ pub struct PathPattern {
     end: PathEnd,
     /// With a regex, `segments` are those with which every match begins.
     regex: Option<Regex>,
+    /// The entries, if there are several. The other fields are then those of the first.
+    list: Box<[Self]>,
 }
 
 /// How a pattern ends.
@@ -221,9 +255,21 @@ pub(crate) enum PathEnd {
 }
 
 impl PathPattern {
+    /// A list that matches what one of `patterns` matches; `None` if there are none.
+    pub fn any_of(patterns: &[Self]) -> Option<Self> {
+        let list: Box<[Self]> = patterns.iter().flat_map(Self::entries).cloned().collect();
+        let first = list.first()?.clone();
+        Some(if list.len() == 1 { first } else { Self { list, ..first } })
+    }
+
+    /// The entries of a list, or else the pattern itself.
+    pub fn entries(&self) -> &[Self] {
+        if self.list.is_empty() { std::slice::from_ref(self) } else { &self.list }
+    }
+
     /// Whether it matches this canonical path.
     pub fn matches(&self, path: &str) -> bool {
-        self.matches_regex(path) && self.matches_segments(path)
+        self.entries().iter().any(|entry| entry.matches_regex(path) && entry.matches_segments(path))
     }
 
     fn matches_segments(&self, path: &str) -> bool {
@@ -249,10 +295,13 @@ impl PathPattern {
         self.regex.as_ref().is_none_or(|regex| regex.matches(with_single_slashes(path).as_bytes()))
     }
 
-    /// What the groups of the regular expression match; empty without one.
+    /// What the groups of the regular expression match; empty without one. In a list, the most
+    /// specific entry that matches counts.
     pub fn groups(&self, path: &str) -> Vec<String> {
+        let matching = self.list.iter().rev().filter(|entry| entry.matches(path));
+        let entry = matching.max_by_key(|entry| entry.rank()).unwrap_or(self);
         let path = with_single_slashes(path);
-        let ranges = self
+        let ranges = entry
             .regex
             .iter()
             .filter_map(|regex| regex.groups(path.as_bytes()))
@@ -260,9 +309,11 @@ impl PathPattern {
         ranges.map(|range| path.get(range).unwrap_or_default().to_owned()).collect()
     }
 
-    /// The regular expression, if it is one.
+    /// The regular expression, if it is one. For a list, the first, if all entries have its groups.
     pub fn regex(&self) -> Option<&Regex> {
-        self.regex.as_ref()
+        let first = self.regex.as_ref()?;
+        let agrees = |entry: &Self| entry.regex().is_some_and(|own| own.has_same_groups(first));
+        self.list.iter().all(agrees).then_some(first)
     }
 
     pub(crate) fn segments(&self) -> &[Option<Box<str>>] {
@@ -337,7 +388,7 @@ impl FromStr for PathPattern {
             return Err(PatternError::TooLong);
         }
         let segments = parts.into_iter().map(segment).collect::<Result<_, _>>()?;
-        Ok(Self { segments, end, regex: None })
+        Ok(Self { segments, end, regex: None, list: Box::default() })
     }
 }
 
@@ -350,7 +401,7 @@ fn path_regex(text: &str) -> Result<PathPattern, PatternError> {
         .take(MAX_PATTERN_SEGMENTS)
         .map(|part| Some(part.into()))
         .collect();
-    Ok(PathPattern { segments, end: PathEnd::Below, regex: Some(regex) })
+    Ok(PathPattern { segments, end: PathEnd::Below, regex: Some(regex), list: Box::default() })
 }
 
 fn segment(text: &str) -> Result<Option<Box<str>>, PatternError> {
@@ -372,6 +423,10 @@ fn segment(text: &str) -> Result<Option<Box<str>>, PatternError> {
 
 impl fmt::Display for PathPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let [first, rest @ ..] = &*self.list {
+            write!(f, "{first}")?;
+            return rest.iter().try_for_each(|entry| write!(f, ",{entry}"));
+        }
         if let Some(regex) = &self.regex {
             return write!(f, "~{regex}");
         }

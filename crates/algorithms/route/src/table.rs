@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use evenkeel_types::Reason;
 
 use crate::canonical::lenient_variant;
-use crate::conditions::{Request, RouteConditions};
+use crate::conditions::{Alternative, Combination, Request, RouteConditions};
 use crate::path_variants::{is_ambiguous, path_variants};
 use crate::pattern::{
     HostMatcher, HostPattern, MAX_HOST_BYTES, PathEnd, PathPattern, PathRank, next_segment,
@@ -30,6 +30,8 @@ pub use preflight::AnnouncedRequest;
 #[derive(Debug, Default)]
 pub struct RouteTable {
     routes: Vec<RouteConditions>,
+    /// In the order of the routes. The trees hold indices into this.
+    entries: Vec<Entry>,
     /// By order; at the end those without one.
     levels: Vec<OrderLevel>,
     /// Whether some pattern distinguishes a reserved character from its escape, such as `@` from
@@ -51,6 +53,13 @@ pub struct PathBypass {
     /// The fully decoded path has a more specific route, as `/cart;jsessionid=1` has with `/cart`.
     /// The request may then be meant for that route's destination.
     pub is_more_specific: bool,
+}
+
+/// One combination of a route's hosts and paths.
+#[derive(Debug)]
+struct Entry {
+    route: usize,
+    combination: Combination,
 }
 
 /// The routes with the same `order`.
@@ -88,21 +97,31 @@ impl RouteTable {
     pub fn build<'r>(routes: impl IntoIterator<Item = &'r RouteConditions>) -> Self {
         let routes: Vec<RouteConditions> = routes.into_iter().cloned().collect();
         let mut levels: BTreeMap<u32, OrderLevel> = BTreeMap::new();
+        let mut entries = Vec::with_capacity(routes.len());
         for (index, route) in routes.iter().enumerate() {
             let order = route.order.map_or(u32::MAX, u32::from);
-            levels.entry(order).or_default().insert(index, route);
+            for combination in route.combinations() {
+                levels
+                    .entry(order)
+                    .or_default()
+                    .insert(entries.len(), route.alternative(combination));
+                entries.push(Entry { route: index, combination });
+            }
         }
         let is_reserved = |byte: u8| !byte.is_ascii_alphanumeric() && !b"-._~".contains(&byte);
-        let has_reserved = routes.iter().filter_map(|route| route.path.as_ref()).any(|path| {
+        let paths = routes.iter().filter_map(|route| route.path.as_ref());
+        let has_reserved = paths.flat_map(PathPattern::entries).any(|path| {
             path.regex().is_some()
                 || path.segments().iter().flatten().any(|text| text.bytes().any(is_reserved))
         });
         for node in levels.values_mut().flat_map(OrderLevel::trees).flat_map(|tree| &mut tree.0) {
             for list in [&mut node.regex, &mut node.here, &mut node.slash, &mut node.below] {
-                list.sort_by_key(|index| (Reverse(routes[*index].further_conditions()), *index));
+                list.sort_by_key(|index| {
+                    (Reverse(routes[entries[*index].route].further_conditions()), *index)
+                });
             }
         }
-        Self { routes, levels: levels.into_values().collect(), has_reserved }
+        Self { routes, entries, levels: levels.into_values().collect(), has_reserved }
     }
 
     /// The route for this request, as an index into the routes given to [`build`](Self::build).
@@ -116,11 +135,11 @@ impl RouteTable {
         request: &impl Request,
         is_bypass: impl Fn(PathBypass) -> bool,
     ) -> Result<Option<usize>, Reason> {
-        let found = self.find(request);
+        let found = self.find_entry(request);
         if is_ambiguous(request.path(), self.has_reserved) {
             self.check_variants(request, found, &is_bypass)?;
         }
-        Ok(found)
+        Ok(self.route_of(found))
     }
 
     #[cold]
@@ -132,18 +151,28 @@ impl RouteTable {
     ) -> Result<(), Reason> {
         let last = lenient_variant(request.path())?;
         if let Some(path) = &last {
-            let other = self.find(&VariantRequest { request, path });
-            let bypass = PathBypass { taken, other, is_fallback: false, is_more_specific: true };
+            let other = self.find_entry(&VariantRequest { request, path });
+            let bypass = PathBypass {
+                taken: self.route_of(taken),
+                other: self.route_of(other),
+                is_fallback: false,
+                is_more_specific: true,
+            };
             if self.rank(other) > self.rank(taken) && is_bypass(bypass) {
                 return Err(Reason::BadTarget);
             }
         }
         for variant in path_variants(request.path(), last.as_deref()) {
-            let other = self.find(&VariantRequest { request, path: &variant.path });
+            let other = self.find_entry(&VariantRequest { request, path: &variant.path });
             let is_lower = self.rank(other) < self.rank(taken);
             let is_fallback = is_lower && !variant.is_shortened;
-            let bypass = PathBypass { taken, other, is_fallback, is_more_specific: false };
-            if other != taken
+            let bypass = PathBypass {
+                taken: self.route_of(taken),
+                other: self.route_of(other),
+                is_fallback,
+                is_more_specific: false,
+            };
+            if bypass.other != bypass.taken
                 && is_bypass(bypass)
                 && !(is_lower && self.pattern_variant_matches(taken, &variant.path))
             {
@@ -155,8 +184,8 @@ impl RouteTable {
 
     /// Whether a variant of the route's own pattern matches: the pattern `/a%3Ab/**` is meant to
     /// cover `/a:b/x`, too.
-    fn pattern_variant_matches(&self, route: Option<usize>, path: &str) -> bool {
-        let pattern = route.and_then(|route| self.routes[route].path.as_ref());
+    fn pattern_variant_matches(&self, entry: Option<usize>, path: &str) -> bool {
+        let pattern = entry.and_then(|entry| self.alternative(entry).path);
         pattern.filter(|pattern| pattern.regex().is_none()).is_some_and(|pattern| {
             let read = path_variants(&pattern.to_string(), None);
             read.iter()
@@ -164,18 +193,33 @@ impl RouteTable {
         })
     }
 
-    fn rank(&self, route: Option<usize>) -> Option<(Reverse<u32>, PathRank)> {
-        let route = &self.routes[route?];
-        Some((Reverse(route.order.map_or(u32::MAX, u32::from)), route.path_rank()))
+    fn rank(&self, entry: Option<usize>) -> Option<(Reverse<u32>, PathRank)> {
+        let route = self.alternative(entry?);
+        Some((Reverse(route.when.order.map_or(u32::MAX, u32::from)), route.path_rank()))
     }
 
     /// The route for this request, taking its path literally.
     pub fn find(&self, request: &impl Request) -> Option<usize> {
+        self.route_of(self.find_entry(request))
+    }
+
+    #[inline]
+    fn route_of(&self, entry: Option<usize>) -> Option<usize> {
+        Some(self.entries[entry?].route)
+    }
+
+    #[inline]
+    fn alternative(&self, entry: usize) -> Alternative<'_> {
+        let Entry { route, combination } = self.entries[entry];
+        self.routes[route].alternative(combination)
+    }
+
+    fn find_entry(&self, request: &impl Request) -> Option<usize> {
         let mut buffer = [0_u8; MAX_HOST_BYTES];
         let host = folded(request.host(), &mut buffer);
         self.levels
             .iter()
-            .find_map(|level| HostLookup { routes: &self.routes, level, request }.by_host(host))
+            .find_map(|level| HostLookup { table: self, level, request }.by_host(host))
     }
 
     /// Whether there are no routes.
@@ -185,8 +229,8 @@ impl RouteTable {
 }
 
 impl OrderLevel {
-    fn insert(&mut self, index: usize, route: &RouteConditions) {
-        let tree = match route.host.as_ref().map(HostPattern::host) {
+    fn insert(&mut self, index: usize, route: Alternative<'_>) {
+        let tree = match route.host.map(HostPattern::host) {
             Some(HostMatcher::Exact(name)) => self.exact.entry(name.as_bytes().into()).or_default(),
             Some(HostMatcher::Below(parent)) => {
                 self.below_labels = self.below_labels.max(parent.split('.').count());
@@ -240,7 +284,7 @@ impl<R: Request> Request for VariantRequest<'_, R> {
 }
 
 struct HostLookup<'s, R> {
-    routes: &'s [RouteConditions],
+    table: &'s RouteTable,
     level: &'s OrderLevel,
     request: &'s R,
 }
@@ -276,7 +320,7 @@ impl<R: Request> HostLookup<'_, R> {
 
     fn find_in(&self, tree: &PathTree) -> Option<usize> {
         let path = self.request.path().as_bytes();
-        let search = PathLookup { routes: self.routes, nodes: &tree.0, request: self.request };
+        let search = PathLookup { table: self.table, nodes: &tree.0, request: self.request };
         if path.first() == Some(&b'/') {
             search.literal(0, path)
         } else {
@@ -302,12 +346,10 @@ impl Default for PathTree {
 }
 
 impl PathTree {
-    fn insert(&mut self, index: usize, route: &RouteConditions) {
+    fn insert(&mut self, index: usize, route: Alternative<'_>) {
         let mut at = 0;
-        let (segments, end) = route
-            .path
-            .as_ref()
-            .map_or((&[][..], PathEnd::Below), |path| (path.segments(), path.end()));
+        let (segments, end) =
+            route.path.map_or((&[][..], PathEnd::Below), |path| (path.segments(), path.end()));
         for segment in segments {
             let fresh = self.0.len();
             let node = &mut self.0[at];
@@ -323,7 +365,7 @@ impl PathTree {
             }
         }
         let node = &mut self.0[at];
-        if route.path.as_ref().is_some_and(|path| path.regex().is_some()) {
+        if route.path.is_some_and(|path| path.regex().is_some()) {
             return node.regex.push(index);
         }
         match end {
@@ -335,7 +377,7 @@ impl PathTree {
 }
 
 struct PathLookup<'s, R> {
-    routes: &'s [RouteConditions],
+    table: &'s RouteTable,
     nodes: &'s [PathNode],
     request: &'s R,
 }
@@ -379,8 +421,8 @@ impl<R: Request> PathLookup<'_, R> {
 
     fn keep(&self, list: &[usize], best: &mut Option<(Rank, usize)>) {
         if let Some(index) = self.first(list) {
-            let route = &self.routes[index];
-            let rank = (route.path_rank(), route.further_conditions(), Reverse(index));
+            let route = self.table.alternative(index);
+            let rank = (route.path_rank(), route.when.further_conditions(), Reverse(index));
             if best.as_ref().is_none_or(|(known, _)| *known < rank) {
                 *best = Some((rank, index));
             }
@@ -389,7 +431,8 @@ impl<R: Request> PathLookup<'_, R> {
 
     fn first(&self, list: &[usize]) -> Option<usize> {
         list.iter().copied().find(|index| {
-            self.routes[*index].rest_matches(self.request) && !self.request.skips(*index)
+            self.table.alternative(*index).rest_matches(self.request)
+                && !self.request.skips(self.table.entries[*index].route)
         })
     }
 }

@@ -1,16 +1,19 @@
 //! Changes of targets and routes at run time. `evenkeel-config-tools` writes them back to a file.
 
 mod routes;
+mod variables;
 
 use std::fmt;
 
 use evenkeel_types::{NameError, TargetAddr, Weight};
 
-use crate::Target;
 use crate::schema::entries::value_text;
 use crate::values::address;
+use crate::values::variables::expand;
+use crate::{Source, Target};
 
 pub use routes::{RouteChange, RouteKeys, find_route, route_key, tree_with_route};
+pub use variables::SavedRoute;
 
 /// Why a change was not written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,6 +114,9 @@ pub fn target_text(target: &Target) -> String {
 }
 
 /// Whether an address in a configuration is a way to write `address`.
-pub fn is_address_of(text: &str, address: &TargetAddr) -> bool {
-    address::target(text).is_ok_and(|found| address::key(&found) == address::key(address))
+pub fn is_address_of(text: &str, address: &TargetAddr, source: &dyn Source) -> bool {
+    let is_it = |text: &str| {
+        address::target(text).is_ok_and(|found| address::key(&found) == address::key(address))
+    };
+    is_it(text) || expand(text, &[], |name| source.env(name)).is_ok_and(|text| is_it(&text))
 }

@@ -39,7 +39,7 @@ pub use evenkeel_auth::unwrap_secret;
 pub use export_files::export_files;
 pub use from_args::{UsageError, tree_for_files, tree_from_args};
 pub use inherited_files::{InheritedFile, InheritedFiles};
-pub use load::{load, load_tree, load_with_hints, parse_tree};
+pub use load::{expands_all, load, load_tree, load_with_hints, parse_tree};
 pub use origin::{ObjectKind, Origin};
 pub use print::{to_toml, to_tree};
 pub use restart::effective_config;

@@ -1,5 +1,6 @@
 //! Loads a configuration from text or from a value tree.
 
+mod environment;
 mod secrets;
 mod syntax;
 
@@ -13,6 +14,7 @@ use crate::sections::top_level;
 use crate::sections::top_level::{TOP, TopKeys};
 use crate::source::{EmptySource, Source};
 use crate::tree::Table;
+pub use environment::expands_all;
 
 /// Parses and checks a configuration.
 ///
@@ -103,10 +105,14 @@ fn load_into(
     included: &mut Vec<(String, String)>,
     suspects: &mut Vec<Position>,
 ) -> Option<Config> {
-    let main = syntax::parse(cx, 0, text)?;
-    *included = include(cx, &main, origin);
+    let mut files = vec![(0, syntax::parse(cx, 0, text)?)];
+    let is_include = |key: &str| key == TOP.include.name();
+    if environment::expand_files(cx, &mut files, is_include, |cx, files| {
+        include(cx, &files[0].1, origin);
+    }) {
+        *included = include(cx, &files[0].1, origin);
+    }
     cx.is_incomplete.set(cx.has_problems());
-    let mut files = vec![(0, main)];
     for (index, (_, text)) in included.iter().enumerate() {
         files.push((index + 1, syntax::parse(cx, index + 1, text).unwrap_or_default()));
     }
@@ -114,7 +120,15 @@ fn load_into(
     if cx.has_problems() && !cx.is_incomplete.get() {
         return None;
     }
-    top_level::read(cx, &files)
+    let is_expanded = environment::expand_files(
+        cx,
+        &mut files,
+        |key| !is_include(key),
+        |cx, files| {
+            top_level::read(cx, files);
+        },
+    );
+    if is_expanded { top_level::read(cx, &files) } else { None }
 }
 
 /// The name and text of each included file, without duplicates.

@@ -123,6 +123,11 @@ impl Table {
         &self.members
     }
 
+    /// The members, to change their values.
+    pub(crate) fn members_mut(&mut self) -> &mut [Member] {
+        &mut self.members
+    }
+
     /// The members, in the order in which they were written.
     pub(crate) fn in_order(&self) -> Vec<&Member> {
         let mut members: Vec<_> = self.members.iter().collect();

@@ -59,7 +59,7 @@ pub use select::affinity_cookies::AffinityCookies;
 pub use select::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
 pub use select::dns_selection::{AddressFamily, DnsPools};
 pub use select::dsr_weights::DsrWeights;
-pub use select::lease::Lease;
+pub use select::lease::{Lease, ServerName};
 pub use select::queue::{Availability, LeaseGrant, QueueEntry};
 pub use select::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
 pub use select::selection::{

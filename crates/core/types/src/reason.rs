@@ -85,6 +85,7 @@ reasons! {
     ProxyNotTrusted "proxy-not-trusted" [403] "The listener requires a PROXY header, but does not trust the address that connected.";
     ProxyNotExpected "proxy-not-expected" [400] "The connection began with a PROXY header, which the listener does not accept from this address.";
     TlsFailed "tls-failed" [500] "The client does not use TLS, or supports no TLS version or cipher suite of the listener.";
+    UnknownServerName "unknown-server-name" [500] "The client requested no host name (SNI), or one without a certificate, and the listener has `tls.reject_unknown_names`.";
     TlsTimeout "tls-timeout" [500] "The TLS handshake did not finish in time.";
     CertificateRejected "certificate-rejected" [500] "The client does not accept the listener's certificate.";
     ClientCertificateMissing "client-certificate-missing" [500] "The client presented no certificate, but the listener requires one.";

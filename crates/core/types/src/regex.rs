@@ -75,6 +75,11 @@ impl Regex {
         &self.pattern
     }
 
+    /// Whether both have the same groups, by number and by name.
+    pub fn has_same_groups(&self, other: &Self) -> bool {
+        self.matcher.capture_names().eq(other.matcher.capture_names())
+    }
+
     /// Whether the text matches.
     pub fn matches(&self, text: &[u8]) -> bool {
         self.matcher.is_match(text)

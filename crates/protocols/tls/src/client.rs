@@ -153,6 +153,19 @@ pub struct TlsConnector {
 }
 
 impl TlsConnector {
+    /// The same server under another name, if that is valid. Sessions are cached by name.
+    pub fn with_name(&self, name: &str) -> Option<Self> {
+        let name = server_name(name)?;
+        let mut hasher = DefaultHasher::new();
+        (self.config_id, &name).hash(&mut hasher);
+        Some(Self {
+            config: Arc::clone(&self.config),
+            resuming: Arc::clone(&self.resuming),
+            name,
+            config_id: hasher.finish(),
+        })
+    }
+
     /// The same server, but offering only this protocol (ALPN).
     pub fn with_alpn(&self, protocol: &str) -> Self {
         let with_alpn = |config: &ClientConfig| {

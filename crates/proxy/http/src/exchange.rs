@@ -265,6 +265,7 @@ impl Exchange<'_> {
     /// The connection reserved for this client, if there is one to this target; otherwise an idle
     /// or a new one. `None`: the client is gone.
     async fn connect(&mut self, lease: &Lease, fresh: bool) -> Result<Option<Upstream>, Reason> {
+        self.shared.server_names.assign(lease, &self.request.outgoing);
         let reuse_check = self.reuse_check(lease);
         let existing = self.pinned.as_mut().filter(|pinned| pinned.target == lease.id());
         let existing = existing.and_then(|pinned| pinned.upstream.take()).filter(|_| !fresh);

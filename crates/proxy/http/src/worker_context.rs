@@ -14,6 +14,7 @@ use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};
 use crate::upstream::private_pool::PerClientPool;
+use crate::upstream::server_names::ServerNames;
 
 /// How many free deadlines a worker keeps, at about 150 bytes each.
 const MAX_POOLED_DEADLINES: usize = 1024;
@@ -30,6 +31,7 @@ pub(crate) struct WorkerContext {
     pub(crate) tunnel_streams: IdleTunnelStreams,
     /// Idle connections that serve only one client.
     pub(crate) per_client: PerClientPool,
+    pub(crate) server_names: ServerNames,
     /// HTTP/2 connections to targets.
     pub(crate) h2_pool: H2Pool,
     /// Scratch memory for the headers of one head at a time.
@@ -64,6 +66,7 @@ impl WorkerContext {
             tunnel_streams: IdleTunnelStreams::default(),
             idle: IdlePool::default(),
             per_client: PerClientPool::default(),
+            server_names: ServerNames::default(),
             scratch: RefCell::new(HeaderScratch::new()),
             fields: RefCell::default(),
             outputs: ObjectPool::new(MAX_POOLED_OUTPUTS, |output| {

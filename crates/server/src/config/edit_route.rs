@@ -5,11 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_admin::{ApiRejection, RouteLocator};
-use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
-use evenkeel_config::{Config, Problem, Problems};
+use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys, SavedRoute};
+use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_config::{Config, Problem, Problems, expands_all, parse_tree};
 use evenkeel_types::Reason;
 
-use crate::config::loader::{reload_file, reload_tree};
+use crate::config::loader::{read_regular, reload_file, reload_tree};
 
 /// A configuration with a changed route.
 pub(crate) struct EditedConfig {
@@ -67,15 +68,19 @@ fn line(key: &str, problem: &Problem) -> String {
     format!("{key}: {}", problem.text())
 }
 
-/// The index of a route among its listener's routes in the file.
-pub(crate) fn index_in_file(
+/// What the file has of a route.
+pub(crate) fn find_in_file(
     path: &Path,
     place: &RouteLocator,
     running: &Arc<Config>,
-) -> Result<Option<usize>, String> {
+) -> Result<SavedRoute, String> {
     let (config, _) = reload_file(path, running).map_err(|error| error.to_string())?;
     let found = edit::find_route(&config, &place.listener, &place.route);
-    found
-        .map(|found| found.map(|(at, _)| at))
-        .map_err(|error| format!("{}: {error}", path.display()))
+    let found = found.map_err(|error| format!("{}: {error}", path.display()))?;
+    let main = parse_tree(&read_regular(path, MAX_FILE_BYTES)?, "");
+    Ok(SavedRoute {
+        at: found.map(|(at, _)| at),
+        loaded: found.map(|(_, route)| RouteKeys::of(route)).unwrap_or_default(),
+        expands_all: main.is_ok_and(|main| expands_all(&main)),
+    })
 }

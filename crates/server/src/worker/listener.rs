@@ -68,6 +68,7 @@ impl WorkerListener {
         let offer = TlsServerConfig {
             listener: self.name.as_str(),
             certificates: resolver,
+            reject_unknown_names: tls.reject_unknown_names,
             allow_tls12: tls.min_version == TlsVersion::V12,
             ciphers: &ciphers,
             protocols: &protocols,

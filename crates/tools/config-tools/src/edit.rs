@@ -3,11 +3,12 @@
 //!
 //! Each function takes a file's text and returns the new one. If the pool may be in an included
 //! file, the caller goes through the files until the result is no longer [`EditError::NoPool`].
+//! `source` has the environment variables that addresses refer to.
 
 mod routes;
 
-use evenkeel_config::Target;
 use evenkeel_config::edit::{EditError, TargetEdit, is_address_of, target_text};
+use evenkeel_config::{Source, Target};
 use evenkeel_types::{TargetAddr, Weight};
 use toml_edit::{
     Array, ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table, TableLike, Value,
@@ -20,9 +21,14 @@ pub use routes::{remove_route, set_route};
 /// # Errors
 /// The text is not TOML, it has no such pool, or the pool already has the target; see
 /// [`EditError`].
-pub fn add_target(text: &str, pool: &str, target: &Target) -> Result<String, EditError> {
+pub fn add_target(
+    source: &dyn Source,
+    text: &str,
+    pool: &str,
+    target: &Target,
+) -> Result<String, EditError> {
     edit(text, pool, |list| {
-        if list.position(&target.address).is_some() {
+        if list.position(&target.address, source).is_some() {
             return Err(EditError::TargetExists(target.address.clone()));
         }
         match list {
@@ -37,9 +43,15 @@ pub fn add_target(text: &str, pool: &str, target: &Target) -> Result<String, Edi
 ///
 /// # Errors
 /// The text is not TOML, or has no such pool or target; see [`EditError`].
-pub fn remove_target(text: &str, pool: &str, address: &TargetAddr) -> Result<String, EditError> {
+pub fn remove_target(
+    source: &dyn Source,
+    text: &str,
+    pool: &str,
+    address: &TargetAddr,
+) -> Result<String, EditError> {
     edit(text, pool, |list| {
-        let index = list.position(address).ok_or_else(|| EditError::NoTarget(address.clone()))?;
+        let index =
+            list.position(address, source).ok_or_else(|| EditError::NoTarget(address.clone()))?;
         match list {
             TargetList::Array(array) => remove(array, index),
             TargetList::Tables(tables) => {
@@ -56,13 +68,15 @@ pub fn remove_target(text: &str, pool: &str, address: &TargetAddr) -> Result<Str
 /// # Errors
 /// The text is not TOML, or has no such pool or target; see [`EditError`].
 pub fn set_target(
+    source: &dyn Source,
     text: &str,
     pool: &str,
     address: &TargetAddr,
     change: TargetEdit,
 ) -> Result<String, EditError> {
     edit(text, pool, |list| {
-        let index = list.position(address).ok_or_else(|| EditError::NoTarget(address.clone()))?;
+        let index =
+            list.position(address, source).ok_or_else(|| EditError::NoTarget(address.clone()))?;
         match list {
             TargetList::Array(array) => {
                 if let Some(value) = array.get_mut(index) {
@@ -87,8 +101,9 @@ enum TargetList<'d> {
 }
 
 impl TargetList<'_> {
-    fn position(&self, address: &TargetAddr) -> Option<usize> {
-        let is_it = |text: Option<&str>| text.is_some_and(|text| is_address_of(text, address));
+    fn position(&self, address: &TargetAddr, source: &dyn Source) -> Option<usize> {
+        let is_it =
+            |text: Option<&str>| text.is_some_and(|text| is_address_of(text, address, source));
         match self {
             Self::Array(array) => array.iter().position(|value| {
                 let inner = value

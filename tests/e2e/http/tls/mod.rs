@@ -6,6 +6,7 @@ mod client_certs;
 mod floods;
 mod observability;
 mod second_hello;
+mod server_names;
 mod tickets;
 
 use std::io::{self, Write};

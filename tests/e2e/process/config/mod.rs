@@ -7,3 +7,4 @@ pub(crate) mod reload;
 pub(crate) mod rollback;
 pub(crate) mod route_changes;
 pub(crate) mod save;
+pub(crate) mod variables;

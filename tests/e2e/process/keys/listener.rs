@@ -176,9 +176,11 @@ impl Backends {
                 let after = slow.clone().listener(format!("timeouts.response = {SHORT_TIMEOUT}"));
                 from(slow, after, |world| world.get("/").status == 504)
             }
-            "timeouts.stream_idle" | "timeouts.total" | "timeouts.max_grpc" | "timeouts.write" => {
-                self.timeout(key)?
-            }
+            "timeouts.stream_idle"
+            | "timeouts.total"
+            | "timeouts.max_grpc"
+            | "timeouts.write"
+            | "timeouts.send" => self.timeout(key)?,
             key if key.starts_with("route.timeouts.") => self.timeout(key)?,
             "timeouts.keep_alive" => self
                 .observable(web(&format!("timeouts.keep_alive = {SHORT_TIMEOUT}")), |world| {

@@ -10,6 +10,16 @@ impl Backends {
     /// `key` is that of a listener, such as `timeouts.total` or `route.timeouts.total`.
     pub(super) fn timeout(&self, key: &str) -> Option<KeyCase> {
         let name = key.rsplit('.').next()?;
+        if name == "send" {
+            // `send_timeout_replaces_the_write_timeout_for_targets` reloads it, with a large upload.
+            let line = "timeouts.send = '7s'";
+            let route = self.base().route("path = '/r'", format!("pool = 'app'\n{line}"));
+            return Some(self.reported(if key.starts_with("route.") {
+                route
+            } else {
+                self.base().listener(line)
+            }));
+        }
         let call = "content-type: application/grpc\r\ngrpc-timeout: 1H\r\ncontent-length: 0";
         let (fields, response, reason) = match name {
             "body" => ("content-length: 9", "", "body-timeout"),

@@ -118,6 +118,12 @@ impl Backends {
             "tls.client_crl" => {
                 self.reported(with(&format!("{other_ca}, client_crl = '{CERTIFICATES}/../ca.crl'")))
             }
+            "tls.reject_unknown_names" => {
+                from(web(own), with("reject_unknown_names = true"), move |world| {
+                    let stream = Stream::connect(&world.proxy.web().into(), WAIT_TIMEOUT).unwrap();
+                    anonymous.connect(stream, "127.0.0.1").is_err()
+                })
+            }
             "tls.max_handshakes" => self.reported(with("max_handshakes = 9")),
             "tls.min_version" => self.reported(with("min_version = '1.3'")),
             _ => return None,
@@ -141,6 +147,10 @@ impl Backends {
                 let [wrong, right] =
                     ["b.test", "a.test"].map(|name| format!("{ours}, server_name = '{name}'"));
                 served(front, [&wrong, &right])
+            }
+            // The certificate is not for the host of the request.
+            "tls.server_name_from_host" => {
+                served(front, [&format!("{ours}, server_name_from_host = true"), ours])
             }
             "tls.certificate" | "tls.key" => {
                 let own = "certificate = '{dir}/own/one.pem', key = '{dir}/own/one.key'";

@@ -175,3 +175,19 @@ fn clients_of_the_emergency_target_go_back() {
     wait_state(&proxy, &a, TargetState::Up);
     assert_eq!(count(&targets_of(&proxy, &clients), "a"), 5);
 }
+
+#[test]
+fn cookie_has_the_configured_attributes() {
+    let origin = Origin::start("a");
+    let base = Config::http().target(&origin);
+    let proxy = start(&base);
+    for (keys, expected) in [
+        ("same_site = 'strict'", "Path=/; HttpOnly; SameSite=Strict"),
+        ("same_site = 'none'", "Path=/; HttpOnly; SameSite=None; Secure"),
+        ("domain = '.A.test'", "Domain=a.test; Path=/; HttpOnly; SameSite=Lax"),
+    ] {
+        proxy.reload(base.clone().pool(format!("affinity = {{ by = 'cookie', {keys} }}")));
+        let response = Client::connect(proxy.web()).get("/");
+        assert_eq!(response.header("set-cookie").unwrap().split_once("; ").unwrap().1, expected);
+    }
+}

@@ -1,6 +1,7 @@
 //! Why a request does not take the other routes.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 
 use super::RouteTable;
 use crate::conditions::{Request, RouteConditions};
@@ -24,22 +25,28 @@ impl RouteTable {
         found: Option<usize>,
         max: usize,
     ) -> RouteMismatches {
-        let rank_of = |index: usize| (self.routes[index].precedence(), Reverse(index));
-        let found = found.map(rank_of);
-        let before =
-            (0..self.routes.len()).map(rank_of).filter(|rank_of| Some(rank_of) > found.as_ref());
+        let rank_of = |entry: usize| (self.alternative(entry).precedence(), Reverse(entry));
+        let (own, others): (Vec<_>, Vec<_>) =
+            (0..self.entries.len()).partition(|entry| Some(self.entries[*entry].route) == found);
+        let matches = |entry: usize| self.alternative(entry).to_conditions().matches(request);
+        let found =
+            own.into_iter().max_by_key(|entry| (matches(*entry), rank_of(*entry))).map(rank_of);
+        let before = others.into_iter().map(rank_of).filter(|rank| Some(*rank) > found);
         let mut before: Vec<_> = before
             .map(|(precedence, Reverse(index))| {
-                let route = &self.routes[index];
-                let has_host = route.host.as_ref().is_none_or(|host| host.matches(request.host()));
-                let has_path = route.path.as_ref().is_none_or(|path| path.matches(request.path()));
+                let route = self.alternative(index);
+                let has_host = route.host.is_none_or(|host| host.matches(request.host()));
+                let has_path = route.path.is_none_or(|path| path.matches(request.path()));
                 (Reverse((has_host, has_path && has_host, precedence)), index)
             })
             .collect();
         before.sort_unstable();
+        let mut seen = HashSet::new();
+        before.retain(|(_, entry)| seen.insert(self.entries[*entry].route));
         let others = before.len().saturating_sub(max);
         let nearest = before.into_iter().take(max);
-        let routes = nearest.map(|(_, index)| (index, self.routes[index].unmet(request))).collect();
+        let unmet = |entry| self.alternative(entry).to_conditions().unmet(request);
+        let routes = nearest.map(|(_, entry)| (self.entries[entry].route, unmet(entry))).collect();
         RouteMismatches { routes, others }
     }
 }

@@ -44,10 +44,10 @@ impl RouteTable {
         request: &AnnouncedRequest<'_, R>,
         is_wanted: &dyn Fn(usize) -> bool,
     ) -> Option<usize> {
-        let rank = |index: usize| (self.routes[index].precedence(), Reverse(index));
-        let lowest = self.find_announced(request).map(rank);
-        let found = self.find(&Guess { request, is_wanted: Some(is_wanted) });
-        found.filter(|index| Some(rank(*index)) >= lowest)
+        let rank = |index: usize| (self.alternative(index).precedence(), Reverse(index));
+        let lowest = self.find_entry(&Guess { request, is_wanted: None }).map(rank);
+        let found = self.find_entry(&Guess { request, is_wanted: Some(is_wanted) });
+        self.route_of(found.filter(|index| Some(rank(*index)) >= lowest))
     }
 }
 

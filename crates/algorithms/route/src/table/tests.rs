@@ -429,3 +429,33 @@ fn mismatches_list_the_unmet_conditions() {
     assert_eq!(others, 1);
     assert_eq!(table.mismatches(&request, None, 0).others, 6, "nobody asks whether they match");
 }
+
+#[test]
+fn list_routes_like_one_route_per_entry() {
+    let mut draw = Generator(SplitMix64::new(1));
+    for _ in 0..200 {
+        let mut with_lists = || {
+            let all = [draw.when(2), draw.when(2), draw.when(2)];
+            let hosts: Vec<_> = all.iter().filter_map(|when| when.host.clone()).collect();
+            let paths: Vec<_> = all.iter().filter_map(|when| when.path.clone()).collect();
+            RouteConditions {
+                host: HostPattern::any_of(&hosts),
+                path: PathPattern::any_of(&paths),
+                ..all[0].clone()
+            }
+        };
+        let routes: Vec<_> = (0..8).map(|_| with_lists()).collect();
+        let (owners, single): (Vec<_>, Vec<_>) = routes
+            .iter()
+            .enumerate()
+            .flat_map(|(at, route)| route.expanded().map(move |when| (at, when.into_owned())))
+            .unzip();
+        let table = RouteTable::build(&routes);
+        for _ in 0..50 {
+            let request = draw.request(2);
+            let found = table.find(&request);
+            assert_eq!(found, spec(&single, &request).map(|at| owners[at]), "{request:?}");
+            assert_eq!(found.is_some(), routes.iter().any(|route| route.matches(&request)));
+        }
+    }
+}

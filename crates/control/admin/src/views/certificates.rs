@@ -15,9 +15,10 @@ use crate::time_format::rfc3339;
 const DAY: i64 = 24 * 60 * 60;
 
 /// The reasons for failed TLS handshakes.
-const HANDSHAKE_FAILURES: [Reason; 7] = [
+const HANDSHAKE_FAILURES: [Reason; 8] = [
     Reason::PlainHttpOnTls,
     Reason::TlsFailed,
+    Reason::UnknownServerName,
     Reason::TlsTimeout,
     Reason::CertificateRejected,
     Reason::ClientCertificateMissing,

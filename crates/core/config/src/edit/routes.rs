@@ -258,7 +258,7 @@ fn json_of_value(value: entries::Value) -> Json {
     }
 }
 
-fn json_of(item: &Item) -> Json {
+pub(super) fn json_of(item: &Item) -> Json {
     let table = |table: &dyn TableLike| {
         table
             .iter()

@@ -92,6 +92,7 @@ fn defaults_match_the_specification() {
         total_timeout: None,
         max_grpc_timeout: seconds(3_600),
         write_timeout: seconds(30),
+        send_timeout: None,
         keep_alive_timeout: seconds(75),
         h2c: false,
         max_streams: 100,
@@ -263,7 +264,8 @@ fn around(path: &str, line: &str) -> String {
             format!("{whole}{route}pool = \"app\"\n{key} = {{ {named}{inline} }}\n{pool}")
         }
         "listener.NAME.route.files" => {
-            format!("{whole}{route}files = {{ root = \"a\", {inline} }}\n{pool}")
+            let root = field("root", "root = \"a\", ");
+            format!("{whole}{route}files = {{ {root}{inline} }}\n{pool}")
         }
         "listener.NAME.route.forward_auth.cache" => {
             let auth = format!("forward_auth = {{ pool = \"app\", cache = {{ {inline} }} }}");
@@ -305,6 +307,9 @@ fn around(path: &str, line: &str) -> String {
         }
         "pool.NAME.health.expect" => {
             format!("{whole}{pool}[pool.app.health]\ncheck = \"http\"\nexpect = {{ {inline} }}\n")
+        }
+        "pool.NAME.affinity" if is("same_site") || is("domain") => {
+            format!("{whole}{pool}[pool.app.affinity]\nby = \"cookie\"\n{line}")
         }
         "pool.NAME.affinity.secret" => {
             format!(
@@ -392,7 +397,8 @@ fn every_default_is_a_valid_value() {
                 continue;
             }
             let text = around(section.path, &format!("{} = {value}\n", key.name));
-            assert_eq!(good(&text), good(&around(section.path, "")), "{text}");
+            let context = if key.name == "same_site" { "by = \"cookie\"\n" } else { "" };
+            assert_eq!(good(&text), good(&around(section.path, context)), "{text}");
         }
     }
 }

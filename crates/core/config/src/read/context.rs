@@ -86,6 +86,11 @@ impl<'s> ReadContext<'s> {
         }
     }
 
+    /// A context that omits no problem.
+    pub(crate) fn with_all_problems(source: &'s dyn Source) -> Self {
+        Self { problems: DiagnosticList::new(usize::MAX), ..Self::new(source) }
+    }
+
     /// Records that the pool `name` must exist.
     pub(crate) fn refer_to_pool(&self, name: &str, position: &Position) {
         let reference = PoolReference { name: name.to_owned(), position: position.clone() };

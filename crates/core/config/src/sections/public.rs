@@ -24,7 +24,7 @@ pub use super::listener::tls::{
 };
 pub use super::listener::tunnel::{StaticToken, Tenant, TunnelService};
 pub use super::listener::udp::{FlowKeyMode, OnDown, ProxyHeaderMode, ReplyPort, UdpService};
-pub use super::pool::affinity::{Affinity, AffinityCookie, AffinitySource};
+pub use super::pool::affinity::{Affinity, AffinityCookie, AffinitySource, SameSite};
 pub use super::pool::breaker::Breaker;
 pub use super::pool::discovery::{Discovery, DiscoverySource};
 pub use super::pool::health::checks::{

@@ -45,6 +45,10 @@ section! {
     /// cannot include others, and must not be empty, so that a half-written file never removes
     /// routes.
     include: List = one_or_list(&ValueKind::Text { what: "a file name pattern", max: MAX_PATH_BYTES }, MAX_ENTRIES);
+    /// Expand [environment variables](../guides/environment-variables.md) also in values that are
+    /// valid as they are written, such as `respond.body` and `access_log.path`.
+    /// Why this default: `${NAME}` may be meant literally there, as in a script.
+    expand_env: bool = flag(false);
     /// Reload when this file or an included one changes, or a symbolic link on the path to one of
     /// them.
     /// Why this default: A file that is being edited may be incomplete. `evenkeel reload` and
@@ -156,6 +160,11 @@ pub(crate) fn read<'a>(
         })
         .collect();
     check_set_once(cx, &tops);
+    for (file, top) in tops.iter().enumerate() {
+        if top.get(TOP.expand_env) && file > 0 {
+            top.conflict(TOP.expand_env, "`expand_env` is only for the main file", "move it there");
+        }
+    }
     let config = Config::read(tops.first()?, &tops)?;
     total_limits::require_listener(cx, &config);
     Some(config)

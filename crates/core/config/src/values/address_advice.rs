@@ -45,8 +45,8 @@ pub(super) fn several(text: &str) -> Option<ValueError> {
 
 fn variable(text: &str) -> Option<ValueError> {
     (text.contains('$') || text.contains("{{")).then(|| {
-        let message = format!("{text:?} has a variable, but variables are not expanded");
-        ValueError::new(message, "write its value")
+        let message = format!("{text:?} has a variable, which is not expanded");
+        ValueError::new(message, "write its value; in a file, ${NAME} in upper case also works")
     })
 }
 

@@ -10,3 +10,4 @@ pub(crate) mod percentage;
 pub(crate) mod redirect_location;
 pub(crate) mod units;
 pub(crate) mod unsafe_chars;
+pub(crate) mod variables;

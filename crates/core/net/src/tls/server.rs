@@ -31,6 +31,8 @@ pub struct TlsServerConfig<'o> {
     pub listener: &'o str,
     /// Chooses a certificate for each client.
     pub certificates: Arc<CertificateResolver>,
+    /// Reject clients that request no name of a certificate.
+    pub reject_unknown_names: bool,
     /// Also allow TLS 1.2.
     pub allow_tls12: bool,
     /// The allowed cipher suites, by number; empty: all that are safe.
@@ -50,6 +52,7 @@ pub struct TlsServer {
     config: Arc<ServerConfig>,
     /// For clients without a common key exchange group, or with a port in the server name.
     fallback: Arc<ServerConfig>,
+    reject_unknown_names: bool,
     max_handshakes: u32,
 }
 
@@ -84,7 +87,10 @@ impl TlsServer {
                 Some(verifier) => builder.with_client_cert_verifier(Arc::clone(verifier)),
                 None => builder.with_no_client_auth(),
             };
-            let resolver = ClockedResolver(Arc::clone(&settings.certificates));
+            let resolver = ClockedResolver {
+                certificates: Arc::clone(&settings.certificates),
+                reject_unknown_names: settings.reject_unknown_names,
+            };
             let mut config = builder.with_cert_resolver(Arc::new(resolver));
             config.alpn_protocols =
                 settings.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
@@ -96,6 +102,7 @@ impl TlsServer {
         Ok(Self {
             config: build(server_provider())?,
             fallback: build(fallback_server_provider())?,
+            reject_unknown_names: settings.reject_unknown_names,
             max_handshakes: settings.max_handshakes,
         })
     }
@@ -103,11 +110,18 @@ impl TlsServer {
 
 /// Gives a resolver the time of each handshake.
 #[derive(Debug)]
-struct ClockedResolver(Arc<CertificateResolver>);
+struct ClockedResolver {
+    certificates: Arc<CertificateResolver>,
+    reject_unknown_names: bool,
+}
 
 impl ResolvesServerCert for ClockedResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0.resolve(&hello, i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX))
+        if self.reject_unknown_names && !self.certificates.covers(hello.server_name()?) {
+            return None;
+        }
+        self.certificates
+            .resolve(&hello, i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX))
     }
 }
 
@@ -193,7 +207,12 @@ pub async fn accept_tls(
             };
             let server_name = session.server_name();
             let detail = describe_client_error(error);
-            Err(TlsAcceptError::Failed { reason: reason_of(error), server_name, detail })
+            let reason = match error {
+                // rustls has no variant for a resolver that returns no certificate.
+                Error::General(_) if server.reject_unknown_names => Reason::UnknownServerName,
+                _ => reason_of(error),
+            };
+            Err(TlsAcceptError::Failed { reason, server_name, detail })
         }
         None => Err(Reason::HandshakeFlood.into()),
     }

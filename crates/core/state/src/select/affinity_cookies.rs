@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-use evenkeel_config::AffinityCookie;
+use evenkeel_config::{AffinityCookie, SameSite};
 use evenkeel_tls::{SignedToken, TokenKey};
 use evenkeel_types::{IdMap, TargetAddr, TargetId};
 
@@ -15,6 +15,9 @@ use evenkeel_types::{IdMap, TargetAddr, TargetId};
 #[derive(Debug, Clone)]
 pub struct AffinityCookies {
     name: String,
+    same_site: SameSite,
+    /// The `Domain` attribute with its separator, or nothing.
+    domain: String,
     /// What the clients of each target get.
     tokens: IdMap<TargetId, SignedToken>,
     /// Every valid token, also those made with older secrets, and whether it is the one that
@@ -30,8 +33,17 @@ impl AffinityCookies {
         pool: &str,
         members: impl Iterator<Item = (&'t TargetAddr, TargetId)>,
     ) -> Self {
-        let mut cookies =
-            Self { name: config.name.clone(), tokens: IdMap::default(), targets: HashMap::new() };
+        let mut cookies = Self {
+            name: config.name.clone(),
+            same_site: config.same_site,
+            domain: config
+                .domain
+                .as_ref()
+                .map(|name| format!("; Domain={name}"))
+                .unwrap_or_default(),
+            tokens: IdMap::default(),
+            targets: HashMap::new(),
+        };
         cookies.set_members(config, own, pool, members);
         cookies
     }
@@ -83,8 +95,16 @@ impl AffinityCookies {
     /// target: its clients go back as soon as another one is available.
     pub fn set_cookie_value(&self, target: TargetId, is_secure: bool) -> Option<String> {
         let token = std::str::from_utf8(self.tokens.get(&target)?).ok()?;
-        let secure = if is_secure { "; Secure" } else { "" };
-        Some(format!("{}={token}; Path=/; HttpOnly; SameSite=Lax{secure}", self.name))
+        let same_site = match self.same_site {
+            SameSite::Lax => "Lax",
+            SameSite::Strict => "Strict",
+            SameSite::None => "None",
+        };
+        let secure = if is_secure || self.same_site == SameSite::None { "; Secure" } else { "" };
+        Some(format!(
+            "{}={token}{}; Path=/; HttpOnly; SameSite={same_site}{secure}",
+            self.name, self.domain
+        ))
     }
 }
 
@@ -102,7 +122,13 @@ mod tests {
 
     fn cookies(secrets: &[&str]) -> AffinityCookies {
         let keys = secrets.iter().map(|secret| TokenKey::of(secret.as_bytes())).collect();
-        let config = AffinityCookie { name: "id".into(), keys, from: None };
+        let config = AffinityCookie {
+            name: "id".into(),
+            keys,
+            from: None,
+            same_site: SameSite::Lax,
+            domain: None,
+        };
         let members =
             ["10.0.0.1:80", "10.0.0.2:80"].map(|address| address.parse::<TargetAddr>().unwrap());
         AffinityCookies::new(
@@ -168,7 +194,13 @@ mod tests {
         let one = issued_cookie(&cookies, 1);
         let two = issued_cookie(&cookies, 2);
         // Whatever is signed again would differ with this key.
-        let config = AffinityCookie { name: "id".into(), keys: Default::default(), from: None };
+        let config = AffinityCookie {
+            name: "id".into(),
+            keys: Default::default(),
+            from: None,
+            same_site: SameSite::Lax,
+            domain: None,
+        };
         let members =
             ["10.0.0.2:80", "10.0.0.3:80"].map(|address| address.parse::<TargetAddr>().unwrap());
         cookies.set_members(

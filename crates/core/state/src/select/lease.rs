@@ -1,6 +1,6 @@
 //! The right to use a target once.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::future::{Future, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -11,6 +11,7 @@ use evenkeel_balance::TargetIndex;
 use evenkeel_config::PoolProtocol;
 use evenkeel_health::{Outcome, TimeoutCause};
 use evenkeel_http1::{GrpcStatus, ResponseDefect};
+use evenkeel_tls::TlsConnector;
 use evenkeel_types::{
     Destination, HandoverRecord, PoolName, Reason, TargetAddr, TargetId, WorkerId,
 };
@@ -39,7 +40,11 @@ pub struct Lease {
     trial: Cell<TrialState>,
     /// The adaptive limit does not count it.
     is_exempt: Cell<bool>,
+    server_name: OnceCell<ServerName>,
 }
+
+/// A host name to request by TLS (SNI), in lower case. A thin pointer keeps leases small.
+pub type ServerName = Arc<Box<str>>;
 
 /// Whether a request tests a target with a half-open breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +72,15 @@ impl Lease {
             retry = choice.is_retry,
             "target selected"
         );
-        Self { pool, choice, worker, counted, trial, is_exempt: Cell::new(false) }
+        Self {
+            pool,
+            choice,
+            worker,
+            counted,
+            trial,
+            is_exempt: Cell::new(false),
+            server_name: OnceCell::new(),
+        }
     }
 
     /// Continues a lease of the old process in an upgrade, whatever the target's health and limits.
@@ -87,7 +100,15 @@ impl Lease {
         let choice =
             Selection { slot, by: SelectionCause::Binding, is_retry: false, returning: None };
         let trial = Cell::new(TrialState::No);
-        Some(Self { pool, choice, worker: worker.id, counted, trial, is_exempt: Cell::new(false) })
+        Some(Self {
+            pool,
+            choice,
+            worker: worker.id,
+            counted,
+            trial,
+            is_exempt: Cell::new(false),
+            server_name: OnceCell::new(),
+        })
     }
 
     /// Records the pool and the target, for [`Lease::resume`].
@@ -138,6 +159,32 @@ impl Lease {
     #[inline]
     pub fn destination(&self) -> &Destination {
         &self.target().destination
+    }
+
+    /// Requests this name from the target instead of its own. Only the first call counts.
+    pub fn set_server_name(&self, name: ServerName) {
+        self.server_name.get_or_init(|| name);
+    }
+
+    /// See [`Lease::set_server_name`].
+    #[inline]
+    pub fn server_name(&self) -> Option<&ServerName> {
+        self.server_name.get()
+    }
+
+    /// The TLS parameters for a new connection, if the pool uses TLS.
+    pub fn tls_connector(&self) -> Option<Arc<TlsConnector>> {
+        let own = self.target().peer.as_ref()?;
+        let named = self.server_name().and_then(|name| own.with_name(name));
+        Some(named.map_or_else(|| Arc::clone(own), Arc::new))
+    }
+
+    /// Whether the name that the client chose may be the cause. Such a failure must not count, or
+    /// any client could eject targets.
+    fn is_due_to_server_name(&self, reason: Reason) -> bool {
+        use Reason::{TlsBroken, TlsHandshakeFailed, TlsVerifyFailed};
+        self.server_name().is_some()
+            && matches!(reason, TlsVerifyFailed | TlsHandshakeFailed | TlsBroken)
     }
 
     /// Its index in the pool.
@@ -273,7 +320,10 @@ impl Lease {
         self.counters().failures.add(1);
         // Running out of our own file descriptors or ports says nothing about the target, and
         // neither does a failed link to its node.
-        if reason.is_local_exhaustion() || reason == Reason::LinkFailed {
+        if reason.is_local_exhaustion()
+            || reason == Reason::LinkFailed
+            || self.is_due_to_server_name(reason)
+        {
             return;
         }
         self.counters().own_failures.add(1);
@@ -305,6 +355,9 @@ impl Lease {
 
     /// Records what is wrong with the target's TLS or HTTP; `None`: nothing is.
     pub fn set_protocol_error(&self, error: Option<ErrorDetail>) {
+        if error.as_ref().is_some_and(|error| self.is_due_to_server_name(error.reason)) {
+            return;
+        }
         let target = self.target();
         let may_have_any = target.peer.is_some()
             || self.pool.config.protocol != PoolProtocol::Http1

@@ -64,7 +64,7 @@ impl WorkerContext {
             return Ok(Some(upstream));
         }
         if protocol == PoolProtocol::Http1 {
-            let peer = lease.target().peer.as_deref();
+            let peer = lease.tls_connector();
             let retry = &lease.pool().config.retry;
             let is_repeatable = options.reuse_check == ReuseCheck::Runtime
                 && retry.on_connect
@@ -73,7 +73,8 @@ impl WorkerContext {
             if is_repeatable && peer.is_none() {
                 return await_dial(self.dial.dial_early(lease.destination()), lease, client).await;
             }
-            let dialling = dial_with_tls(&*self.dial, lease.destination(), peer, &self.buffers);
+            let dialling =
+                dial_with_tls(&*self.dial, lease.destination(), peer.as_deref(), &self.buffers);
             return await_dial(dialling, lease, client).await;
         }
         let grant = if options.http1 && protocol != PoolProtocol::Http2 {
@@ -105,8 +106,8 @@ impl WorkerContext {
             return Ok(Some(upstream));
         }
         let to = admitted.destination_for(lease, || client.transport.connection().local_addr());
-        let dialling =
-            dial_with_tls(&*self.dial, &to, lease.target().peer.as_deref(), &self.buffers);
+        let peer = lease.tls_connector();
+        let dialling = dial_with_tls(&*self.dial, &to, peer.as_deref(), &self.buffers);
         await_dial(dialling, lease, client).await
     }
 
@@ -156,12 +157,12 @@ impl WorkerContext {
             }
         }
         // Offer only HTTP/1.1 in ALPN: given both, most targets would choose HTTP/2.
-        let peer = lease.target().peer.as_ref().map(|peer| peer.with_alpn("http/1.1"));
+        let peer = lease.tls_connector().map(|peer| peer.with_alpn("http/1.1"));
         let dialling =
             dial_with_tls(&*self.dial, lease.destination(), peer.as_ref(), &self.buffers);
         let dialled = await_dial(dialling, lease, client).await;
         if matches!(dialled, Err(Reason::TlsHandshakeFailed)) {
-            self.h2_pool.forget_http1_preference(lease.id());
+            self.h2_pool.forget_http1_preference(lease);
         }
         dialled
     }

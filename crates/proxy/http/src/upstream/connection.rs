@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel_http1::ResponseDefect;
 use evenkeel_net::Stream;
 use evenkeel_net::rt::Instant;
-use evenkeel_state::{ByteMeter, Lease};
+use evenkeel_state::{ByteMeter, Lease, ServerName};
 use evenkeel_types::TargetAddr;
 
 use crate::transport::Transport;
@@ -32,6 +32,8 @@ pub(crate) struct Upstream {
     pub(crate) defect: Option<ResponseDefect>,
     /// See [`Destination::settings_hash`](evenkeel_types::Destination::settings_hash).
     terms: u64,
+    /// The name that was requested instead of the target's own.
+    pub(crate) server_name: Option<ServerName>,
     /// The peer's address, if the target is configured by name, since the name may resolve to
     /// another address by now. Boxed, so that other idle connections need fewer cache lines.
     peer: Option<Box<SocketAddr>>,
@@ -55,6 +57,7 @@ impl Upstream {
             reusable: false,
             defect: None,
             terms,
+            server_name: lease.server_name().cloned(),
             peer,
             reuse_until,
         }
@@ -69,6 +72,7 @@ impl Upstream {
             reusable: false,
             defect: None,
             terms: 0,
+            server_name: None,
             peer: None,
             reuse_until: None,
         }
@@ -109,12 +113,19 @@ impl Upstream {
         lease.count_bytes(&self.meter, self.transport.received(), self.transport.sent());
     }
 
+    /// Whether it was opened for the server name that this lease requests.
+    #[inline]
+    pub(crate) fn has_server_name_of(&self, lease: &Lease) -> bool {
+        self.server_name.as_ref() == lease.server_name()
+    }
+
     fn is_usable(&self, lease: &Lease, check_socket: bool) -> bool {
         let destination = lease.destination();
         let has_same_address =
             self.peer.as_ref().is_none_or(|peer| destination.addresses().contains(peer));
         self.terms == destination.settings_hash()
             && has_same_address
+            && self.has_server_name_of(lease)
             && !self.is_stale(check_socket)
     }
 }

@@ -44,12 +44,16 @@ impl IdlePool {
     pub(crate) fn take(&self, lease: &Lease, reuse_check: ReuseCheck) -> Option<Upstream> {
         let mut by_target = self.by_target.borrow_mut();
         let idle = by_target.get_mut(&lease.id())?;
+        let fits = |idle: &IdleConnection| idle.upstream.has_server_name_of(lease);
         if reuse_check == ReuseCheck::RecentlyUsed {
             // The last one was used most recently.
             let until = Instant::now() + lease.pool().config.keep_alive_timeout;
-            idle.last().filter(|last| until < last.expires + RECENT_USE_WINDOW)?;
+            idle.iter()
+                .rfind(|idle| fits(idle))
+                .filter(|last| until < last.expires + RECENT_USE_WINDOW)?;
         }
-        while let Some(candidate) = idle.pop() {
+        while let Some(at) = idle.iter().rposition(fits) {
+            let candidate = if at + 1 == idle.len() { idle.pop()? } else { idle.remove(at) };
             if let Some(upstream) =
                 candidate.upstream.try_reuse(lease, reuse_check != ReuseCheck::Runtime)
             {
@@ -63,6 +67,14 @@ impl IdlePool {
     pub(crate) fn put(&self, target: TargetId, upstream: Upstream, max: u16, expires: Instant) {
         let mut by_target = self.by_target.borrow_mut();
         let idle = by_target.entry(target).or_default();
+        // Connections for other names must not keep this one from being reused.
+        if idle.len() >= usize::from(max)
+            && idle
+                .first()
+                .is_some_and(|oldest| oldest.upstream.server_name != upstream.server_name)
+        {
+            idle.remove(0);
+        }
         if idle.len() < usize::from(max) {
             idle.push(IdleConnection { upstream, expires });
         }

@@ -10,5 +10,6 @@ pub(crate) mod idle_pool;
 pub(crate) mod private_pool;
 pub(crate) mod read_failure;
 pub(crate) mod receive;
+pub(crate) mod server_names;
 pub(crate) mod subrequest;
 pub(crate) mod wait_clock;

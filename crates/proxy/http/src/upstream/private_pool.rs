@@ -60,7 +60,10 @@ impl PerClientPool {
     ) -> Option<Upstream> {
         let mut by_client = self.by_client.borrow_mut();
         let idle = by_client.get_mut(&ClientKey::of(admitted, lease))?;
-        while let Some(at) = idle.iter().rposition(|idle| idle.target == lease.id()) {
+        while let Some(at) = idle
+            .iter()
+            .rposition(|idle| idle.target == lease.id() && idle.upstream.has_server_name_of(lease))
+        {
             if let Some(upstream) = idle.remove(at).upstream.try_reuse(lease, check_socket) {
                 return Some(upstream);
             }

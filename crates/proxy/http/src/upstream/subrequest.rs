@@ -241,11 +241,11 @@ impl WorkerContext {
         head: &Head,
         fresh: bool,
     ) -> Result<Upstream, Reason> {
+        self.server_names.assign(lease, head);
         if !fresh && let Some(idle) = self.idle.take(lease, ReuseCheck::Kernel) {
             return Ok(idle);
         }
-        let mut peer = lease.target().peer.as_deref();
-        let http1 = &mut None;
+        let mut http1 = None;
         if lease.pool().config.protocol != PoolProtocol::Http1 {
             let is_large = has_large_head(head);
             let grant = match self.h2_pool.try_get(lease, true, is_large) {
@@ -255,10 +255,11 @@ impl WorkerContext {
             if let Some(upstream) = Upstream::of_grant(grant, lease, fresh) {
                 return Ok(upstream);
             }
-            *http1 = peer.map(|peer| peer.with_alpn("http/1.1"));
-            peer = http1.as_ref();
+            http1 = lease.tls_connector().map(|peer| peer.with_alpn("http/1.1").into());
         }
-        let dialled = dial_with_tls(&*self.dial, lease.destination(), peer, &self.buffers).await;
+        let peer = http1.or_else(|| lease.tls_connector());
+        let dialled =
+            dial_with_tls(&*self.dial, lease.destination(), peer.as_deref(), &self.buffers).await;
         let stream = dialled.map_err(|error| {
             lease.counters().connect_errors.add(1);
             error.reason

@@ -108,7 +108,7 @@ impl WaitClock {
         match phase {
             WaitPhase::RequestBody(_) => timeouts.body(),
             WaitPhase::EitherSide(_) => timeouts.body().max(timeouts.response()).max(idle()),
-            WaitPhase::TargetWrite(_) => limited(timeouts.write()),
+            WaitPhase::TargetWrite(_) => limited(timeouts.send()),
             WaitPhase::Continue(_) | WaitPhase::Response(_) => limited(timeouts.response()),
             WaitPhase::ResponseBody(_) | WaitPhase::BothBodies(_) => idle(),
             WaitPhase::ClientWrite(_) => timeouts.write(),
@@ -142,7 +142,7 @@ impl WaitClock {
         now: Instant,
     ) -> Option<Instant> {
         let allowed = match self.phase? {
-            WaitPhase::TargetWrite(_) => timeouts.write(),
+            WaitPhase::TargetWrite(_) => timeouts.send(),
             WaitPhase::Response(_) => timeouts.configured_response(),
             _ => return None,
         };

@@ -10,7 +10,7 @@ use evenkeel_admin::{
     RouteLocator, SavedEdit,
 };
 use evenkeel_admin_api::{Explain, Explanation, Plan};
-use evenkeel_config::edit::{EditError, RouteChange, RouteKeys};
+use evenkeel_config::edit::{EditError, RouteChange, RouteKeys, SavedRoute};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
 use evenkeel_config_tools::edit;
@@ -22,7 +22,7 @@ use crate::config::check::unwritable;
 use crate::config::edit_route::{self, EditedConfig};
 use crate::config::file_watcher::run_in_background;
 use crate::config::impact::effects;
-use crate::config::loader::{included_by, read_regular, reload_text};
+use crate::config::loader::{FileSource, included_by, read_regular, reload_text};
 use crate::config::paths;
 use crate::config::reload_error::ReloadError;
 use crate::config::rollback;
@@ -279,16 +279,16 @@ fn plan(changes: &[Change], hints: &Hints) -> Plan {
 /// Writes the change to the file that defines the pool or listener: the main one or an included
 /// one.
 fn save(path: &Path, change: &SavedEdit, running: &Arc<Config>) -> Result<(), String> {
-    let at = match change {
-        SavedEdit::Route { place, .. } => edit_route::index_in_file(path, place, running)?,
-        _ => None,
+    let route = match change {
+        SavedEdit::Route { place, .. } => edit_route::find_in_file(path, place, running)?,
+        _ => SavedRoute::default(),
     };
     let mut files = vec![path.to_owned()];
     files.extend(included_by(path).files);
     for file in &files {
         let text = read_regular(file, MAX_FILE_BYTES)
             .map_err(|error| format!("{}: {error}", file.display()))?;
-        match edited(&text, change, at) {
+        match edited(&text, change, &route) {
             Ok(text) => return replace(path, file, &text, running),
             Err(EditError::NoPool(_) | EditError::NoListener(_)) => {}
             Err(error) => return Err(format!("{}: {error}", file.display())),
@@ -298,19 +298,24 @@ fn save(path: &Path, change: &SavedEdit, running: &Arc<Config>) -> Result<(), St
     Err(format!("neither {} nor an included file has this {what}", path.display()))
 }
 
-/// Applies the change to the text. `at` is the route's index in its listener, if the file has that
-/// route.
-fn edited(text: &str, change: &SavedEdit, at: Option<usize>) -> Result<String, EditError> {
+/// Applies the change to the text.
+fn edited(text: &str, change: &SavedEdit, route: &SavedRoute) -> Result<String, EditError> {
+    let source = &FileSource::here();
     match change {
-        SavedEdit::Add { pool, target } => edit::add_target(text, pool.as_str(), target),
-        SavedEdit::Remove { pool, address } => edit::remove_target(text, pool.as_str(), address),
+        SavedEdit::Add { pool, target } => edit::add_target(source, text, pool.as_str(), target),
+        SavedEdit::Remove { pool, address } => {
+            edit::remove_target(source, text, pool.as_str(), address)
+        }
         SavedEdit::Set { pool, address, edit } => {
-            edit::set_target(text, pool.as_str(), address, *edit)
+            edit::set_target(source, text, pool.as_str(), address, *edit)
         }
-        SavedEdit::Route { place, keys: Some(keys) } => {
-            edit::set_route(text, &place.listener, at, keys)
-        }
-        SavedEdit::Route { place, keys: None } => match at {
+        SavedEdit::Route { place, keys: Some(keys) } => edit::set_route(
+            text,
+            &place.listener,
+            route.at,
+            &route.keys_to_write(text, &place.listener, keys),
+        ),
+        SavedEdit::Route { place, keys: None } => match route.at {
             Some(at) => edit::remove_route(text, &place.listener, at),
             // It was never saved.
             None => Ok(text.to_owned()),

@@ -49,19 +49,28 @@ fn same(result: Result<String, EditError>, pool: &str) {
 fn a_list_on_one_line_stays_on_one_line() {
     let one = file("[pool.app]\ntargets = [\"a:1\", \"b:2\"] # two\n");
     same(
-        add_target(&one, "app", &target("c:3")),
+        add_target(&EmptySource, &one, "app", &target("c:3")),
         "[pool.app]\ntargets = [\"a:1\", \"b:2\", \"c:3\"] # two\n",
     );
-    same(remove_target(&one, "app", &addr("b:2")), "[pool.app]\ntargets = [\"a:1\"] # two\n");
-    same(remove_target(&one, "app", &addr("a:1")), "[pool.app]\ntargets = [\"b:2\"] # two\n");
     same(
-        set_target(&one, "app", &addr("a:1"), heavy()),
+        remove_target(&EmptySource, &one, "app", &addr("b:2")),
+        "[pool.app]\ntargets = [\"a:1\"] # two\n",
+    );
+    same(
+        remove_target(&EmptySource, &one, "app", &addr("a:1")),
+        "[pool.app]\ntargets = [\"b:2\"] # two\n",
+    );
+    same(
+        set_target(&EmptySource, &one, "app", &addr("a:1"), heavy()),
         "[pool.app]\ntargets = [{ address = \"a:1\", weight = 3 }, \"b:2\"] # two\n",
     );
     let none = file("[pool.app]\ntargets = []\n");
-    same(add_target(&none, "app", &target("c:3")), "[pool.app]\ntargets = [\"c:3\"]\n");
+    same(
+        add_target(&EmptySource, &none, "app", &target("c:3")),
+        "[pool.app]\ntargets = [\"c:3\"]\n",
+    );
     let single = file("[pool.app]\ntargets = [\"a:1\"]\n");
-    same(remove_target(&single, "app", &addr("a:1")), "[pool.app]\ntargets = []\n");
+    same(remove_target(&EmptySource, &single, "app", &addr("a:1")), "[pool.app]\ntargets = []\n");
 }
 
 #[test]
@@ -70,19 +79,19 @@ fn comments_stay_with_their_targets() {
         "[pool.app]\ntargets = [\n  # old\n  \"a:1\", # first\n  # new\n  \"b:2\", # second\n]\n",
     );
     same(
-        add_target(&tall, "app", &target("c:3")),
+        add_target(&EmptySource, &tall, "app", &target("c:3")),
         "[pool.app]\ntargets = [\n  # old\n  \"a:1\", # first\n  # new\n  \"b:2\", # second\n  \"c:3\",\n]\n",
     );
     same(
-        remove_target(&tall, "app", &addr("a:1")),
+        remove_target(&EmptySource, &tall, "app", &addr("a:1")),
         "[pool.app]\ntargets = [\n  # new\n  \"b:2\", # second\n]\n",
     );
     same(
-        remove_target(&tall, "app", &addr("b:2")),
+        remove_target(&EmptySource, &tall, "app", &addr("b:2")),
         "[pool.app]\ntargets = [\n  # old\n  \"a:1\", # first\n]\n",
     );
     same(
-        set_target(&tall, "app", &addr("b:2"), heavy()),
+        set_target(&EmptySource, &tall, "app", &addr("b:2"), heavy()),
         "[pool.app]\ntargets = [\n  # old\n  \"a:1\", # first\n  # new\n  { address = \"b:2\", weight = 3 }, # second\n]\n",
     );
 }
@@ -91,10 +100,10 @@ fn comments_stay_with_their_targets() {
 fn a_comment_without_a_trailing_comma_stays_too() {
     let tall = file("[pool.app]\ntargets = [\n  \"a:1\", # first\n  \"b:2\" # second\n]\n");
     same(
-        add_target(&tall, "app", &target("c:3")),
+        add_target(&EmptySource, &tall, "app", &target("c:3")),
         "[pool.app]\ntargets = [\n  \"a:1\", # first\n  \"b:2\", # second\n  \"c:3\",\n]\n",
     );
-    let text = remove_target(&tall, "app", &addr("b:2")).unwrap();
+    let text = remove_target(&EmptySource, &tall, "app", &addr("b:2")).unwrap();
     assert_eq!(addresses(&text), ["a:1"]);
     assert!(text.contains("# first") && !text.contains("# second"), "{text}");
 }
@@ -103,15 +112,15 @@ fn a_comment_without_a_trailing_comma_stays_too() {
 fn tables_are_changed_in_place() {
     let tables = file("[pool.app]\ntargets = [{ weight = 2, address = \"A:1\" }, \"b:2\"]\n");
     same(
-        set_target(&tables, "app", &addr("a:1"), heavy()),
+        set_target(&EmptySource, &tables, "app", &addr("a:1"), heavy()),
         "[pool.app]\ntargets = [{ weight = 3, address = \"A:1\" }, \"b:2\"]\n",
     );
     let limited = file("[pool.app]\ntargets = [{ address = \"a:1\", max_connections = 5 }]\n");
     let free = TargetEdit { max_connections: Some(None), ..TargetEdit::default() };
-    let text = set_target(&limited, "app", &addr("a:1"), free).unwrap();
+    let text = set_target(&EmptySource, &limited, "app", &addr("a:1"), free).unwrap();
     assert_eq!(checked(&text).pool("app").unwrap().targets[0].max_connections, None);
     let fat = Target { weight: Weight::new(5).unwrap(), max_connections: Some(9), ..target("c:3") };
-    let text = add_target(&tables, "app", &fat).unwrap();
+    let text = add_target(&EmptySource, &tables, "app", &fat).unwrap();
     assert_eq!(checked(&text).pool("app").unwrap().targets[2], fat);
 }
 
@@ -120,30 +129,42 @@ fn double_brackets_dotted_keys_and_inline_pools_are_supported() {
     let double = "[pool.app]\n\n[[pool.app.targets]]\naddress = \"a:1\"\n\n[[pool.app.targets]]\naddress = \"b:2\" # two\n";
     let double = file(double);
     assert_eq!(
-        addresses(&add_target(&double, "app", &target("c:3")).unwrap()),
+        addresses(&add_target(&EmptySource, &double, "app", &target("c:3")).unwrap()),
         ["a:1", "b:2", "c:3"]
     );
-    assert_eq!(addresses(&remove_target(&double, "app", &addr("a:1")).unwrap()), ["b:2"]);
-    let text = set_target(&double, "app", &addr("b:2"), heavy()).unwrap();
+    assert_eq!(
+        addresses(&remove_target(&EmptySource, &double, "app", &addr("a:1")).unwrap()),
+        ["b:2"]
+    );
+    let text = set_target(&EmptySource, &double, "app", &addr("b:2"), heavy()).unwrap();
     assert_eq!(checked(&text).pool("app").unwrap().targets[1].weight.as_u16(), 3);
     assert!(text.contains("# two"));
 
     let dotted = "pool.app.targets = [\"a:1\"]\nlistener.web = { bind = \":80\", protocol = \"tcp\", pool = \"app\" }\n";
-    assert_eq!(addresses(&add_target(dotted, "app", &target("c:3")).unwrap()), ["a:1", "c:3"]);
+    assert_eq!(
+        addresses(&add_target(&EmptySource, dotted, "app", &target("c:3")).unwrap()),
+        ["a:1", "c:3"]
+    );
     let inline = "pool = { app = { targets = [\"a:1\"] } }\n[listener.web]\nbind = \":80\"\nprotocol = \"tcp\"\npool = \"app\"\n";
-    assert_eq!(addresses(&add_target(inline, "app", &target("c:3")).unwrap()), ["a:1", "c:3"]);
+    assert_eq!(
+        addresses(&add_target(&EmptySource, inline, "app", &target("c:3")).unwrap()),
+        ["a:1", "c:3"]
+    );
 }
 
 #[test]
 fn a_target_written_as_a_url_is_known_by_its_address() {
     let text = file("[pool.app]\ntargets = [\"http://a:80/\", \"http://b\"]\n");
     same(
-        set_target(&text, "app", &addr("b:80"), heavy()),
+        set_target(&EmptySource, &text, "app", &addr("b:80"), heavy()),
         "[pool.app]\ntargets = [\"http://a:80/\", { address = \"http://b\", weight = 3 }]\n",
     );
-    assert_eq!(addresses(&remove_target(&text, "app", &addr("a:80")).unwrap()), ["b:80"]);
     assert_eq!(
-        add_target(&text, "app", &target("b:80")),
+        addresses(&remove_target(&EmptySource, &text, "app", &addr("a:80")).unwrap()),
+        ["b:80"]
+    );
+    assert_eq!(
+        add_target(&EmptySource, &text, "app", &target("b:80")),
         Err(EditError::TargetExists(addr("b:80")))
     );
 }
@@ -151,16 +172,28 @@ fn a_target_written_as_a_url_is_known_by_its_address() {
 #[test]
 fn impossible_edits_return_errors() {
     let text = file("[pool.app]\ntargets = [\"a:1\"]\n");
-    assert_eq!(add_target(&text, "app", &target("a:1")), Err(EditError::TargetExists(addr("a:1"))));
-    assert_eq!(remove_target(&text, "app", &addr("b:1")), Err(EditError::NoTarget(addr("b:1"))));
     assert_eq!(
-        set_target(&text, "app", &addr("b:1"), heavy()),
+        add_target(&EmptySource, &text, "app", &target("a:1")),
+        Err(EditError::TargetExists(addr("a:1")))
+    );
+    assert_eq!(
+        remove_target(&EmptySource, &text, "app", &addr("b:1")),
         Err(EditError::NoTarget(addr("b:1")))
     );
-    assert_eq!(add_target(&text, "ap", &target("a:1")), Err(EditError::NoPool("ap".into())));
-    assert!(matches!(add_target("x = [", "app", &target("a:1")), Err(EditError::Syntax(_))));
     assert_eq!(
-        add_target("[pool.app]\ntargets = 1", "app", &target("a:1")),
+        set_target(&EmptySource, &text, "app", &addr("b:1"), heavy()),
+        Err(EditError::NoTarget(addr("b:1")))
+    );
+    assert_eq!(
+        add_target(&EmptySource, &text, "ap", &target("a:1")),
+        Err(EditError::NoPool("ap".into()))
+    );
+    assert!(matches!(
+        add_target(&EmptySource, "x = [", "app", &target("a:1")),
+        Err(EditError::Syntax(_))
+    ));
+    assert_eq!(
+        add_target(&EmptySource, "[pool.app]\ntargets = 1", "app", &target("a:1")),
         Err(EditError::NoTargets("app".into()))
     );
 }
@@ -188,13 +221,13 @@ fn any_sequence_of_edits_loads_again() {
             let result = match (random.below(3), known) {
                 (0, Some(index)) => {
                     expected.remove(index);
-                    remove_target(&text, "app", &addr(&host))
+                    remove_target(&EmptySource, &text, "app", &addr(&host))
                 }
-                (1, Some(_)) => set_target(&text, "app", &addr(&host), heavy()),
+                (1, Some(_)) => set_target(&EmptySource, &text, "app", &addr(&host), heavy()),
                 (_, Some(_)) => continue,
                 (_, None) => {
                     expected.push(host.clone());
-                    add_target(&text, "app", &target(&host))
+                    add_target(&EmptySource, &text, "app", &target(&host))
                 }
             };
             text = result.unwrap();

@@ -83,6 +83,8 @@ section! {
     pub max_grpc_timeout: Duration => timeouts.get(TIMEOUTS.max_grpc);
     /// How long a receiver may accept no bytes.
     pub write_timeout: Duration => timeouts.get(TIMEOUTS.write);
+    /// How long a target may accept no bytes of a request; `None`: the write timeout.
+    pub send_timeout: Option<Duration> => timeouts.get(TIMEOUTS.send);
     /// How long a keep-alive connection may be idle between requests.
     pub keep_alive_timeout: Duration => timeouts.get(TIMEOUTS.keep_alive);
 }
@@ -117,6 +119,8 @@ table! {
     /// While the receiver accepts no data (`write-timeout`).
     /// Why this default: It equals the timeouts for reading.
     write: Duration = wait(seconds(30));
+    /// While a target accepts no data of a request (`request-timeout`). Without this key, `write`.
+    send: Option<Duration> = inherited_wait();
     /// While a client's connection is idle between two requests.
     /// Why this default: As in nginx, it exceeds the 60 s of common clients and load balancers.
     /// They close first, and so do not send a request on a closing connection.
@@ -161,6 +165,7 @@ impl HttpSettings {
         out.put(TIMEOUTS.total, &self.total_timeout);
         out.put(TIMEOUTS.max_grpc, &self.max_grpc_timeout);
         out.put(TIMEOUTS.write, &self.write_timeout);
+        out.put(TIMEOUTS.send, &self.send_timeout);
         out.put(TIMEOUTS.keep_alive, &self.keep_alive_timeout);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_route::HostPattern;
 use evenkeel_tls::{Certificate, CertificateResolver, ClientCa};
 use evenkeel_types::ListenerName;
 
@@ -37,6 +38,10 @@ section! {
             let locations = tls.locations.iter().map(CertificateLocation::to_value);
             out.push(TLS.certificates, Value::List(locations.collect()), false);
         };
+    /// End the handshake if the client requests no host (SNI), or one that no certificate is for
+    /// (`unknown-server-name`).
+    /// Why this default: Clients that connect by address, such as many monitors, request no host.
+    pub reject_unknown_names: bool = flag(false);
     /// The default of `alpn`, which depends on the listener's protocol.
     pub default_alpn: &'static [&'static str] => protocol.map_or(&[], Protocol::alpn);
     /// The protocols to offer by ALPN, most preferred first. With `protocol = "http"`: `h2`
@@ -232,7 +237,8 @@ pub(crate) fn hint_uncovered(reader: &Reader<'_, ListenerKeys>, listener: &Liste
     };
     let usable = files.certificates.iter().filter_map(|file| file.certificate.clone());
     let resolver = CertificateResolver::new(usable.collect(), None);
-    let hosts = listener.routes().iter().filter_map(|route| route.when.host.as_ref()?.exact());
+    let hosts = listener.routes().iter().filter_map(|route| route.when.host.as_ref());
+    let hosts = hosts.flat_map(HostPattern::entries).filter_map(HostPattern::exact);
     let uncovered: BTreeSet<_> =
         hosts.filter(|host| !resolver.covers(host.trim_matches(['[', ']']))).collect();
     let Some(first) = uncovered.first() else { return };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_auth::unwrap_secrets;
 use evenkeel_http1::is_token;
-use evenkeel_tls::TokenKey;
+use evenkeel_tls::{TokenKey, is_server_name};
 
 use crate::SecretSource;
 use crate::schema::prelude::*;
@@ -30,6 +30,12 @@ section! {
     /// The name of the cookie. Without this key, `ek-` and the pool's name.
     /// Why this default: Pools on the same host need different cookies.
     cookie: Text = text("a name such as \"session-server\"", 64);
+    /// The cookie's `SameSite` attribute. `none` also sets `Secure`, as browsers require.
+    /// Why this default: A client that follows a link from another site keeps its target.
+    same_site: SameSite = word().or_text("lax");
+    /// The cookie's `Domain` attribute, which shares it with all subdomains. Without this key, it
+    /// is only for the host of the request.
+    domain: Text = text("a domain such as \"example.com\"", 253);
     secret: SubTable<AffinitySecretKeys> = one();
     /// The most clients to remember; the least recently seen one is forgotten first. Values below
     /// 64 are deprecated, and are treated as 64.
@@ -73,10 +79,26 @@ pub enum AffinitySource {
 pub struct AffinityCookie {
     /// Its name.
     pub name: String,
+    /// Its `SameSite` attribute.
+    pub same_site: SameSite,
+    /// Its `Domain` attribute.
+    pub domain: Option<String>,
     /// The first key signs, and all are accepted; empty: this process generates one.
     pub keys: Vec<TokenKey>,
     /// Where their secrets are stored.
     pub from: Option<SecretSource>,
+}
+
+keyword_enum! {
+    /// With which requests from other sites a browser sends a cookie.
+    pub enum SameSite {
+        /// With top-level navigations.
+        Lax = "lax",
+        /// With none.
+        Strict = "strict",
+        /// With all.
+        None = "none",
+    }
 }
 
 impl Affinity {
@@ -102,6 +124,8 @@ impl AffinitySource {
                 let is_default =
                     out.path.get(1).is_some_and(|pool| cookie.name == format!("ek-{pool}"));
                 out.push(AFFINITY.cookie, Value::Text(cookie.name.clone()), is_default);
+                out.put(AFFINITY.same_site, &cookie.same_site);
+                out.maybe_text(AFFINITY.domain, cookie.domain.as_ref());
                 if let Some(from) = &cookie.from {
                     out.push(AFFINITY.secret, from.to_value(), false);
                 }
@@ -165,17 +189,37 @@ fn cookie(reader: &Reader<'_, AffinityKeys>, pool: &str) -> AffinityCookie {
     let (keys, from) = found.unzip();
     AffinityCookie {
         name: name.map_or_else(|| format!("ek-{pool}"), str::to_owned),
+        same_site: reader.get(AFFINITY.same_site),
+        domain: domain(reader, name),
         keys: keys.unwrap_or_default(),
         from,
     }
+}
+
+fn domain(reader: &Reader<'_, AffinityKeys>, cookie: Option<&str>) -> Option<String> {
+    let written = reader.plain(AFFINITY.domain)?;
+    // Browsers ignore a leading dot (RFC 6265 §5.2.3).
+    let domain = written.strip_prefix('.').unwrap_or(written);
+    if !is_server_name(domain) || domain.ends_with('.') {
+        let advice = "write one such as \"example.com\", which includes its subdomains";
+        reader.conflict(AFFINITY.domain, format!("{written:?} is not a domain"), advice);
+    } else if cookie.is_some_and(|name| name.to_ascii_lowercase().starts_with("__host-")) {
+        let message = "browsers reject a `__Host-` cookie that has a `domain`";
+        reader.conflict(AFFINITY.domain, message, "remove `domain`, or rename the cookie");
+    }
+    Some(domain.to_ascii_lowercase())
 }
 
 /// Rejects keys that have no effect with this value of `by`.
 fn reject_unused_keys(reader: &Reader<'_, AffinityKeys>, by: &AffinitySource) {
     const OF_TABLE: [Key<AffinityKeys, ()>; 3] =
         [AFFINITY.table_size.untyped(), AFFINITY.ttl.untyped(), AFFINITY.fail_back.untyped()];
-    const OF_COOKIE: [Key<AffinityKeys, ()>; 2] =
-        [AFFINITY.cookie.untyped(), AFFINITY.secret.untyped()];
+    const OF_COOKIE: [Key<AffinityKeys, ()>; 4] = [
+        AFFINITY.cookie.untyped(),
+        AFFINITY.secret.untyped(),
+        AFFINITY.same_site.untyped(),
+        AFFINITY.domain.untyped(),
+    ];
     let (others, only): (&[Key<AffinityKeys, ()>], _) = if let AffinitySource::Cookie(_) = by {
         (&OF_TABLE, "for affinity with a table, not with by = \"cookie\"")
     } else {

@@ -30,6 +30,11 @@ section! {
     /// target's own name or address; `localhost` for a unix socket.
     pub server_name: Option<String> = text("a host name", 255),
         read server_name_of(reader);
+    /// HTTP: request and expect the name in each request's `Host`, after any rewrite. A connection
+    /// then serves only that name. Probes, TCP listeners and requests without a host name use
+    /// `server_name`.
+    /// Why this default: Most targets have one certificate, and all hosts can share connections.
+    pub server_name_from_host: bool = flag(false);
     /// A file with the certificate for targets that request one (mutual TLS), in PEM format.
     certificate: CustomSyntax = form("a file with a certificate"),
         print |tls, out| out.maybe_text(POOL_TLS.certificate, tls.certificate.as_ref().map(|files| &files.cert));

@@ -1,10 +1,11 @@
 //! `when`: the conditions of a route, and the label that is made of them.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
 use evenkeel_balance::hash_bytes;
 use evenkeel_http1::is_token;
-use evenkeel_route::{HostPattern, PathPattern, RouteConditions, ValueMatcher};
+use evenkeel_route::{HostPattern, PathPattern, PatternError, RouteConditions, ValueMatcher};
 use evenkeel_types::{RegexError, RouteName};
 
 use crate::schema::entries::value_text;
@@ -19,13 +20,14 @@ table! {
 
     /// The host, regardless of case and port. `*.example.com` matches every name below
     /// `example.com`, at any depth, but not `example.com` itself. After a `~`, a regular expression
-    /// that must match the whole host.
-    host: HostPattern = form("a host such as \"api.example.com\" or \"*.example.com\"");
+    /// that must match the whole host. In a list, one entry must match.
+    host: List = one_or_list(&ValueKind::CustomSyntax { what: "a host such as \"api.example.com\" or \"*.example.com\"" }, MAX_ENTRIES);
     /// The path in canonical form: `/a` matches exactly, `/a/**` matches `/a` and everything below
     /// it, and `*` matches one segment. After a `~`, a regular expression that must match the whole
     /// path, such as `~/users/(\\d+)`; `redirect`, `rewrite` and `headers` can use its groups as
-    /// `$1` or `${name}`.
-    path: PathPattern = form("a path such as \"/v1/**\" or \"/login\"");
+    /// `$1` or `${name}`. In a list, one entry must match; groups can be used if all entries have
+    /// the same.
+    path: List = one_or_list(&ValueKind::CustomSyntax { what: "a path such as \"/v1/**\" or \"/login\"" }, MAX_ENTRIES);
     /// One of these methods. `GET` does not include `HEAD`.
     method: List = one_or_list(&ValueKind::CustomSyntax { what: "a method such as \"GET\"" }, MAX_ENTRIES);
     /// Header fields with exactly these values, such as `{ x-canary = "1" }`. After a `~`, a
@@ -46,8 +48,8 @@ pub(super) type WhenReader<'a> = Reader<'a, WhenKeys>;
 
 pub(super) fn read(reader: &WhenReader<'_>) -> RouteConditions {
     RouteConditions {
-        host: reader.parse(WHEN.host),
-        path: reader.parse(WHEN.path),
+        host: HostPattern::any_of(&patterns(reader, WHEN.host)),
+        path: PathPattern::any_of(&patterns(reader, WHEN.path)),
         methods: methods(reader),
         headers: pairs(reader, WHEN.header, field_name, is_field_value),
         query: pairs(
@@ -74,8 +76,8 @@ pub(super) fn read(reader: &WhenReader<'_>) -> RouteConditions {
 /// The conditions as a table.
 pub(crate) fn to_value(when: &RouteConditions) -> Value {
     Value::inline(|out| {
-        out.maybe_text(WHEN.host, when.host.as_ref());
-        out.maybe_text(WHEN.path, when.path.as_ref());
+        print_patterns(out, WHEN.host, when.host.as_ref().map_or(&[], HostPattern::entries));
+        print_patterns(out, WHEN.path, when.path.as_ref().map_or(&[], PathPattern::entries));
         out.texts(WHEN.method, &when.methods);
         out.pairs(WHEN.header, &when.headers);
         out.pairs(WHEN.query, &when.query);
@@ -83,6 +85,36 @@ pub(crate) fn to_value(when: &RouteConditions) -> Value {
         out.texts(WHEN.from, when.from.iter().map(|(ip, prefix)| format!("{ip}/{prefix}")));
         out.texts(WHEN.alpn, &when.alpn);
     })
+}
+
+fn print_patterns(
+    out: &mut TableEntries,
+    key: Key<WhenKeys, List>,
+    patterns: &[impl std::fmt::Display],
+) {
+    if patterns.len() > 1 {
+        out.texts(key, patterns);
+    } else {
+        out.maybe_text(key, patterns.first());
+    }
+}
+
+/// The different patterns of a list.
+fn patterns<P: FromStr<Err = PatternError> + PartialEq>(
+    reader: &WhenReader<'_>,
+    key: Key<WhenKeys, List>,
+) -> Vec<P> {
+    if reader.has(key) && !reader.has_entries(key) {
+        let advice = "add an entry, or remove the key to match everything";
+        reader.conflict(key, format!("`{}` is an empty list", key.name()), advice);
+    }
+    let mut patterns = Vec::new();
+    for pattern in reader.entries(key).iter().filter_map(Item::parse) {
+        if !patterns.contains(&pattern) {
+            patterns.push(pattern);
+        }
+    }
+    patterns
 }
 
 fn methods(reader: &WhenReader<'_>) -> Vec<String> {

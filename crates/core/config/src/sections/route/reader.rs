@@ -81,9 +81,15 @@ pub(crate) fn read_route(
     // With the same conditions, the same route always wins, so the other is never reached.
     let is_sure = reader.cx.count() == problems;
     if is_sure
-        && let Some(other) = earlier.conditions.insert(format!("{when:?}"), reader.position.clone())
+        && let Some(other) = when
+            .expanded()
+            .find_map(|one| earlier.conditions.insert(format!("{one:?}"), reader.position.clone()))
     {
-        let message = "this route is never reached: another one has the same conditions";
+        let message = if when.expanded().nth(1).is_some() {
+            "a listed host or path is never reached: another route has the same conditions"
+        } else {
+            "this route is never reached: another one has the same conditions"
+        };
         let advice = "remove it, or give it another condition";
         reader.cx.add(
             PendingDiagnostic::new(&reader.position, message)

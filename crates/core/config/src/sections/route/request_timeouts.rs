@@ -29,6 +29,12 @@ impl RequestTimeouts<'_> {
         self.route.and_then(|route| route.write).unwrap_or(self.listener.write_timeout)
     }
 
+    /// How long a target may accept no bytes of the request.
+    pub fn send(&self) -> Duration {
+        let of_route = self.route.and_then(|route| route.send);
+        of_route.or(self.listener.send_timeout).unwrap_or_else(|| self.write())
+    }
+
     /// The response timeout, as it is configured.
     #[inline]
     pub fn configured_response(&self) -> Duration {

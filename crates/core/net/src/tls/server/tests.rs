@@ -20,6 +20,7 @@ pub(crate) fn server(own: Certificate) -> TlsServer {
     let offer = TlsServerConfig {
         listener: "a",
         certificates: Arc::new(CertificateResolver::new(vec![own], None)),
+        reject_unknown_names: false,
         allow_tls12: true,
         ciphers: &[],
         protocols: &["http/1.1"],

@@ -12,6 +12,7 @@ mod stream;
 mod transport;
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
@@ -22,13 +23,14 @@ use evenkeel_config::PoolProtocol;
 use evenkeel_http1::Head;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, Dial, DialError, Stream, dial_with_tls};
-use evenkeel_state::{ErrorDetail, Lease, Target};
+use evenkeel_state::{ErrorDetail, Lease, ServerName, Target};
 use evenkeel_types::{IdMap, Reason, TargetId, WorkerId};
 
 use self::connection::{
     H2Connection, H2ConnectionOptions, H2TargetState, H2WorkerState, LARGE_WINDOW, SMALL_WINDOW,
 };
 pub(crate) use self::stream::H2Stream;
+use crate::upstream::server_names::MAX_SERVER_NAMES;
 
 /// The maximum number of connections per target and worker. Thousands of requests can wait for a
 /// target, as with HTTP/1.
@@ -55,6 +57,21 @@ pub(crate) struct H2Pool {
     common: Rc<H2WorkerState>,
     /// For ordinary heads, and for large ones.
     by_target: [RefCell<IdMap<TargetId, Rc<TargetConnections>>>; 2],
+    /// The connections that request another name than their target's own.
+    by_name: RefCell<HashMap<NameKey, Rc<TargetConnections>>>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct NameKey {
+    target: TargetId,
+    name: ServerName,
+    has_large_head: bool,
+}
+
+impl NameKey {
+    fn of(lease: &Lease, has_large_head: bool) -> Option<Self> {
+        Some(Self { name: Arc::clone(lease.server_name()?), target: lease.id(), has_large_head })
+    }
 }
 
 /// What a request gets from the pool.
@@ -87,7 +104,12 @@ impl H2Pool {
     /// `dial` connects to targets.
     pub(crate) fn new(dial: Rc<dyn Dial>, buffers: BufferPool) -> Self {
         let common = H2WorkerState { buffers, fields: RefCell::default() };
-        Self { dial, common: Rc::new(common), by_target: Default::default() }
+        Self {
+            dial,
+            common: Rc::new(common),
+            by_target: Default::default(),
+            by_name: RefCell::default(),
+        }
     }
 
     /// What a request can get without waiting. With `check_socket`, an idle connection is checked
@@ -99,7 +121,11 @@ impl H2Pool {
         has_large_head: bool,
     ) -> Option<H2Grant> {
         let by_target = self.by_target[usize::from(has_large_head)].borrow();
-        let connections = by_target.get(&lease.id())?;
+        let by_name = self.by_name.borrow();
+        let connections = match NameKey::of(lease, has_large_head) {
+            Some(key) => by_name.get(&key)?,
+            None => by_target.get(&lease.id())?,
+        };
         if connections.common.prefers_http1(lease) {
             return Some(H2Grant::Http1(None));
         }
@@ -117,19 +143,49 @@ impl H2Pool {
         has_large_head: bool,
     ) -> Result<H2Grant, Reason> {
         let by_target = &self.by_target[usize::from(has_large_head)];
-        let connections = Rc::clone(by_target.borrow_mut().entry(lease.id()).or_default());
+        let connections = match NameKey::of(lease, has_large_head) {
+            Some(key) => self.of_name(key),
+            None => Rc::clone(by_target.borrow_mut().entry(lease.id()).or_default()),
+        };
         connections.wait(self, lease, check_socket).await
     }
 
+    /// The connections for a name. Clients choose names, so at the limit an idle one is dropped.
+    fn of_name(&self, key: NameKey) -> Rc<TargetConnections> {
+        let mut by_name = self.by_name.borrow_mut();
+        let is_idle = |all: &Rc<TargetConnections>| {
+            Rc::strong_count(all) == 1
+                && all.connections.borrow().iter().all(|one| one.streams() == 0)
+        };
+        if by_name.len() >= MAX_SERVER_NAMES
+            && !by_name.contains_key(&key)
+            && let Some((_, idle)) = by_name.extract_if(|_, all| is_idle(all)).next()
+        {
+            idle.connections.borrow().iter().for_each(|connection| connection.retire());
+        }
+        Rc::clone(by_name.entry(key).or_default())
+    }
+
     /// Forgets that this target prefers HTTP/1, because it no longer accepts it.
-    pub(crate) fn forget_http1_preference(&self, target: TargetId) {
+    pub(crate) fn forget_http1_preference(&self, lease: &Lease) {
+        if lease.server_name().is_some() {
+            let by_name = self.by_name.borrow();
+            let keys = [false, true].into_iter().filter_map(|large| NameKey::of(lease, large));
+            for connections in keys.filter_map(|key| by_name.get(&key)) {
+                connections.common.http1_until.set(None);
+            }
+            return;
+        }
         for by_target in &self.by_target {
-            by_target.borrow_mut().remove(&target);
+            by_target.borrow_mut().remove(&lease.id());
         }
     }
 
     /// Closes idle and dead connections. Called a few times a second.
     pub(crate) fn tick(&self, now: Instant) {
+        self.by_name
+            .borrow_mut()
+            .retain(|_, connections| connections.tick(now) || Rc::strong_count(connections) > 1);
         for by_target in &self.by_target {
             by_target.borrow_mut().retain(|_, connections| {
                 connections.tick(now) || Rc::strong_count(connections) > 1
@@ -234,6 +290,7 @@ impl TargetConnections {
                 dial: Rc::clone(&all.dial),
                 common: Rc::clone(&all.common),
                 target: Arc::clone(lease.target()),
+                server_name: lease.server_name().cloned(),
                 worker: lease.worker(),
                 keep_alive: lease.pool().config.keep_alive_timeout,
                 may_be_http1: lease.pool().config.protocol == PoolProtocol::Auto,
@@ -264,6 +321,7 @@ struct DialTask {
     dial: Rc<dyn Dial>,
     common: Rc<H2WorkerState>,
     target: Arc<Target>,
+    server_name: Option<ServerName>,
     worker: WorkerId,
     keep_alive: Duration,
     /// The target may choose HTTP/1.
@@ -299,10 +357,12 @@ impl DialTask {
     async fn connect_once(&self) -> Result<(), DialError> {
         let common = &self.common;
         let target = &*self.target;
+        let named =
+            self.server_name.as_ref().and_then(|name| target.peer.as_ref()?.with_name(name));
         let stream = dial_with_tls(
             &*self.dial,
             &target.destination,
-            target.peer.as_deref(),
+            named.as_ref().or(target.peer.as_deref()),
             &common.buffers,
         )
         .await?;

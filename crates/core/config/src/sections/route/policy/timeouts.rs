@@ -27,6 +27,8 @@ section! {
     pub max_grpc: Option<Duration> = inherited_wait().zero_is("it extends nothing");
     /// While the receiver accepts no data.
     pub write: Option<Duration> = inherited_wait();
+    /// While a target accepts no data of a request.
+    pub send: Option<Duration> = inherited_wait();
     ! header = BEFORE_ROUTING;
     ! keep_alive = BEFORE_ROUTING;
 }
