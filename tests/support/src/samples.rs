@@ -34,8 +34,6 @@ pub const MALFORMED_REQUESTS: &[(&str, &[u8], R)] = &[
     ("trace in other case", b"TrAcE / HTTP/1.1\r\nHost: a.example\r\n\r\n", R::MethodRefused),
     ("fragment", b"GET /a#b HTTP/1.1\r\nHost: a.example\r\n\r\n", R::BadTarget),
     ("fragment in the query", b"GET /a?b#c HTTP/1.1\r\nHost: a.example\r\n\r\n", R::BadTarget),
-    ("backslash in the path", b"GET /a\\..\\b HTTP/1.1\r\nHost: a.example\r\n\r\n", R::BadTarget),
-    ("target beyond ASCII", b"GET /\xc3\xa9 HTTP/1.1\r\nHost: a.example\r\n\r\n", R::BadTarget),
     ("target with invalid UTF-8", b"GET /\xff HTTP/1.1\r\nHost: a.example\r\n\r\n", R::BadTarget),
     ("target with NUL", b"GET /a\0b HTTP/1.1\r\nHost: a.example\r\n\r\n", R::BadTarget),
     ("target with DEL", b"GET /a\x7fb HTTP/1.1\r\nHost: a.example\r\n\r\n", R::BadTarget),

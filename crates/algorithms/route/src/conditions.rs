@@ -116,6 +116,12 @@ impl RouteConditions {
             && self.further_match(request)
     }
 
+    /// Whether the request would match with some path.
+    pub fn matches_apart_from_path(&self, request: &impl Request) -> bool {
+        self.host.as_ref().is_none_or(|host| host.matches(request.host()))
+            && self.further_match(request)
+    }
+
     /// The conditions once for each combination of a host and a path in their lists.
     pub fn expanded(&self) -> impl Iterator<Item = Cow<'_, Self>> {
         let is_single = self.combinations().nth(1).is_none();

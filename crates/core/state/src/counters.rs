@@ -151,6 +151,8 @@ pub struct TargetCounters {
     pub(crate) excused_5xx: Counter,
     /// Dials that failed.
     pub connect_errors: Counter,
+    /// Failed attempts whose retry the budget has refused.
+    pub retries_over_budget: Counter,
     /// Dials that succeeded.
     pub connects: Counter,
     /// Attempts that failed here and were retried elsewhere.
@@ -178,6 +180,8 @@ pub struct TargetTotals {
     pub in_flight: u64,
     /// Dials that failed.
     pub connect_errors: u64,
+    /// Failed attempts whose retry the budget has refused.
+    pub retries_over_budget: u64,
     /// Dials that succeeded.
     pub connects: u64,
     /// Requests over a pooled connection.
@@ -214,6 +218,7 @@ impl TargetTotals {
             sum.started += counters.started.read();
             sum.in_flight += in_flight(&counters.started, &counters.ended);
             sum.connect_errors += counters.connect_errors.read();
+            sum.retries_over_budget += counters.retries_over_budget.read();
             sum.connects += counters.connects.read();
             sum.reused += counters.reused.read();
             sum.retries += counters.retries.read();

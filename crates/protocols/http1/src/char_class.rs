@@ -2,10 +2,8 @@
 
 /// RFC 9110 §5.6.2 `tchar`: method and field name characters.
 pub(crate) const TOKEN: u8 = 1;
-/// Allowed in a request target before its `?`.
-pub(crate) const PATH: u8 = 2;
-/// Allowed in a request target from its `?` on.
-pub(crate) const QUERY: u8 = 4;
+/// Allowed in a request target.
+pub(crate) const TARGET: u8 = 2;
 /// Allowed in a host name or an IPv4 address.
 pub(crate) const HOST: u8 = 8;
 /// Stands for itself between quotes: visible ASCII and the space, without `"` and `\`.
@@ -100,7 +98,8 @@ fn is_control(byte: u8) -> bool {
 static CLASSES: [u8; 256] = classes();
 
 const fn classes() -> [u8; 256] {
-    let mut table = [0; 256];
+    // curl and many libraries send UTF-8 in a target as it is.
+    let mut table = [TARGET; 256];
     let mut byte = 0_u8;
     while byte < 0x80 {
         let mut class = 0;
@@ -111,13 +110,9 @@ const fn classes() -> [u8; 256] {
             class |= TOKEN;
         }
         // Browsers leave most punctuation unescaped, so we only reject what parsers are known to
-        // disagree on: a fragment (CVE-2023-45539), and a backslash in the path, which some origins
-        // treat as a slash.
+        // disagree on: a fragment (CVE-2023-45539).
         if byte.is_ascii_graphic() && byte != b'#' {
-            class |= QUERY;
-            if byte != b'\\' {
-                class |= PATH;
-            }
+            class |= TARGET;
         }
         // Narrower than reg-name of RFC 3986: without percent-encoding and sub-delims. No DNS name
         // has them, and a later parser that accepts lists would split `a,b` into two hosts.
@@ -144,8 +139,8 @@ mod tests {
             let expected = byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
             assert_eq!(all_in(&[byte], TOKEN), expected, "{byte:#x}");
             assert_eq!(
-                all_in(&[byte], QUERY),
-                (0x21..=0x7e).contains(&byte) && byte != b'#',
+                all_in(&[byte], TARGET),
+                matches!(byte, 0x21..=0x7e | 0x80..) && byte != b'#',
                 "{byte:#x}"
             );
         }

@@ -19,14 +19,14 @@ use crate::{Method, host, is_grpc};
 pub struct PseudoHeaders<'h> {
     /// `:method`
     pub method: &'h [u8],
-    /// `:scheme`; `None` for `CONNECT_TIMEOUT`.
+    /// `:scheme`; `None` for `CONNECT`.
     pub scheme: Option<&'h [u8]>,
     /// `:authority`
     pub authority: Option<&'h [u8]>,
-    /// `:path`; `None` for `CONNECT_TIMEOUT`.
+    /// `:path`; `None` for `CONNECT`.
     pub path: Option<&'h [u8]>,
     /// For a WebSocket (RFC 8441): the key for the HTTP/1 handshake, which uses `GET` instead of
-    /// `CONNECT_TIMEOUT`.
+    /// `CONNECT`.
     pub websocket_key: Option<&'h [u8]>,
 }
 
@@ -218,7 +218,7 @@ fn write_line(out: &mut Vec<u8>, pseudo: &PseudoHeaders<'_>) -> Result<(), Reaso
     };
     // Absolute-form is not allowed here, and a space would end the target early.
     let is_path = matches!(path, [b'/', ..]) || (path == b"*" && pseudo.method == b"OPTIONS");
-    if !is_path || !path.iter().all(u8::is_ascii_graphic) {
+    if !is_path || path.iter().any(|byte| *byte == b' ' || byte.is_ascii_control()) {
         return Err(Reason::BadTarget);
     }
     let method = if pseudo.websocket_key.is_some() { b"GET" } else { pseudo.method };

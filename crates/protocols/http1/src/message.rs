@@ -43,7 +43,7 @@ pub enum Method {
     Put,
     /// `DELETE`
     Delete,
-    /// `CONNECT_TIMEOUT`; never in a [`RequestHead`](crate::RequestHead), because the parser
+    /// `CONNECT`; never in a [`RequestHead`](crate::RequestHead), because the parser
     /// rejects it.
     Connect,
     /// `OPTIONS`

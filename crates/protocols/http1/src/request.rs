@@ -4,8 +4,8 @@
 //! * empty lines before the request line are skipped (RFC 9112 §2.2);
 //! * lines must end in CRLF, white space is allowed only where the grammar has it, and folded lines
 //!   are rejected;
-//! * a target must be visible ASCII without `#`, and without `\` before its `?`;
-//! * `CONNECT_TIMEOUT` and `TRACE` are rejected, in upper or lower case;
+//! * a target must be UTF-8 without spaces, ASCII control characters and `#`;
+//! * `CONNECT` and `TRACE` are rejected, in upper or lower case;
 //! * an absolute-form target must be `http` or `https`, and name the same authority as `Host`;
 //! * `Host` is narrower than RFC 3986: see [`RequestHead::host`];
 //! * fields that an origin may take for a special one (`X_Forwarded_For`) are not forwarded;
@@ -15,7 +15,7 @@
 
 use evenkeel_types::Reason;
 
-use crate::char_class::{PATH, QUERY, TOKEN, all_in};
+use crate::char_class::{TARGET, TOKEN, all_in};
 use crate::fields::{FieldKind, FieldSpan};
 use crate::framing_fields::{FieldSummary, elements, tokens};
 use crate::head::{Line, first_line, read_fields, read_head};
@@ -30,7 +30,7 @@ pub const MAX_METHOD_BYTES: usize = 32;
 /// A valid request head.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestHead<'b> {
-    /// The method; never `CONNECT_TIMEOUT` or `TRACE`.
+    /// The method; never `CONNECT` or `TRACE`.
     pub method: Method,
     /// The method as written; a token of at most [`MAX_METHOD_BYTES`].
     pub method_text: &'b str,
@@ -260,8 +260,7 @@ fn extension_method(method: &[u8]) -> Result<&str, Reason> {
 
 #[inline]
 fn is_target_text(target: &[u8]) -> bool {
-    let query = target.iter().position(|&b| b == b'?').unwrap_or(target.len());
-    all_in(&target[..query], PATH) && all_in(&target[query..], QUERY)
+    all_in(target, TARGET)
 }
 
 /// Finds out what is wrong after the method.

@@ -42,7 +42,7 @@ pub struct Settings {
     /// The maximum header list size, which counts 32 extra bytes per field. Exceeding four times
     /// this closes the connection.
     pub head_bytes: u32,
-    /// Whether extended `CONNECT_TIMEOUT` (RFC 8441) is allowed.
+    /// Whether extended `CONNECT` (RFC 8441) is allowed.
     pub extended_connect: bool,
     /// The maximum number of concurrent requests. Flood limits scale with it.
     pub max_streams: u16,

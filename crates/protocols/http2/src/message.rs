@@ -10,13 +10,13 @@ use crate::hpack::FieldIter;
 pub struct Request<'f> {
     /// `:method`
     pub method: &'f [u8],
-    /// `:scheme`; `None` for a plain `CONNECT_TIMEOUT`.
+    /// `:scheme`; `None` for a plain `CONNECT`.
     pub scheme: Option<&'f [u8]>,
     /// `:authority`
     pub authority: Option<&'f [u8]>,
-    /// `:path`; `None` for a plain `CONNECT_TIMEOUT`.
+    /// `:path`; `None` for a plain `CONNECT`.
     pub path: Option<&'f [u8]>,
-    /// `:protocol`, of an extended `CONNECT_TIMEOUT`.
+    /// `:protocol`, of an extended `CONNECT`.
     pub protocol: Option<&'f [u8]>,
     /// All other fields. Names have no capitals, and values neither NUL nor line ends.
     pub fields: FieldIter<'f>,
@@ -25,7 +25,7 @@ pub struct Request<'f> {
 }
 
 impl<'f> Request<'f> {
-    /// `None` if it is malformed. `extended_connect`: whether extended `CONNECT_TIMEOUT` was
+    /// `None` if it is malformed. `extended_connect`: whether extended `CONNECT` was
     /// offered.
     pub(crate) fn of(mut fields: FieldIter<'f>, extended_connect: bool) -> Option<Self> {
         let [mut method, mut scheme, mut authority, mut path, mut protocol] = [None; 5];

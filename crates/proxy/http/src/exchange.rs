@@ -54,6 +54,8 @@ pub(crate) struct RequestStats {
     pub(crate) reason: Option<Reason>,
     /// What was wrong with the last target that failed, if more is known than the reason.
     detail: Option<Arc<ErrorDetail>>,
+    /// Why we did not forward or retry the request, if its reason does not say.
+    own_detail: Option<&'static str>,
     pub(crate) pool: Option<PoolRef>,
     pub(crate) target: Option<Arc<Target>>,
     pub(crate) attempts: u32,
@@ -395,6 +397,7 @@ impl Exchange<'_> {
                     self.restore_request(upload);
                     return AttemptOutcome::RetryOtherTarget;
                 }
+                self.stats.note_budget(selector);
                 let is_at_once = clock.phase_since() == self.started;
                 self.stats.first_byte = if is_at_once { waited } else { now - self.started };
                 self.report_sent(&upload);
@@ -503,6 +506,7 @@ impl Exchange<'_> {
             RetryDecision::OtherTarget => AttemptOutcome::RetryOtherTarget,
             _ if self.change_pool(selector, reason) => AttemptOutcome::RetryOtherTarget,
             RetryDecision::GiveUp | RetryDecision::Pass => {
+                self.stats.note_budget(selector);
                 AttemptOutcome::Done(self.reject(reason).await)
             }
         }

@@ -7,6 +7,7 @@ pub(crate) mod grpc_streams;
 pub(crate) mod haproxy;
 pub(crate) mod mysql;
 pub(crate) mod nginx;
+mod nginx_differences;
 pub(crate) mod postgres;
 pub(crate) mod probes;
 pub(crate) mod proxy_protocol;

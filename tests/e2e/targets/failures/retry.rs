@@ -385,3 +385,22 @@ fn response_timeout_is_retried_for_idempotent_requests_only() {
     assert_rejected(&client.response("GET"), 504, "request-timeout");
     assert!(b.journal().entries_with_id("late").is_empty());
 }
+
+#[test]
+fn a_retry_that_the_budget_refuses_is_logged_and_counted() {
+    let origins = ["a", "b"].map(Origin::start);
+    origins.iter().for_each(|origin| origin.set(|origin| origin.status = 503));
+    let proxy = start(on_503(1).targets(&origins).access_log());
+    evenkeel_testkit::wait_until(
+        "a refused retry in the log",
+        evenkeel_testkit::WAIT_TIMEOUT,
+        || {
+            assert_eq!(evenkeel_testkit::Client::connect(proxy.web()).get("/").status, 503);
+            proxy
+                .access_log()
+                .iter()
+                .any(|line| line["detail"].to_string().contains("retry budget"))
+        },
+    );
+    assert!(proxy.admin.metric("evenkeel_target_retry_budget_exceeded_total", &[]) >= 1.0);
+}

@@ -104,6 +104,10 @@ fn counters(sink: &mut dyn MetricSink, rows: &[Row<'_>]) {
         "Failed attempts that were retried on another target.",
         |row| row.totals.retries,
     );
+    let help = "Failed attempts that were not retried because the retry budget was used up.";
+    count("evenkeel_target_retry_budget_exceeded_total", help, |row| {
+        row.totals.retries_over_budget
+    });
     let help = "Requests or connections without a valid response.";
     count("evenkeel_target_failures_total", help, |row| row.totals.failures);
     let help = "gRPC calls that ended with a status in `passive.grpc_status`.";

@@ -351,6 +351,15 @@ fn proxies(
          can claim to be any client";
         reader.conflict(LISTENER.proxy_protocol, "`proxy_protocol` needs `trusted`", advice);
     }
+    if let Some(Service::Http(http)) = service
+        && matches!(http.settings.trust_forwarded, ForwardedTrust::Networks(_))
+    {
+        reader.cx.hint(
+            &reader.key_position(LISTENER.proxy_protocol),
+            "`http.trust_forwarded` applies to the client that a PROXY header names, not to the proxy that sends it",
+            "if that proxy itself writes X-Forwarded-*, let it send no PROXY header, or write trust_forwarded = true",
+        );
+    }
     Some(TrustedProxies { is_required: mode == ProxyMode::Require, trusted })
 }
 

@@ -56,6 +56,7 @@ impl NamedCounters for TargetCounters {
         visit("bytes_from", &"", &self.bytes_from);
         visit("failures", &"", &self.failures);
         visit("connect_errors", &"", &self.connect_errors);
+        visit("retries_over_budget", &"", &self.retries_over_budget);
         visit("connects", &"", &self.connects);
         visit("retries", &"", &self.retries);
         visit("failed_calls", &"", &self.failed_calls);

@@ -40,6 +40,7 @@ pub struct TargetSelector {
     pauses: bool,
     /// Targets that were already tried may be tried again if no other one is left.
     may_repeat: bool,
+    is_over_budget: bool,
 }
 
 impl TargetSelector {
@@ -57,6 +58,7 @@ impl TargetSelector {
             failed: 0,
             pauses: false,
             may_repeat: false,
+            is_over_budget: false,
         }
     }
 
@@ -303,6 +305,11 @@ impl TargetSelector {
         self.repeats = Some(Arc::clone(lease.live()));
     }
 
+    /// Whether the pool's retry budget has refused a retry.
+    pub fn is_over_budget(&self) -> bool {
+        self.is_over_budget
+    }
+
     /// Decides what follows a failed attempt. For [`RetryDecision::OtherTarget`], call
     /// [`TargetSelector::next`].
     pub fn failed(
@@ -316,8 +323,11 @@ impl TargetSelector {
         let failed = self.failed.saturating_add(1);
         let has_response = matches!(failure, AttemptFailure::Status(_));
         let others = || failed <= retry.attempts;
-        let next =
-            decide_retry(retry, sent, failure, others, || self.pool.live.admits_retry(uptime()));
+        let next = decide_retry(retry, sent, failure, others, || {
+            self.is_over_budget = !self.pool.live.admits_retry(uptime());
+            lease.counters().retries_over_budget.add(self.is_over_budget.into());
+            !self.is_over_budget
+        });
         let is_exempt = matches!(failure, AttemptFailure::SlowClient | AttemptFailure::Timeout);
         if !has_response && !is_exempt && next != RetryDecision::SameTarget {
             lease.failed(reason);

@@ -32,6 +32,9 @@ const LOOP_MARK_LEN: usize = LOOP_MARK_PREFIX.len() + 16;
 /// A request with this many marks is in a loop, even if none of them is ours.
 const MAX_LOOP_MARKS: usize = 16;
 
+/// How many of the last addresses in `X-Forwarded-For` are repeated in `Forwarded`.
+const MAX_CONVERTED_ADDRESSES: usize = 16;
+
 /// Whether the request has already passed the proxy with this `mark`, or too many other proxies.
 pub fn is_loop(fields: &Fields<'_>, mark: &str) -> bool {
     let mut count = 0;
@@ -175,6 +178,9 @@ pub fn add_forwarded(head: &mut Head, fields: &Fields<'_>, forwarding: &Forwardi
     }
     // One more `forwarded-element` (RFC 7239 §4); addresses with colons are quoted (§6).
     head.add_unchecked("Forwarded", |out| {
+        if trust && last_value(fields, FieldKind::Forwarded).is_none() {
+            write_converted(out, fields, forwarding);
+        }
         if trust {
             write_received_values(out, fields, FieldKind::Forwarded);
         }
@@ -199,6 +205,38 @@ pub fn add_forwarded(head: &mut Head, fields: &Fields<'_>, forwarding: &Forwardi
             out.extend_from_slice(mark.as_bytes());
         }
     });
+}
+
+/// What a trusted proxy has said in `X-Forwarded-*`, as elements of `Forwarded` (RFC 7239 §7.4),
+/// each followed by `, `. Without them, an application that prefers `Forwarded` would take the
+/// proxy for the client.
+fn write_converted(out: &mut Vec<u8>, fields: &Fields<'_>, own: &ForwardingInfo<'_>) {
+    let first = |kind| {
+        let value = last_value(fields, kind)?.split(|&b| b == b',').next()?;
+        str::from_utf8(value.trim_ascii()).ok()
+    };
+    let [proto, host] = [FieldKind::XForwardedProto, FieldKind::XForwardedHost].map(first);
+    let addresses = || from_right(fields, FieldKind::XForwardedFor).filter(|one| !one.is_empty());
+    let count =
+        addresses().take(MAX_CONVERTED_ADDRESSES).count().max(proto.or(host).is_some().into());
+    for hop in (0..count).rev() {
+        out.extend_from_slice(b"for=");
+        match addresses().nth(hop).map_or(own.client, parse_address).map(|ip| ip.to_canonical()) {
+            Some(IpAddr::V4(v4)) => Ipv4Text::of(v4).write(out),
+            // Writing to a vector does not fail.
+            Some(v6) => drop(write!(out, "\"[{v6}]\"")),
+            None => out.extend_from_slice(b"unknown"),
+        }
+        for (name, value) in
+            [(";host=", host.unwrap_or(own.host)), (";proto=", proto.unwrap_or(own.proto))]
+        {
+            if hop + 1 == count && !value.is_empty() {
+                out.extend_from_slice(name.as_bytes());
+                ClassifiedText::of(value).write_token_or_quoted(out);
+            }
+        }
+        out.extend_from_slice(b", ");
+    }
 }
 
 /// The received values, each followed by `, `.

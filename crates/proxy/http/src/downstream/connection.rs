@@ -415,6 +415,7 @@ impl Connection {
                 grpc,
                 grpc_format,
                 page: page.as_deref(),
+                detail: head.and_then(|head| head.detail(reason)),
                 ..ResponseOptions::closing(&self.shared.clock)
             },
         );

@@ -14,6 +14,7 @@ use crate::body::transfer::Transfer;
 use crate::filters::error_page;
 use crate::message::grpc::error_trailers;
 use crate::message::response::{Response, UNSENT_HEADER};
+use crate::message::target::{BYPASS_DETAIL, REWRITE_DETAIL};
 use crate::sources::delivery::{Delivery, DeliveryError, ResponseSource};
 use crate::sources::local::{self, ErrorFormat, LocalResponse, ResponseOptions};
 use crate::transport::Transport;
@@ -138,6 +139,10 @@ impl Exchange<'_> {
     pub(super) async fn reject(&mut self, reason: Reason) -> ConnectionNext {
         self.stats.reason = Some(reason);
         self.admitted.counters().rejected_requests.count(reason);
+        if reason == Reason::BadTarget {
+            let is_routed = self.request.route_match.index().is_some();
+            self.stats.own_detail = Some(if is_routed { REWRITE_DETAIL } else { BYPASS_DETAIL });
+        }
         let status =
             if self.request.grpc.is_some() { 200 } else { self.error_format().status(reason) };
         if let (Reason::DowngradeRequired, None, Transport::Http2(stream)) =
@@ -200,6 +205,7 @@ impl Exchange<'_> {
             clock: &self.shared.clock,
             html: self.request.prefers_html,
             page: None,
+            detail: self.stats.own_detail.filter(|_| self.stats.reason == Some(Reason::BadTarget)),
             head_only: self.request.method == Method::Head,
             close,
             is_http10: self.request.version == Version::Http10,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_net::{Buffer, Stream};
-use evenkeel_state::{AttemptFailure, ErrorDetail, Lease};
+use evenkeel_state::{AttemptFailure, ErrorDetail, Lease, TargetSelector};
 use evenkeel_types::Reason;
 
 use super::{Exchange, RequestStats};
@@ -39,8 +39,16 @@ impl Exchange<'_> {
 }
 
 impl RequestStats {
-    /// What was wrong with the target, if the request has ended for that reason.
+    /// What is known beyond the reason that the request has ended for.
     pub(crate) fn detail(&self, end: Reason) -> Option<&str> {
-        self.detail.as_deref().filter(|detail| detail.reason == end).map(|detail| &*detail.what)
+        let of_target = self.detail.as_deref().filter(|detail| detail.reason == end);
+        self.own_detail.or(of_target.map(|detail| &*detail.what))
+    }
+
+    /// Notes it if the retry budget is why no attempt follows.
+    pub(super) fn note_budget(&mut self, selector: &TargetSelector) {
+        if selector.is_over_budget() {
+            self.own_detail = Some("not retried: the retry budget of the pool is used up");
+        }
     }
 }

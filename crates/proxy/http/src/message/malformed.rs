@@ -60,6 +60,11 @@ impl<'b> MalformedHead<'b> {
         }
     }
 
+    /// What exactly is wrong with it, if more is known than the reason.
+    pub(crate) fn detail(self, reason: Reason) -> Option<&'static str> {
+        (reason == Reason::BadTarget).then(|| super::target::defect(self.target))
+    }
+
     /// The error page of that route, if the client prefers HTML.
     pub(crate) fn error_page(
         self,

@@ -5,3 +5,4 @@ pub(crate) mod malformed;
 pub(crate) mod request;
 pub(crate) mod request_context;
 pub(crate) mod response;
+pub(crate) mod target;

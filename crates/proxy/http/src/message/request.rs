@@ -195,11 +195,12 @@ impl ParseContext<'_> {
         let whole_body = whole_body(&request, buffer.filled());
         let framing = if whole_body.is_some() { Framing::None } else { request.framing };
         let taken = request.head_len + whole_body.map_or(0, <[u8]>::len);
+        let is_malformed = target.is_unresolved && matches!(route_match, RouteMatch::Reject(_));
         *slot = Some(Request {
             method: request.method,
             version: request.version,
             framing,
-            keep_alive: request.keep_alive,
+            keep_alive: request.keep_alive && !is_malformed,
             is_last: !request.keep_alive && request.framing == Framing::None,
             upgrade: request.upgrade.is_some(),
             websocket_accept: if self.is_stream { websocket_accept_of(&request) } else { None },

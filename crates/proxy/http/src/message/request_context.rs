@@ -1,16 +1,16 @@
 //! The context for parsing a request, its request target, and the result of routing it.
 
-use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::pin::Pin;
 
-use evenkeel_config::{LogFields, PathForm, Route};
+use evenkeel_config::{LogFields, Route};
 use evenkeel_http1::{ForwardedClient, RequestHead, forwarded_client};
 use evenkeel_net::BufferPool;
 use evenkeel_state::{ListenerView, Pool, RouteFilters, RoutePlan, TlsInfo, Worker};
 use evenkeel_types::{ClientAddr, Reason};
 
+pub(crate) use super::target::RequestTarget;
 use crate::type_map::WorkerState;
 
 /// The context that is needed to parse a request head.
@@ -127,48 +127,6 @@ pub(crate) fn prefers_html(accept: &[u8]) -> bool {
 /// `https` or `http`.
 pub(crate) fn scheme(is_secure: bool) -> &'static str {
     if is_secure { "https" } else { "http" }
-}
-
-/// A request target, split at the `?`. Routes, the log and the target all see the same path.
-#[derive(Debug)]
-pub(crate) struct RequestTarget<'r> {
-    /// In canonical form, or `*`.
-    pub(crate) path: Cow<'r, str>,
-    /// What is forwarded instead, if the path is passed on as received.
-    as_received: Option<&'r str>,
-    /// What follows the first `?`, if there is one.
-    pub(crate) query: Option<&'r str>,
-}
-
-impl<'r> RequestTarget<'r> {
-    pub(crate) fn of(request: &RequestHead<'r>, form: PathForm) -> Result<Self, Reason> {
-        let (path, query) = match request.target.bytes().position(|byte| byte == b'?') {
-            Some(at) => (&request.target[..at], Some(&request.target[at + 1..])),
-            None => (request.target, None),
-        };
-        let received = path;
-        let path = match path {
-            "*" => path.into(),
-            // An absolute-form target without a path.
-            "" => "/".into(),
-            _ => evenkeel_route::canonical_path(path)?,
-        };
-        let as_received = match form {
-            PathForm::AsReceived if received != path && !received.is_empty() => {
-                if evenkeel_route::has_dot_segment(received) {
-                    return Err(Reason::BadTarget);
-                }
-                Some(received)
-            }
-            _ => None,
-        };
-        Ok(Self { path, as_received, query })
-    }
-
-    /// The path that the target gets.
-    pub(crate) fn forwarded(&self) -> &str {
-        self.as_received.unwrap_or(&self.path)
-    }
 }
 
 /// The result of routing a request.

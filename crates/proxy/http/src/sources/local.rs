@@ -55,6 +55,8 @@ pub(crate) struct ResponseOptions<'m> {
     pub(crate) html: bool,
     /// The configured page for an error, if the client prefers HTML.
     pub(crate) page: Option<&'m str>,
+    /// What exactly was wrong with the request. It needs no escaping.
+    pub(crate) detail: Option<&'static str>,
     /// Send only the head, as for `HEAD`.
     pub(crate) head_only: bool,
     /// The connection closes after this response.
@@ -79,6 +81,7 @@ impl<'m> ResponseOptions<'m> {
             clock,
             html: false,
             page: None,
+            detail: None,
             head_only: false,
             close: true,
             is_http10: false,
@@ -132,13 +135,16 @@ pub(crate) fn write_error(out: &mut LocalResponse, reason: Reason, options: Resp
         let phrase = reason_phrase(status);
         let name = reason.as_str();
         let meaning = reason.meaning();
+        let detail = options.detail.map(|detail| format!(": {detail}")).unwrap_or_default();
         format!(
-            "<!doctype html><title>{status} {phrase}</title><h1>{status} {phrase}</h1><p>{meaning} <code>{name}</code>\n"
+            "<!doctype html><title>{status} {phrase}</title><h1>{status} {phrase}</h1><p>{meaning} <code>{name}</code>{detail}\n"
         )
     } else {
         let name = reason.as_str();
         let meaning = reason.meaning();
-        format!("{{\"error\":{{\"reason\":\"{name}\",\"message\":\"{meaning}\"}}}}\n")
+        let detail =
+            options.detail.map(|detail| format!(",\"detail\":\"{detail}\"")).unwrap_or_default();
+        format!("{{\"error\":{{\"reason\":\"{name}\",\"message\":\"{meaning}\"{detail}}}}}\n")
     };
     let kind = if is_html { "text/html; charset=utf-8" } else { "application/json" };
     out.head.start_response(status, reason_phrase(status).as_bytes());

@@ -109,6 +109,7 @@ pub(crate) fn log_rejection(
         path: malformed.map(|head| head.target),
         fields: LogField::OF_REQUEST.map(|field| malformed?.field(header_name(field))),
         malformed,
+        detail: malformed.and_then(|head| head.detail(reason)),
         status: reason.status(),
         // A malformed request has not been consumed, but counts as received.
         bytes_in: client.bytes_consumed() + client.buffer.len() as u64 - begin.0,

@@ -79,7 +79,7 @@ fn path_as_received_is_routed_by_its_canonical_form() {
     run_scenario(&format!("{ONE_TARGET}\n{listener}"), async |world| {
         for (path, expected) in [
             ("/%7Eb", (403, "")),
-            ("/a/../b", (400, "bad-target")),
+            ("/x//../~b", (400, "bad-target")),
             ("/a/%2e%2e/b", (400, "bad-target")),
         ] {
             let mut client = connect(world);

@@ -41,8 +41,8 @@ section! {
     /// Why this default: It is the minimum that RFC 9113 recommends, and the default of HAProxy.
     pub max_streams: u16 = count(1, MAX_HTTP2_STREAMS).or(100);
     /// The path that targets get. `canonical`: as routes see it (`/c` for `/%7Eb/../c`).
-    /// `as-received`: unchanged, as signed URLs need it; a path that a target might read
-    /// differently from the routes is rejected (`bad-target`).
+    /// `as-received`: unchanged, as signed URLs need it; a path is rejected (`bad-target`) only if
+    /// a target might read it in a way that bypasses a rule.
     /// Why this default: The target sees the path that selected the route, so no other spelling can
     /// bypass a rule.
     pub path: PathForm = word().or_text("canonical");
@@ -132,7 +132,7 @@ keyword_enum! {
     pub enum PathForm {
         /// In canonical form.
         Canonical = "canonical",
-        /// As the client sent it; rejected if it could be read as another path.
+        /// As the client sent it; rejected if it could bypass a rule.
         AsReceived = "as-received",
     }
 }

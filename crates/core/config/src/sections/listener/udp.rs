@@ -112,6 +112,33 @@ keyword_enum! {
     }
 }
 
+/// Hints if each datagram is a query of its own, but only a flow's first one names its client.
+fn hint_at_first_header(
+    cx: &ReadContext<'_>,
+    pools: &[NamedSection<'_, Pool>],
+    named: &NamedSection<'_, Listener>,
+) {
+    let Some(listener) = &named.value else { return };
+    let Some(udp) = listener.udp().filter(|udp| udp.proxy_header == ProxyHeaderMode::First) else {
+        return;
+    };
+    let mut pools = pools.iter().filter_map(|pool| pool.value.as_ref());
+    let Some(pool) = pools
+        .find(|pool| pool.send_proxy_protocol.is_some() && udp.pool.as_ref() == Some(&pool.name))
+    else {
+        return;
+    };
+    let targets = pool.targets.iter().map(|target| target.address.to_string());
+    let is_dns = targets.chain(listener.bind_texts()).any(|address| address.ends_with(":53"));
+    if udp.expected_replies.map_or(is_dns, |replies| replies > 0) {
+        cx.hint(
+            &named.position,
+            "only the first query of a flow gets a PROXY header, and name servers drop the others",
+            "add udp.proxy_header = \"every\"",
+        );
+    }
+}
+
 /// Rejects pool settings that a UDP listener cannot use, and ambiguous PROXY protocol settings.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
@@ -119,6 +146,7 @@ pub(crate) fn check(
     listeners: &[NamedSection<'_, Listener>],
 ) {
     listeners.iter().for_each(|listener| check_proxies(cx, listener));
+    listeners.iter().for_each(|listener| hint_at_first_header(cx, pools, listener));
     let listeners = || listeners.iter().filter_map(|listener| listener.value.as_ref());
     let udp = listeners().filter(|listener| listener.udp().is_some());
     let used: HashSet<&str> = udp.flat_map(pools_of).collect();

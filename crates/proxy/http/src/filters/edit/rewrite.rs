@@ -32,7 +32,9 @@ impl Filter for RewriteFilter {
         let rules = &self.0;
         let mut text = ctx.parse_ctx.buffers.byte_vec();
         match &*ctx.target.path {
-            path if path == "*" || rules.keeps_path() => text.extend_from_slice(path.as_bytes()),
+            path if path == "*" || rules.keeps_path() => {
+                text.extend_from_slice(ctx.target.forwarded().as_bytes());
+            }
             path => {
                 rules.write_path(path, &ctx.with_head(head), &mut text);
                 if !is_plain_path(&text) || !text.starts_with(b"/") {

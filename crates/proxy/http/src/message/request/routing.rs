@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
-use evenkeel_config::ClientKey;
+use evenkeel_config::{ClientKey, Policies};
 use evenkeel_http_filters::{TemplateValues as _, Variable};
 use evenkeel_http1::{FieldKind, Head, Method, RequestHead, cookie, is_loop};
+use evenkeel_route::PathBypass;
 use evenkeel_state::{ListenerView, RouteAction, SplitDraw, TlsInfo};
 use evenkeel_types::Reason;
 
@@ -28,19 +29,62 @@ pub(super) fn match_route(
     if request.method == Method::Options && forwards_left(request) == Some(0) {
         return RouteMatch::Options;
     }
-    if view.table.is_empty() {
+    if view.table.is_empty() && !target.is_unresolved {
         return RouteMatch::of(None, view);
     }
     let input = RouteInput { view, request, target, client };
     let own = match view.table.route(&input, |bypass| view.config.is_bypassed_by(bypass)) {
-        Ok(found) => RouteMatch::of(found, view),
-        Err(reason) => RouteMatch::Reject(reason),
+        Ok(found) if !target.is_unresolved => RouteMatch::of(found, view),
+        _ => match_ambiguous(&input),
     };
     if request.method == Method::Options {
         filters::route_options_request(view, request, &input, own)
     } else {
         own
     }
+}
+
+/// Routes a path that its server may read as another one, unless that would bypass a rule.
+#[cold]
+fn match_ambiguous(input: &RouteInput<'_>) -> RouteMatch {
+    let RouteInput { view, target, .. } = *input;
+    let routes = view.config.routes();
+    let taken = view.table.find(input);
+    let is_bypassed = |other| {
+        let bypass = PathBypass { taken, other, is_fallback: false, is_more_specific: true };
+        other != taken && view.config.is_bypassed_by(bypass)
+    };
+    let bypasses_route = if let Some(literal) = &target.literal() {
+        [target, literal].into_iter().any(|target| {
+            let other = view.table.route(&RouteInput { target, ..*input }, |bypass| {
+                view.config.is_bypassed_by(bypass)
+            });
+            other.map_or(true, is_bypassed)
+        })
+    } else {
+        // It may stand for any path.
+        let mut possible =
+            (0..routes.len()).filter(|at| routes[*at].when.matches_apart_from_path(input));
+        let takes_any_path =
+            |at: usize| routes[at].when.path.as_ref().is_none_or(|path| path.to_string() == "/**");
+        !possible.clone().any(takes_any_path) && is_bypassed(None)
+            || possible.any(|at| is_bypassed(Some(at)))
+    };
+    // These decide by the path, or build on it.
+    let reads_path = |own: &Policies| {
+        let services = &own.subrequests;
+        !own.rewrite.keeps_path()
+            || services.forward_auth.is_some()
+            || services.external.is_some()
+            || !own.filters.is_empty()
+    };
+    if bypasses_route
+        || reads_path(&view.http.policies)
+        || taken.is_some_and(|at| reads_path(&routes[at].policies))
+    {
+        return RouteMatch::Reject(Reason::BadTarget);
+    }
+    RouteMatch::of(taken, view)
 }
 
 /// The index of the pool for a request, if its route has several. `draw` is set to its place in a

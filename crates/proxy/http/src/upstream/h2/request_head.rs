@@ -6,6 +6,7 @@ use evenkeel_http1::{Head, request_fields_for_h2};
 use evenkeel_http2::{ClientCodec, RequestHandle, RequestLine, StreamError};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use http::uri::PathAndQuery;
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 /// The protocol's name, in `Upgrade` and in `:protocol`.
 pub(super) const WEBSOCKET: &str = "websocket";
@@ -56,6 +57,9 @@ impl<'h> H2RequestHead<'h> {
 /// Percent-encodes the characters that clients send but strict HTTP/2 servers reject.
 fn escaped(target: &str) -> Cow<'_, str> {
     const UNSAFE: [u8; 4] = [b'"', b'<', b'>', b'`'];
+    if !target.is_ascii() {
+        return escaped(&utf8_percent_encode(target, CONTROLS).to_string()).into_owned().into();
+    }
     let is_unsafe = target.bytes().fold(false, |any, byte| any | UNSAFE.contains(&byte));
     if !is_unsafe || PathAndQuery::try_from(target).is_ok() {
         return target.into();

@@ -119,7 +119,7 @@ impl Check {
 /// An HTTP request, and the expected response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpCheck {
-    /// Any token except `CONNECT_TIMEOUT`.
+    /// Any token except `CONNECT`.
     pub method: Arc<str>,
     /// Path and query.
     pub path: Arc<str>,

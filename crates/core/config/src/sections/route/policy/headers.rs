@@ -90,7 +90,11 @@ fn rules<T: Table>(
     remove: Key<T, List>,
     regex: Option<&Regex>,
 ) -> HeaderRules {
-    let names = reader.entries(remove).into_iter().filter_map(|item| name(&item, item.text()?));
+    let names = reader.entries(remove).into_iter().filter_map(|item| match item.text()? {
+        // It cannot be given a value, but some applications must not get it.
+        written if written.eq_ignore_ascii_case("forwarded") => Some("forwarded".into()),
+        written => name(&item, written),
+    });
     HeaderRules {
         set: values(reader, set, regex, name),
         add: values(reader, add, regex, name),
