@@ -151,15 +151,13 @@ mod tests {
             algorithm: "round-robin".into(),
             health: None,
             sticky: false,
-            tls: None,
-            admin: None,
-            workers: None,
-            print_config: false,
+            serve: ServeArgs { tls: None, admin: None, workers: None, print_config: false },
         }
     }
 
     fn made(line: &OneLineArgs) -> Result<Config, String> {
-        config(Protocol::Http, line, false, None).map_err(|failure| {
+        let tree = balancer_tree(Protocol::Http, line);
+        tree.and_then(|tree| config(tree, &line.serve, false, None)).map_err(|failure| {
             assert_eq!(failure.exit, Exit::Usage);
             failure.message
         })
@@ -178,9 +176,9 @@ mod tests {
     fn a_token_in_the_environment_guards_the_api() {
         let keys = |line, has_token| with_options(Table::new(), &line, has_token, None);
         let open = Table::new().with("admin.bind", "127.0.0.1:9900");
-        assert_eq!(keys(line(), false), open);
-        assert_eq!(keys(line(), true), open.with("admin.token.env", "EVENKEEL_ADMIN_TOKEN"));
-        let off = OneLineArgs { admin: Some(AdminBind::Off), ..line() };
+        assert_eq!(keys(line().serve, false), open);
+        assert_eq!(keys(line().serve, true), open.with("admin.token.env", "EVENKEEL_ADMIN_TOKEN"));
+        let off = ServeArgs { admin: Some(AdminBind::Off), ..line().serve };
         assert_eq!(keys(off, true), Table::new().with("admin.bind", "off"));
     }
 
@@ -190,8 +188,11 @@ mod tests {
             algorithm: "maglev".into(),
             health: Some(HealthArg::Http("/up?a=\"b\"".replace('"', "%22"))),
             sticky: true,
-            admin: "unix:/run/x.sock".parse().ok(),
-            workers: Some(3),
+            serve: ServeArgs {
+                admin: "unix:/run/x.sock".parse().ok(),
+                workers: Some(3),
+                ..line().serve
+            },
             ..line()
         };
         let config = made(&line).unwrap();
@@ -205,7 +206,7 @@ mod tests {
         assert_eq!(load_text(&to_toml(&config), Path::new("x")).unwrap(), config);
         let tcp = made(&OneLineArgs {
             health: Some(HealthArg::Check("tcp")),
-            admin: Some(AdminBind::Off),
+            serve: ServeArgs { admin: Some(AdminBind::Off), ..line.serve },
             ..line
         })
         .unwrap();
@@ -222,11 +223,11 @@ mod tests {
         };
         assert!(wrong(|line| line.listen = "80800".into()).contains("is not a port"));
         assert!(wrong(|line| line.targets.push("a:1".into())).contains("twice"));
-        let open = wrong(|line| line.admin = ":9900".parse().ok());
+        let open = wrong(|line| line.serve.admin = ":9900".parse().ok());
         assert!(open.contains("open to anyone") && open.contains(TOKEN_VARIABLE), "{open}");
         let shared = wrong(|line| {
             line.listen = "127.0.0.1:8080".into();
-            line.admin = "127.0.0.1:8080".parse().ok();
+            line.serve.admin = "127.0.0.1:8080".parse().ok();
         });
         assert!(shared.contains("already in use by the admin API"), "{shared}");
         for path in ["/a b", "/\"\n[x]", "/\u{7f}"] {
