@@ -10,3 +10,4 @@ mod helpers;
 mod changes_under_load;
 mod discovery;
 mod drain;
+mod maintenance;

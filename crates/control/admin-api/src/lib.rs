@@ -23,7 +23,7 @@ mod slow_requests;
 mod status;
 mod target;
 
-pub use change::{Duty, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
+pub use change::{Duty, EditPool, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
 pub use cluster::{Agent, Endpoint, Link, Moved, NODE_HEADER, Node, NodeState, Uplinks};
 pub use connections::{Client, Closed, Connection};
 pub use error::{ErrorBody, ErrorDetail};

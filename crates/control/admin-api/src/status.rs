@@ -272,6 +272,12 @@ pub struct Pool {
     pub name: String,
     /// How a target is chosen.
     pub algorithm: String,
+    /// Whether an operator is draining the whole pool.
+    #[serde(default)]
+    pub draining: bool,
+    /// Whether it is in maintenance.
+    #[serde(default)]
+    pub maintenance: bool,
     /// Configured targets, without the emergency target.
     pub targets: usize,
     /// Available targets, without those that are failing.

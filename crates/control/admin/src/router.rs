@@ -18,8 +18,8 @@ use crate::audit::AuditLog;
 use crate::control::{ApiRejection, ProcessControl};
 use crate::extract::EmptyQuery;
 use crate::handlers::{
-    cluster, configuration, events, explain, health, history, listing, log, revisions, routes,
-    slow_requests, target_changes, targets, traffic, vrrp,
+    cluster, configuration, events, explain, health, history, listing, log, pool_changes,
+    revisions, routes, slow_requests, target_changes, targets, traffic, vrrp,
 };
 use crate::middleware::authorize;
 use crate::stats::history::TrafficHistory;
@@ -113,7 +113,7 @@ api_routes! {
     "/api/v1/listeners/{listener}/routes/{route}" => get(routes::show), put(routes::put), patch(routes::patch), delete(routes::remove);
     "/api/v1/certificates" => get(listing::certificates);
     "/api/v1/pools" => get(listing::pools);
-    "/api/v1/pools/{pool}" => get(listing::pool);
+    "/api/v1/pools/{pool}" => get(listing::pool), patch(pool_changes::edit);
     "/api/v1/pools/{pool}/targets" => get(targets::pool_targets), post(target_changes::add);
     "/api/v1/pools/{pool}/targets/{target}" => get(listing::target), patch(target_changes::edit), delete(target_changes::remove);
     "/api/v1/pools/{pool}/targets/{target}/drain" => post(target_changes::drain);

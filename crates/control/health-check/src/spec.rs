@@ -60,7 +60,9 @@ impl TargetProbeSpec {
         let health = pool.config.health.as_ref()?;
         let is_unresolved = target.resolved().is_empty()
             && matches!(target.destination.addr(), DialAddr::Addresses(_));
-        let is_past = matches!(target.status(), TargetStatus::Disabled | TargetStatus::Leaving);
+        // Probes continue during maintenance, so that health is known when it ends.
+        let is_past = matches!(target.status(), TargetStatus::Disabled | TargetStatus::Leaving)
+            && !target.is_in_maintenance();
         if target.emergency || is_past || is_unresolved {
             return None;
         }

@@ -15,6 +15,10 @@ pub(crate) fn unfit_reason(router: &VirtualRouter, registry: &Registry) -> Optio
 }
 
 fn shortage(pool: &Pool, min_percent: u8) -> Option<String> {
+    // Clients need the address to get the maintenance page.
+    if pool.admin_state.maintenance {
+        return None;
+    }
     let available = pool.available();
     let all = pool.targets.iter().filter(|target| !target.emergency).count();
     let is_short = available == 0 && pool.config.emergency.is_none()

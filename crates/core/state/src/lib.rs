@@ -68,7 +68,7 @@ pub use select::selection::{
 pub use select::selector::TargetSelector;
 pub use select::split::{PoolSplit, SplitDraw};
 pub use snapshot::discovery_status::{DiscoveryState, DiscoveryStatus};
-pub use snapshot::pool::{Observation, Pool, PoolLive, TargetReport};
+pub use snapshot::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
 pub use snapshot::route_filters::{
     ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,
 };

@@ -28,7 +28,7 @@ use crate::cluster::vrrp::VirtualRouters;
 use crate::connections::Connections;
 use crate::events::{EventKind, Events};
 use crate::select::affinity_cookies::random_key;
-use crate::snapshot::pool::{Observation, TargetReport};
+use crate::snapshot::pool::{Observation, PoolEdit, TargetReport};
 use crate::snapshot::route_filters::FilterCompiler;
 use crate::snapshot::target::{ErrorDetail, StaleAddresses};
 use crate::snapshot::view::{Snapshot, SnapshotHolder};
@@ -258,6 +258,11 @@ impl Registry {
         edit: TargetEdit,
     ) -> Result<(), RegistryError> {
         self.change(Command::Edit { pool, address, edit }, ChangeOrigin::Operator).map(drop)
+    }
+
+    /// Changes the admin state of a pool. Leases that are held continue.
+    pub fn edit_pool(&self, pool: &str, edit: PoolEdit) -> Result<(), RegistryError> {
+        self.change(Command::EditPool { pool, edit }, ChangeOrigin::Operator).map(drop)
     }
 
     /// Sets the targets that a pool's discovery source lists, in addition to the configured ones.

@@ -21,6 +21,7 @@ mod contributions;
 mod events;
 mod inheritance;
 mod membership;
+mod pool_admin_state;
 mod primary;
 mod publish_throttle;
 mod reuse;
@@ -51,7 +52,7 @@ use crate::clock::unix_time;
 use crate::events::EventKind;
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
-use crate::snapshot::pool::{Pool, PoolLive, TargetReport};
+use crate::snapshot::pool::{Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
 use crate::snapshot::route_filters::{FilterCompiler, RouteFilters};
 use crate::snapshot::target::{StaleAddresses, TargetLive};
 use crate::snapshot::view::{ListenerLive, Snapshot};
@@ -84,6 +85,8 @@ pub(crate) enum Command<'c> {
     Remove { pool: &'c str, address: &'c TargetAddr },
     /// Changes a target.
     Edit { pool: &'c str, address: &'c TargetAddr, edit: TargetEdit },
+    /// Changes the admin state of a pool.
+    EditPool { pool: &'c str, edit: PoolEdit },
     /// A pool's discovery source lists these targets.
     Discovered { pool: &'c str, targets: Vec<evenkeel_config::Target> },
     /// These are all agents of some endpoints now.
@@ -218,6 +221,7 @@ pub(crate) struct RoutingState {
 #[derive(Debug)]
 struct PoolState {
     config: Arc<evenkeel_config::Pool>,
+    admin_state: PoolAdminState,
     live: Arc<PoolLive>,
     clients: Option<Arc<AffinityTables>>,
     cookies: Option<Arc<AffinityCookies>>,
@@ -355,6 +359,7 @@ impl RoutingState {
                 })?;
             }
             Command::Edit { pool, address, edit } => self.edit(pool, address, edit, now)?,
+            Command::EditPool { pool, edit } => self.edit_pool_admin_state(pool, edit)?,
             Command::Discovered { pool, targets } => self.discovered(pool, targets, now),
             Command::Registered(endpoints) => self.registered(endpoints, now),
             Command::Headroom(tenths) => self.apply_headroom(tenths),

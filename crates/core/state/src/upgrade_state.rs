@@ -18,7 +18,7 @@ use crate::admission::proxy_header::unique_id_prefix;
 use crate::clock::uptime;
 use crate::counters::{ListenerCounters, NamedCounters, TargetCounters};
 use crate::registry::Registry;
-use crate::snapshot::pool::{Observation, Pool, TargetReport};
+use crate::snapshot::pool::{Observation, Pool, PoolEdit, TargetReport};
 use crate::snapshot::target::Target;
 use crate::snapshot::view::Snapshot;
 
@@ -43,9 +43,13 @@ impl Snapshot {
             AdminState::Draining => Some("draining".into()),
             AdminState::Disabled => Some("disabled".into()),
         }));
-        for pool in
-            self.pools.values().filter(|pool| pool.awaits_agents || !pool.targets.is_empty())
-        {
+        for pool in self.pools.values() {
+            let own = pool.own_admin_state;
+            records.extend(own.draining.then(|| format!("pool\n{}\ndraining", pool.name())));
+            records.extend(own.maintenance.then(|| format!("pool\n{}\nmaintenance", pool.name())));
+            if pool.targets.is_empty() && !pool.awaits_agents && own.is_enabled() {
+                continue;
+            }
             if let Some(DiscoverySource::Agents(Some(endpoint))) =
                 pool.config.discover.as_ref().map(|one| &one.discovery_source)
             {
@@ -117,6 +121,7 @@ impl Registry {
         let snapshot = self.snapshot();
         let mut by_address = HashMap::new();
         let mut endpoints = Vec::new();
+        let mut pool_edits: HashMap<&str, PoolEdit> = HashMap::new();
         for record in &records {
             self.metric_history().inherit(record);
             match record.split('\n').collect::<Vec<_>>().as_slice() {
@@ -139,6 +144,12 @@ impl Registry {
                     self.connections().continue_after(issued.parse().unwrap_or(0));
                     unique_id_prefix(prefix.parse().ok());
                 }
+                ["pool", name, "draining"] => {
+                    pool_edits.entry(name).or_default().draining = Some(true);
+                }
+                ["pool", name, "maintenance"] => {
+                    pool_edits.entry(name).or_default().maintenance = Some(true);
+                }
                 ["endpoint", name] => endpoints.extend(PoolName::endpoint(name)),
                 ["adaptive", pool, limit] => {
                     if let (Some(pool), Ok(limit)) = (snapshot.pools.get(*pool), limit.parse()) {
@@ -153,6 +164,10 @@ impl Registry {
         budgets::inherit(&snapshot, &records, uptime());
         totals::inherit(self, &records);
         self.expect_agents(&endpoints);
+        // Only now do the pools of endpoints exist.
+        for (pool, edit) in pool_edits {
+            let _ = self.edit_pool(pool, edit);
+        }
     }
 
     /// A health state is inherited by replaying the outcome that caused it, so that the rules of

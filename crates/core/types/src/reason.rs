@@ -165,6 +165,7 @@ reasons! {
     ListenerFull "listener-full" [503] "The listener has reached max_connections.";
     NoTarget "no-target" [503] "The pool has no available target.";
     BreakerOpen "breaker-open" [503] "The circuit breakers of all available targets are open.";
+    Maintenance "maintenance" [503] "The pool is closed for maintenance.";
     QueueFull "queue-full" [503] "All targets are at their limits, and the queue is full.";
     QueueTimeout "queue-timeout" [503] "No target became free within queue_timeout.";
     ConnectRefused "connect-refused" [503] "The target refused the connection.";

@@ -298,6 +298,7 @@ impl AgentListener {
             let mut statuses = pool.targets.iter().map(|target| target.status());
             pool.config.health.is_none()
                 || pool.config.emergency.is_some()
+                || pool.admin_state.maintenance
                 || pool.available() > 0
                 || statuses.any(|it| {
                     matches!(

@@ -45,13 +45,15 @@ pub(crate) fn state(status: TargetStatus) -> api::TargetState {
 pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> api::Target {
     let totals = target.live.totals();
     let status = target.status();
+    let reason =
+        if target.is_in_maintenance() { Some(Reason::Maintenance) } else { status.reason() };
     api::Target {
         pool: pool.name().to_string(),
         address: target.address.to_string(),
         name: target.name.as_ref().map(ToString::to_string),
         id: target.id.0,
         state: state(status),
-        reason: status.reason().map(|reason| reason.as_str().to_owned()),
+        reason: reason.map(|reason| reason.as_str().to_owned()),
         weight: target.weight.as_u16(),
         priority: target.priority,
         max_connections: target.max_connections,
@@ -118,6 +120,8 @@ pub(crate) fn pool(pool: &Pool, history: &TrafficHistory) -> api::Pool {
     api::Pool {
         name: pool.name().to_string(),
         algorithm: config.algorithm_name().to_owned(),
+        draining: pool.admin_state.draining,
+        maintenance: pool.admin_state.maintenance,
         targets: pool.targets.iter().filter(|target| !target.emergency).count(),
         available: available(pool),
         standby: members().filter(|target| target.status().is_standby()).count(),

@@ -60,6 +60,15 @@ impl Problems {
     /// and nothing else is left.
     fn targets(&mut self, pool: &Pool, is_used: bool) {
         let name = pool.name().as_str();
+        if !pool.admin_state.is_enabled() {
+            let (severity, state) = match (pool.admin_state.maintenance, is_used) {
+                (true, _) => (Notice, "in maintenance"),
+                (false, true) => (Critical, "draining"),
+                (false, false) => (Notice, "draining"),
+            };
+            let message = format!("Pool {name} is {state}");
+            return self.add(severity, ProblemKind::PoolUnavailable, Some(name), &message);
+        }
         let members = || pool.targets.iter().filter(|target| !target.emergency);
         let unhealthy: Vec<&Target> =
             members().map(|target| &**target).filter(|one| convert::is_unhealthy(one)).collect();

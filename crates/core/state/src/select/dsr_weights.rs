@@ -32,7 +32,9 @@ impl Pool {
             }
             // The status of a draining target hides its health.
             let is_down = matches!(target.health, HealthState::Down { .. });
-            (!is_down && target.status() != TargetStatus::Disabled).then_some((target, 0))
+            let is_disabled =
+                target.status() == TargetStatus::Disabled && !target.is_in_maintenance();
+            (!is_down && !is_disabled).then_some((target, 0))
         });
         weights.collect()
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_balance::{Table, TargetIndex};
+use evenkeel_config::edit::AdminState;
 use evenkeel_health::{AdaptiveLimit, Outcome, RetryBudget};
 use evenkeel_http1::ResponseDefect;
 use evenkeel_types::{IdMap, PoolName, Reason, TargetAddr, TargetId, WorkerId};
@@ -43,6 +44,41 @@ pub enum Observation {
     FirstSuccess,
 }
 
+/// What an operator has set for a whole pool. It overrides the admin states of the targets without
+/// changing them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PoolAdminState {
+    /// Only clients with affinity are served.
+    pub draining: bool,
+    /// All new work is rejected with [`Reason::Maintenance`].
+    pub maintenance: bool,
+}
+
+impl PoolAdminState {
+    /// Whether the pool takes new clients.
+    pub fn is_enabled(self) -> bool {
+        self == Self::default()
+    }
+
+    /// The admin state that it imposes on the pool's targets.
+    pub(crate) fn for_targets(self) -> AdminState {
+        match self {
+            Self { maintenance: true, .. } => AdminState::Disabled,
+            Self { draining: true, .. } => AdminState::Draining,
+            _ => AdminState::Enabled,
+        }
+    }
+}
+
+/// A change of a [`PoolAdminState`]; `None` keeps a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PoolEdit {
+    /// See [`PoolAdminState::draining`].
+    pub draining: Option<bool>,
+    /// See [`PoolAdminState::maintenance`].
+    pub maintenance: Option<bool>,
+}
+
 /// A pool. Never changes within a snapshot.
 #[derive(Debug)]
 pub struct Pool {
@@ -50,6 +86,10 @@ pub struct Pool {
     pub(crate) number: u32,
     /// The checked configuration.
     pub config: Arc<evenkeel_config::Pool>,
+    /// The admin state in effect. An endpoint's pool also has that of its wildcard pool.
+    pub admin_state: PoolAdminState,
+    /// The part that was set for this pool itself.
+    pub(crate) own_admin_state: PoolAdminState,
     /// Every member in the order of the configuration; the emergency target, if any, comes last.
     pub targets: Vec<Arc<Target>>,
     /// The same members in the same order, reduced to what every request needs.
@@ -285,7 +325,9 @@ impl Pool {
         let has_open_breaker = |target: &Arc<Target>| {
             matches!(target.status(), TargetStatus::Open(_) | TargetStatus::HalfOpen(_))
         };
-        if self.targets.iter().any(has_open_breaker) {
+        if self.admin_state.maintenance {
+            Reason::Maintenance
+        } else if self.targets.iter().any(has_open_breaker) {
             Reason::BreakerOpen
         } else {
             Reason::NoTarget

@@ -145,6 +145,8 @@ pub struct Target {
     pub max_connections: Option<u32>,
     /// The admin state that an operator has set.
     pub admin_state: AdminState,
+    /// The admin state that its pool imposes; the stricter one applies.
+    pub(crate) pool_admin_state: AdminState,
     /// Where it is listed.
     pub listing: TargetOrigin,
     /// It is probed, and was added to a pool that was already serving, so it gets traffic only
@@ -200,15 +202,20 @@ impl Target {
             && (self.joined || self.has_no_address() || self.awaits_probe())
     }
 
+    /// Whether it is disabled only because its pool is in maintenance.
+    pub fn is_in_maintenance(&self) -> bool {
+        self.status() == TargetStatus::Disabled && self.admin_state != AdminState::Disabled
+    }
+
     /// Whether it may be chosen, and why not.
     pub fn status(&self) -> TargetStatus {
         if self.listing == TargetOrigin::Delisted {
             return TargetStatus::Leaving;
         }
-        match self.admin_state {
-            AdminState::Disabled => return TargetStatus::Disabled,
-            AdminState::Draining => return TargetStatus::Draining,
-            AdminState::Enabled => {}
+        match (self.admin_state, self.pool_admin_state) {
+            (AdminState::Disabled, _) | (_, AdminState::Disabled) => return TargetStatus::Disabled,
+            (AdminState::Draining, _) | (_, AdminState::Draining) => return TargetStatus::Draining,
+            (AdminState::Enabled, AdminState::Enabled) => {}
         }
         if self.has_no_address() {
             return if self.is_looked_up {

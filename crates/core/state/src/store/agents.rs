@@ -122,7 +122,7 @@ impl RoutingState {
     pub(super) fn expire_empty_pools(&mut self, now: Duration) -> Option<Duration> {
         let count = self.pools.len();
         let mut due = Vec::new();
-        self.pools.retain(|name, state| {
+        self.pools.retain(|_, state| {
             if let Vacancy::Awaiting(since) = state.vacancy
                 && now >= since + AGENT_RECONNECT_TIMEOUT
             {
@@ -132,7 +132,7 @@ impl RoutingState {
             }
             match state.vacancy {
                 Vacancy::Awaiting(since) => due.push(since + AGENT_RECONNECT_TIMEOUT),
-                Vacancy::Since(since) if name.is_endpoint() => {
+                Vacancy::Since(since) if may_expire(state) => {
                     due.push(since + EMPTY_POOL_TTL);
                     return now < since + EMPTY_POOL_TTL;
                 }
@@ -150,7 +150,7 @@ impl RoutingState {
     /// that could wait.
     fn limit_empty_pools(&mut self) {
         let age = |state: &PoolState| match state.vacancy {
-            Vacancy::Since(since) if state.config.name.is_endpoint() => Some((since, state.number)),
+            Vacancy::Since(since) if may_expire(state) => Some((since, state.number)),
             _ => None,
         };
         let mut vacant: Vec<_> = self.pools.values().filter_map(age).collect();
@@ -159,6 +159,11 @@ impl RoutingState {
             self.pools.retain(|_, state| age(state).is_none_or(|own| own > last));
         }
     }
+}
+
+/// Whether a pool is removed when it stays empty. An admin state must outlast the agents.
+fn may_expire(state: &PoolState) -> bool {
+    state.config.name.is_endpoint() && state.admin_state.is_enabled()
 }
 
 /// Whether headroom reduces the weights in this pool. A hash would send clients elsewhere, and a
@@ -277,6 +282,23 @@ mod tests {
         let status: Vec<_> =
             snapshot.pools["shop"].targets.iter().map(|target| target.status().reason()).collect();
         assert_eq!(status, [None, Some(Reason::Delisted)]);
+    }
+
+    #[test]
+    fn maintenance_covers_new_endpoints_and_outlasts_agents() {
+        let set = |state: &mut RoutingState, pool, is_on| {
+            let edit = crate::PoolEdit { draining: None, maintenance: Some(is_on) };
+            state.handle(Command::EditPool { pool, edit }, ChangeOrigin::Operator, SECOND).unwrap();
+        };
+        let mut state = store(ALL);
+        set(&mut state, "all", true);
+        assert_eq!(available(&register(&mut state, "shop", &[1], SECOND), "all:shop"), Some(0));
+        set(&mut state, "all", false);
+        assert_eq!(available(state.last(), "all:shop"), Some(1));
+        set(&mut state, "all:shop", true);
+        assert!(!register(&mut state, "shop", &[], SECOND).pools["all:shop"].awaits_agents);
+        pass(&mut state, 2 * EMPTY_POOL_TTL);
+        assert_eq!(state.last().pools["all:shop"].no_target_reason(), Reason::Maintenance);
     }
 
     #[test]

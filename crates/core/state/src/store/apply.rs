@@ -17,7 +17,7 @@ use super::primary::PrimarySelection;
 use super::{PoolState, RoutingState, TargetState};
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
-use crate::snapshot::pool::PoolLive;
+use crate::snapshot::pool::{PoolAdminState, PoolLive};
 use crate::snapshot::target::TargetLive;
 use crate::snapshot::view::ListenerLive;
 
@@ -96,6 +96,7 @@ impl RoutingState {
         self.last_pool += 1;
         PoolState {
             config: Arc::new(config.clone()),
+            admin_state: PoolAdminState::default(),
             live: Arc::new(PoolLive::new(
                 self.workers,
                 self.signals.clone(),

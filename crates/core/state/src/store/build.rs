@@ -9,6 +9,7 @@ use evenkeel_balance::{
     Algorithm, Candidate, Table, TargetIndex, build, build_custom, hash_bytes, hash_target,
     reduced_weights,
 };
+use evenkeel_config::edit::AdminState;
 use evenkeel_config::{
     Action, AffinitySource, EligibleTarget, PoolProtocol, ReplicationRole, Service, SourceAddr,
 };
@@ -19,7 +20,7 @@ use super::agents::{Vacancy, headroom_of, uses_headroom};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
 use crate::select::dns_selection::DnsPools;
 use crate::select::split::PoolSplit;
-use crate::snapshot::pool::{FailOpen, Pool, TIERS, TargetSlot};
+use crate::snapshot::pool::{FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
 use crate::snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
 use crate::snapshot::target::{StaleAddresses, Target, TargetOrigin, TargetStatus};
 use crate::snapshot::view::{ListenerLive, ListenerView, Snapshot};
@@ -49,15 +50,26 @@ impl RoutingState {
             }
         };
         let mut pools = HashMap::with_capacity(self.pools.len());
+        let admin_states = self.pool_admin_states();
         for (name, state) in &mut self.pools {
             let built = match (state.built.take(), std::mem::take(&mut state.needs_refresh)) {
                 (Some(built), false) => built,
                 // Keep the version, so that queued requests keep their position: a new version
                 // would wake them all.
-                (Some(built), true) => {
-                    Arc::new(build_pool(state, location, &self.headroom, built.version))
-                }
-                (None, _) => Arc::new(build_pool(state, location, &self.headroom, generation)),
+                (Some(built), true) => Arc::new(build_pool(
+                    state,
+                    admin_states.effective(name),
+                    location,
+                    &self.headroom,
+                    built.version,
+                )),
+                (None, _) => Arc::new(build_pool(
+                    state,
+                    admin_states.effective(name),
+                    location,
+                    &self.headroom,
+                    generation,
+                )),
             };
             state.built = Some(Arc::clone(&built));
             pools.insert(name.clone(), built);
@@ -196,6 +208,7 @@ fn build_listener(
 
 fn build_pool(
     state: &mut PoolState,
+    admin_state: PoolAdminState,
     location: impl Fn(&TargetAddr) -> TargetLocation,
     headroom: &HashMap<AgentId, u8>,
     version: u64,
@@ -231,6 +244,10 @@ fn build_pool(
         )));
     }
     let several_primaries = state.primary.select(&state.config, &mut targets);
+    // After the selection, so that the pool returns to service with the same primary.
+    for target in targets.iter_mut().filter_map(Arc::get_mut) {
+        target.pool_admin_state = admin_state.for_targets();
+    }
     let weights = weights_of(state, &targets, uses_headroom(&state.config).then_some(headroom));
     let fail_open = FailOpen::of(&state.config, &targets);
     let tiers = build_tiers(&state.config, fail_open, &targets, &weights);
@@ -248,6 +265,8 @@ fn build_pool(
     Pool {
         number: state.number,
         config: Arc::clone(&state.config),
+        admin_state,
+        own_admin_state: state.admin_state,
         slots: if state.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
         target_slots: targets.iter().map(|target| TargetSlot::of(target)).collect(),
         weights: weights.into(),
@@ -258,7 +277,8 @@ fn build_pool(
         reads_requests: !matches!(by, None | Some(AffinitySource::ClientIp)),
         header_hash_table,
         version,
-        awaits_agents: is_about_to_serve || matches!(state.vacancy, Vacancy::Awaiting(_)),
+        awaits_agents: admin_state.is_enabled()
+            && (is_about_to_serve || matches!(state.vacancy, Vacancy::Awaiting(_))),
         tiers,
         fail_open,
         several_primaries,
@@ -343,6 +363,7 @@ fn build_target(
         priority: config.priority,
         max_connections: config.max_connections,
         admin_state: member.admin_state,
+        pool_admin_state: AdminState::Enabled,
         listing: listing.unwrap_or(TargetOrigin::Config),
         joined: (member.joined || is_new_agent) && pool.config.health.is_some(),
         is_proved,

@@ -10,6 +10,7 @@ mod import;
 mod log;
 #[cfg(test)]
 mod manual_tests;
+mod pool;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -35,6 +36,7 @@ pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
 pub(crate) use explain::ExplainArgs;
 pub(crate) use import::ImportArgs;
 pub(crate) use log::LogArgs;
+pub(crate) use pool::{MaintenanceCommand, PoolCommand};
 pub(crate) use values::{
     AdminBind, ConnectionLimit, HealthArg, TargetRef, TlsFiles, selects_target, target_states,
     target_words,
@@ -182,6 +184,12 @@ pub(crate) enum CliCommand {
     /// Change the targets of a pool at run time
     #[command(subcommand, after_help = examples::TARGET, subcommand_value_name = "CHANGE", subcommand_help_heading = "Changes")]
     Target(Target),
+    /// Drain a whole pool, or use it again
+    #[command(subcommand, after_help = pool::POOL_EXAMPLES)]
+    Pool(PoolCommand),
+    /// Close a pool for maintenance, or open it again
+    #[command(subcommand, after_help = pool::MAINTENANCE_EXAMPLES)]
+    Maintenance(MaintenanceCommand),
     /// Show or change the routes of a listener at run time
     #[command(subcommand, after_help = examples::ROUTE)]
     Route(Route),
@@ -217,6 +225,8 @@ const API_SUBCOMMANDS: &[&str] = &[
     "health",
     "top",
     "target",
+    "pool",
+    "maintenance",
     "route",
     "connection",
     "log",
@@ -240,6 +250,8 @@ impl CliCommand {
                 | Self::Health
                 | Self::Top
                 | Self::Target(_)
+                | Self::Pool(_)
+                | Self::Maintenance(_)
                 | Self::Route(_)
                 | Self::Connection(_)
                 | Self::Log(_)

@@ -12,6 +12,7 @@ pub(crate) mod man;
 pub(crate) mod node;
 pub(crate) mod one_line;
 pub(crate) mod origin;
+pub(crate) mod pool;
 pub(crate) mod route;
 pub(crate) mod status;
 pub(crate) mod target;

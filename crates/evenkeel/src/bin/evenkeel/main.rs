@@ -75,6 +75,8 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Health => commands::health::run(&global),
         CliCommand::Top => commands::top::run(&global),
         CliCommand::Target(target) => commands::target::run(&global, &target),
+        CliCommand::Pool(command) => commands::pool::run(&global, &command),
+        CliCommand::Maintenance(command) => commands::pool::maintenance(&global, &command),
         CliCommand::Route(route) => commands::route::run(&global, &route),
         CliCommand::Connection(connection) => commands::connection::run(&global, &connection),
         CliCommand::Log(args) => commands::log::run(&global, &args),

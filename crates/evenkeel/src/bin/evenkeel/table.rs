@@ -151,7 +151,22 @@ pub(crate) fn pools(pools: &[Pool], table_style: TableStyle) -> String {
         (text("EMERGENCY").drop_order(1), |pool| or_dash(pool.emergency.as_deref())),
     ];
     let style = |pool: &Pool| if pool.available == 0 && pool.targets > 0 { BAD } else { PLAIN };
-    render(table_style, columns, pools, style)
+    let mut table = render(table_style, columns, pools, style);
+    for pool in pools.iter().filter(|pool| pool.draining || pool.maintenance) {
+        table.push_str(&table_style.wrapped(&pool_state(pool)));
+    }
+    table
+}
+
+/// A pool's admin state, as a sentence.
+pub(crate) fn pool_state(pool: &Pool) -> String {
+    let state = match (pool.maintenance, pool.draining) {
+        (true, true) => "in maintenance and draining",
+        (true, false) => "in maintenance",
+        (false, true) => "draining",
+        (false, false) => "enabled",
+    };
+    format!("pool {} is {state}", pool.name)
 }
 
 /// One line per pool with its discovery source and any error.

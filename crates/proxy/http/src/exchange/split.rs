@@ -24,8 +24,9 @@ impl Exchange<'_> {
         let retry = &selector.pool().config.retry;
         let is_unreached =
             reason.is_dial_failure() && reason != Reason::Loop && !reason.is_local_exhaustion();
-        let may_move = matches!(reason, Reason::NoTarget | Reason::BreakerOpen)
-            || (is_unreached && retry.on_connect && retry.attempts > 0);
+        let may_move =
+            matches!(reason, Reason::NoTarget | Reason::BreakerOpen | Reason::Maintenance)
+                || (is_unreached && retry.on_connect && retry.attempts > 0);
         if !may_move || !self.request.is_replayable || self.stats.may_be_read {
             return false;
         }

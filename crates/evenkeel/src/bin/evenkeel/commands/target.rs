@@ -20,7 +20,7 @@ use crate::output::{self, CliError};
 use crate::progress::Progress;
 
 /// How often to check a draining target.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Makes the change and prints the result.
 pub(crate) fn run(global: &GlobalArgs, target: &Target) -> Result<Exit, CliError> {
@@ -50,10 +50,10 @@ fn taken_out(change: &Target) -> Option<&TargetArgs> {
 }
 
 /// Called at each poll with the amount in flight and the time left, if limited.
-type DrainReporter<'r> = dyn FnMut(u64, Option<Duration>) -> Result<(), CliError> + 'r;
+pub(super) type DrainReporter<'r> = dyn FnMut(u64, Option<Duration>) -> Result<(), CliError> + 'r;
 
 /// A bar on a terminal, and otherwise a line for each change.
-fn drain_report<'r>(
+pub(super) fn drain_report<'r>(
     is_terminal: bool,
     mut print: impl FnMut(&str) -> Result<bool, CliError> + 'r,
 ) -> Box<DrainReporter<'r>> {

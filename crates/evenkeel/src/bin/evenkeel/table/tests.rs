@@ -177,6 +177,8 @@ fn pools_and_listeners_show_what_is_not_there_as_a_dash() {
     let pool = Pool {
         name: "app".into(),
         algorithm: "round-robin".into(),
+        draining: false,
+        maintenance: false,
         targets: 3,
         available: 2,
         standby: 0,

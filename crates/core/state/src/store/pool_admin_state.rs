@@ -1,0 +1,52 @@
+//! The admin state of a whole pool. It is applied when the pool is built, so it covers targets that
+//! are added later.
+
+use evenkeel_types::PoolName;
+
+use super::{RegistryError, RoutingState};
+use crate::snapshot::pool::{PoolAdminState, PoolEdit};
+
+/// The pools that are draining or in maintenance.
+pub(super) struct PoolAdminStates(Vec<(PoolName, PoolAdminState)>);
+
+impl PoolAdminStates {
+    /// The state of a pool, combined with that of its wildcard pool.
+    pub(super) fn effective(&self, pool: &PoolName) -> PoolAdminState {
+        let mut combined = PoolAdminState::default();
+        for (_, state) in self.0.iter().filter(|(name, _)| covers(name, pool)) {
+            combined.draining |= state.draining;
+            combined.maintenance |= state.maintenance;
+        }
+        combined
+    }
+}
+
+impl RoutingState {
+    pub(super) fn pool_admin_states(&self) -> PoolAdminStates {
+        let set = self.pools.iter().filter(|(_, state)| !state.admin_state.is_enabled());
+        PoolAdminStates(set.map(|(name, state)| (name.clone(), state.admin_state)).collect())
+    }
+
+    pub(super) fn edit_pool_admin_state(
+        &mut self,
+        pool: &str,
+        edit: PoolEdit,
+    ) -> Result<(), RegistryError> {
+        let state =
+            self.pools.get_mut(pool).ok_or_else(|| RegistryError::NoPool(pool.to_owned()))?;
+        state.admin_state = PoolAdminState {
+            draining: edit.draining.unwrap_or(state.admin_state.draining),
+            maintenance: edit.maintenance.unwrap_or(state.admin_state.maintenance),
+        };
+        let edited = state.config.name.clone();
+        for (_, state) in self.pools.iter_mut().filter(|(name, _)| covers(&edited, name)) {
+            state.built = None;
+        }
+        self.is_changed = true;
+        Ok(())
+    }
+}
+
+fn covers(pool: &PoolName, other: &PoolName) -> bool {
+    other == pool || other.is_endpoint_of(pool)
+}

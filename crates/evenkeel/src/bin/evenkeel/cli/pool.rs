@@ -1,0 +1,61 @@
+//! The arguments of `evenkeel pool` and `evenkeel maintenance`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use evenkeel_types::PoolName;
+
+use super::{DrainAction, values};
+
+pub(super) const POOL_EXAMPLES: &str = "\
+Examples:
+  evenkeel pool drain app --wait --timeout 30s --then close
+  evenkeel pool enable app
+
+A drain lasts until `pool enable` or a restart. Targets keep their own states.";
+
+pub(super) const MAINTENANCE_EXAMPLES: &str = "\
+Examples:
+  evenkeel maintenance on app
+  evenkeel maintenance off app
+
+Browsers get the page in `errors.pages.maintenance`. A restart ends the maintenance.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PoolCommand {
+    /// Send no new clients to a pool, and let it finish its work
+    #[command(after_help = POOL_EXAMPLES)]
+    Drain {
+        #[command(flatten)]
+        place: PoolArgs,
+        /// Wait until the pool has finished
+        #[arg(long)]
+        wait: bool,
+        /// Longest time to wait, such as 30s [default: no limit]
+        #[arg(long, value_name = "TIME", requires = "wait", value_parser = values::duration)]
+        timeout: Option<Duration>,
+        /// Then close the remaining connections: at once, or with --wait after the timeout
+        #[arg(long, value_name = "close")]
+        then: Option<DrainAction>,
+    },
+    /// Use a drained pool again
+    #[command(after_help = POOL_EXAMPLES)]
+    Enable(PoolArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MaintenanceCommand {
+    /// Reject new requests with 503, and new connections; work in flight is finished
+    #[command(after_help = MAINTENANCE_EXAMPLES)]
+    On(PoolArgs),
+    /// End the maintenance
+    #[command(after_help = MAINTENANCE_EXAMPLES)]
+    Off(PoolArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PoolArgs {
+    /// Name of the pool
+    #[arg(value_parser = PoolName::parse_pool_or_endpoint)]
+    pub(crate) pool: PoolName,
+}
