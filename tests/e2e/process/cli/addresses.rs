@@ -62,7 +62,7 @@ fn other_lists_in_one_string_are_recognised() {
     for advice in [
         r#"["10.0.0.0/8", "192.168.0.0/16"]"#,
         r#"write "::1", without brackets"#,
-        "write only one value here",
+        r#"["a.test", "b.test"]"#,
         r#"["GET", "POST"]"#,
         "write only one of them here",
     ] {

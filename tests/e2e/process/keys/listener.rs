@@ -146,7 +146,7 @@ impl Backends {
                 })
             }
             "http.path" => self.observable(web("http.path = 'as-received'"), |world| {
-                world.get("/a/../b").status != 200
+                world.get("/../b").status == 200
             }),
             "http.request_id" => self.observable(web("http.request_id = true"), |world| {
                 world.get("/").header("x-request-id").is_some()

@@ -125,6 +125,10 @@ impl FileReader {
         let is_ready =
             self.may_send == Some(true) && self.reading.is_none() && self.chunk.is_none();
         let Some(socket) = to.socket().filter(|_| is_ready) else { return SendFile::Unavailable };
+        // A wait for the disk would restart the write timeout of a client that does not read.
+        if socket.poll_has_room(cx).is_pending() {
+            return SendFile::WaitsForSocket;
+        }
         let Poll::Ready(end) = self.poll_prefetch(cx) else { return SendFile::WaitsForDisk };
         if let (Ok(end), Ok(file)) = (end, self.shared.file()) {
             match socket.poll_send_file(cx, file, self.left.start..end.min(self.left.end)) {

@@ -285,6 +285,11 @@ impl Socket {
         }
     }
 
+    /// Ready when the socket is writable, or has failed.
+    pub(crate) fn poll_has_room(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.fd.poll_write_ready(cx).map(drop)
+    }
+
     /// Waits until the socket is writable, then sends as much of a file's range as it takes.
     pub(crate) fn poll_send_file(
         &self,
