@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::future::{Future, poll_fn};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Poll;
@@ -20,7 +21,7 @@ use tracing::debug;
 use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
 use crate::counters::{ByteMeter, TargetCounters};
-use crate::select::selection::{Selection, SelectionCause, release_permit};
+use crate::select::selection::{Selection, release_permit};
 use crate::snapshot::pool::{Observation, Pool, TargetReport, TargetSlot};
 use crate::snapshot::target::{ErrorDetail, Target, TargetLive};
 use crate::worker::{PoolRef, Worker};
@@ -32,7 +33,9 @@ const MAX_COMPARED_TARGETS: usize = 64;
 #[derive(Debug)]
 pub struct Lease {
     pool: PoolRef,
-    choice: Selection,
+    slot: TargetIndex,
+    /// See [`Selection::returning`]. That is rare, and boxed because every UDP flow holds a lease.
+    returning: Option<Box<IpAddr>>,
     worker: WorkerId,
     /// Whether a permit was taken at the target, and at the pool. It is stored because the next
     /// snapshot may have other limits.
@@ -74,7 +77,8 @@ impl Lease {
         );
         Self {
             pool,
-            choice,
+            slot: choice.slot,
+            returning: choice.returning.map(Box::new),
             worker,
             counted,
             trial,
@@ -97,12 +101,11 @@ impl Lease {
         target_slot.live.limited.fetch_add(counted.0.into(), SeqCst);
         pool.live.limited.fetch_add(counted.1.into(), SeqCst);
         let slot = TargetIndex(index as u32);
-        let choice =
-            Selection { slot, by: SelectionCause::Binding, is_retry: false, returning: None };
         let trial = Cell::new(TrialState::No);
         Some(Self {
             pool,
-            choice,
+            slot,
+            returning: None,
             worker: worker.id,
             counted,
             trial,
@@ -127,7 +130,7 @@ impl Lease {
 
     #[inline]
     fn slot_state(&self) -> &TargetSlot {
-        &self.pool.target_slots[self.choice.slot.0 as usize]
+        &self.pool.target_slots[self.slot.0 as usize]
     }
 
     /// The pool that the target belongs to.
@@ -144,14 +147,13 @@ impl Lease {
     /// The target. [`Lease::id`] and [`Lease::counters`] need fewer memory accesses.
     #[inline]
     pub fn target(&self) -> &Arc<Target> {
-        &self.pool.targets[self.choice.slot.0 as usize]
+        &self.pool.targets[self.slot.0 as usize]
     }
 
     /// The target as it is now; `None` if its pool no longer has it.
     pub fn current_target(&self, worker: &Worker) -> Option<Arc<Target>> {
         let pool = worker.pool(self.pool.name())?;
-        let same =
-            pool.targets.get(self.choice.slot.0 as usize).filter(|target| target.id == self.id());
+        let same = pool.targets.get(self.slot.0 as usize).filter(|target| target.id == self.id());
         same.or_else(|| pool.target(self.id())).cloned()
     }
 
@@ -189,7 +191,7 @@ impl Lease {
 
     /// Its index in the pool.
     pub(crate) fn slot(&self) -> TargetIndex {
-        self.choice.slot
+        self.slot
     }
 
     /// The worker that has it.
@@ -224,8 +226,8 @@ impl Lease {
         if live.is_unproved() {
             live.serve_first(|| self.report(Observation::FirstSuccess));
         }
-        if let (Some(ip), Some(clients)) = (self.choice.returning, &self.pool.clients) {
-            clients.remember(ip, self.id(), uptime());
+        if let (Some(ip), Some(clients)) = (self.returning.as_deref(), &self.pool.clients) {
+            clients.remember(*ip, self.id(), uptime());
         }
     }
 
@@ -275,7 +277,7 @@ impl Lease {
     fn record_timeout(&self, streak: &AtomicU32, since: Instant, now: Instant) {
         let live = self.live();
         let timeout = live.timeouts.record(live.activity(), uptime_at(since), uptime_at(now));
-        let others = self.pool.available_slots().filter(|slot| *slot != self.choice.slot);
+        let others = self.pool.available_slots().filter(|slot| *slot != self.slot);
         let activities = others.map(|slot| self.pool.target_slots[slot.0 as usize].live.activity());
         let cause = timeout.cause(activities.take(MAX_COMPARED_TARGETS));
         debug!(pool = %self.pool.name(), target = %self.target().address, ?cause, "attempt timed out");
