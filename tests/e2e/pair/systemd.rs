@@ -5,7 +5,7 @@ use evenkeel_testkit::{
     skip, wait_until,
 };
 
-use crate::pair::helpers::{FakeSystemd, UdpClient, is_privileged, udp_target, upgrade};
+use crate::pair::helpers::{FakeSystemd, UdpClient, is_privileged, status, udp_target, upgrade};
 use crate::support::launch;
 
 fn signal(name: &str, pid: impl std::fmt::Display) {
@@ -114,4 +114,77 @@ fn pid_1_in_a_container_stays_alive_across_upgrades() {
     wait_until("a regular stop", WAIT_TIMEOUT, || {
         proxy.stderr().matches("info: stopped").count() == 3
     });
+}
+
+/// systemd decides once, when it gets `MAINPID=`, whether it can wait for that process.
+#[test]
+fn the_new_main_process_is_a_child_of_the_service_manager_when_it_is_named() {
+    need!("python3");
+    const MANAGER: &str = "import ctypes, os, socket, subprocess, sys
+PR_SET_CHILD_SUBREAPER = 36
+ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+notify = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+notify.bind('notify')
+first = subprocess.Popen(sys.argv[1:], env={**os.environ, 'NOTIFY_SOCKET': os.path.abspath('notify')})
+while not (message := notify.recv(200)).startswith(b'MAINPID='): pass
+print('main process:', os.waitpid(int(message[8:]), 0)[1], flush=True)";
+    let origin = Origin::start("a");
+    let config = Config::http().target(&origin);
+    let proxy = launch(&config).wrap(&["python3", "-c", MANAGER]).start();
+    proxy.write_config("nonsense");
+    let failed = proxy.admin.request("POST", "/api/v1/upgrade", "").text();
+    assert!(failed.contains("exit status: 78"), "{failed}");
+    proxy.write_config(&config);
+    // An unfinished request keeps the old process alive.
+    let mut client = Client::connect(proxy.web());
+    client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\n1");
+    wait_until("the request", WAIT_TIMEOUT, || proxy.admin.listener("web").requests == 1);
+    drop(upgrade(&proxy));
+    assert!(proxy.wait_stdout("main process: 9", WAIT_TIMEOUT).is_some(), "{}", proxy.stderr());
+}
+
+#[test]
+fn the_first_process_of_a_service_without_notifications_stays() {
+    let origin = Origin::start("a");
+    let proxy = launch(Config::http().target(&origin))
+        .wrap(&["sh", "-c", "export SYSTEMD_EXEC_PID=$$; exec \"$@\"", "sh"])
+        .start();
+    let second = upgrade(&proxy);
+    let third = upgrade(&proxy);
+    wait_until("the second one to end", WAIT_TIMEOUT, || !second.is_running());
+    assert_eq!(proxy.exited(), None);
+    drop(third);
+    assert_eq!(proxy.wait_exit(WAIT_TIMEOUT).code(), Some(128 + 9));
+}
+
+#[test]
+fn pid_1_reaps_what_timed_out_probes_leave_behind() {
+    if !is_privileged() {
+        skip!("only root can make a container");
+    }
+    let origin = Origin::start("a");
+    let plain = Config::http().target(&origin);
+    let probed = plain.clone().pool(
+        "health = { check = 'exec', interval = '200ms', timeout = '100ms', \
+         command = ['sh', '-c', 'sleep 600 & echo >> {dir}/probes; wait'] }",
+    );
+    let proxy = launch(&plain).wrap(&["unshare", "--pid", "--fork", "--kill-child"]).start();
+    let is_init = |pid: &u32| status(pid, "NSpid").ends_with("\t1");
+    let init = proxy.process_tree().into_iter().find(is_init).unwrap();
+    let probes = || std::fs::read(proxy.dir().join("probes")).map_or(0, |lines| lines.len());
+    let has_orphans = || {
+        let all = std::fs::read_dir("/proc").unwrap().flatten();
+        all.flat_map(|process| std::fs::read_to_string(process.path().join("status")))
+            .any(|text| text.contains("\tsleep\n") && text.contains(&format!("PPid:\t{init}\n")))
+    };
+    for is_supervisor in [false, true] {
+        if is_supervisor {
+            proxy.admin.change("POST", "/api/v1/upgrade", "");
+        }
+        let before = probes();
+        proxy.reload(&probed);
+        wait_until("three probes", WAIT_TIMEOUT, || probes() >= before + 3);
+        proxy.reload(&plain);
+        wait_until("no zombie", WAIT_TIMEOUT, || !has_orphans());
+    }
 }

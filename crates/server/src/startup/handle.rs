@@ -18,7 +18,7 @@ use crate::process::shutdown::ShutdownOutcome;
 use crate::startup::error::StartError;
 use crate::startup::info::StartupInfo;
 use crate::startup::options::Options;
-use crate::upgrade::{early, pid1, program, restart_keys};
+use crate::upgrade::{early, program, restart_keys, supervisor};
 use crate::{process::privileges, startup::serve};
 
 /// Runs a balancer as the whole process, and returns once it has been shut down. With
@@ -28,6 +28,7 @@ use crate::{process::privileges, startup::serve};
 /// If it cannot start; see [`StartError`].
 pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, StartError> {
     std::sync::LazyLock::force(&program::PROGRAM);
+    std::sync::LazyLock::force(&supervisor::MUST_STAY);
     if options.takes_over {
         let warnings = early::peek(|old| restart_keys::keep_in_force(&mut config, old));
         options.hints.extend(warnings.unwrap_or_default());
@@ -48,9 +49,11 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         // This thread has read the configuration, and only waits from now on.
         release();
     }
+    let mut reaper = supervisor::Reaper::default();
+    reaper.run_until(|| running.thread.as_ref().is_none_or(JoinHandle::is_finished));
     let outcome = running.wait();
     release_memory.iter().for_each(|release| release());
-    pid1::exit_with_new_processes();
+    reaper.exit_with_new_processes();
     Ok(outcome)
 }
 

@@ -2,7 +2,6 @@
 
 pub(crate) mod carry_over;
 pub(crate) mod early;
-pub(crate) mod pid1;
 pub(crate) mod preserved;
 pub(crate) mod program;
 pub(crate) mod protocol;
@@ -11,3 +10,4 @@ pub(crate) mod relays;
 pub(crate) mod restart_keys;
 pub(crate) mod send;
 pub(crate) mod spawn;
+pub(crate) mod supervisor;

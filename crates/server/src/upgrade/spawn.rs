@@ -6,11 +6,12 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_net::FdChannel;
+use evenkeel_net::process::DetachableChild;
 use evenkeel_state::Registry;
 use evenkeel_telemetry::log::inherit;
 use tokio::sync::oneshot;
@@ -22,7 +23,7 @@ use crate::upgrade::carry_over;
 use crate::upgrade::program::{PROGRAM, PROGRAM_ENV_VAR};
 use crate::upgrade::protocol::{InheritedState, UPGRADE_ENV_VAR};
 use crate::upgrade::send::NewProcess;
-use crate::{process::privileges, upgrade::pid1};
+use crate::{process::privileges, upgrade::supervisor};
 
 /// How long the new process may take to serve: as long as a large configuration takes on a busy
 /// machine.
@@ -59,8 +60,8 @@ async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
         lifecycle.upgrade_failed().await;
     }
     let new_process = Arc::new(started?);
-    if pid1::is_pid1()
-        && let Err(error) = pid1::supervise(new_process.process)
+    if *supervisor::MUST_STAY
+        && let Err(error) = supervisor::supervise(new_process.process)
     {
         error!("the container will end with this process: {error}");
     }
@@ -94,11 +95,13 @@ fn start(
     let mut child = spawn(program, theirs, &registry)
         .map_err(|error| failed(format!("{}: {error}", program.display())))?;
     // If the connection closes, the new process is exiting.
-    NewProcess::handshake(child.id(), ours, state, registry)
-        .map_err(|error| describe_failure(&mut child, error.kind() == ErrorKind::WouldBlock))
+    let started = NewProcess::handshake(child.id(), ours, state, registry)
+        .map_err(|error| describe_failure(&mut child, error.kind() == ErrorKind::WouldBlock))?;
+    child.detach();
+    Ok(started)
 }
 
-fn spawn(program: &Path, input: FdChannel, registry: &Registry) -> io::Result<Child> {
+fn spawn(program: &Path, input: FdChannel, registry: &Registry) -> io::Result<DetachableChild> {
     let mut command = Command::new(program);
     command
         .args(std::env::args_os().skip(1))
@@ -108,10 +111,14 @@ fn spawn(program: &Path, input: FdChannel, registry: &Registry) -> io::Result<Ch
     // From now on, systemd's watchdog is meant for the new process.
     command.env_remove("WATCHDOG_PID");
     privileges::pass_on(&registry.snapshot().config, &mut command)?;
-    if pid1::is_pid1() {
+    if *supervisor::MUST_STAY {
         command.process_group(0);
     }
-    command.spawn()
+    // systemd neither waits for a main process that is not its child, nor notices its exit.
+    DetachableChild::spawn(
+        command,
+        !*supervisor::MUST_STAY && std::env::var_os("NOTIFY_SOCKET").is_some(),
+    )
 }
 
 fn failed(error: impl std::fmt::Display) -> String {
@@ -119,17 +126,21 @@ fn failed(error: impl std::fmt::Display) -> String {
 }
 
 /// Describes why the new process does not serve, and kills it if it timed out.
-fn describe_failure(child: &mut Child, is_late: bool) -> String {
+fn describe_failure(child: &mut DetachableChild, is_late: bool) -> String {
     if is_late {
-        let _ = child.kill();
-    }
-    let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
-    if is_late {
+        child.kill();
         return format!(
             "the new process did not start serving within {} s, and was stopped",
             STARTUP_TIMEOUT.as_secs()
         );
     }
+    let status = loop {
+        match child.try_wait() {
+            Ok(Some(status)) => break status.to_string(),
+            Ok(None) => std::thread::sleep(Duration::from_millis(10)),
+            Err(error) => break error.to_string(),
+        }
+    };
     format!("the new process has ended ({status}); its messages say why")
 }
 

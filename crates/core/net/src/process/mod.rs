@@ -2,6 +2,7 @@
 //! threads.
 #![allow(unsafe_code)]
 
+mod children;
 mod privileges;
 mod seccomp;
 mod stack;
@@ -12,9 +13,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpgid};
-
+pub use children::{
+    DetachableChild, EndedChild, adopt_orphans, has_children_in, reap_any, reap_orphan,
+    signal_group, signal_process,
+};
 pub use privileges::{drop_privileges, find_group, find_user, raise_ambient_capabilities};
 pub use seccomp::restrict_system_calls;
 pub use stack::Thread;
@@ -48,32 +50,4 @@ pub fn executed_path() -> Option<PathBuf> {
         (!address.is_null()).then(|| CStr::from_ptr(address))
     };
     path.map(|path| OsStr::from_bytes(path.to_bytes()).into())
-}
-
-/// Sends a signal to the processes of a group, if there are any.
-pub fn signal_group(group: u32, signal: i32) {
-    if let Some((group, signal)) =
-        Pid::from_raw(group.cast_signed()).zip(Signal::from_named_raw(signal))
-    {
-        let _ = kill_process_group(group, signal);
-    }
-}
-
-/// Blocks until this process has no child in a group any more. Returns the exit code of the last
-/// one, as a shell shows it.
-pub fn wait_for_group(group: u32) -> i32 {
-    let mut code = 0;
-    while let Some(group) = Pid::from_raw(group.cast_signed()) {
-        match waitpgid(group, WaitOptions::empty()) {
-            Ok(Some((_, status))) => {
-                code = status
-                    .exit_status()
-                    .or(status.terminating_signal().map(|signal| 128 + signal))
-                    .unwrap_or(1);
-            }
-            Ok(None) | Err(Errno::INTR) => {}
-            Err(_) => break,
-        }
-    }
-    code
 }
