@@ -2,6 +2,7 @@
 //! `splice(2)` once a flow is sustained.
 
 mod handover;
+mod reset;
 mod websocket;
 
 use std::future::Future;
@@ -130,7 +131,10 @@ impl RelayDirection {
                 self.buffer.replace(0, last);
                 self.input_ended = true;
             } else if let Poll::Ready(read) = self.poll_fill(cx, from, to) {
-                read.map_err(RelayError::Read)?;
+                if let Err(error) = read {
+                    (self.input_ended, self.finish) = (true, false);
+                    return Poll::Ready(Err(RelayError::Read(error)));
+                }
             } else {
                 // Nothing more to read for now: flush, so that the receiver need not wait for what
                 // was written.
@@ -245,6 +249,8 @@ pub struct Relay<'s> {
     timeout: RelayTimeouts,
     /// Another process may be using the sockets.
     is_offered: bool,
+    /// One side has failed, and its last bytes are being delivered.
+    failure: Option<Reason>,
 }
 
 impl<'s> Relay<'s> {
@@ -256,7 +262,7 @@ impl<'s> Relay<'s> {
         down: RelayDirection,
         timeout: RelayTimeouts,
     ) -> Self {
-        Self { client, target, up, down, timeout, is_offered: false }
+        Self { client, target, up, down, timeout, is_offered: false, failure: None }
     }
 
     /// The connection from the client.
@@ -275,11 +281,11 @@ impl<'s> Relay<'s> {
     ///
     /// Each side's half-close is forwarded separately, so a client that has finished sending still gets
     /// the whole response. If one side fails, the other is reset rather than closed, so that it does
-    /// not mistake partial data for complete.
+    /// not mistake partial data for complete. It first gets what was sent before the failure.
     ///
     /// No byte is lost if the future is dropped and the relay is run again.
     pub async fn run(&mut self, mut progress: impl FnMut()) -> Reason {
-        let Self { client, target, ref mut up, ref mut down, timeout, .. } = *self;
+        let Self { client, target, ref mut up, ref mut down, timeout, failure, .. } = *self;
         // If this future is dropped (by an operator, or at the end of the grace period), the transfer
         // is incomplete, and both sides must notice.
         client.reset_on_drop(true);
@@ -289,6 +295,9 @@ impl<'s> Relay<'s> {
         let mut first_ended = None;
         let mut ended_side: Option<Pin<Box<dyn Future<Output = ()> + '_>>> = None;
         let outcome = std::future::poll_fn(|cx| {
+            if let Some(reason) = failure {
+                return Poll::Ready(Err(reason));
+            }
             let polled = poll_both(cx, client, target, up, down);
             if up.moved() + down.moved() > reported {
                 reported = up.moved() + down.moved();
@@ -307,7 +316,8 @@ impl<'s> Relay<'s> {
             if polled.is_ready() {
                 return polled;
             }
-            if timeout.abort_on_close && first_ended == Some(Reason::ClientClosed) {
+            if timeout.abort_on_close && up.input_ended && first_ended == Some(Reason::ClientClosed)
+            {
                 return Poll::Ready(Err(Reason::ClientClosed));
             }
             // We no longer read from a side that has ended, and write nothing to it while the other is
@@ -331,6 +341,17 @@ impl<'s> Relay<'s> {
         if outcome.is_ok() {
             client.reset_on_drop(false);
             target.reset_on_drop(false);
+        } else if let Err(reason @ (Reason::ClientReset | Reason::TargetReset)) = outcome {
+            self.failure = Some(reason);
+            // Boxed, so that it does not enlarge the state of every connection.
+            Box::pin(match reason {
+                Reason::ClientReset => up.deliver_rest(client, target),
+                _ => down.deliver_rest(target, client),
+            })
+            .await;
+            if up.moved() + down.moved() > reported {
+                progress();
+            }
         }
         outcome.map_or_else(|reason| reason, |()| first_ended.unwrap_or(Reason::Finished))
     }

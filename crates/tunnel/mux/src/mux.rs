@@ -334,6 +334,22 @@ impl Mux {
         }
     }
 
+    /// Like [`reset`](Self::reset), but written data arrives first. That never waits for the peer's
+    /// reader, since only what fits its window is queued. A stream that
+    /// [`is_unread`](Self::is_unread) stays so.
+    pub fn reset_after_data(&mut self, id: StreamId) {
+        let Some(stream) = self.streams.get_mut(&id.0) else { return };
+        if stream.unsent.is_empty()
+            || stream.open_state == OpenState::Unsent
+            || self.error.is_some()
+        {
+            return self.reset(id);
+        }
+        (stream.is_released, stream.resets_after_data) = (true, true);
+        self.received_bytes -= stream.received.len();
+        self.buffer_pool.recycle(&mut stream.received);
+    }
+
     /// Whether the peer's application certainly never saw anything of this stream of ours, so that
     /// the same can safely be sent elsewhere. Peers acknowledge a stream when they accept it; this
     /// one was not sent, or was reset without that.

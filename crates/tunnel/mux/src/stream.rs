@@ -55,6 +55,8 @@ pub(crate) struct StreamState {
     pub(crate) recv_state: HalfState,
     /// The user has released the stream; it only has to send its remaining data.
     pub(crate) is_released: bool,
+    /// A reset follows the remaining data.
+    pub(crate) resets_after_data: bool,
     /// It is in the queue of those that have something to send.
     pub(crate) is_scheduled: bool,
     pub(crate) share: Share,
@@ -78,6 +80,7 @@ impl StreamState {
             send_state: HalfState::None,
             recv_state: HalfState::None,
             is_released: false,
+            resets_after_data: false,
             is_scheduled: false,
             share: Share::default(),
             reader_waits: false,

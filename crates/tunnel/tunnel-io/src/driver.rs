@@ -412,7 +412,7 @@ impl Drop for TunnelStream {
     fn drop(&mut self) {
         let mut mux = self.tunnel.mux.borrow_mut();
         if self.resets.get() {
-            mux.reset(self.id);
+            mux.reset_after_data(self.id);
         } else {
             mux.close(self.id);
         }

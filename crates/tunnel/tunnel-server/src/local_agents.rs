@@ -376,7 +376,7 @@ pub(crate) async fn relay_to_agent(
     // Until the agent sends something, it may still reject the stream unread.
     std::future::poll_fn(|cx| {
         match up.poll(cx, &requester, &stream) {
-            // The relay will hit the same error again.
+            // The relay will notice the reset, too.
             Poll::Ready(Err(RelayError::Read(_))) => Poll::Ready(()),
             _ => stream.poll_read(cx, &mut first).map(drop),
         }

@@ -7,12 +7,31 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use evenkeel_testkit::{Config, ReadErrorKind, ScriptedServer, Stream, wait_until};
+use evenkeel_testkit::{Config, Evenkeel, ReadErrorKind, ScriptedServer, Stream, wait_until};
 
+use crate::agents::helpers::{listener, start_agent};
 use crate::support::start;
 use crate::tcp::helpers::{IO_TIMEOUT, Payload, connect, line, read_to_end, receive, send};
 
 const ROUNDS: u64 = 20;
+const REJECTION: &[u8] = b"-ERR too many clients\r\n";
+
+/// Responds and closes with the request unread, as Redis does at its client limit.
+pub(super) fn rejecting_server() -> ScriptedServer {
+    ScriptedServer::start(|mut call| {
+        let _ = call.stream.read(&mut [0; 1]);
+        call.stream.reset_on_close();
+        let _ = call.stream.write_all(REJECTION);
+    })
+}
+
+pub(super) fn assert_rejections_arrive(proxy: &Evenkeel) {
+    for round in 0..10 * ROUNDS {
+        let mut client = connect(proxy.web());
+        client.write_all(b"PING\r\n").unwrap();
+        assert_eq!(read_to_end(&mut client), (REJECTION.to_vec(), ReadErrorKind::Reset), "{round}");
+    }
+}
 
 #[test]
 fn a_reset_by_the_client_reaches_the_server_as_a_reset() {
@@ -183,4 +202,31 @@ fn a_write_after_the_server_has_gone_fails() {
         thread::sleep(Duration::from_millis(1));
     };
     assert_eq!(outcome, ReadErrorKind::Reset);
+}
+
+#[test]
+fn data_before_a_reset_passes_through_an_agent() {
+    let server = rejecting_server();
+    let balancer = start(Config::tcp().pool("discover.agents = 'shop'").append(listener("")));
+    let _agent = start_agent(&balancer, "tcp", "app", &server);
+    assert_rejections_arrive(&balancer);
+}
+
+#[test]
+fn data_before_a_reset_by_the_client_passes_through_an_agent() {
+    let (report, reports) = std::sync::mpsc::channel();
+    let server = ScriptedServer::start(move |mut call| {
+        let _ = call.stream.write_all(b"+");
+        let _ = report.send(read_to_end(&mut call.stream));
+    });
+    let balancer = start(Config::tcp().pool("discover.agents = 'shop'").append(listener("")));
+    let _agent = start_agent(&balancer, "tcp", "app", &server);
+    for _ in 0..10 * ROUNDS {
+        let mut client = connect(balancer.web());
+        client.read_exact(&mut [0]).unwrap();
+        client.reset_on_close();
+        client.write_all(b"QUIT").unwrap();
+        drop(client);
+        assert_eq!(reports.recv_timeout(IO_TIMEOUT), Ok((b"QUIT".to_vec(), ReadErrorKind::Reset)));
+    }
 }

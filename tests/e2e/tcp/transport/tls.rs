@@ -1,5 +1,6 @@
 //! TLS on either side of a TCP connection, in every combination.
 
+use std::io::{Read, Write};
 use std::net::Shutdown;
 
 use evenkeel_testkit::{
@@ -7,6 +8,7 @@ use evenkeel_testkit::{
     wait_until,
 };
 
+use super::resets::{assert_rejections_arrive, rejecting_server};
 use crate::support::start;
 use crate::tcp::helpers::{IO_TIMEOUT, connect, read_to_end, receive_all, send};
 
@@ -70,6 +72,15 @@ fn reset_stays_a_reset_through_every_tls_combination() {
     let chain = chain(&dir, &server);
     let mut client = connect(chain[0].web());
     assert_eq!(read_to_end(&mut client).1, ReadErrorKind::Reset);
+    wait_closed(&chain);
+}
+
+#[test]
+fn data_before_a_reset_passes_through_every_tls_combination() {
+    let server = rejecting_server();
+    let dir = TempDir::new();
+    let chain = chain(&dir, &server);
+    assert_rejections_arrive(&chain[0]);
     wait_closed(&chain);
 }
 
@@ -199,5 +210,32 @@ fn a_revoked_client_reaches_no_target() {
             .connect(connect(proxy.web()), "a.test")
             .unwrap();
         assert_eq!(std::io::Read::read_exact(&mut tls, &mut [0]).is_ok(), is_served, "{serial}");
+    }
+}
+
+#[test]
+fn http_response_before_a_reset_passes_through_tls() {
+    let body = "x".repeat(20_000);
+    let response = format!("HTTP/1.0 503 Busy\r\n\r\n{body}");
+    let server = ScriptedServer::start(move |mut call| {
+        let _ = call.stream.read(&mut [0; 1]);
+        call.stream.reset_on_close();
+        let _ = call.stream.write_all(response.as_bytes());
+    });
+    let authority = TestCa::new("Known");
+    let dir = TempDir::new();
+    let ca = dir.write("ca.pem", &authority.pem());
+    let own = dir.path().join("own.pem");
+    authority.issue(&["127.0.0.1"]).write(&own);
+    let keys = format!("tls.certificates = '{}'", own.display());
+    let proxy = start(Config::http().target(&server).listener(keys).pool("passive = false"));
+    let front =
+        start(Config::tcp().target(proxy.web()).pool(format!("tls.ca = '{}'", ca.display())));
+    for round in 0..200 {
+        let mut client = connect(front.web());
+        client.write_all(b"GET / HTTP/1.0\r\nhost: 127.0.0.1\r\n\r\n").unwrap();
+        let (received, end) = read_to_end(&mut client);
+        assert!(received.ends_with(body.as_bytes()), "{round}: {} bytes", received.len());
+        assert_eq!(end, ReadErrorKind::Reset);
     }
 }

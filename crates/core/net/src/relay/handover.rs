@@ -105,6 +105,7 @@ impl<'s> Relay<'s> {
             progress();
             // Boxed, so that it does not enlarge the state of every connection.
             if let Some(describe) = describe.take()
+                && self.failure.is_none()
                 && Box::pin(self.offer(drain, describe)).await
             {
                 return Reason::HandedOver;

@@ -15,7 +15,7 @@ const WINDOW_BYTES: usize = 64 * 1024;
 const MAX_IDLE_CAPACITY: usize = 4 * 1024;
 
 /// One end of the stream. Like a TCP connection, dropping it signals EOF or a reset to the other
-/// end.
+/// end, after the data that was written.
 #[derive(Debug)]
 pub struct DuplexStream {
     shared: Arc<Mutex<[HalfState; 2]>>,
@@ -104,7 +104,7 @@ impl RejectHandle {
 impl VirtualStream for DuplexStream {
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         self.with(|ours, theirs| {
-            if theirs.is_reset {
+            if theirs.is_reset && theirs.bytes.is_empty() {
                 return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
             }
             if theirs.bytes.is_empty() {
@@ -261,7 +261,9 @@ mod tests {
         for prepare in cases {
             let (gone, left) = DuplexStream::pair();
             prepare(&gone, &left);
+            assert!(write(&gone, b"last").is_ready());
             drop(gone);
+            assert_eq!(read(&left), Poll::Ready(Ok(b"last".to_vec())));
             assert_eq!(read(&left), Poll::Ready(Err(ErrorKind::ConnectionReset)));
             assert!(left.poll_broken(&mut Context::from_waker(Waker::noop())).is_ready());
         }

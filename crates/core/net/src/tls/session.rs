@@ -331,7 +331,10 @@ impl SessionState {
             let sent = self.poll_send(cx, transport);
             let processed =
                 processed.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-            if let Poll::Ready(sent) = sent {
+            // Later, a write reports the error: what the peer sent before it can still be read.
+            if let Poll::Ready(sent) = sent
+                && self.tls.is_handshaking()
+            {
                 sent?;
             }
             if processed.plaintext_bytes_to_read() > 0 {

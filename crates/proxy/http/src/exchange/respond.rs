@@ -130,6 +130,9 @@ impl Exchange<'_> {
             let timeout = self.timeouts().write();
             let _ = self.client.send(download, message, timeout).await;
         }
+        if let (DeliveryError::Source(_), Some(stream)) = (error, self.client.transport.http1()) {
+            stream.flush_before_reset().await;
+        }
         // With a known length or chunks, the client detects an incomplete response by itself. A
         // close-delimited response needs a reset.
         if response.is_close_delimited() { ConnectionNext::Reset } else { ConnectionNext::Close }

@@ -135,7 +135,9 @@ impl Mux {
         let has_more = stream.has_output();
         stream.is_scheduled = has_more;
         self.scheduler.handle_frame(id, lane, &mut stream.share, payload.len(), has_more);
-        if stream.is_released && stream.send_state == HalfState::Finished {
+        if stream.resets_after_data && !has_more {
+            self.reset(crate::StreamId(id));
+        } else if stream.is_released && stream.send_state == HalfState::Finished {
             self.remove_stream(id);
         }
         payload
