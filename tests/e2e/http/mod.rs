@@ -8,6 +8,7 @@ mod error_pages;
 mod files;
 mod guards;
 mod http2_clients;
+mod http2_targets;
 mod limits;
 mod local_responses;
 mod messages;

@@ -276,6 +276,11 @@ impl ClientCodec {
         self.streams[handle.index()].remaining_length == Some(0)
     }
 
+    /// How many bytes of a response's declared length have not arrived.
+    pub fn remaining_length(&self, handle: RequestHandle) -> Option<u64> {
+        self.streams[handle.index()].remaining_length
+    }
+
     /// Whether a request's stream was reset, by either side or with the connection.
     pub fn is_reset(&self, handle: RequestHandle) -> bool {
         self.streams[handle.index()].is_reset

@@ -280,7 +280,10 @@ impl Exchange<'_> {
                     self.request.upgrade || (self.is_pinned() && self.request.grpc.is_none());
                 let large = has_large_head(&self.request.outgoing);
                 let fresh = fresh || self.is_pinned();
-                let needs = ConnectOptions { fresh, reuse_check, http1, large_head: large };
+                let websocket = self.request.upgrade
+                    && self.request.outgoing.get("sec-websocket-key").is_some();
+                let needs =
+                    ConnectOptions { fresh, reuse_check, http1, websocket, large_head: large };
                 if lease.destination().forwards_client_addr() {
                     let connecting =
                         self.shared.connect_for_client(self.admitted, lease, self.client, needs);
@@ -312,7 +315,7 @@ impl Exchange<'_> {
 
     /// The request, ready to be sent to this target.
     #[inline]
-    fn start_upload(&mut self, lease: &Lease) -> Transfer {
+    fn start_upload(&mut self, lease: &Lease, target: &Upstream) -> Transfer {
         let allowed = self.request.filter_state.max_body_bytes.unwrap_or(u64::MAX);
         let limits = request_limits(&self.view.http.settings);
         let rest = self.client.transport.decoder(self.request.framing, &limits, false);
@@ -320,7 +323,7 @@ impl Exchange<'_> {
         let message = self.request.message();
         let mut upload =
             Transfer::new(message, rest, FramingMode::PassThrough, &self.shared.buffers);
-        upload.set_limits(allowed, lease.pool().config.retry.body_bytes as usize);
+        upload.set_limits(allowed, target.max_replay_bytes(lease));
         if !filters.is_empty() {
             upload.set_filters(filters, message);
         }
@@ -335,7 +338,7 @@ impl Exchange<'_> {
     ) -> AttemptOutcome {
         let timeouts = self.timeouts();
         let timeout = self.hedge_delay(selector, lease);
-        let mut upload = self.start_upload(lease);
+        let mut upload = self.start_upload(lease, target);
         let mut recv_buffer = self.shared.buffers.buffer();
         let response_ctx = self.response_context(lease);
         let begun = self.begin_attempt(target);

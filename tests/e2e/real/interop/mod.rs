@@ -8,6 +8,7 @@ pub(crate) mod haproxy;
 pub(crate) mod mysql;
 pub(crate) mod nginx;
 mod nginx_differences;
+pub(crate) mod node;
 pub(crate) mod postgres;
 pub(crate) mod probes;
 pub(crate) mod proxy_protocol;

@@ -43,6 +43,8 @@ pub struct Lease {
     trial: Cell<TrialState>,
     /// The adaptive limit does not count it.
     is_exempt: Cell<bool>,
+    /// See [`Lease::excuse_failures`].
+    excuses_failures: Cell<bool>,
     server_name: OnceCell<ServerName>,
 }
 
@@ -83,6 +85,7 @@ impl Lease {
             counted,
             trial,
             is_exempt: Cell::new(false),
+            excuses_failures: Cell::new(false),
             server_name: OnceCell::new(),
         }
     }
@@ -110,6 +113,7 @@ impl Lease {
             counted,
             trial,
             is_exempt: Cell::new(false),
+            excuses_failures: Cell::new(false),
             server_name: OnceCell::new(),
         })
     }
@@ -181,12 +185,18 @@ impl Lease {
         Some(named.map_or_else(|| Arc::clone(own), Arc::new))
     }
 
-    /// Whether the name that the client chose may be the cause. Such a failure must not count, or
-    /// any client could eject targets.
-    fn is_due_to_server_name(&self, reason: Reason) -> bool {
+    /// A failure would be due to a client or its request, so it does not count against the target.
+    pub fn excuse_failures(&self) {
+        self.excuses_failures.set(true);
+    }
+
+    /// Whether the name or protocol that the client chose may be the cause. Such a failure must not
+    /// count, or any client could eject targets.
+    fn is_due_to_request(&self, reason: Reason) -> bool {
         use Reason::{TlsBroken, TlsHandshakeFailed, TlsVerifyFailed};
-        self.server_name().is_some()
-            && matches!(reason, TlsVerifyFailed | TlsHandshakeFailed | TlsBroken)
+        self.excuses_failures.get()
+            || self.server_name().is_some()
+                && matches!(reason, TlsVerifyFailed | TlsHandshakeFailed | TlsBroken)
     }
 
     /// Its index in the pool.
@@ -324,7 +334,7 @@ impl Lease {
         // neither does a failed link to its node.
         if reason.is_local_exhaustion()
             || reason == Reason::LinkFailed
-            || self.is_due_to_server_name(reason)
+            || self.is_due_to_request(reason)
         {
             return;
         }
@@ -357,7 +367,7 @@ impl Lease {
 
     /// Records what is wrong with the target's TLS or HTTP; `None`: nothing is.
     pub fn set_protocol_error(&self, error: Option<ErrorDetail>) {
-        if error.as_ref().is_some_and(|error| self.is_due_to_server_name(error.reason)) {
+        if error.as_ref().is_some_and(|error| self.is_due_to_request(error.reason)) {
             return;
         }
         let target = self.target();
@@ -374,7 +384,10 @@ impl Lease {
     pub fn set_response_error(&self, reason: Reason, defect: ResponseDefect) -> Arc<ErrorDetail> {
         let detail = ErrorDetail::of_response(reason, defect);
         let live = self.live();
-        if live.set_error(Some(detail.clone())) && live.take_bad_response_event(uptime()) {
+        if !self.excuses_failures.get()
+            && live.set_error(Some(detail.clone()))
+            && live.take_bad_response_event(uptime())
+        {
             self.report(Observation::BadResponse(reason, defect));
         }
         Arc::new(detail)

@@ -259,6 +259,10 @@ impl<'a> Attempt<'a> {
                 self.target.reused = false;
                 reason == Reason::TargetBusy
             }
+            ReadFailure::Congested => {
+                self.lease.excuse_failures();
+                true
+            }
             // Retry on the same target, as after a stale connection.
             ReadFailure::Http1Required => {
                 self.target.reused = true;

@@ -23,11 +23,23 @@ pub(crate) struct ConnectOptions {
     /// Use HTTP/1 if the target supports it, because the request is an upgrade or authenticates the
     /// connection.
     pub(crate) http1: bool,
+    /// The request opens a WebSocket.
+    pub(crate) websocket: bool,
     /// See [`has_large_head`](crate::upstream::h2::has_large_head).
     pub(crate) large_head: bool,
 }
 
 impl ConnectOptions {
+    /// The granted stream or connection; `None` if the caller has to connect in HTTP/1.
+    fn accept(self, grant: H2Grant, lease: &Lease) -> Option<Upstream> {
+        if matches!(&grant, H2Grant::Stream(stream, _) if self.websocket && !stream.allows_websocket())
+        {
+            lease.excuse_failures();
+            return None;
+        }
+        Upstream::of_grant(grant, lease, self.fresh)
+    }
+
     fn checks_socket(self) -> bool {
         self.reuse_check != ReuseCheck::Runtime
     }
@@ -83,7 +95,7 @@ impl WorkerContext {
             self.h2_pool.try_get(lease, options.checks_socket(), options.large_head)
         };
         match grant {
-            Some(grant @ H2Grant::Stream(..)) => {
+            Some(grant @ H2Grant::Stream(..)) if !options.websocket => {
                 Ok(Upstream::of_grant(grant, lease, options.fresh))
             }
             // Boxed, so that it does not enlarge the future of every request.
@@ -100,13 +112,28 @@ impl WorkerContext {
         client: &mut Downstream,
         options: ConnectOptions,
     ) -> Result<Option<Upstream>, Reason> {
+        let protocol = lease.pool().config.protocol;
         if !options.fresh
+            && protocol != PoolProtocol::Http2
             && let Some(upstream) = self.per_client.take(admitted, lease, options.checks_socket())
         {
             return Ok(Some(upstream));
         }
         let to = admitted.destination_for(lease, || client.transport.connection().local_addr());
-        let peer = lease.tls_connector();
+        if protocol == PoolProtocol::Http2 || (protocol == PoolProtocol::Auto && !options.http1) {
+            let waiting =
+                self.h2_pool.wait_for_client(lease, admitted, &to, options.checks_socket());
+            let rt::Either::Left(grant) = rt::either(waiting, client.disconnected()).await else {
+                return Ok(None);
+            };
+            if let Some(upstream) = options.accept(grant?, lease) {
+                return Ok(Some(upstream));
+            }
+        }
+        let peer = lease.tls_connector().map(|peer| match protocol {
+            PoolProtocol::Http1 => peer,
+            _ => peer.with_alpn("http/1.1").into(),
+        });
         let dialling = dial_with_tls(&*self.dial, &to, peer.as_deref(), &self.buffers);
         await_dial(dialling, lease, client).await
     }
@@ -147,21 +174,24 @@ impl WorkerContext {
         options: ConnectOptions,
         grant: Option<H2Grant>,
     ) -> Result<Option<Upstream>, Reason> {
-        if grant.is_none() {
+        let grant = if let Some(grant) = grant {
+            grant
+        } else {
             let waiting = self.h2_pool.wait(lease, options.checks_socket(), options.large_head);
             let rt::Either::Left(grant) = rt::either(waiting, client.disconnected()).await else {
                 return Ok(None);
             };
-            if let Some(upstream) = Upstream::of_grant(grant?, lease, options.fresh) {
-                return Ok(Some(upstream));
-            }
+            grant?
+        };
+        if let Some(upstream) = options.accept(grant, lease) {
+            return Ok(Some(upstream));
         }
         // Offer only HTTP/1.1 in ALPN: given both, most targets would choose HTTP/2.
         let peer = lease.tls_connector().map(|peer| peer.with_alpn("http/1.1"));
         let dialling =
             dial_with_tls(&*self.dial, lease.destination(), peer.as_ref(), &self.buffers);
         let dialled = await_dial(dialling, lease, client).await;
-        if matches!(dialled, Err(Reason::TlsHandshakeFailed)) {
+        if matches!(dialled, Err(Reason::TlsHandshakeFailed)) && !options.websocket {
             self.h2_pool.forget_http1_preference(lease);
         }
         dialled

@@ -107,6 +107,17 @@ impl Upstream {
             || self.transport.connection().is_unread_since(mark)
     }
 
+    /// How much of a request's body to keep for a retry.
+    #[inline]
+    pub(crate) fn max_replay_bytes(&self, lease: &Lease) -> usize {
+        /// HTTP/2's initial window, which we send before a refusal can arrive.
+        const MIN_HTTP2_BYTES: usize = 64 * 1024;
+        match (lease.pool().config.retry.body_bytes as usize, &self.transport) {
+            (bytes @ 1.., Transport::Http2(_)) => bytes.max(MIN_HTTP2_BYTES),
+            (bytes, _) => bytes,
+        }
+    }
+
     /// Counts the traffic so far for the lease's target.
     #[inline]
     pub(crate) fn count_bytes(&self, lease: &Lease) {

@@ -16,6 +16,8 @@ pub(crate) enum ReadFailure {
     Broken(Reason),
     /// Only this request has failed, so the connection was not stale.
     Aborted(Reason),
+    /// The target has rejected the stream while it buffers large responses for other clients.
+    Congested,
     /// The target requires HTTP/1 for this request, and its pool allows that.
     Http1Required,
     /// The request went into a tunnel that does not respond.
@@ -44,6 +46,7 @@ impl ReadFailure {
     pub(crate) fn reason(self) -> Reason {
         match self {
             Self::Broken(reason) | Self::Aborted(reason) => reason,
+            Self::Congested => Reason::TargetBusy,
             Self::Closed | Self::Http1Required | Self::Unconfirmed(_) => Reason::TargetClosedEarly,
         }
     }

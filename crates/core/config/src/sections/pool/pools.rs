@@ -139,7 +139,6 @@ section! {
         read read_retry(reader, exposes_client_addr(source, send_proxy_protocol));
     pub limits: PoolLimits = one();
 
-    let () = reject_client_addr_over_http2(reader, protocol, exposes_client_addr(source, send_proxy_protocol));
     let () = hint_of_mysql(reader, &targets, health.as_ref());
     let () = if discover.as_ref().is_some_and(|it| matches!(it.discovery_source, DiscoverySource::Agents(_))) {
         check_agents(reader, health.as_ref());
@@ -342,25 +341,6 @@ fn read_retry(pool: &PoolReader<'_>, exposes_client_addr: bool) -> Retry {
         );
     }
     retry
-}
-
-/// An HTTP/2 connection carries the requests of many clients, but can expose only one client
-/// address to the target.
-fn reject_client_addr_over_http2(
-    reader: &PoolReader<'_>,
-    protocol: PoolProtocol,
-    exposes_client_addr: bool,
-) {
-    if !exposes_client_addr || protocol == PoolProtocol::Http1 {
-        return;
-    }
-    let shown = [POOL.send_proxy_protocol.untyped(), POOL.source.untyped()];
-    if let Some(key) = shown.into_iter().find(|key| reader.has(*key)) {
-        let message = format!("`{}` cannot be combined with HTTP/2 to the targets", key.name());
-        let advice = "one HTTP/2 connection carries requests of many clients: remove `protocol`, or rely on \
-                      X-Forwarded-For";
-        reader.conflict(key, message, advice);
-    }
 }
 
 /// MySQL and MariaDB count a connection without a login against the client's host.

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use evenkeel_http2::{ClientCodec, ClientSettings, ErrorCode, FieldList};
+use evenkeel_http2::{ClientSettings, ErrorCode, FieldList};
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, DialError, Stream};
 use evenkeel_state::{Lease, Target};
@@ -82,7 +82,6 @@ pub(super) struct H2Connection {
     /// It is closed after being idle for this long.
     keep_alive: Cell<Duration>,
     activity: RefCell<Activity>,
-    driver: RefCell<Option<rt::AbortHandle>>,
     target_state: Rc<H2TargetState>,
     /// The pool allows HTTP/1, too.
     may_be_http1: bool,
@@ -126,8 +125,7 @@ impl H2Connection {
         let peer = by_name.then(|| stream.peer_addr()).flatten();
         let settings =
             ClientSettings { stream_window: terms.window, head_bytes: MAX_HEADER_LIST_BYTES };
-        let transport =
-            H2Transport::new(stream, ClientCodec::new(settings), common.buffers.buffer());
+        let transport = H2Transport::new(stream, settings, common.buffers.buffer());
         let has_settings = poll_fn(|cx| {
             let is_over = transport.poll_turn(cx, &mut common.fields.borrow_mut()).is_ready();
             let is_other = transport.first_frame_type().is_some_and(|kind| kind != SETTINGS_FRAME);
@@ -160,7 +158,6 @@ impl H2Connection {
             served: Cell::new(0),
             keep_alive: Cell::new(terms.keep_alive),
             activity: RefCell::new(activity),
-            driver: RefCell::new(None),
             target_state: Rc::clone(target_state),
             may_be_http1: terms.may_be_http1,
         });
@@ -260,7 +257,7 @@ impl H2Connection {
         self.streams.get() == 0 && (!self.is_open() || self.transport.codec().is_closing())
     }
 
-    /// Closes the connection if it has been idle for too long or the target no longer responds.
+    /// Retires the connection if it has been idle for too long, or may not make progress.
     /// Called a few times a second.
     pub(super) fn tick(&self, now: Instant) {
         let activity = &mut *self.activity.borrow_mut();
@@ -273,6 +270,7 @@ impl H2Connection {
         }
         let received = self.stream().received();
         let action = self.transport.update(|state| {
+            state.refresh_backlog();
             let codec = &mut state.codec;
             activity.resets.poll(now, codec.resets_sent());
             let is_busy = codec.has_open_streams();
@@ -283,11 +281,8 @@ impl H2Connection {
             action
         });
         // After a stall of this worker, the acknowledgement may be waiting in the socket.
-        if action == LivenessAction::Close
-            && !self.stream().is_readable(true)
-            && let Some(driver) = self.driver.take()
-        {
-            driver.abort();
+        if action == LivenessAction::Retire && self.is_open() && !self.stream().is_readable(true) {
+            self.retire();
         }
     }
 
@@ -310,8 +305,7 @@ pub(super) struct H2Driver(Rc<H2Connection>);
 impl H2Driver {
     /// Starts the task.
     pub(super) fn start(self) {
-        let connection = Rc::clone(&self.0);
-        *connection.driver.borrow_mut() = Some(rt::spawn_local(self.run()).abort_handle());
+        drop(rt::spawn_local(self.run()));
     }
 
     async fn run(self) {

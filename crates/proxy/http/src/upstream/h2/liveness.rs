@@ -27,6 +27,9 @@ pub(super) struct Liveness {
     /// The last time at which a PING may still have been on its way to the target.
     pinged_at: Instant,
     was_pending: bool,
+    /// Nothing has arrived since a stream was open. Requests with a short timeout are cancelled
+    /// before a PING is due, so their silence must add up.
+    awaits_reply: bool,
 }
 
 /// What a connection has to do.
@@ -34,12 +37,19 @@ pub(super) struct Liveness {
 pub(super) enum LivenessAction {
     Wait,
     Ping,
-    Close,
+    /// Take no new requests. Those in flight keep their own timeouts: the target may be computing.
+    Retire,
 }
 
 impl Liveness {
     pub(super) fn new(now: Instant) -> Self {
-        Self { received: 0, silent_since: now, pinged_at: now, was_pending: false }
+        Self {
+            received: 0,
+            silent_since: now,
+            pinged_at: now,
+            was_pending: false,
+            awaits_reply: false,
+        }
     }
 
     /// `received` counts all bytes from the target. `is_busy`: it has open streams.
@@ -54,15 +64,24 @@ impl Liveness {
         if std::mem::replace(&mut self.was_pending, is_pending) {
             self.pinged_at = now;
         }
-        if std::mem::replace(&mut self.received, received) != received || !(is_busy || is_pending) {
+        let has_received = std::mem::replace(&mut self.received, received) != received;
+        self.awaits_reply = is_busy || is_pending || (self.awaits_reply && !has_received);
+        if has_received || !self.awaits_reply {
             self.silent_since = now;
         }
         let silence = now - self.silent_since;
         match ping {
-            PingState::Pending if silence >= PONG_TIMEOUT => LivenessAction::Close,
+            PingState::Pending if silence >= PONG_TIMEOUT => LivenessAction::Retire,
             PingState::Acknowledged if now - self.pinged_at < MIN_PING_INTERVAL => {
-                LivenessAction::Wait
+                // We may not ask whether the connection still works.
+                if silence >= PING_IDLE_TIMEOUT {
+                    LivenessAction::Retire
+                } else {
+                    LivenessAction::Wait
+                }
             }
+            // gRPC servers allow no PING without a stream.
+            _ if !is_busy && silence >= PING_IDLE_TIMEOUT => LivenessAction::Retire,
             PingState::Clear | PingState::Acknowledged if silence >= PING_IDLE_TIMEOUT => {
                 (self.silent_since, self.was_pending) = (now, true);
                 LivenessAction::Ping

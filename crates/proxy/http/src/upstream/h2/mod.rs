@@ -4,6 +4,7 @@
 //! opened before all are full. The dial runs in its own task, so that other requests get the
 //! connection even if the client that triggered it disconnects.
 
+mod backlog;
 mod connection;
 mod liveness;
 mod recv;
@@ -16,15 +17,18 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_config::PoolProtocol;
 use evenkeel_http1::Head;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, Dial, DialError, Stream, dial_with_tls};
-use evenkeel_state::{ErrorDetail, Lease, ServerName, Target};
-use evenkeel_types::{IdMap, Reason, TargetId, WorkerId};
+use evenkeel_state::{
+    AdmittedConnection, ConnectionId, ConnectionState, ErrorDetail, Lease, ServerName, Target,
+};
+use evenkeel_tls::TlsConnector;
+use evenkeel_types::{Destination, IdMap, Reason, TargetId, WorkerId};
 
 use self::connection::{
     H2Connection, H2ConnectionOptions, H2TargetState, H2WorkerState, LARGE_WINDOW, SMALL_WINDOW,
@@ -57,20 +61,23 @@ pub(crate) struct H2Pool {
     common: Rc<H2WorkerState>,
     /// For ordinary heads, and for large ones.
     by_target: [RefCell<IdMap<TargetId, Rc<TargetConnections>>>; 2],
-    /// The connections that request another name than their target's own.
+    /// The connections that request another name than their target's own, or identify a client.
     by_name: RefCell<HashMap<NameKey, Rc<TargetConnections>>>,
 }
 
 #[derive(PartialEq, Eq, Hash)]
 struct NameKey {
     target: TargetId,
-    name: ServerName,
+    name: Option<ServerName>,
+    /// The id of the only client connection that they serve.
+    client: Option<ConnectionId>,
     has_large_head: bool,
 }
 
 impl NameKey {
     fn of(lease: &Lease, has_large_head: bool) -> Option<Self> {
-        Some(Self { name: Arc::clone(lease.server_name()?), target: lease.id(), has_large_head })
+        let name = Some(Arc::clone(lease.server_name()?));
+        Some(Self { name, client: None, target: lease.id(), has_large_head })
     }
 }
 
@@ -94,6 +101,14 @@ struct TargetConnections {
     common: Rc<H2TargetState>,
     /// The connection on which the target has chosen HTTP/1, for the next request.
     http1: RefCell<Option<Stream>>,
+    client: RefCell<Option<IdentifiedClient>>,
+}
+
+/// The client that connections identify to their target. They close when it is gone.
+struct IdentifiedClient {
+    /// Replaces the target's destination.
+    destination: Destination,
+    connection: Weak<ConnectionState>,
 }
 
 /// Why a dial has failed, if it has.
@@ -147,6 +162,28 @@ impl H2Pool {
             Some(key) => self.of_name(key),
             None => Rc::clone(by_target.borrow_mut().entry(lease.id()).or_default()),
         };
+        connections.wait(self, lease, check_socket).await
+    }
+
+    /// Like [`Self::wait`], on connections that serve only this client connection.
+    ///
+    /// # Errors
+    /// The target could not be reached, or has no room.
+    pub(crate) async fn wait_for_client(
+        &self,
+        lease: &Lease,
+        client: &AdmittedConnection,
+        to: &Destination,
+        check_socket: bool,
+    ) -> Result<H2Grant, Reason> {
+        let connections = self.of_name(NameKey {
+            target: lease.id(),
+            name: lease.server_name().cloned(),
+            client: Some(client.live.id()),
+            has_large_head: false,
+        });
+        let connection = Arc::downgrade(&client.live.state());
+        connections.client.replace(Some(IdentifiedClient { destination: to.clone(), connection }));
         connections.wait(self, lease, check_socket).await
     }
 
@@ -218,20 +255,32 @@ impl TargetConnections {
     }
 
     /// The fullest connection that has room, and the number of free streams on all connections.
+    /// A congested one is used only if no other may be opened.
     fn fullest(&self, lease: &Lease, check_socket: bool) -> Option<(Rc<H2Connection>, u32)> {
         let connections = self.connections.borrow();
         let mut room = 0;
+        let mut congested = None;
         let mut best: Option<&Rc<H2Connection>> = None;
         for connection in
             connections.iter().filter(|connection| connection.can_serve(lease, check_socket))
         {
             let free = connection.free_streams();
+            if free > 0 && connection.transport.is_congested() {
+                congested = Some(connection);
+                continue;
+            }
             room += free;
             if free > 0 && best.is_none_or(|best| best.streams() < connection.streams()) {
                 best = Some(connection);
             }
         }
-        best.map(|best| (Rc::clone(best), room))
+        let best = best.or_else(|| congested.filter(|_| self.is_at_limit()))?;
+        Some((Rc::clone(best), room))
+    }
+
+    fn is_at_limit(&self) -> bool {
+        self.connections.borrow().iter().filter(|connection| connection.is_open()).count()
+            >= MAX_CONNECTIONS
     }
 
     /// Waits for a stream: for the end of a dial, or for another request to end.
@@ -281,16 +330,14 @@ impl TargetConnections {
     /// Starts to open another connection, unless there are enough or one is being opened. Returns
     /// the dial in progress.
     fn dial(self: &Rc<Self>, all: &H2Pool, lease: &Lease) -> Option<Rc<DialOutcome>> {
-        let open =
-            self.connections.borrow().iter().filter(|connection| connection.is_open()).count();
         let mut dialling = self.dialling.borrow_mut();
-        if dialling.is_none() && open < MAX_CONNECTIONS {
+        if dialling.is_none() && !self.is_at_limit() {
             let dial = DialTask {
                 into: Rc::clone(self),
                 dial: Rc::clone(&all.dial),
                 common: Rc::clone(&all.common),
                 target: Arc::clone(lease.target()),
-                server_name: lease.server_name().cloned(),
+                tls: lease.tls_connector(),
                 worker: lease.worker(),
                 keep_alive: lease.pool().config.keep_alive_timeout,
                 may_be_http1: lease.pool().config.protocol == PoolProtocol::Auto,
@@ -307,11 +354,19 @@ impl TargetConnections {
             self.common.http1_until.set(None);
         }
         let mut connections = self.connections.borrow_mut();
+        let is_client_gone = self
+            .client
+            .borrow()
+            .as_ref()
+            .is_some_and(|client| client.connection.strong_count() == 0);
         connections.retain(|connection| {
+            if is_client_gone {
+                connection.retire();
+            }
             connection.tick(now);
             connection.is_open() || connection.streams() > 0
         });
-        !connections.is_empty() || self.common.http1_until.get().is_some()
+        !connections.is_empty() || (self.common.http1_until.get().is_some() && !is_client_gone)
     }
 }
 
@@ -321,7 +376,7 @@ struct DialTask {
     dial: Rc<dyn Dial>,
     common: Rc<H2WorkerState>,
     target: Arc<Target>,
-    server_name: Option<ServerName>,
+    tls: Option<Arc<TlsConnector>>,
     worker: WorkerId,
     keep_alive: Duration,
     /// The target may choose HTTP/1.
@@ -357,15 +412,10 @@ impl DialTask {
     async fn connect_once(&self) -> Result<(), DialError> {
         let common = &self.common;
         let target = &*self.target;
-        let named =
-            self.server_name.as_ref().and_then(|name| target.peer.as_ref()?.with_name(name));
-        let stream = dial_with_tls(
-            &*self.dial,
-            &target.destination,
-            named.as_ref().or(target.peer.as_deref()),
-            &common.buffers,
-        )
-        .await?;
+        let for_client =
+            self.into.client.borrow().as_ref().map(|client| client.destination.clone());
+        let to = for_client.as_ref().unwrap_or(&target.destination);
+        let stream = dial_with_tls(&*self.dial, to, self.tls.as_deref(), &common.buffers).await?;
         if self.may_be_http1 && !speaks_http2(&stream) {
             self.into.common.use_http1(target.destination.settings_hash());
             *self.into.http1.borrow_mut() = Some(stream);

@@ -38,6 +38,7 @@ pub(crate) struct H2Stream {
     is_websocket: Cell<bool>,
     /// The target has reported that it did not process the request.
     is_unprocessed: Cell<bool>,
+    is_idempotent: Cell<bool>,
     counts: ByteCounts,
 }
 
@@ -50,6 +51,7 @@ impl H2Stream {
             handle: Cell::new(None),
             is_websocket: Cell::new(false),
             is_unprocessed: Cell::new(false),
+            is_idempotent: Cell::new(false),
             counts: ByteCounts::default(),
         }
     }
@@ -57,6 +59,11 @@ impl H2Stream {
     /// Whether the target has reported that it did not process the request.
     pub(crate) fn is_unprocessed(&self) -> bool {
         self.is_unprocessed.get()
+    }
+
+    /// Whether the target accepts WebSockets on this connection (RFC 8441).
+    pub(crate) fn allows_websocket(&self) -> bool {
+        self.connection.transport.codec().allows_extended_connect()
     }
 
     /// Moves the heads that have arrived to `buffer`, as text for the strict parser.
@@ -84,7 +91,20 @@ impl H2Stream {
                 }
             }),
         };
-        polled.map_err(|error| self.handle_error(error))
+        polled.map_err(|error| match self.handle_error(error) {
+            ReadFailure::Aborted(Reason::TargetBusy)
+                if self.connection.transport.is_congested() =>
+            {
+                ReadFailure::Congested
+            }
+            // Other requests may have exhausted a limit of the connection, so a new one is tried.
+            ReadFailure::Aborted(Reason::TargetBusy)
+                if self.is_idempotent.get() && self.connection.streams() > 1 =>
+            {
+                ReadFailure::Closed
+            }
+            failure => failure,
+        })
     }
 
     /// Classifies the error of a response that is missing or incomplete.
@@ -99,7 +119,7 @@ impl H2Stream {
             StreamError::Unprocessed(code) => (code, true),
             StreamError::Reset(code) => (code, code == ErrorCode::RefusedStream),
         };
-        if code == ErrorCode::RefusedStream {
+        if matches!(code, ErrorCode::RefusedStream | ErrorCode::EnhanceYourCalm) {
             // The target accepts fewer streams than it advertises, so new requests use another
             // connection.
             self.connection.retire();
@@ -191,6 +211,7 @@ impl FrameSink for H2Stream {
                 let method = Method::from_bytes(request.method.as_bytes());
                 let heads = connection.common.buffers.byte_vec();
                 state.add(handle, ResponseReceiver::new(method, request.websocket_accept, heads));
+                self.is_idempotent.set(method.is_idempotent());
                 self.is_websocket.set(request.websocket_accept.is_some());
                 self.counts.add_sent(head.as_bytes().len());
                 Ok(handle)

@@ -4,9 +4,10 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::io;
 use std::task::{Context, Poll, Waker, ready};
 
-use evenkeel_http2::{ClientCodec, FieldList, RequestHandle, ResponseEvent};
+use evenkeel_http2::{ClientCodec, ClientSettings, FieldList, RequestHandle, ResponseEvent};
 use evenkeel_net::{Buffer, Stream, rt};
 
+use super::backlog::{Backlog, BacklogShare};
 use super::recv::ResponseReceiver;
 use crate::h2_io::poll_send_output;
 use crate::h2_log::H2Log;
@@ -38,11 +39,14 @@ pub(super) struct TransportState {
     pub(super) codec: ClientCodec,
     /// Indexed by handle.
     requests: Vec<Option<RequestState>>,
+    backlog: Backlog,
 }
 
 #[derive(Debug)]
 struct RequestState {
+    handle: RequestHandle,
     receiver: ResponseReceiver,
+    backlog: BacklogShare,
     waker: Option<Waker>,
 }
 
@@ -50,12 +54,16 @@ impl TransportState {
     /// Registers a request whose head has been sent.
     pub(super) fn add(&mut self, handle: RequestHandle, receiver: ResponseReceiver) {
         self.requests.resize_with(self.requests.len().max(handle.index() + 1), || None);
-        self.requests[handle.index()] = Some(RequestState { receiver, waker: None });
+        self.requests[handle.index()] =
+            Some(RequestState { handle, receiver, backlog: BacklogShare::default(), waker: None });
     }
 
     /// Ends a request, and cancels it if it is incomplete.
     pub(super) fn release(&mut self, handle: RequestHandle) {
         self.codec.release(handle);
+        if let Some(request) = &self.requests[handle.index()] {
+            self.backlog.remove(&request.backlog);
+        }
         self.requests[handle.index()] = None;
     }
 
@@ -66,6 +74,21 @@ impl TransportState {
     ) -> Option<(&mut ResponseReceiver, &mut ClientCodec)> {
         let request = self.requests.get_mut(handle.index())?.as_mut()?;
         Some((&mut request.receiver, &mut self.codec))
+    }
+
+    /// Estimates the backlog again, since clients may have caught up.
+    pub(super) fn refresh_backlog(&mut self) {
+        for index in 0..self.requests.len() {
+            self.update_backlog(index);
+        }
+    }
+
+    fn update_backlog(&mut self, index: usize) {
+        let Some(Some(request)) = self.requests.get_mut(index) else { return };
+        let is_complete = self.codec.is_complete(request.handle);
+        let remaining =
+            if is_complete { Some(0) } else { self.codec.remaining_length(request.handle) };
+        self.backlog.update(&mut request.backlog, remaining, request.receiver.body.data.len());
     }
 
     /// Wakes this task when the request may make progress.
@@ -85,9 +108,13 @@ impl TransportState {
                     codec.reject(handle, "there are too many interim responses");
                 } else {
                     receiver.add_head(status, &fields, codec.is_complete(handle));
+                    self.update_backlog(handle.index());
                 }
             }
-            ResponseEvent::Data(handle, data) => self.receiver(handle)?.0.add_data(data),
+            ResponseEvent::Data(handle, data) => {
+                self.receiver(handle)?.0.add_data(data);
+                self.update_backlog(handle.index());
+            }
             ResponseEvent::Trailers(handle, fields) => {
                 self.receiver(handle)?.0.body.add_trailers(fields);
             }
@@ -110,11 +137,13 @@ impl TransportState {
 
 impl H2Transport {
     /// `incoming` is an empty buffer.
-    pub(super) fn new(stream: Stream, codec: ClientCodec, incoming: Buffer) -> Self {
+    pub(super) fn new(stream: Stream, settings: ClientSettings, incoming: Buffer) -> Self {
+        let backlog = Backlog::new(settings.stream_window);
+        let codec = ClientCodec::new(settings);
         Self {
             stream,
             log: H2Log::new("target"),
-            state: RefCell::new(TransportState { codec, requests: Vec::new() }),
+            state: RefCell::new(TransportState { codec, requests: Vec::new(), backlog }),
             incoming: RefCell::new(incoming),
             first_frame_type: Cell::new(None),
             is_unflushed: Cell::new(false),
@@ -136,6 +165,11 @@ impl H2Transport {
             self.wake_driver();
         }
         result
+    }
+
+    /// Whether the target may reject further streams; see [`Backlog`].
+    pub(super) fn is_congested(&self) -> bool {
+        self.state.borrow().backlog.is_congested()
     }
 
     pub(super) fn wake_driver(&self) {

@@ -297,3 +297,18 @@ fn websocket_rejection_is_forwarded() {
         assert_eq!(status_and_reason(&response.await.unwrap()), (403, ""));
     });
 }
+
+#[test]
+fn websocket_uses_http_1_if_the_target_lacks_extended_connect() {
+    run_scenario(&h2c(requests::ONE_TARGET), async |world| {
+        let mut client = connect(world).await;
+        let (response, _up) = client.begin(websocket_request("websocket"));
+        let _http2 = requests::accept(world).await;
+        let target = world.network.accept().await.1;
+        let head = String::from_utf8(target.read().await.unwrap()).unwrap();
+        assert!(head.starts_with("GET /chat?x HTTP/1.1\r\n"), "{head}");
+        assert!(head.to_lowercase().contains("upgrade: websocket"), "{head}");
+        target.write(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+        assert_eq!(status_and_reason(&response.await.unwrap()), (403, ""));
+    });
+}

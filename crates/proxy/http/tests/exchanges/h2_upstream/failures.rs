@@ -444,9 +444,11 @@ fn idle_connection_times_out_and_silent_one_fails_its_ping() {
                 client.send(GET).await;
                 let target = world.network.accept().await.1;
                 target.write(b"\0\0\0\x04\0\0\0\0\0").await.unwrap();
-                assert_eq!(client.read_response().await.status_and_reason(), (502, "target-reset"));
-                let took = world.now() - begun;
-                assert!((secs(15)..secs(18)).contains(&took), "{took:?}");
+                assert_eq!(
+                    client.read_response().await.status_and_reason(),
+                    (504, "request-timeout")
+                );
+                assert_eq!((world.now() - begun).as_secs(), 30);
             })
             .await;
         },

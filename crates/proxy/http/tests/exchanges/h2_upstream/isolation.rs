@@ -43,11 +43,16 @@ impl RawTarget {
     async fn with_request(world: &Simulation, request: &str) -> (Self, Peer) {
         let client = connect(world);
         client.send(request).await;
+        (Self::accept(world).await, client)
+    }
+
+    /// Accepts a connection, and the head of its first request.
+    async fn accept(world: &Simulation) -> Self {
         let end = world.network.accept().await.1;
         let mut target = Self { end, received: Vec::new(), at: PREFACE.len() };
         target.send(&frame(SETTINGS, 0, 0, b"")).await;
         target.next_of(HEADERS).await;
-        (target, client)
+        target
     }
 
     async fn send(&self, bytes: &[u8]) {
@@ -332,4 +337,92 @@ fn call_whose_target_fails_midway_is_unavailable() {
             });
         }
     }
+}
+
+/// Sends a request, which must arrive on a new connection.
+async fn assert_served_on_a_new_connection(world: &Simulation) {
+    let mut client = connect(world);
+    client.send(POST).await;
+    accept(world).await.next().await.head(204);
+    assert_eq!(client.read_response().await.status(), 204);
+}
+
+/// The target may be computing, or a firewall may have dropped the connection.
+#[test]
+fn silent_connection_gets_no_new_requests_and_keeps_running_ones() {
+    let long_timeouts = format!("{ONE_TARGET}\n[listener.front.timeouts]\nresponse = '5m'\n");
+    for acknowledges in [false, true] {
+        run_scenario(&long_timeouts, async |world| {
+            let (mut target, mut slow) = RawTarget::with_request(world, POST).await;
+            let ping = with_ticks(world, target.next_of(PING)).await;
+            if acknowledges {
+                target.send(&frame(PING, 1, 0, &ping.payload)).await;
+            }
+            with_ticks(world, rt::sleep(secs(13))).await;
+            assert_served_on_a_new_connection(world).await;
+            target.send(&head(1, END_STREAM, &[OK])).await;
+            assert_eq!(slow.read_response().await.status(), 200);
+        });
+    }
+}
+
+/// Node.js refuses streams while it buffers more than 10 MB for a connection.
+#[test]
+fn enhance_your_calm_on_a_shared_connection_is_retried_on_a_new_one() {
+    run_scenario(ONE_TARGET, async |world| {
+        let (mut target, mut bystander) = RawTarget::with_request(world, GET).await;
+        let mut client = connect(world);
+        client.send(GET).await;
+        target.next_of(HEADERS).await;
+        target.send(&frame(RST_STREAM, 0, 3, &[0, 0, 0, 11])).await;
+        accept(world).await.next().await.head(204);
+        assert_eq!(client.read_response().await.status(), 204);
+        target.send(&head(1, END_STREAM, &[OK])).await;
+        assert_eq!(bystander.read_response().await.status(), 200);
+    });
+}
+
+#[test]
+fn connection_with_a_paused_download_gets_no_new_requests() {
+    run_scenario(ONE_TARGET, async |world| {
+        let paused = connect(world);
+        paused.send(GET).await;
+        let mut target = accept(world).await;
+        let received = target.next().await;
+        rt::spawn_local(async move { received.try_respond_with(&vec![b'x'; 10 << 20]).await });
+        with_ticks(world, rt::sleep(secs(3))).await;
+        assert_served_on_a_new_connection(world).await;
+    });
+}
+
+#[test]
+fn silence_adds_up_over_requests_with_a_short_timeout() {
+    let short_timeouts = format!("{ONE_TARGET}\n[listener.front.timeouts]\nresponse = '3s'\n");
+    run_scenario(&short_timeouts, async |world| {
+        let (_target, mut client) = RawTarget::with_request(world, POST).await;
+        assert_eq!(with_ticks(world, client.read_response()).await.status(), 504);
+        with_ticks(world, rt::sleep(secs(10))).await;
+        assert_served_on_a_new_connection(world).await;
+    });
+}
+
+#[test]
+fn refused_post_within_the_initial_window_is_repeated() {
+    let request = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 50000\r\n\r\n";
+    run_scenario(ONE_TARGET, async |world| {
+        let (mut target, mut client) = RawTarget::with_request(world, request).await;
+        let refusing = async {
+            while target.next_of(DATA).await.flags & END_STREAM == 0 {}
+            target.send(&frame(RST_STREAM, 0, 1, &[0, 0, 0, 7])).await;
+        };
+        tokio::join!(client.send(pattern(50_000)), refusing);
+        let mut second = RawTarget::accept(world).await;
+        let mut body = Vec::new();
+        while body.len() < 50_000 {
+            body.extend(second.next_of(DATA).await.payload);
+        }
+        assert_eq!(body, pattern(50_000));
+        second.send(&head(1, END_STREAM, &[OK])).await;
+        assert_eq!(client.read_response().await.status(), 200);
+    });
 }

@@ -91,7 +91,7 @@ impl ReceivedRequest {
     }
 
     /// The same for a client that may disconnect.
-    async fn try_respond_with(mut self, body: &[u8]) {
+    pub(crate) async fn try_respond_with(mut self, body: &[u8]) {
         let _ = send(&mut self.begin(200), body, true).await;
     }
 }
@@ -410,13 +410,16 @@ fn stalled_clients_do_not_block_others() {
             client.send(GET).await;
         }
         let mut target_conn = accept(world).await;
+        settle().await;
+        // Later, it would get another connection.
+        let mut client = connect(world);
+        client.send(GET).await;
+        settle().await;
         for _ in &stuck {
             let received = target_conn.next().await;
             rt::spawn_local(async move { received.try_respond_with(&vec![b'x'; 2 << 20]).await });
         }
         settle().await;
-        let mut client = connect(world);
-        client.send(GET).await;
         let received = target_conn.next().await;
         let body = pattern(1 << 20);
         let response = tokio::join!(client.read_response(), received.respond_with(&body)).0;
