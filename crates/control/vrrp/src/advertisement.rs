@@ -109,6 +109,11 @@ impl Advertisement {
             return Err(DropCause::Type);
         }
         let width = if from.is_ipv4() { 4 } else { 16 };
+        if version == Version::V2
+            && listed.len() < usize::from(*count) * width + AUTHENTICATION_BYTES
+        {
+            return Err(DropCause::Length);
+        }
         let listed = listed.get(..usize::from(*count) * width).ok_or(DropCause::Length)?;
         let covered = if from.is_ipv4() {
             checksum_scope(bytes, version, from, to)?

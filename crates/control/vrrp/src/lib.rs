@@ -20,6 +20,7 @@ mod network;
 mod node;
 mod own_address;
 mod rivals;
+mod thread;
 mod virtual_mac;
 mod warnings;
 
@@ -29,11 +30,14 @@ use std::sync::Arc;
 use evenkeel_config::VirtualRouter;
 use evenkeel_state::Registry;
 use evenkeel_types::RouterName;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tracing::warn;
 
 pub use crate::announce::announcement;
 use crate::node::RouterNode;
+use crate::thread::ElectionThread;
 
 pub use hooks::HookRunner;
 pub use node::InheritedState;
@@ -48,6 +52,7 @@ pub async fn run(
 ) {
     let mut changes = registry.subscribe();
     let mut tasks = JoinSet::new();
+    let mut thread = None;
     let mut running: BTreeMap<RouterName, watch::Sender<Arc<VirtualRouter>>> = BTreeMap::new();
     loop {
         drop(changes.borrow_and_update());
@@ -58,7 +63,10 @@ pub async fn run(
             let Some(sender) = running.get(&router.name) else {
                 let (sender, receiver) = watch::channel(Arc::clone(router));
                 let node = RouterNode::new(Arc::clone(&registry), receiver);
-                tasks.spawn(node.run(programs.clone(), before.remove(&router.name)));
+                thread = thread.or_else(start_thread);
+                let runtime =
+                    thread.as_ref().map_or_else(Handle::current, |own| own.runtime.clone());
+                tasks.spawn_on(node.run(programs.clone(), before.remove(&router.name)), &runtime);
                 running.insert(router.name.clone(), sender);
                 continue;
             };
@@ -76,4 +84,9 @@ pub async fn run(
             Some(_) = tasks.join_next() => {}
         }
     }
+}
+
+fn start_thread() -> Option<ElectionThread> {
+    let report = |error| warn!("vrrp: no thread, so reloads may delay advertisements: {error}");
+    ElectionThread::start().map_err(report).ok()
 }

@@ -19,7 +19,7 @@ use crate::advertisement::{
 };
 use crate::announce::{advertisement, announcement};
 use crate::error::{VrrpError, describe};
-use crate::own_address;
+use crate::own_address::{self, is_link_local};
 
 /// The VRRP multicast groups (RFC 9568 §5.1.1.2 and §5.1.2.2).
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
@@ -251,13 +251,32 @@ impl RouterNetwork {
         if packet.is_routed && !self.router.unicast_peers.contains(&from) {
             return dropped(DropCause::HopLimit);
         }
+        if !self.is_peer(from) {
+            return dropped(DropCause::UnknownPeer);
+        }
         match decoded {
+            Ok((advert, _)) if !self.shares_address(&advert) => dropped(DropCause::Addresses),
             Ok(advert) => {
                 let problem = has_password(message).then_some(DropCause::Authentication);
                 Some(ReceivedAdvertisement { from, advert: Some(advert), problem })
             }
             Err(cause) => dropped(cause),
         }
+    }
+
+    /// A peer that is listed by its global IPv6 address may send from its link-local one, as
+    /// keepalived does by default.
+    fn is_peer(&self, from: IpAddr) -> bool {
+        let peers = &self.router.unicast_peers;
+        peers.is_empty()
+            || peers.contains(&from)
+            || is_link_local(from) && !peers.iter().copied().any(is_link_local)
+    }
+
+    /// One common address is enough, so that the list can be changed one machine at a time. An
+    /// empty list has none (RFC 9568 §5.2.5).
+    fn shares_address(&self, advert: &Advertisement) -> bool {
+        advert.addresses.iter().any(|ip| self.router.has_address(*ip))
     }
 
     fn version(&self) -> Version {

@@ -11,6 +11,7 @@ use evenkeel_types::RouterName;
 use tracing::warn;
 
 use crate::advertisement::{Advertisement, PRIORITY_RESIGN, Version};
+use crate::election::PRIORITY_OWNER;
 use crate::own_address::is_link_local;
 
 /// The shortest time between two lines of one kind. Most problems recur with each advertisement.
@@ -54,12 +55,20 @@ impl Warnings {
         }
     }
 
-    /// Reports settings of a peer for which other implementations drop our advertisements.
+    /// Reports settings of a peer that conflict with ours (RFC 9568 §7.1).
     pub(crate) fn compare(&mut self, from: IpAddr, advert: &Advertisement, router: &VirtualRouter) {
-        if advert.version == Version::V2 && advert.interval != router.advertise_interval {
+        if advert.interval != router.advertise_interval {
             let theirs = advert.interval;
-            let hint = "version 2 needs the same `advertise_interval` on all machines";
+            let hint = match advert.version {
+                Version::V2 => "version 2 needs the same `advertise_interval` on all machines",
+                Version::V3 => "use the same `advertise_interval` on all machines",
+            };
             self.warn("other-interval", || format!("{from} advertises every {theirs:?}; {hint}"));
+        }
+        if router.priority == PRIORITY_OWNER && advert.priority == PRIORITY_OWNER {
+            self.warn("other-owner", || {
+                format!("{from} has priority 255 too; only one machine may own the addresses")
+            });
         }
         // Some routers add a link-local address by themselves.
         let is_compared = |ip: &IpAddr| !is_link_local(*ip);
@@ -69,7 +78,7 @@ impl Warnings {
         if let Some(ip) = theirs.symmetric_difference(&ours).next()
             && advert.priority != PRIORITY_RESIGN
         {
-            let hint = "use the same `addresses`, or another `router_id` if it is unrelated";
+            let hint = "use the same `addresses` on all machines";
             self.warn("other-addresses", || {
                 format!("{from} and this machine disagree about the address {ip}; {hint}")
             });
@@ -118,6 +127,14 @@ fn explain(cause: DropCause) -> (&'static str, &'static str) {
         DropCause::Authentication => (
             "it uses authentication (a password), which is not supported",
             "remove `authentication` from the peer, or both machines may become active",
+        ),
+        DropCause::Addresses => (
+            "it has none of our addresses",
+            "use the same `addresses`, or another `router_id` if it is unrelated",
+        ),
+        DropCause::UnknownPeer => (
+            "its sender is not in `unicast_peers`",
+            "list this address, or use another `router_id` if it is unrelated",
         ),
         DropCause::RouterId => (
             "it claims our address for another virtual router",

@@ -166,15 +166,16 @@ def send(kind=0x31, router=7, count=1, interval=100, error=0, ttl=255, length=12
     };
     let a = lan.start(0, "a", "priority = 100");
     wait_role(&a, "active", "peer-silent");
-    send("send(ttl=254); send(router=8)");
+    send("send(ttl=254); send(router=8); send(count=0)");
     send(
         "send(error=1); send(kind=0x21); send(kind=0x32); send(count=9); send(interval=0); send(length=5)",
     );
-    wait_until("seven to be ignored", WAIT_TIMEOUT, || {
-        a.admin.metric("evenkeel_vrrp_ignored_total", &[]) == 7.0
+    wait_until("eight to be ignored", WAIT_TIMEOUT, || {
+        a.admin.metric("evenkeel_vrrp_ignored_total", &[]) == 8.0
     });
     for (cause, count) in [
         ("hop-limit", 1.0),
+        ("addresses", 1.0),
         ("router-id", 1.0),
         ("checksum", 1.0),
         ("version", 1.0),

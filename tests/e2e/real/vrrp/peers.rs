@@ -4,6 +4,7 @@ use std::fs;
 
 use super::oracle::*;
 use super::*;
+use crate::process::helpers::run_cli_on;
 
 /// Makes the firewall of a host drop the VRRP packets that it sends to this address.
 fn block(host: &Netns, to: &str) {
@@ -132,11 +133,59 @@ fn a_peer_with_authentication_is_counted_and_logged_once() {
 #[test]
 fn settings_that_differ_between_machines_are_logged() {
     let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
-    let other = Settings { address: "10.9.0.101/24", priority: 255, interval_ms: 2000, ..SLOW };
+    let other = Settings { priority: 255, interval_ms: 2000, ..SLOW };
     let a = start(&lan, 0, SLOW, "version = 2");
-    let _b = start(&lan, 1, other, "version = 2");
+    let b = start(&lan, 1, other, "version = 2");
+    let config = fs::read_to_string(b.config_path()).unwrap();
+    b.reload(config.replace("'10.9.0.100/24'", "['10.9.0.100/24', '10.9.0.101/24']"));
     wait_log(&a, "10.9.0.2 advertises every 2s");
-    wait_log(&a, "disagree about the address 10.9.0.100");
+    wait_log(&a, "disagree about the address 10.9.0.101");
+    assert_eq!(router(&a).ignored, 0);
+}
+
+fn an_unrelated_router_with_the_same_id_is_ignored(product: Product) {
+    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+    let other = start(&lan, 1, Settings { address: "10.9.0.77/24", priority: 200, ..FAST }, "");
+    wait_role(&other, "active", "peer-silent");
+    let a = product.start(&lan, 0, FAST);
+    lan.wait_address(0, true);
+    if let Some(a) = a.evenkeel() {
+        wait_log(a, "from 10.9.0.2: it has none of our addresses");
+        assert_eq!(router(a).peer, None);
+    }
+}
+with_both!(an_unrelated_router_with_the_same_id_is_ignored);
+
+#[test]
+fn a_sender_that_unicast_peers_does_not_list_is_ignored() {
+    for peers in [&[][..], &["10.9.0.1"]] {
+        let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+        let _other = start(&lan, 1, Settings { priority: 200, peers, ..FAST }, "");
+        let a = start(&lan, 0, Settings { peers: &["10.9.0.3"], ..FAST }, "");
+        wait_log(&a, "from 10.9.0.2: its sender is not in `unicast_peers`");
+        wait_role(&a, "active", "peer-silent");
+        assert_eq!(router(&a).peer, None);
+    }
+}
+
+#[test]
+fn advertisements_continue_while_a_large_configuration_is_applied() {
+    crate::stalls::retry_if_stalled(std::time::Duration::from_millis(250), || {
+        let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+        let settings = Settings { interval_ms: 100, ..FAST };
+        let a = start(&lan, 0, Settings { priority: 200, ..settings }, "");
+        wait_role(&a, "active", "peer-silent");
+        let b = start(&lan, 1, settings, "");
+        wait_heard(&b, 200);
+        let pool = |number| format!("[pool.p{number}]\ntargets = ['10.9.0.9:80']\n");
+        let pools: String = (0..10_000).map(pool).collect();
+        a.write_config(fs::read_to_string(a.config_path()).unwrap() + &pools);
+        for command in ["reload", "route add web new when.path=/new pool=p1"] {
+            let output = run_cli_on(&a, &command.split(' ').collect::<Vec<_>>());
+            assert_eq!(output.code, Some(0), "{}", output.stderr);
+        }
+        assert_eq!(router(&b).takeovers, 0);
+    });
 }
 
 /// An `on_change` that writes the host's number to the file `cloud` when it becomes active. It

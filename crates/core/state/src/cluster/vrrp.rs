@@ -50,11 +50,15 @@ pub enum DropCause {
     Authentication,
     /// It claims an address of this virtual router for another one.
     RouterId,
+    /// It has none of this virtual router's addresses.
+    Addresses,
+    /// Its sender is not among the unicast peers.
+    UnknownPeer,
 }
 
 impl DropCause {
     /// All of them, in the order of their declaration.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::HopLimit,
         Self::Length,
         Self::Version,
@@ -63,6 +67,8 @@ impl DropCause {
         Self::Interval,
         Self::Authentication,
         Self::RouterId,
+        Self::Addresses,
+        Self::UnknownPeer,
     ];
 
     /// The word in metrics and the API.
@@ -76,6 +82,8 @@ impl DropCause {
             Self::Interval => "interval",
             Self::Authentication => "authentication",
             Self::RouterId => "router-id",
+            Self::Addresses => "addresses",
+            Self::UnknownPeer => "unknown-peer",
         }
     }
 }
