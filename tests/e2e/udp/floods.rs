@@ -57,6 +57,26 @@ fn without_descriptors_flows_replace_each_other() {
     assert!(proxy.admin.listener("web").connections_ended["flow-replaced"] >= 50);
 }
 
+#[test]
+fn flows_leave_descriptors_to_connections_and_to_other_listeners() {
+    let server = EchoServer::start("a");
+    let origin = evenkeel_testkit::Origin::start("b");
+    let config = (Config::udp().target(&server).listener("idle_timeout = '1h'"))
+        .add_listener("other", "udp", "app", "")
+        .add_listener("tcp", "tcp", "tcp", "")
+        .add_pool("tcp", [&origin], "");
+    let proxy = crate::support::launch(config).wrap(&["prlimit", "--nofile=1024:1024"]).start();
+    let web = proxy.web();
+    for n in 0..1200 {
+        let from = format!("{}:0", std::net::Ipv4Addr::from(0x7f10_0000 + n));
+        assert_eq!(UdpClient::from(&from, web).server_name(), "a");
+    }
+    let tcp = proxy.listener_addr("tcp");
+    let mut clients: Vec<_> = (0..50).map(|_| evenkeel_testkit::Client::connect(tcp)).collect();
+    assert!(clients.iter_mut().all(|client| client.get("/").status == 200));
+    assert_eq!(UdpClient::new(proxy.listener_addr("other")).server_name(), "a");
+}
+
 /// With `EVENKEEL_ATTACK_SECONDS`, there are a million.
 #[test]
 fn a_flood_of_addresses_takes_bounded_memory_and_spares_an_established_flow() {

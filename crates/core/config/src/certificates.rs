@@ -322,14 +322,32 @@ pub(crate) fn valid_files<'t>(
     tls: &'t TlsFiles,
     location: &'t CertificateLocation,
 ) -> impl Iterator<Item = &'t CertificateEntry> {
-    let is_here = move |file: &&CertificateEntry| match location {
+    files_at(tls, location).filter(|file| file.certificate.is_some())
+}
+
+/// The entries in use for this location, if they need not be read again.
+pub(crate) fn kept_files(
+    location: &CertificateLocation,
+    source: &dyn Source,
+) -> Option<Vec<CertificateEntry>> {
+    let running = source.running().filter(|_| source.keeps_certificates())?;
+    let known = running.tls_files.iter().find(|tls| tls.settings.locations.contains(location))?;
+    // A file may also be in a folder that the listener names.
+    let mut seen = HashSet::new();
+    Some(files_at(known, location).filter(|file| seen.insert(&file.name)).cloned().collect())
+}
+
+fn files_at<'t>(
+    tls: &'t TlsFiles,
+    location: &'t CertificateLocation,
+) -> impl Iterator<Item = &'t CertificateEntry> {
+    tls.certificates.iter().filter(move |file| match location {
         CertificateLocation::Files(files) => file.name == files.cert,
         CertificateLocation::Directory(folder) => {
             let within = file.name.strip_prefix(folder.trim_end_matches('/'));
-            within.is_some_and(|name| name.starts_with('/'))
+            within.is_some_and(|name| name.is_empty() || name.starts_with('/'))
         }
-    };
-    tls.certificates.iter().filter(is_here).filter(|file| file.certificate.is_some())
+    })
 }
 
 /// The verifier that the running configuration made from the same files.

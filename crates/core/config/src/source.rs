@@ -110,6 +110,12 @@ pub trait Source {
         None
     }
 
+    /// Whether listeners keep the certificates of [`Source::running`] without reading their files
+    /// again, as for a change that concerns only a route or a target.
+    fn keeps_certificates(&self) -> bool {
+        false
+    }
+
     /// In an upgrade, what takes the place of [`Source::running`].
     fn inherited(&self) -> Option<&InheritedFiles> {
         None

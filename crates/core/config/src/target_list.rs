@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use evenkeel_types::decode_text;
+use evenkeel_types::{MAX_NAME_BYTES, TargetName, decode_text};
 use serde_json::{Map, Value as Json, json};
 
 use crate::Target;
@@ -50,7 +50,7 @@ impl TargetList {
             let place = locate(error.span().map_or(0, |span| span.start));
             format!("{place}this is not TOML: {}", error.message())
         })?;
-        read(&table, locate, |_, item| {
+        read(table, locate, |_, item| {
             let address = item.value.as_table().and_then(|entry| entry.get(TARGET.address.name()));
             let span = address.map_or(&item.position.span, |address| &address.span);
             text.get(span.clone()).unwrap_or_default().to_owned()
@@ -82,7 +82,7 @@ impl TargetList {
             let address = entries[index].get(TARGET.address.name());
             value_text(&value(address.filter(|json| !json.is_null()).unwrap_or(entries[index])))
         };
-        read(&tree::Table::new().with(POOL.targets.name(), targets), |_| String::new(), quote)
+        read(tree::Table::new().with(POOL.targets.name(), targets), |_| String::new(), quote)
     }
 
     fn require_all(self) -> Result<Vec<Target>, String> {
@@ -167,7 +167,7 @@ fn group_entries(entry: &Json) -> Option<&[Json]> {
 /// Reads a list. `locate` returns the prefix for a message about an offset, and `quote` the address
 /// of the entry with an index, or else the whole entry.
 fn read(
-    table: &tree::Table,
+    mut table: tree::Table,
     locate: impl Fn(usize) -> String,
     quote: impl Fn(usize, &Item<'_>) -> String,
 ) -> Result<TargetList, String> {
@@ -175,9 +175,10 @@ fn read(
         let advice = problem.advice.map_or(String::new(), |advice| format!("; {advice}"));
         format!("{}{}{advice}", locate(problem.position.span.start), problem.message)
     };
+    normalize_names(&mut table);
     let cx = ReadContext::new(&EmptySource);
     let reader: Reader<'_, ListingKeys> =
-        Reader::open(&cx, table, Position::default(), String::new());
+        Reader::open(&cx, &table, Position::default(), String::new());
     let items = reader.required(LISTING.targets).map(|list| list.entries()).unwrap_or_default();
     if let Some(problem) = cx.take_problems().into_iter().next() {
         return Err(describe(problem));
@@ -204,6 +205,26 @@ fn read(
     match list.skipped.first() {
         Some(problem) if list.targets.is_empty() => Err(problem.clone()),
         _ => Ok(list),
+    }
+}
+
+/// A name is only a label, so one that another system has chosen must not cost a target.
+fn normalize_names(listing: &mut tree::Table) {
+    for member in listing.members_mut() {
+        let tree::Data::Array(entries) = &mut member.value.data else { continue };
+        for entry in entries {
+            if let tree::Data::Table(entry) = &mut entry.data
+                && let Some(name) = entry.remove(TARGET.name.name())
+                && let Some(name) = name.data.as_str().filter(|name| !name.is_empty())
+            {
+                let is_valid = |c: char| TargetName::new(c.encode_utf8(&mut [0; 4])).is_ok();
+                let valid = name.chars().map(|c| if is_valid(c) { c } else { '-' });
+                entry.set(
+                    TARGET.name.name(),
+                    valid.take(MAX_NAME_BYTES).collect::<String>().as_str(),
+                );
+            }
+        }
     }
 }
 

@@ -60,6 +60,11 @@ pub(crate) fn reserved_count() -> u64 {
     RESERVED.load(Relaxed)
 }
 
+/// How many descriptors workers may use.
+pub(crate) fn usable_count() -> u64 {
+    descriptor_limit().saturating_sub(reserved_count())
+}
+
 pub(crate) fn is_reserved(descriptor: &impl AsRawFd) -> bool {
     descriptor.as_raw_fd() >= FIRST_RESERVED.load(Relaxed)
 }

@@ -13,6 +13,9 @@ use evenkeel_types::{Destination, DialAddr, effective_addr};
 
 use crate::agents::address_of;
 
+/// How many sockets a listener's worker may open even if others have used the share of UDP.
+const GUARANTEED_SOCKETS: usize = 16;
+
 /// Sockets with the same local address.
 #[derive(Debug)]
 struct SocketGroup {
@@ -123,6 +126,13 @@ impl UpstreamSockets {
             let event = u64::from(group) << 32 | u64::from(number);
             let socket = match handed {
                 Some(handed) => self.all.watch(handed, group_sockets.source, event)?,
+                // Without sockets 0 and 1, a group has no flow that a new one could replace.
+                None if number > 1
+                    && self.open >= GUARANTEED_SOCKETS
+                    && TargetSockets::have_used_their_share() =>
+                {
+                    return Err(io::ErrorKind::QuotaExceeded.into());
+                }
                 None => self.all.open(group_sockets.source, event)?,
             };
             if group_sockets.is_transparent {

@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use evenkeel_config::TlsFiles;
 use evenkeel_state::{CertificateRenewal, Snapshot, unix_time};
+use evenkeel_telemetry::humanize::cause;
 use tokio::sync::watch::Receiver;
 
 use crate::balancer::Balancer;
-use crate::config::file_watcher::{
-    FileWatcher, WatchedPaths, log_watch_error, run_in_background, watched_paths,
-};
+use crate::config::file_watcher::{FileWatcher, WatchedPaths, run_when_possible, watched_paths};
 use crate::config::loader::{FileSource, ReferencedFiles};
 
 /// Files are also rechecked at this interval, because certificates and OCSP responses become valid
 /// and expire over time.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60 * 60);
+
+/// The same after a file could not be opened for lack of descriptors.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Warns about certificates that expire soon, including the client certificates of pools. Each
 /// warning is logged only once, since a daily repeat would be ignored.
@@ -62,14 +64,11 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
                 continue;
             }
             Some(watcher) => watcher,
-            None => match FileWatcher::new() {
-                Ok(watcher) => watcher,
-                Err(error) => return log_watch_error(&beside, &error),
-            },
+            None => FileWatcher::new("the certificates"),
         };
         let path = beside.clone();
         let read_at = unix_time();
-        let loaded = run_in_background(move || {
+        let loaded = run_when_possible(move || {
             let renewals = watcher.scan(|| read_certificates(&listeners, &path));
             (watcher, renewals)
         });
@@ -92,6 +91,11 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
 
 /// How long the files that were read at `read_at` need no recheck.
 fn recheck_delay(snapshot: &Snapshot, read_at: i64) -> Duration {
+    let shortage = cause(&std::io::Error::from_raw_os_error(libc::EMFILE));
+    let mut errors = snapshot.certificates.entries().filter_map(|entry| entry.error.as_ref());
+    if errors.any(|error| error.contains(&shortage)) {
+        return RETRY_INTERVAL;
+    }
     let listeners = snapshot.certificates.listeners().iter();
     let next = listeners.filter_map(|listener| listener.resolver.next_change(read_at)).min();
     next.map_or(RECHECK_INTERVAL, |next| {

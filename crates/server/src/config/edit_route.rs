@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use evenkeel_admin::{ApiRejection, RouteLocator};
 use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys, SavedRoute};
-use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Config, Problem, Problems, expands_all, parse_tree};
 use evenkeel_types::Reason;
 
-use crate::config::loader::{read_regular, reload_file, reload_tree};
+use crate::config::loader::reload_tree;
 
 /// A configuration with a changed route.
 pub(crate) struct EditedConfig {
@@ -68,16 +67,14 @@ fn line(key: &str, problem: &Problem) -> String {
     format!("{key}: {}", problem.text())
 }
 
-/// What the file has of a route.
+/// What a file, with this configuration and this text, has of a route.
 pub(crate) fn find_in_file(
-    path: &Path,
+    config: &Config,
+    text: &str,
     place: &RouteLocator,
-    running: &Arc<Config>,
-) -> Result<SavedRoute, String> {
-    let (config, _) = reload_file(path, running).map_err(|error| error.to_string())?;
-    let found = edit::find_route(&config, &place.listener, &place.route);
-    let found = found.map_err(|error| format!("{}: {error}", path.display()))?;
-    let main = parse_tree(&read_regular(path, MAX_FILE_BYTES)?, "");
+) -> Result<SavedRoute, EditError> {
+    let found = edit::find_route(config, &place.listener, &place.route)?;
+    let main = parse_tree(text, "");
     Ok(SavedRoute {
         at: found.map(|(at, _)| at),
         loaded: found.map(|(_, route)| RouteKeys::of(route)).unwrap_or_default(),

@@ -7,12 +7,16 @@
 //!
 //! Uses inotify directly. The `notify` crate accepts commands only between two events, so a process
 //! that kept writing into a watched folder would block the control plane for as long as it did.
+//! While inotify has no instance or watch left, the paths are polled instead.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_telemetry::humanize::cause;
@@ -20,7 +24,8 @@ use evenkeel_telemetry::log::inherit;
 use inotify::{EventMask, Inotify, WatchDescriptor, WatchMask};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tracing::warn;
+use tokio::sync::oneshot;
+use tracing::{info, warn};
 
 /// A file is often written in several steps, so it is read only after being left alone for this
 /// long.
@@ -34,6 +39,8 @@ const EVENT_BYTES: usize = 64 << 10;
 const MAX_READS: usize = 64;
 /// An event with the longest name (inotify(7)).
 const MAX_EVENT_BYTES: usize = 16 + 256;
+/// How often paths are polled, and a missing inotify instance or thread is requested again.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The most links followed on the way to one file, as in the kernel (path_resolution(7)).
 const MAX_SYMLINKS: usize = 40;
 
@@ -42,17 +49,130 @@ const MAX_SYMLINKS: usize = 40;
 pub(crate) async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
-    let (sender, done) = tokio::sync::oneshot::channel();
-    let thread = std::thread::Builder::new().name("watch-files".into()).spawn(inherit(move || {
-        evenkeel_net::lower_thread_priority();
-        let _ = sender.send(work());
-    }));
-    thread.ok()?;
+    let (sender, done) = oneshot::channel();
+    start_thread().ok()?.send(Box::new(move || drop(sender.send(work())))).ok()?;
     done.await.ok()
+}
+
+/// Like [`run_in_background`], but waits until a thread can be started. `None` after a panic.
+pub(crate) async fn run_when_possible<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let thread = loop {
+        if let Ok(thread) = start_thread() {
+            break thread;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    let (sender, done) = oneshot::channel();
+    thread.send(Box::new(move || drop(sender.send(work())))).ok()?;
+    done.await.ok()
+}
+
+/// Starts a thread that runs the closure sent to it.
+fn start_thread() -> io::Result<oneshot::Sender<Box<dyn FnOnce() + Send>>> {
+    let (sender, work) = oneshot::channel::<Box<dyn FnOnce() + Send>>();
+    std::thread::Builder::new().name("watch-files".into()).spawn(inherit(move || {
+        evenkeel_net::lower_thread_priority();
+        work.blocking_recv().into_iter().for_each(|work| work());
+    }))?;
+    Ok(sender)
 }
 
 /// Watches a set of paths.
 pub(crate) struct FileWatcher {
+    notifier: Option<Notifier>,
+    /// The paths that inotify does not watch.
+    polled: Arc<WatchedPaths>,
+    /// Their [`fingerprint`] before they were last read.
+    fingerprint: u64,
+}
+
+impl FileWatcher {
+    /// `subject` names the files in a warning.
+    pub(crate) fn new(subject: &str) -> Self {
+        let notifier = Notifier::new().map_err(|error| log_watch_error(subject, &error)).ok();
+        Self { notifier, polled: Arc::default(), fingerprint: 0 }
+    }
+
+    /// Waits until the files may have changed. A caller that cancels the wait must check them,
+    /// because a relevant event may already have been consumed.
+    pub(crate) async fn changed(&mut self) -> io::Result<()> {
+        let polling = poll(Arc::clone(&self.polled), self.fingerprint);
+        let notified = async {
+            if let Some(notifier) = &mut self.notifier {
+                return notifier.changed().await;
+            }
+            while self.notifier.is_none() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                self.notifier = Notifier::new().ok();
+            }
+            info!("inotify is available again");
+            Ok(())
+        };
+        tokio::select! {
+            result = notified => result,
+            () = polling => Ok(()),
+        }
+    }
+
+    /// Waits until the files are left alone.
+    pub(crate) async fn debounce(&mut self) {
+        for _ in 0..MAX_DEBOUNCE_ROUNDS {
+            tokio::time::sleep(DEBOUNCE_INTERVAL).await;
+            let Some(notifier) = &mut self.notifier else { return };
+            if !notifier.has_relevant_events().await {
+                return;
+            }
+        }
+    }
+
+    /// Calls the closure, which returns a result and the paths to watch, until it names no new
+    /// path. So the last call happens with all watches in place, and no change is missed.
+    pub(crate) fn scan<T>(&mut self, mut read: impl FnMut() -> (T, WatchedPaths)) -> T {
+        for _ in 0..MAX_SCANS {
+            self.fingerprint = fingerprint(&self.polled);
+            let (found, mut paths) = read();
+            let is_new = self.notifier.as_mut().is_some_and(|notifier| notifier.watch(&mut paths));
+            if !is_new && paths == *self.polled {
+                return found;
+            }
+            self.polled = Arc::new(paths);
+        }
+        read().0
+    }
+}
+
+/// Waits until the paths have another fingerprint.
+async fn poll(paths: Arc<WatchedPaths>, known: u64) {
+    while !paths.is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let paths = Arc::clone(&paths);
+        if run_when_possible(move || fingerprint(&paths)).await != Some(known) {
+            return;
+        }
+    }
+    std::future::pending::<()>().await;
+}
+
+/// A hash of the metadata of everything that inotify would report on.
+fn fingerprint(paths: &WatchedPaths) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for (path, entry) in paths {
+        let listed = entry.all.then(|| path.read_dir().ok()).flatten().into_iter().flatten();
+        let named = entry.names.iter().map(|name| path.join(name));
+        for path in listed.flatten().map(|file| file.path()).chain(named).chain([path.clone()]) {
+            let Ok(file) = path.symlink_metadata() else { continue };
+            // The times of a folder also change with files that do not concern us.
+            let content = (!file.is_dir()).then(|| (file.len(), file.ctime(), file.ctime_nsec()));
+            (path, file.ino(), file.mode(), content).hash(&mut hasher);
+        }
+    }
+    hasher.finish()
+}
+
+/// An inotify instance with its watches.
+struct Notifier {
     events: Inotify,
     /// Readable when there are events.
     readiness: AsyncFd<OwnedFd>,
@@ -61,8 +181,8 @@ pub(crate) struct FileWatcher {
     failed: BTreeSet<PathBuf>,
 }
 
-impl FileWatcher {
-    pub(crate) fn new() -> io::Result<Self> {
+impl Notifier {
+    fn new() -> io::Result<Self> {
         let events = Inotify::init()?;
         let readiness =
             evenkeel_net::register_fd(events.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
@@ -71,25 +191,14 @@ impl FileWatcher {
     }
 
     /// Waits for a relevant event. Most are irrelevant, since every folder on the path to a file is
-    /// watched and logs may be written there. A caller that cancels the wait must check the files,
-    /// because a relevant event may already have been consumed.
-    pub(crate) async fn changed(&mut self) -> io::Result<()> {
+    /// watched and logs may be written there.
+    async fn changed(&mut self) -> io::Result<()> {
         loop {
             self.readiness.readable().await?.clear_ready();
             // Sleep first, so that a busy file in the same folder wakes us only occasionally.
             tokio::time::sleep(DEBOUNCE_INTERVAL).await;
             if self.has_relevant_events().await {
                 return Ok(());
-            }
-        }
-    }
-
-    /// Waits until the files are left alone.
-    pub(crate) async fn debounce(&mut self) {
-        for _ in 0..MAX_DEBOUNCE_ROUNDS {
-            tokio::time::sleep(DEBOUNCE_INTERVAL).await;
-            if !self.has_relevant_events().await {
-                return;
             }
         }
     }
@@ -119,20 +228,9 @@ impl FileWatcher {
         true
     }
 
-    /// Calls the closure, which returns a result and the paths to watch, until it names no new
-    /// path. So the last call happens with all watches in place, and no change is missed.
-    pub(crate) fn scan<T>(&mut self, mut read: impl FnMut() -> (T, WatchedPaths)) -> T {
-        for _ in 0..MAX_SCANS {
-            let (found, watched) = read();
-            if !self.watch(watched) {
-                return found;
-            }
-        }
-        read().0
-    }
-
-    /// Watches exactly these paths. Returns whether any of them is new.
-    fn watch(&mut self, watched: WatchedPaths) -> bool {
+    /// Watches exactly these paths, and leaves those that must be polled instead. Returns whether
+    /// any watch is new.
+    fn watch(&mut self, paths: &mut WatchedPaths) -> bool {
         let mask = WatchMask::ATTRIB
             | WatchMask::CLOSE_WRITE
             | WatchMask::CREATE
@@ -143,7 +241,7 @@ impl FileWatcher {
             | WatchMask::MOVE_SELF;
         let mut watches = self.events.watches();
         let mut now: HashMap<WatchDescriptor, WatchedPath> = HashMap::new();
-        for (path, entry) in watched {
+        for (path, entry) in std::mem::take(paths) {
             match watches.add(&path, mask) {
                 // Two paths may be the same file.
                 Ok(descriptor) => now.entry(descriptor).or_default().join(entry),
@@ -151,7 +249,10 @@ impl FileWatcher {
                 Err(error) if is_missing(&error) => {}
                 Err(error) => {
                     if entry.is_required && self.failed.insert(path.clone()) {
-                        log_watch_error(&path, &error);
+                        log_watch_error(path.display(), &error);
+                    }
+                    if entry.is_required || error.kind() != io::ErrorKind::PermissionDenied {
+                        paths.insert(path, entry);
                     }
                 }
             }
@@ -171,16 +272,15 @@ fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-pub(crate) fn log_watch_error(path: &Path, error: &io::Error) {
-    let path = path.display();
-    warn!("cannot watch {path}: {}; reload with SIGHUP", cause(error));
+fn log_watch_error(subject: impl std::fmt::Display, error: &io::Error) {
+    warn!("cannot watch {subject} with inotify: {}; polling instead", cause(error));
 }
 
 /// By path without symbolic links.
 pub(crate) type WatchedPaths = BTreeMap<PathBuf, WatchedPath>;
 
 /// What to look for in a folder, or at a file.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct WatchedPath {
     /// Names that lead to what is watched.
     names: BTreeSet<OsString>,

@@ -115,13 +115,24 @@ pub(crate) fn reload_text(
     )
 }
 
-/// [`reload_text`] for a value tree.
+/// [`reload_text`] for an edit of a route or a target, which reads no certificate of a listener
+/// again. Also returns the included files.
+pub(crate) fn load_for_edit(
+    text: &str,
+    path: &Path,
+    running: &Arc<Config>,
+) -> (Result<Config, LoadError>, Vec<PathBuf>) {
+    let files = FileSource::for_edit(path, running);
+    (load_beside(text, path, &files).map(|(config, _)| config), files.into_included().files)
+}
+
+/// [`load_for_edit`] for a value tree.
 pub(crate) fn reload_tree(
     tree: Table,
     path: &Path,
     running: &Arc<Config>,
 ) -> Result<(Config, Hints), Problems> {
-    let files = FileSource { running: Some(Arc::clone(running)), ..FileSource::beside(path) };
+    let files = FileSource::for_edit(path, running);
     load_tree(tree, &path.to_string_lossy(), &files)
 }
 
@@ -173,6 +184,8 @@ pub struct FileSource {
     included: RefCell<ReferencedFiles>,
     /// See [`Source::running`].
     running: Option<Arc<Config>>,
+    /// See [`Source::keeps_certificates`].
+    keeps_certificates: bool,
     /// See [`Source::inherited`].
     inherited: Option<InheritedFiles>,
     extensions: Extensions,
@@ -195,9 +208,14 @@ impl FileSource {
             names_by_path: RefCell::new(names_by_path),
             included: RefCell::default(),
             running: None,
+            keeps_certificates: false,
             inherited: None,
             extensions: Extensions::new(),
         }
+    }
+
+    fn for_edit(path: &Path, running: &Arc<Config>) -> Self {
+        Self { running: Some(Arc::clone(running)), keeps_certificates: true, ..Self::beside(path) }
     }
 
     /// The same with extensions that a configuration may use.
@@ -289,6 +307,10 @@ impl Source for FileSource {
 
     fn running(&self) -> Option<&Config> {
         self.running.as_deref()
+    }
+
+    fn keeps_certificates(&self) -> bool {
+        self.keeps_certificates
     }
 
     fn inherited(&self) -> Option<&InheritedFiles> {

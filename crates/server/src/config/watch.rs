@@ -7,9 +7,7 @@ use evenkeel_config::Config;
 use evenkeel_config::limits::MAX_FILE_BYTES;
 
 use crate::balancer::Balancer;
-use crate::config::file_watcher::{
-    self, FileWatcher, WatchedPaths, log_watch_error, run_in_background,
-};
+use crate::config::file_watcher::{self, FileWatcher, WatchedPaths, run_when_possible};
 use crate::config::loader::{ReferencedFiles, included_by, read_regular, reload_file};
 use crate::lifecycle::{BoxFuture, Subsystem, Task, Tasks};
 
@@ -43,14 +41,13 @@ fn is_enabled(balancer: &Balancer) -> bool {
     balancer.registry.snapshot().config.watch
 }
 
-/// Starts watching. Failures are reported on standard error; SIGHUP still works.
+/// Starts watching, if there is a file.
 async fn start(balancer: &Arc<Balancer>) -> Option<Task> {
     let path = balancer.file.clone()?;
-    let files = FileWatcher::new();
-    let files = files.map_err(|error| log_watch_error(&path, &error)).ok()?;
+    let files = FileWatcher::new("the configuration");
     let mut watch = ConfigWatcher { path: path.clone(), files, contents: Vec::new() };
     let in_force = balancer.registry.snapshot().running_config();
-    let scanned = run_in_background(move || {
+    let scanned = run_when_possible(move || {
         watch.refresh();
         (watch, has_changed(&path, &in_force))
     });
@@ -80,7 +77,7 @@ async fn follow(balancer: Arc<Balancer>, mut watch: ConfigWatcher, mut has_chang
             return;
         }
         watch.files.debounce().await;
-        let scanned = run_in_background(move || {
+        let scanned = run_when_possible(move || {
             let has_changed = watch.refresh();
             (watch, has_changed)
         });

@@ -10,7 +10,8 @@ use inotify::{EventMask, Inotify, WatchMask};
 use rcgen::date_time_ymd;
 
 use super::TicketClient;
-use crate::support::{binary, start};
+use crate::process::helpers::run_cli_on;
+use crate::support::{binary, launch, start};
 
 #[test]
 fn new_certificate_files_are_loaded_and_broken_ones_keep_the_last_valid_version() {
@@ -230,4 +231,59 @@ fn certificate_expiry_is_logged_once_per_threshold() {
     let next = format!("{path}/soon.pem: the certificate for soon.test expires in 5 hours");
     wait_until("the next step to be told", WAIT_TIMEOUT, || output().contains(&next));
     assert_eq!(output().len(), 3, "the others are not told again: {:?}", output());
+}
+
+#[test]
+fn files_are_polled_while_inotify_is_exhausted() {
+    if !Command::new("unshare").args(["-Ur", "true"]).status().is_ok_and(|status| status.success())
+    {
+        evenkeel_testkit::skip!("no user namespaces");
+    }
+    for limit in ["instances", "watches"] {
+        let authority = TestCa::new("Test Authority");
+        let files = TempDir::new();
+        let origin = Origin::start("a");
+        authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
+        let config = (Config::http().target(&origin).top_level("watch = true"))
+            .listener(files.expand("tls.certificates = { directory = '{dir}' }"));
+        // The limit applies only within the new user namespace.
+        let script = format!("echo 0 > /proc/sys/user/max_inotify_{limit} && exec \"$@\"");
+        let proxy = launch(&config).wrap(&["unshare", "-Ur", "sh", "-c", &script, "sh"]).start();
+        let person = TicketClient::new(&authority, None).without_tickets();
+        for (file, host) in [("a.pem", "b.test"), ("a.pem", "c.test"), ("new.pem", "d.test")] {
+            authority.issue(&[host]).write(&files.path().join(file));
+            wait_until(host, WAIT_TIMEOUT, || person.visit(proxy.web(), host).is_ok());
+        }
+        proxy.write_config(config.target("127.0.0.1:1"));
+        wait_until("the reload", WAIT_TIMEOUT, || proxy.admin.targets("app").len() == 2);
+        assert!(proxy.stderr().contains("polling instead"), "{}", proxy.stderr());
+    }
+}
+
+#[test]
+fn saving_a_route_or_a_target_reads_no_certificate() {
+    let authority = TestCa::new("Test Authority");
+    let files = TempDir::new();
+    let origin = Origin::start("a");
+    let path = files.path().join("a.pem");
+    authority.issue(&["a.test"]).write(&path);
+    let place = files.expand("tls.certificates = { directory = '{dir}' }");
+    let proxy = start(Config::http().target(&origin).listener(place));
+    let mut uses = Inotify::init().unwrap();
+    uses.watches().add(&path, WatchMask::OPEN | WatchMask::CLOSE_NOWRITE).unwrap();
+    for n in 1..=3 {
+        for command in [
+            format!("route add web r{n} when.path=/{n} pool=app --save"),
+            format!("target add app 127.0.0.1:{n} --priority 1 --save"),
+        ] {
+            run_cli_on(&proxy, &command.split(' ').collect::<Vec<_>>()).expect_success();
+        }
+    }
+    let mut buffer = [0; 4096];
+    let events = uses.read_events(&mut buffer).into_iter().flatten();
+    let opens = events.filter(|event| event.mask.contains(EventMask::OPEN)).count();
+    // The watcher's first scan, which reads twice, may have been late.
+    assert!(opens <= 2, "it was read {opens} times");
+    assert_eq!(proxy.admin.status().problems, []);
+    TicketClient::new(&authority, None).visit(proxy.web(), "a.test").unwrap();
 }

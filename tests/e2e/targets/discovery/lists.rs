@@ -35,6 +35,25 @@ fn prometheus_list_survives_duplicates_null_groups_and_bad_entries() {
 }
 
 #[test]
+fn a_target_is_kept_whatever_its_name() {
+    let names = [json!("web 1"), json!("é/x"), json!("n".repeat(99)), json!(""), json!(7)];
+    let entry = |(name, port)| json!({ "address": format!("127.0.1.1:{port}"), "name": name });
+    let list: Vec<_> = names.iter().zip(1..).map(entry).collect();
+    let dir = TempDir::new();
+    let json = dir.write("targets.json", &json!(list).to_string());
+    let toml = dir.write("targets.toml", "targets = [{ address = '127.0.1.1:1', name = 'web 1' }]");
+    let config = Config::http().pool(format!("discover.file = {json:?}"));
+    let proxy = start(config.append(format!("[pool.toml]\ndiscover.file = {toml:?}")));
+    let long = "n".repeat(64);
+    for (pool, expected) in [("app", &["web-1", "--x", &long, "", ""][..]), ("toml", &["web-1"])] {
+        wait_until("the targets", WAIT_TIMEOUT, || {
+            let names = proxy.admin.targets(pool).into_iter().map(|target| target.name);
+            names.map(Option::unwrap_or_default).eq(expected.iter().copied())
+        });
+    }
+}
+
+#[test]
 fn consul_cannot_exceed_the_limit_of_targets() {
     let instance = |port| format!(r#"{{"Service":{{"Address":"127.0.1.1","Port":{port}}}}}"#);
     let instances: Vec<String> = (1..=50_001).map(instance).collect();

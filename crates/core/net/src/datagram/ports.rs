@@ -2,13 +2,16 @@
 //! reaches one of our listeners would loop forever.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
 
 use crate::socket::dial::is_local;
 
 /// How many of our sockets use each port; ports are allocated separately per worker, address family
 /// and source address.
 static PORTS: [AtomicU16; 1 << 16] = [const { AtomicU16::new(0) }; 1 << 16];
+
+/// The sum of [`PORTS`].
+pub(super) static OPEN_SOCKETS: AtomicU64 = AtomicU64::new(0);
 
 /// Registers a port as ours until dropped.
 #[derive(Debug)]
@@ -17,6 +20,7 @@ pub(super) struct LocalPortGuard(u16);
 impl LocalPortGuard {
     pub(super) fn new(port: u16) -> Self {
         PORTS[usize::from(port)].fetch_add(1, Relaxed);
+        OPEN_SOCKETS.fetch_add(1, Relaxed);
         Self(port)
     }
 }
@@ -24,6 +28,7 @@ impl LocalPortGuard {
 impl Drop for LocalPortGuard {
     fn drop(&mut self) {
         PORTS[usize::from(self.0)].fetch_sub(1, Relaxed);
+        OPEN_SOCKETS.fetch_sub(1, Relaxed);
     }
 }
 

@@ -4,6 +4,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
 use evenkeel_types::Reason;
@@ -14,7 +15,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::batch::{Batch, IcmpError, Transmit};
-use super::ports::LocalPortGuard;
+use super::ports::{LocalPortGuard, OPEN_SOCKETS};
 use crate::{fd_reserve, sys};
 
 /// An unconnected socket, which may have a flow with each of many targets.
@@ -96,6 +97,12 @@ impl TargetSockets {
             epoll: sys::register_fd(epoll, Interest::READABLE)?,
             events: Vec::with_capacity(MAX_EVENTS),
         })
+    }
+
+    /// Whether all sets together have half of the workers' descriptors. A single datagram can
+    /// occupy one for a long time, so the other half is left to connections.
+    pub fn have_used_their_share() -> bool {
+        OPEN_SOCKETS.load(Relaxed) >= fd_reserve::usable_count() / 2
     }
 
     /// Opens a socket with this local address (unspecified for any) and registers it under a token.

@@ -22,7 +22,7 @@ use crate::config::check::unwritable;
 use crate::config::edit_route::{self, EditedConfig};
 use crate::config::file_watcher::run_in_background;
 use crate::config::impact::effects;
-use crate::config::loader::{FileSource, included_by, read_regular, reload_text};
+use crate::config::loader::{FileSource, load_for_edit, read_regular, reload_text};
 use crate::config::paths;
 use crate::config::reload_error::ReloadError;
 use crate::config::rollback;
@@ -201,9 +201,8 @@ impl ProcessControl for BalancerControl {
             let running = self.balancer.registry.snapshot().running_config();
             let saved = run_in_background(move || save(&path, &edit, &running)).await;
             let saved = saved.unwrap_or_else(|| Err("no thread could be started".to_owned()));
-            saved.map_err(save_failed)?;
-            // Earlier changes may still be unsaved, so the file is read again.
-            if let Ok((file, _)) = self.balancer.load().await {
+            // Earlier changes may still be unsaved.
+            if let Some(file) = saved.map_err(save_failed)? {
                 let saved = effective_config(&self.balancer.registry.snapshot().config, &file);
                 self.balancer.file_state().set_saved(Arc::new(saved));
             }
@@ -277,19 +276,32 @@ fn plan(changes: &[Change], hints: &Hints) -> Plan {
 }
 
 /// Writes the change to the file that defines the pool or listener: the main one or an included
-/// one.
-fn save(path: &Path, change: &SavedEdit, running: &Arc<Config>) -> Result<(), String> {
+/// one. Returns the configuration that the files then have, unless it is invalid.
+fn save(path: &Path, change: &SavedEdit, running: &Arc<Config>) -> Result<Option<Config>, String> {
+    let main = read_regular(path, MAX_FILE_BYTES)
+        .map_err(|error| format!("{}: {error}", path.display()))?;
+    let (before, mut files) = load_for_edit(&main, path, running);
     let route = match change {
-        SavedEdit::Route { place, .. } => edit_route::find_in_file(path, place, running)?,
+        SavedEdit::Route { place, .. } => {
+            edit_route::find_in_file(&before.map_err(|error| error.to_string())?, &main, place)
+                .map_err(|error| format!("{}: {error}", path.display()))?
+        }
         _ => SavedRoute::default(),
     };
-    let mut files = vec![path.to_owned()];
-    files.extend(included_by(path).files);
+    files.insert(0, path.to_owned());
     for file in &files {
         let text = read_regular(file, MAX_FILE_BYTES)
             .map_err(|error| format!("{}: {error}", file.display()))?;
         match edited(&text, change, &route) {
-            Ok(text) => return replace(path, file, &text, running),
+            Ok(text) if file == path => {
+                // Checked first, so that no change makes the file invalid.
+                let after =
+                    load_for_edit(&text, path, running).0.map_err(|error| error.to_string())?;
+                return replace(file, &text).map(|()| Some(after));
+            }
+            Ok(text) => {
+                return replace(file, &text).map(|()| load_for_edit(&main, path, running).0.ok());
+            }
             Err(EditError::NoPool(_) | EditError::NoListener(_)) => {}
             Err(error) => return Err(format!("{}: {error}", file.display())),
         }
@@ -323,12 +335,8 @@ fn edited(text: &str, change: &SavedEdit, route: &SavedRoute) -> Result<String, 
     }
 }
 
-/// Replaces a file's content, following symbolic links. The text is checked first, so that no
-/// change makes a file invalid.
-fn replace(main: &Path, file: &Path, text: &str, running: &Arc<Config>) -> Result<(), String> {
-    if main == file {
-        reload_text(text, main, running).map_err(|error| error.to_string())?;
-    }
+/// Replaces a file's content, following symbolic links.
+fn replace(file: &Path, text: &str) -> Result<(), String> {
     let permissions = std::fs::metadata(file).map(|there| there.permissions());
     let written = permissions
         .and_then(|permissions| replace_file(&paths::resolve_path(file)?, text, Some(permissions)));

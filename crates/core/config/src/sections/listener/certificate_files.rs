@@ -3,7 +3,8 @@
 use evenkeel_tls::Certificate;
 
 use crate::certificates::{
-    KEPT_LAST_VALID_HINT, LoadedCertificate, last_valid, load_certificates, with_last_valid,
+    KEPT_LAST_VALID_HINT, LoadedCertificate, kept_files, last_valid, load_certificates,
+    with_last_valid,
 };
 use crate::schema::prelude::*;
 use crate::sections::pem_hints::{hint, hint_notes};
@@ -69,6 +70,10 @@ impl CertificateLocation {
         files: &mut Vec<CertificateEntry>,
     ) -> Option<Self> {
         let (location, items) = location(item, title)?;
+        if let Some(kept) = kept_files(&location, item.cx.source) {
+            files.extend(kept);
+            return Some(location);
+        }
         let last = last_valid(&location, item.cx.source);
         let found = load_certificates(&location, &last, item.cx.source);
         found.iter().for_each(|found| report(&items, &location, found, &last));
