@@ -4,6 +4,7 @@ mod abuse;
 mod access;
 mod accounting;
 mod cors;
+mod default_pauses;
 mod error_pages;
 mod files;
 mod guards;

@@ -392,6 +392,7 @@ impl Exchange<'_> {
             Ok(mut response) => {
                 self.stats.may_be_read = true;
                 outcome::record_response(lease, &response, &upload, &clock, now, waited);
+                self.attribute_response(lease, &response, &upload, &clock);
                 if !target.reused {
                     lease.set_protocol_error(None);
                 }
@@ -499,6 +500,15 @@ impl Exchange<'_> {
         self.record_failed_attempt(lease, reason);
         let is_complete = self.request.is_replayable && self.has_time_left();
         let is_idempotent = self.request.method.is_idempotent();
+        let may_be_due_to_request = match failure {
+            AttemptFailure::Broken | AttemptFailure::Invalid => true,
+            // Others are repeated on a new connection first.
+            AttemptFailure::Stale => !is_idempotent,
+            _ => false,
+        };
+        if may_be_due_to_request && !is_unread {
+            lease.attribute_failure(&self.request.outgoing);
+        }
         match selector.failed(
             lease,
             SendState { is_whole: is_complete, is_idempotent, is_unread },

@@ -177,6 +177,8 @@ impl Backends {
                 from(slow, after, |world| world.get("/").status == 504)
             }
             "timeouts.stream_idle"
+            | "timeouts.event_idle"
+            | "timeouts.download"
             | "timeouts.total"
             | "timeouts.max_grpc"
             | "timeouts.write"

@@ -26,10 +26,17 @@ impl Backends {
             "response" | "total" => ("content-length: 0", "", "request-timeout"),
             "max_grpc" => (call, "", "request-timeout"),
             "stream_idle" => ("content-length: 0", "HTTP/1.1 200 OK\r\n\r\n", "idle-timeout"),
-            "write" => ("content-length: 0", "HTTP/1.1 200 OK\r\n\r\n", "write-timeout"),
+            "event_idle" => (
+                "content-length: 0",
+                "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n",
+                "request-timeout",
+            ),
+            "write" | "download" => {
+                ("content-length: 0", "HTTP/1.1 200 OK\r\n\r\n", "write-timeout")
+            }
             _ => return None,
         };
-        let is_endless = name == "write";
+        let is_endless = reason == "write-timeout";
         let server = ScriptedServer::start(move |mut call| {
             let _ = call.stream.read(&mut [0; 4096]);
             let _ = call.stream.write_all(response.as_bytes());

@@ -89,9 +89,11 @@ fn defaults_match_the_specification() {
         body_timeout: seconds(30),
         response_timeout: seconds(30),
         stream_idle_timeout: None,
+        event_idle_timeout: Some(seconds(3_600)),
         total_timeout: None,
         max_grpc_timeout: seconds(3_600),
         write_timeout: seconds(30),
+        download_timeout: Some(seconds(60)),
         send_timeout: None,
         keep_alive_timeout: seconds(75),
         h2c: false,
@@ -397,7 +399,13 @@ fn every_default_is_a_valid_value() {
                 continue;
             }
             let text = around(section.path, &format!("{} = {value}\n", key.name));
-            let context = if key.name == "same_site" { "by = \"cookie\"\n" } else { "" };
+            let context = match (section.path, key.name) {
+                (_, "same_site") => "by = \"cookie\"\n",
+                // Once they are set, they limit these pauses, too.
+                ("listener.NAME.timeouts", "response") => "event_idle = '30s'\n",
+                ("listener.NAME.timeouts", "write") => "download = '30s'\n",
+                _ => "",
+            };
             assert_eq!(good(&text), good(&around(section.path, context)), "{text}");
         }
     }

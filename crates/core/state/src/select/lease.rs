@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Poll;
 use std::time::Instant;
 
-use evenkeel_balance::TargetIndex;
+use evenkeel_balance::{Algorithm, TargetIndex};
 use evenkeel_config::PoolProtocol;
 use evenkeel_health::{Outcome, TimeoutCause};
-use evenkeel_http1::{GrpcStatus, ResponseDefect};
+use evenkeel_http1::{GrpcStatus, Head, ResponseDefect};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{
     Destination, HandoverRecord, PoolName, Reason, TargetAddr, TargetId, WorkerId,
@@ -410,6 +410,43 @@ impl Lease {
         self.record_latency(latency_us, status < 500);
     }
 
+    /// Records that a request got a complete and successful response, so errors for its URL count.
+    #[inline]
+    pub fn record_working_url(&self, request: &Head) {
+        if self.pool.target_slots.len() > 1 {
+            self.pool.live.request_errors.record_success(request, self.counters().ended.read());
+        }
+    }
+
+    /// Follows [`Lease::record_response`] for a 5xx response, and excuses it if it is due to the
+    /// request.
+    pub fn attribute_server_error(&self, request: &Head, client: Option<IpAddr>) {
+        let sticky_client = client.filter(|_| self.pool.config.affinity.is_some());
+        self.counters().excused_5xx.add(self.record_url_error(request, sticky_client).into());
+    }
+
+    /// Precedes the report of a missing or broken response, and excuses it if it is due to the
+    /// request.
+    pub fn attribute_failure(&self, request: &Head) {
+        if self.record_url_error(request, None) {
+            self.excuse_failures();
+        }
+    }
+
+    /// Returns whether the error is excused.
+    fn record_url_error(&self, request: &Head, sticky_client: Option<IpAddr>) -> bool {
+        let config = &self.pool.config;
+        let alternate = config.affinity.is_none()
+            && matches!(config.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
+        self.pool.target_slots.len() > 1
+            && self.pool.live.request_errors.record_error(
+                request,
+                self.slot,
+                sticky_client,
+                alternate,
+            )
+    }
+
     /// Records a final response head that arrived before the end of the request, and so has no
     /// latency. If `is_client_slow`, a server error may be due to the client.
     pub fn record_early_response(&self, status: u16, is_client_slow: bool) {
@@ -435,9 +472,11 @@ impl Lease {
 
     /// Records the status of a gRPC call. If the pool counts it as a failure, it is treated like a
     /// 5xx response.
-    pub fn record_grpc_status(&self, status: GrpcStatus) {
+    pub fn record_grpc_status(&self, status: GrpcStatus, request: &Head) {
         let passive = self.pool.config.passive.as_ref();
-        if passive.is_some_and(|passive| passive.grpc_status.contains(&status)) {
+        if !passive.is_some_and(|passive| passive.grpc_status.contains(&status)) {
+            self.record_working_url(request);
+        } else if !self.record_url_error(request, None) {
             self.counters().failed_calls.add(1);
             self.report_trial(false);
         }

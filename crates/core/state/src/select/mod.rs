@@ -7,6 +7,7 @@ pub(crate) mod dns_selection;
 pub(crate) mod dsr_weights;
 pub(crate) mod lease;
 pub(crate) mod queue;
+pub(crate) mod request_errors;
 pub(crate) mod retry;
 pub(crate) mod selection;
 pub(crate) mod selector;

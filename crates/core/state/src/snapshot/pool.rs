@@ -16,6 +16,7 @@ use crate::atomic::{AtomicU32, AtomicU64};
 use crate::counters::{CachePadded, Counter, PoolCounters};
 use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
+use crate::select::request_errors::RequestErrors;
 use crate::snapshot::discovery_status::DiscoveryState;
 use crate::snapshot::target::{Target, TargetLive, TargetStatus};
 use crate::stats::request_record::RequestSampler;
@@ -384,6 +385,7 @@ pub struct PoolLive {
     pub discovery: DiscoveryState,
     /// Which of its requests the flight recorder wants.
     pub sampler: RequestSampler,
+    pub(crate) request_errors: RequestErrors,
     /// Only workers take this lock.
     budget: Mutex<RetryBudget>,
     /// The budget's percentage, which the control plane sets.
@@ -407,6 +409,7 @@ impl PoolLive {
             inherited_hedges: Counter::default(),
             adaptive: AtomicU32::new(AdaptiveLimit::default().limit()),
             exempt: CachePadded::default(),
+            request_errors: RequestErrors::default(),
             waiting: CachePadded::default(),
             freed: Notify::new(),
             wakeups: AtomicU64::new(0),

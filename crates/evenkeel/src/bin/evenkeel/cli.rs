@@ -337,6 +337,9 @@ pub(crate) struct OneLineArgs {
     /// Send each client (by IP address) to its previous target
     #[arg(long)]
     pub(crate) sticky: bool,
+    /// How long to wait for an HTTP response or within it, such as 5m; for TCP and UDP, the idle timeout
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) timeout: Option<String>,
     #[command(flatten)]
     pub(crate) serve: ServeArgs,
 }

@@ -29,7 +29,7 @@ pub(crate) struct Downstream {
     /// [`Downstream::disconnected`] also ends with `deadline`, which is set to the total timeout.
     pub(crate) has_total_deadline: bool,
     /// The client has half-closed: it sends nothing more.
-    half_closed: bool,
+    pub(crate) half_closed: bool,
     /// Treat a half-close as a disconnect.
     pub(crate) abort_on_close: bool,
     /// Part of the current response may have reached the client.

@@ -13,6 +13,23 @@ use crate::message::response::Response;
 use crate::upstream::wait_clock::WaitClock;
 
 impl Exchange<'_> {
+    /// Decides whether an error is due to the request. Early responses have their own rule.
+    #[inline]
+    pub(super) fn attribute_response(
+        &self,
+        lease: &Lease,
+        response: &Response,
+        upload: &Transfer,
+        clock: &WaitClock,
+    ) {
+        if response.status >= 500 && clock.measures_latency(upload.moved()) {
+            lease.attribute_server_error(&self.request.outgoing, self.client_addr().ip());
+        }
+        if let Some(status) = response.grpc_status {
+            lease.record_grpc_status(status, &self.request.outgoing);
+        }
+    }
+
     /// Whether to discard this response and retry on another target. If there is no other, or the
     /// retry budget is spent, the client gets this response.
     pub(super) fn should_retry_response(
@@ -51,9 +68,6 @@ pub(super) fn record_response(
         lease.record_response(status, waited.as_micros() as u64);
     } else {
         lease.record_early_response(status, !upload.is_done() && clock.is_client_slow(now));
-    }
-    if let Some(status) = response.grpc_status {
-        lease.record_grpc_status(status);
     }
     // A stream may never end. Other responses count once they are complete.
     if !matches!(response.framing, Framing::Length(_)) {

@@ -90,7 +90,7 @@ impl Exchange<'_> {
             return if response.close { ConnectionNext::Linger } else { ConnectionNext::KeepAlive };
         };
         let grpc_trailers = download.trailers().filter(|_| self.request.grpc.is_some());
-        pool.finish(response, grpc_trailers, self.ended);
+        pool.finish(&self.request.outgoing, response, grpc_trailers, self.ended);
         if !response.close && pool.is_request_sent() {
             ConnectionNext::KeepAlive
         } else if self.request.is_last && self.client.has_no_unread_data() {

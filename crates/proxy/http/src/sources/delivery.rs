@@ -19,6 +19,15 @@ use crate::upstream::wait_clock::{WaitClock, WaitPhase};
 const LOCAL_LIMITS: HeadLimits =
     HeadLimits { head_bytes: 64 * 1024, headers: MAX_HEADERS, target_bytes: 0 };
 
+/// The media types of responses that stay open for further events.
+const EVENT_STREAM_TYPES: [&[u8]; 5] = [
+    b"text/event-stream",
+    b"application/x-ndjson",
+    b"application/json-seq",
+    b"application/stream+json",
+    b"multipart/x-mixed-replace",
+];
+
 /// Where the body of a response comes from.
 #[derive(Debug)]
 pub(crate) enum ResponseSource<'s> {
@@ -100,7 +109,7 @@ impl Delivery<'_, '_> {
             match polled {
                 Poll::Pending => pool.target.count_bytes(pool.lease),
                 Poll::Ready(Err(DeliveryError::Source(reason))) => {
-                    pool.record_failure(reason, self.has_length, &self.clock);
+                    pool.record_failure(self.request.head, reason, self.has_length, &self.clock);
                 }
                 Poll::Ready(_) => {}
             }
@@ -123,8 +132,11 @@ impl Delivery<'_, '_> {
         let moved = self.download.moved() + upload.map_or(0, Transfer::moved);
         let upload = upload.filter(|upload| !upload.has_ended());
         // While the source is silent, we write nothing, so no write would reveal that the client
-        // has gone.
-        if blocked != BlockedOn::Write && self.client.is_gone(cx, upload.is_some()) {
+        // has gone. A close looks like a half-close, but an event stream has no end to wait for.
+        if blocked != BlockedOn::Write
+            && (self.client.is_gone(cx, upload.is_some())
+                || (self.client.half_closed && self.is_event_stream()))
+        {
             return Poll::Ready(Err(DeliveryError::Client(Reason::ClientReset)));
         }
         // A gRPC client keeps its side of a stream open without owing a message.
@@ -136,13 +148,26 @@ impl Delivery<'_, '_> {
             BlockedOn::Read | BlockedOn::Filter => WaitPhase::ResponseBody(moved),
         };
         if let Some(now) = self.clock.enter(waiting) {
-            self.client.set_deadline(now, self.clock.timeout(waiting, &self.timeouts, now));
+            let of_stream = (self.timeouts.event_idle())
+                .filter(|_| blocked == BlockedOn::Read && !awaits_upload && self.is_event_stream());
+            let timeout =
+                of_stream.unwrap_or_else(|| self.clock.timeout(waiting, &self.timeouts, now));
+            self.client.set_deadline(now, timeout);
             if let ResponseSource::Pool(pool) = self.source {
                 pool.lease.set_awaits_head(false);
             }
         }
         ready!(self.client.deadline.poll_expired(cx));
         Poll::Ready(Err(self.timed_out(waiting)))
+    }
+
+    fn is_event_stream(&self) -> bool {
+        let is_listed = |value: &[u8]| {
+            let name = value.split(|byte| *byte == b';').next().unwrap_or(value).trim_ascii();
+            EVENT_STREAM_TYPES.iter().any(|listed| name.eq_ignore_ascii_case(listed))
+        };
+        !self.has_length
+            && (self.is_grpc || self.response.head.get("content-type").is_some_and(is_listed))
     }
 
     #[cold]

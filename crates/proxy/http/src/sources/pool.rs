@@ -88,6 +88,7 @@ impl<'s> PoolSource<'s> {
     #[inline]
     pub(crate) fn finish(
         &mut self,
+        request: &Head,
         response: &Response,
         grpc_trailers: Option<&Head>,
         now: Instant,
@@ -96,7 +97,9 @@ impl<'s> PoolSource<'s> {
         self.lease.record_served(now.into_std());
         self.target.mark_response_complete();
         if let Some(status) = grpc_trailers.and_then(status_from_trailers) {
-            self.lease.record_grpc_status(status);
+            self.lease.record_grpc_status(status, request);
+        } else if response.status < 400 && response.grpc_status.is_none() {
+            self.lease.record_working_url(request);
         }
         self.target.reusable =
             self.is_request_sent() && self.target.can_reuse_after(response, self.recv_buffer);
@@ -105,7 +108,13 @@ impl<'s> PoolSource<'s> {
     /// Records a failed delivery if it is due to the target. `has_length`: the head has declared
     /// the length of the body.
     #[cold]
-    pub(super) fn record_failure(&self, reason: Reason, has_length: bool, clock: &WaitClock) {
+    pub(super) fn record_failure(
+        &self,
+        request: &Head,
+        reason: Reason,
+        has_length: bool,
+        clock: &WaitClock,
+    ) {
         let now = Instant::now();
         match reason {
             // The target may be waiting for the rest of the request.
@@ -119,7 +128,10 @@ impl<'s> PoolSource<'s> {
             }
             // A server gives up on a client that sends or reads too slowly.
             Reason::TargetClosedEarly | Reason::TargetReset if clock.is_client_slow(now) => {}
-            _ => self.lease.body_failed(reason),
+            _ => {
+                self.lease.attribute_failure(request);
+                self.lease.body_failed(reason);
+            }
         }
     }
 }

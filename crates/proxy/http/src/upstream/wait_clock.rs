@@ -107,11 +107,14 @@ impl WaitClock {
         let idle = || timeouts.stream_idle().unwrap_or_else(|| timeouts.response());
         match phase {
             WaitPhase::RequestBody(_) => timeouts.body(),
-            WaitPhase::EitherSide(_) => timeouts.body().max(timeouts.response()).max(idle()),
+            WaitPhase::EitherSide(_) => {
+                let idle = timeouts.event_idle().unwrap_or_else(idle);
+                timeouts.body().max(timeouts.response()).max(idle)
+            }
             WaitPhase::TargetWrite(_) => limited(timeouts.send()),
             WaitPhase::Continue(_) | WaitPhase::Response(_) => limited(timeouts.response()),
             WaitPhase::ResponseBody(_) | WaitPhase::BothBodies(_) => idle(),
-            WaitPhase::ClientWrite(_) => timeouts.write(),
+            WaitPhase::ClientWrite(_) => timeouts.download(),
         }
     }
 

@@ -90,7 +90,7 @@ fn assert_signals(what: &str, request: &str, steps: &[Step], expected: &Signals)
         if let (Some(client), None) = (&mut client, &target) {
             client.read_response().await;
         }
-        sleep(secs(200)).await;
+        sleep(secs(4_000)).await;
         let live = &world.registry.snapshot().pools["app"].targets[0].live;
         let (responses, failures) = live.responses();
         let [_, slow, total_us] = live.latency_counts();

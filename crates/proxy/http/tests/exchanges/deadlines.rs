@@ -141,7 +141,7 @@ fn write_timeout_fires_when_the_receiver_stalls() {
         let (mut client, target) = start_exchange(world, GET).await;
         target.send(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len())).await;
         join!(target.send(&body), world.wait_all_closed());
-        assert_eq!(world.now(), secs(30), "the client took nothing");
+        assert_eq!(world.now(), secs(60), "the client took nothing");
         assert!(!client.read_response().await.is_complete);
     });
     run_scenario(ONE_TARGET, async |world| {

@@ -8,6 +8,7 @@ mod attribution;
 mod bodies;
 mod client_disconnects;
 mod deadlines;
+mod default_pauses;
 mod filters;
 mod fuzz_seeds;
 mod grpc;

@@ -8,6 +8,11 @@ use super::forwarded::ForwardedTrust;
 use crate::schema::prelude::*;
 use crate::sections::networks::NETWORK;
 
+/// The default of `timeouts.response` and `timeouts.write`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+const DEFAULT_DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
 section! {
     /// Limits and options for HTTP requests. Only with `protocol = "http"`.
     HTTP: HttpKeys = "listener.NAME.http";
@@ -66,6 +71,9 @@ section! {
     /// Why this default: It adds a header to every request and response.
     pub request_id: bool = flag(false);
 
+    let response = timeouts.get(TIMEOUTS.response);
+    let write = timeouts.get(TIMEOUTS.write);
+
     /// The peers whose X-Forwarded-* and Forwarded headers are appended to instead of replaced.
     pub trust_forwarded: ForwardedTrust => trust_forwarded(reader, trusts);
     /// From the first byte of a head to its last; also from accept to the first byte.
@@ -73,16 +81,27 @@ section! {
     /// The longest pause within a request body.
     pub body_timeout: Duration => timeouts.get(TIMEOUTS.body);
     /// From the request's last byte to the response head. On timeout, the client gets a `504`.
-    pub response_timeout: Duration => timeouts.get(TIMEOUTS.response);
+    pub response_timeout: Duration => response;
     /// The longest pause within a response; zero: no limit; `None`: the response timeout.
     pub stream_idle_timeout: Option<Duration> => timeouts.get(TIMEOUTS.stream_idle);
+    /// The longest pause within an event stream; `None`: as in other responses.
+    pub event_idle_timeout: Option<Duration> => timeouts.get(TIMEOUTS.event_idle).or_else(|| {
+        let response = timeouts.has(TIMEOUTS.response).then_some(response);
+        implied_timeout(response, DEFAULT_EVENT_IDLE_TIMEOUT)
+            .filter(|_| !timeouts.has(TIMEOUTS.stream_idle))
+    });
     /// Until the response head, over all attempts and without the upload; zero: no limit; `None`:
     /// the attempts wait for two response timeouts.
     pub total_timeout: Option<Duration> => timeouts.get(TIMEOUTS.total);
     /// Up to which time the deadline of a gRPC call extends the response timeout.
     pub max_grpc_timeout: Duration => timeouts.get(TIMEOUTS.max_grpc);
     /// How long a receiver may accept no bytes.
-    pub write_timeout: Duration => timeouts.get(TIMEOUTS.write);
+    pub write_timeout: Duration => write;
+    /// How long a client may accept no bytes of a response; `None`: the write timeout.
+    pub download_timeout: Option<Duration> => timeouts.get(TIMEOUTS.download).or_else(|| {
+        let write = timeouts.has(TIMEOUTS.write).then_some(write);
+        implied_timeout(write, DEFAULT_DOWNLOAD_TIMEOUT)
+    });
     /// How long a target may accept no bytes of a request; `None`: the write timeout.
     pub send_timeout: Option<Duration> => timeouts.get(TIMEOUTS.send);
     /// How long a keep-alive connection may be idle between requests.
@@ -104,10 +123,13 @@ table! {
     /// From the end of the request to the response head, for each attempt (`request-timeout`, 504).
     /// Why this default: Most users have left by then, and a 504 shows where the request got stuck.
     /// nginx waits 60 s.
-    response: Duration = wait(seconds(30));
+    response: Duration = wait(DEFAULT_TIMEOUT);
     /// The longest pause after a response has begun, such as between two server-sent events
     /// (`idle-timeout`). Without this key, `response` limits the pauses (`request-timeout`).
     stream_idle: Option<Duration> = inherited_wait().zero_is("no limit");
+    /// The longest pause in an event stream or a gRPC stream. Without this key, `stream_idle` or
+    /// `response` if one is set, and otherwise an hour.
+    event_idle: Option<Duration> = inherited_wait();
     /// From the request head to the response head, over all attempts and including queueing and
     /// connecting, but without the upload (`request-timeout`, 504). Without this key, the attempts
     /// together wait for responses at most twice as long as `response`.
@@ -118,7 +140,10 @@ table! {
     max_grpc: Duration = wait(seconds(3_600)).zero_is("it extends nothing");
     /// While the receiver accepts no data (`write-timeout`).
     /// Why this default: It equals the timeouts for reading.
-    write: Duration = wait(seconds(30));
+    write: Duration = wait(DEFAULT_TIMEOUT);
+    /// While a client accepts no data of a response (`write-timeout`), as when a video is paused.
+    /// Without this key, `write` if that is set, and otherwise 60 s, as in nginx.
+    download: Option<Duration> = inherited_wait();
     /// While a target accepts no data of a request (`request-timeout`). Without this key, `write`.
     send: Option<Duration> = inherited_wait();
     /// While a client's connection is idle between two requests.
@@ -138,6 +163,12 @@ keyword_enum! {
 }
 
 impl HttpSettings {
+    /// How long a client may accept no bytes of a response.
+    #[inline]
+    pub fn client_write_timeout(&self) -> Duration {
+        self.download_timeout.unwrap_or(self.write_timeout)
+    }
+
     fn validate(&self, reader: &Reader<'_, HttpKeys>) {
         // A default that exceeds a lowered `max_head_bytes` is harmless, as the limit on the head
         // applies first.
@@ -162,9 +193,20 @@ impl HttpSettings {
         out.put(TIMEOUTS.body, &self.body_timeout);
         out.put(TIMEOUTS.response, &self.response_timeout);
         out.put(TIMEOUTS.stream_idle, &self.stream_idle_timeout);
+        out.put(TIMEOUTS.event_idle, &self.event_idle_timeout);
+        if let Some(entry) = out.entry_mut(TIMEOUTS.event_idle) {
+            entry.is_default = self.event_idle_timeout == Some(DEFAULT_EVENT_IDLE_TIMEOUT)
+                && self.response_timeout == DEFAULT_TIMEOUT
+                && self.stream_idle_timeout.is_none();
+        }
         out.put(TIMEOUTS.total, &self.total_timeout);
         out.put(TIMEOUTS.max_grpc, &self.max_grpc_timeout);
         out.put(TIMEOUTS.write, &self.write_timeout);
+        out.put(TIMEOUTS.download, &self.download_timeout);
+        if let Some(entry) = out.entry_mut(TIMEOUTS.download) {
+            entry.is_default = self.download_timeout == Some(DEFAULT_DOWNLOAD_TIMEOUT)
+                && self.write_timeout == DEFAULT_TIMEOUT;
+        }
         out.put(TIMEOUTS.send, &self.send_timeout);
         out.put(TIMEOUTS.keep_alive, &self.keep_alive_timeout);
     }
@@ -174,6 +216,12 @@ impl Default for HttpSettings {
     fn default() -> Self {
         with_defaults(|reader| Self::read(reader, &Reader::absent(reader.cx), false))
     }
+}
+
+/// The value of an absent key that has `default` only while `general` is absent, too. A `general`
+/// key that is set to its own default is not saved, so its value is copied.
+fn implied_timeout(general: Option<Duration>, default: Duration) -> Option<Duration> {
+    general.map_or(Some(default), |value| (value == DEFAULT_TIMEOUT).then_some(value))
 }
 
 /// `trusts` is the default.

@@ -29,6 +29,13 @@ impl RequestTimeouts<'_> {
         self.route.and_then(|route| route.write).unwrap_or(self.listener.write_timeout)
     }
 
+    /// How long a client may accept no bytes of the response.
+    #[inline]
+    pub fn download(&self) -> Duration {
+        let of_route = self.route.and_then(|route| route.write);
+        of_route.unwrap_or_else(|| self.listener.client_write_timeout())
+    }
+
     /// How long a target may accept no bytes of the request.
     pub fn send(&self) -> Duration {
         let of_route = self.route.and_then(|route| route.send);
@@ -54,6 +61,13 @@ impl RequestTimeouts<'_> {
     pub fn stream_idle(&self) -> Option<Duration> {
         let of_route = self.route.and_then(|route| route.stream_idle);
         of_route.or(self.listener.stream_idle_timeout).map(zero_as_unlimited)
+    }
+
+    /// The longest pause within an event stream; `None`: as in other responses.
+    pub fn event_idle(&self) -> Option<Duration> {
+        let of_route = self.route.and_then(|route| route.stream_idle.or(route.response));
+        let idle = self.listener.event_idle_timeout.filter(|_| of_route.is_none())?;
+        Some(if self.grpc.is_some() { idle.max(self.response()) } else { idle })
     }
 
     /// The time until the response head over all attempts, if it is configured.

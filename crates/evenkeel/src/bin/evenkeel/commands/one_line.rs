@@ -129,6 +129,15 @@ fn balancer_tree(protocol: Protocol, line: &OneLineArgs) -> Result<Table, CliErr
         }
         None => {}
     }
+    if let Some(timeout) = &line.timeout {
+        let keys: &[&str] = match protocol {
+            Protocol::Http => &["timeouts.response", "timeouts.stream_idle", "timeouts.write"],
+            _ => &["idle_timeout"],
+        };
+        for key in keys {
+            tree.set(&format!("listener.main.{key}"), timeout);
+        }
+    }
     if line.sticky {
         tree.set("pool.main.affinity.by", "client-ip");
     }
@@ -151,6 +160,7 @@ mod tests {
             algorithm: "round-robin".into(),
             health: None,
             sticky: false,
+            timeout: None,
             serve: ServeArgs { tls: None, admin: None, workers: None, print_config: false },
         }
     }
@@ -212,6 +222,19 @@ mod tests {
         .unwrap();
         assert_eq!(tcp.pool("main").unwrap().health.as_ref().unwrap().probes[0].check, Check::Tcp);
         assert!(tcp.admin.is_none());
+    }
+
+    #[test]
+    fn timeout_applies_to_each_protocol() {
+        let line = OneLineArgs { timeout: Some("7m".into()), ..line() };
+        for (protocol, key) in [
+            (Protocol::Http, "response"),
+            (Protocol::Tcp, "idle_timeout"),
+            (Protocol::Udp, "idle_timeout"),
+        ] {
+            let printed = to_toml(&check(balancer_tree(protocol, &line).unwrap()).unwrap());
+            assert!(printed.contains(&format!("{key} = \"7m\"")), "{printed}");
+        }
     }
 
     #[test]

@@ -378,7 +378,7 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
             {
                 return Poll::Ready(());
             }
-            self.deadline.set(self.admitted.view.http.settings.write_timeout);
+            self.deadline.set(self.admitted.view.http.settings.client_write_timeout());
         }
     }
 
@@ -408,7 +408,7 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
             CloseCause::ClientGone(reason) => return Poll::Ready(reason),
             CloseCause::ProtocolError(reason) => (reason, None),
             CloseCause::Drained(reason) => {
-                (reason, Some(self.admitted.view.http.settings.write_timeout))
+                (reason, Some(self.admitted.view.http.settings.client_write_timeout()))
             }
         };
         let transport = Rc::clone(&self.transport);

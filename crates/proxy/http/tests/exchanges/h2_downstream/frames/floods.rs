@@ -151,7 +151,7 @@ fn a_window_that_opens_byte_by_byte_is_no_progress() {
                 frames.client.send(frame(WINDOW_UPDATE, 0, 1, [0, 0, 0, 1])).await;
             }
         }
-        assert!((30..33).contains(&world.now().as_secs()), "{:?}", world.now());
+        assert!((60..63).contains(&world.now().as_secs()), "{:?}", world.now());
     });
 }
 
