@@ -23,12 +23,14 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/target/dist/evenkeel /usr/local/bin/evenkeel
 COPY packaging/evenkeel.toml /etc/evenkeel/evenkeel.toml
-# For unix sockets and log files, if the configuration uses any.
-RUN install -d -o 65532 -g 65532 /run/evenkeel /var/log/evenkeel
+# For unix sockets, log files and automatic certificates, if the configuration uses any.
+RUN install -d -o 65532 -g 65532 /run/evenkeel /var/log/evenkeel /var/lib/evenkeel
 USER 65532:65532
 EXPOSE 8080
 # Every command that serves reports its health on this socket, with or without an admin API.
 ENV EVENKEEL_HEALTH_SOCKET=evenkeel-health
 HEALTHCHECK --interval=10s --timeout=3s --start-period=30s CMD ["evenkeel", "health"]
+# Makes /var/lib/evenkeel the default folder for certificates.
+ENV XDG_STATE_HOME=/var/lib
 ENTRYPOINT ["evenkeel"]
 CMD ["run", "-c", "/etc/evenkeel/evenkeel.toml"]

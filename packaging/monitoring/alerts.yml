@@ -129,6 +129,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses an expired certificate; see `evenkeel status`."
 
+      - alert: EvenkeelCertificateMissing
+        expr: evenkeel_problems{kind=~"certificate-missing|renewal-overdue"} > 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} lacks a certificate, or soon will; see `evenkeel status certificates`."
+
+      - alert: EvenkeelRenewalFailing
+        expr: evenkeel_problems{kind="renewal-failing"} > 0
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot renew a certificate; see `evenkeel status certificates`."
+
       - alert: EvenkeelCertificateBroken
         expr: evenkeel_certificate_broken == 1
         for: 10m

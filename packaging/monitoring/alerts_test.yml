@@ -333,6 +333,25 @@ tests:
             exp_annotations: { summary: "a uses an expired certificate; see `evenkeel status`." }
       - { alertname: EvenkeelCertificateExpired, eval_time: 4m, exp_alerts: [] }
 
+  - name: a renewal fails for hours, and becomes overdue
+    interval: 1m
+    input_series:
+      - { series: 'evenkeel_problems{instance="a", kind="renewal-failing"}', values: '1x400 0x20' }
+      - { series: 'evenkeel_problems{instance="a", kind="renewal-overdue"}', values: '0x400 1x20' }
+    alert_rule_test:
+      - { alertname: EvenkeelRenewalFailing, eval_time: 5h, exp_alerts: [] }
+      - alertname: EvenkeelRenewalFailing
+        eval_time: 6h
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, kind: renewal-failing }
+            exp_annotations: { summary: "a cannot renew a certificate; see `evenkeel status certificates`." }
+      - { alertname: EvenkeelCertificateMissing, eval_time: 6h, exp_alerts: [] }
+      - alertname: EvenkeelCertificateMissing
+        eval_time: 7h
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, kind: renewal-overdue }
+            exp_annotations: { summary: "a lacks a certificate, or soon will; see `evenkeel status certificates`." }
+
   - name: a file stays broken, unlike one that is being replaced
     interval: 1m
     input_series:

@@ -10,6 +10,7 @@
     reason = "tests"
 )]
 
+mod acme;
 mod agents;
 mod http;
 mod manual;

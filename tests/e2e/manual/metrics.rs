@@ -62,6 +62,7 @@ const RESUME_HISTOGRAM: &str = "evenkeel_resume_gap_seconds";
 
 /// Uses every feature that has metrics, except VRRP: a single-node cluster that is its own agent.
 const CONFIG: &str = "
+state_dir = '{dir}'
 [workers]
 count = 1
 [admin]
@@ -83,6 +84,7 @@ route = [{ name = 'all', when = { path = '/**' }, pool = 'app' }]
 bind = '127.0.0.1:0'
 protocol = 'http'
 pool = 'agents'
+tls.automatic.names = 'automatic.test'
 tls.certificates = [{ cert = '{files}/server.pem', key = '{files}/server.key' }]
 jwt = { jwks = '{files}/jwks.json', issuer = 'test', audience = 'test' }
 [listener.tunnel]

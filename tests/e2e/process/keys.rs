@@ -2,6 +2,7 @@
 //! reported as one that needs a restart, and the active value is still shown. The keys come from
 //! the schema, so that a new one fails here until its effect is added.
 
+mod acme;
 mod external_effects;
 mod failure_detection;
 mod headers;
@@ -160,6 +161,10 @@ impl Backends {
     fn case_for(&self, key: &str) -> Option<KeyCase> {
         let table = key.rsplit_once('.').map_or("", |(table, _)| table);
         match table.split('.').next().unwrap_or_default() {
+            "issuer" => self.issuer(key.strip_prefix("issuer.NAME.")?),
+            "listener" if key.contains(".tls.automatic") || key.ends_with(".redirect_from") => {
+                self.automatic(key.strip_prefix("listener.NAME.tls.")?)
+            }
             "listener" => self.listener(key.strip_prefix("listener.NAME.")?),
             "pool" => {
                 let key = key.strip_prefix("pool.NAME.")?;

@@ -26,7 +26,10 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     // A resumable stream and its tunnel refer to the same bytes.
     ("mux tunnel-io", "bytes"),
     ("tls", "aws-lc-rs data-encoding rustls rustls-webpki x509-parser"),
-    ("config admin-api", "annotate-snippets ipnet serde serde_json strsim toml toml_edit utoipa"),
+    (
+        "config admin-api",
+        "annotate-snippets data-encoding ipnet serde serde_json strsim toml toml_edit utoipa",
+    ),
     ("config-tools", "serde_json toml_edit"),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
@@ -46,6 +49,10 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "aws-lc-rs bytes ed25519-dalek fallible-iterator hickory-resolver postgres-protocol \
          rustix sha2 tokio",
     ),
+    (
+        "acme",
+        "data-encoding hickory-proto http http-body-util httpdate instant-acme rcgen serde serde_json time tokio",
+    ),
     ("discovery", "hickory-resolver serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),
     ("agent", "data-encoding"),
@@ -60,7 +67,7 @@ const LOGGING: &str = "tracing";
 /// The external crates that every crate may use.
 const ALLOWED_EVERYWHERE: &[&str] = &["thiserror"];
 /// The highest layer: the binary.
-const TOP_LAYER: u8 = 9;
+const TOP_LAYER: u8 = 10;
 /// The crates outside the layers that may link any product crate; the other tools only read the
 /// sources.
 pub(super) const MAY_LINK: &[&str] = &["microbench", "test-harness", "test-support", "testkit"];
@@ -197,7 +204,7 @@ mod tests {
     use super::super::source::tests::files;
     use super::*;
 
-    const MAP: &str = " layer 9  top  evenkeel\n layer 5  x  state │ net\n layer 2  x  config\n layer 1  x  wire  flow\n layer 6 http tcp";
+    const MAP: &str = " layer 10 top  evenkeel\n layer 5  x  state │ net\n layer 2  x  config\n layer 1  x  wire  flow\n layer 6 http tcp";
 
     /// The message for a dependency of `by` on `of` in a workspace with that map.
     fn violation_for(by: &str, of: &str, is_workspace_member: bool) -> Option<String> {

@@ -34,6 +34,12 @@ keyword_enum! {
         ReloadRejected "reload-rejected",
         /// A certificate in use has expired.
         CertificateExpired "certificate-expired",
+        /// A name has no valid automatic certificate, and ordering one has failed.
+        CertificateMissing "certificate-missing",
+        /// Half of the time for renewing an automatic certificate is gone.
+        RenewalOverdue "renewal-overdue",
+        /// An automatic certificate cannot be renewed or stored.
+        RenewalFailing "renewal-failing",
         /// A certificate file cannot be used.
         CertificateBroken "certificate-broken",
         /// The keys for tokens cannot be read.

@@ -189,11 +189,12 @@ pub struct ListenerTls {
     pub failures: BTreeMap<String, u64>,
 }
 
-/// A certificate file, which may be broken.
+/// A certificate file, which may be broken, or an automatic certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Certificate {
-    /// The file, as written in the configuration; `SOURCE:NAME` for a contributed certificate.
+    /// The file, as written in the configuration; `SOURCE:NAME` for a contributed certificate, and
+    /// `automatic:NAME` for an automatic one.
     pub file: String,
     /// The host names in the certificate.
     pub names: Vec<String>,
@@ -215,8 +216,30 @@ pub struct Certificate {
     /// The pools that present it to targets.
     #[serde(default)]
     pub pools: Vec<String>,
-    /// What is wrong with the file; its last valid content stays in use.
+    /// What is wrong with the file; its last valid content stays in use. For an automatic
+    /// certificate, why the last attempts have failed.
     pub fault: Option<String>,
+    /// Only for an automatic certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub automatic: Option<CertificateRenewal>,
+}
+
+/// The renewal of an automatic certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CertificateRenewal {
+    /// The configured issuer of the certificate or, without one, of the next attempt.
+    pub issuer: String,
+    /// `ordering`, `valid`, `failing`, `overdue`, `missing`, or `unused` if it is not renewed.
+    pub state: String,
+    /// Whether the name comes from an agent or an `ask` service.
+    pub on_demand: bool,
+    /// When the next order begins (RFC 3339, UTC); null if it is not renewed.
+    pub next_attempt: Option<String>,
+    /// Seconds until then.
+    pub next_attempt_in_s: Option<u64>,
+    /// Failed attempts since the last certificate.
+    pub failures: u32,
 }
 
 /// A virtual router (VRRP), as this machine sees it.

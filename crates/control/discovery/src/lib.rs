@@ -15,5 +15,6 @@ mod sources;
 pub use dns::scheduler::{INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
 pub use dns::system_files::HOSTS_TTL;
 pub use dns::target_names::target_names;
+pub use dns::transport::exchange_tcp;
 pub use dns::watcher::{DnsWatcher, MAX_LOOKUPS};
-pub use sources::{DiscoveryPaths, DiscoverySources, RemoteService};
+pub use sources::{DiscoveryPaths, DiscoverySources, NameResolver, RemoteService};

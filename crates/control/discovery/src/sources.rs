@@ -33,8 +33,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::dns::client_cache::DnsClientCache;
-use remote_service::NameResolver;
-pub use remote_service::RemoteService;
+pub use remote_service::{NameResolver, RemoteService};
 use watcher::SourceWatcher;
 
 /// The directories that discovery uses.

@@ -60,8 +60,11 @@ impl Client {
         self.request(Request::post(path), headers, body, wait).await
     }
 
-    /// Of several headers with one name, the last one counts.
-    async fn request(
+    /// Sends any request. Of several headers with one name, the last one counts.
+    ///
+    /// # Errors
+    /// Like [`get`](Self::get).
+    pub async fn request(
         &self,
         mut request: Builder,
         headers: &[(&str, &str)],

@@ -28,7 +28,8 @@ pub struct Connection {
 pub struct Response {
     /// Its status.
     pub status: StatusCode,
-    headers: HeaderMap,
+    /// Its header fields.
+    pub headers: HeaderMap,
     body: Incoming,
     connection: Connection,
 }

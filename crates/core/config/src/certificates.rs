@@ -236,7 +236,7 @@ impl TlsFiles {
         let found = locations()
             .flat_map(|location| load_certificates(location, &self.certificates, source));
         let mut files: Vec<CertificateEntry> = found.map(|found| found.file).collect();
-        if files.is_empty() {
+        if files.is_empty() && self.settings.automatic.is_none() {
             // Every handshake would fail, so the folders count as broken.
             files.extend(locations().filter_map(|location| {
                 let CertificateLocation::Directory(folder) = location else { return None };

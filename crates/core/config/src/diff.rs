@@ -16,7 +16,8 @@ use crate::sections::route::policies::ROUTE;
 use crate::values::address;
 use crate::values::unsafe_chars::escape_unsafe_chars;
 use crate::{
-    Action, CertificateFiles, CertificateLocation, Config, Listener, Pool, Route, Target, TlsFiles,
+    Action, CertificateFiles, CertificateLocation, Config, Issuer, Listener, Pool, Route, Target,
+    TlsFiles,
 };
 
 /// What a change is about.
@@ -69,6 +70,7 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = Changes { subject: ChangeSubject::Process, list: Vec::new() };
     changes.compare_tables(&old.tables(), &new.tables(), &effective_config(old, new).tables(), 0);
     changes.secrets(old, new);
+    paired(&old.issuers, &new.issuers, |issuer| issuer.name.as_str(), |pair| changes.issuer(pair));
     let tls_files = |name: &ListenerName| old.tls_files_of(name).zip(new.tls_files_of(name));
     paired(
         &old.listeners,
@@ -230,6 +232,22 @@ impl Changes {
             && old.secret_from == new.secret_from
         {
             self.push("sync.secret changed");
+        }
+    }
+
+    fn issuer(&mut self, pair: (Option<&Issuer>, Option<&Issuer>)) {
+        match pair {
+            (Some(old), Some(new)) => {
+                let before = self.list.len();
+                let wanted = new.tables();
+                self.compare_tables(&old.tables(), &wanted, &wanted, 0);
+                if old != new && self.list.len() == before {
+                    self.push(format!("issuer.{}: its secret or authorities changed", new.name));
+                }
+            }
+            (None, Some(new)) => self.push(format!("issuer.{} added", new.name)),
+            (Some(old), None) => self.push(format!("issuer.{} removed", old.name)),
+            (None, None) => {}
         }
     }
 

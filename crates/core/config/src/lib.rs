@@ -51,6 +51,7 @@ pub use source::{EmptySource, Files, ServedFolder, Source};
 pub use target_list::{TargetList, targets_of_json, targets_of_toml, targets_to_json};
 pub use tree::{KeyPath, PathStep, Table, Value};
 pub use values::address::{bind_address, target_address, with_any_host, with_default_host};
+pub use values::certificate_name::{CertificateName, LOCAL_DOMAINS, LOCAL_NETWORKS};
 pub use values::command::{is_script_argument, is_shell_safe};
 pub use values::log_filter::{LogFilter, LogLevel};
 pub use values::percentage::Percentage;

@@ -67,7 +67,9 @@ pub use tls::cluster::{
     GOSSIP_PREFACE, LINK_PREFACE, RPC_PREFACE, link_handshake, stream_from_std,
 };
 pub use tls::handshake_limiter::HandshakeLimiter;
-pub use tls::server::{TlsAcceptError, TlsServer, TlsServerConfig, accept_tls};
+pub use tls::server::{
+    ACME_TLS_PROTOCOL, CertificateChoice, TlsAcceptError, TlsServer, TlsServerConfig, accept_tls,
+};
 pub use tls::session::NegotiatedTls;
 pub use tls::tickets::{SessionTickets, random_bytes};
 pub use work_limiter::WorkLimiter;

@@ -4,6 +4,8 @@
 //! on, the content lives here, beside the certificates that sources contribute. Replacing a
 //! certificate changes only its listener's entry, and no configuration.
 
+pub(crate) mod automatic;
+pub(crate) mod challenges;
 pub(crate) mod contributed;
 
 use std::collections::HashMap;

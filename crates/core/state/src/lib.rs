@@ -34,6 +34,10 @@ pub use admission::jwt::{KeySet, TokenVerifier, VerifiedToken};
 pub use admission::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
 pub use admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
+pub use certificates::automatic::{
+    AutomaticCertificates, AutomaticEntry, AutomaticStatus, CertificateRequest, OrderCounts,
+};
+pub use certificates::challenges::{ChallengeGuard, ChallengeResponse, Challenges};
 pub use certificates::{CertificateRenewal, CertificateStore, ListenerCertificates};
 pub use clock::{unix_time, uptime};
 pub use cluster::nodes::{

@@ -21,6 +21,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::admission::jwt::KeySet;
 use crate::certificates::CertificateRenewal;
+use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::uptime;
 use crate::cluster::nodes::ClusterState;
 use crate::cluster::tunnels::TunnelRegistry;
@@ -54,6 +55,7 @@ pub struct Registry {
     spans: Arc<SpanQueue>,
     metric_history: std::sync::Mutex<MetricHistory>,
     recorder: Arc<FlightRecorder>,
+    automatic_certificates: Arc<AutomaticCertificates>,
     changes: watch::Sender<u64>,
     signals: Mutex<Option<mpsc::Receiver<TargetReport>>>,
     nodes: ClusterState,
@@ -95,6 +97,7 @@ impl Registry {
             spans: Arc::new(SpanQueue::new()),
             metric_history: std::sync::Mutex::default(),
             recorder: Arc::new(FlightRecorder::new()),
+            automatic_certificates: Arc::default(),
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),
             nodes: ClusterState::default(),
@@ -168,6 +171,11 @@ impl Registry {
     /// The spans of traced requests.
     pub fn spans(&self) -> &Arc<SpanQueue> {
         &self.spans
+    }
+
+    /// The certificates that are obtained from CAs.
+    pub fn automatic_certificates(&self) -> &Arc<AutomaticCertificates> {
+        &self.automatic_certificates
     }
 
     /// The flight recorder.

@@ -11,6 +11,7 @@ use evenkeel_config::Config;
 use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, WorkerId};
 
 use crate::admission::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
+use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::uptime_at;
 use crate::connections::Connections;
 use crate::counters::ListenerCounters;
@@ -85,6 +86,8 @@ pub struct Worker {
     pub spans: SpanBatch,
     /// The flight recorder of all workers.
     pub recorder: Arc<FlightRecorder>,
+    /// The certificates that are obtained from CAs, and their challenges.
+    pub automatic_certificates: Arc<AutomaticCertificates>,
     published: Arc<SnapshotHolder>,
     random: RefCell<SplitMix64>,
     generation: Cell<u64>,
@@ -127,6 +130,7 @@ impl Worker {
             log,
             spans: SpanBatch::new(Arc::clone(registry.spans())),
             recorder: Arc::clone(registry.recorder()),
+            automatic_certificates: Arc::clone(registry.automatic_certificates()),
             published: Arc::clone(registry.published()),
             random: RefCell::new(SplitMix64::new(seed ^ (u64::from(id.0) << 48))),
             generation: Cell::new(0),

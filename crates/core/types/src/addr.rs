@@ -206,6 +206,17 @@ impl FromStr for BindAddr {
     }
 }
 
+impl BindAddr {
+    /// Its port, unless it is a unix socket.
+    pub fn port(&self) -> Option<u16> {
+        match self {
+            Self::Ip(address) => Some(address.port()),
+            Self::Any(port) => Some(*port),
+            Self::Unix(_) => None,
+        }
+    }
+}
+
 impl fmt::Display for BindAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

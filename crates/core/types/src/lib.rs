@@ -29,8 +29,8 @@ pub use destination::{Destination, DialAddr, OriginalClient, ProxyVersion};
 pub use handover::HandoverRecord;
 pub use id_map::{IdHasher, IdMap};
 pub use name::{
-    AgentId, ListenerName, MAX_ENDPOINT_BYTES, MAX_NAME_BYTES, NameError, NodeId, NodeName,
-    PoolName, RouteName, RouterName, TargetId, TargetName, Weight, WorkerId,
+    AgentId, IssuerName, ListenerName, MAX_ENDPOINT_BYTES, MAX_NAME_BYTES, NameError, NodeId,
+    NodeName, PoolName, RouteName, RouterName, TargetId, TargetName, Weight, WorkerId,
 };
 pub use random::SplitMix64;
 pub use reason::{Reason, UnknownReason};

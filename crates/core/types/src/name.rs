@@ -98,6 +98,11 @@ name! {
 }
 
 name! {
+    /// The name of a certificate issuer.
+    IssuerName
+}
+
+name! {
     /// The name of a route, as written in `name = "NAME"`. Unique in its listener.
     RouteName
 }

@@ -85,7 +85,7 @@ reasons! {
     ProxyNotTrusted "proxy-not-trusted" [403] "The listener requires a PROXY header, but does not trust the address that connected.";
     ProxyNotExpected "proxy-not-expected" [400] "The connection began with a PROXY header, which the listener does not accept from this address.";
     TlsFailed "tls-failed" [500] "The client does not use TLS, or supports no TLS version or cipher suite of the listener.";
-    UnknownServerName "unknown-server-name" [500] "The client requested no host name (SNI), or one without a certificate, and the listener has `tls.reject_unknown_names`.";
+    UnknownServerName "unknown-server-name" [500] "The client requested no host name (SNI), or one without a certificate, and the listener has `tls.reject_unknown_names` or no certificate to use instead.";
     TlsTimeout "tls-timeout" [500] "The TLS handshake did not finish in time.";
     CertificateRejected "certificate-rejected" [500] "The client does not accept the listener's certificate.";
     ClientCertificateMissing "client-certificate-missing" [500] "The client presented no certificate, but the listener requires one.";
@@ -175,6 +175,7 @@ reasons! {
     ConnectForbidden "connect-forbidden" [503] "A firewall rule of this machine, or the permissions of a unix socket, forbid the connection.";
     SourceForbidden "source-forbidden" [503] "The process may not connect from its clients' addresses: it lacks the capability CAP_NET_ADMIN.";
     SourceNotLocal "source-not-local" [503] "The pool's source is not an address of this machine.";
+    CertificateMissing "certificate-missing" [500] "The automatic certificate for the requested name has not been issued.";
     NotResolved "not-resolved" [503] "The target's name has no address.";
     TlsVerifyFailed "tls-verify-failed" [502] "The target's certificate could not be verified.";
     TlsHandshakeFailed "tls-handshake-failed" [502] "The target does not support TLS as the pool is configured for it, or rejects the pool's certificate.";
@@ -269,6 +270,8 @@ reasons! {
     WeightChanged "weight-changed" [500] "The target's weight changed.";
     Resolved "resolved" [500] "The target's name has an address again, or a name server confirms its addresses again.";
     CertificateRenewed "certificate-renewed" [500] "A certificate file has a new certificate, which is now in use.";
+    CertificateIssued "certificate-issued" [500] "An automatic certificate was issued, and is now in use.";
+    CertificateOrderFailed "certificate-order-failed" [500] "An automatic certificate could not be obtained; another attempt follows.";
     CertificateBroken "certificate-broken" [500] "A certificate file cannot be used; its last valid content stays in use.";
     CertificateExpires "certificate-expires" [500] "A certificate in use expires soon, or has expired.";
     KeysRenewed "keys-renewed" [500] "The keys for verifying tokens were loaded, and are in use.";

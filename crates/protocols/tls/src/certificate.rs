@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::sign::CertifiedKey;
 use rustls::{NamedGroup, SignatureAlgorithm, SignatureScheme};
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::parse_x509_certificate;
 use x509_parser::prelude::X509Certificate;
 use x509_parser::x509::X509Name;
@@ -176,6 +176,21 @@ impl Certificate {
     pub fn reveal_pem(&self) -> String {
         // The reader takes the key's format from its content, not from the label.
         blocks("CERTIFICATE", &self.key.cert) + &blocks("PRIVATE KEY", &[&self.key_der.0])
+    }
+
+    /// What rustls needs to present it.
+    pub fn certified_key(&self) -> &Arc<CertifiedKey> {
+        &self.key
+    }
+
+    /// The authority key identifier and the serial number, which identify it to its CA (RFC 9773).
+    pub fn renewal_id(&self) -> Option<(&[u8], &[u8])> {
+        let (_, parsed) = parse_x509_certificate(self.key.cert.first()?).ok()?;
+        let authority = parsed.iter_extensions().find_map(|one| match one.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0),
+            _ => None,
+        });
+        Some((authority?, parsed.tbs_certificate.raw_serial()))
     }
 
     /// The OCSP response that is stapled to it.

@@ -144,7 +144,7 @@ fn digest(settings: &ClientTlsConfig) -> u64 {
 
 /// The TLS connector for one server. It has its own session cache, since no other server would
 /// recognise those sessions.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct TlsConnector {
     config: Arc<ClientConfig>,
     resuming: Arc<ClientConfig>,

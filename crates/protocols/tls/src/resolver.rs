@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use rustls::server::ClientHello;
@@ -81,6 +82,14 @@ impl CertificateResolver {
         self.of_host(host).is_some()
     }
 
+    /// Whether a certificate for this host is valid at `now`.
+    pub fn covers_at(&self, host: &str, now: i64) -> bool {
+        !self.all.is_empty()
+            && self
+                .of_host(host)
+                .is_some_and(|all| all.iter().any(|one| one.validity.contains(&now)))
+    }
+
     fn of_host(&self, host: &str) -> Option<&Vec<Candidate>> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         self.by_name.get(&host).or_else(|| self.by_name.get(&host[host.find('.')?..]))
@@ -101,6 +110,7 @@ impl CertificateResolver {
 struct Candidate {
     key: Arc<CertifiedKey>,
     staple_expiry: Option<i64>,
+    validity: Range<i64>,
 }
 
 /// What a ClientHello says about the certificates that the client can use.
@@ -151,6 +161,7 @@ fn add(by_name: &mut NameIndex, certificates: &[&Certificate]) {
             by_name.entry(name.to_owned()).or_default().push(Candidate {
                 key: Arc::clone(&certificate.key),
                 staple_expiry: certificate.staple_expiry,
+                validity: certificate.not_before()..certificate.chain_not_after(),
             });
         }
     }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use evenkeel_config::DnsService;
 use evenkeel_config::limits::MAX_DNS_ANSWERS;
-use evenkeel_state::{AddressFamily, ClientInfo, DnsPools, SelectionContext, uptime};
+use evenkeel_state::{AddressFamily, Challenges, ClientInfo, DnsPools, SelectionContext, uptime};
 use evenkeel_types::{ClientAddr, Reason};
 use ipnet::IpNet;
 
@@ -91,6 +91,7 @@ fn lookup(
         config,
         zones,
         context,
+        challenges: &client_info.worker.automatic_certificates.challenges,
         is_subnet: subnet.is_some(),
         name: None,
         first: None,
@@ -132,6 +133,7 @@ struct PoolTargets<'v> {
     config: &'v DnsService,
     zones: &'v DnsPools,
     context: SelectionContext,
+    challenges: &'v Challenges,
     is_subnet: bool,
     name: Option<usize>,
     first: Option<SocketAddr>,
@@ -157,6 +159,10 @@ impl TargetSource for PoolTargets<'_> {
             })?;
         self.first = chosen.first().copied();
         Some(chosen)
+    }
+
+    fn challenges(&self, name: &str) -> Option<Vec<String>> {
+        self.challenges.dns(name)
     }
 
     fn has(&self, ip: IpAddr) -> bool {

@@ -6,7 +6,7 @@ use evenkeel_config::DnsService;
 use evenkeel_state::AddressFamily;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::svcb::{Alpn, IpHint, SvcParamKey, SvcParamValue};
-use hickory_proto::rr::rdata::{A, AAAA, HTTPS, NS, SOA, SRV, SVCB};
+use hickory_proto::rr::rdata::{A, AAAA, HTTPS, NS, SOA, SRV, SVCB, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 /// NS records do not depend on health, and may be kept for long.
@@ -22,6 +22,11 @@ pub(crate) trait TargetSource {
 
     /// Whether any target has this address.
     fn has(&self, ip: IpAddr) -> bool;
+
+    /// The TXT records of ACME challenges; `None` if there are none at or below the name.
+    fn challenges(&self, _name: &str) -> Option<Vec<String>> {
+        None
+    }
 }
 
 /// Writes the records and the response code for a question.
@@ -62,13 +67,19 @@ impl ZoneLookup<'_> {
             for server in &self.config.nameservers {
                 self.add(NS_TTL_S, RData::NS(NS(domain(server))));
             }
+        } else if kind == RecordType::TXT
+            && let Some(values) = targets.challenges(name)
+        {
+            for value in values {
+                self.add(0, RData::TXT(TXT::new(vec![value])));
+            }
         } else if let Some(index) = self.config.find(name) {
             return self.balance(index, targets);
         } else if let Some(ip) = self.host_address(name).filter(|ip| targets.has(*ip)) {
             if kind == RecordType::ANY || kind == address(ip).record_type() {
                 self.add(self.ttl_s(), address(ip));
             }
-        } else if !self.config.has_any_within(name) {
+        } else if !self.config.has_any_within(name) && targets.challenges(name).is_none() {
             // To resolvers, this says that there is nothing below the name either (RFC 8020).
             return ResponseCode::NXDomain;
         }

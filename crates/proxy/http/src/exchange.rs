@@ -21,6 +21,7 @@ use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
 use crate::filters::FileRequest;
 use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
+use crate::message::request_context::RouteMatch;
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
 use crate::sources::delivery::ResponseSource;
 use crate::sources::pool::PoolSource;
@@ -136,6 +137,9 @@ impl Exchange<'_> {
         match self.request.action(view) {
             Action::Forward(pool) => self.forward(pool).await,
             Action::Respond(status, body) => {
+                let is_challenge = self.request.route_match == RouteMatch::Challenge;
+                let challenge = self.request.response_text.take_if(|_| is_challenge);
+                let body = challenge.as_deref().unwrap_or(body);
                 // The response of a filter, as to a preflight, must not get the route's file.
                 let route = self
                     .request
@@ -151,7 +155,7 @@ impl Exchange<'_> {
                 .await
             }
             Action::Redirect(status, to) => {
-                let existing = self.request.location.take();
+                let existing = self.request.response_text.take();
                 let location = existing.as_deref().unwrap_or(to.as_str());
                 self.send_local_response(status, |out, options| {
                     local::write_redirect(out, status, location, to, options);

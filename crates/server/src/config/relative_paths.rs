@@ -61,6 +61,10 @@ fn paths(config: &Config) -> Vec<(String, &Path)> {
             }
         }
     }
+    for issuer in &config.issuers {
+        let command = issuer.dns.as_ref().and_then(|dns| program(&dns.command));
+        all.push((format!("issuer.{}.dns.command", issuer.name), command));
+    }
     for router in &config.routers {
         all.push((format!("vrrp.{}.check", router.name), program(&router.check)));
         all.push((format!("vrrp.{}.on_change", router.name), program(&router.on_change)));

@@ -5,6 +5,7 @@
 //! We query the kernel for the route that a return packet would take, so any working setup passes.
 //! The checks for direct server return are in `dsr`.
 
+mod acme;
 mod capabilities;
 mod dsr;
 mod portless;
@@ -20,6 +21,7 @@ use evenkeel_config::{Config, SourceAddr};
 use evenkeel_types::PoolName;
 use tracing::warn;
 
+pub use self::acme::doctor_of_issuers;
 pub use self::dsr::advice_for_targets;
 use self::system::{LocalSystem, System};
 use crate::balancer::Balancer;

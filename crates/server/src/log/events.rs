@@ -77,7 +77,10 @@ fn log_keys(source: &dyn Display, error: Option<&str>, reason: Reason) {
 
 fn log_certificate(file: &dyn Display, error: Option<&str>, reason: Reason) {
     match error {
-        Some(error) if reason == Reason::CertificateExpires => warn!(%file, %reason, "{error}"),
+        Some(error) if reason != Reason::CertificateBroken => warn!(%file, %reason, "{error}"),
+        None if reason == Reason::CertificateIssued => {
+            info!(%file, %reason, "{file} has a new certificate");
+        }
         Some(error) => {
             error!(%file, %reason, "{error}; its last valid content stays in use, if it had any");
         }

@@ -11,4 +11,5 @@ pub(crate) mod privileges;
 pub(crate) mod seed;
 pub(crate) mod shutdown;
 pub(crate) mod signals;
+pub(crate) mod state_dir;
 pub(crate) mod systemd;

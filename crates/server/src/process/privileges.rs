@@ -34,7 +34,7 @@ pub(crate) fn inherited_fingerprint() -> Option<String> {
 ///
 /// # Errors
 /// What is impossible, and what to do.
-pub(crate) fn confine(config: &Config) -> Result<(), String> {
+pub(crate) fn confine(config: &Config, file: Option<&Path>) -> Result<(), String> {
     let inherited = inherited_fingerprint();
     if inherited.is_some() && inherited != config.privileges.as_ref().map(fingerprint) {
         return Err(
@@ -59,6 +59,7 @@ pub(crate) fn confine(config: &Config) -> Result<(), String> {
             )
         })?;
     }
+    super::state_dir::create_for(user, config, file);
     process::drop_privileges(user, group, &keep).map_err(|error| {
         format!(
             "privileges: cannot change the user or group: {}; start as root, or as that user",
@@ -90,13 +91,12 @@ pub(crate) fn needed(config: &Config) -> Vec<Capability> {
         .map(|admin| &admin.bind)
         .chain(config.sync.iter().map(|sync| &sync.bind));
     let own = own.chain(config.cluster.iter().map(|cluster| &cluster.bind));
-    let mut ports = config.listeners.iter().flat_map(|listener| &listener.bind).chain(own).map(
-        |bind| match bind {
-            BindAddr::Ip(address) => address.port(),
-            BindAddr::Any(port) => *port,
-            BindAddr::Unix(_) => 0,
-        },
-    );
+    let mut ports = config
+        .listeners
+        .iter()
+        .flat_map(|listener| &listener.bind)
+        .chain(own)
+        .filter_map(BindAddr::port);
     let is_transparent = config.pools.iter().any(|pool| pool.source == Some(SourceAddr::Client));
     let has_routers = !config.routers.is_empty();
     let has_dsr = config.listeners.iter().any(|listener| listener.dsr().is_some());

@@ -33,7 +33,7 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         let warnings = early::peek(|old| restart_keys::keep_in_force(&mut config, old));
         options.hints.extend(warnings.unwrap_or_default());
     }
-    privileges::confine(&config).map_err(StartError::Privileges)?;
+    privileges::confine(&config, options.file.as_deref()).map_err(StartError::Privileges)?;
     // After an upgrade, the file has just been loaded with these privileges.
     let are_new = privileges::are_dropped() && privileges::inherited_fingerprint().is_none();
     if let Some(Err(error)) = options.file.as_ref().filter(|_| are_new).map(|file| load_file(file))

@@ -1,6 +1,6 @@
 //! Follows the discovery sources of pools, and resolves names.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use evenkeel_discovery::{DiscoveryPaths, DiscoverySources, DnsWatcher};
 
 use crate::balancer::Balancer;
 use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
+use crate::process::state_dir;
 use crate::upgrade::carry_over;
 use crate::upgrade::preserved::PreservedState;
 
@@ -48,12 +49,8 @@ impl Subsystem for Discovery {
 /// Where discovery sources read and store files. Relative paths start at the folder of the
 /// configuration.
 fn discovery_dirs(file: Option<&Path>) -> DiscoveryPaths {
-    // systemd sets it for `StateDirectory=`; several folders are separated by colons.
-    let provided = std::env::var("STATE_DIRECTORY").ok();
-    let first =
-        provided.as_deref().and_then(|dirs| dirs.split(':').next()).filter(|dir| !dir.is_empty());
     DiscoveryPaths {
         folder: file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default(),
-        state_dir: first.map(PathBuf::from),
+        state_dir: state_dir::provided(),
     }
 }

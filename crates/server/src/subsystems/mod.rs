@@ -1,5 +1,6 @@
 //! The subsystems of a balancer, and the list that orders them.
 
+mod acme;
 mod admin;
 mod affinity_sync;
 mod cluster;
@@ -65,6 +66,7 @@ pub(crate) async fn create(
     let Resources { options, manager, workers, router, handover, .. } = with;
     let own = || Arc::clone(balancer);
     let registry = || Arc::clone(&balancer.registry);
+    let acme = acme::Acme::load(balancer).await;
     // These three learn the targets, so that the first client finds them.
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;
     let cluster =
@@ -94,6 +96,8 @@ pub(crate) async fn create(
         finite_task("doctor", doctor::warn(own())),
         // Before the admin API, so that its counters never fall below those of the old process.
         Box::new(takeover),
+        // After the takeover, so that challenges reach this process.
+        Box::new(acme),
         task("watchdog", watchdog::watch(own(), workers, manager, options.signals)),
         Box::new(admin),
         Box::new(telemetry::Telemetry::new(own(), api)),

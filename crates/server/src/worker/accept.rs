@@ -26,6 +26,7 @@ use evenkeel_types::{ClientAddr, Reason};
 use tracing::debug;
 
 use crate::process::memory_trim::MemoryTrimmer;
+use crate::worker::certificate_choice;
 use crate::worker::listener::{AcceptSocket, DatagramSocket, TlsAcceptor, WorkerListener};
 use crate::worker::sockets::ListenSockets;
 
@@ -252,7 +253,10 @@ impl WorkerContext {
         let worked = |time: Duration| cell.handshakes.cpu_us.add(time.as_micros() as u64);
         let mut ja4 = None;
         let is_wanted = self.worker.log.wants(LogField::Ja4);
-        let on_hello = |hello: &[u8]| ja4 = is_wanted.then(|| fingerprint(hello)).flatten();
+        let on_hello = async |hello: &[u8], stream: &Stream| {
+            ja4 = is_wanted.then(|| fingerprint(hello)).flatten();
+            certificate_choice::choose(&tls, &admitted, hello, stream).await
+        };
         let handshake =
             accept_tls(stream, &server, &self.buffers, &self.handshakes, on_hello, worked);
         let negotiated = rt::timeout(tls.timeout, handshake).await;
@@ -278,6 +282,9 @@ impl WorkerContext {
             Some(Err(TlsAcceptError::PlainHttp(_))) => (Reason::PlainHttpOnTls, None, None),
             Some(Err(TlsAcceptError::Failed { reason, server_name, detail })) => {
                 (reason, server_name, detail)
+            }
+            Some(Err(TlsAcceptError::ChallengeAnswered)) => {
+                return admitted.set_close_reason(Reason::Finished);
             }
             Some(Err(TlsAcceptError::Other(reason))) => (reason, None, None),
             None => (Reason::TlsTimeout, None, None),

@@ -2,6 +2,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod agent_listeners;
+mod certificate_choice;
 pub(crate) mod event_loop;
 pub(crate) mod heartbeat;
 pub(crate) mod listen_addr;

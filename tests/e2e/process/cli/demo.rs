@@ -24,7 +24,12 @@ fn address(line: &str) -> SocketAddr {
 fn demo_serves_and_suggests_working_commands() {
     let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut command = Command::new(binary());
-    command.arg("demo").env_remove("EVENKEEL_ADMIN").env_remove("EVENKEEL_ADMIN_TOKEN");
+    let state = evenkeel_testkit::TempDir::new();
+    command
+        .env("XDG_STATE_HOME", state.path())
+        .arg("demo")
+        .env_remove("EVENKEEL_ADMIN")
+        .env_remove("EVENKEEL_ADMIN_TOKEN");
     let demo = ChildProcess::spawn(command).unwrap();
     let line = demo.wait_stderr("admin API:", WAIT_TIMEOUT);
     let admin = address(&line.unwrap_or_else(|| panic!("{}{}", demo.stdout(), demo.stderr())));
@@ -111,12 +116,12 @@ fn demo_explains_why_it_uses_another_port() {
     // If this fails, another process has the port, which is as good.
     let _held = TcpListener::bind("127.0.0.1:8080");
     let mut command = Command::new(binary());
-    command.arg("demo");
+    let state = evenkeel_testkit::TempDir::new();
+    command.env("XDG_STATE_HOME", state.path()).arg("demo");
     let demo = ChildProcess::spawn(command).unwrap();
     let port = address(&demo.wait_stdout("curl http://", WAIT_TIMEOUT).unwrap()).port();
     let why = format!("Port 8080 is in use, so this is {port}.");
     assert!(demo.stdout().contains(&why), "{}", demo.stdout());
-    // An orderly end removes its certificate.
     demo.wait_stderr("admin API:", WAIT_TIMEOUT);
     demo.signal(signal::SIGINT);
     demo.wait_exit(WAIT_TIMEOUT);

@@ -29,6 +29,7 @@ include = "included.toml" # Top-level keys: include
 admin.token.file = "secret" # token = { … } in [admin]: file
 tracing = { otlp = "https://127.0.0.1:1", ca = "ca.pem" } # [tracing]: ca
 metrics = { otlp = "https://127.0.0.1:1", ca = "ca.pem" } # [metrics]: ca
+issuer.a = { accept_terms = true, ca = "ca.pem", eab = { id = "a", secret.file = "secret" } } # [issuer.NAME]: ca
 
 [cluster.tls]
 server_name = "a.test"

@@ -6,6 +6,7 @@ impl Fixture {
     pub(super) fn start() -> Self {
         let backends = Backends::start();
         let launched = launch(backends.base())
+            .env("MAC_KEY", "c2VjcmV0")
             .env("TOKEN", "sesame")
             .env("HEADERS", "a=b")
             .env("COOKIE_SECRET", "sesame-open-the-door-and-let-me-in")

@@ -17,7 +17,7 @@ const HOSTS: &[&str] = &["127.0.0.1", "a.test"];
 pub(super) struct TlsFixture {
     authority: TestCa,
     /// `ca.crt`, `own/one.pem` and `own/one.key`.
-    files: TempDir,
+    pub(super) files: TempDir,
     front: TlsTerminator,
     demanding: TlsTerminator,
 }

@@ -20,8 +20,15 @@ pub struct TlsClient(Arc<ClientConfig>);
 impl TlsClient {
     /// Trusts certificates that this authority has signed.
     pub fn trusting(authority: &TestCa) -> Self {
+        Self::trusting_pem(&authority.pem())
+    }
+
+    /// Trusts the authorities in this text.
+    pub fn trusting_pem(authorities: &str) -> Self {
         let mut roots = RootCertStore::empty();
-        roots.add(authority.der().clone()).unwrap();
+        for root in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
+            roots.add(root.unwrap()).unwrap();
+        }
         let mut provider = aws_lc_rs::default_provider();
         // The preferences of browsers, with key shares for the first two.
         provider.kx_groups = vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1];

@@ -89,6 +89,11 @@ impl TestCa {
         self.sign(hosts, &KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap(), |_| {})
     }
 
+    /// A certificate in PEM form for a key that the test does not have.
+    pub fn certify(&self, params: &CertificateParams, key: &impl rcgen::PublicKeyData) -> String {
+        params.signed_by(key, &self.0).unwrap().pem()
+    }
+
     fn sign(
         &self,
         hosts: &[&str],

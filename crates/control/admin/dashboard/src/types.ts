@@ -159,6 +159,13 @@ export interface Certificate {
   listeners: string[];
   pools: string[];
   fault: string | null;
+  automatic?: CertificateRenewal;
+}
+
+export interface CertificateRenewal {
+  issuer: string;
+  state: string;
+  next_attempt_in_s: number | null;
 }
 
 export interface Plan {

@@ -26,7 +26,7 @@ pub(crate) async fn listeners(State(app): SharedState, _: EmptyQuery) -> Json<Ve
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/certificates", tag = "status",
     responses((status = 200, body = Vec<Certificate>))))]
 pub(crate) async fn certificates(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Certificate>> {
-    Json(crate::views::certificates::list(&app.registry.snapshot()))
+    Json(crate::views::certificates::list_all(&app.registry))
 }
 
 /// Every pool, in the order of the configuration.

@@ -1,5 +1,6 @@
 //! Collects the metrics, and serves them at `/metrics`.
 
+mod acme;
 mod cluster;
 mod listeners;
 mod pools;
@@ -88,6 +89,7 @@ pub(crate) fn collect(app: &AppState, snapshot: &Snapshot, sink: &mut dyn Metric
     process_stats::collect(sink, app.registry.process_stats());
     listeners::collect(sink, snapshot);
     listeners::certificates(sink, snapshot);
+    acme::collect(sink, app.registry.automatic_certificates());
     routes::collect(sink, snapshot);
     pools::collect(sink, snapshot);
     problems::collect(sink, app, snapshot);

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use evenkeel_admin_api as api;
+use evenkeel_admin_api::{self as api, ProblemKind};
 use evenkeel_config::{Cipher, Tls};
-use evenkeel_state::{HandshakeCounters, ListenerView, Snapshot, unix_time, uptime};
+use evenkeel_state::{
+    AutomaticStatus, HandshakeCounters, ListenerView, Registry, Snapshot, unix_time, uptime,
+};
 use evenkeel_tls::Certificate;
 use evenkeel_types::Reason;
 
@@ -15,7 +17,8 @@ use crate::time_format::rfc3339;
 const DAY: i64 = 24 * 60 * 60;
 
 /// The reasons for failed TLS handshakes.
-const HANDSHAKE_FAILURES: [Reason; 8] = [
+const HANDSHAKE_FAILURES: [Reason; 9] = [
+    Reason::CertificateMissing,
     Reason::PlainHttpOnTls,
     Reason::TlsFailed,
     Reason::UnknownServerName,
@@ -68,9 +71,6 @@ fn certificate(
     error: Option<String>,
     now: i64,
 ) -> api::Certificate {
-    let time = |seconds: i64| {
-        rfc3339(UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))
-    };
     api::Certificate {
         file: file.to_owned(),
         names: known.map(|known| known.names().to_vec()).unwrap_or_default(),
@@ -83,7 +83,61 @@ fn certificate(
         listeners: Vec::new(),
         pools: Vec::new(),
         fault: error,
+        automatic: None,
     }
+}
+
+/// The files and the automatic certificates, in the same order.
+pub(crate) fn list_all(registry: &Registry) -> Vec<api::Certificate> {
+    let now = unix_time();
+    let mut all = list(&registry.snapshot());
+    for (name, entry) in registry.automatic_certificates().list() {
+        let status = entry.status.borrow().clone();
+        let state = match renewal_problem(&status, now) {
+            Some(ProblemKind::CertificateMissing) => "missing",
+            Some(ProblemKind::RenewalOverdue) => "overdue",
+            Some(_) => "failing",
+            None if status.is_ordering => "ordering",
+            None if status.next_attempt.is_none() => "unused",
+            None => "valid",
+        };
+        let renewal = api::CertificateRenewal {
+            issuer: status.issuer,
+            state: state.to_owned(),
+            on_demand: status.is_on_demand,
+            next_attempt: status.next_attempt.map(time),
+            next_attempt_in_s: status.next_attempt.map(|at| u64::try_from(at - now).unwrap_or(0)),
+            failures: status.failures,
+        };
+        all.push(api::Certificate {
+            names: vec![name.to_string()],
+            listeners: entry.listeners.iter().map(ToString::to_string).collect(),
+            automatic: Some(renewal),
+            ..certificate(
+                &format!("automatic:{name}"),
+                status.certificate.as_deref(),
+                status.error,
+                now,
+            )
+        });
+    }
+    all.sort_by_key(|one| (one.fault.is_none(), one.days_left));
+    all
+}
+
+/// What is wrong with an automatic certificate, if anything.
+pub(crate) fn renewal_problem(status: &AutomaticStatus, now: i64) -> Option<ProblemKind> {
+    if status.error.is_some() && status.valid(now).is_none() {
+        Some(ProblemKind::CertificateMissing)
+    } else if status.is_overdue(now) {
+        Some(ProblemKind::RenewalOverdue)
+    } else {
+        status.error.as_ref().map(|_| ProblemKind::RenewalFailing)
+    }
+}
+
+fn time(seconds: i64) -> String {
+    rfc3339(UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))
 }
 
 /// How often each cipher suite was negotiated; those that never were are left out.

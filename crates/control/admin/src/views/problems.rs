@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use evenkeel_config::{Action, Config, DiscoverySource};
-use evenkeel_state::{NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target, unix_time};
+use evenkeel_state::{
+    AutomaticCertificates, NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target, unix_time,
+};
 use evenkeel_types::{PoolName, Reason};
 
 use crate::app::AppState;
@@ -25,6 +27,7 @@ impl AppState {
         }
         found.listeners(snapshot);
         found.certificates(snapshot);
+        found.renewals(self.registry.automatic_certificates());
         found.file(&self.control.file_status());
         if let Some(directory) = self.registry.nodes().directory() {
             found.nodes(&directory);
@@ -176,6 +179,39 @@ impl Problems {
             let file = expiry.file.as_str();
             let message = format!("In {file}, {}", without_file(&expiry.what, file));
             self.add(severity, kind, Some(file), &message);
+        }
+    }
+
+    /// One problem for all names of a kind, since an outage of a CA affects them all.
+    fn renewals(&mut self, automatic: &AutomaticCertificates) {
+        let now = unix_time();
+        let mut groups = BTreeMap::new();
+        for (name, entry) in automatic.list() {
+            let status = entry.status.borrow();
+            let Some(kind) = certificates::renewal_problem(&status, now) else { continue };
+            // The DNS records of an on-demand name may be a customer's.
+            let is_critical = kind == ProblemKind::CertificateMissing && !status.is_on_demand;
+            let severity = if is_critical { Critical } else { Warning };
+            groups.entry((severity, kind)).or_insert_with(|| (name, status.error.clone(), 0)).2 +=
+                1;
+        }
+        for ((severity, kind), (name, error, count)) in groups {
+            let names = if count == 1 {
+                name.to_string()
+            } else {
+                format!("{name} and {} more", count - 1)
+            };
+            let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
+            let message = match kind {
+                ProblemKind::CertificateMissing => {
+                    format!("There is no valid certificate for {names}{cause}")
+                }
+                ProblemKind::RenewalOverdue => {
+                    format!("The certificate renewal for {names} is overdue{cause}")
+                }
+                _ => format!("The certificate renewal for {names} fails{cause}"),
+            };
+            self.add(severity, kind, Some(name.as_str()), &message);
         }
     }
 

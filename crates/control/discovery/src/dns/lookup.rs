@@ -68,7 +68,7 @@ enum QueryError {
 /// A DNS client. Rebuilt when the settings or this machine's files change.
 #[derive(Debug)]
 pub(crate) struct DnsClient {
-    servers: NameServers,
+    pub(crate) servers: NameServers,
     hosts: Arc<Hosts>,
     conf: ResolvConf,
     timeout: Duration,

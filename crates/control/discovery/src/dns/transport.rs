@@ -75,7 +75,10 @@ pub(crate) async fn exchange_udp(server: SocketAddr, request: &Message) -> io::R
 }
 
 /// Sends the request over a new connection, and reads the whole response before the deadline.
-pub(crate) async fn exchange_tcp(
+///
+/// # Errors
+/// If no matching response arrives in time.
+pub async fn exchange_tcp(
     server: SocketAddr,
     request: &Message,
     deadline: Instant,

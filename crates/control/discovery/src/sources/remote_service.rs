@@ -1,17 +1,20 @@
 //! Resolves the address of an HTTP server that the control plane calls.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use evenkeel_config::{Resolver, ServiceUrl, TargetList};
 use evenkeel_http_client::{CONNECT_TIMEOUT, Client, Error};
 use evenkeel_state::Registry;
 use evenkeel_types::{Destination, DialAddr, TargetAddr};
+use hickory_resolver::proto::op::{Message, Query};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use crate::dns::client_cache::DnsClientCache;
 use crate::dns::lookup::{DnsClient, WantedFamilies};
-use crate::dns::name_servers::WantedRecords;
+use crate::dns::name_servers::{NameServers, WantedRecords};
+use crate::dns::resolv_conf::ResolvConf;
 
 /// The listed targets, or a short error message.
 pub(super) type ListingResult = Result<TargetList, String>;
@@ -34,12 +37,42 @@ impl From<String> for FetchError {
 
 /// Resolves names as `[resolver]` says.
 #[derive(Clone)]
-pub(super) struct NameResolver {
+pub struct NameResolver {
     registry: Arc<Registry>,
     lookups: Arc<Mutex<DnsClientCache>>,
 }
 
 impl NameResolver {
+    /// A resolver that shares no state with others.
+    pub fn standalone(registry: Arc<Registry>) -> Self {
+        Self::new(registry, Arc::new(Mutex::new(DnsClientCache::new())))
+    }
+
+    /// The addresses of a host; at least one.
+    ///
+    /// # Errors
+    /// [`Error::Unresolved`].
+    pub async fn addresses(&self, host: &str) -> Result<Vec<IpAddr>, Error> {
+        let dns = self.dns().await;
+        let result = dns.lookup(host.into(), WantedFamilies::Both, WantedRecords::Any).await.result;
+        let addresses = result.addresses();
+        if addresses.is_empty() {
+            return Err(Error::Unresolved { host: host.to_owned(), cause: result.failure_cause() });
+        }
+        Ok(addresses)
+    }
+
+    /// Sends one query to the configured name servers. `None` if none gives a valid response.
+    pub async fn query(&self, query: Query) -> Option<Message> {
+        self.dns().await.servers.query(query, WantedRecords::Any).await
+    }
+
+    /// [`NameResolver::query`] with other name servers.
+    pub async fn query_at(&self, servers: Vec<SocketAddr>, query: Query) -> Option<Message> {
+        let servers = NameServers::new(&ResolvConf::of_servers(servers), self.settings().timeout);
+        servers.query(query, WantedRecords::Any).await
+    }
+
     pub(super) fn new(registry: Arc<Registry>, lookups: Arc<Mutex<DnsClientCache>>) -> Self {
         Self { registry, lookups }
     }
@@ -73,7 +106,7 @@ pub struct RemoteService {
 impl RemoteService {
     /// The server of a URL, whose name is resolved as `[resolver]` says. Does not connect yet.
     pub fn new(endpoint: &ServiceUrl, registry: Arc<Registry>) -> Self {
-        Self::of(endpoint, NameResolver::new(registry, Arc::new(Mutex::new(DnsClientCache::new()))))
+        Self::of(endpoint, NameResolver::standalone(registry))
     }
 
     /// A server without a URL.
@@ -81,7 +114,8 @@ impl RemoteService {
         Self { address: address.clone(), endpoint: None, names }
     }
 
-    pub(super) fn of(endpoint: &ServiceUrl, names: NameResolver) -> Self {
+    /// The server of a URL, resolved by `names`.
+    pub fn of(endpoint: &ServiceUrl, names: NameResolver) -> Self {
         Self { address: endpoint.address.clone(), endpoint: Some(endpoint.clone()), names }
     }
 
@@ -95,14 +129,7 @@ impl RemoteService {
             TargetAddr::Unix(path) => DialAddr::Unix(Arc::from(path.as_path())),
             TargetAddr::Agent(agent) => DialAddr::Agent(*agent),
             TargetAddr::Name { host, port } => {
-                let dns = self.names.dns().await;
-                let lookup_result =
-                    dns.lookup(Arc::clone(host), WantedFamilies::Both, WantedRecords::Any).await;
-                let ips = lookup_result.result.addresses();
-                if ips.is_empty() {
-                    let cause = lookup_result.result.failure_cause();
-                    return Err(Error::Unresolved { host: host.to_string(), cause });
-                }
+                let ips = self.names.addresses(host).await?;
                 DialAddr::Addresses(ips.iter().map(|ip| (*ip, *port).into()).collect())
             }
         };

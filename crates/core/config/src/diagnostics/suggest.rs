@@ -42,6 +42,9 @@ const OTHER_PROXY_TERMS: &[(&str, &[&str])] = &[
 /// Keys of other proxies whose values are written differently here: the key that replaces them, and
 /// how to write it. `N` stands for the number that was written.
 const OTHER_PROXY_KEYS: &[(&str, &str, &str)] = &[
+    ("acme", "automatic", "automatic.names = \"example.com\""),
+    ("acme", "tls", "tls.automatic.names = \"example.com\""),
+    ("acme", "issuer", "issuer.letsencrypt.accept_terms = true, and `tls.automatic` in a listener"),
     ("backup", "priority", "priority = 1"),
     ("max_retries", "retry", "retry = { attempts = N }"),
     ("retries", "retry", "retry = { attempts = N }"),
@@ -54,12 +57,12 @@ const OTHER_PROXY_KEYS: &[(&str, &str, &str)] = &[
 pub(crate) fn rewritten<'c>(
     word: &str,
     number: Option<&str>,
-    mut keys: impl Iterator<Item = &'c str>,
+    keys: impl Iterator<Item = &'c str> + Clone,
 ) -> Option<String> {
-    let (_, key, line) =
-        OTHER_PROXY_KEYS.iter().find(|(elsewhere, ..)| *elsewhere == plain(word))?;
-    keys.any(|known| known == *key)
-        .then(|| format!("write {}", line.replace('N', number.unwrap_or("2"))))
+    let (.., line) = OTHER_PROXY_KEYS.iter().find(|(elsewhere, key, _)| {
+        *elsewhere == plain(word) && keys.clone().any(|known| known == *key)
+    })?;
+    Some(format!("write {}", line.replace('N', number.unwrap_or("2"))))
 }
 
 /// The candidate closest to `word`, if it is close enough to be what was meant, or the one that

@@ -281,6 +281,19 @@ fn around(path: &str, line: &str) -> String {
             let certificates = field("certificates", "certificates = \"b.pem\"\n");
             format!("{whole}{pool}[listener.web.tls]\n{certificates}{line}")
         }
+        "listener.NAME.tls.automatic.on_demand" => {
+            let needed = field("names", "names = 'a.test'\n")
+                + &field("ask", "ask = { pool = 'app', path = '/' }\n");
+            format!("{whole}{pool}[listener.web.tls.automatic.on_demand]\n{needed}{line}")
+        }
+        "issuer.NAME" => format!(
+            "{whole}{pool}[issuer.a]\n{}{line}",
+            field("accept_terms", "accept_terms = true\n")
+        ),
+        "issuer.NAME.dns" => {
+            let command = field("command", "command = 'a'\n");
+            format!("{whole}{pool}[issuer.a]\naccept_terms = true\n[issuer.a.dns]\n{command}{line}")
+        }
         "listener.NAME.dns" => {
             let needed = ["zones = 'a'\n", "nameservers = 'b'\n", "names = { a = 'app' }\n"];
             let needed =

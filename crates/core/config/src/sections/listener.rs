@@ -2,12 +2,14 @@
 
 pub(crate) mod access;
 pub(crate) mod agent;
+pub(crate) mod automatic;
 pub(crate) mod bind_conflicts;
 pub(crate) mod certificate_files;
 pub(crate) mod dns;
 pub(crate) mod dsr;
 pub(crate) mod forwarded;
 pub(crate) mod http;
+pub(crate) mod https_redirect;
 pub(crate) mod service;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
@@ -232,6 +234,16 @@ impl Listener {
             Service::Udp(udp) => udp.idle_timeout,
             Service::Tunnel(_) => None,
         }
+    }
+
+    /// The settings for automatic certificates.
+    pub fn automatic_tls(&self) -> Option<&automatic::AutomaticTls> {
+        self.tls.as_ref()?.automatic.as_ref()
+    }
+
+    /// Whether it serves HTTP without TLS, as the challenge HTTP-01 needs it.
+    pub fn is_plain_http(&self) -> bool {
+        self.http().is_some() && self.tls.is_none()
     }
 
     /// Whether clients may speak HTTP/2 here.

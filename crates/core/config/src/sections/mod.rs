@@ -4,6 +4,7 @@
 pub(crate) mod catalog;
 pub(crate) mod cluster;
 pub(crate) mod extension;
+pub(crate) mod issuer;
 pub(crate) mod listener;
 pub(crate) mod networks;
 pub(crate) mod pem_hints;

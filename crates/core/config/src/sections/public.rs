@@ -8,9 +8,13 @@ pub use super::extension::{
     AsyncCallback, BoxError, CustomAlgorithm, CustomCheck, CustomDiscovery, DiscoveredTarget,
     EligibleTarget, Extensions, NamedExtension,
 };
+pub use super::issuer::{
+    ChallengeKind, DnsChallenge, ExternalAccount, Issuer, IssuerChoice, TsigAlgorithm,
+};
 pub use super::listener::Listener;
 pub use super::listener::access::{AccessList, TrustedProxies};
 pub use super::listener::agent::Agent;
+pub use super::listener::automatic::{AskService, AutomaticTls, OnDemand};
 pub use super::listener::certificate_files::{
     CertificateEntry, CertificateFiles, CertificateLocation,
 };

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_types::{ListenerName, PoolName, RouterName};
+use evenkeel_types::{IssuerName, ListenerName, PoolName, RouterName};
 
 use super::cluster::affinity_sync::AffinitySyncConfig;
 use super::cluster::node::{self, Cluster};
 use super::cluster::vrrp::{self, VirtualRouter, VrrpKeys};
 use super::extension::Extensions;
+use super::issuer::{Issuer, IssuerKeys};
 use super::listener::{self, Listener, ListenerKeys};
 use super::pool::pools::PoolKeys;
 use super::process::access_log::AccessLog;
@@ -67,9 +68,10 @@ section! {
     /// A file that contains the process id while the process runs. A relative path starts at the
     /// working directory.
     pub pid_file: Option<PathBuf> = text("a file name", MAX_PATH_BYTES);
-    /// A folder for what should survive a restart: the last known targets of pools with `discover`.
-    /// Without this key, the folder that systemd provides (`StateDirectory=`); if there is none,
-    /// nothing is stored.
+    /// A folder for what should survive a restart: automatic certificates, and the last known
+    /// targets of pools with `discover`. Without this key, the folder that systemd provides
+    /// (`StateDirectory=`). If there is none, no targets are stored, and certificates go to a
+    /// [default folder](../guides/automatic-https.md#storage).
     pub state_dir: Option<PathBuf> = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES);
     pub admin: Option<Admin> = one(),
         read Admin::read(&reader.table_or_defaults(TOP.admin)),
@@ -79,7 +81,15 @@ section! {
     workers: SubTable<WorkersKeys> = one(),
         print |config, out| out.put_table(TOP.workers.definition, false, |out| config.workers.print(out));
     let pools = reader.named(TOP.pool, |named| Pool::read(&named.reader, named.name(PoolName::new)));
-    let listeners = reader.named(TOP.listener, listener::read);
+    let mut redirects = Vec::new();
+    let listeners = reader.named(TOP.listener, |named| {
+        let listener = listener::read(named);
+        redirects.extend(listener::https_redirect::expand(named, listener.as_ref()));
+        listener
+    });
+    let () = listener::https_redirect::check(cx, &redirects, &listeners);
+    let issuers = reader.named(TOP.issuer, |named| Issuer::read(&named.reader, named.name(IssuerName::new)));
+    let () = listener::automatic::check(cx, &issuers, &listeners);
     let routers = reader.named(TOP.vrrp, |named| {
         VirtualRouter::read(&named.reader, named.name(RouterName::new))
     });
@@ -92,6 +102,7 @@ section! {
     pub metrics: Option<Arc<MetricsExport>> = one();
     listener: NamedTables<ListenerKeys> = named().required();
     pool: NamedTables<PoolKeys> = named();
+    issuer: NamedTables<IssuerKeys> = named();
     vrrp: NamedTables<VrrpKeys> = named();
     pub cluster: Option<Arc<Cluster>> = one(),
         read cluster(reader.setting(TOP.cluster), &listeners);
@@ -103,7 +114,7 @@ section! {
     /// The number of data workers.
     pub workers: WorkerCount => WorkerCount::read(&reader.table_or_defaults(TOP.workers));
     /// In the order of the configuration. Names are unique.
-    pub listeners: Vec<Arc<Listener>> => valid_values(listeners);
+    pub listeners: Vec<Arc<Listener>> => valid_values(listeners).into_iter().chain(redirects.into_iter().map(Arc::new)).collect();
     /// What was read from the files of each TLS listener, in the same order. Applying the
     /// configuration moves it to the certificate store, so it is empty in a snapshot.
     pub tls_files: Vec<Arc<TlsFiles>> => cx.tls_files.take();
@@ -111,6 +122,8 @@ section! {
     pub pools: Vec<Arc<Pool>> => valid_values(pools);
     /// In the order of the configuration. Names are unique.
     pub routers: Vec<Arc<VirtualRouter>> => valid_values(routers);
+    /// In the order of the configuration. Names are unique.
+    pub issuers: Vec<Arc<Issuer>> => valid_values(issuers);
 }
 
 impl Config {
@@ -194,7 +207,7 @@ impl<'r, 'a> Files<'r, 'a> {
     fn named<T: Table, V>(
         &self,
         key: Key<TopKeys, NamedTables<T>>,
-        read: impl Fn(&NamedTable<'a, T>) -> Option<V>,
+        mut read: impl FnMut(&NamedTable<'a, T>) -> Option<V>,
     ) -> Vec<NamedSection<'a, V>> {
         let mut seen: HashMap<&str, Position> = HashMap::new();
         let mut all = Vec::new();
@@ -266,7 +279,7 @@ pub(crate) fn check_route_pool(
 
 /// Ensures that each top-level key and small table is set in only one file.
 fn check_set_once(cx: &ReadContext<'_>, tops: &[TopReader<'_>]) {
-    let by_name = [TOP.listener.name(), TOP.pool.name(), TOP.vrrp.name()];
+    let by_name = [TOP.listener.name(), TOP.pool.name(), TOP.vrrp.name(), TOP.issuer.name()];
     for key in Key::all().filter(|key| !by_name.contains(&key.name())) {
         let mut files = tops.iter().filter(|top| top.has(key));
         let Some(first) = files.next() else { continue };

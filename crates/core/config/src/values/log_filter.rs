@@ -57,6 +57,7 @@ impl LogFilter {
     pub const MODULES: &[&str] = &[
         "chitchat",
         "evenkeel",
+        "evenkeel_acme",
         "evenkeel_admin",
         "evenkeel_affinity_sync",
         "evenkeel_agent",

@@ -3,6 +3,7 @@
 
 pub(crate) mod address;
 mod address_advice;
+pub(crate) mod certificate_name;
 pub(crate) mod command;
 pub(crate) mod lists;
 pub(crate) mod log_filter;

@@ -21,6 +21,11 @@ pub use privileges::{drop_privileges, find_group, find_user, raise_ambient_capab
 pub use seccomp::restrict_system_calls;
 pub use stack::Thread;
 
+/// Whether the process runs as root.
+pub fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
 /// The sockets that a service manager has passed to this process (sd_listen_fds(3)); none after the
 /// first call.
 pub fn take_activated_sockets() -> Vec<OwnedFd> {

@@ -2,20 +2,23 @@
 
 use std::fmt;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_proxy_protocol::{ProxyHeaderParse, read_proxy_header};
 use evenkeel_tls::{
-    CertificateResolver, HelloRetry, RetryInput, SniPort, describe_client_error,
+    Certificate, CertificateResolver, HelloRetry, RetryInput, SniPort, describe_client_error,
     fallback_server_provider, hide_sni_port, is_partial_hello, lacks_common_group, server_provider,
 };
 use evenkeel_types::Reason;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::server::{
+    ClientHello, NoServerSessionStorage, ResolvesServerCert, ResolvesServerCertUsingSni,
+};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, Error, PeerMisbehaved, ServerConfig, ServerConnection};
 
 use crate::buffer::io_buffer::BufferPool;
@@ -108,6 +111,42 @@ impl TlsServer {
     }
 }
 
+/// The ALPN name of the challenge TLS-ALPN-01 (RFC 8737).
+pub const ACME_TLS_PROTOCOL: &str = "acme-tls/1";
+
+/// Replaces the choice among a listener's own certificates, for one handshake.
+#[derive(Debug)]
+pub enum CertificateChoice {
+    /// Present this certificate.
+    Certificate(Arc<Certificate>),
+    /// Answer a TLS-ALPN-01 challenge with this certificate, and end the connection.
+    Challenge(Arc<Certificate>),
+    /// Send an alert.
+    Reject(Reason),
+}
+
+impl CertificateChoice {
+    fn apply(&self, listener: &ServerConfig) -> Result<ServerConfig, Error> {
+        let single =
+            |one: &Certificate| Arc::new(SingleCertAndKey::from(Arc::clone(one.certified_key())));
+        let mut config = listener.clone();
+        match self {
+            Self::Certificate(certificate) => config.cert_resolver = single(certificate),
+            Self::Reject(_) => config.cert_resolver = Arc::new(ResolvesServerCertUsingSni::new()),
+            // A CA has no client certificate, so it must not get a ticket for the listener.
+            Self::Challenge(certificate) => {
+                config = ServerConfig::builder_with_provider(Arc::new(fallback_server_provider()))
+                    .with_safe_default_protocol_versions()?
+                    .with_no_client_auth()
+                    .with_cert_resolver(single(certificate));
+                config.alpn_protocols = vec![ACME_TLS_PROTOCOL.into()];
+                config.session_storage = Arc::new(NoServerSessionStorage {});
+            }
+        }
+        Ok(config)
+    }
+}
+
 /// Gives a resolver the time of each handshake.
 #[derive(Debug)]
 struct ClockedResolver {
@@ -139,6 +178,8 @@ pub enum TlsAcceptError {
         /// What is wrong with the client's certificate.
         detail: Option<String>,
     },
+    /// The client was a CA, and has got the response to its challenge.
+    ChallengeAnswered,
     /// Any other reason.
     Other(Reason),
 }
@@ -150,8 +191,9 @@ impl From<Reason> for TlsAcceptError {
 }
 
 /// Performs the handshake with a client. There is no timeout; the caller must set one.
-/// `on_client_hello` gets the records with the ClientHello, as the client sent them. `on_cpu_time`
-/// is called with the CPU time of each step.
+/// `on_client_hello` gets the records with the ClientHello, as the client sent them, and may choose
+/// the certificate; while it waits, the handshake can be evicted like a slow client's.
+/// `on_cpu_time` is called with the CPU time of each step.
 ///
 /// # Errors
 /// See [`TlsAcceptError`].
@@ -160,7 +202,7 @@ pub async fn accept_tls(
     server: &TlsServer,
     buffers: &BufferPool,
     handshakes: &HandshakeLimiter,
-    on_client_hello: impl FnOnce(&[u8]),
+    on_client_hello: impl AsyncFnOnce(&[u8], &Stream) -> Option<CertificateChoice>,
     on_cpu_time: impl Fn(Duration),
 ) -> Result<Stream, TlsAcceptError> {
     let permit = handshakes.acquire(server.max_handshakes).ok_or(Reason::HandshakeFlood)?;
@@ -185,7 +227,10 @@ pub async fn accept_tls(
             return Err(Reason::ClientClosed.into());
         }
     }
-    on_client_hello(first.filled());
+    let choice = {
+        let mut choosing = pin!(on_client_hello(first.filled(), &stream));
+        permit.wait(|cx| choosing.as_mut().poll(cx)).await.ok_or(Reason::HandshakeFlood)?
+    };
     let has_port = match hide_sni_port(first.filled_mut()) {
         SniPort::AlreadyHidden => return Err(Reason::TlsFailed.into()),
         port => port == SniPort::Hidden,
@@ -194,11 +239,17 @@ pub async fn accept_tls(
     let retry =
         is_unusual.then(|| HelloRetry::new(first.filled()).ok_or(Reason::TlsFailed)).transpose()?;
     let config = if is_unusual { &server.fallback } else { &server.config };
-    let session = ServerConnection::new(Arc::clone(config));
+    let session = match &choice {
+        Some(choice) => choice.apply(config).and_then(|own| ServerConnection::new(Arc::new(own))),
+        None => ServerConnection::new(Arc::clone(config)),
+    };
     let session = session.map_err(|error| reason_of(&error))?;
     let transport = stream.into_transport().map_err(|_| Reason::TlsFailed)?;
     let session = TlsSession::new(transport, session.into(), first);
     match drive_handshake(&session, &permit, handshakes, retry, on_cpu_time).await {
+        Some(Ok(())) if matches!(choice, Some(CertificateChoice::Challenge(_))) => {
+            Err(TlsAcceptError::ChallengeAnswered)
+        }
         Some(Ok(())) => Ok(Stream::from_tls(session)),
         Some(Err(error)) => {
             let Some(error) = error.get_ref().and_then(|detail| detail.downcast_ref::<Error>())
@@ -209,6 +260,7 @@ pub async fn accept_tls(
             let detail = describe_client_error(error);
             let reason = match error {
                 // rustls has no variant for a resolver that returns no certificate.
+                Error::General(_) if let Some(CertificateChoice::Reject(reason)) = choice => reason,
                 Error::General(_) if server.reject_unknown_names => Reason::UnknownServerName,
                 _ => reason_of(error),
             };

@@ -1,6 +1,7 @@
 //! The command line: the single definition of every subcommand and option, used for the parser, the
 //! help, the man pages and the shell completions.
 
+mod certificate;
 mod cluster;
 mod config_changes;
 mod examples;
@@ -31,6 +32,7 @@ use evenkeel_types::{
 
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::output::CliError;
+pub(crate) use certificate::{AcmeArgs, CertificateCommand, LocalCaArgs};
 pub(crate) use cluster::{AgentArgs, AgentCommand, ConnectArgs, ForwardArgs, NodeCommand};
 pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
 pub(crate) use explain::ExplainArgs;
@@ -147,7 +149,10 @@ pub(crate) enum CliCommand {
     /// Translate a configuration of pen, HAProxy or nginx, and list what could not be translated
     #[command(after_help = import::EXAMPLES)]
     Import(ImportArgs),
-    /// Print the root commands that this machine still needs to run a configuration file
+    /// Trust or print the root certificate of the local CA
+    #[command(subcommand, after_help = certificate::EXAMPLES)]
+    Certificate(CertificateCommand),
+    /// Print what this machine still needs to run a configuration file, with the root commands
     #[command(after_help = examples::DOCTOR)]
     Doctor(Run),
     /// Explain how a request would be handled: its route, pool and target, and why
@@ -362,10 +367,12 @@ pub(crate) struct FilesArgs {
 // The options of every listener that is given in one line.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServeArgs {
-    /// Terminate TLS, with a certificate and its key in one or two files; self-signed creates one
-    /// for testing
-    #[arg(long, value_name = "CERT[,KEY]|self-signed")]
+    /// Terminate TLS. auto:NAME,… obtains certificates from Let's Encrypt, or for names such as
+    /// localhost from a local CA; CERT[,KEY] are files; self-signed creates one for testing
+    #[arg(long, value_name = "auto:NAME|CERT[,KEY]|self-signed")]
     pub(crate) tls: Option<TlsFiles>,
+    #[command(flatten)]
+    pub(crate) acme: AcmeArgs,
     /// Address of the admin API, or off. If EVENKEEL_ADMIN_TOKEN is set, the API requires this
     /// token; beyond loopback, it must be set. If the default is in use, a free port is chosen
     /// [default: 127.0.0.1:9900]

@@ -1,6 +1,7 @@
 //! One file per subcommand. The serving subcommands use `serve`.
 
 pub(crate) mod agent;
+pub(crate) mod certificate;
 pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod connection;

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod server;
+mod state;
 
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
@@ -15,11 +16,11 @@ use std::time::Duration;
 
 use evenkeel_server::load_text;
 
+use self::state::DemoState;
 use crate::cli::Demo;
 use crate::exit::Exit;
 use crate::output::CliError;
 use crate::progress::Progress;
-use crate::self_signed::SelfSignedCert;
 use crate::serve;
 
 const NAMES: [&str; 3] = ["red", "green", "blue"];
@@ -58,10 +59,8 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, CliError> {
         secure: claims.free_or_any(SECURE_PORT),
         admin: claims.free_or_any(ADMIN_PORT),
     };
-    let made = SelfSignedCert::new();
-    let certificate =
-        made.map_err(|error| CliError::failed(format!("cannot make a certificate: {error}")))?;
-    let text = config(&addrs, certificate.path(), &servers);
+    let state = DemoState::open()?;
+    let text = config(&addrs, &state.dir, &servers);
     let config = load_text(&text, Path::new("demo"))
         .map_err(|problems| CliError::failed(problems.render(false)))?;
     // Print the program's name as it was called, so that the examples can be pasted.
@@ -94,14 +93,14 @@ struct DemoAddresses {
 }
 
 /// Changes are reported as events and not recorded anywhere else, to keep JSON out of the output.
-fn config(addrs: &DemoAddresses, certificate: &Path, servers: &[DemoServer]) -> String {
+fn config(addrs: &DemoAddresses, state_dir: &Path, servers: &[DemoServer]) -> String {
     let DemoAddresses { web, secure, admin } = addrs;
     let targets: Vec<String> = servers.iter().map(|server| format!("\"{}\"", server.at)).collect();
     format!(
-        "grace = \"2s\"\n[admin]\nbind = \"{admin}\"\naudit_log = \"/dev/null\"\n\
+        "state_dir = {state_dir:?}\ngrace = \"2s\"\n[admin]\nbind = \"{admin}\"\naudit_log = \"/dev/null\"\n\
          [listener.web]\nbind = \"{web}\"\nprotocol = \"http\"\npool = \"colors\"\n\
          [listener.secure]\nbind = \"{secure}\"\nprotocol = \"http\"\npool = \"colors\"\n\
-         tls.certificates = [{certificate:?}]\n\
+         tls.automatic.names = [\"localhost\", \"127.0.0.1\"]\n\
          [pool.colors]\ntargets = [{}]\n[pool.colors.health]\ncheck = \"http\"\npath = \"/healthz\"\ninterval = \"1s\"\n",
         targets.join(", ")
     )
@@ -172,7 +171,7 @@ Stop with Ctrl-C.
         commented(&format!("curl http://{web}/"), "repeat it: the servers take turns"),
         commented(
             &format!("curl -k https://{secure}/"),
-            "the same over TLS, with a self-signed certificate"
+            "over TLS; after `evenkeel certificate trust`, without -k"
         ),
         commented(
             &format!("kill {}", first.process.id()),

@@ -257,7 +257,38 @@ pub(crate) fn certificates(certificates: &[Certificate], table_style: TableStyle
         }),
         (text("FAULT").elastic(), |one| or_dash(one.fault.as_deref())),
     ];
-    render(table_style, columns, certificates, urgency)
+    let (automatic, files): (Vec<_>, Vec<_>) =
+        certificates.iter().cloned().partition(|one| one.automatic.is_some());
+    let files = (automatic.is_empty() || !files.is_empty())
+        .then(|| render(table_style, columns, &files, urgency));
+    let automatic =
+        (!automatic.is_empty()).then(|| automatic_certificates(&automatic, table_style));
+    files.into_iter().chain(automatic).collect::<Vec<_>>().join("\n")
+}
+
+/// A CA's errors are too long for a column, so they follow the table.
+fn automatic_certificates(all: &[Certificate], table_style: TableStyle) -> String {
+    let columns: Columns<Certificate, _> = [
+        (text("NAME"), |one| summarize_names(&one.names)),
+        (text("STATE"), |one| or_dash(one.automatic.as_ref().map(|own| &own.state))),
+        (text("ISSUER"), |one| or_dash(one.automatic.as_ref().map(|own| &own.issuer))),
+        (number("DAYS-LEFT"), |one| or_dash(one.days_left)),
+        (text("NEXT-ATTEMPT"), |one| {
+            match one.automatic.as_ref().and_then(|own| own.next_attempt_in_s) {
+                Some(0) => "now".to_owned(),
+                wait => or_dash(wait.map(|seconds| format!("in {}", age(seconds)))),
+            }
+        }),
+        (text("USED-BY").drop_order(1), |one| summarize_names(&one.listeners)),
+    ];
+    let mut table = render(table_style, columns, all, urgency);
+    for one in all {
+        if let Some(fault) = &one.fault {
+            let line = format!("{}: {fault}", summarize_names(&one.names));
+            table += &format!("\n{}", table_style.hanging(&line.replace(char::is_control, " "), 2));
+        }
+    }
+    table
 }
 
 /// Virtual routers.
@@ -288,6 +319,13 @@ fn router_fault(router: &VirtualRouter) -> Option<&str> {
 fn urgency(one: &Certificate) -> Style {
     match one.days_left {
         _ if one.fault.is_some() => BAD,
+        _ if let Some(automatic) = &one.automatic => {
+            if automatic.state == "overdue" {
+                WARNING
+            } else {
+                PLAIN
+            }
+        }
         None | Some(..0) => BAD,
         Some(days) if days < EXPIRY_WARNING_DAYS[0] => WARNING,
         Some(_) => PLAIN,

@@ -38,7 +38,7 @@ fn outcome_of(method: Method, is_complete: bool, error: AttemptError) -> Outcome
             connection_auth: None,
             prefers_html: false,
             grpc: None,
-            location: None,
+            response_text: None,
             filter_state: FilterState::default(),
             client: RequestClient::default(),
             route_match: RouteMatch::Default,

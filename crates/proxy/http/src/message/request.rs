@@ -66,8 +66,8 @@ pub(crate) struct Request {
     pub(crate) affinity_key: Option<AffinityKey>,
     /// The results of the route's filters.
     pub(crate) filter_state: FilterState,
-    /// The redirect location, if it depends on the request.
-    pub(crate) location: Option<String>,
+    /// A redirect location that depends on the request, or the response to an ACME challenge.
+    pub(crate) response_text: Option<String>,
     /// The head for the target.
     pub(crate) outgoing: Pooled<Head>,
     /// The body, if all of it arrived with the head.
@@ -174,7 +174,11 @@ impl ParseContext<'_> {
         let target = RequestTarget::of(&request, self.view.http.settings.path)?;
         let client = self.client_of(&request);
         let client_ip = client.addr(self.client).ip();
-        let route_match = routing::match_route(self.view, &request, &target, client_ip, self.tls);
+        let route_match = if routing::challenge_response(self.worker, &target).is_some() {
+            RouteMatch::Challenge
+        } else {
+            routing::match_route(self.view, &request, &target, client_ip, self.tls)
+        };
         self.hide_identity_headers(&mut request, after_routing, route_match);
         let trace = Trace::of(self, &request);
         let mut ctx = RequestContext::new(self, &request, &target, client, route_match, trace);
@@ -190,7 +194,7 @@ impl ParseContext<'_> {
                 return Ok(());
             }
         }
-        let location = routing::redirect_location(&ctx, &outgoing)?;
+        let response_text = routing::response_text(&ctx, &outgoing)?;
         upstream_head::write_hop_by_hop(&mut outgoing, &ctx);
         let whole_body = whole_body(&request, buffer.filled());
         let framing = if whole_body.is_some() { Framing::None } else { request.framing };
@@ -218,7 +222,7 @@ impl ParseContext<'_> {
             split_draw,
             affinity_key: affinity_key_of(route_match.pool(self.view, pool_index), &request),
             filter_state,
-            location,
+            response_text,
             outgoing,
             body: whole_body.map(|bytes| {
                 let mut body = self.buffers.byte_vec();

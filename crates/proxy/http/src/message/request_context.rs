@@ -138,6 +138,8 @@ pub(crate) enum RouteMatch {
     Default,
     /// Respond locally with the allowed methods.
     Options,
+    /// Respond locally to a pending ACME challenge.
+    Challenge,
     /// Reject the request with this reason.
     Reject(Reason),
 }
@@ -159,7 +161,7 @@ impl RouteMatch {
             Self::Route(index) => view.routes.get(index),
             Self::Default => view.default.as_ref(),
             // The exchange handles these before it needs a plan.
-            Self::Options => return Err(Reason::NoRoute),
+            Self::Options | Self::Challenge => return Err(Reason::NoRoute),
             Self::Reject(reason) => return Err(reason),
         };
         plan.ok_or(Reason::NoRoute)

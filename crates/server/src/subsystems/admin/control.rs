@@ -252,7 +252,7 @@ fn new_program<'c>(now: &Config, new: &'c Config) -> Option<&'c str> {
 }
 
 fn program_not_allowed(program: &str) -> String {
-    format!("a program for health checks ({program:?}) can only be configured in the file")
+    format!("a program ({program:?}) can only be configured in the file")
 }
 
 fn programs(config: &Config) -> impl Iterator<Item = &Vec<String>> {
@@ -263,7 +263,8 @@ fn programs(config: &Config) -> impl Iterator<Item = &Vec<String>> {
             _ => None,
         });
     let of_routers = config.routers.iter().flat_map(|router| [&router.check, &router.on_change]);
-    probes.chain(of_routers.filter(|command| !command.is_empty()))
+    let of_issuers = config.issuers.iter().filter_map(|issuer| Some(&issuer.dns.as_ref()?.command));
+    probes.chain(of_routers.chain(of_issuers).filter(|command| !command.is_empty()))
 }
 
 fn plan(changes: &[Change], hints: &Hints) -> Plan {

@@ -5,7 +5,7 @@ import { confirm, type Action, reload, replace, rollback } from "../actions";
 import { count, moment, span } from "../format";
 import { usePolled } from "../polling";
 import { Changes, Confirm, Problem } from "../parts/confirm";
-import type { Certificate, Change, Overview, Plan, Revision } from "../types";
+import type { Certificate, CertificateRenewal, Change, Overview, Plan, Revision } from "../types";
 
 export function ConfigurationPage({ overview, events }: { overview: Overview; events: Change[] }) {
   const [{ current, text }, setTexts] = useState({ current: "", text: "" });
@@ -114,24 +114,38 @@ function Revisions({ onChosen }: { onChosen: (action: Action) => void }) {
   );
 }
 
+const MAX_CERTIFICATES = 200;
+
+function renewalText({ issuer, state, next_attempt_in_s: wait }: CertificateRenewal): string {
+  const next = wait === null ? "not renewed" : wait === 0 ? "ordering now" : `${state === "valid" ? "renewal" : "next attempt"} in ${span(wait)}`;
+  return `issuer ${issuer}, ${next}`;
+}
+
 function Certificates() {
-  const { data } = usePolled<Certificate[]>("certificates", 60_000);
+  const { data } = usePolled<Certificate[]>("certificates", 10_000);
   if (!data?.length) return null;
   return (
     <section class="card" aria-labelledby="certificates">
       <h2 id="certificates">Certificates</h2>
       <ul class="certificates">
-        {data.map((one) => {
-          const isLate = one.fault !== null || (one.days_left ?? 0) < 14;
+        {data.slice(0, MAX_CERTIFICATES).map((one) => {
+          const isLate = one.fault !== null || (one.automatic ? one.automatic.state === "overdue" : (one.days_left ?? 0) < 14);
+          const absent = one.automatic ? "no certificate yet" : "not in use";
           return (
             <li key={one.file}>
               <b>{one.names.join(", ") || one.file}</b>
-              <span class={isLate ? "bad" : ""}>{one.days_left === null ? "not in use" : `${one.days_left} days left`}</span>
+              <span class={isLate ? "bad" : ""}>{one.days_left === null ? absent : `${one.days_left} days left`}</span>
+              {one.automatic && <span>{renewalText(one.automatic)}</span>}
               <small>{one.fault ?? [...one.listeners, ...one.pools].join(", ")}</small>
             </li>
           );
         })}
       </ul>
+      {data.length > MAX_CERTIFICATES && (
+        <p>
+          {data.length - MAX_CERTIFICATES} more are listed by <code>evenkeel status certificates</code>.
+        </p>
+      )}
     </section>
   );
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_route::HostPattern;
 use evenkeel_tls::{Certificate, CertificateResolver, ClientCa};
-use evenkeel_types::ListenerName;
+use evenkeel_types::{BindAddr, ListenerName};
 
 use super::certificate_files::{CertificateEntry, CertificateKeys, CertificateLocation};
 use super::{LISTENER, ListenerKeys};
@@ -15,7 +15,7 @@ use crate::certificates::{AuthorityMessage, KEPT_LAST_VALID_HINT, authority, las
 use crate::schema::keyword::impl_keyword;
 use crate::schema::prelude::*;
 use crate::sections::pem_hints::PEM_NOTE_HINT;
-use crate::{Listener, Protocol};
+use crate::{AutomaticTls, CertificateName, Listener, Protocol};
 
 type TlsReader<'a> = Reader<'a, TlsKeys>;
 
@@ -29,15 +29,21 @@ section! {
     /// Certificates with their keys, in PEM format. A client gets one for the host that it requests
     /// (SNI), of a type that it supports. The first one is also used if a client requests no host,
     /// or an unknown one. If there is an OCSP response next to a certificate, such as `a.ocsp` for
-    /// `a.pem`, it is stapled while it is valid.
+    /// `a.pem`, it is stapled while it is valid. Required without `automatic`.
     pub certificates as locations: Vec<CertificateLocation> = one_or_list(
         &ValueKind::CustomSyntaxOr { what: "a file with a certificate and its key", table: CertificateKeys::SECTION },
-        MAX_CERTIFICATES).required(),
+        MAX_CERTIFICATES),
         read locations(reader, &mut content.certificates),
         print |tls, out| {
             let locations = tls.locations.iter().map(CertificateLocation::to_value);
-            out.push(TLS.certificates, Value::List(locations.collect()), false);
+            out.push(TLS.certificates, Value::List(locations.collect()), tls.locations.is_empty());
         };
+    /// Obtains certificates from a CA; `true` does so for the hosts of the routes.
+    /// Why this default: It contacts a CA, and publishes the names in Certificate Transparency logs.
+    pub automatic: Option<AutomaticTls> = switch(false);
+    /// Adds a listener `NAME-redirect` on these addresses, which redirects HTTP requests to this
+    /// one's port with status 308. Only with `protocol = "http"`.
+    redirect_from: Vec<BindAddr> = one_or_list(&ValueKind::CustomSyntax { what: "an address such as \":80\"" }, MAX_BINDS);
     /// End the handshake if the client requests no host (SNI), or one that no certificate is for
     /// (`unknown-server-name`).
     /// Why this default: Clients that connect by address, such as many monitors, request no host.
@@ -239,6 +245,16 @@ pub(crate) fn hint_uncovered(reader: &Reader<'_, ListenerKeys>, listener: &Liste
     let resolver = CertificateResolver::new(usable.collect(), None);
     let hosts = listener.routes().iter().filter_map(|route| route.when.host.as_ref());
     let hosts = hosts.flat_map(HostPattern::entries).filter_map(HostPattern::exact);
+    let automatic = listener.automatic_tls();
+    let fixed: BTreeSet<_> = automatic.iter().flat_map(|own| own.fixed_names(listener)).collect();
+    let is_automatic = |name: CertificateName| {
+        fixed.contains(&name)
+            || CertificateName::wildcard_of(name.as_str()).is_some_and(|all| fixed.contains(&*all))
+            || automatic.and_then(|own| own.on_demand.as_ref()).is_some_and(|own| own.allows(&name))
+    };
+    let hosts = hosts.filter(|host| {
+        automatic.is_none() || !CertificateName::new(host).is_some_and(is_automatic)
+    });
     let uncovered: BTreeSet<_> =
         hosts.filter(|host| !resolver.covers(host.trim_matches(['[', ']']))).collect();
     let Some(first) = uncovered.first() else { return };
@@ -256,11 +272,21 @@ fn locations(
     files: &mut Vec<CertificateEntry>,
 ) -> Vec<CertificateLocation> {
     let problems = reader.cx.count();
-    let Some(list) = reader.required(TLS.certificates) else { return Vec::new() };
+    let is_automatic =
+        reader.item(TLS.automatic).is_some_and(|item| item.value.as_bool() != Some(false));
+    let list = if is_automatic {
+        reader.item(TLS.certificates)
+    } else {
+        reader.required(TLS.certificates)
+    };
+    let Some(list) = list else { return Vec::new() };
     let title = reader.title_of(TLS.certificates.name());
     let read = |item: &Item<'_>| CertificateLocation::read(item, &title, files);
     let locations = list.entries().iter().filter_map(read).collect();
-    if files.iter().all(|file| file.certificate.is_none()) && reader.cx.count() == problems {
+    if !is_automatic
+        && files.iter().all(|file| file.certificate.is_none())
+        && reader.cx.count() == problems
+    {
         match files.iter().find_map(|file| file.error.clone()) {
             Some(error) => list.problem(error, Some("there is no other certificate".into())),
             None => list.problem("there is no certificate", Some("add at least one file".into())),

@@ -4,6 +4,7 @@ use evenkeel_tls::{ClientTlsConfig, TlsClient, TlsConnector};
 use evenkeel_types::TargetAddr;
 
 use super::tls_files::{authorities, default_server_name};
+use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
 use crate::values::address;
 use crate::{Secret, SecretSource};
@@ -35,6 +36,20 @@ pub struct ServiceUrlTls {
 }
 
 impl ServiceUrl {
+    /// Another URL with the same scheme and authorities, and without the token.
+    pub fn with_url(&self, text: &str) -> Option<Self> {
+        let (is_secure, address, path) = url(text).ok()?;
+        let tls = self.tls.clone();
+        (is_secure == tls.is_some()).then(|| Self {
+            url: text.to_owned(),
+            address,
+            path,
+            tls,
+            token: None,
+            token_from: None,
+        })
+    }
+
     /// The TLS parameters; `None`: no TLS.
     pub fn tls_connector(&self) -> Option<TlsConnector> {
         self.tls.as_ref().map(|tls| tls.client.connector(&default_server_name(&self.address)))
@@ -58,12 +73,23 @@ pub(crate) fn service_url_without_token<T: Table, V>(
     ca: Key<T, V>,
     item: &Item<'_>,
 ) -> Option<ServiceUrl> {
-    let (is_secure, address, path) = item.read(url)?;
+    let parts = item.read(url)?;
+    of_parts(reader, ca, &item.position, item.text()?, parts)
+}
+
+/// Completes the result of [`url`] for `text` with the authorities in `ca`.
+pub(crate) fn of_parts<T: Table, V>(
+    reader: &Reader<'_, T>,
+    ca: Key<T, V>,
+    position: &Position,
+    text: &str,
+    (is_secure, address, path): (bool, TargetAddr, String),
+) -> Option<ServiceUrl> {
     let tls = match is_secure {
         true => {
             let entries = reader.entries(ca);
             let files: Vec<_> = entries.iter().filter_map(Item::text).collect();
-            let read = || authorities(reader, ca, &item.position);
+            let read = || authorities(reader, ca, position);
             let trusted = match !files.is_empty() && files.len() == entries.len() {
                 true => reader.cx.parsed.authorities.get_or_read(&files, read),
                 false => read(),
@@ -79,7 +105,7 @@ pub(crate) fn service_url_without_token<T: Table, V>(
         }
         false => None,
     };
-    let url = item.text()?.to_owned();
+    let url = text.to_owned();
     Some(ServiceUrl { url, address, path, tls, token: None, token_from: None })
 }
 

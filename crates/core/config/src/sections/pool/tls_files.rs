@@ -81,12 +81,13 @@ pub(crate) fn all_authorities(
         .pools
         .iter()
         .filter_map(|pool| pool.discover.as_ref()?.discovery_source.url()?.tls.as_ref());
+    let issuers = running.issuers.iter().filter_map(|issuer| issuer.directory.tls.as_ref());
     of_pools
         .chain(of_checks)
         .chain(
             collectors.filter_map(|to| to.endpoint.tls.as_ref()).map(|tls| (&tls.ca, &tls.client)),
         )
-        .chain(discovery_sources.map(|tls| (&tls.ca, &tls.client)))
+        .chain(discovery_sources.chain(issuers).map(|tls| (&tls.ca, &tls.client)))
 }
 
 /// Reports a broken file. If its last valid content is in use, that must not prevent a reload.

@@ -69,8 +69,18 @@ impl Fixture {
                 near.set_nonblocking(true).unwrap();
                 let stream = Socket::new(near.into()).unwrap().into();
                 let handshakes = HandshakeLimiter::default();
-                serve(accept_tls(stream, &self.server, &buffers, &handshakes, |_| {}, drop).await)
-                    .await;
+                serve(
+                    accept_tls(
+                        stream,
+                        &self.server,
+                        &buffers,
+                        &handshakes,
+                        async |_, _| None,
+                        drop,
+                    )
+                    .await,
+                )
+                .await;
             };
             let requesting = async {
                 run_client(dial_with_tls(&DirectDialer, &to, Some(&self.peer), &buffers).await)

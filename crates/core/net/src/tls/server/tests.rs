@@ -79,7 +79,7 @@ impl Fixture {
                         &self.server,
                         &BufferPool::default(),
                         &handshakes,
-                        |_| {},
+                        async |_, _| None,
                         drop,
                     )
                     .await,
@@ -215,6 +215,7 @@ fn eof_without_close_notify_is_an_error() {
 fn detects_non_tls_clients() {
     let rejected = |bytes: &'static [u8]| {
         let serve = async |stream: Result<Stream, TlsAcceptError>| match stream.unwrap_err() {
+            TlsAcceptError::ChallengeAnswered => "challenge",
             TlsAcceptError::PlainHttp(_) => "http",
             TlsAcceptError::Other(reason) | TlsAcceptError::Failed { reason, .. } => {
                 reason.as_str()

@@ -7,7 +7,7 @@ use crate::table::TableStyle;
 /// The headings, and the commands below each.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Serve", &["run", "http", "tcp", "udp", "files"]),
-    ("Try it out", &["demo", "origin"]),
+    ("Try it out", &["demo", "origin", "certificate"]),
     ("Prepare a configuration", &["check", "explain", "replay", "import", "doctor"]),
     ("Inspect a running balancer", &["status", "health", "top", "log"]),
     (

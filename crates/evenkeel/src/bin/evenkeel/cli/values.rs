@@ -82,6 +82,8 @@ impl FromStr for HealthArg {
 pub(crate) enum TlsFiles {
     /// Create one for this run.
     SelfSigned,
+    /// Obtain one for each of these names.
+    Automatic(Vec<String>),
     /// One file with both the certificate and its key.
     One(String),
     /// The certificate, and its key.
@@ -92,7 +94,15 @@ impl FromStr for TlsFiles {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Some(names) = text.strip_prefix("auto:") {
+            return Ok(Self::Automatic(
+                names.split(',').map(|name| name.trim().to_owned()).collect(),
+            ));
+        }
         Ok(match text.split_once(',') {
+            None if text == "auto" && !std::path::Path::new(text).exists() => {
+                return Err("add the name, as in auto:example.com");
+            }
             None if text == "self-signed" => Self::SelfSigned,
             None if text.is_empty() => return Err("write CERT.pem,KEY.pem, or self-signed"),
             None => Self::One(text.to_owned()),

@@ -4,7 +4,8 @@
 //! only one set of defaults and rules.
 
 use evenkeel_config::{
-    Config, Problem, Protocol, Table, Value, load_tree, to_toml, tree_for_files, tree_from_args,
+    CertificateName, Config, Problem, Protocol, Table, Value, load_tree, to_toml, tree_for_files,
+    tree_from_args, with_any_host,
 };
 use evenkeel_server::FileSource;
 use evenkeel_types::BindAddr;
@@ -72,6 +73,16 @@ fn config(
              {TOKEN_VARIABLE}, or --admin 127.0.0.1:9900 or unix:/path"
         )));
     }
+    if let Some(TlsFiles::Automatic(names)) = &line.tls
+        && !line.acme.accept_terms
+        && let Some(name) =
+            names.iter().filter_map(|name| CertificateName::new(name)).find(|name| !name.is_local())
+    {
+        return Err(CliError::usage(format!(
+            "a certificate for {name} comes from Let's Encrypt; read its terms of service at \
+             https://letsencrypt.org/repository/, and add --accept-terms"
+        )));
+    }
     check(with_options(tree, line, has_token, made))
 }
 
@@ -108,8 +119,21 @@ fn with_options(mut tree: Table, line: &ServeArgs, has_token: bool, made: Option
         Some(TlsFiles::Two(cert, key)) => {
             Some(Table::new().with("cert", cert).with("key", key).into())
         }
+        Some(TlsFiles::Automatic(names)) => {
+            tree.set("listener.main.tls.automatic.names", names.clone());
+            None
+        }
         None => None,
     };
+    if line.acme.accept_terms {
+        tree.set("issuer.main.accept_terms", true);
+    }
+    if let Some(directory) = &line.acme.acme_directory {
+        tree.set("issuer.main.directory", directory);
+    }
+    if let Some(address) = &line.acme.redirect_from {
+        tree.set("listener.main.tls.redirect_from", with_any_host(address).to_string());
+    }
     if let Some(certificate) = certificate {
         tree.set("listener.main.tls.certificates", [certificate]);
     }
@@ -161,7 +185,13 @@ mod tests {
             health: None,
             sticky: false,
             timeout: None,
-            serve: ServeArgs { tls: None, admin: None, workers: None, print_config: false },
+            serve: ServeArgs {
+                acme: Default::default(),
+                tls: None,
+                admin: None,
+                workers: None,
+                print_config: false,
+            },
         }
     }
 

@@ -257,6 +257,7 @@ fn certificates_show_expiry_and_errors() {
         listeners: vec!["web".into()],
         pools: vec!["app".into()],
         fault: None,
+        automatic: None,
     };
     let broken = Certificate { days_left: None, fault: Some("b.key: no".into()), ..good.clone() };
     let soon = Certificate { days_left: Some(20), names: vec!["*.x".into()], ..good.clone() };
@@ -274,6 +275,7 @@ a.pem  a.test b.test c.test +1         60  R11     ecdsa  web app  -
 #[test]
 fn long_error_does_not_drop_other_columns() {
     let broken = Certificate {
+        automatic: None,
         file: "a.pem".into(),
         names: vec!["a.test".into()],
         issuer: "R11".into(),

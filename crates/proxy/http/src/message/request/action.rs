@@ -16,9 +16,9 @@ use crate::message::request_context::RouteMatch;
 pub(crate) enum Action<'v> {
     /// Forward it to a target of this pool.
     Forward(&'v Arc<Pool>),
-    /// Send a local response with this status and body.
+    /// Send a local response with this status and body, or that of a challenge.
     Respond(u16, &'v str),
-    /// Redirect with this status. [`Request::location`] takes precedence if it is set.
+    /// Redirect with this status. [`Request::response_text`] takes precedence if it is set.
     Redirect(u16, &'v RedirectLocation),
     /// Respond with the allowed methods.
     Options,
@@ -29,8 +29,10 @@ pub(crate) enum Action<'v> {
 impl Request {
     /// The action for this request.
     pub(crate) fn action<'v>(&self, view: &'v ListenerView) -> Action<'v> {
-        if self.route_match == RouteMatch::Options {
-            return Action::Options;
+        match self.route_match {
+            RouteMatch::Options => return Action::Options,
+            RouteMatch::Challenge => return Action::Respond(200, ""),
+            _ => {}
         }
         match self.filter_state.stop {
             Some(Stop::Reject(reason) | Stop::Deny(reason)) => return Action::Reject(reason),

@@ -133,7 +133,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         Action::Respond(status, _) => ExplainedAction::LocalResponse(status, None),
         Action::Redirect(status, to) => ExplainedAction::LocalResponse(
             status,
-            Some(parsed.location.unwrap_or_else(|| to.as_str().to_owned())),
+            Some(parsed.response_text.unwrap_or_else(|| to.as_str().to_owned())),
         ),
         Action::Reject(Reason::FileMissing) => {
             let file = filters.effects.iter().find(|(key, _)| *key == "files");

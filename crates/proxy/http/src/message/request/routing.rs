@@ -6,7 +6,7 @@ use evenkeel_config::{ClientKey, Policies};
 use evenkeel_http_filters::{TemplateValues as _, Variable};
 use evenkeel_http1::{FieldKind, Head, Method, RequestHead, cookie, is_loop};
 use evenkeel_route::PathBypass;
-use evenkeel_state::{ListenerView, RouteAction, SplitDraw, TlsInfo};
+use evenkeel_state::{ListenerView, RouteAction, SplitDraw, TlsInfo, Worker};
 use evenkeel_types::Reason;
 
 use crate::filters::{self, RequestContext};
@@ -113,11 +113,21 @@ pub(super) fn select_pool(ctx: &RequestContext<'_>, draw: &mut SplitDraw) -> usi
     split.choose(*draw, &ctx.request.fields, ctx.client_ip()).unwrap_or(0)
 }
 
-/// The redirect location of the matched route, if it depends on the request.
-pub(super) fn redirect_location(
+/// The response to a pending HTTP-01 challenge (RFC 8555 §8.3). Other tokens may be a target's own.
+#[inline]
+pub(super) fn challenge_response(worker: &Worker, target: &RequestTarget<'_>) -> Option<String> {
+    let token = target.path.strip_prefix("/.well-known/acme-challenge/")?;
+    worker.automatic_certificates.challenges.http(token)
+}
+
+/// The part of a local response that depends on the request.
+pub(super) fn response_text(
     ctx: &RequestContext<'_>,
     head: &Head,
 ) -> Result<Option<String>, Reason> {
+    if ctx.route_match == RouteMatch::Challenge {
+        return Ok(challenge_response(ctx.parse_ctx.worker, ctx.target));
+    }
     let plan = ctx.route_match.plan(ctx.parse_ctx.view);
     let Ok(RouteAction::Redirect { to, .. }) = plan.map(|plan| &plan.action) else {
         return Ok(None);

@@ -40,7 +40,7 @@ section! {
     pub quota: Quota => Quota { rate: rate?, burst: burst.unwrap_or(rate?.count()) };
 }
 
-fn rate(text: &str) -> Result<Rate, ValueError> {
+pub(crate) fn rate(text: &str) -> Result<Rate, ValueError> {
     text.parse().map_err(|error| match error {
         ParseRateError::Syntax => ValueError::new(
             format!("{text:?} is not a rate"),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use evenkeel_server::{advice_for_targets, check, doctor, needs_doctor};
+use evenkeel_server::{advice_for_targets, check, doctor, doctor_of_issuers, needs_doctor};
 
 use crate::cli::Run;
 use crate::exit::Exit;
@@ -15,13 +15,14 @@ pub(crate) fn run(of: Run) -> Result<Exit, CliError> {
         Ok((config, _)) => config,
         Err(error) => return output::config_error(error),
     };
-    let missing = doctor(&config);
+    let missing = [doctor(&config), doctor_of_issuers(&config, &file)].concat();
     if missing.is_empty() {
-        let why = if needs_doctor(&config) || !config.routers.is_empty() {
-            "nothing is missing"
-        } else {
-            "no pool has source = \"client\""
-        };
+        let why =
+            if needs_doctor(&config) || !config.routers.is_empty() || !config.issuers.is_empty() {
+                "nothing is missing"
+            } else {
+                "no pool has source = \"client\""
+            };
         return output::print(&format!(
             "# {}: ok, {why}\n{}",
             file.display(),

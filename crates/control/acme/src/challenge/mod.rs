@@ -1,0 +1,104 @@
+//! Publishes the response to a challenge, and withdraws it.
+
+pub(crate) mod dns_lookup;
+mod dns_update;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use evenkeel_config::{CertificateName, ChallengeKind, Issuer};
+use evenkeel_discovery::NameResolver;
+use evenkeel_state::{ChallengeGuard, ChallengeResponse, Challenges};
+use evenkeel_tls::Certificate;
+use hickory_proto::rr::Name;
+use instant_acme::KeyAuthorization;
+use rcgen::{CertificateParams, CustomExtension, KeyPair, PKCS_ECDSA_P256_SHA256};
+use tracing::warn;
+
+use self::dns_lookup::TxtRecord;
+use self::dns_update::Action;
+use crate::error::OrderError;
+
+/// What the CA expects for one challenge.
+pub(crate) struct Proof<'p> {
+    pub(crate) kind: ChallengeKind,
+    pub(crate) name: &'p CertificateName,
+    pub(crate) token: &'p str,
+    pub(crate) key: KeyAuthorization,
+}
+
+/// The response of one order.
+pub(crate) struct Solver<'s> {
+    issuer: &'s Issuer,
+    names: &'s NameResolver,
+    challenges: &'s Challenges,
+    published: Vec<ChallengeGuard<'s>>,
+    /// A record to remove from another name server.
+    record: Option<TxtRecord>,
+}
+
+impl<'s> Solver<'s> {
+    pub(crate) fn new(
+        issuer: &'s Issuer,
+        names: &'s NameResolver,
+        challenges: &'s Challenges,
+    ) -> Self {
+        Self { issuer, names, challenges, published: Vec::new(), record: None }
+    }
+
+    /// Returns once the CA should be able to see the response.
+    pub(crate) async fn present(&mut self, proof: &Proof<'_>) -> Result<(), OrderError> {
+        self.track_record(proof).await?;
+        if let Some((dns, record)) = self.issuer.dns.as_ref().zip(self.record.as_ref()) {
+            dns_update::apply(dns, self.names, Action::Present, record).await?;
+            dns_lookup::wait_for_propagation(self.names, record, dns.propagation_timeout).await;
+            return Ok(());
+        }
+        let response = match proof.kind {
+            ChallengeKind::Http => ChallengeResponse::Http {
+                token: proof.token.to_owned(),
+                body: proof.key.as_str().to_owned(),
+            },
+            ChallengeKind::TlsAlpn => tls_response(proof)?,
+            ChallengeKind::Dns => {
+                let record =
+                    dns_lookup::text(&dns_lookup::record_name(self.names, proof.name).await?);
+                ChallengeResponse::Dns { record, value: proof.key.dns_value() }
+            }
+        };
+        self.published.push(self.challenges.publish(response));
+        Ok(())
+    }
+
+    /// Notes the record for [`Solver::clean_up`], if it belongs on another name server.
+    pub(crate) async fn track_record(&mut self, proof: &Proof<'_>) -> Result<(), OrderError> {
+        if proof.kind == ChallengeKind::Dns
+            && self.issuer.dns.iter().any(|dns| dns.listener.is_none())
+        {
+            let name = dns_lookup::record_name(self.names, proof.name).await?;
+            self.record = Some(TxtRecord { name, value: proof.key.dns_value() });
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn clean_up(self) {
+        if let Some((dns, record)) = self.issuer.dns.as_ref().zip(self.record)
+            && let Err(error) = dns_update::apply(dns, self.names, Action::Cleanup, &record).await
+        {
+            warn!("the TXT record {} was not removed: {error}", record.name);
+        }
+    }
+}
+
+fn tls_response(proof: &Proof<'_>) -> Result<ChallengeResponse, OrderError> {
+    let mut params = CertificateParams::new([proof.name.to_string()])?;
+    params.custom_extensions =
+        vec![CustomExtension::new_acme_identifier(proof.key.digest().as_ref())];
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let certificate =
+        Arc::new(Certificate::read(params.self_signed(&key)?.pem(), key.serialize_pem())?);
+    // SNI cannot carry an address, so the CA sends its reverse name (RFC 8738 §6).
+    let reverse = |ip: IpAddr| dns_lookup::text(&Name::from(ip));
+    let server_name = proof.name.ip().map_or_else(|| proof.name.to_string(), reverse);
+    Ok(ChallengeResponse::Tls { server_name, certificate })
+}

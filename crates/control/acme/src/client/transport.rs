@@ -1,0 +1,162 @@
+//! Carries the requests of `instant-acme` with our HTTP client and resolver.
+//!
+//! The library drops `Retry-After` from errors, so responses with status 429 or 5xx become errors
+//! here.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use evenkeel_config::Issuer;
+use evenkeel_discovery::{NameResolver, RemoteService};
+use evenkeel_http_client::Bytes;
+use evenkeel_state::unix_time;
+use http::header::{CONTENT_TYPE, DATE, RETRY_AFTER};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use http_body_util::{BodyExt, Full};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
+use tracing::debug;
+
+use crate::error::OrderError;
+use crate::schedule::{DAY, FailureKind, HOUR};
+
+const MAX_BODY_BYTES: usize = 1 << 20;
+/// Added to the client's timeouts, since some CAs validate or sign before they respond.
+const SLOW_RESPONSE_ALLOWANCE: Duration = Duration::from_secs(30);
+/// The longest period of Let's Encrypt's rate limits.
+const MAX_RETRY_AFTER: i64 = 7 * DAY;
+/// For renewal information without `Retry-After` (RFC 9773 §4.3.3).
+pub(crate) const DEFAULT_POLL_INTERVAL: i64 = 6 * HOUR;
+
+#[derive(Clone)]
+pub(crate) struct Transport {
+    pub(crate) issuer: Arc<Issuer>,
+    pub(crate) names: NameResolver,
+}
+
+impl Transport {
+    /// Fetches and checks the directory.
+    pub(crate) async fn check_directory(&self) -> Result<(), OrderError> {
+        let request = Request::get(self.directory_uri()?).body(BodyWrapper::default());
+        self.send(request.map_err(Error::from)?).await.map(drop)
+    }
+
+    /// The library panics if this fails.
+    pub(crate) fn directory_uri(&self) -> Result<Uri, OrderError> {
+        let parsed = self.issuer.directory.url.parse();
+        parsed.map_err(|_| OrderError::new(FailureKind::Rejected, "`directory` is not a valid URL"))
+    }
+
+    async fn send(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Result<Response<Full<Bytes>>, OrderError> {
+        let (head, body) = request.into_parts();
+        let Ok(body) = body.collect().await;
+        let uri = &head.uri;
+        let url = self.issuer.directory.with_url(&uri.to_string()).ok_or_else(|| {
+            OrderError::new(
+                FailureKind::Rejected,
+                format!("the CA refers to the unusable URL {uri}"),
+            )
+        })?;
+        let failed = |error| {
+            OrderError::new(FailureKind::Unavailable, format!("the CA at {}: {error}", url.address))
+        };
+        let mut client =
+            RemoteService::of(&url, self.names.clone()).client().await.map_err(failed)?;
+        // CAs compare the signed URL with `Host`, so a default port must not be added.
+        client.host = uri.authority().map(ToString::to_string).unwrap_or_default();
+        let mut request = Request::builder().method(&head.method).uri(&url.path);
+        let mut wait = Duration::ZERO;
+        if let Some(content_type) = head.headers.get(CONTENT_TYPE) {
+            request = request.header(CONTENT_TYPE, content_type);
+            wait = SLOW_RESPONSE_ALLOWANCE;
+        }
+        let mut response =
+            client.request(request, &[], body.to_bytes(), wait).await.map_err(failed)?;
+        let status = response.status;
+        debug!(method = %head.method, server = %url.address, %status, "response from the CA");
+        let mut headers = std::mem::take(&mut response.headers);
+        let body = response.body(MAX_BODY_BYTES).await.map_err(failed)?;
+        let retry_after = retry_after(&headers, SystemTime::now());
+        if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() {
+            return Err(overload_error(status, &body, retry_after));
+        }
+        if *uri == self.directory_uri()? && !is_directory(&body) {
+            let message = format!("{uri} is not an ACME directory (status {status})");
+            return Err(OrderError::new(FailureKind::Rejected, message));
+        }
+        match retry_after.or((head.method == Method::GET).then_some(DEFAULT_POLL_INTERVAL)) {
+            Some(seconds) => headers.insert(RETRY_AFTER, seconds.into()),
+            None => headers.remove(RETRY_AFTER),
+        };
+        let mut response = Response::new(Full::new(body));
+        // Some CAs give a nonce with 204, which the library rejects.
+        *response.status_mut() =
+            if status == StatusCode::NO_CONTENT { StatusCode::OK } else { status };
+        *response.headers_mut() = headers;
+        Ok(response)
+    }
+}
+
+impl HttpClient for Transport {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+        let transport = self.clone();
+        Box::pin(async move {
+            transport
+                .send(request)
+                .await
+                .map(Into::into)
+                .map_err(|error| Error::Other(error.into()))
+        })
+    }
+}
+
+/// The library panics on an invalid `newNonce`.
+fn is_directory(body: &[u8]) -> bool {
+    let directory: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    directory["newNonce"].as_str().is_some_and(|url| url.parse::<Uri>().is_ok())
+}
+
+fn overload_error(status: StatusCode, body: &[u8], retry_after: Option<i64>) -> OrderError {
+    let problem = serde_json::from_slice::<Problem>(body).ok().filter(|one| one.r#type.is_some());
+    let message = problem.map(|problem| OrderError::from(&problem).message);
+    let message = message.unwrap_or_else(|| format!("the CA responds with status {status}"));
+    let default = (status == StatusCode::TOO_MANY_REQUESTS).then_some(HOUR / 12);
+    // One more second, since the current one has begun.
+    let retry_after = retry_after.or(default).map(|seconds| unix_time() + seconds + 1);
+    OrderError { retry_after, ..OrderError::new(FailureKind::Unavailable, message) }
+}
+
+/// The seconds to wait. A date is taken relative to the CA's own clock.
+fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<i64> {
+    let text = |name| headers.get(name)?.to_str().ok().map(str::trim);
+    let date = |name| httpdate::parse_http_date(text(name)?).ok();
+    let seconds = text(RETRY_AFTER)?.parse::<u64>().ok().or_else(|| {
+        Some(date(RETRY_AFTER)?.duration_since(date(DATE).unwrap_or(now)).ok()?.as_secs())
+    })?;
+    Some(i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_RETRY_AFTER))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date_and_is_bounded() {
+        for (value, seconds) in [
+            ("120", Some(120)),
+            ("Thu, 01 Jan 1970 01:00:00 GMT", Some(HOUR)),
+            ("18446744073709551615", Some(MAX_RETRY_AFTER)),
+            ("-1", None),
+            ("soon", None),
+        ] {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]);
+            assert_eq!(retry_after(&headers, SystemTime::UNIX_EPOCH), seconds, "{value}");
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! Obtains and renews automatic certificates.
+//!
+//! Owns: which names need a certificate (`wanted`), when each is ordered and from whom
+//! (`schedule`), ACME accounts and orders (`client`), challenges, the `local` CA, and their storage.
+//! The [`Manager`] follows the snapshot and runs one task per name (`renewal`), which publishes its
+//! certificate in the index that handshakes read.
+//!
+//! Does not know: handshakes, listeners' sockets, the admin API, or other nodes.
+
+mod ask;
+mod attempt;
+mod challenge;
+mod client;
+mod diagnose;
+mod error;
+mod local;
+mod manager;
+mod renewal;
+mod schedule;
+mod storage;
+mod wanted;
+
+pub use diagnose::diagnose;
+pub use local::local_root;
+pub use manager::Manager;
+pub use storage::files::{StateDirs, StorageError};

@@ -1,0 +1,124 @@
+//! The issuer `local`: a CA for development.
+//!
+//! Its root has name constraints, so a stolen key cannot impersonate a public site to a machine
+//! that trusts it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use evenkeel_config::{CertificateName, LOCAL_DOMAINS, LOCAL_NETWORKS};
+use evenkeel_state::unix_time;
+use evenkeel_tls::{Certificate, sha256};
+use rcgen::{
+    BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    NameConstraints, PKCS_ECDSA_P256_SHA256,
+};
+use serde::{Deserialize, Serialize};
+use time::{Duration, OffsetDateTime};
+
+use crate::error::OrderError;
+use crate::schedule::{DAY, HOUR};
+use crate::storage::files::{self, StorageError};
+
+const ROOT_LIFETIME: i64 = 3650 * DAY;
+const LIFETIME: i64 = 90 * DAY;
+
+#[derive(Serialize, Deserialize)]
+struct Root {
+    common_name: String,
+    certificate: String,
+    key: String,
+    not_after: i64,
+}
+
+/// The PEM file with the root certificate in this storage folder. The CA is created if it does not
+/// exist.
+///
+/// # Errors
+/// If the folder cannot be read or written.
+pub fn local_root(storage: &Path) -> Result<PathBuf, StorageError> {
+    Root::open(storage).map(|_| root_path(storage))
+}
+
+/// Issues a certificate. Blocks on the disk.
+pub(crate) fn issue(storage: &Path, name: &CertificateName) -> Result<Certificate, OrderError> {
+    let root = Root::open(storage)?;
+    let issuer = Issuer::new(root_params(&root.common_name), KeyPair::from_pem(&root.key)?);
+    let mut params = CertificateParams::new([name.to_string()])?;
+    params.distinguished_name = DistinguishedName::new();
+    // Clients would check a common name against the constraints for host names.
+    params.distinguished_name.push(DnType::OrganizationName, "Evenkeel development certificate");
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.use_authority_key_identifier_extension = true;
+    set_validity(&mut params, LIFETIME);
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    Ok(Certificate::read(params.signed_by(&key, &issuer)?.pem(), key.serialize_pem())?)
+}
+
+impl Root {
+    fn open(storage: &Path) -> Result<Self, StorageError> {
+        let lock = files::lock_file(storage, "_root")?;
+        let _ = lock.lock();
+        let pem = root_path(storage);
+        let path = pem.with_file_name("_root.json");
+        let root = match files::read::<Self>(&path)? {
+            Some(root) if unix_time() + LIFETIME < root.not_after => root,
+            _ => {
+                let root =
+                    Self::create().map_err(io::Error::other).map_err(StorageError::at(&path))?;
+                let _ = std::fs::remove_file(&pem);
+                files::write(&path, &root)?;
+                root
+            }
+        };
+        if !pem.exists() {
+            files::replace(&pem, &root.certificate).map_err(StorageError::at(&pem))?;
+        }
+        Ok(root)
+    }
+
+    fn create() -> Result<Self, rcgen::Error> {
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        // Trust stores confuse roots that have the same name.
+        let common_name = format!("Evenkeel Local CA {:.8}", sha256(key.public_key_raw()));
+        let params = root_params(&common_name);
+        let certificate = params.self_signed(&key)?.pem();
+        let not_after = params.not_after.unix_timestamp();
+        Ok(Self { common_name, certificate, key: key.serialize_pem(), not_after })
+    }
+}
+
+fn root_path(storage: &Path) -> PathBuf {
+    storage.join("local/root.pem")
+}
+
+fn root_params(common_name: &str) -> CertificateParams {
+    let domains = LOCAL_DOMAINS.map(|domain| GeneralSubtree::DnsName(domain.to_owned()));
+    let networks = LOCAL_NETWORKS.map(|network| {
+        GeneralSubtree::IpAddress(CidrSubnet::from_addr_prefix(
+            network.addr(),
+            network.prefix_len(),
+        ))
+    });
+    let permitted_subtrees = domains.into_iter().chain(networks).collect();
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.name_constraints =
+        Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    set_validity(&mut params, ROOT_LIFETIME);
+    params
+}
+
+/// Begins an hour ago, for clients whose clocks are behind.
+fn set_validity(params: &mut CertificateParams, lifetime: i64) {
+    let now = OffsetDateTime::UNIX_EPOCH + Duration::seconds(unix_time());
+    params.not_before = now - Duration::seconds(HOUR);
+    params.not_after = now + Duration::seconds(lifetime);
+}

@@ -1,0 +1,274 @@
+//! Keeps one renewal task running for each name that the snapshot needs.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+use std::sync::Arc;
+
+use evenkeel_config::{CertificateName, Config, IssuerChoice};
+use evenkeel_discovery::NameResolver;
+use evenkeel_rate_limit::Quota;
+use evenkeel_state::{
+    AutomaticEntry, AutomaticStatus, CertificateStore, RateLimiter, Registry, Snapshot, unix_time,
+};
+use evenkeel_types::ListenerName;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+use crate::ask::{Questions, limiter};
+use crate::client::account::IssuerClient;
+use crate::renewal::{Assignment, RenewalTask};
+use crate::storage::files::{self, StateDirs, blocking};
+use crate::storage::records::{Records, stored_names};
+use crate::wanted::{Demand, Wanted, WantedNames, agent_names, on_demand_views};
+
+/// Beyond this number of names, no more are added on demand.
+const MAX_NAMES: usize = 100_000;
+
+/// Manages all automatic certificates. Dropping it cancels the orders in progress, which a later
+/// process continues.
+pub struct Manager {
+    registry: Arc<Registry>,
+    dirs: StateDirs,
+    resolver: NameResolver,
+    root: Arc<Path>,
+    /// What the names were last derived from.
+    inputs: Option<Inputs>,
+    names: HashMap<CertificateName, TaskHandle>,
+    issuers: Vec<Arc<IssuerClient>>,
+    limiters: HashMap<ListenerName, Arc<RateLimiter>>,
+    has_plain_http: bool,
+    reloads: u64,
+    /// Tasks whose certificates are served already, and that start in [`Manager::run`].
+    unstarted: Vec<(CertificateName, Box<RenewalTask>, watch::Receiver<Arc<Assignment>>)>,
+}
+
+struct Inputs {
+    config: Arc<Config>,
+    files: CertificateStore,
+    agents: Vec<(ListenerName, CertificateName)>,
+}
+
+struct TaskHandle {
+    assignment: watch::Sender<Arc<Assignment>>,
+    status: watch::Receiver<AutomaticStatus>,
+}
+
+impl Manager {
+    /// Loads the stored certificates. Contacts no CA.
+    pub async fn load(registry: Arc<Registry>, dirs: StateDirs) -> Self {
+        let mut manager = Self {
+            resolver: NameResolver::standalone(Arc::clone(&registry)),
+            root: dirs.certificates(&registry.snapshot().config).into(),
+            registry,
+            dirs,
+            inputs: None,
+            names: HashMap::new(),
+            issuers: Vec::new(),
+            limiters: HashMap::new(),
+            has_plain_http: false,
+            reloads: 0,
+            unstarted: Vec::new(),
+        };
+        manager.follow_snapshot().await;
+        if !manager.names.is_empty() {
+            info!("automatic certificates are stored in {}", manager.root.display());
+        }
+        manager
+    }
+
+    /// Orders and renews. The listeners must be accepting, since they answer the challenges.
+    /// `reloaded` ends the back-off of failed orders.
+    pub async fn run(mut self, reloaded: Arc<Notify>) {
+        let Some(mut requests) = self.registry.automatic_certificates().take_requests() else {
+            return;
+        };
+        let mut snapshots = self.registry.subscribe();
+        snapshots.mark_changed();
+        let mut questions = Questions::new(Arc::clone(&self.registry));
+        let mut tasks = JoinSet::new();
+        loop {
+            for (name, mut task, assignments) in std::mem::take(&mut self.unstarted) {
+                tasks.spawn(async move {
+                    task.run(assignments).await;
+                    name
+                });
+            }
+            tokio::select! {
+                Ok(()) = snapshots.changed() => self.follow_snapshot().await,
+                () = reloaded.notified() => {
+                    self.reloads += 1;
+                    self.inputs = None;
+                    self.follow_snapshot().await;
+                }
+                // Another handshake may have added the name since.
+                Some(request) = requests.recv() => if !self.names.contains_key(&request.name) {
+                    questions.handle_request(request);
+                },
+                Some((name, _handshakes)) = questions.next_allowed() => self.add_allowed(name).await,
+                Some(Ok(name)) = tasks.join_next() => self.handle_finished(&name),
+            }
+        }
+    }
+
+    async fn follow_snapshot(&mut self) {
+        let snapshot = self.registry.snapshot();
+        let agents = agent_names(&snapshot);
+        let last = self.inputs.take();
+        let is_same = last.as_ref().is_some_and(|last| {
+            Arc::ptr_eq(&last.config, &snapshot.config)
+                && last.files.is_same(&snapshot.certificates)
+                && last.agents == agents
+        });
+        let shared = Arc::clone(self.registry.automatic_certificates());
+        if !is_same {
+            self.follow_settings(&snapshot);
+            let mut known: Vec<_> = self.names.keys().cloned().collect();
+            if last.is_none() && !self.limiters.is_empty() {
+                let root = Arc::clone(&self.root);
+                known.extend(blocking(move || stored_names(&root)).await);
+            }
+            let mut wanted = WantedNames::new(&snapshot, unix_time());
+            wanted.add_configured();
+            wanted.add_agents(&agents);
+            wanted.add_known(&known);
+            let unwanted: Vec<_> =
+                self.names.extract_if(|name, _| !wanted.names.contains_key(name)).collect();
+            self.assign(wanted.names, None).await;
+            shared.set_default_names(wanted.defaults);
+            unwanted.iter().for_each(|(name, _)| shared.remove(name));
+        }
+        self.inputs = Some(Inputs {
+            config: Arc::clone(&snapshot.config),
+            files: snapshot.certificates.clone(),
+            agents,
+        });
+        shared.set_generation(snapshot.generation);
+    }
+
+    fn follow_settings(&mut self, snapshot: &Snapshot) {
+        let config = &snapshot.config;
+        self.root = self.dirs.certificates(config).into();
+        self.has_plain_http = config.listeners.iter().any(|listener| listener.is_plain_http());
+        self.issuers.retain(|known| {
+            known.root == self.root
+                && known.transport.iter().all(|own| config.issuers.contains(&own.issuer))
+        });
+        let limiters = on_demand_views(snapshot).map(|(view, on_demand)| {
+            let quota = Quota { rate: on_demand.rate, burst: on_demand.rate.count() };
+            let old = self.limiters.get(&view.config.name).map(AsRef::as_ref);
+            (view.config.name.clone(), Arc::new(limiter(quota, old)))
+        });
+        self.limiters = limiters.collect();
+    }
+
+    async fn add_allowed(&mut self, name: CertificateName) {
+        let now = unix_time();
+        if self.names.get(&name).is_some_and(|task| !task.assignment.is_closed()) {
+            return;
+        }
+        let snapshot = self.registry.snapshot();
+        let mut wanted = WantedNames::new(&snapshot, now);
+        wanted.add_known(&[name]);
+        self.assign(wanted.names, Some(now)).await;
+    }
+
+    /// The name may have a new task by now.
+    fn handle_finished(&mut self, name: &CertificateName) {
+        if self.names.get(name).is_some_and(|task| task.assignment.is_closed()) {
+            self.names.remove(name);
+            self.registry.automatic_certificates().remove(name);
+        }
+    }
+
+    /// Updates the tasks of these names, and creates those that are missing.
+    async fn assign(
+        &mut self,
+        names: BTreeMap<CertificateName, Wanted>,
+        requested_at: Option<i64>,
+    ) {
+        let shared = Arc::clone(self.registry.automatic_certificates());
+        let mut new = Vec::new();
+        let mut last = None;
+        let mut skipped = 0;
+        for (name, wanted) in names {
+            // Most names are managed alike, and share their assignment.
+            last.take_if(|last: &mut Arc<Assignment>| last.wanted != wanted);
+            let assignment = Arc::clone(last.get_or_insert_with(|| self.assignment(wanted)));
+            match self.names.get(&name).filter(|task| !task.assignment.is_closed()) {
+                Some(task) if task.assignment.borrow().is_same(&assignment) => {}
+                Some(task) => {
+                    let listeners = assignment.wanted.listeners.clone();
+                    shared.insert(name, AutomaticEntry { listeners, status: task.status.clone() });
+                    task.assignment.send_replace(assignment);
+                }
+                None if assignment.wanted.demand != Demand::Configured
+                    && self.names.len() + new.len() >= MAX_NAMES =>
+                {
+                    skipped += 1;
+                }
+                None => new.push((name, assignment)),
+            }
+        }
+        if skipped > 0 {
+            warn!("{skipped} names get no certificate, because there are {MAX_NAMES} already");
+        }
+        if new.is_empty() {
+            return;
+        }
+        let root = Arc::clone(&self.root);
+        let loaded: Vec<_> = blocking(move || {
+            let folders = files::list(&root);
+            let load =
+                |(name, assignment)| (Records::load(Arc::clone(&root), &folders, name), assignment);
+            new.into_iter().map(load).collect()
+        })
+        .await;
+        for (records, assignment) in loaded {
+            let name = records.name.clone();
+            let task = RenewalTask::new(
+                Arc::clone(&self.registry),
+                records,
+                Arc::clone(&assignment),
+                requested_at,
+            );
+            if !task.is_finished(unix_time()) {
+                let status = task.status.subscribe();
+                let listeners = assignment.wanted.listeners.clone();
+                shared.insert(name.clone(), AutomaticEntry { listeners, status: status.clone() });
+                let (assignment, assignments) = watch::channel(assignment);
+                self.names.insert(name.clone(), TaskHandle { assignment, status });
+                self.unstarted.push((name, Box::new(task), assignments));
+            }
+        }
+    }
+
+    fn assignment(&mut self, wanted: Wanted) -> Arc<Assignment> {
+        Arc::new(Assignment {
+            issuers: wanted.issuers.iter().map(|choice| self.issuer(choice)).collect(),
+            limiter: wanted
+                .on_demand
+                .as_ref()
+                .and_then(|_| self.limiters.get(&wanted.listeners[0]))
+                .cloned(),
+            has_plain_http: self.has_plain_http,
+            reloads: self.reloads,
+            wanted,
+        })
+    }
+
+    fn issuer(&mut self, choice: &IssuerChoice) -> Arc<IssuerClient> {
+        if let Some(known) = self.issuers.iter().find(|known| known.choice == *choice) {
+            return Arc::clone(known);
+        }
+        self.registry
+            .automatic_certificates()
+            .orders()
+            .entry(choice.name().to_owned())
+            .or_default();
+        let new =
+            Arc::new(IssuerClient::new(choice.clone(), Arc::clone(&self.root), &self.resolver));
+        self.issuers.push(Arc::clone(&new));
+        new
+    }
+}

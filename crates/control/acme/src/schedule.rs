@@ -1,0 +1,209 @@
+//! When a certificate is renewed, and which issuer is tried. Does no I/O.
+//!
+//! Times are in seconds since 1970, so that they can be stored. Every interval shrinks with the
+//! certificate's lifetime, so the same rules serve certificates of minutes and of months.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) const MINUTE: i64 = 60;
+pub(crate) const HOUR: i64 = 60 * MINUTE;
+pub(crate) const DAY: i64 = 24 * HOUR;
+
+/// Shorter certificates are renewed after half of their lifetime, instead of two thirds.
+const SHORT_LIFETIME: i64 = 10 * DAY;
+
+/// The time from obtaining a certificate to its expiry. CAs backdate `notBefore`, so that is not
+/// used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lifetime {
+    pub(crate) obtained_at: i64,
+    pub(crate) not_after: i64,
+}
+
+/// How an attempt has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum FailureKind {
+    /// The CA or the storage is out of order. The same order can be continued.
+    Unavailable,
+    /// The CA does not issue the certificate.
+    Rejected,
+    /// No challenge has succeeded, so another CA would fail too.
+    Validation,
+}
+
+/// The failures of one name at one issuer since its last certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Failure {
+    pub(crate) kind: FailureKind,
+    pub(crate) count: u32,
+    pub(crate) failed_at: i64,
+    /// The end of our own back-off.
+    pub(crate) retry_at: i64,
+    /// The CA's `Retry-After`, which nothing shortens.
+    pub(crate) retry_after: Option<i64>,
+    pub(crate) message: String,
+}
+
+/// When a certificate in use is to be replaced.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Renewal {
+    pub(crate) renew_at: i64,
+    pub(crate) lifetime: Lifetime,
+}
+
+/// The next attempt, with the index of its issuer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NextAttempt {
+    pub(crate) at: i64,
+    pub(crate) issuer: usize,
+}
+
+impl Lifetime {
+    /// When to renew without renewal information.
+    pub(crate) fn renew_at(self) -> i64 {
+        let length = self.length();
+        self.obtained_at + if length < SHORT_LIFETIME { (length + 1) / 2 } else { length / 3 * 2 }
+    }
+
+    /// When to renew within the CA's window (RFC 9773 §4.2). A wrong window causes neither endless
+    /// orders nor expiry.
+    pub(crate) fn renew_within(self, window: &Range<i64>, random: u64) -> i64 {
+        let chosen = window.start + below(window.end - window.start, random);
+        chosen.min(self.latest_renewal()).max(self.obtained_at + self.at_most(HOUR))
+    }
+
+    /// When only a tenth is left.
+    pub(crate) fn latest_renewal(self) -> i64 {
+        self.not_after - self.length() / 10
+    }
+
+    /// The time until renewal information is requested again.
+    pub(crate) fn poll_interval(self, retry_after: i64) -> i64 {
+        retry_after.min(self.at_most(DAY)).max(self.at_most(MINUTE))
+    }
+
+    /// A twentieth of the lifetime, but at most `limit`.
+    pub(crate) fn at_most(self, limit: i64) -> i64 {
+        (self.length() / 20).clamp(1, limit)
+    }
+
+    fn length(self) -> i64 {
+        (self.not_after - self.obtained_at).max(1)
+    }
+}
+
+impl Renewal {
+    /// When half of the time for the renewal is gone, and other issuers are tried.
+    pub(crate) fn overdue_at(self) -> i64 {
+        self.renew_at.midpoint(self.lifetime.not_after)
+    }
+}
+
+impl Failure {
+    fn next_at(&self) -> i64 {
+        self.retry_at.max(self.retry_after.unwrap_or(0))
+    }
+}
+
+/// The wait after failure number `count`, with up to a quarter of jitter.
+pub(crate) fn backoff(
+    kind: FailureKind,
+    count: u32,
+    lifetime: Option<Lifetime>,
+    random: u64,
+) -> i64 {
+    // CAs limit failed validations per hour, so those waits grow faster.
+    let (first, factor, limit) = match kind {
+        FailureKind::Unavailable => (2, 2_i64, HOUR),
+        FailureKind::Rejected | FailureKind::Validation => (MINUTE, 4, 6 * HOUR),
+    };
+    let limit = lifetime.map_or(limit, |lifetime| lifetime.at_most(limit));
+    let wait = factor.saturating_pow(count.saturating_sub(1)).saturating_mul(first).min(limit);
+    wait - below(wait / 4, random)
+}
+
+/// `failures` has one entry per issuer, in order of preference.
+pub(crate) fn next_attempt<'f>(
+    renewal: Option<Renewal>,
+    failures: impl IntoIterator<Item = Option<&'f Failure>>,
+) -> NextAttempt {
+    let mut earliest = renewal.map_or(0, |renewal| renewal.renew_at);
+    let mut next = NextAttempt { at: i64::MAX, issuer: 0 };
+    for (issuer, failure) in failures.into_iter().enumerate() {
+        next =
+            next.min(NextAttempt { at: earliest.max(failure.map_or(0, Failure::next_at)), issuer });
+        if failure.is_none_or(|failure| failure.kind == FailureKind::Validation) {
+            break;
+        }
+        earliest = renewal.map_or(0, Renewal::overdue_at);
+    }
+    next
+}
+
+fn below(limit: i64, random: u64) -> i64 {
+    (random % limit.max(1).cast_unsigned()).cast_signed()
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_types::SplitMix64;
+
+    use super::*;
+
+    fn failure(kind: FailureKind, count: u32, retry_at: i64) -> Failure {
+        Failure { kind, count, failed_at: 0, retry_at, retry_after: None, message: String::new() }
+    }
+
+    #[test]
+    fn renewal_follows_the_lifetime_instead_of_a_fixed_threshold() {
+        for (length, renew_at) in [(90 * DAY, 60 * DAY), (6 * DAY, 3 * DAY), (120, 60), (1, 1)] {
+            assert_eq!(Lifetime { obtained_at: 0, not_after: length }.renew_at(), renew_at);
+        }
+    }
+
+    #[test]
+    fn a_wrong_window_causes_neither_endless_orders_nor_expiry() {
+        let lifetime = Lifetime { obtained_at: 0, not_after: 90 * DAY };
+        assert_eq!(lifetime.renew_within(&(-DAY..-HOUR), 7), HOUR);
+        assert_eq!(lifetime.renew_within(&(100 * DAY..101 * DAY), 7), 81 * DAY);
+        assert_eq!(lifetime.renew_within(&(DAY..2 * DAY), 7), DAY + 7);
+        assert_eq!([0, 9 * DAY].map(|wait| lifetime.poll_interval(wait)), [MINUTE, DAY]);
+    }
+
+    #[test]
+    fn a_first_certificate_fails_over_at_once_unless_validation_has_failed() {
+        let next = |kind| next_attempt(None, [Some(&failure(kind, 1, 50)), None]);
+        assert_eq!(next(FailureKind::Unavailable), NextAttempt { at: 0, issuer: 1 });
+        assert_eq!(next(FailureKind::Rejected), NextAttempt { at: 0, issuer: 1 });
+        assert_eq!(next(FailureKind::Validation), NextAttempt { at: 50, issuer: 0 });
+    }
+
+    #[test]
+    fn a_spare_issuer_renews_in_time_and_retry_after_is_respected() {
+        for seed in 0..500 {
+            let mut random = SplitMix64::new(seed);
+            let lifetime = Lifetime { obtained_at: 0, not_after: 120 << (seed % 17) };
+            let renewal = Renewal { renew_at: lifetime.renew_at(), lifetime };
+            let mut last: Option<Failure> = None;
+            let spare = loop {
+                let next = next_attempt(Some(renewal), [last.as_ref(), None]);
+                if next.issuer == 1 {
+                    break next.at;
+                }
+                assert!(last.iter().all(|last| last.retry_after <= Some(next.at)), "seed {seed}");
+                let count = last.map_or(1, |last| last.count + 1);
+                assert!(count < 600, "seed {seed}");
+                let kind = [FailureKind::Unavailable, FailureKind::Rejected][seed as usize % 2];
+                let wait = backoff(kind, count, Some(lifetime), random.next_u64());
+                assert!((1..=lifetime.not_after / 20).contains(&wait), "seed {seed}");
+                let retry_after = (seed % 3 == 0).then(|| next.at + below(DAY, random.next_u64()));
+                last = Some(Failure { retry_after, ..failure(kind, count, next.at + wait) });
+            };
+            assert_eq!(spare, renewal.overdue_at(), "seed {seed}");
+            assert!(spare < lifetime.not_after, "seed {seed}");
+        }
+    }
+}

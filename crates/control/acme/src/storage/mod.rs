@@ -1,0 +1,4 @@
+//! What is kept in `state_dir/certificates`.
+
+pub(crate) mod files;
+pub(crate) mod records;

@@ -1,0 +1,200 @@
+//! The index of automatic certificates. It is outside of the snapshot, so that renewing one of many
+//! thousands rebuilds nothing.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use evenkeel_config::CertificateName;
+use evenkeel_tls::Certificate;
+use evenkeel_types::ListenerName;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::challenges::Challenges;
+
+const MAX_PENDING_REQUESTS: usize = 1024;
+
+/// What the control plane shares with handshakes and the admin API.
+#[derive(Debug)]
+pub struct AutomaticCertificates {
+    /// The pending challenges.
+    pub challenges: Challenges,
+    index: RwLock<Index>,
+    /// The generation of the snapshot whose names are in the index.
+    generation: watch::Sender<u64>,
+    requests: mpsc::Sender<CertificateRequest>,
+    received: Mutex<Option<mpsc::Receiver<CertificateRequest>>>,
+    orders: Mutex<BTreeMap<String, OrderCounts>>,
+}
+
+#[derive(Debug, Default)]
+struct Index {
+    entries: HashMap<CertificateName, AutomaticEntry>,
+    defaults: HashMap<ListenerName, CertificateName>,
+}
+
+/// A name whose certificate is managed.
+#[derive(Debug, Clone)]
+pub struct AutomaticEntry {
+    /// The listeners that present it.
+    pub listeners: Vec<ListenerName>,
+    /// Its certificate, and the state of its renewal.
+    pub status: watch::Receiver<AutomaticStatus>,
+}
+
+/// The state of one name. Times are in seconds since 1970.
+#[derive(Debug, Clone, Default)]
+pub struct AutomaticStatus {
+    /// The newest certificate, which may have expired.
+    pub certificate: Option<Arc<Certificate>>,
+    /// The issuer of the certificate or, without one, of the next attempt.
+    pub issuer: String,
+    /// The name comes from an agent or an `ask` service.
+    pub is_on_demand: bool,
+    /// An attempt is due or in progress.
+    pub is_ordering: bool,
+    /// `None` if it will not be renewed.
+    pub next_attempt: Option<i64>,
+    /// When half of the time for its renewal is gone.
+    pub overdue_at: Option<i64>,
+    /// Failed attempts since the last success.
+    pub failures: u32,
+    /// Why the last attempts have failed.
+    pub error: Option<String>,
+    /// The certificate exists only in memory.
+    pub is_unsaved: bool,
+}
+
+/// A handshake for a name that an `ask` service may allow.
+#[derive(Debug)]
+pub struct CertificateRequest {
+    /// The listener.
+    pub listener: ListenerName,
+    /// The requested name.
+    pub name: CertificateName,
+    /// The client's address.
+    pub client: Option<IpAddr>,
+    /// Dropped once the name is in the index, or is refused.
+    pub decided: oneshot::Sender<()>,
+}
+
+/// The outcomes of an issuer's attempts.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct OrderCounts {
+    /// With a certificate.
+    pub issued: u64,
+    /// Without one.
+    pub failed: u64,
+}
+
+impl AutomaticStatus {
+    /// The certificate, unless it has expired.
+    pub fn valid(&self, now: i64) -> Option<&Arc<Certificate>> {
+        self.certificate.as_ref().filter(|certificate| now < certificate.not_after())
+    }
+
+    /// Whether it should have been renewed by now.
+    pub fn is_overdue(&self, now: i64) -> bool {
+        self.overdue_at.is_some_and(|overdue_at| overdue_at <= now)
+    }
+}
+
+impl Default for AutomaticCertificates {
+    fn default() -> Self {
+        let (requests, received) = mpsc::channel(MAX_PENDING_REQUESTS);
+        Self {
+            challenges: Challenges::default(),
+            index: RwLock::default(),
+            generation: watch::Sender::new(0),
+            requests,
+            received: Mutex::new(Some(received)),
+            orders: Mutex::default(),
+        }
+    }
+}
+
+impl AutomaticCertificates {
+    /// A listener's entry for a host in lower case: its own, unless only a wildcard is valid.
+    pub fn find(
+        &self,
+        listener: &ListenerName,
+        host: &str,
+        now: i64,
+    ) -> Option<watch::Receiver<AutomaticStatus>> {
+        let index = self.read();
+        let get =
+            |name: &str| index.entries.get(name).filter(|entry| entry.listeners.contains(listener));
+        let is_valid = |entry: &&AutomaticEntry| entry.status.borrow().valid(now).is_some();
+        let exact = get(host);
+        let found = exact.filter(is_valid).or_else(|| {
+            let wildcard = CertificateName::wildcard_of(host).and_then(|name| get(&name));
+            wildcard.filter(is_valid).or(exact).or(wildcard)
+        });
+        found.map(|entry| entry.status.clone())
+    }
+
+    /// The name for clients that request none, or an unknown one.
+    pub fn default_name(&self, listener: &ListenerName) -> Option<CertificateName> {
+        self.read().defaults.get(listener).cloned()
+    }
+
+    /// Waits until the index has the names of this snapshot.
+    pub async fn wait_for_generation(&self, generation: u64) {
+        let _ = self.generation.subscribe().wait_for(|current| *current >= generation).await;
+    }
+
+    /// Waits for the decision about an on-demand name. If too many are pending, it is refused.
+    pub async fn request(
+        &self,
+        listener: ListenerName,
+        name: CertificateName,
+        client: Option<IpAddr>,
+    ) {
+        let (decided, decision) = oneshot::channel();
+        drop(self.requests.try_send(CertificateRequest { listener, name, client, decided }));
+        let _ = decision.await;
+    }
+
+    /// The requests of handshakes. Can be taken once.
+    pub fn take_requests(&self) -> Option<mpsc::Receiver<CertificateRequest>> {
+        self.received.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Adds or replaces a name.
+    pub fn insert(&self, name: CertificateName, entry: AutomaticEntry) {
+        self.write().entries.insert(name, entry);
+    }
+
+    /// Removes a name.
+    pub fn remove(&self, name: &CertificateName) {
+        self.write().entries.remove(name);
+    }
+
+    /// Sets the results of [`AutomaticCertificates::default_name`].
+    pub fn set_default_names(&self, defaults: HashMap<ListenerName, CertificateName>) {
+        self.write().defaults = defaults;
+    }
+
+    /// Declares that the index has the names of this snapshot.
+    pub fn set_generation(&self, generation: u64) {
+        self.generation.send_replace(generation);
+    }
+
+    /// All entries, sorted by name.
+    pub fn list(&self) -> BTreeMap<CertificateName, AutomaticEntry> {
+        self.read().entries.iter().map(|(name, entry)| (name.clone(), entry.clone())).collect()
+    }
+
+    /// The counts by issuer. Workers never take this lock.
+    pub fn orders(&self) -> MutexGuard<'_, BTreeMap<String, OrderCounts>> {
+        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Index> {
+        self.index.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Index> {
+        self.index.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}

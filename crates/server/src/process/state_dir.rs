@@ -1,0 +1,51 @@
+//! Where state is stored if the configuration has no `state_dir`.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+use evenkeel_acme::StateDirs;
+use evenkeel_config::Config;
+use evenkeel_net::process::is_root;
+
+const SYSTEM_STATE_DIR: &str = "/var/lib/evenkeel";
+
+/// The folder for the automatic certificates of a configuration in this file.
+pub fn certificate_folder(config: &Config, file: Option<&Path>) -> PathBuf {
+    state_dirs(config, file).certificates(config)
+}
+
+pub(crate) fn state_dirs(config: &Config, file: Option<&Path>) -> StateDirs {
+    let variable =
+        |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    // Files that root's experiments left in the folder of a service would be unreadable for it.
+    let is_of_service =
+        || std::fs::metadata(SYSTEM_STATE_DIR).is_ok_and(|folder| folder.uid() != 0);
+    let home = variable("HOME").filter(|_| !is_root() || file.is_none() && is_of_service());
+    let of_user = variable("XDG_STATE_HOME").or(home.map(|home| home.join(".local/state")));
+    // After a change of user, the environment is still that of root.
+    let of_user = of_user.filter(|_| config.privileges.iter().all(|own| own.user.is_none()));
+    let default = provided().or(of_user.map(|dir| dir.join("evenkeel")));
+    StateDirs {
+        config_folder: file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default(),
+        default: default.unwrap_or_else(|| SYSTEM_STATE_DIR.into()),
+    }
+}
+
+/// systemd's `StateDirectory=`; several folders are separated by colons.
+pub(crate) fn provided() -> Option<PathBuf> {
+    let all = std::env::var("STATE_DIRECTORY").ok()?;
+    all.split(':').next().filter(|dir| !dir.is_empty()).map(PathBuf::from)
+}
+
+/// Creates a missing certificate folder for the user that the process is about to become. If that
+/// fails, the first order reports it.
+pub(crate) fn create_for(user: Option<u32>, config: &Config, file: Option<&Path>) {
+    let folder = certificate_folder(config, file);
+    if config.listeners.iter().any(|listener| listener.automatic_tls().is_some())
+        && folder.parent().is_some_and(|parent| std::fs::create_dir_all(parent).is_ok())
+        && DirBuilder::new().mode(0o700).create(&folder).is_ok()
+    {
+        let _ = lchown(&folder, user, None);
+    }
+}

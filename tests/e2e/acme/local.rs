@@ -1,0 +1,107 @@
+//! The issuer `local`, and `evenkeel certificate`.
+
+use std::fs;
+
+use evenkeel_testkit::{
+    Client, TempDir, TestCa, TlsClient, command, has_network_capabilities, need, reserve_port, skip,
+};
+
+use super::helpers::{site, visit, visit_at, wait_state};
+use crate::support::{binary, run_in, start};
+
+#[test]
+fn private_names_need_no_issuer_and_stay_with_their_listener() {
+    let state = TempDir::new();
+    let port = reserve_port();
+    let config = site(&state, "names = ['localhost', '*.app.test', '127.0.0.1']")
+        .bind([port.addr()])
+        .add_listener("other", "http", "app", "tls.automatic.names = 'other.internal'");
+    let proxy = start(config.to_string().replacen(
+        "tls.timeout",
+        "tls.redirect_from = '127.0.0.1:0'\ntls.timeout",
+        1,
+    ));
+    let (is_ok, root) = run_in(proxy.dir(), &["certificate", "root", "-c", "evenkeel.toml"]);
+    assert!(is_ok, "{root}");
+    let client = TlsClient::trusting_pem(&root);
+    for host in ["localhost", "a.app.test", "127.0.0.1"] {
+        visit(&proxy, &client, host).unwrap();
+    }
+    visit(&proxy, &client, "other.internal").unwrap_err();
+    visit_at(proxy.listener_addr("other"), &client, "localhost").unwrap_err();
+
+    let mut plain = Client::connect(proxy.listener_addr("web-redirect"));
+    plain.send("GET /a?b HTTP/1.1\r\nhost: localhost:1\r\n\r\n");
+    let response = plain.response("GET");
+    let location = format!("https://localhost:{}/a?b", port.addr().port());
+    assert_eq!((response.status, response.header("location")), (308, Some(&*location)));
+}
+
+#[test]
+fn the_root_key_cannot_certify_a_public_name() {
+    need!("openssl");
+    let state = TempDir::new();
+    wait_state(&start(site(&state, "names = 'a.test'")), "a.test", "valid");
+    let folder = state.path().join("certificates/local");
+    let root: serde_json::Value =
+        serde_json::from_slice(&fs::read(folder.join("_root.json")).unwrap()).unwrap();
+    fs::write(folder.join("root.key"), root["key"].as_str().unwrap()).unwrap();
+    for (name, verdict) in [
+        ("DNS:b.test", ": OK"),
+        ("DNS:example.com", "subtree violation"),
+        ("IP:192.0.2.1", "subtree violation"),
+    ] {
+        let script = format!(
+            "openssl req -x509 -CA root.pem -CAkey root.key -key root.key -subj /O=forged \
+             -addext subjectAltName={name} -out forged.pem && openssl verify -CAfile root.pem forged.pem 2>&1"
+        );
+        let output = command("sh").args(["-c", &script]).current_dir(&folder).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(verdict), "{name}: {output:?}");
+    }
+}
+
+#[test]
+fn trust_and_untrust_reach_the_system_and_the_browser() {
+    need!("unshare", "curl", "update-ca-certificates", "certutil");
+    if !has_network_capabilities() {
+        skip!("needs root");
+    }
+    let state = TempDir::new();
+    let proxy = start(site(&state, "names = 'localhost'"));
+    wait_state(&proxy, "localhost", "valid");
+    // The mounts hide this machine's own trust store. Debian never writes an empty one.
+    fs::write(proxy.dir().join("other.crt"), TestCa::new("Other").pem()).unwrap();
+    let script = format!(
+        "set -e
+        for folder in /etc/ssl/certs /usr/local/share/ca-certificates /etc/ca-certificates; do
+            mount -t tmpfs tmpfs $folder
+        done
+        mount --bind /dev/null /etc/ca-certificates.conf
+        cp other.crt /usr/local/share/ca-certificates
+        mkdir -p .pki/nssdb && certutil -N -d sql:.pki/nssdb --empty-password
+        for action in trust untrust; do
+            \"$0\" certificate $action -c evenkeel.toml >&2
+            curl -s -4 https://localhost:{}/ || printf rejected
+            certutil -L -d sql:.pki/nssdb | grep -c evenkeel-local || true
+        done",
+        proxy.web().port()
+    );
+    let mut shell = command("unshare");
+    shell.args(["-m", "sh", "-c", &script]).arg(binary()).current_dir(proxy.dir());
+    shell.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", proxy.dir());
+    let output = shell.output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "site1\nrejected0\n", "{output:?}");
+}
+
+#[test]
+fn a_public_name_needs_accepted_terms() {
+    let dir = TempDir::new();
+    let line = ["http", ":443", "127.0.0.1:8080", "--print-config", "--tls", "auto:example.com"];
+    let (is_ok, message) = run_in(dir.path(), &line);
+    assert!(!is_ok && message.contains("add --accept-terms"), "{message}");
+    let (is_ok, config) =
+        run_in(dir.path(), &[&line[..], &["--accept-terms", "--redirect-from", "80"]].concat());
+    assert!(is_ok && config.contains("[issuer.main]\naccept_terms = true\n"), "{config}");
+    dir.write("evenkeel.toml", &config);
+    assert!(run_in(dir.path(), &["check"]).0);
+}

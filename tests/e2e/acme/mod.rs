@@ -1,0 +1,9 @@
+//! Automatic certificates: against Pebble and Knot, and against a scripted CA for what they lack.
+
+mod helpers;
+mod local;
+mod on_demand;
+mod pebble;
+mod renewal;
+mod scripted_ca;
+mod storage;
