@@ -10,4 +10,5 @@ mod helpers;
 mod changes_under_load;
 mod discovery;
 mod drain;
+mod drain_completion;
 mod maintenance;

@@ -330,6 +330,9 @@ pub struct Pool {
     /// several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub several_primaries: Vec<String>,
+    /// Whether it has affinity, so that a draining target keeps its clients.
+    #[serde(default)]
+    pub affinity: bool,
     /// What happened during the last second.
     #[serde(default)]
     pub recent: Traffic,

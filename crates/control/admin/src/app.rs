@@ -92,7 +92,7 @@ impl AppState {
     /// The pool with this name, in its current state.
     pub(crate) fn pool(&self, name: &str) -> ApiResult<Arc<Pool>> {
         let snapshot = self.registry.snapshot();
-        snapshot.pools.get(name).cloned().ok_or_else(|| {
+        snapshot.listed_pool(name).cloned().ok_or_else(|| {
             let known = summarize_names(ordered_pools(&snapshot).map(|pool| pool.name().as_str()));
             ApiRejection::not_found(format!("there is no pool {name:?}; known pools: {known}"))
                 .at("pool")

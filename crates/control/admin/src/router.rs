@@ -114,6 +114,7 @@ api_routes! {
     "/api/v1/certificates" => get(listing::certificates);
     "/api/v1/pools" => get(listing::pools);
     "/api/v1/pools/{pool}" => get(listing::pool), patch(pool_changes::edit);
+    "/api/v1/pools/{pool}/affinity" => delete(pool_changes::end_affinity);
     "/api/v1/pools/{pool}/targets" => get(targets::pool_targets), post(target_changes::add);
     "/api/v1/pools/{pool}/targets/{target}" => get(listing::target), patch(target_changes::edit), delete(target_changes::remove);
     "/api/v1/pools/{pool}/targets/{target}/drain" => post(target_changes::drain);

@@ -2,7 +2,7 @@
 //! configuration is applied only once all of them are bound.
 
 use evenkeel_config::VirtualRouter;
-use evenkeel_state::{Pool, Registry};
+use evenkeel_state::{Pool, Registry, TargetStatus};
 
 /// What is wrong with the workers or the pools, if anything.
 pub(crate) fn unfit_reason(router: &VirtualRouter, registry: &Registry) -> Option<String> {
@@ -20,7 +20,8 @@ fn shortage(pool: &Pool, min_percent: u8) -> Option<String> {
         return None;
     }
     let available = pool.available();
-    let all = pool.targets.iter().filter(|target| !target.emergency).count();
+    let listed = pool.targets.iter().filter(|target| target.status() != TargetStatus::Leaving);
+    let all = listed.filter(|target| !target.emergency).count();
     let is_short = available == 0 && pool.config.emergency.is_none()
         || available * 100 < all * usize::from(min_percent);
     is_short.then(|| format!("pool {} has {available} of {all} targets available", pool.name()))

@@ -273,6 +273,16 @@ impl Registry {
         self.change(Command::EditPool { pool, edit }, ChangeOrigin::Operator).map(drop)
     }
 
+    /// Completes the drain of a target or, without one, of a pool: until it is enabled, clients with
+    /// affinity go elsewhere too.
+    pub fn end_affinity(
+        &self,
+        pool: &str,
+        address: Option<&TargetAddr>,
+    ) -> Result<(), RegistryError> {
+        self.change(Command::EndAffinity { pool, address }, ChangeOrigin::Operator).map(drop)
+    }
+
     /// Sets the targets that a pool's discovery source lists, in addition to the configured ones.
     /// Those that it no longer lists are removed once they have drained.
     pub fn discovered(&self, pool: &str, targets: Vec<evenkeel_config::Target>) {

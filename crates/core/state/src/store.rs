@@ -19,6 +19,7 @@ mod build;
 mod compile;
 mod contributions;
 mod events;
+mod failback;
 mod inheritance;
 mod membership;
 mod pool_admin_state;
@@ -87,6 +88,8 @@ pub(crate) enum Command<'c> {
     Edit { pool: &'c str, address: &'c TargetAddr, edit: TargetEdit },
     /// Changes the admin state of a pool.
     EditPool { pool: &'c str, edit: PoolEdit },
+    /// Stops sending clients with affinity to a draining target or, without one, pool.
+    EndAffinity { pool: &'c str, address: Option<&'c TargetAddr> },
     /// A pool's discovery source lists these targets.
     Discovered { pool: &'c str, targets: Vec<evenkeel_config::Target> },
     /// These are all agents of some endpoints now.
@@ -146,6 +149,9 @@ pub enum RegistryError {
         "the target {0} was discovered; change it where it is listed, or drain or disable it here"
     )]
     Discovered(TargetAddr),
+    /// The change is only for a target or pool that is draining.
+    #[error("it is not draining; drain it first")]
+    NotDraining,
     /// The pool is contributed, so only its source can change it.
     #[error("this is the {0}; change it at its source, or drain or disable its targets here")]
     Contributed(Origin),
@@ -156,6 +162,7 @@ impl RegistryError {
     pub fn reason(&self) -> Reason {
         match self {
             Self::NoPool(_) | Self::NoTarget(_) => Reason::NotFound,
+            Self::NotDraining => Reason::BadInput,
             Self::TargetExists(_) => Reason::AlreadyExists,
             Self::TooManyTargets | Self::Discovered(_) | Self::Contributed(_) => Reason::BadInput,
         }
@@ -245,6 +252,10 @@ struct PoolState {
     /// A change since the last build that does not affect queued requests: a target has served its
     /// first client, or gets a larger share.
     needs_refresh: bool,
+    /// It is no longer configured, and has only targets that finish their work.
+    is_removed: bool,
+    /// The lowest priority number among the targets that are up.
+    serving_priority: Option<u16>,
     number: u32,
 }
 
@@ -252,6 +263,8 @@ struct PoolState {
 struct TargetState {
     id: TargetId,
     admin_state: AdminState,
+    /// Its drain is complete; lasts until it is enabled.
+    ends_affinity: bool,
     /// An operator's overrides for the settings that an agent announces. They last as long as the
     /// admin state.
     settings: TargetEdit,
@@ -360,6 +373,7 @@ impl RoutingState {
             }
             Command::Edit { pool, address, edit } => self.edit(pool, address, edit, now)?,
             Command::EditPool { pool, edit } => self.edit_pool_admin_state(pool, edit)?,
+            Command::EndAffinity { pool, address } => self.end_affinity(pool, address)?,
             Command::Discovered { pool, targets } => self.discovered(pool, targets, now),
             Command::Registered(endpoints) => self.registered(endpoints, now),
             Command::Headroom(tenths) => self.apply_headroom(tenths),
@@ -442,6 +456,12 @@ impl RoutingState {
         edit: TargetEdit,
         now: Duration,
     ) -> Result<(), RegistryError> {
+        if matches!(edit.admin_state, Some(AdminState::Draining | AdminState::Disabled))
+            && self.pools.get(pool).is_some_and(|state| state.is_leaving(address))
+        {
+            // It gets no work already.
+            return Ok(());
+        }
         let is_editable =
             self.reject_if_discovered(pool, address).and(self.reject_if_contributed(pool));
         if is_editable.is_ok() {
@@ -464,6 +484,7 @@ impl RoutingState {
                 state.slow_start.begin(member.id, now);
             }
             member.admin_state = admin_state;
+            member.ends_affinity &= admin_state != AdminState::Enabled;
             state.built = None;
             self.is_changed = true;
         }
@@ -574,9 +595,10 @@ impl PoolState {
         }
         if matches!(transition.to, HealthState::Down { .. })
             && !matches!(transition.from, HealthState::Down { .. })
+            && self.config.health.as_ref().is_some_and(|health| health.close_on_down)
             && let Some(live) = self.lives.get(&transition.key)
         {
-            live.down_signal.count();
+            live.down_signal.count(Reason::TargetDown);
         }
         if matches!(transition.to, HealthState::HalfOpen { .. })
             && let (Some(live), Some(breaker)) =

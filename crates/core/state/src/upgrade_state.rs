@@ -43,9 +43,12 @@ impl Snapshot {
             AdminState::Draining => Some("draining".into()),
             AdminState::Disabled => Some("disabled".into()),
         }));
+        records
+            .extend(self.target_records(|target| target.ends_affinity.then(|| "drained".into())));
         for pool in self.pools.values() {
             let own = pool.own_admin_state;
             records.extend(own.draining.then(|| format!("pool\n{}\ndraining", pool.name())));
+            records.extend(own.ends_affinity.then(|| format!("pool\n{}\ndrained", pool.name())));
             records.extend(own.maintenance.then(|| format!("pool\n{}\nmaintenance", pool.name())));
             if pool.targets.is_empty() && !pool.awaits_agents && own.is_enabled() {
                 continue;
@@ -121,6 +124,7 @@ impl Registry {
         let snapshot = self.snapshot();
         let mut by_address = HashMap::new();
         let mut endpoints = Vec::new();
+        let mut drained_pools = Vec::new();
         let mut pool_edits: HashMap<&str, PoolEdit> = HashMap::new();
         for record in &records {
             self.metric_history().inherit(record);
@@ -150,6 +154,7 @@ impl Registry {
                 ["pool", name, "maintenance"] => {
                     pool_edits.entry(name).or_default().maintenance = Some(true);
                 }
+                ["pool", name, "drained"] => drained_pools.push(*name),
                 ["endpoint", name] => endpoints.extend(PoolName::endpoint(name)),
                 ["adaptive", pool, limit] => {
                     if let (Some(pool), Ok(limit)) = (snapshot.pools.get(*pool), limit.parse()) {
@@ -167,6 +172,9 @@ impl Registry {
         // Only now do the pools of endpoints exist.
         for (pool, edit) in pool_edits {
             let _ = self.edit_pool(pool, edit);
+        }
+        for pool in drained_pools {
+            let _ = self.end_affinity(pool, None);
         }
     }
 
@@ -201,6 +209,7 @@ impl Registry {
             },
             ["primary"] => self.select_primary(pool.name().as_str(), target.id),
             ["draining"] => set_admin_state(AdminState::Draining),
+            ["drained"] => drop(self.end_affinity(pool.name().as_str(), Some(&target.address))),
             ["disabled"] => set_admin_state(AdminState::Disabled),
             ["counts", sums] => {
                 let counters = target.live.inherited.get_or_init(|| {

@@ -211,6 +211,11 @@ impl Worker {
         self.published.load().pools.get(name).map(|pool| self.hold(pool))
     }
 
+    /// Like [`Worker::pool`], but also finds a removed pool that still has work.
+    pub(crate) fn listed_pool(&self, name: &str) -> Option<PoolRef> {
+        self.published.load().listed_pool(name).map(|pool| self.hold(pool))
+    }
+
     /// Releases what belongs to older snapshots and is no longer used; called now and then.
     pub fn tick(&self) {
         let snapshot = self.published.load();

@@ -214,6 +214,7 @@ reasons! {
     WindowExceeded "window-exceeded" [500] "The tunnel peer sent more data than its flow-control window allows.";
     TargetFailed "target-failed" [502] "The target responded with a server error.";
     TargetDown "target-down" [502] "Probes marked the target as down, and its pool has `health.close_on_down`.";
+    Failback "failback" [502] "A preferred target has returned, and the pool has `health.close_on_failback`.";
     WriteTimeout "write-timeout" [504] "The receiver accepted no data for too long.";
     FileFailed "file-failed" [500] "Reading the file failed or timed out, or it shrank while it was sent.";
     Overloaded "overloaded" [503, api = 503] "The process has run out of memory, descriptors or another shared resource.";
@@ -263,7 +264,7 @@ reasons! {
     PolicyChanged "policy-changed" [500] "The pool's health policy has changed, and the earlier health state no longer applies.";
     Added "added" [500] "The target was added.";
     Removed "removed" [500] "The target was removed.";
-    Delisted "delisted" [500] "The pool's discovery source no longer lists the target: it finishes its work in flight, and gets no new work.";
+    Delisted "delisted" [500] "The configuration or the discovery source no longer lists the target: it finishes its work in flight, and gets no new work.";
     Enabled "enabled" [500] "An operator enabled the target.";
     Disabled "disabled" [500] "An operator disabled the target.";
     Drained "drained" [500] "An operator is draining the target: it gets no new work.";

@@ -82,8 +82,7 @@ impl UpgradedRelay<'_> {
             }
         };
         match rt::either(closed, Lease::went_down(self.lease)).await {
-            rt::Either::Left(reason) => reason,
-            rt::Either::Right(()) => Reason::TargetDown,
+            rt::Either::Left(reason) | rt::Either::Right(reason) => reason,
         }
     }
 }

@@ -260,10 +260,10 @@ impl ClientConnection {
         let relaying = relay.run_until_moved(drain, &mut count, describe);
         let reason = match rt::either(relaying, Lease::went_down(lease)).await {
             rt::Either::Left(reason) => reason,
-            rt::Either::Right(()) => {
+            rt::Either::Right(reason) => {
                 client.reset_on_drop(true);
                 target.reset_on_drop(true);
-                Reason::TargetDown
+                reason
             }
         };
         let Some(lease) = lease else { return reason };

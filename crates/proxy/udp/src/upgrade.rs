@@ -123,6 +123,7 @@ impl SocketHandler {
         let pool = self.view.as_ref().and_then(|view| view.default_pool());
         for target in pool.iter().flat_map(|pool| &pool.targets) {
             match target.destination.addr() {
+                _ if target.status() == evenkeel_state::TargetStatus::Leaving => {}
                 DialAddr::Agent(_) if target.is_pending() => {}
                 DialAddr::Agent(agent) => targets.extend([(address_of(*agent), target.id)]),
                 _ => targets.extend(target.resolved().iter().map(|at| (*at, target.id))),

@@ -226,6 +226,7 @@ from(pool("affinity = { by = 'cookie' }"), after, move |world| world.get("/").he
             }
             "health.rise" => self.reported(probed("rise = 9")),
             "health.close_on_down" => self.reported(probed("close_on_down = true")),
+            "health.close_on_failback" => self.reported(probed("close_on_failback = true")),
             "health.multi_primary" => self.reported(pool(
                 "health = { check = 'redis', role = 'primary', multi_primary = true }",
             )),

@@ -194,3 +194,28 @@ fn healthy_pools_of_agents_and_of_udp_and_an_unused_empty_one_fire_no_alert() {
     assert_alerts(&proxy, &[]);
     assert_alerts(&agent, &[]);
 }
+
+#[test]
+fn an_endpoint_without_agents_is_critical_however_clients_reach_it() {
+    let config = (Config::http().without_default_pool().pool("discover.agents = '*'"))
+        .route("path = '/**'", "pool = 'app'\nendpoint = 'shop'")
+        .append(
+            "[listener.agents]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'\ntunnel.forward = true",
+        )
+        .append("[pool.db]\ndiscover.agents = 'db'");
+    let proxy = start(config);
+    let agent = start(format!(
+        "[listener.db]\nprotocol = 'tcp'\npool = 'app'\nagent.connect = 'http://{}'\n\
+         [pool.app]\ntargets = ['127.0.0.1:1']",
+        proxy.listener_addr("agents")
+    ));
+    let wait_alert = |pool: &str, value| {
+        wait_until(pool, 2 * WAIT_TIMEOUT, || {
+            proxy.admin.metric("evenkeel_pool_unavailable", &[&format!("pool=\"{pool}\"")]) == value
+        });
+    };
+    wait_alert("db", 0.0);
+    drop(agent);
+    wait_alert("db", 1.0);
+    wait_alert("app:shop", 1.0);
+}

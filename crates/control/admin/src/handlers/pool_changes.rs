@@ -1,13 +1,15 @@
 //! Draining a pool, and its maintenance mode.
 
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::{Extension, Json};
 use evenkeel_admin_api::{EditPool, Pool};
 use evenkeel_state::PoolEdit;
+use serde::Deserialize;
 
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
-use crate::extract::{EmptyQuery, JsonObject, PathParams, bad_input};
+use crate::extract::{EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, bad_input};
 use crate::views::convert;
 
 /// Begins or ends a pool's drain or maintenance. Work in flight is finished, and targets keep their
@@ -37,4 +39,36 @@ pub(crate) async fn edit(
     app.record(&peer, "edit-pool", &name, result)?;
     let pool = app.pool(&name)?;
     Ok(Json(convert::pool(&pool, &app.history)))
+}
+
+/// Whose affinity to end.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
+pub(crate) struct AffinityQuery {
+    /// The name or address of a target; without it, the whole pool.
+    target: Option<String>,
+}
+
+/// Completes the drain of a target or a pool: until it is enabled, it does not even get its clients
+/// with affinity. After that, it is safe to stop once its `in_flight` is 0.
+#[cfg_attr(test, utoipa::path(delete, path = "/api/v1/pools/{pool}/affinity", operation_id = "end_affinity", tag = "changes",
+    params(("pool" = String, Path, description = "The pool's name"), AffinityQuery),
+    responses(
+        (status = 204, description = "It gets no more work."),
+        (status = 404, description = "There is no such pool or target.", body = evenkeel_admin_api::ErrorBody),
+        (status = 400, description = "It is not draining.", body = evenkeel_admin_api::ErrorBody),
+    )))]
+pub(crate) async fn end_affinity(
+    State(app): SharedState,
+    Extension(peer): Extension<PeerInfo>,
+    PathParams(pool): PathParams<String>,
+    QueryParams(query): QueryParams<AffinityQuery>,
+    _: EmptyBody,
+) -> ApiResult<StatusCode> {
+    let address = query.target.map(|text| app.target_address(Some(&pool), &text)).transpose()?;
+    let result = app.registry.end_affinity(&pool, address.as_ref()).map_err(ApiRejection::from);
+    let subject = address.map_or_else(|| pool.clone(), |address| format!("{pool} {address}"));
+    app.record(&peer, "end-affinity", &subject, result).map(|()| StatusCode::NO_CONTENT)
 }

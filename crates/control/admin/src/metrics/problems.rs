@@ -8,6 +8,7 @@ use evenkeel_telemetry::metrics::{MetricSink, MetricType};
 
 use crate::app::AppState;
 use crate::views::convert::ordered_pools;
+use crate::views::problems::missing_endpoints;
 
 pub(super) fn collect(sink: &mut dyn MetricSink, app: &AppState, snapshot: &Snapshot) {
     let problems = app.problems(snapshot);
@@ -28,5 +29,11 @@ pub(super) fn collect(sink: &mut dyn MetricSink, app: &AppState, snapshot: &Snap
         .collect();
     for name in ordered_pools(snapshot).map(|pool| pool.name().as_str()) {
         sink.sample(&[("pool", name)], unavailable.contains(name));
+    }
+    for name in missing_endpoints(snapshot)
+        .iter()
+        .filter(|name| !snapshot.removed_pools.contains_key(*name))
+    {
+        sink.sample(&[("pool", name.as_str())], true);
     }
 }

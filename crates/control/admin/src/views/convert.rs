@@ -17,12 +17,13 @@ use crate::stats::tls_rates::TlsRates;
 use crate::time_format::rfc3339;
 use crate::views::certificates;
 
-/// Pools in the order of the configuration, then those of single endpoints by name.
+/// Pools in the order of the configuration, then those of single endpoints and removed ones by name.
 pub(crate) fn ordered_pools(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Pool>> {
     let configured =
         snapshot.config.pools.iter().filter_map(|config| snapshot.pools.get(&config.name));
     let mut others: Vec<_> =
         snapshot.pools.values().filter(|pool| pool.name().is_endpoint()).collect();
+    others.extend(snapshot.removed_pools.values());
     others.sort_by_key(|pool| pool.name());
     configured.chain(others)
 }
@@ -138,6 +139,7 @@ pub(crate) fn pool(pool: &Pool, history: &TrafficHistory) -> api::Pool {
             .map(|target| u64::from(target.live.in_flight()) + target.live.dsr.open())
             .sum(),
         waiting: u64::from(pool.live.waiting()),
+        affinity: config.affinity.is_some(),
         clients: pool.clients.as_ref().map(|clients| clients.len()),
         check,
         several_primaries: pool.several_primaries.iter().map(ToString::to_string).collect(),
@@ -331,7 +333,7 @@ fn close_reasons(
 /// Every target by its id. Built in one pass, so that a list need not search all pools for each of
 /// its lines.
 pub(crate) fn targets_by_id(snapshot: &Snapshot) -> HashMap<TargetId, &Target> {
-    let all = snapshot.pools.values().flat_map(|pool| &pool.targets);
+    let all = snapshot.listed_pools().flat_map(|pool| &pool.targets);
     all.map(|target| (target.id, &**target)).collect()
 }
 

@@ -1,6 +1,6 @@
 //! What needs an operator's attention, ranked once for the dashboard, the command line and alerts.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
@@ -20,10 +20,15 @@ impl AppState {
     pub(crate) fn problems(&self, snapshot: &Snapshot) -> Vec<Problem> {
         let mut found = Problems::default();
         let used = used_pools(&snapshot.config);
-        for pool in convert::ordered_pools(snapshot) {
+        let listed = convert::ordered_pools(snapshot);
+        for pool in listed.filter(|pool| snapshot.pools.contains_key(pool.name())) {
             found.targets(pool, pool.name().is_endpoint() || used.contains(pool.name()));
             found.primaries(pool);
             found.discovery(pool);
+        }
+        for pool in missing_endpoints(snapshot) {
+            let message = format!("Pool {pool} has no targets");
+            found.add(Critical, ProblemKind::PoolUnavailable, Some(pool.as_str()), &message);
         }
         found.listeners(snapshot);
         found.certificates(snapshot);
@@ -254,10 +259,40 @@ fn without_file<'m>(message: &'m str, file: &str) -> &'m str {
     message.strip_prefix(file).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(message)
 }
 
+/// The pools of the endpoints that routes name, if they have had no agent for so long that they do
+/// not exist.
+pub(crate) fn missing_endpoints(snapshot: &Snapshot) -> BTreeSet<PoolName> {
+    let routes = snapshot.config.listeners.iter().flat_map(|listener| listener.routes());
+    let named = routes.filter_map(|route| {
+        let Action::Endpoint { pool, endpoint } = &route.action else { return None };
+        let wildcard = snapshot.pools.get(pool)?;
+        let is_needed = wildcard.admin_state.is_enabled() && wildcard.config.emergency.is_none();
+        pool.endpoint_pool(endpoint.as_str()).ok().filter(|_| is_needed)
+    });
+    named.filter(|name| !snapshot.pools.contains_key(name)).collect()
+}
+
 /// The pools that clients depend on. Mirrors and the pools of a split with a share of 0 are not
 /// among them.
 fn used_pools(config: &Config) -> HashSet<&PoolName> {
     let mut used = HashSet::new();
+    if config
+        .listeners
+        .iter()
+        .filter_map(|listener| listener.tunnel())
+        .any(|tunnel| tunnel.forwards)
+    {
+        // Clients of `forward` get the first pool that names their endpoint.
+        let mut endpoints = HashSet::new();
+        for pool in &config.pools {
+            if let Some(discover) = &pool.discover
+                && let DiscoverySource::Agents(endpoint) = &discover.discovery_source
+                && endpoints.insert(endpoint)
+            {
+                used.insert(&pool.name);
+            }
+        }
+    }
     for listener in &config.listeners {
         used.extend(listener.pool());
         used.extend(listener.dns().into_iter().flat_map(|dns| &dns.names).map(|name| &name.pool));

@@ -13,9 +13,7 @@ use evenkeel_config::PoolProtocol;
 use evenkeel_health::{Outcome, TimeoutCause};
 use evenkeel_http1::{GrpcStatus, Head, ResponseDefect};
 use evenkeel_tls::TlsConnector;
-use evenkeel_types::{
-    Destination, HandoverRecord, PoolName, Reason, TargetAddr, TargetId, WorkerId,
-};
+use evenkeel_types::{Destination, HandoverRecord, Reason, TargetAddr, TargetId, WorkerId};
 use tracing::debug;
 
 use crate::atomic::AtomicU32;
@@ -93,7 +91,7 @@ impl Lease {
     /// Continues a lease of the old process in an upgrade, whatever the target's health and limits.
     /// `None` if the pool has no such target.
     pub fn resume(worker: &Worker, record: &HandoverRecord) -> Option<Self> {
-        let pool = worker.pool(&record.get::<PoolName>("pool")?)?;
+        let pool = worker.listed_pool(record.text("pool")?)?;
         let address: TargetAddr = record.get("target")?;
         let index = pool.targets.iter().position(|target| target.address == address)?;
         let target_slot = &pool.target_slots[index];
@@ -125,7 +123,7 @@ impl Lease {
     }
 
     /// Waits until the target goes down, if there is a lease and its pool closes connections then.
-    pub fn went_down(lease: Option<&Self>) -> impl Future<Output = ()> {
+    pub fn went_down(lease: Option<&Self>) -> impl Future<Output = Reason> {
         // Boxed, so that it does not enlarge the state of every connection.
         let mut signal = (lease.filter(|lease| lease.pool.closes_on_down))
             .map(|lease| Box::pin(lease.target().went_down()));

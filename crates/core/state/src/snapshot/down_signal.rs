@@ -1,10 +1,11 @@
-//! Tells a target's connections that it has gone down.
+//! Tells a target's connections that it has gone down, or is no longer needed as a backup.
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::task::{Poll, Waker};
 
+use evenkeel_types::Reason;
 use tokio::sync::Notify;
 
 /// Counts how often a target has gone down. A connection compares that with the count in the
@@ -18,10 +19,13 @@ pub(crate) struct DownSignal {
     /// Follows `published` once `changed` has been notified.
     settled: AtomicU64,
     changed: Notify,
+    /// The cause of the latest count.
+    is_failback: AtomicBool,
 }
 
 impl DownSignal {
-    pub(crate) fn count(&self) {
+    pub(crate) fn count(&self, reason: Reason) {
+        self.is_failback.store(reason == Reason::Failback, SeqCst);
         self.counted.fetch_add(1, SeqCst);
     }
 
@@ -38,7 +42,7 @@ impl DownSignal {
     }
 
     /// Waits until the published count is above this one.
-    pub(crate) async fn exceeds(&self, count: u64) {
+    pub(crate) async fn exceeds(&self, count: u64) -> Reason {
         loop {
             let settled = self.settled.load(SeqCst);
             let mut changed = pin!(self.changed.notified());
@@ -59,7 +63,11 @@ impl DownSignal {
                 changed.as_mut().poll(cx).map(|()| false)
             });
             if is_exceeded.await {
-                return;
+                return if self.is_failback.load(SeqCst) {
+                    Reason::Failback
+                } else {
+                    Reason::TargetDown
+                };
             }
         }
     }

@@ -53,6 +53,8 @@ pub struct PoolAdminState {
     pub draining: bool,
     /// All new work is rejected with [`Reason::Maintenance`].
     pub maintenance: bool,
+    /// The drain is complete, so not even clients with affinity are served.
+    pub ends_affinity: bool,
 }
 
 impl PoolAdminState {

@@ -29,7 +29,7 @@ pub enum TargetStatus {
     Unknown,
     /// It is draining, or its weight is 0.
     Draining,
-    /// Its pool's discovery source no longer lists it, so it only finishes its work.
+    /// It is no longer configured or discovered, so it only finishes its work.
     Leaving,
     /// An operator disabled it.
     Disabled,
@@ -159,6 +159,8 @@ pub struct Target {
     pub(crate) needs_role: bool,
     /// It gets no traffic, because its pool uses another target as the primary.
     pub is_held_back: bool,
+    /// Clients with affinity go elsewhere too: its drain is complete, or it is an unneeded backup.
+    pub(crate) ends_affinity: bool,
     /// How often it has gone down.
     pub(crate) times_down: u64,
     /// Its health state, from probes and traffic.
@@ -190,9 +192,9 @@ impl Target {
             && self.health == HealthState::Unknown
     }
 
-    /// Waits until it goes down after this snapshot. Only for pools with `close_on_down`.
-    pub async fn went_down(&self) {
-        self.live.down_signal.exceeds(self.times_down).await;
+    /// Waits until `close_on_down` or `close_on_failback` ends the work begun with this snapshot.
+    pub async fn went_down(&self) -> Reason {
+        self.live.down_signal.exceeds(self.times_down).await
     }
 
     /// Whether its status is unknown and it is held back from traffic until its first probe or name
@@ -254,6 +256,7 @@ impl Target {
         ) && !self.has_no_address()
             && !self.awaits_probe()
             && !self.is_held_back
+            && !self.ends_affinity
     }
 }
 

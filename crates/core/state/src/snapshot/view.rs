@@ -40,6 +40,8 @@ pub struct Snapshot {
     pub listeners: HashMap<ListenerName, Arc<ListenerView>>,
     /// All pools.
     pub pools: HashMap<PoolName, Arc<Pool>>,
+    /// Pools that are no longer configured, while their targets have work in flight.
+    pub removed_pools: HashMap<PoolName, Arc<Pool>>,
     /// The keys for tokens, in the order of the configuration.
     pub key_sets: Vec<Arc<KeySet>>,
     /// The certificates of listeners.
@@ -51,6 +53,16 @@ impl Snapshot {
     /// content of the certificate files in use, which the new one keeps for files that are broken.
     pub fn running_config(&self) -> Arc<Config> {
         Arc::new(self.certificates.with_files(&self.base))
+    }
+
+    /// All pools, including the removed ones that still have work.
+    pub fn listed_pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
+        self.pools.values().chain(self.removed_pools.values())
+    }
+
+    /// One of [`Snapshot::listed_pools`].
+    pub fn listed_pool(&self, name: &str) -> Option<&Arc<Pool>> {
+        self.pools.get(name).or_else(|| self.removed_pools.get(name))
     }
 
     /// The rejected objects of one source.
@@ -72,6 +84,7 @@ impl Snapshot {
             config,
             listeners: HashMap::new(),
             pools: HashMap::new(),
+            removed_pools: HashMap::new(),
             key_sets: Vec::new(),
             certificates: CertificateStore::default(),
         }

@@ -66,12 +66,15 @@ impl RoutingState {
         now: Duration,
     ) {
         for state in old {
-            let Some(endpoint) = endpoint_of(&state.config).cloned() else { continue };
-            let mut own = self.config.pools.iter().filter_map(|pool| for_endpoint(pool, &endpoint));
+            let endpoint = endpoint_of(&state.config).cloned();
+            let pools = if endpoint.is_some() { &self.config.pools[..] } else { &[] };
+            let mut own = pools.iter().filter_map(|pool| for_endpoint(pool, endpoint.as_ref()?));
             if let Some(own) = own.find(|own| own.name == state.config.name) {
                 let name = own.name.clone();
                 let state = self.apply_pool(Some(state), &own, now);
                 self.pools.insert(name, state);
+            } else {
+                self.keep_while_busy(state, now);
             }
         }
         // A pool for any endpoint may be new.
@@ -93,11 +96,14 @@ impl RoutingState {
 
     /// Gives an endpoint its own pools, where it should have some.
     fn open_pools(&mut self, endpoint: &PoolName, now: Duration) {
-        let new =
-            |pool| for_endpoint(pool, endpoint).filter(|own| !self.pools.contains_key(&own.name));
+        let new = |pool| {
+            for_endpoint(pool, endpoint)
+                .filter(|own| self.pools.get(&own.name).is_none_or(|state| state.is_removed))
+        };
         let new: Vec<_> = self.config.pools.iter().filter_map(|pool| new(pool)).collect();
         for own in new {
-            let state = self.apply_pool(None, &own, now);
+            let removed = self.pools.remove(&own.name);
+            let state = self.apply_pool(removed, &own, now);
             self.pools.insert(own.name.clone(), state);
         }
     }

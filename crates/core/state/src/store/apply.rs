@@ -51,17 +51,19 @@ impl RoutingState {
         now: Duration,
     ) -> PoolState {
         let mut state = old.unwrap_or_else(|| self.new_pool(config));
+        if std::mem::take(&mut state.is_removed) {
+            state.admin_state = PoolAdminState::default();
+            state.built = None;
+        }
         let has_changed = state.config != *config;
         if has_changed {
+            state.keep_busy_targets(config, now);
             state.built = None;
             state.live.set_budget(config.retry.budget_percent);
             state.slow_start.set_length(config.slow_start);
             for transition in state.health.set_policy(policy(config), now) {
                 state.record_transition(transition, now);
             }
-        }
-        if config.discover.is_none() {
-            state.discovered = DiscoveredTargets::default();
         }
         // Sessions kept for resumption are useless under other TLS settings.
         let has_other_tls = state.config.tls != config.tls;
@@ -115,6 +117,8 @@ impl RoutingState {
             primary: PrimarySelection::default(),
             vacancy: Vacancy::No,
             needs_refresh: false,
+            is_removed: false,
+            serving_priority: None,
             number,
         }
     }
@@ -168,6 +172,7 @@ impl RoutingState {
         TargetState {
             id: TargetId(self.last_target),
             admin_state: AdminState::Enabled,
+            ends_affinity: false,
             settings: TargetEdit::default(),
             joined: false,
             peer: None,

@@ -50,6 +50,7 @@ impl RoutingState {
             }
         };
         let mut pools = HashMap::with_capacity(self.pools.len());
+        let mut removed_pools = HashMap::new();
         let admin_states = self.pool_admin_states();
         for (name, state) in &mut self.pools {
             let built = match (state.built.take(), std::mem::take(&mut state.needs_refresh)) {
@@ -72,7 +73,8 @@ impl RoutingState {
                 )),
             };
             state.built = Some(Arc::clone(&built));
-            pools.insert(name.clone(), built);
+            let list = if state.is_removed { &mut removed_pools } else { &mut pools };
+            list.insert(name.clone(), built);
         }
         let endpoints = endpoint_pools(&pools);
         let mut before = std::mem::take(&mut self.compiled);
@@ -110,6 +112,7 @@ impl RoutingState {
             rejected: Arc::clone(&self.contributed.rejected),
             listeners,
             pools,
+            removed_pools,
             key_sets: self.key_sets.all(),
             certificates: self.certificates.clone(),
         }
@@ -244,9 +247,11 @@ fn build_pool(
         )));
     }
     let several_primaries = state.primary.select(&state.config, &mut targets);
+    state.fail_back(&mut targets);
     // After the selection, so that the pool returns to service with the same primary.
     for target in targets.iter_mut().filter_map(Arc::get_mut) {
         target.pool_admin_state = admin_state.for_targets();
+        target.ends_affinity |= admin_state.ends_affinity;
     }
     let weights = weights_of(state, &targets, uses_headroom(&state.config).then_some(headroom));
     let fail_open = FailOpen::of(&state.config, &targets);
@@ -282,7 +287,8 @@ fn build_pool(
         tiers,
         fail_open,
         several_primaries,
-        closes_on_down: state.config.health.as_ref().is_some_and(|health| health.close_on_down),
+        closes_on_down: (state.config.health.as_ref())
+            .is_some_and(|health| health.close_on_down || health.close_on_failback),
         streak_limit: streak_limit(&state.config),
         is_limited: state.config.has_limit(),
         tracks_latency: state.config.chooses_by_latency()
@@ -373,6 +379,7 @@ fn build_target(
             .as_ref()
             .is_some_and(|health| health.role() != ReplicationRole::Any),
         is_held_back: false,
+        ends_affinity: member.ends_affinity,
         times_down: member.live.down_signal.counted(),
         health,
         emergency: listing.is_none(),

@@ -5,10 +5,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_config::edit::AdminState;
 use evenkeel_config::{AffinitySource, Pool, Target};
 use evenkeel_types::TargetAddr;
 
-use super::{PoolState, RoutingState};
+use super::{PoolState, RoutingState, TargetState};
 use crate::snapshot::target::TargetOrigin;
 
 /// The delay before first checking whether a delisted target has drained. By then, every worker
@@ -22,7 +23,7 @@ const MAX_DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct DiscoveredTargets {
     /// The last list that was applied.
     pub(super) listed: Vec<Target>,
-    /// No longer listed, but possibly still serving requests.
+    /// No longer listed or configured, but possibly still serving requests.
     leaving: Vec<Target>,
     /// When to check those again, and the current interval.
     next_check: (Duration, Duration),
@@ -68,6 +69,23 @@ impl RoutingState {
         self.pools.insert(name, state);
     }
 
+    /// Keeps a pool that is no longer configured until its targets have drained.
+    pub(super) fn keep_while_busy(&mut self, state: PoolState, now: Duration) {
+        let emergency = state.emergency.iter().map(|(_, member)| member);
+        if !state.members.values().chain(emergency).any(|member| member.live.in_flight() > 0) {
+            return;
+        }
+        let name = state.config.name.clone();
+        let state = if state.is_removed {
+            state
+        } else {
+            self.apply_pool(Some(state), &Arc::new(Pool::new(name.clone())), now)
+        };
+        if !state.members.is_empty() {
+            self.pools.insert(name, PoolState { is_removed: true, ..state });
+        }
+    }
+
     /// Removes the delisted targets that have drained. Returns when to check again.
     pub(super) fn remove_drained(&mut self, now: Duration) -> Option<Duration> {
         let is_due = |state: &PoolState| {
@@ -91,7 +109,9 @@ impl RoutingState {
             if is_changed {
                 self.sync_members(&mut state, now);
             }
-            self.pools.insert(name, state);
+            if !state.is_removed || !state.members.is_empty() {
+                self.pools.insert(name, state);
+            }
         }
         let left = self.pools.values().filter(|state| !state.discovered.leaving.is_empty());
         left.map(|state| state.discovered.next_check.0).min()
@@ -120,6 +140,45 @@ impl RoutingState {
 }
 
 impl PoolState {
+    /// Delists the targets that the next configuration removes while they have work, so that
+    /// operators can still see them and close their connections.
+    pub(super) fn keep_busy_targets(&mut self, next: &Pool, now: Duration) {
+        let mut before = self.config.targets.clone();
+        if next.discover.is_none() {
+            before.append(&mut self.discovered.listed);
+        }
+        let is_removed = |(address, member): &mut (TargetAddr, TargetState)| {
+            next.emergency.as_ref() != Some(address) && member.live.in_flight() > 0
+        };
+        if let Some((address, member)) = self.emergency.take_if(is_removed) {
+            self.health.insert(member.id, now);
+            self.lives.insert(member.id, Arc::clone(&member.live));
+            self.members.insert(address.clone(), member);
+            before.push(Target::new(address));
+        }
+        let DiscoveredTargets { listed, leaving, next_check } = &mut self.discovered;
+        let staying: HashSet<_> =
+            next.targets.iter().chain(&*listed).map(|target| &target.address).collect();
+        leaving.retain(|target| !staying.contains(&target.address));
+        for target in before.into_iter().filter(|target| !staying.contains(&target.address)) {
+            if let Some(member) = self.members.get_mut(&target.address)
+                && member.live.in_flight() > 0
+            {
+                // If it is added again, it is enabled like any new target.
+                member.admin_state = AdminState::Enabled;
+                member.ends_affinity = false;
+                leaving.push(target);
+                *next_check = (now + FIRST_DRAIN_CHECK_DELAY, FIRST_DRAIN_CHECK_DELAY);
+            }
+        }
+    }
+
+    /// Whether this member only finishes its work.
+    pub(super) fn is_leaving(&self, address: &TargetAddr) -> bool {
+        let is_in = |targets: &[Target]| targets.iter().any(|target| target.address == *address);
+        is_in(&self.discovered.leaving) && !is_in(&self.config.targets)
+    }
+
     fn has_in_flight(&self, target: &Target) -> bool {
         self.members.get(&target.address).is_some_and(|member| member.live.totals().in_flight > 0)
     }

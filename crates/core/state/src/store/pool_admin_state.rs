@@ -1,7 +1,8 @@
 //! The admin state of a whole pool. It is applied when the pool is built, so it covers targets that
 //! are added later.
 
-use evenkeel_types::PoolName;
+use evenkeel_config::edit::AdminState;
+use evenkeel_types::{PoolName, TargetAddr};
 
 use super::{RegistryError, RoutingState};
 use crate::snapshot::pool::{PoolAdminState, PoolEdit};
@@ -16,6 +17,7 @@ impl PoolAdminStates {
         for (_, state) in self.0.iter().filter(|(name, _)| covers(name, pool)) {
             combined.draining |= state.draining;
             combined.maintenance |= state.maintenance;
+            combined.ends_affinity |= state.ends_affinity;
         }
         combined
     }
@@ -25,6 +27,28 @@ impl RoutingState {
     pub(super) fn pool_admin_states(&self) -> PoolAdminStates {
         let set = self.pools.iter().filter(|(_, state)| !state.admin_state.is_enabled());
         PoolAdminStates(set.map(|(name, state)| (name.clone(), state.admin_state)).collect())
+    }
+
+    pub(super) fn end_affinity(
+        &mut self,
+        pool: &str,
+        address: Option<&TargetAddr>,
+    ) -> Result<(), RegistryError> {
+        let state =
+            self.pools.get_mut(pool).ok_or_else(|| RegistryError::NoPool(pool.to_owned()))?;
+        match address {
+            Some(address) if state.is_leaving(address) => {}
+            Some(address) => match state.members.get_mut(address) {
+                None => return Err(RegistryError::NoTarget(address.clone())),
+                Some(member) if member.admin_state != AdminState::Enabled => {
+                    member.ends_affinity = true;
+                }
+                Some(_) => return Err(RegistryError::NotDraining),
+            },
+            None if state.admin_state.draining => state.admin_state.ends_affinity = true,
+            None => return Err(RegistryError::NotDraining),
+        }
+        self.edit_pool_admin_state(pool, PoolEdit::default())
     }
 
     pub(super) fn edit_pool_admin_state(
@@ -37,6 +61,7 @@ impl RoutingState {
         state.admin_state = PoolAdminState {
             draining: edit.draining.unwrap_or(state.admin_state.draining),
             maintenance: edit.maintenance.unwrap_or(state.admin_state.maintenance),
+            ends_affinity: state.admin_state.ends_affinity && edit.draining != Some(false),
         };
         let edited = state.config.name.clone();
         for (_, state) in self.pools.iter_mut().filter(|(name, _)| covers(&edited, name)) {

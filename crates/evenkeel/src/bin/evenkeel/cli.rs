@@ -536,6 +536,9 @@ pub(crate) enum Target {
         /// Longest time to wait, such as 30s [default: no limit]
         #[arg(long, value_name = "TIME", requires = "wait", value_parser = values::duration)]
         timeout: Option<Duration>,
+        /// With affinity, wait until no client has come for this long [default: 10s]
+        #[arg(long, value_name = "TIME", requires = "wait", value_parser = values::duration)]
+        idle: Option<Duration>,
         /// Then close the remaining connections: at once, or with --wait after the timeout
         #[arg(long, value_name = "close")]
         then: Option<DrainAction>,

@@ -5,6 +5,7 @@ pub(crate) mod certificate;
 pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod connection;
+mod drain;
 pub(crate) mod forward;
 pub(crate) mod health;
 mod last_target;

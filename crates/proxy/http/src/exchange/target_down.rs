@@ -1,8 +1,7 @@
-//! Aborts a request when its target goes down, for pools with `health.close_on_down`.
+//! Aborts a request for `health.close_on_down` and `health.close_on_failback`.
 
 use evenkeel_net::rt;
 use evenkeel_state::{Lease, TargetSelector};
-use evenkeel_types::Reason;
 
 use super::{ConnectionNext, Exchange};
 
@@ -16,13 +15,14 @@ impl Exchange<'_> {
     ) -> Option<ConnectionNext> {
         let went_down = lease.target().went_down();
         let first = rt::either(self.attempt_target(selector, lease), went_down).await;
-        if let rt::Either::Left(next) = first {
-            return next;
-        }
+        let reason = match first {
+            rt::Either::Left(next) => return next,
+            rt::Either::Right(reason) => reason,
+        };
         if self.client.response_started {
-            self.stats.reason = Some(Reason::TargetDown);
+            self.stats.reason = Some(reason);
             return Some(ConnectionNext::Reset);
         }
-        Some(self.reject(Reason::TargetDown).await)
+        Some(self.reject(reason).await)
     }
 }

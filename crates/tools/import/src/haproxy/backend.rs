@@ -205,6 +205,9 @@ impl Server {
             ("on-marked-down", "shutdown-sessions") => {
                 self.health.set("health.close_on_down", true, line);
             }
+            ("on-marked-up", "shutdown-backup-sessions") => {
+                self.health.set("health.close_on_failback", true, line);
+            }
             ("slowstart", _) => {
                 self.shared.set("slow_start", duration(milliseconds(value, 1)?), line);
             }

@@ -75,9 +75,11 @@ fn assert_means(dialect: Dialect, original: &str, ours: &str) {
 #[test]
 fn haproxy_closes_the_sessions_of_a_server_that_is_down() {
     let original = "listen db\nbind :6379\nmode tcp\n\
-                    server a 10.0.0.1:6379 check on-marked-down shutdown-sessions\n";
+                    server a 10.0.0.1:6379 check on-marked-down shutdown-sessions \
+                    on-marked-up shutdown-backup-sessions\n";
     let (_, config) = checked(Dialect::Haproxy, original);
     assert!(config.pools[0].health.as_ref().unwrap().close_on_down);
+    assert!(config.pools[0].health.as_ref().unwrap().close_on_failback);
 }
 
 #[test]

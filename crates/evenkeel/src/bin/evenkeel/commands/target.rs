@@ -1,8 +1,6 @@
 //! `evenkeel target`: change the targets of a pool while it serves.
 
 use std::io::IsTerminal;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::{
     Duty, EditTarget, NewTarget, Target as ApiTarget, TargetState, drain_path, target_path,
@@ -13,14 +11,10 @@ use evenkeel_types::TargetName;
 
 use crate::cli::{DrainAction, GlobalArgs, SaveArgs, Target, TargetArgs, TargetSettingsArgs};
 use crate::client::{ApiClient, ChangeRequest};
-use crate::commands::connection::close_served;
+use crate::commands::drain::{Drain, DrainReporter, WaitOptions, drain_report};
 use crate::commands::last_target;
 use crate::exit::Exit;
 use crate::output::{self, CliError};
-use crate::progress::Progress;
-
-/// How often to check a draining target.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Makes the change and prints the result.
 pub(crate) fn run(global: &GlobalArgs, target: &Target) -> Result<Exit, CliError> {
@@ -49,31 +43,6 @@ fn taken_out(change: &Target) -> Option<&TargetArgs> {
     }
 }
 
-/// Called at each poll with the amount in flight and the time left, if limited.
-pub(super) type DrainReporter<'r> = dyn FnMut(u64, Option<Duration>) -> Result<(), CliError> + 'r;
-
-/// A bar on a terminal, and otherwise a line for each change.
-pub(super) fn drain_report<'r>(
-    is_terminal: bool,
-    mut print: impl FnMut(&str) -> Result<bool, CliError> + 'r,
-) -> Box<DrainReporter<'r>> {
-    let mut shown = None;
-    let mut reported = None;
-    Box::new(move |in_flight, left| {
-        let first =
-            || (in_flight, is_terminal.then(|| Progress::bar("draining", in_flight)).flatten());
-        if let (at_first, Some(bar)) = shown.get_or_insert_with(first) {
-            let left =
-                left.map_or(String::new(), |left| format!(", at most {}s left", left.as_secs()));
-            bar.report(at_first.saturating_sub(in_flight), format!("{in_flight} in flight{left}"));
-        } else if reported.replace(in_flight) != Some(in_flight) {
-            // Wait for the end of a drain even if the output is no longer read.
-            print(&format!("{in_flight} in flight\n"))?;
-        }
-        Ok(())
-    })
-}
-
 /// Returns the final message; `report` receives the progress of an awaited drain.
 fn execute(
     client: &mut ApiClient,
@@ -84,12 +53,13 @@ fn execute(
         Target::Add { place, name, share, save } => add(client, place, name.as_ref(), share, *save),
         Target::Remove { place, save } => remove(client, place, *save),
         Target::Set { place, share, save } => set(client, place, share, *save),
-        Target::Drain { place, wait: true, timeout, then } => {
+        Target::Drain { place, wait: true, timeout, idle, then } => {
             drain(client, place)?;
-            wait_for_drain(client, place, *timeout, *then, POLL_INTERVAL, report)
+            let options = WaitOptions { timeout: *timeout, idle: *idle, then: *then };
+            Drain::Target(place).wait(client, options, report)
         }
         Target::Drain { place, then: Some(DrainAction::Close), .. } => {
-            Ok(drain(client, place)? + &close(client, place)?)
+            Ok(drain(client, place)? + &Drain::Target(place).close(client)?)
         }
         Target::Drain { place, .. } => drain(client, place),
         Target::Enable { place } => set_admin_state(client, place, Duty::Enabled, "enabled"),
@@ -155,54 +125,6 @@ fn drain(client: &mut ApiClient, place: &TargetArgs) -> Result<String, CliError>
     let path = drain_path(place.pool.as_str(), &place.address.to_string());
     let response = client.change(ChangeRequest::post(&path))?;
     Ok(describe_change(place, "draining", false, &response))
-}
-
-fn close(client: &mut ApiClient, place: &TargetArgs) -> Result<String, CliError> {
-    close_served(client, Some(place.pool.as_str()), Some(&place.address.to_string()))
-}
-
-/// Reports how much is in flight, until nothing is left, or until the time is up and connections
-/// are to be closed.
-fn wait_for_drain(
-    client: &mut ApiClient,
-    place: &TargetArgs,
-    timeout: Option<Duration>,
-    then: Option<DrainAction>,
-    poll_interval: Duration,
-    report: &mut DrainReporter<'_>,
-) -> Result<String, CliError> {
-    let begun = Instant::now();
-    loop {
-        let Some(target) = fetch_target(client, place)? else {
-            return Ok(format!("{} is no longer in {}\n", place.address, place.pool));
-        };
-        if target.state == TargetState::Up {
-            return Err(CliError::failed(format!(
-                "{} in {} is no longer draining: it was enabled; {} in flight",
-                place.address, place.pool, target.in_flight
-            )));
-        }
-        let left = timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
-        report(target.in_flight, left)?;
-        if target.in_flight == 0 {
-            return Ok(format!("drained {} in {}\n", place.address, place.pool));
-        }
-        if left.is_some_and(|left| left.is_zero()) {
-            if then == Some(DrainAction::Close) {
-                return close(client, place);
-            }
-            return Err(CliError::failed(format!(
-                "{} in {} still has {} in flight, and continues to drain; wait longer, or add --then close",
-                place.address, place.pool, target.in_flight
-            )));
-        }
-        thread::sleep(left.map_or(poll_interval, |left| left.min(poll_interval)));
-    }
-}
-
-fn fetch_target(client: &mut ApiClient, place: &TargetArgs) -> Result<Option<ApiTarget>, CliError> {
-    let targets: Vec<ApiTarget> = client.read(&targets_path(place.pool.as_str()))?;
-    Ok(targets.into_iter().find(|target| !target.emergency && place.address.matches(target)))
 }
 
 fn path(place: &TargetArgs) -> String {

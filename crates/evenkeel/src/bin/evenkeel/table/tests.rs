@@ -190,6 +190,7 @@ fn pools_and_listeners_show_what_is_not_there_as_a_dash() {
         clients: Some(12_345),
         check: Some("http".into()),
         several_primaries: Vec::new(),
+        affinity: false,
         recent: Traffic::default(),
         discovery: None,
     };

@@ -82,6 +82,7 @@ fn check_list(
         HEALTH.rise.untyped(),
         HEALTH.fall.untyped(),
         HEALTH.close_on_down.untyped(),
+        HEALTH.close_on_failback.untyped(),
         HEALTH.multi_primary.untyped(),
     ];
     for (other, key) in others.iter().flat_map(|other| shared.map(|key| (other, key))) {

@@ -116,6 +116,12 @@ section! {
     /// Why this default: A server often fails its probes on purpose, to finish its work before it
     /// stops.
     pub close_on_down: bool = flag(false);
+    /// When a target with a lower `priority` number is up again, close the TCP connections and abort
+    /// the HTTP requests of its backups and of the emergency target (`failback`), like HAProxy's
+    /// `on-marked-up shutdown-backup-sessions`. Affinity then keeps no client on a backup. A reload
+    /// that sets this key affects only later connections and requests.
+    /// Why this default: A backup that works can finish what it has begun.
+    pub close_on_failback: bool = flag(false);
 
     let () = if timeout > interval {
         let key = if reader.has(HEALTH.timeout) { HEALTH.timeout } else { HEALTH.interval };

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use clap::Parser;
 use evenkeel_admin_api::{Answers, Latency, Traffic};
 
@@ -145,7 +147,11 @@ fn followed_by(
     let mut last = Vec::new();
     let api = FakeApi::start(move |requests| {
         if requests.line.starts_with("DELETE /api/v1/connections?pool=app&target=10.0.0.1:80") {
+            last = vec![seen(TargetState::Draining, 0)];
             return FakeResponse::Json(200, r#"{"closed":2}"#.into());
+        }
+        if !requests.line.ends_with("/targets") {
+            return FakeResponse::Json(200, "[]".into());
         }
         last = polls.next().unwrap_or_else(|| last.clone());
         FakeResponse::Json(200, serde_json::to_string(&last).unwrap())
@@ -155,12 +161,9 @@ fn followed_by(
         lines.push(line.trim_end().to_owned());
         Ok(true)
     };
-    let end = wait_for_drain(
+    let end = Drain::Target(&place()).wait(
         &mut api.client(),
-        &place(),
-        timeout,
-        then,
-        Duration::from_millis(1),
+        WaitOptions { timeout, idle: None, then },
         &mut drain_report(false, print),
     );
     (lines, end)
