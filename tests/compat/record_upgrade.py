@@ -38,6 +38,9 @@ def record(output):
         message, descriptors, _, _ = socket.recv_fds(channel, 65536, 200)
         if not message:
             break
+        if message.startswith(b"version\n"):
+            # A control channel is a dialogue that cannot be replayed; mixed_versions.rs uses a real one.
+            message = message.removesuffix(b"\ncontrol-1")
         label, _, rest = message.partition(b"\n")
         line = {"text": label.decode() + "\n", "hex": rest.hex()} if label in BINARY_LABELS else {"text": message.decode()}
         if descriptors:

@@ -116,7 +116,7 @@ fn newer_targets_file_written_while_running_is_kept() {
 /// Stands in for the new program: checks the first message, then runs the real binary with version 2 in its place.
 const VERSION_2_SHIM: &str = r#"#!/usr/bin/env python3
 import os, socket, sys
-assert os.read(0, 65536) == b"version\n1\nrelays-1"
+assert os.read(0, 65536) == b"version\n1\nrelays-1\ncontrol-1"
 ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
 ours.send(b"version\n2")
 os.set_inheritable(ours.fileno(), True)

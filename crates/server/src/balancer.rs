@@ -20,6 +20,8 @@ use crate::config::loader::reload_file;
 use crate::config::reload_error::ReloadError;
 use crate::config::revisions::Revisions;
 use crate::lifecycle::{Lifecycle, Tasks};
+use crate::upgrade::control::client::OldProcesses;
+use crate::upgrade::progress::UpgradeProgress;
 use crate::upgrade::send::NewProcess;
 use crate::worker::listener_manager::ListenerManager;
 
@@ -47,6 +49,8 @@ pub(crate) struct Balancer {
     pub(crate) tickets: SessionTickets,
     /// The new process, once it has taken over.
     pub(crate) new_process: OnceLock<Arc<NewProcess>>,
+    pub(crate) upgrade: UpgradeProgress,
+    pub(crate) old_processes: Arc<OldProcesses>,
 }
 
 impl Balancer {
@@ -60,6 +64,8 @@ impl Balancer {
     ) -> Self {
         Self {
             file_state: Mutex::new(FileState::new(Arc::clone(&registry.snapshot().base))),
+            upgrade: UpgradeProgress::default(),
+            old_processes: Arc::new(OldProcesses::new(Arc::clone(&registry))),
             registry,
             file,
             workers: listeners.worker_count(),
@@ -100,6 +106,12 @@ impl Balancer {
     /// Whether the balancer is draining or about to drain.
     pub(crate) fn is_stopping(&self) -> bool {
         self.draining.load(Relaxed) || self.new_process.get().is_some()
+    }
+
+    /// Reopens the log files, also in old processes.
+    pub(crate) async fn reopen_logs(&self) {
+        self.logs.reopen().await;
+        self.old_processes.reopen_logs().await;
     }
 
     /// Rereads and applies the configuration file. Returns the changes, and hints about

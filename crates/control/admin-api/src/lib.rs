@@ -44,7 +44,7 @@ pub use problem::{Problem, ProblemKind, ReasonClass, Severity};
 pub use route::{Route, RouteFigures, RouteKeys};
 pub use slow_requests::{FailedTry, Phases, RecordedRequest, Slow};
 pub use status::{
-    Certificate, CertificateRenewal, Discovery, Health, Listener, ListenerTls, Pool, Status,
-    TokenKeys, Upgrade, VirtualRouter,
+    Certificate, CertificateRenewal, Discovery, Health, Listener, ListenerTls, OldProcess, Pool,
+    Status, TokenKeys, Upgrade, VirtualRouter,
 };
 pub use target::{Latency, Target, TargetOrder, TargetState};

@@ -77,6 +77,19 @@ pub struct Status {
     /// What needs attention, worst first; at most 100.
     #[serde(default)]
     pub problems: Vec<Problem>,
+    /// The processes from before upgrades that still finish connections, oldest first.
+    #[serde(default)]
+    pub old_processes: Vec<OldProcess>,
+}
+
+/// A process that an upgrade has replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct OldProcess {
+    /// Process id.
+    pub pid: u32,
+    /// Its open client connections, which all other counts include.
+    pub connections: usize,
 }
 
 /// One listener.
@@ -276,7 +289,8 @@ pub struct VirtualRouter {
     /// The last dropped advertisement: from whom, and why.
     pub last_ignored: Option<String>,
     /// Dropped advertisements by cause: `hop-limit`, `length`, `version`, `type`, `checksum`,
-    /// `interval`, `authentication` or `router-id`. All but the last are part of `ignored`.
+    /// `interval`, `authentication`, `addresses`, `unknown-peer` or `router-id`. All but the last
+    /// are part of `ignored`.
     #[serde(default)]
     pub dropped: BTreeMap<String, u64>,
     /// Advertisements that could not be sent, counted per peer.

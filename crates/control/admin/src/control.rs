@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime};
 
-use evenkeel_admin_api::{Explain, Explanation, Plan};
+use evenkeel_admin_api::{Connection, Explain, Explanation, OldProcess, Plan};
 use evenkeel_config::edit::{RouteChange, RouteKeys, TargetEdit};
+use evenkeel_state::ConnectionId;
 use evenkeel_types::{PoolName, Reason, TargetAddr};
 
 /// Why a request cannot be explained.
@@ -86,6 +87,50 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// How the running configuration relates to the file.
     fn file_status(&self) -> FileStatus;
+
+    /// Whether another process has taken over, so that a change made here would be lost.
+    fn is_replaced(&self) -> bool {
+        false
+    }
+
+    /// The processes from before upgrades that still run.
+    fn old_processes(&self) -> Vec<OldProcess> {
+        Vec::new()
+    }
+
+    /// Passes changes on to them, and updates the registry's counts of what they have in flight.
+    fn sync_old_processes(&self) -> ControlFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// The first `limit` connections of each of them.
+    fn old_connections(&self, _limit: usize) -> ControlFuture<'_, Vec<Connection>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Closes connections of theirs, and returns how many.
+    fn close_old_connections<'c>(
+        &'c self,
+        _which: ConnectionSelector<'c>,
+    ) -> ControlFuture<'c, usize> {
+        Box::pin(async { Ok(0) })
+    }
+}
+
+/// Selects client connections, in terms that all processes share.
+#[derive(Debug, Clone, Copy)]
+pub enum ConnectionSelector<'s> {
+    /// The one with this ID.
+    Id(ConnectionId),
+    /// Those of a listener.
+    Listener(&'s str),
+    /// Those that a target serves, or served last.
+    Served {
+        /// `None`: in any pool.
+        pool: Option<&'s str>,
+        /// `None`: any target.
+        target: Option<&'s TargetAddr>,
+    },
 }
 
 /// How the running configuration relates to the file.

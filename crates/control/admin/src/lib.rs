@@ -32,8 +32,8 @@ mod views;
 pub use access::AdminAccess;
 pub use audit::{AuditEntry, AuditLog};
 pub use control::{
-    ApiRejection, ControlFuture, ExplainError, FileStatus, ProcessControl, ProcessInfo, ReloadMode,
-    RouteLocator, SavedEdit,
+    ApiRejection, ConnectionSelector, ControlFuture, ExplainError, FileStatus, ProcessControl,
+    ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
 pub use router::AdminApi;
-pub use server::accept::{AdminSocket, serve};
+pub use server::accept::{AdminSocket, serve, serve_until};

@@ -35,7 +35,16 @@ pub(crate) async fn authorize(
         }
         Ok(None) => {
             let _turn = app.work_limiter.wait(request.method(), request.uri().path()).await;
-            next.run(request).await
+            let is_change = !request.method().is_safe();
+            // If an old process does not respond, its last counts stay in use.
+            if !matches!(request.uri().path(), "/health" | "/ready") {
+                let _ = app.control.sync_old_processes().await;
+            }
+            let response = next.run(request).await;
+            if is_change {
+                let _ = app.control.sync_old_processes().await;
+            }
+            response
         }
         Err(rejection) => {
             match rejection.reason {

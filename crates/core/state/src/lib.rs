@@ -89,4 +89,5 @@ pub use stats::request_record::{
 };
 pub use stats::route_stats::RouteStats;
 pub use store::RegistryError;
+pub use upgrade_state::{SharingStage, Usage};
 pub use worker::{CachedView, MEMORY_FULL_PERCENT, PoolRef, Worker};

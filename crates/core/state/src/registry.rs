@@ -445,7 +445,7 @@ impl Registry {
     }
 
     /// The only way in: one change at a time, published and reported in order.
-    fn change(
+    pub(crate) fn change(
         &self,
         command: Command<'_>,
         origin: ChangeOrigin,

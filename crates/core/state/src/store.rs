@@ -105,6 +105,8 @@ pub(crate) enum Command<'c> {
     MarkProven { pool: &'c str },
     /// An earlier process used this target as the pool's primary.
     SelectPrimary { pool: &'c str, target: TargetId },
+    /// An earlier process still uses these targets, which this one lacks.
+    AddLeaving(&'c [(PoolName, TargetAddr)]),
     /// An earlier process had these members, in these states.
     ResumeMembers(&'c MemberStates),
     /// A name has these addresses, confirmed or stale. Without any, its targets become unresolved.
@@ -386,6 +388,7 @@ impl RoutingState {
                 }
             }
             Command::SelectPrimary { pool, target } => self.select_primary(pool, target),
+            Command::AddLeaving(targets) => self.add_leaving(targets, now),
             Command::ResumeMembers(pools) => self.resume_members(pools, now),
             Command::Resolved { host, addresses, stale } => self.resolved(host, addresses, stale),
             Command::Tick => {

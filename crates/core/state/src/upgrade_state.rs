@@ -5,7 +5,11 @@
 mod budgets;
 mod lookups;
 mod members;
+mod mirror;
 mod totals;
+mod usage;
+
+pub use usage::{SharingStage, Usage};
 
 use std::collections::HashMap;
 

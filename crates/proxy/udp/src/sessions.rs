@@ -89,6 +89,11 @@ impl UdpProxy {
         self.serve_session(Some(key), session, stops).ok()
     }
 
+    /// Accepts resumed sessions again, after the new process has failed.
+    pub fn cancel_handover(&self) {
+        self.0.has_handed_over.set(false);
+    }
+
     /// Ends all sessions, and returns their flows for a process that has taken over.
     pub async fn hand_over_sessions(&self) -> Vec<HandoverSocket> {
         self.0.has_handed_over.set(true);

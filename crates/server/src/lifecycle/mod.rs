@@ -59,6 +59,10 @@ pub(crate) trait Subsystem: Send {
         Box::pin(async move { Ok(()) })
     }
 
+    /// The state is about to be exported, so later changes would be lost. [`Subsystem::replaced`] or
+    /// [`Subsystem::upgrade_failed`] follows.
+    fn freeze(&mut self) {}
+
     /// The new process has failed to start, and this one keeps serving.
     fn upgrade_failed(&mut self) {}
 
@@ -173,6 +177,13 @@ impl Lifecycle {
             subsystem.hand_over(state).await?;
         }
         Ok(())
+    }
+
+    /// See [`Subsystem::freeze`].
+    pub(crate) async fn freeze(&self) {
+        self.subsystems.lock().await.iter_mut().for_each(|subsystem| subsystem.freeze());
+        // Lets the requests finish that have arrived already.
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
 
     /// See [`Subsystem::upgrade_failed`].

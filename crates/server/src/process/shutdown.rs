@@ -13,6 +13,7 @@ use tracing::{info, warn};
 use crate::balancer::Balancer;
 use crate::lifecycle::Lifecycle;
 use crate::process::signals::ShutdownSignal;
+use crate::upgrade::supervisor::is_supervised;
 
 /// How a balancer ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,16 +39,21 @@ pub(crate) async fn drain(
     grace: Duration,
     shutdown: ShutdownSignal,
 ) -> ShutdownOutcome {
-    let again = tokio::spawn(second_stop_request(Arc::clone(balancer), shutdown));
-    let open = plural(balancer.registry.connections().len(), "connection");
+    let again = tokio::spawn(early_end(Arc::clone(balancer), shutdown));
+    let again = async { again.await.unwrap_or(ShutdownOutcome::Forced) };
+    let open = plural(open_connections(balancer), "connection");
     info!("stopping: {open} open");
     balancer.draining.store(true, Relaxed);
     lifecycle.drain().await;
-    let mut joined = tokio::task::spawn_blocking(move || {
+    let joined = tokio::task::spawn_blocking(move || {
         for worker in workers {
             // A worker that panicked has ended, too.
             let _ = worker.join();
         }
+    });
+    let mut joined = std::pin::pin!(async {
+        let _ = joined.await;
+        balancer.old_processes.all_exited().await;
     });
     let outcome = first_of(&mut joined, grace, again).await;
     if outcome == ShutdownOutcome::Finished {
@@ -59,35 +65,77 @@ pub(crate) async fn drain(
         outcome
     };
     if outcome != ShutdownOutcome::Finished {
-        let left = plural(balancer.registry.connections().len(), "remaining connection");
+        let left = plural(open_connections(balancer), "remaining connection");
         let why = if outcome == ShutdownOutcome::Forced {
-            "second stop signal"
+            if balancer.new_process_id().is_some() { "stop signal" } else { "second stop signal" }
         } else {
             "the grace period has expired"
         };
         warn!("{why}: closing {left} ({})", Reason::Draining);
     }
     balancer.listeners.lock().await.close_connections();
+    balancer.old_processes.request_exit().await;
     // All that workers still have to do is drop their tasks.
-    let _ = tokio::time::timeout(Duration::from_secs(1), joined).await;
+    let _ = tokio::time::timeout(Duration::from_secs(2), joined).await;
     outcome
 }
 
 /// Waits until the connections have finished, the grace period has expired, or a second stop
 /// request arrives.
-async fn first_of(finished: impl Future, grace: Duration, again: impl Future) -> ShutdownOutcome {
+async fn first_of(
+    finished: impl Future,
+    grace: Duration,
+    again: impl Future<Output = ShutdownOutcome>,
+) -> ShutdownOutcome {
     tokio::select! {
         _ = finished => ShutdownOutcome::Finished,
         () = tokio::time::sleep(grace) => ShutdownOutcome::GracePeriodExpired,
-        _ = again => ShutdownOutcome::Forced,
+        outcome = again => outcome,
     }
 }
 
+/// Waits for a reason not to use the whole grace period.
+async fn early_end(balancer: Arc<Balancer>, mut shutdown: ShutdownSignal) -> ShutdownOutcome {
+    let upgrade = &balancer.upgrade;
+    if balancer.new_process_id().is_none() {
+        second_stop_request(&balancer, &mut shutdown).await;
+        return ShutdownOutcome::Forced;
+    }
+    // After a crash of the serving process, its restart waits for this one to exit.
+    let crashed = async {
+        upgrade.disconnected().await;
+        is_supervised() && upgrade.expects_control.load(Relaxed)
+    };
+    let signalled = async {
+        // systemd signals all processes of a service, so the first signal must not cut anything.
+        shutdown.wait(&balancer).await;
+        let grace = balancer.registry.snapshot().config.grace;
+        tokio::select! {
+            () = second_stop_request(&balancer, &mut shutdown) => ShutdownOutcome::Forced,
+            () = tokio::time::sleep(grace) => ShutdownOutcome::GracePeriodExpired,
+            () = upgrade.disconnected() => ShutdownOutcome::Forced,
+        }
+    };
+    tokio::select! {
+        outcome = signalled => outcome,
+        true = crashed => {
+            warn!("the serving process has ended");
+            ShutdownOutcome::GracePeriodExpired
+        }
+        () = upgrade.exit.notified() => ShutdownOutcome::GracePeriodExpired,
+    }
+}
+
+fn open_connections(balancer: &Balancer) -> usize {
+    let in_old: usize = balancer.old_processes.list().iter().map(|old| old.connections).sum();
+    balancer.registry.connections().len() + in_old
+}
+
 /// Waits for a second request to stop; the first has just arrived.
-async fn second_stop_request(balancer: Arc<Balancer>, mut shutdown: ShutdownSignal) {
+async fn second_stop_request(balancer: &Balancer, shutdown: &mut ShutdownSignal) {
     let first = Instant::now();
     while {
-        shutdown.wait(&balancer).await;
+        shutdown.wait(balancer).await;
         is_duplicate_request(first, Instant::now())
     } {}
 }
@@ -100,7 +148,7 @@ fn is_duplicate_request(first: Instant, now: Instant) -> bool {
 /// Whether anything is in progress, not just idle clients.
 fn has_work(balancer: &Balancer) -> bool {
     let snapshot = balancer.registry.snapshot();
-    let mut pools = snapshot.pools.values();
+    let mut pools = snapshot.listed_pools();
     // Connections may still use a pool that the configuration no longer has.
     balancer.registry.connections().list().iter().any(|connection| connection.target.is_some())
         || pools.any(|pool| {
@@ -136,7 +184,11 @@ mod tests {
             (99, 1, ShutdownOutcome::Forced, 1),
         ] {
             let begun = tokio::time::Instant::now();
-            let ended = first_of(sleep(secs(finished)), secs(30), sleep(secs(again))).await;
+            let ended = first_of(sleep(secs(finished)), secs(30), async {
+                sleep(secs(again)).await;
+                ShutdownOutcome::Forced
+            })
+            .await;
             assert_eq!((ended, begun.elapsed()), (outcome, secs(took)));
         }
     }

@@ -4,12 +4,14 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use evenkeel_net::process::signal_process;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};
 
 use crate::balancer::Balancer;
 use crate::process::systemd::ServiceManager;
 use crate::upgrade::spawn::replace_process;
+use crate::upgrade::supervisor::is_supervised;
 
 /// Signals that mean something to other servers, or that a terminal sends; none may end or stop us.
 /// SIGTTOU must be ignored, not caught: otherwise a background process that writes to its terminal
@@ -53,6 +55,18 @@ pub(crate) fn install_handlers() -> (ShutdownSignal, ControlSignals) {
 }
 
 impl ShutdownSignal {
+    /// Waits for a shutdown request, or until another process has taken over. A request during an
+    /// upgrade stops the new process too.
+    pub(crate) async fn wait_or_replaced(&mut self, balancer: &Balancer) {
+        tokio::select! {
+            biased;
+            () = self.wait(balancer) => {}
+            () = balancer.upgrade.replaced.notified() => return,
+        }
+        balancer.upgrade.finish().await;
+        forward(balancer, libc::SIGTERM);
+    }
+
     /// Waits for the next shutdown request.
     pub(crate) async fn wait(&mut self, balancer: &Balancer) {
         tokio::select! {
@@ -70,26 +84,44 @@ impl ControlSignals {
         loop {
             tokio::select! {
                 () = next(&mut self.reload) => {
+                    // It is meant for the new process, if it has arrived during an upgrade.
+                    drop(balancer.registry.lock_changes().await);
+                    if balancer.new_process_id().is_some() {
+                        if !is_supervised() {
+                            forward(&balancer, libc::SIGHUP);
+                        }
+                        continue;
+                    }
                     manager.reloading();
                     // By the time this returns, the result has been emitted as an event, and so
                     // logged.
                     if balancer.reload().await.is_err() {
                         // Even if the configuration is rejected, stop writing to a rotated log.
-                        balancer.logs.reopen().await;
+                        balancer.reopen_logs().await;
                     }
                     manager.ready();
                 }
                 () = next(&mut self.reopen) => {
-                    balancer.logs.reopen().await;
+                    balancer.reopen_logs().await;
                     info!("log files reopened (SIGUSR1)");
                 }
                 () = next(&mut self.upgrade) => {
-                    if let Err(why) = replace_process(&balancer).await {
+                    if balancer.new_process_id().is_none()
+                        && let Err(why) = replace_process(&balancer).await
+                    {
+                        let why = why.replace('\n', "; ");
                         error!("this process keeps serving: {why}");
                     }
                 }
             }
         }
+    }
+}
+
+/// Passes a signal on to the process that has taken over, if any.
+fn forward(balancer: &Balancer, signal: i32) {
+    if let Some(new_process) = balancer.new_process.get().filter(|new| !new.has_exited()) {
+        signal_process(new_process.process, signal);
     }
 }
 

@@ -33,7 +33,10 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         let warnings = early::peek(|old| restart_keys::keep_in_force(&mut config, old));
         options.hints.extend(warnings.unwrap_or_default());
     }
-    privileges::confine(&config, options.file.as_deref()).map_err(StartError::Privileges)?;
+    let report = |error: &StartError| early::report_failure(&error.to_string());
+    privileges::confine(&config, options.file.as_deref())
+        .map_err(StartError::Privileges)
+        .inspect_err(report)?;
     // After an upgrade, the file has just been loaded with these privileges.
     let are_new = privileges::are_dropped() && privileges::inherited_fingerprint().is_none();
     if let Some(Err(error)) = options.file.as_ref().filter(|_| are_new).map(|file| load_file(file))
@@ -44,7 +47,7 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         ));
     }
     let release_memory = options.release_memory;
-    let running = Server::start_with(config, options)?;
+    let running = Server::start_with(config, options).inspect_err(report)?;
     if let Some(release) = release_memory {
         // This thread has read the configuration, and only waits from now on.
         release();

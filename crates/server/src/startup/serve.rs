@@ -109,7 +109,7 @@ async fn start(config: Config, options: Options) -> Result<RunningServer, StartE
     let pid_file = PidFile::create(options.pid_file, config.pid_file.as_deref())?;
     let preserved = std::mem::take(&mut inherited.preserved);
     let sync_socket = inherited.sync.take();
-    let offers_relays = inherited.offers_relays;
+    let features = inherited.features;
     let trimmer = Arc::new(MemoryTrimmer::new(options.release_memory));
     let lifecycle = Arc::new(Lifecycle::default());
     let (balancer, workers, threads, router) =
@@ -127,7 +127,7 @@ async fn start(config: Config, options: Options) -> Result<RunningServer, StartE
         sync_socket,
         preserved,
         handover,
-        offers_relays,
+        features,
     };
     let subsystems = subsystems::create(&balancer, resources).await?;
     let config = Arc::clone(&balancer.registry.snapshot().config);
@@ -202,7 +202,7 @@ impl RunningServer {
     }
 
     async fn until_stopped(mut self) -> ShutdownOutcome {
-        self.shutdown.wait(&self.balancer).await;
+        self.shutdown.wait_or_replaced(&self.balancer).await;
         match self.balancer.new_process_id() {
             Some(process) => {
                 info!("process {process} has taken over");
@@ -217,6 +217,10 @@ impl RunningServer {
                 .await;
         if let Some(new_process) = self.balancer.new_process.get() {
             new_process.finish().await;
+            tokio::select! {
+                () = new_process.finish_gains() => {}
+                () = self.balancer.upgrade.disconnected() => {}
+            }
         }
         self.lifecycle.stop().await;
         info!("stopped");

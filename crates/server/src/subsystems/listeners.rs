@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use evenkeel_admin::ConnectionSelector;
 use evenkeel_config::Config;
 use evenkeel_types::ListenerName;
 
@@ -69,6 +70,7 @@ impl Prepared for PreparedListeners<'_> {
 /// Closes the connections of removed listeners after the grace period.
 fn close_after_grace(balancer: &Balancer, gone: Vec<ListenerName>, grace: Duration) {
     let connections = Arc::clone(balancer.registry.connections());
+    let old_processes = Arc::clone(&balancer.old_processes);
     let removed = Instant::now();
     balancer.tasks.spawn_finite("removed listeners", async move {
         tokio::time::sleep(grace).await;
@@ -76,6 +78,10 @@ fn close_after_grace(balancer: &Balancer, gone: Vec<ListenerName>, grace: Durati
             if connection.since <= removed && gone.contains(&connection.listener) {
                 connections.close(connection.id);
             }
+        }
+        for name in &gone {
+            // One that does not respond ends with its own grace period.
+            let _ = old_processes.close(ConnectionSelector::Listener(name.as_str())).await;
         }
     });
 }

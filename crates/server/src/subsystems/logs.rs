@@ -25,6 +25,7 @@ impl Subsystem for LogFiles {
                 if balancer.logs.commit(changes) {
                     balancer.listeners.lock().await.log_to(balancer.logs.access()).await;
                 }
+                balancer.old_processes.reopen_logs().await;
                 if let Some(log) = ProcessLog::current() {
                     log.apply(&balancer.registry.snapshot().config.log);
                 }

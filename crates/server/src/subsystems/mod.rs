@@ -34,6 +34,7 @@ use crate::process::{fd_limits, health_socket, memory_pressure};
 use crate::startup::error::StartError;
 use crate::startup::options::Options;
 use crate::upgrade::preserved::PreservedState;
+use crate::upgrade::protocol::Features;
 use crate::worker::event_loop::WorkerHandles;
 use crate::worker::watchdog;
 
@@ -55,7 +56,7 @@ pub(crate) struct Resources<'s> {
     pub(crate) preserved: PreservedState,
     /// The connection to the old process.
     pub(crate) handover: Option<FdChannel>,
-    pub(crate) offers_relays: bool,
+    pub(crate) features: Features,
 }
 
 /// Creates every subsystem, in the order that [`crate::lifecycle`] follows.
@@ -71,7 +72,7 @@ pub(crate) async fn create(
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;
     let cluster =
         cluster::join(balancer, router.clone(), handover.is_some(), with.shutdown).await?;
-    let takeover = takeover::begin(balancer, handover, workers.clone(), with.offers_relays).await?;
+    let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
     let dialer = WorkerDialer::new(move |request| router.send_dial_request(request));
     let admin = admin::Admin::new(own(), with.admin);
     let api = admin.api();

@@ -10,6 +10,7 @@ use evenkeel_types::RouterName;
 use crate::balancer::Balancer;
 use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::startup::error::StartError;
+use crate::upgrade::protocol::Features;
 use crate::upgrade::receive::OldProcess;
 use crate::worker::event_loop::{WorkerCommand, WorkerHandles};
 use crate::worker::udp_agents;
@@ -25,11 +26,11 @@ pub(super) async fn begin(
     balancer: &Arc<Balancer>,
     from: Option<FdChannel>,
     workers: WorkerHandles,
-    offers_relays: bool,
+    features: Features,
 ) -> Result<Takeover, StartError> {
     let mut old_process = None;
     if let Some(from) = from {
-        let requested = OldProcess::request_state(from, balancer, workers.clone(), offers_relays);
+        let requested = OldProcess::request_state(from, balancer, workers.clone(), features);
         old_process = Some(requested.await.map_err(StartError::Inherited)?);
     }
     Ok(Takeover { balancer: Arc::clone(balancer), workers, old_process })
@@ -45,13 +46,16 @@ impl Takeover {
 impl Subsystem for Takeover {
     fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
         Box::pin(async move {
-            if let Some(mut old_process) = self.old_process.take() {
+            if let Some(old_process) = &mut self.old_process {
                 udp_agents::wait_for_tunnels(&self.balancer.registry).await;
                 old_process.take_over().await;
-                tasks.spawn_finite("takeover", old_process.receive_rest());
             }
             for worker in 0..self.balancer.workers {
                 self.workers.send(worker, WorkerCommand::Receive).await;
+            }
+            if let Some(mut old_process) = self.old_process.take() {
+                old_process.complete().await;
+                tasks.spawn_finite("takeover", old_process.receive_rest());
             }
         })
     }

@@ -3,7 +3,9 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 use evenkeel_config::{Config, Hints};
@@ -11,10 +13,13 @@ use evenkeel_net::FdChannel;
 use tracing::warn;
 
 use crate::config::loader::{LoadError, load_file_inheriting};
-use crate::upgrade::protocol::{InheritedState, UPGRADE_ENV_VAR};
+use crate::config::reload_error::ReloadError;
+use crate::upgrade::protocol::{FAILED, InheritedState, MAX_ERROR_BYTES, UPGRADE_ENV_VAR};
 
 /// Static, like the standard input that it was read from.
 static RECEIVED: Mutex<Option<Received>> = Mutex::new(None);
+/// Whether there is an old process that understands [`FAILED`].
+static WANTS_ERROR: AtomicBool = AtomicBool::new(false);
 
 /// Problems are reported later, once the log is open.
 struct Received {
@@ -29,6 +34,17 @@ struct Received {
 /// Like [`load_file`](crate::load_file).
 pub fn load_file_to_run(path: &Path) -> Result<(Config, Hints), LoadError> {
     load_file_inheriting(path, peek(|state| std::mem::take(&mut state.preserved.files)))
+        .inspect_err(|error| report_failure(&ReloadError::from(error.clone()).lines().join("\n")))
+}
+
+/// In an upgrade, tells the old process why this one is about to exit.
+pub(crate) fn report_failure(error: &str) {
+    if WANTS_ERROR.load(Relaxed)
+        && let Ok(channel) = io::stdin().as_fd().try_clone_to_owned()
+    {
+        let error = &error[..error.floor_char_boundary(MAX_ERROR_BYTES)];
+        let _ = FdChannel::from(channel).send(format!("{FAILED}{error}"), &[]);
+    }
 }
 
 /// Calls `read` with the state from the old process; `None` unless that could be received.
@@ -55,6 +71,12 @@ impl Received {
         let warnings = RefCell::new(Vec::new());
         let result =
             InheritedState::receive(|warning| warnings.borrow_mut().push(warning.to_owned()));
+        let wants_error = match &result {
+            Ok((state, _)) => state.features.control,
+            // Only a later release has an unknown format.
+            Err(error) => error.kind() == io::ErrorKind::InvalidData,
+        };
+        WANTS_ERROR.store(wants_error, Relaxed);
         Self { result, warnings: warnings.into_inner() }
     }
 }

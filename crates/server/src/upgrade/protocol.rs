@@ -4,12 +4,15 @@
 //! ```text
 //! old process (`send`)                           new process (`receive`)
 //! version, listening sockets, keys, END  ──────▶ starts
-//!                                        ◀────── PREPARED
-//! roles, health, counters, clients, END  ──────▶ accepts connections
+//!                                        ◀────── PREPARED, or FAILED at any time before READY
+//! roles, health, counters, clients,
+//! control channels, END                  ──────▶ accepts connections
 //!                                        ◀────── READY: until here, the old one keeps everything
-//! counters, clients, UDP flows, END      ──────▶ receives datagrams, serves the admin API
-//! idle connections, relays, END          ──────▶ may be upgraded in turn
+//! counters, clients, UDP flows, END      ──────▶ receives datagrams
+//! idle connections, relays, CONFIRM      ──────▶
 //!                                        ◀────── ACCEPTED or REJECTED, for each relay
+//!                                        ◀────── SERVING: until here, the old one can resume
+//! counters, clients, END                 ──────▶ serves the admin API, may be upgraded in turn
 //! counters, clients, connections …       ──────▶ until the old process has exited
 //! ```
 //!
@@ -41,6 +44,17 @@ const VERSION: &str = "version";
 /// A further field of `VERSION`, and in response to that, of `PREPARED`: the sender supports
 /// version 1 of the messages about relays.
 pub(crate) const RELAYS: &str = "relays-1";
+/// Likewise for version 1 of the next four messages, and of the [control
+/// channels](crate::upgrade::control).
+pub(crate) const CONTROL: &str = "control-1";
+/// A control channel; followed by the ID of the old process at its other end.
+pub(crate) const OLD_PROCESS: &str = "old-process";
+/// Asks for `SERVING`, once the workers have everything that was sent before.
+pub(crate) const CONFIRM: &str = "confirm";
+pub(crate) const SERVING: &str = "serving";
+/// Followed by the new process's error, of at most [`MAX_ERROR_BYTES`].
+pub(crate) const FAILED: &str = "failed\n";
+pub(crate) const MAX_ERROR_BYTES: usize = 16 << 10;
 /// Followed by the listener, its configured and its actual address.
 const SOCKETS: &str = "sockets";
 const WORKERS: &str = "workers";
@@ -80,6 +94,26 @@ pub(crate) const READY: &str = "ready";
 /// A message, and the socket that it is about.
 pub(crate) type Message = (Vec<u8>, Option<OwnedFd>);
 
+/// The optional parts of the protocol that both processes support.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Features {
+    pub(crate) relays: bool,
+    pub(crate) control: bool,
+}
+
+impl Features {
+    pub(crate) fn of(fields: &[&str]) -> Self {
+        Self { relays: fields.contains(&RELAYS), control: fields.contains(&CONTROL) }
+    }
+
+    /// The message `PREPARED`. Release 0.1.0 accepts no further field.
+    pub(crate) fn prepared(self) -> String {
+        let fields =
+            [Some(PREPARED), self.relays.then_some(RELAYS), self.control.then_some(CONTROL)];
+        fields.into_iter().flatten().collect::<Vec<_>>().join("\n")
+    }
+}
+
 /// The sockets of one address, one per worker.
 #[derive(Debug)]
 pub(crate) struct InheritedSockets {
@@ -107,8 +141,8 @@ pub(crate) struct InheritedState {
     /// The open log files, in case they cannot be opened again.
     pub(crate) logs: Vec<(PathBuf, OwnedFd)>,
     pub(crate) preserved: PreservedState,
-    /// Whether the old process can hand over relays.
-    pub(crate) offers_relays: bool,
+    /// What the old process supports.
+    pub(crate) features: Features,
 }
 
 impl InheritedState {
@@ -134,7 +168,7 @@ impl InheritedState {
             let parts: Vec<&str> = label.split('\n').collect();
             match *parts.as_slice() {
                 [VERSION, FORMAT_VERSION, ref features @ ..] => {
-                    inherited.offers_relays = features.contains(&RELAYS);
+                    inherited.features = Features::of(features);
                 }
                 [VERSION, version, ..] => return Err(unknown_version(version)),
                 [SOCKETS, name, configured, at] => {
@@ -203,8 +237,8 @@ impl InheritedState {
     }
 
     /// Sends all of it to the process at the other end.
-    pub(crate) fn send(self, to: &FdChannel) -> io::Result<()> {
-        to.send(format!("{VERSION}\n{FORMAT_VERSION}\n{RELAYS}"), &[])?;
+    pub(crate) fn send(&self, to: &FdChannel) -> io::Result<()> {
+        to.send(format!("{VERSION}\n{FORMAT_VERSION}\n{RELAYS}\n{CONTROL}"), &[])?;
         for entry in &self.sockets {
             let label = format!("{SOCKETS}\n{}\n{}\n{}", entry.name, entry.configured, entry.at);
             to.send(label, &entry.sockets.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
@@ -220,8 +254,8 @@ impl InheritedState {
         }
         self.preserved.send(to)?;
         let workers = self.workers.map(|count| format!("{WORKERS}\n{count}"));
-        let cookies = self.cookie_key.map(|key| format!("{COOKIES}\n{}", key.reveal()));
-        let tickets = self.ticket_keys.map(|TicketKeys { period, keys }| {
+        let cookies = self.cookie_key.as_ref().map(|key| format!("{COOKIES}\n{}", key.reveal()));
+        let tickets = self.ticket_keys.as_ref().map(|TicketKeys { period, keys }| {
             format!("{TICKETS}\n{period}\n{}\n{}", keys[0].reveal(), keys[1].reveal())
         });
         workers

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_affinity_sync::SyncTables;
 use evenkeel_net::FdChannel;
-use evenkeel_state::{Registry, uptime};
+use evenkeel_state::{Registry, SharingStage, uptime};
 use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{ListenerName, RouterName};
 use evenkeel_udp::HandoverSocket;
@@ -18,9 +19,10 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::balancer::Balancer;
+use crate::upgrade::control::client::OldProcesses;
 use crate::upgrade::protocol::{
-    ACCEPTED, CLIENTS, END, FLOWS, GIVEN_UP, IDLE, MAPPING, Message, NOTE, PREPARED, READY,
-    REJECTED, RELAY, RELAY_PART, RELAYS, ROUTER, skipped_warning,
+    ACCEPTED, CLIENTS, CONFIRM, END, FLOWS, Features, GIVEN_UP, IDLE, MAPPING, Message, NOTE,
+    OLD_PROCESS, READY, REJECTED, RELAY, RELAY_PART, ROUTER, SERVING, skipped_warning,
 };
 use crate::upgrade::relays::IncomingRelay;
 use crate::worker::event_loop::{WorkerCommand, WorkerHandles};
@@ -38,6 +40,9 @@ pub(crate) struct OldProcess {
     messages: mpsc::Receiver<Message>,
     registry: Arc<Registry>,
     balancer: Weak<Balancer>,
+    features: Features,
+    /// This one, and those before it.
+    all: Arc<OldProcesses>,
     workers: WorkerHandles,
     /// Warnings that were already logged, since most messages are repeated.
     warnings: HashSet<String>,
@@ -67,7 +72,7 @@ impl OldProcess {
         from: FdChannel,
         balancer: &Arc<Balancer>,
         workers: WorkerHandles,
-        offers_relays: bool,
+        features: Features,
     ) -> io::Result<Self> {
         let registry = Arc::clone(&balancer.registry);
         let from = Arc::new(from);
@@ -78,15 +83,15 @@ impl OldProcess {
                 && sender.blocking_send((message, sockets.pop())).is_ok()
             {}
         }))?;
-        // An old process that knows nothing of relays accepts no further field.
-        let features = offers_relays.then_some(RELAYS);
-        from.send([&[PREPARED], features.as_slice()].concat().join("\n"), &[])?;
+        from.send(features.prepared(), &[])?;
         let (warnings, tables, records, flows, routers) = Default::default();
         let mut old_process = Self {
             from,
             messages,
             registry,
             balancer: Arc::downgrade(balancer),
+            features,
+            all: Arc::clone(&balancer.old_processes),
             relay: IncomingRelay::default(),
             workers,
             warnings,
@@ -96,6 +101,8 @@ impl OldProcess {
             routers,
         };
         old_process.receive_until_end().await;
+        old_process.all.sync().await;
+        balancer.tasks.spawn_finite("old processes", Arc::clone(&old_process.all).follow());
         Ok(old_process)
     }
 
@@ -108,18 +115,34 @@ impl OldProcess {
                 "upgrade: the old process did not send all its state in time; missing UDP flows are balanced again"
             );
         }
+        // The flows need the permits that they had there.
+        self.all.set_stage(Some(SharingStage::Moving)).await;
         for (worker, at, moved) in std::mem::take(&mut self.flows).into_iter().flatten() {
             self.workers.send(worker, WorkerCommand::ResumeFlows(at, moved)).await;
         }
     }
 
+    /// Receives connections until the old process has made the upgrade final, if it waits for a
+    /// confirmation.
+    pub(crate) async fn complete(&mut self) {
+        if self.features.control {
+            self.receive_connections().await;
+        }
+        self.all.set_stage(Some(SharingStage::Serving)).await;
+    }
+
+    async fn receive_connections(&mut self) {
+        while let Ok(Received::Message) = timeout(RECEIVE_TIMEOUT, self.receive_next()).await {}
+    }
+
     /// Receives the old process's connections and updates until it exits.
     pub(crate) async fn receive_rest(mut self) {
-        // The next upgrade waits until the connections are here, for as long as they arrive.
-        let registry = Arc::clone(&self.registry);
-        let guard = registry.lock_changes().await;
-        while let Ok(Received::Message) = timeout(RECEIVE_TIMEOUT, self.receive_next()).await {}
-        drop(guard);
+        if !self.features.control {
+            // The next upgrade waits until the connections are here, for as long as they arrive.
+            let registry = Arc::clone(&self.registry);
+            let _guard = registry.lock_changes().await;
+            self.receive_connections().await;
+        }
         while self.receive_until_end().await == Received::End {
             // These flows arrive too late: their clients have started new ones.
             self.flows.clear();
@@ -142,7 +165,10 @@ impl OldProcess {
         let end = if received.is_some() { Received::End } else { Received::Closed };
         let Some((message, socket)) = received.filter(|(message, _)| message != END.as_bytes())
         else {
-            self.registry.inherit(std::mem::take(&mut self.records).iter().map(String::as_str));
+            let records =
+                self.records.drain(..).map(|record| self.all.counters().with_gains(&record));
+            self.registry.inherit(records.collect::<Vec<_>>().iter().map(String::as_str));
+            self.records.shrink_to_fit();
             return end;
         };
         let is_used = if let Some(batch) = message.strip_prefix(CLIENTS) {
@@ -172,7 +198,9 @@ impl OldProcess {
             Some(worker) => self.workers.reserve(worker).await,
             None => None,
         };
-        let is_serving = self.balancer.upgrade().is_some_and(|balancer| !balancer.is_stopping());
+        let is_serving = self.balancer.upgrade().is_some_and(|balancer| {
+            !balancer.is_stopping() && !balancer.upgrade.is_handing_over.load(Relaxed)
+        });
         let command = paused.filter(|_| is_serving).and_then(|paused| {
             let listener = ListenerName::new(paused.record.text("listener")?).ok()?;
             let exists = self.registry.snapshot().listeners.contains_key(&listener);
@@ -183,6 +211,7 @@ impl OldProcess {
         let _ = self.from.send(if accepted.is_some() { ACCEPTED } else { REJECTED }, &[]);
         if let Some((room, command)) = accepted {
             room.send(command);
+            self.all.has_arrivals.store(true, Relaxed);
         }
     }
 
@@ -208,6 +237,13 @@ impl OldProcess {
                     .2
                     .flows
                     .extend(flows.iter().copied().map(str::to_owned));
+            }
+            [OLD_PROCESS, pid, ..] => {
+                self.all.add(pid.parse().ok()?, socket?.into(), &self.workers).ok()?;
+            }
+            [CONFIRM, ..] => {
+                self.workers.flush().await;
+                let _ = self.from.send(SERVING, &[]);
             }
             [RELAY, worker, ..] => self.respond_to_offer(worker.parse().ok(), socket).await,
             [IDLE, worker, listener] => {

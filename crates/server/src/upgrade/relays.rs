@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use evenkeel_net::{FdChannel, PausedRelay};
 use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{HandoverRecord, WorkerId};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::upgrade::protocol::{ACCEPTED, Message, RELAY, RELAY_PART};
+use crate::upgrade::protocol::{ACCEPTED, Message, RELAY, RELAY_PART, SERVING};
 
 /// How many relays may be paused at once. The responses to that many fit into the channel, so the
 /// new process never blocks when it sends one.
@@ -22,6 +22,14 @@ const PART_BYTES: usize = 60 << 10;
 
 type PendingOffers = Option<VecDeque<oneshot::Sender<bool>>>;
 
+/// What the responses show about the new process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PeerStatus {
+    Starting,
+    Serving,
+    Exited,
+}
+
 /// The old process's offers.
 #[derive(Debug)]
 pub(crate) struct RelayOffers {
@@ -29,6 +37,7 @@ pub(crate) struct RelayOffers {
     /// Those without a response, oldest first. `None` once the new process has exited.
     pending: Mutex<PendingOffers>,
     accepted: AtomicUsize,
+    pub(crate) status: watch::Sender<PeerStatus>,
 }
 
 impl RelayOffers {
@@ -38,6 +47,7 @@ impl RelayOffers {
             permits: Arc::new(Semaphore::new(MAX_OFFERS as usize)),
             pending: Mutex::new(Some(VecDeque::new())),
             accepted: AtomicUsize::new(0),
+            status: watch::Sender::new(PeerStatus::Starting),
         });
         let reading = Arc::clone(&offers);
         let thread = std::thread::Builder::new().name("relay-offers".into());
@@ -77,6 +87,9 @@ impl RelayOffers {
     fn read_responses(&self, channel: &FdChannel) {
         loop {
             match channel.receive() {
+                Ok(Some((message, _))) if message == SERVING.as_bytes() => {
+                    self.status.send_replace(PeerStatus::Serving);
+                }
                 Ok(Some((message, _))) => {
                     let is_accepted = message == ACCEPTED.as_bytes();
                     self.accepted.fetch_add(is_accepted.into(), Relaxed);
@@ -93,6 +106,7 @@ impl RelayOffers {
                 Ok(None) | Err(_) => break,
             }
         }
+        self.status.send_replace(PeerStatus::Exited);
         *self.pending() = None;
     }
 

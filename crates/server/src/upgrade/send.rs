@@ -2,9 +2,9 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use evenkeel_affinity_sync::SyncTables;
 use evenkeel_net::{FdChannel, PausedRelay};
@@ -12,14 +12,16 @@ use evenkeel_state::{Registry, RouterRole, uptime};
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, WorkerId};
 use evenkeel_udp::HandoverSocket;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::time::timeout;
 use tracing::info;
 
+use crate::upgrade::control::counters::gains;
 use crate::upgrade::protocol::{
-    CLIENTS, END, FLOWS, GIVEN_UP, IDLE, InheritedState, MAPPING, Message, NOTE, PREPARED, READY,
-    RELAYS, ROUTER,
+    CLIENTS, CONFIRM, END, FAILED, FLOWS, Features, GIVEN_UP, IDLE, InheritedState, MAPPING,
+    Message, NOTE, OLD_PROCESS, PREPARED, READY, ROUTER,
 };
-use crate::upgrade::relays::RelayOffers;
+use crate::upgrade::relays::{PeerStatus, RelayOffers};
 use crate::worker::listen_addr::ListenAddr;
 
 /// The number of flows that fit into one message.
@@ -29,6 +31,10 @@ const FLOWS_PER_MESSAGE: usize = 200;
 const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often this process sends its counters to the new one while it drains.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the new process may read nothing during the handover, in which only it accepts clients.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a release that sends no confirmation must survive the handover.
+const UNCONFIRMED_DELAY: Duration = Duration::from_millis(200);
 /// How long the last messages may delay the end of this process.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,33 +48,41 @@ pub(crate) struct NewProcess {
     /// Unbounded, but holds no more than the connections and flows being handed over. It closes if
     /// the new process stops reading; `None` ends it.
     outbox: mpsc::UnboundedSender<Option<Message>>,
-    /// `None` if the new process cannot resume relays.
+    /// How many of its messages have been written.
+    written: Arc<AtomicUsize>,
+    pub(crate) features: Features,
+    /// Set once the new process accepts connections.
     relay_offers: Option<Arc<RelayOffers>>,
+    counters: Mutex<ReportedCounters>,
+    gains_taken: Notify,
     /// Gets a permit from each worker that has begun handing over its connections.
     workers_handing_over: Semaphore,
 }
 
+#[derive(Debug, Default)]
+struct ReportedCounters {
+    totals: Vec<String>,
+    /// Once the new process has been replaced in turn: when to report gains next.
+    gains_due: Option<Instant>,
+}
+
 impl NewProcess {
     /// Sends the new process all that it needs to start, and blocks until it serves. Also returns a
-    /// blocking closure that sends all later messages.
+    /// blocking closure that sends all later messages. `on_prepared` runs before the changing state
+    /// is exported, and returns the control channels.
     ///
     /// # Errors
     /// If the new process has exited, or has not started in time.
     pub(crate) fn handshake(
         process: u32,
         to: FdChannel,
-        state: InheritedState,
+        state: &InheritedState,
         registry: Arc<Registry>,
-    ) -> io::Result<(Self, impl FnOnce())> {
-        // Returns whether the message announces support for relays.
-        let expect = |label: &str| {
-            let (received, _) = to.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
-            let mut fields = received.split(|byte| *byte == b'\n');
-            if fields.next() != Some(label.as_bytes()) {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
-            }
-            Ok(fields.any(|field| field == RELAYS.as_bytes()))
-        };
+        on_prepared: &dyn Fn(Features) -> io::Result<Vec<(u32, OwnedFd)>>,
+    ) -> io::Result<(Self, impl FnOnce() + use<>)> {
+        let features = expect(&to, state.send(&to), PREPARED)?;
+        let channels = on_prepared(features)?;
+        let written = Arc::<AtomicUsize>::default();
         let (outbox, mut waiting) = mpsc::unbounded_channel();
         let mut new_process = Self {
             process,
@@ -76,29 +90,31 @@ impl NewProcess {
             last_update: Mutex::new(None),
             outbox,
             relay_offers: None,
+            features,
+            written: Arc::clone(&written),
+            counters: Mutex::default(),
+            gains_taken: Notify::new(),
             workers_handing_over: Semaphore::new(0),
         };
-        state.send(&to)?;
-        let resumes_relays = expect(PREPARED)?;
         new_process.send_records(&[new_process.registry.export_connection_ids()]);
         new_process.send_records(&new_process.registry.export_states());
         new_process.send_records(&new_process.registry.metric_history().records());
         new_process.send_update();
         new_process.send_roles();
+        for (pid, channel) in channels {
+            new_process.send(format!("{OLD_PROCESS}\n{pid}"), Some(channel));
+        }
         new_process.send(END, None);
-        while let Ok(Some((message, _))) = waiting.try_recv() {
-            to.send(message, &[])?;
-        }
-        expect(READY)?;
+        let sent =
+            std::iter::from_fn(|| waiting.try_recv().ok()?).try_for_each(|next| write(&to, next));
+        expect(&to, sent, READY)?;
         let to = Arc::new(to);
-        if resumes_relays {
-            // Without a thread, the relays stay in this process.
-            new_process.relay_offers = RelayOffers::start(Arc::clone(&to)).ok();
-        }
+        new_process.relay_offers = Some(RelayOffers::start(Arc::clone(&to))?);
         Ok((new_process, move || {
-            while let Some(Some((message, socket))) = waiting.blocking_recv()
-                && to.send(message, socket.as_ref().map(AsFd::as_fd).as_slice()).is_ok()
+            while let Some(Some(message)) = waiting.blocking_recv()
+                && write(&to, message).is_ok()
             {
+                written.fetch_add(1, Relaxed);
             }
         }))
     }
@@ -113,7 +129,28 @@ impl NewProcess {
         for batch in tables.batches(since, now) {
             self.send([CLIENTS, &batch].concat(), None);
         }
-        self.send_records(&self.registry.export_counters());
+        let mut counters = self.counters();
+        if counters.gains_due.is_none() {
+            counters.totals = self.registry.export_counters();
+            self.send_records(&counters.totals);
+        }
+    }
+
+    /// The new process has been replaced, so counters go to its successor.
+    pub(crate) fn switch_to_gains(&self) {
+        self.counters().gains_due = Some(Instant::now());
+    }
+
+    /// What the counters have gained, if a report of that is due.
+    pub(crate) fn take_gains(&self) -> Vec<String> {
+        let mut counters = self.counters();
+        if counters.gains_due.is_none_or(|due| Instant::now() < due) {
+            return Vec::new();
+        }
+        counters.gains_due = Some(Instant::now() + UPDATE_INTERVAL);
+        let before = std::mem::replace(&mut counters.totals, self.registry.export_counters());
+        self.gains_taken.notify_waiters();
+        gains(&before, &counters.totals)
     }
 
     /// Sends all UDP flows.
@@ -132,17 +169,50 @@ impl NewProcess {
         self.workers_handing_over.add_permits(1);
     }
 
-    /// Waits until the connections that can move have moved, and then sends periodic updates for as
-    /// long as the new process reads them.
-    pub(crate) async fn send_updates(self: Arc<Self>, workers: usize) {
-        let begun = self.workers_handing_over.acquire_many(workers as u32);
-        drop(tokio::time::timeout(WORKER_TIMEOUT, begun).await);
-        if let Some(offers) = &self.relay_offers
-            && let accepted @ 1.. = offers.settled().await
-        {
-            let moved = plural(accepted, "relayed connection");
-            info!("upgrade: handed over {moved} to process {}", self.process);
+    /// Waits until the connections that can move have moved, and the new process serves them.
+    ///
+    /// # Errors
+    /// If it has exited or stalled.
+    pub(crate) async fn confirm(&self, workers: usize) -> io::Result<()> {
+        let offers = self.relay_offers.as_ref().ok_or(io::ErrorKind::NotConnected)?;
+        drop(timeout(WORKER_TIMEOUT, self.workers_handing_over.acquire_many(workers as u32)).await);
+        let mut confirmed = std::pin::pin!(async {
+            if let accepted @ 1.. = offers.settled().await {
+                let moved = plural(accepted, "relayed connection");
+                info!("upgrade: handed over {moved} to process {}", self.process);
+            }
+            if self.features.control {
+                self.send(CONFIRM, None);
+                let _ = offers
+                    .status
+                    .subscribe()
+                    .wait_for(|status| *status != PeerStatus::Starting)
+                    .await;
+            } else {
+                tokio::time::sleep(UNCONFIRMED_DELAY).await;
+            }
+        });
+        let mut last_written = 0;
+        let mut last_progress = Instant::now();
+        while timeout(STALL_TIMEOUT / 10, &mut confirmed).await.is_err() {
+            let written = self.written.load(Relaxed);
+            if std::mem::replace(&mut last_written, written) != written {
+                last_progress = Instant::now();
+            } else if last_progress.elapsed() >= STALL_TIMEOUT {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
         }
+        if self.has_exited() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+    }
+
+    pub(crate) fn has_exited(&self) -> bool {
+        self.relay_offers
+            .as_ref()
+            .is_none_or(|offers| *offers.status.borrow() == PeerStatus::Exited)
+    }
+
+    /// Sends periodic updates for as long as the new process reads them.
+    pub(crate) async fn send_updates(self: Arc<Self>) {
         while !self.outbox.is_closed() {
             self.send_update();
             self.send(END, None);
@@ -153,8 +223,29 @@ impl NewProcess {
     /// Sends a final update, and waits until all messages are written.
     pub(crate) async fn finish(&self) {
         self.send_update();
+        self.close();
+        let _ = timeout(FLUSH_TIMEOUT, self.outbox.closed()).await;
+    }
+
+    /// Waits until the serving process has fetched the last gains, if it gets any.
+    pub(crate) async fn finish_gains(&self) {
+        // The second request shows that the first response has arrived.
+        for _ in 0..2 {
+            if self.counters().gains_due.is_none() {
+                return;
+            }
+            self.switch_to_gains();
+            let _ = timeout(FLUSH_TIMEOUT, self.gains_taken.notified()).await;
+        }
+    }
+
+    /// Sends no further messages.
+    pub(crate) fn close(&self) {
         let _ = self.outbox.send(None);
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.outbox.closed()).await;
+    }
+
+    fn counters(&self) -> MutexGuard<'_, ReportedCounters> {
+        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn send_roles(&self) {
@@ -189,11 +280,16 @@ pub(crate) struct ConnectionHandover(
 impl evenkeel_net::HandoverTarget for ConnectionHandover {
     fn take(&self, connection: OwnedFd) -> bool {
         let Self(new_process, WorkerId(worker), listener) = self;
-        new_process.send(format!("{IDLE}\n{worker}\n{listener}"), Some(connection))
+        !new_process.has_exited()
+            && new_process.send(format!("{IDLE}\n{worker}\n{listener}"), Some(connection))
     }
 
     fn relay_permits(&self) -> Option<Arc<Semaphore>> {
-        self.0.relay_offers.as_ref().map(|offers| Arc::clone(&offers.permits))
+        self.0
+            .relay_offers
+            .as_ref()
+            .filter(|_| self.0.features.relays)
+            .map(|offers| Arc::clone(&offers.permits))
     }
 
     fn offer_relay(&self, relay: PausedRelay) -> oneshot::Receiver<bool> {
@@ -201,4 +297,27 @@ impl evenkeel_net::HandoverTarget for ConnectionHandover {
         let Some(offers) = &new_process.relay_offers else { return oneshot::channel().1 };
         offers.offer(*worker, relay, |(message, socket)| _ = new_process.send(message, socket))
     }
+}
+
+fn write(to: &FdChannel, (message, socket): Message) -> io::Result<()> {
+    to.send(message, socket.as_ref().map(AsFd::as_fd).as_slice())
+}
+
+/// Receives the response to what was `sent`. An error that the new process reports instead becomes
+/// the inner error.
+fn expect(from: &FdChannel, sent: io::Result<()>, label: &str) -> io::Result<Features> {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    let has_closed = |error: &io::Error| matches!(error.kind(), BrokenPipe | ConnectionReset);
+    sent.or_else(|error| if has_closed(&error) { Ok(()) } else { Err(error) })?;
+    // A reset is reported before the messages that were sent ahead of it.
+    let received = from
+        .receive()
+        .or_else(|error| if has_closed(&error) { from.receive() } else { Err(error) });
+    let (message, _) = received?.ok_or(UnexpectedEof)?;
+    let message = String::from_utf8_lossy(&message);
+    if let Some(error) = message.strip_prefix(FAILED) {
+        return Err(io::Error::other(error));
+    }
+    let fields: Vec<_> = message.split('\n').collect();
+    if fields[0] == label { Ok(Features::of(&fields)) } else { Err(UnexpectedEof.into()) }
 }

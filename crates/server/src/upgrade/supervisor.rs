@@ -11,6 +11,8 @@ use evenkeel_net::process::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
+/// Set for the processes that a supervisor has started, and their successors.
+pub(crate) const SUPERVISED_ENV_VAR: &str = "EVENKEEL_SUPERVISED";
 /// How long an orphan may remain a zombie.
 const REAP_INTERVAL: Duration = Duration::from_millis(100);
 /// Programs that run one child in a container, and exit with it.
@@ -25,11 +27,18 @@ pub(crate) static MUST_STAY: LazyLock<bool> = LazyLock::new(|| {
     let has_container_init = parent_id() == 1
         && std::fs::read_to_string("/proc/1/comm")
             .is_ok_and(|name| CONTAINER_INITS.contains(&name.trim()));
-    own == 1 || is_simple_service || has_container_init
+    own == 1
+        || (is_simple_service || has_container_init)
+            && std::env::var_os(SUPERVISED_ENV_VAR).is_none()
 });
 
 /// The process group of the new processes.
 static GROUP: OnceLock<u32> = OnceLock::new();
+
+/// Whether a supervisor forwards signals to all processes, and exits only with the last one.
+pub(crate) fn is_supervised() -> bool {
+    *MUST_STAY || std::env::var_os(SUPERVISED_ENV_VAR).is_some()
+}
 
 /// Starts forwarding signals to a process group, on a thread that outlives the balancer.
 pub(crate) fn supervise(group: u32) -> std::io::Result<()> {

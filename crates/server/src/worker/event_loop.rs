@@ -74,6 +74,12 @@ pub(crate) enum WorkerCommand {
     ResumeRelay(ListenerName, PausedRelay),
     /// Also accept from this socket of a stalled worker, until the channel closes.
     AcceptForStalled(BindAddr, OwnedFd, watch::Receiver<()>),
+    /// Stop accepting clients, and move connections to the new process.
+    BeginHandover(Arc<NewProcess>),
+    /// That process has failed: forget the listeners, which are about to be served again.
+    CancelHandover,
+    /// Drop this once the connections of earlier commands are counted.
+    Flush(oneshot::Sender<()>),
     /// Stop accepting clients, let connections finish, then exit. After an upgrade, the new process
     /// keeps serving the sockets.
     Drain(Option<Arc<NewProcess>>),
@@ -94,6 +100,15 @@ impl WorkerHandles {
     pub(crate) async fn send(&self, worker: usize, command: WorkerCommand) {
         if let Some(commands) = self.0.get(worker).and_then(|(commands, _)| commands.upgrade()) {
             let _ = commands.send(command).await;
+        }
+    }
+
+    /// Waits until every worker has carried out the commands so far.
+    pub(crate) async fn flush(&self) {
+        for worker in 0..self.0.len() {
+            let (done, flushed) = oneshot::channel();
+            self.send(worker, WorkerCommand::Flush(done)).await;
+            let _ = flushed.await;
         }
     }
 
@@ -230,12 +245,19 @@ async fn work(
             WorkerCommand::AcceptForStalled(at, socket, until) => {
                 shared.accept_for_stalled_worker(&at, socket, until);
             }
+            WorkerCommand::BeginHandover(new_process) => {
+                serving.stop(Some(&new_process));
+                // Runs after the tasks of the connections, which have just been woken.
+                rt::spawn_local(async move { new_process.worker_has_begun_handover() });
+            }
+            WorkerCommand::CancelHandover => {
+                serving.connect(&[]);
+                serving.listeners.clear();
+                shared.udp.cancel_handover();
+            }
+            WorkerCommand::Flush(done) => drop(rt::spawn_local(async move { drop(done) })),
             WorkerCommand::Drain(new_process) => {
                 serving.stop(new_process.as_ref());
-                if let Some(new_process) = new_process {
-                    // Runs after the tasks of the connections, which have just been woken.
-                    rt::spawn_local(async move { new_process.worker_has_begun_handover() });
-                }
                 // Wait until all connections have closed, or the control plane gives up and closes
                 // the channel.
                 let dropped = async {

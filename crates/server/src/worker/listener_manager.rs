@@ -292,6 +292,28 @@ impl ListenerManager {
         self.gather(WorkerCommand::HandOverFlows).await.0
     }
 
+    /// Leaves new clients, and the connections that can move, to the new process.
+    pub(crate) async fn begin_handover(&self, new_process: &Arc<NewProcess>) {
+        self.broadcast(|| WorkerCommand::BeginHandover(Arc::clone(new_process))).await;
+    }
+
+    /// Serves again, on the copies from [`ListenerManager::clone_sockets`].
+    pub(crate) async fn cancel_handover(&mut self, copies: Vec<InheritedSockets>) {
+        self.broadcast(|| WorkerCommand::CancelHandover).await;
+        for InheritedSockets { name, configured, at, sockets } in copies {
+            let Some(queue) = self.held.get(&name).map(|held| held.queue) else { continue };
+            let inherit = |socket| BoundSocket::inherited(at.transport, &at.address, socket);
+            let sockets = sockets.into_iter().map(inherit).collect();
+            let from = SocketOrigin::Bound(BoundSockets { at, sockets, is_new: false });
+            if let Some((wanted, served, sockets)) =
+                self.take(PendingSocket { name, queue, configured, from })
+            {
+                self.hand_over(wanted, served, sockets).await;
+            }
+        }
+        self.broadcast(|| WorkerCommand::Connect(self.agents.clone())).await;
+    }
+
     /// Collects the workers' responses in worker order, because a flow must end up on the same
     /// worker as its socket. Also returns a worker that did not respond, if any.
     async fn gather<T>(

@@ -4,7 +4,9 @@
 #![allow(clippy::disallowed_types, reason = "the clients and the server are not the product")]
 
 mod close_frames;
+mod failures;
 mod moving;
+mod one_balancer;
 mod staying;
 
 use std::io::{Read, Write};

@@ -18,7 +18,7 @@ use crate::support::start;
 const PAST_GRACE: Duration = Duration::from_millis(1500);
 
 /// Starts a balancer with TLS on `web`, and opens a WebSocket through it.
-fn start_with_tls_websocket(config: Config) -> (Evenkeel, impl Read + Write, TempDir) {
+pub(super) fn start_with_tls_websocket(config: Config) -> (Evenkeel, impl Read + Write, TempDir) {
     let authority = TestCa::new("Test");
     let files = TempDir::new();
     authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
@@ -60,7 +60,7 @@ fn a_connection_stays_if_the_new_configuration_lacks_its_listener() {
     let _serving = upgrade(&proxy);
     std::thread::sleep(PAST_GRACE);
     assert_echoes(&mut stream, b"after");
-    assert!(proxy.admin.connections().is_empty());
+    assert_eq!(proxy.admin.connections()[0].listener, "tcp");
     drop(stream);
     assert_eq!(proxy.wait_exit(WAIT_TIMEOUT).code(), Some(0));
 }

@@ -179,6 +179,12 @@ impl AppState {
     /// The pool's name, if the pool exists, and if there is a file in case the change is to be
     /// saved.
     fn editable_pool_name(&self, pool: &str, save: bool) -> ApiResult<PoolName> {
+        if self.control.is_replaced() {
+            return Err(ApiRejection::new(
+                Reason::Draining,
+                "another process has just taken over; nothing was changed, so try again",
+            ));
+        }
         self.can_save(save)?;
         Ok(self.pool(pool)?.name().clone())
     }

@@ -14,7 +14,7 @@ use evenkeel_types::{Reason, TargetAddr, TargetId};
 use serde::Deserialize;
 
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
-use crate::control::ApiRejection;
+use crate::control::{ApiRejection, ConnectionSelector};
 use crate::extract::{EmptyBody, EmptyQuery, PathParams, QueryParams, bad_input};
 use crate::views::convert;
 
@@ -104,16 +104,23 @@ pub(crate) async fn connections(
     QueryParams(query): QueryParams<ConnectionsQuery>,
 ) -> ApiResult<(TotalCountHeader, Json<Vec<Connection>>)> {
     let limit = limit(query.limit)?;
+    let mut old = app.control.old_connections(limit).await?;
     let list = app.registry.connections().list();
+    // One that has just moved is in both lists.
+    let has_moved = |id| list.binary_search_by_key(&id, |own| own.id).is_ok();
+    old.retain(|old| !old.id.parse::<ConnectionId>().is_ok_and(has_moved));
+    let in_old: usize = app.control.old_processes().iter().map(|old| old.connections).sum();
     let snapshot = app.registry.snapshot();
     let flows = app.flows(FlowCommand::List(limit.saturating_sub(list.len()))).await?;
     let targets = convert::targets_by_id(&snapshot);
     let shown = list
         .iter()
         .chain(&flows.listed)
-        .take(limit)
         .map(|connection| convert::connection(connection, &targets));
-    Ok((total_count_header(list.len() + flows.count), Json(shown.collect())))
+    Ok((
+        total_count_header(in_old + list.len() + flows.count),
+        Json(old.into_iter().chain(shown).take(limit).collect()),
+    ))
 }
 
 /// Closes one client connection or UDP flow.
@@ -189,6 +196,7 @@ impl AppState {
             self.flows(FlowCommand::Close(id)).await?.count > 0
         } else {
             self.registry.connections().close(id)
+                || self.control.close_old_connections(ConnectionSelector::Id(id)).await? > 0
         };
         let unknown = || ApiRejection::not_found(format!("there is no connection {id}")).at("id");
         is_closed.then_some(StatusCode::NO_CONTENT).ok_or_else(unknown)
@@ -215,7 +223,9 @@ impl AppState {
             open.filter(|open| open.last_target.is_some_and(|target| target_ids.contains(&target)));
         let closed = served.filter(|served| connections.close(served.id)).count();
         let flows = self.flows(FlowCommand::CloseServed(Arc::new(target_ids))).await?;
-        Ok(Closed { closed: closed + flows.count })
+        let which = ConnectionSelector::Served { pool, target: address };
+        let in_old = self.control.close_old_connections(which).await?;
+        Ok(Closed { closed: closed + flows.count + in_old })
     }
 }
 

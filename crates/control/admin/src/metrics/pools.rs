@@ -30,7 +30,7 @@ pub(super) fn collect(sink: &mut dyn MetricSink, snapshot: &Snapshot) {
     let help = "Requests or connections in the queue.";
     sink.family("evenkeel_pool_waiting", MetricType::Gauge, help);
     for (label, pool) in &pools {
-        sink.sample(&[*label], pool.live.waiting());
+        sink.sample(&[*label], pool.live.waiting_in_all());
     }
     let help = "1 if the pool's discovery source works, 0 if its targets are out of date (pools with discovery).";
     sink.family("evenkeel_pool_discovery_up", MetricType::Gauge, help);

@@ -77,7 +77,10 @@ pub async fn serve(
 }
 
 /// Like [`serve()`], but `shutdown` returns the grace period for responses in progress.
-pub(crate) async fn serve_until(
+///
+/// # Errors
+/// Like [`serve()`].
+pub async fn serve_until(
     sockets: Vec<AdminSocket>,
     router: Router,
     max_connections: usize,

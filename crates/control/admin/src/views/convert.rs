@@ -138,7 +138,7 @@ pub(crate) fn pool(pool: &Pool, history: &TrafficHistory) -> api::Pool {
             .iter()
             .map(|target| u64::from(target.live.in_flight()) + target.live.dsr.open())
             .sum(),
-        waiting: u64::from(pool.live.waiting()),
+        waiting: u64::from(pool.live.waiting_in_all()),
         affinity: config.affinity.is_some(),
         clients: pool.clients.as_ref().map(|clients| clients.len()),
         check,

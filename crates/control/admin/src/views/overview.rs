@@ -80,6 +80,8 @@ impl AppState {
             .filter(|target| !target.emergency);
         let statuses: Vec<TargetStatus> = targets.map(|target| target.status()).collect();
         let count = |wanted| statuses.iter().filter(|seen| **seen == wanted).count();
+        let old_processes = self.control.old_processes();
+        let in_old: usize = old_processes.iter().map(|old| old.connections).sum();
         Status {
             version: process_info.version,
             pid: process_info.pid,
@@ -87,7 +89,8 @@ impl AppState {
             uptime_s: uptime().as_secs(),
             generation: snapshot.generation,
             workers: process_info.workers,
-            connections: self.registry.connections().len(),
+            connections: self.registry.connections().len() + in_old,
+            old_processes,
             listeners_count: snapshot.listeners.len(),
             pools_count: snapshot.pools.len(),
             targets_up: count(TargetStatus::Available),

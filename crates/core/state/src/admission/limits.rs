@@ -109,6 +109,8 @@ impl RateLimiter {
 #[derive(Debug, Default)]
 pub struct ConcurrencyLimit {
     in_use: CachePadded<AtomicU32>,
+    /// How many of them are in the old processes of upgrades.
+    elsewhere: AtomicU32,
 }
 
 /// A request in progress. Dropping it releases its permit.
@@ -119,6 +121,14 @@ impl ConcurrencyLimit {
     /// Takes one of `most` permits, if one is free.
     pub fn try_acquire(self: &Arc<Self>, max: u32) -> Option<ConcurrencyPermit> {
         take_below(&self.in_use, max).then(|| ConcurrencyPermit(Arc::clone(self)))
+    }
+
+    pub(crate) fn in_use_here(&self) -> u32 {
+        self.in_use().saturating_sub(self.elsewhere.load(Relaxed))
+    }
+
+    pub(crate) fn set_elsewhere(&self, count: u32) {
+        self.in_use.fetch_add(count.wrapping_sub(self.elsewhere.swap(count, Relaxed)), Relaxed);
     }
 
     /// How many requests are in progress.

@@ -52,7 +52,7 @@ impl PoolRef {
         }
         let before = self.live.waiting.fetch_add(1, SeqCst);
         let entry = QueueEntry { pool: self.clone() };
-        if before >= self.config.limits.pending {
+        if before >= self.config.limits.pending && !self.needs_grants() {
             return Err(Reason::QueueFull);
         }
         Ok(LeaseGrant::Wait(entry))
@@ -95,6 +95,14 @@ impl Pool {
     /// Whether a new request may be served at once. Queued requests go first.
     fn can_skip_queue(&self) -> bool {
         self.live.waiting.load(Relaxed) == 0 || !self.has_limits()
+    }
+
+    /// Whether this is an old process, whose last requests must queue even for a free permit.
+    #[cold]
+    fn needs_grants(&self) -> bool {
+        let limited = self.targets.iter().find(|target| target.max_connections.is_some());
+        self.live.shared.is_restricted()
+            || limited.is_some_and(|target| target.live.shared.is_restricted())
     }
 
     fn has_limits(&self) -> bool {

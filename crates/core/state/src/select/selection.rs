@@ -12,7 +12,7 @@ use evenkeel_config::AffinitySource;
 use evenkeel_http1::Fields;
 use evenkeel_types::{ClientAddr, TargetId, Weight, WorkerId};
 
-use crate::snapshot::pool::{Pool, take_below};
+use crate::snapshot::pool::Pool;
 use crate::snapshot::target::{Target, TargetStatus};
 
 /// The inputs to target selection.
@@ -421,8 +421,13 @@ impl Pool {
 
     fn try_reserve_pool<const TAKES: bool>(&self) -> bool {
         let limited = &self.live.limited;
-        let is_below =
-            |max| if TAKES { take_below(limited, max) } else { limited.load(Relaxed) < max };
+        let is_below = |max| {
+            if TAKES {
+                self.live.shared.take(limited, max)
+            } else {
+                self.live.shared.has_room(limited.load(Relaxed), max)
+            }
+        };
         !self.is_limited || self.limit().is_none_or(is_below)
     }
 

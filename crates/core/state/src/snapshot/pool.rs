@@ -18,6 +18,7 @@ use crate::select::affinity_cookies::AffinityCookies;
 use crate::select::affinity_table::AffinityTables;
 use crate::select::request_errors::RequestErrors;
 use crate::snapshot::discovery_status::DiscoveryState;
+use crate::snapshot::shared_limit::SharedLimit;
 use crate::snapshot::target::{Target, TargetLive, TargetStatus};
 use crate::stats::request_record::RequestSampler;
 
@@ -169,7 +170,7 @@ impl TargetSlot {
     /// Whether another lease is possible, if the target is limited.
     pub(crate) fn has_room(&self) -> bool {
         let max = self.max & !Self::TRIAL;
-        self.live.limited.load(Relaxed) < max
+        self.live.shared.has_room(self.live.limited.load(Relaxed), max)
             && (!self.is_trial() || self.live.trials.load(Relaxed) > 0)
     }
 
@@ -178,7 +179,7 @@ impl TargetSlot {
         if self.is_trial() && !take_one(&self.live.trials) {
             return false;
         }
-        let is_taken = take_below(&self.live.limited, self.max & !Self::TRIAL);
+        let is_taken = self.live.shared.take(&self.live.limited, self.max & !Self::TRIAL);
         if !is_taken && self.is_trial() {
             self.live.trials.fetch_add(1, Relaxed);
         }
@@ -366,6 +367,7 @@ pub struct PoolLive {
     pub(crate) sequence: CachePadded<AtomicU64>,
     /// Leases held; counted only if the pool has a limit.
     pub(crate) limited: CachePadded<AtomicU32>,
+    pub(crate) shared: SharedLimit,
     /// See [`PoolLive::hedge_after`]; 0: unknown.
     hedge_after_us: AtomicU64,
     /// The hedged attempts of earlier processes.
@@ -407,6 +409,7 @@ impl PoolLive {
         Self {
             sequence: CachePadded::default(),
             limited: CachePadded::default(),
+            shared: SharedLimit::default(),
             hedge_after_us: AtomicU64::new(0),
             inherited_hedges: Counter::default(),
             adaptive: AtomicU32::new(AdaptiveLimit::default().limit()),
@@ -433,7 +436,8 @@ impl PoolLive {
 
     /// Leases held now, over all targets.
     pub fn in_flight(&self) -> u64 {
-        self.worker_counters.iter().map(|counters| counters.in_flight()).sum()
+        let own: u64 = self.worker_counters.iter().map(|counters| counters.in_flight()).sum();
+        own + u64::from(self.shared.held_elsewhere())
     }
 
     /// How many of them the adaptive limit does not count; see
@@ -482,6 +486,19 @@ impl PoolLive {
     /// How many requests or connections wait for a lease now.
     pub fn waiting(&self) -> u32 {
         self.waiting.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// [`PoolLive::waiting`], including those in the old processes of upgrades.
+    pub fn waiting_in_all(&self) -> u32 {
+        self.waiting().saturating_add(self.shared.wanted_elsewhere())
+    }
+
+    /// Lets this many queued requests try again.
+    pub(crate) fn wake(&self, count: u32) {
+        for _ in 0..count.min(self.waiting()) {
+            self.wakeups.fetch_add(1, SeqCst);
+            self.freed.notify_one();
+        }
     }
 
     /// Whether the pool's retry budget allows one more retry. Called only after a failure.

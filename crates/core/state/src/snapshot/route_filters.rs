@@ -8,7 +8,7 @@ use std::time::Duration;
 use evenkeel_config::{HeaderPatterns, Jwt, Listener, Route};
 
 use crate::admission::jwt::{KeySet, KeySets, TokenVerifier};
-use crate::admission::limits::RateLimiter;
+use crate::admission::limits::{ConcurrencyLimit, RateLimiter};
 
 /// Compiles the filters of one route; `None` if it has none. Runs on the control plane.
 pub type FilterCompiler = fn(&FilterInput<'_>) -> Option<RouteFilters>;
@@ -29,6 +29,8 @@ pub struct FilterExports {
     pub rate_limits: Vec<ExportedRateLimit>,
     /// The keys with which tokens are verified.
     pub key_sets: Vec<Arc<KeySet>>,
+    /// The counter of `max_requests`.
+    pub concurrency_limit: Option<Arc<ConcurrencyLimit>>,
 }
 
 /// A rate limit whose budgets survive an upgrade.

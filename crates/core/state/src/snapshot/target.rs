@@ -15,6 +15,7 @@ use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weig
 use crate::atomic::AtomicU32;
 use crate::counters::{CachePadded, Counter, TargetCounters, TargetTotals, in_flight};
 use crate::snapshot::down_signal::DownSignal;
+use crate::snapshot::shared_limit::SharedLimit;
 use crate::snapshot::timeout_history::TimeoutHistory;
 use crate::stats::dsr_counters::DsrCounters;
 
@@ -305,6 +306,7 @@ pub struct TargetLive {
     /// Leases held; counted only if the target has a limit, because an exact count costs a shared
     /// atomic.
     pub(crate) limited: AtomicU32,
+    pub(crate) shared: SharedLimit,
     /// How many more requests may test it while its breaker is half-open.
     pub(crate) trials: AtomicU32,
     /// Consecutive failed attempts.
@@ -336,6 +338,7 @@ impl TargetLive {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             limited: AtomicU32::new(0),
+            shared: SharedLimit::default(),
             trials: AtomicU32::new(0),
             failures_in_a_row: AtomicU32::new(0),
             broken_in_a_row: AtomicU32::new(0),
@@ -426,7 +429,9 @@ impl TargetLive {
 
     /// Sums over all workers.
     pub fn totals(&self) -> TargetTotals {
-        self.dsr.added_to(TargetTotals::of(self.worker_counters()))
+        let mut totals = TargetTotals::of(self.worker_counters());
+        totals.in_flight += u64::from(self.shared.held_elsewhere());
+        self.dsr.added_to(totals)
     }
 
     pub(crate) fn worker_counters(&self) -> impl Iterator<Item = &TargetCounters> {
@@ -487,14 +492,14 @@ impl TargetLive {
         self.latency.estimate_us(now)
     }
 
-    /// Leases held now.
+    /// Leases held now, also by the old processes of upgrades.
     pub fn in_flight(&self) -> u32 {
         let sum: u64 = self
             .worker_counters
             .iter()
             .map(|counters| in_flight(&counters.started, &counters.ended))
             .sum();
-        u32::try_from(sum).unwrap_or(u32::MAX)
+        u32::try_from(sum + u64::from(self.shared.held_elsewhere())).unwrap_or(u32::MAX)
     }
 
     /// The longer of the two current streaks of failures.

@@ -157,16 +157,20 @@ impl ListenerView {
     /// The rate limits of all filters, each with the label of its route; the listener's own have an
     /// empty label.
     pub(crate) fn rate_limits(&self) -> impl Iterator<Item = (&str, &ExportedRateLimit)> {
+        self.labelled_filters().flat_map(|(label, filters)| {
+            filters.exports.rate_limits.iter().map(move |limit| (label, limit))
+        })
+    }
+
+    /// Each filter chain once, with such a label.
+    pub(crate) fn labelled_filters(&self) -> impl Iterator<Item = (&str, &Arc<RouteFilters>)> {
         let routes = self.config.routes().iter().zip(&self.routes);
         let of_routes = routes.filter_map(|(route, plan)| {
             let filters = plan.filters.as_ref()?;
             let is_shared = self.filters.as_ref().is_some_and(|own| Arc::ptr_eq(own, filters));
             (!is_shared).then_some((&*route.label, filters))
         });
-        let all = self.filters.iter().map(|filters| ("", filters)).chain(of_routes);
-        all.flat_map(|(label, filters)| {
-            filters.exports.rate_limits.iter().map(move |limit| (label, limit))
-        })
+        self.filters.iter().map(|filters| ("", filters)).chain(of_routes)
     }
 }
 
@@ -174,6 +178,8 @@ impl ListenerView {
 #[derive(Debug)]
 pub struct ListenerLive {
     open: CachePadded<AtomicU32>,
+    /// How many of those are in the old processes of upgrades.
+    elsewhere: AtomicU32,
     worker_counters: Box<[CachePadded<ListenerCounters>]>,
     log_dropped: AtomicU64,
     flow_affinity: OnceLock<AffinityTables>,
@@ -192,6 +198,7 @@ impl ListenerLive {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             open: CachePadded::default(),
+            elsewhere: AtomicU32::new(0),
             worker_counters: (0..workers).map(|_| CachePadded::default()).collect(),
             log_dropped: AtomicU64::new(0),
             flow_affinity: OnceLock::new(),
@@ -245,6 +252,14 @@ impl ListenerLive {
     /// Replaces a number of flows in the kernel, which count as open connections, by a newer one.
     pub fn recount(&self, before: u32, now: u32) {
         self.open.fetch_add(now.wrapping_sub(before), Relaxed);
+    }
+
+    pub(crate) fn open_here(&self) -> u32 {
+        self.open().saturating_sub(self.elsewhere.load(Relaxed))
+    }
+
+    pub(crate) fn set_elsewhere(&self, count: u32) {
+        self.recount(self.elsewhere.swap(count, Relaxed), count);
     }
 
     /// Connections open now.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_config::edit::AdminState;
 use evenkeel_config::{AffinitySource, Pool, Target};
-use evenkeel_types::TargetAddr;
+use evenkeel_types::{PoolName, TargetAddr};
 
 use super::{PoolState, RoutingState, TargetState};
 use crate::snapshot::target::TargetOrigin;
@@ -67,6 +67,22 @@ impl RoutingState {
             self.sync_members(&mut state, now);
         }
         self.pools.insert(name, state);
+    }
+
+    /// Adds targets as if they had just been removed; those of one pool must be adjacent.
+    pub(super) fn add_leaving(&mut self, targets: &[(PoolName, TargetAddr)], now: Duration) {
+        for of_pool in targets.chunk_by(|one, next| one.0 == next.0) {
+            let name = &of_pool[0].0;
+            let mut state = self.pools.remove(name).unwrap_or_else(|| PoolState {
+                is_removed: true,
+                ..self.apply_pool(None, &Arc::new(Pool::new(name.clone())), now)
+            });
+            let new = of_pool.iter().filter(|(_, address)| !state.members.contains_key(address));
+            state.discovered.leaving.extend(new.map(|(_, address)| Target::new(address.clone())));
+            state.discovered.next_check = (now + FIRST_DRAIN_CHECK_DELAY, FIRST_DRAIN_CHECK_DELAY);
+            self.sync_members(&mut state, now);
+            self.pools.insert(name.clone(), state);
+        }
     }
 
     /// Keeps a pool that is no longer configured until its targets have drained.

@@ -119,7 +119,15 @@ impl ApiClient {
     /// # Errors
     /// See [`ApiError`].
     pub(crate) fn change(&mut self, change: ChangeRequest<'_>) -> Result<Bytes, ApiError> {
-        self.call(&change.method, change.path, change.body)
+        match self.call(&change.method, change.path, change.body.clone()) {
+            // It may have waited for an upgrade. Nothing was changed, and a new connection reaches
+            // the new process.
+            Err(error) if error.is(Reason::Draining) => {
+                self.connection = None;
+                self.call(&change.method, change.path, change.body)
+            }
+            done => done,
+        }
     }
 
     /// Makes a change, and decodes the response.

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use evenkeel_admin::{
-    ApiRejection, ControlFuture, ExplainError, FileStatus, ProcessControl, ProcessInfo, ReloadMode,
-    RouteLocator, SavedEdit,
+    ApiRejection, ConnectionSelector, ControlFuture, ExplainError, FileStatus, ProcessControl,
+    ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
-use evenkeel_admin_api::{Explain, Explanation, Plan};
+use evenkeel_admin_api::{Connection, Explain, Explanation, OldProcess, Plan};
 use evenkeel_config::edit::{EditError, RouteChange, RouteKeys, SavedRoute};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
@@ -118,10 +118,10 @@ impl ProcessControl for BalancerControl {
         Box::pin(async move {
             let replaced = replace_process(&self.balancer).await;
             replaced.map_err(|why| {
-                ApiRejection::new(
-                    Reason::UpgradeFailed,
-                    format!("this process keeps serving: {why}"),
-                )
+                let (why, own) = why.split_once('\n').unwrap_or((&why, ""));
+                let message = format!("this process keeps serving: {why}");
+                let problems = own.lines().map(str::to_owned).collect();
+                ApiRejection { problems, ..ApiRejection::new(Reason::UpgradeFailed, message) }
             })
         })
     }
@@ -223,6 +223,35 @@ impl ProcessControl for BalancerControl {
             return FileStatus::default();
         }
         self.balancer.file_state().status(&self.balancer.registry.snapshot().base)
+    }
+
+    fn is_replaced(&self) -> bool {
+        self.balancer.new_process_id().is_some()
+    }
+
+    fn old_processes(&self) -> Vec<OldProcess> {
+        self.balancer.old_processes.list()
+    }
+
+    fn sync_old_processes(&self) -> ControlFuture<'_, ()> {
+        Box::pin(async {
+            self.balancer.old_processes.sync().await;
+            Ok(())
+        })
+    }
+
+    fn old_connections(&self, limit: usize) -> ControlFuture<'_, Vec<Connection>> {
+        Box::pin(async move { Ok(self.balancer.old_processes.connections(limit).await) })
+    }
+
+    fn close_old_connections<'c>(
+        &'c self,
+        which: ConnectionSelector<'c>,
+    ) -> ControlFuture<'c, usize> {
+        Box::pin(async move {
+            let closed = self.balancer.old_processes.close(which).await;
+            closed.map_err(|error| ApiRejection::new(Reason::Overloaded, error.to_string()))
+        })
     }
 
     fn process_info(&self) -> ProcessInfo {

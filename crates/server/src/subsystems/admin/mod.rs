@@ -5,11 +5,12 @@ pub(super) mod socket;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use evenkeel_admin::{AdminAccess, AdminApi, AuditLog};
-use evenkeel_net::BoundSocket;
+use evenkeel_net::{BoundSocket, Transport};
 use evenkeel_state::Registry;
-use tokio::sync::Notify;
+use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::balancer::Balancer;
@@ -18,6 +19,9 @@ use crate::process::fd_limits::max_api_connections;
 use crate::upgrade::protocol::InheritedState;
 use control::BalancerControl;
 use socket::AdminSocket;
+
+/// How long responses may take once an upgrade has stopped the API. One of them is its result.
+const RESPONSE_GRACE: Duration = Duration::from_secs(120);
 
 /// Set when [`Admin`] runs. An API that existed earlier would sample the counters of an upgrade's
 /// old process as a burst of traffic.
@@ -28,12 +32,19 @@ pub(super) struct Admin {
     socket: Option<AdminSocket>,
     /// It is needed even without a socket, because it also collects the metrics for export.
     api: SharedApi,
-    replaced: Arc<Notify>,
+    /// Dropping it stops accepting; `None` while the API is not served.
+    serving: Option<oneshot::Sender<()>>,
 }
 
 impl Admin {
     pub(super) fn new(balancer: Arc<Balancer>, socket: Option<AdminSocket>) -> Self {
-        Self { balancer, socket, api: Arc::default(), replaced: Arc::default() }
+        Self { balancer, socket, api: Arc::default(), serving: None }
+    }
+
+    fn serve(&mut self, api: AdminApi, socket: BoundSocket) {
+        let (serving, stopped) = oneshot::channel();
+        self.serving = Some(serving);
+        self.balancer.tasks.spawn_finite("admin API", serve(api, socket, stopped));
     }
 
     pub(super) fn api(&self) -> SharedApi {
@@ -61,7 +72,7 @@ impl Subsystem for Admin {
             if balancer.registry.nodes().directory().is_some() {
                 tasks.spawn_finite("admin API for nodes", api.clone().serve_nodes());
             }
-            tasks.spawn_finite("admin API", serve(api, socket, Arc::clone(&self.replaced)));
+            self.serve(api, socket);
         })
     }
 
@@ -72,23 +83,43 @@ impl Subsystem for Admin {
         })
     }
 
+    /// New clients wait in the socket's queue for the process that serves afterwards.
+    fn freeze(&mut self) {
+        self.serving = None;
+    }
+
+    fn upgrade_failed(&mut self) {
+        let (None, Some(api), Some(socket)) =
+            (&self.serving, self.api.get().cloned(), &self.socket)
+        else {
+            return;
+        };
+        match socket.share() {
+            Ok((at, copy)) => self.serve(api, BoundSocket::inherited(Transport::Stream, &at, copy)),
+            Err(error) => error!("the admin API has stopped: {error}"),
+        }
+    }
+
     fn replaced(&mut self) {
         self.socket.iter_mut().for_each(|socket| socket.is_handed_over = true);
-        self.replaced.notify_one();
     }
 }
 
 /// Serves the admin API until the balancer ends or is replaced.
-async fn serve(api: AdminApi, socket: BoundSocket, replaced: Arc<Notify>) {
+async fn serve(api: AdminApi, socket: BoundSocket, stopped: oneshot::Receiver<()>) {
     let listening = match socket {
         BoundSocket::Tcp(listener) => evenkeel_admin::AdminSocket::Tcp(listener),
         BoundSocket::Unix(listener) => evenkeel_admin::AdminSocket::Unix(listener),
         // The admin socket is always a stream socket.
         BoundSocket::Udp(_) => return,
     };
-    let relieved = replaced.notified();
+    let relieved = async {
+        let _ = stopped.await;
+        RESPONSE_GRACE
+    };
     if let Err(error) =
-        evenkeel_admin::serve(vec![listening], api.router(), max_api_connections(), relieved).await
+        evenkeel_admin::serve_until(vec![listening], api.router(), max_api_connections(), relieved)
+            .await
     {
         error!("the admin API has stopped: {error}");
     }

@@ -334,6 +334,13 @@ fn summary(status: &Status) -> String {
         status.targets_up,
         plural(status.targets_total, "target"),
     ));
+    for old in &status.old_processes {
+        text.push_str(&format!(
+            "old process {} finishes {}\n",
+            old.pid,
+            connections(old.connections)
+        ));
+    }
     // A path may be long, so it gets a line of its own.
     let file =
         status.config_file.as_deref().map(|file| format!("configuration: {}", sanitize(file)));

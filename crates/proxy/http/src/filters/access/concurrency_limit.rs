@@ -14,7 +14,9 @@ use crate::filters::{
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let max = ctx.policies()?.access_control.max_requests?;
     let permits = ctx.previous::<MaxRequests>().map(|old| Arc::clone(&old.permits));
-    Some(Box::new(MaxRequests { max, permits: permits.unwrap_or_default() }))
+    let permits = permits.unwrap_or_default();
+    ctx.exports.concurrency_limit = Some(Arc::clone(&permits));
+    Some(Box::new(MaxRequests { max, permits }))
 }
 
 #[derive(Debug)]

@@ -1,0 +1,161 @@
+//! Repeats the serving process's changes of targets in the old processes of upgrades, which still
+//! select targets for queued requests, retries and the last request of each connection.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use evenkeel_config::edit::{AdminState, TargetEdit};
+use evenkeel_config::{Config, Target};
+use evenkeel_types::{TargetAddr, Weight};
+
+use crate::registry::Registry;
+use crate::snapshot::pool::{Pool, PoolEdit};
+use crate::snapshot::target::TargetOrigin;
+use crate::store::{ChangeOrigin, Command};
+
+/// Followed by a pool, its [`transport`], its admin state, and whether it is in maintenance. The
+/// records up to the next one belong to that pool.
+const POOL: &str = "pool";
+/// Followed by the address, weight, priority and limit of a configured target.
+const TARGET: &str = "target";
+/// Followed by the address and the admin state of any target.
+const STATE: &str = "state";
+
+const ENABLED: &str = "enabled";
+const DRAINING: &str = "draining";
+const DRAINED: &str = "drained";
+const DISABLED: &str = "disabled";
+
+struct MirroredPool<'r> {
+    transport: &'r str,
+    state: &'r str,
+    maintenance: bool,
+    targets: Vec<Target>,
+    states: HashMap<TargetAddr, &'r str>,
+}
+
+impl Registry {
+    /// Records of the pools that have changed after this generation.
+    pub fn export_changes(&self, generation: u64) -> Vec<String> {
+        let mut records = Vec::new();
+        for pool in self.snapshot().pools.values().filter(|pool| pool.version > generation) {
+            records.push(format!(
+                "{POOL}\n{}\n{}\n{}\n{}",
+                pool.name(),
+                transport(&pool.config),
+                pool_state(pool),
+                pool.own_admin_state.maintenance
+            ));
+            for Target { address, weight, priority, max_connections, .. } in &pool.config.targets {
+                let max = max_connections.unwrap_or(0);
+                records
+                    .push(format!("{TARGET}\n{address}\n{}\n{priority}\n{max}", weight.as_u16()));
+            }
+            for target in
+                pool.targets.iter().filter(|target| target.listing != TargetOrigin::Delisted)
+            {
+                let state = state(target.admin_state, target.ends_affinity);
+                records.push(format!("{STATE}\n{}\n{state}", target.address));
+            }
+        }
+        records
+    }
+
+    /// Applies such records to the pools that this process has.
+    pub fn mirror_changes(&self, records: &[String]) {
+        let pools = records.chunk_by(|_, next| next.split('\n').next() != Some(POOL));
+        let mirrored: HashMap<_, _> = pools.filter_map(parse).collect();
+        let mut config = Config::clone(&self.snapshot().running_config());
+        let mut has_changed = false;
+        for pool in &mut config.pools {
+            if let Some(new) = mirrored.get(pool.name.as_str())
+                && new.transport == transport(pool)
+                && new.targets != pool.targets
+            {
+                Arc::make_mut(pool).targets.clone_from(&new.targets);
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            let _ = self.change(Command::Apply(Arc::new(config)), ChangeOrigin::Operator);
+        }
+        for pool in self.snapshot().pools.values() {
+            if let Some(new) = mirrored.get(pool.name().as_str()) {
+                self.mirror_states(pool, new);
+            }
+        }
+    }
+
+    /// The changes fail only for a target that has just gone.
+    fn mirror_states(&self, pool: &Pool, new: &MirroredPool<'_>) {
+        let name = pool.name().as_str();
+        if (new.state, new.maintenance) != (pool_state(pool), pool.own_admin_state.maintenance) {
+            let draining = Some(new.state != ENABLED);
+            let _ = self.edit_pool(name, PoolEdit { draining, maintenance: Some(new.maintenance) });
+            if new.state == DRAINED {
+                let _ = self.end_affinity(name, None);
+            }
+        }
+        for target in &pool.targets {
+            let own = state(target.admin_state, target.ends_affinity);
+            let Some(&new) = new.states.get(&target.address).filter(|new| **new != own) else {
+                continue;
+            };
+            let admin_state = Some(match new {
+                ENABLED => AdminState::Enabled,
+                DISABLED => AdminState::Disabled,
+                _ => AdminState::Draining,
+            });
+            let _ = self.edit_target(
+                name,
+                &target.address,
+                TargetEdit { admin_state, ..TargetEdit::default() },
+            );
+            if new == DRAINED {
+                let _ = self.end_affinity(name, Some(&target.address));
+            }
+        }
+    }
+}
+
+fn parse(records: &[String]) -> Option<(&str, MirroredPool<'_>)> {
+    let mut records = records.iter().map(|record| record.split('\n').collect::<Vec<_>>());
+    let [POOL, name, transport, state, maintenance, ..] = records.next()?[..] else { return None };
+    let maintenance = maintenance.parse().ok()?;
+    let mut pool =
+        MirroredPool { transport, state, maintenance, targets: Vec::new(), states: HashMap::new() };
+    for record in records {
+        match record[..] {
+            [TARGET, address, weight, priority, max, ..] => pool.targets.push(Target {
+                weight: Weight::new(weight.parse().ok()?)?,
+                priority: priority.parse().ok()?,
+                max_connections: max.parse().ok().filter(|max| *max > 0),
+                ..Target::new(address.parse().ok()?)
+            }),
+            [STATE, address, state, ..] => _ = pool.states.insert(address.parse().ok()?, state),
+            _ => {}
+        }
+    }
+    Some((name, pool))
+}
+
+/// How a pool finds and reaches targets. If that differs, the new list is of no use to an old
+/// process.
+fn transport(pool: &evenkeel_config::Pool) -> String {
+    let flags = [pool.tls.is_some(), pool.send_proxy_protocol.is_some(), pool.discover.is_some()];
+    format!("{} {}", pool.protocol.as_str(), flags.map(|flag| flag.to_string()).join(" "))
+}
+
+fn pool_state(pool: &Pool) -> &'static str {
+    let own = pool.own_admin_state;
+    if own.draining { state(AdminState::Draining, own.ends_affinity) } else { ENABLED }
+}
+
+fn state(admin_state: AdminState, ends_affinity: bool) -> &'static str {
+    match admin_state {
+        AdminState::Enabled => ENABLED,
+        AdminState::Draining if ends_affinity => DRAINED,
+        AdminState::Draining => DRAINING,
+        AdminState::Disabled => DISABLED,
+    }
+}

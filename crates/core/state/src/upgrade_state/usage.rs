@@ -1,0 +1,254 @@
+//! What the old process of an upgrade still has in flight, and the permits that the serving process
+//! grants it; see [`SharedLimit`].
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::Ordering::SeqCst;
+
+use evenkeel_balance::hash_bytes;
+use evenkeel_types::{PoolName, TargetAddr};
+
+use crate::admission::limits::ConcurrencyLimit;
+use crate::registry::Registry;
+use crate::snapshot::pool::Pool;
+use crate::snapshot::shared_limit::SharedLimit;
+use crate::snapshot::target::{Target, TargetStatus};
+use crate::snapshot::view::{ListenerView, Snapshot};
+use crate::store::{ChangeOrigin, Command};
+
+/// Followed by a pool, a target (empty for the whole pool), and the fields of a [`Demand`].
+const LEASES: &str = "leases";
+/// Followed by a listener, or by that and a route, and by its connections or requests.
+const OPEN: &str = "open";
+/// Followed by the number of all connections.
+const CONNECTIONS: &str = "connections";
+
+/// How far the serving process has taken over.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SharingStage {
+    /// The old process still decides about permits.
+    #[default]
+    Starting,
+    /// A connection may be counted twice while it moves. That only delays queued requests, but
+    /// the limits of listeners and routes would reject them, so these are not shared yet.
+    Moving,
+    /// Everything is shared.
+    Serving,
+}
+
+/// The report of one old process.
+#[derive(Debug, Clone, Default)]
+pub struct Usage {
+    /// Its open client connections.
+    pub connections: usize,
+    pools: HashMap<PoolName, PoolUsage>,
+    open: HashMap<String, u32>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct PoolUsage {
+    total: Demand,
+    targets: HashMap<TargetAddr, Demand>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Demand {
+    held: u32,
+    wanted: u32,
+    /// Its own limit, which applies if the serving process has removed the target or pool.
+    max: u32,
+}
+
+impl Usage {
+    /// Reads the records of [`Registry::export_usage`], and skips all others.
+    pub fn parse(records: &[String]) -> Self {
+        let mut usage = Self::default();
+        for record in records {
+            usage.add(record);
+        }
+        usage
+    }
+
+    /// Whether requests are queued there.
+    pub fn is_waiting(&self) -> bool {
+        self.pools.values().any(|pool| pool.total.wanted > 0)
+    }
+
+    fn add(&mut self, record: &str) -> Option<()> {
+        match record.split('\n').collect::<Vec<_>>()[..] {
+            [LEASES, pool, target, held, wanted, max, ..] => {
+                let demand = Demand {
+                    held: held.parse().ok()?,
+                    wanted: wanted.parse().ok()?,
+                    max: max.parse().ok()?,
+                };
+                let pool =
+                    self.pools.entry(PoolName::parse_pool_or_endpoint(pool).ok()?).or_default();
+                match target {
+                    "" => pool.total = demand,
+                    _ => _ = pool.targets.insert(target.parse().ok()?, demand),
+                }
+            }
+            [OPEN, name, count, ..] => _ = self.open.insert(name.to_owned(), count.parse().ok()?),
+            [CONNECTIONS, count, ..] => self.connections = count.parse().ok()?,
+            _ => {}
+        }
+        Some(())
+    }
+}
+
+impl Registry {
+    /// Makes further permits of limited targets and pools depend on grants, and revokes the unused
+    /// ones; or lets this process decide again.
+    pub fn require_grants(&self, is_required: bool) {
+        let grants = |max: Option<u32>| (is_required && max.is_some()).then_some(0);
+        for pool in self.snapshot().pools.values() {
+            pool.live.shared.set_grants(grants(pool.config.limits.connections));
+            for target in &pool.targets {
+                target.live.shared.set_grants(grants(target.max_connections));
+            }
+            if !is_required {
+                pool.live.wake(u32::MAX);
+            }
+        }
+    }
+
+    /// Records of what this process itself has in flight, and waits for.
+    pub fn export_usage(&self) -> Vec<String> {
+        let snapshot = self.snapshot();
+        let mut records = vec![format!("{CONNECTIONS}\n{}", self.connections().len())];
+        snapshot.listed_pools().for_each(|pool| export_pool(pool, &mut records));
+        // Both processes count the same flows of direct server return.
+        for view in snapshot.listeners.values().filter(|view| view.config.dsr().is_none()) {
+            let routes = route_limits(view).map(|(name, limit)| (name, limit.in_use_here()));
+            for (name, count) in
+                routes.chain([(view.config.name.to_string(), view.live.open_here())])
+            {
+                records.extend((count > 0).then(|| format!("{OPEN}\n{name}\n{count}")));
+            }
+        }
+        records
+    }
+
+    /// Counts the usage of all old processes, oldest first. Returns the grants for each of them.
+    pub fn share_limits(&self, reports: &[Usage], stage: SharingStage) -> Vec<Vec<String>> {
+        let missing = missing_targets(&self.snapshot(), reports);
+        if !missing.is_empty() {
+            let _ = self.change(Command::AddLeaving(&missing), ChangeOrigin::Operator);
+        }
+        let snapshot = self.snapshot();
+        let mut grants = vec![Vec::new(); reports.len()];
+        for pool in snapshot.listed_pools() {
+            share_pool(pool, !snapshot.pools.contains_key(pool.name()), reports, &mut grants);
+        }
+        let open = |name: &str| reports.iter().filter_map(|usage| usage.open.get(name)).sum();
+        for view in snapshot.listeners.values().filter(|_| stage == SharingStage::Serving) {
+            view.live.set_elsewhere(open(view.config.name.as_str()));
+            route_limits(view).for_each(|(name, limit)| limit.set_elsewhere(open(&name)));
+        }
+        if stage == SharingStage::Starting { Vec::new() } else { grants }
+    }
+
+    /// Applies the grants of the serving process.
+    pub fn apply_grants(&self, grants: &[String]) {
+        let snapshot = self.snapshot();
+        for (name, usage) in Usage::parse(grants).pools {
+            let Some(pool) = snapshot.pools.get(&name) else { continue };
+            let targets = pool.targets.iter().filter_map(|target| {
+                Some((&target.live.shared, usage.targets.get(&target.address)?))
+            });
+            let mut granted = 0_u32;
+            for (limit, grant) in targets.chain([(&pool.live.shared, &usage.total)]) {
+                if limit.is_restricted() {
+                    limit.set_grants(Some(grant.wanted));
+                    granted = granted.saturating_add(grant.wanted);
+                }
+            }
+            pool.live.wake(granted);
+        }
+    }
+}
+
+fn record(pool: &Pool, target: Option<&Target>, Demand { held, wanted, max }: Demand) -> String {
+    let address = target.map(|target| target.address.to_string()).unwrap_or_default();
+    format!("{LEASES}\n{}\n{address}\n{held}\n{wanted}\n{max}", pool.name())
+}
+
+fn export_pool(pool: &Pool, records: &mut Vec<String>) {
+    let mut add = |target, held, wanted, max: Option<u32>| {
+        if held > 0 || wanted > 0 {
+            records.push(record(
+                pool,
+                target,
+                Demand { held, wanted, max: max.unwrap_or(u32::MAX) },
+            ));
+        }
+    };
+    // No permit helps a request that waits for an agent.
+    let waiting = if pool.awaits_agents { 0 } else { pool.live.waiting() };
+    let mut total = 0;
+    for target in &pool.targets {
+        let live = &target.live;
+        // A permit is taken just before its lease begins.
+        let held = (live.in_flight().saturating_sub(live.shared.held_elsewhere()))
+            .max(live.limited.load(SeqCst));
+        total += held;
+        let wanted = target.max_connections.map_or(0, |_| waiting);
+        add(Some(&**target), held, wanted, target.max_connections);
+    }
+    let max = pool.config.limits.connections;
+    let exempt = if max.is_none() { pool.live.exempt_leases() } else { 0 };
+    add(None, total.max(pool.live.limited.load(SeqCst)).saturating_sub(exempt), waiting, max);
+}
+
+fn share_pool(pool: &Pool, is_removed: bool, reports: &[Usage], grants: &mut [Vec<String>]) {
+    let usages: Vec<_> = reports.iter().map(|usage| usage.pools.get(pool.name())).collect();
+    let mut freed = 0_u32;
+    for target in pool.targets.iter().map(|target| Some(&**target)).chain([None]) {
+        let demands = usages.iter().map(|usage| {
+            let demand = usage.and_then(|usage| {
+                target.map_or(Some(&usage.total), |target| usage.targets.get(&target.address))
+            });
+            demand.copied().unwrap_or_default()
+        });
+        let held: u32 = demands.clone().map(|demand| demand.held).sum();
+        let wanted = demands.clone().map(|demand| demand.wanted).sum();
+        let limit: &SharedLimit = target.map_or(&pool.live.shared, |target| &target.live.shared);
+        // First, so that no worker takes a permit that is about to be granted.
+        freed = freed.saturating_add(limit.reserve(held, wanted));
+        let own = target.map_or(&pool.live.limited.0, |target| &target.live.limited);
+        let mut used = held.saturating_add(own.load(SeqCst));
+        for (demand, grants) in demands.zip(&mut *grants).filter(|(demand, _)| demand.wanted > 0) {
+            let max = match target {
+                Some(target) if target.status() != TargetStatus::Leaving => target.max_connections,
+                None if !is_removed => pool.config.limits.connections,
+                _ => Some(demand.max),
+            };
+            let wanted = demand.wanted.min(max.unwrap_or(u32::MAX).saturating_sub(used));
+            used += wanted;
+            grants.extend((wanted > 0).then(|| record(pool, target, Demand { wanted, ..demand })));
+        }
+    }
+    pool.live.wake(freed);
+}
+
+/// The targets that only old processes have, sorted.
+fn missing_targets(snapshot: &Snapshot, reports: &[Usage]) -> Vec<(PoolName, TargetAddr)> {
+    let mut missing = Vec::new();
+    for (name, usage) in reports.iter().flat_map(|usage| &usage.pools) {
+        let known = snapshot.listed_pool(name.as_str()).into_iter().flat_map(|pool| &pool.targets);
+        let known: HashSet<_> = known.map(|target| &target.address).collect();
+        let unknown = usage.targets.keys().filter(|address| !known.contains(address));
+        missing.extend(unknown.map(|address| (name.clone(), address.clone())));
+    }
+    missing.sort();
+    missing.dedup();
+    missing
+}
+
+/// Each `max_requests`, named by its listener and a hash of its route's label, which may be long.
+fn route_limits(view: &ListenerView) -> impl Iterator<Item = (String, &ConcurrencyLimit)> {
+    view.labelled_filters().filter_map(|(label, filters)| {
+        let limit = filters.exports.concurrency_limit.as_deref()?;
+        Some((format!("{}/{}", view.config.name, hash_bytes(label.as_bytes())), limit))
+    })
+}

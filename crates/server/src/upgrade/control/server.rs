@@ -1,0 +1,117 @@
+//! An old process's side of the control channels.
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use evenkeel_net::FdChannel;
+use evenkeel_state::{ConnectionView, Registry};
+use evenkeel_telemetry::log::ProcessLog;
+use tokio::runtime::Handle;
+
+use super::channel::{
+    Batch, CLOSE, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED,
+    USAGE,
+};
+use crate::balancer::Balancer;
+
+/// Responds to requests until the channel is closed, or the control plane has ended.
+pub(crate) fn serve(balancer: &Arc<Balancer>, channel: FdChannel) -> io::Result<()> {
+    let runtime = Handle::current();
+    let own = Arc::clone(balancer);
+    std::thread::Builder::new().name("new-process".into()).spawn(move || {
+        while let Some(request) = Batch::receive(&channel)
+            && let Ok(records) = runtime.block_on(runtime.spawn(respond(Arc::clone(&own), request)))
+            && (Batch { records, socket: None }).send(&channel).is_ok()
+        {}
+        runtime.spawn(async move {
+            own.upgrade.channels.send_modify(|open| *open -= 1);
+            if *own.upgrade.channels.borrow() == 0 {
+                own.registry.require_grants(false);
+            }
+        });
+    })?;
+    balancer.upgrade.channels.send_modify(|open| *open += 1);
+    Ok(())
+}
+
+async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
+    let Balancer { registry, upgrade, .. } = &*balancer;
+    let Some((head, records)) = request.records.split_first() else { return Vec::new() };
+    let new_process = balancer.new_process.get();
+    let fields: Vec<_> = head.split('\n').collect();
+    match fields[..] {
+        [USAGE, ..] => {
+            if upgrade.is_handing_over.load(Relaxed) {
+                registry.require_grants(true);
+            }
+            let mut usage = registry.export_usage();
+            let gains = new_process.into_iter().flat_map(|new_process| new_process.take_gains());
+            usage.extend(gains.map(|gain| format!("{GAINED}{gain}")));
+            return usage;
+        }
+        [GRANT, ..] => registry.apply_grants(records),
+        [MIRROR, ..] if new_process.is_some() => registry.mirror_changes(records),
+        [LIST, limit, ..] => return list(registry, limit.parse().unwrap_or(0)),
+        [CLOSE, id, listener, pool, target, ..] => {
+            return vec![close(registry, [id, listener, pool, target]).to_string()];
+        }
+        [REOPEN_LOGS, ..] => balancer.logs.reopen().await,
+        [LOG_FILTER, filter, ..] => {
+            if let Some(log) = ProcessLog::current()
+                && log.filters().active.to_string() != filter
+                && let Ok(filter) = filter.parse()
+            {
+                log.set_override(filter, None);
+            }
+        }
+        // Without a thread, the channel closes, as if this process had exited.
+        [CONNECT, ..] => drop(request.socket.map(|socket| serve(&balancer, socket.into()))),
+        [REPLACED, has_control, ..] => {
+            upgrade.expects_control.store(has_control == "true", Relaxed);
+            new_process.into_iter().for_each(|new_process| new_process.switch_to_gains());
+        }
+        [EXIT, ..] => upgrade.exit.notify_one(),
+        _ => {}
+    }
+    Vec::new()
+}
+
+fn list(registry: &Registry, limit: usize) -> Vec<String> {
+    let snapshot = registry.snapshot();
+    let targets = snapshot.listed_pools().flat_map(|pool| &pool.targets);
+    let addresses: HashMap<_, _> = targets.map(|target| (target.id, &target.address)).collect();
+    let record = |view: &ConnectionView| {
+        let ConnectionView { id, client, listener, requests, bytes_in, bytes_out, .. } = view;
+        let target = view.target.and_then(|id| addresses.get(&id));
+        let target = target.map(ToString::to_string).unwrap_or_default();
+        let age_s = view.since.elapsed().as_secs();
+        format!(
+            "{id}\n{client}\n{listener}\n{target}\n{age_s}\n{requests}\n{bytes_in}\n{bytes_out}"
+        )
+    };
+    registry.connections().list().iter().take(limit).map(record).collect()
+}
+
+fn close(registry: &Registry, [id, listener, pool, target]: [&str; 4]) -> usize {
+    let matches =
+        |wanted: &str, value: &dyn ToString| wanted.is_empty() || value.to_string() == wanted;
+    let snapshot = registry.snapshot();
+    let pools = snapshot.listed_pools().filter(|one| matches(pool, one.name()));
+    let targets = pools.flat_map(|pool| &pool.targets).filter(|one| matches(target, &one.address));
+    let targets: HashSet<_> = targets.map(|target| target.id).collect();
+    let is_selected = |view: &ConnectionView| {
+        let is_served = view.last_target.is_some_and(|id| targets.contains(&id));
+        matches(id, &view.id)
+            && matches(listener, &view.listener)
+            && (is_served || pool.is_empty() && target.is_empty())
+    };
+    let connections = registry.connections();
+    connections
+        .list()
+        .into_iter()
+        .filter(is_selected)
+        .filter(|view| connections.close(view.id))
+        .count()
+}
