@@ -16,6 +16,7 @@ use evenkeel_state::{
 };
 use evenkeel_types::{Reason, TargetId};
 
+use self::timeouts::head_timeout;
 use crate::body::framing::FramingMode;
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
@@ -365,7 +366,7 @@ impl Exchange<'_> {
             request: self.request.message(),
             response_ctx: &response_ctx,
             delay,
-            timeout: timeouts.response(),
+            timeout: head_timeout(&self.request.outgoing, response_ctx.grpc, &timeouts),
             limit,
         });
         let clock = WaitClock::new(begun, limit);

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use evenkeel_config::RequestTimeouts;
+use evenkeel_http1::Head;
 use evenkeel_net::rt::Instant;
 
 use super::Exchange;
+use crate::message::event_stream::accepts_stream;
 use crate::message::grpc::write_remaining_timeout;
 use crate::upstream::connection::Upstream;
 use crate::upstream::wait_clock::WaitClock;
@@ -33,9 +35,10 @@ impl<'a> Exchange<'a> {
             let used = self.started.elapsed().saturating_sub(self.stats.uploading);
             return Some(total.saturating_sub(used));
         }
-        let response = timeouts.response();
-        (self.stats.waited > response)
-            .then(|| (response * DEFAULT_TOTAL_RESPONSE_TIMEOUTS).saturating_sub(self.stats.waited))
+        (self.stats.waited > timeouts.response()).then(|| {
+            let each = head_timeout(&self.request.outgoing, self.request.grpc.is_some(), timeouts);
+            (each * DEFAULT_TOTAL_RESPONSE_TIMEOUTS).saturating_sub(self.stats.waited)
+        })
     }
 
     /// Whether the total timeout allows another attempt.
@@ -100,4 +103,15 @@ impl<'a> Exchange<'a> {
             );
         }
     }
+}
+
+/// How long one attempt waits for the response head.
+#[inline(never)]
+pub(super) fn head_timeout(
+    request: &Head,
+    is_grpc: bool,
+    timeouts: &RequestTimeouts<'_>,
+) -> Duration {
+    let of_stream = timeouts.event_head().filter(|_| is_grpc || accepts_stream(request));
+    of_stream.unwrap_or_else(|| timeouts.response())
 }

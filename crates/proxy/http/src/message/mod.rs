@@ -1,5 +1,6 @@
 //! HTTP messages: parsed requests and responses.
 
+pub(crate) mod event_stream;
 pub(crate) mod grpc;
 pub(crate) mod malformed;
 pub(crate) mod request;

@@ -12,21 +12,13 @@ use crate::body::framing::BodyDecoder;
 use crate::body::reader::TransferError;
 use crate::body::transfer::{BlockedOn, Transfer};
 use crate::downstream::client::Downstream;
+use crate::message::event_stream::is_stream_type;
 use crate::sources::pool::PoolSource;
 use crate::upstream::wait_clock::{WaitClock, WaitPhase};
 
 /// The limits on the trailers of a local source.
 const LOCAL_LIMITS: HeadLimits =
     HeadLimits { head_bytes: 64 * 1024, headers: MAX_HEADERS, target_bytes: 0 };
-
-/// The media types of responses that stay open for further events.
-const EVENT_STREAM_TYPES: [&[u8]; 5] = [
-    b"text/event-stream",
-    b"application/x-ndjson",
-    b"application/json-seq",
-    b"application/stream+json",
-    b"multipart/x-mixed-replace",
-];
 
 /// Where the body of a response comes from.
 #[derive(Debug)]
@@ -162,12 +154,8 @@ impl Delivery<'_, '_> {
     }
 
     fn is_event_stream(&self) -> bool {
-        let is_listed = |value: &[u8]| {
-            let name = value.split(|byte| *byte == b';').next().unwrap_or(value).trim_ascii();
-            EVENT_STREAM_TYPES.iter().any(|listed| name.eq_ignore_ascii_case(listed))
-        };
         !self.has_length
-            && (self.is_grpc || self.response.head.get("content-type").is_some_and(is_listed))
+            && (self.is_grpc || self.response.head.get("content-type").is_some_and(is_stream_type))
     }
 
     #[cold]

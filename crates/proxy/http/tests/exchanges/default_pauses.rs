@@ -58,3 +58,35 @@ fn a_configured_timeout_applies_even_if_it_equals_the_default() {
         });
     }
 }
+
+#[test]
+fn the_head_of_a_stream_may_take_45_seconds() {
+    for header in ["accept: text/event-stream", "content-type: application/grpc"] {
+        run_scenario(ONE_TARGET, async |world| {
+            let request = format!("POST / HTTP/1.1\r\nhost: a\r\n{header}\r\n\r\n");
+            let (mut client, target) = start_exchange(world, &request).await;
+            rt::sleep(secs(45)).await;
+            target.send("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\nx").await;
+            assert_eq!(client.read_response().await.body, b"x", "{header}");
+        });
+    }
+}
+
+#[test]
+fn the_wait_for_the_head_of_a_stream_is_limited() {
+    for (accept, keys, seconds) in [
+        ("application/json, text/event-stream;q=0.9", "", 60),
+        ("*/*", "", 30),
+        ("text/event-stream", "response = '30s'", 30),
+        ("text/event-stream", "response = '5s'\nevent_idle = '1h'", 5),
+        ("text/event-stream", "event_idle = '30s'", 30),
+        ("text/event-stream", "total = '40s'", 40),
+    ] {
+        run_scenario(&format!("{ONE_TARGET}\n[listener.front.timeouts]\n{keys}"), async |world| {
+            let request = format!("GET / HTTP/1.1\r\nhost: a\r\naccept: {accept}\r\n\r\n");
+            let (mut client, _target) = start_exchange(world, &request).await;
+            assert_eq!(client.read_response().await.status(), 504);
+            assert_eq!(world.now(), secs(seconds), "{accept} {keys}");
+        });
+    }
+}

@@ -12,6 +12,8 @@ use crate::sections::networks::NETWORK;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const DEFAULT_DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// As in nginx. It is not longer, because a gRPC watch looks like a call to a target that hangs.
+const MAX_EVENT_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 section! {
     /// Limits and options for HTTP requests. Only with `protocol = "http"`.
@@ -128,7 +130,8 @@ table! {
     /// (`idle-timeout`). Without this key, `response` limits the pauses (`request-timeout`).
     stream_idle: Option<Duration> = inherited_wait().zero_is("no limit");
     /// The longest pause in an event stream or a gRPC stream. Without this key, `stream_idle` or
-    /// `response` if one is set, and otherwise an hour.
+    /// `response` if one is set, and otherwise an hour. While `response` has its default value, up
+    /// to 60 s of this also apply to the head of such a stream.
     event_idle: Option<Duration> = inherited_wait();
     /// From the request head to the response head, over all attempts and including queueing and
     /// connecting, but without the upload (`request-timeout`, 504). Without this key, the attempts
@@ -167,6 +170,11 @@ impl HttpSettings {
     #[inline]
     pub fn client_write_timeout(&self) -> Duration {
         self.download_timeout.unwrap_or(self.write_timeout)
+    }
+
+    /// How far `event_idle` may extend the wait for the head of a stream.
+    pub(crate) fn max_event_head_timeout(&self) -> Option<Duration> {
+        (self.response_timeout == DEFAULT_TIMEOUT).then_some(MAX_EVENT_HEAD_TIMEOUT)
     }
 
     fn validate(&self, reader: &Reader<'_, HttpKeys>) {
