@@ -79,3 +79,29 @@ fn a_page_that_breaks_its_connection_ejects_nothing() {
         }
     }
 }
+
+#[test]
+fn a_page_that_stops_working_everywhere_ejects_nothing() {
+    for keys in ["", "affinity.by = 'client-ip'", "algorithm = 'first'"] {
+        let origins = ["a", "b"].map(Origin::start);
+        let proxy = start(Config::http().targets(&origins).pool(keys));
+        let is_ejected =
+            || proxy.admin.targets("app").iter().any(|one| one.state == TargetState::Ejected);
+        let mut client = Client::connect(proxy.web());
+        let paths = ["/", "/cart", "/help", "/news", "/report"];
+        assert_eq!(paths.map(|path| client.get(path).status), [200; 5]);
+        for origin in &origins {
+            origin.set(|behaviour| behaviour.status = 500);
+        }
+        for _ in 0..80 {
+            assert_eq!(client.get("/report").status, 500);
+        }
+        // Error shares are evaluated periodically.
+        std::thread::sleep(Duration::from_millis(2_500));
+        assert!(!is_ejected(), "{keys}");
+        wait_until("errors of all pages to count", WAIT_TIMEOUT, || {
+            assert_eq!(paths.map(|path| Client::connect(proxy.web()).get(path).status), [500; 5]);
+            is_ejected()
+        });
+    }
+}

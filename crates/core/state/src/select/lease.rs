@@ -412,15 +412,18 @@ impl Lease {
     #[inline]
     pub fn record_working_url(&self, request: &Head) {
         if self.pool.target_slots.len() > 1 {
-            self.pool.live.request_errors.record_success(request, self.counters().ended.read());
+            self.pool.live.request_errors.record_success(
+                request,
+                self.slot,
+                self.counters().ended.read(),
+            );
         }
     }
 
     /// Follows [`Lease::record_response`] for a 5xx response, and excuses it if it is due to the
     /// request.
     pub fn attribute_server_error(&self, request: &Head, client: Option<IpAddr>) {
-        let sticky_client = client.filter(|_| self.pool.config.affinity.is_some());
-        self.counters().excused_5xx.add(self.record_url_error(request, sticky_client).into());
+        self.counters().excused_5xx.add(self.record_url_error(request, client).into());
     }
 
     /// Precedes the report of a missing or broken response, and excuses it if it is due to the
@@ -432,7 +435,7 @@ impl Lease {
     }
 
     /// Returns whether the error is excused.
-    fn record_url_error(&self, request: &Head, sticky_client: Option<IpAddr>) -> bool {
+    fn record_url_error(&self, request: &Head, client: Option<IpAddr>) -> bool {
         let config = &self.pool.config;
         let alternate = config.affinity.is_none()
             && matches!(config.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
@@ -440,7 +443,8 @@ impl Lease {
             && self.pool.live.request_errors.record_error(
                 request,
                 self.slot,
-                sticky_client,
+                client,
+                config.affinity.is_some(),
                 alternate,
             )
     }

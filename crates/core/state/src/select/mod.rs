@@ -2,6 +2,7 @@
 
 pub(crate) mod affinity_cookies;
 pub(crate) mod affinity_table;
+mod broken_page;
 pub(crate) mod destination;
 pub(crate) mod dns_selection;
 pub(crate) mod dsr_weights;

@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use evenkeel_balance::{TargetIndex, hash_bytes, hash_ip};
 use evenkeel_http1::Head;
 
+use super::broken_page::BrokenPage;
+
 const TABLE_ENTRIES: usize = 32;
 /// A worker records this many first successes of a target, and then one in this many, so that
 /// workers seldom write to shared memory.
@@ -51,6 +53,10 @@ impl RecentHashes {
         self.0[index as usize % TABLE_ENTRIES].load(Relaxed) == (hash >> 32) as u32
     }
 
+    fn contains_other_than(&self, hash: u64) -> bool {
+        self.0.iter().any(|entry| ![0, (hash >> 32) as u32].contains(&entry.load(Relaxed)))
+    }
+
     /// Returns whether it was there before.
     fn insert(&self, index: u64, hash: u64) -> bool {
         let was_there = self.contains(index, hash);
@@ -71,44 +77,50 @@ pub(crate) struct RequestErrors {
     failed_targets: [FailedTargets; TABLE_ENTRIES],
     /// The client of each target's last error.
     failed_clients: RecentHashes,
+    broken_page: BrokenPage,
 }
 
 impl RequestErrors {
     /// Records a success of a target to which this worker has sent `count` earlier requests.
     #[inline]
-    pub(crate) fn record_success(&self, request: &Head, count: u64) {
+    pub(crate) fn record_success(&self, request: &Head, target: TargetIndex, count: u64) {
         let is_sampled = count < SAMPLE_INTERVAL || count.is_multiple_of(SAMPLE_INTERVAL);
         if is_sampled || self.has_errors.load(Relaxed) {
             let url = url_hash(request);
+            self.broken_page.record_success(url, target);
             if is_sampled || self.failed_urls.contains(url, url) {
                 self.working_urls.insert(url, url);
             }
         }
     }
 
-    /// Records an error, and returns whether it is excused: it is repeated, and its URL is not known
-    /// to work. Other targets never see the URLs of a `sticky_client`, so its errors in a row count
-    /// as repeated.
+    /// Records an error, and returns whether it is excused: it is repeated, and its URL does not work
+    /// while another has. Other targets never see the URLs of a sticky client, so its errors in a
+    /// row count as repeated.
     #[cold]
     pub(crate) fn record_error(
         &self,
         request: &Head,
         target: TargetIndex,
-        sticky_client: Option<IpAddr>,
+        client: Option<IpAddr>,
+        is_sticky: bool,
         targets_alternate: bool,
     ) -> bool {
         self.has_errors.store(true, Relaxed);
         let url = url_hash(request);
         let is_same_url = self.failed_urls.insert(url, url);
+        let has_worked = self.working_urls.contains(url, url);
+        let is_broken_page = has_worked && self.broken_page.record_error(url, target, client);
         if targets_alternate
             && self.failed_targets[url as usize % TABLE_ENTRIES].record(target, is_same_url)
         {
             return false;
         }
-        let is_same_client = sticky_client
+        let is_same_client = client
+            .filter(|_| is_sticky)
             .is_some_and(|ip| self.failed_clients.insert(target.0.into(), hash_ip(ip)));
-        let has_worked = self.working_urls.0.iter().any(|entry| entry.load(Relaxed) != 0);
-        (is_same_url || is_same_client) && has_worked && !self.working_urls.contains(url, url)
+        let is_repeated = if has_worked { is_broken_page } else { is_same_url || is_same_client };
+        is_repeated && self.working_urls.contains_other_than(url)
     }
 }
 
