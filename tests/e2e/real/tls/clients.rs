@@ -335,6 +335,10 @@ fn one_command_serves_https() {
             "unix:{dir}/admin.sock",
         ];
         let proxy = crate::support::launch("").args(&args).start();
+        if tls == "self-signed" {
+            let listed: serde_json::Value = proxy.admin.read("/api/v1/certificates");
+            assert!(matches!(listed[0]["days_left"].as_u64(), Some(364 | 365)), "{listed}");
+        }
         let output = curl(
             proxy.listener_addr("main"),
             "a.test",
