@@ -28,7 +28,10 @@ fn status_errors_lists_reasons_targets_and_requests() {
         ["connect-refused", "missing-host"].map(|reason| proxy.admin.requests_ended(reason))
             == [1, 1]
     });
+    drop(client);
+    wait_until("the close", WAIT_TIMEOUT, || proxy.admin.connections_ended("missing-host") == 1);
     let page = errors(&[]);
+    assert_eq!(page.matches("missing-host").count(), 1, "{page}");
     for expected in ["connect-refused", "missing-host", &closed.to_string(), "GET /broken"] {
         assert!(page.contains(expected), "{expected} is missing in\n{page}");
     }

@@ -31,12 +31,18 @@ export function targetTone({ state, standby }: Target): Tone {
   return standby ? "idle" : tone(state);
 }
 
+const NODE_TONES: Record<string, Tone> = { active: "good", draining: "warn", overloaded: "warn", failing: "warn", unreachable: "bad" };
+
+export function nodeTone(state: string): Tone {
+  return NODE_TONES[state] ?? "idle";
+}
+
 export const SEVERITY_TONES: Record<Problem["severity"], Tone> = { critical: "bad", warning: "warn", notice: "idle" };
 
 /** The tone of a pool's worst problem. */
-export function poolTone({ problems }: Overview, pool: Pool): Tone {
+export function poolTone({ problems, states }: Overview, pool: Pool): Tone {
   const worst = problems.find(({ kind, subject }) => subject === pool.name && POOL_PROBLEMS.has(kind));
-  return worst ? SEVERITY_TONES[worst.severity] : pool.available === 0 ? "idle" : "good";
+  return worst ? SEVERITY_TONES[worst.severity] : pool.available === 0 || !states[pool.name]?.up ? "idle" : "good";
 }
 
 const POOL_PROBLEMS = new Set(["pool-unavailable", "targets-down", "several-primaries"]);
@@ -72,7 +78,7 @@ export interface Summary {
 }
 
 /** The state of everything in two sentences. The API ranks the problems. */
-export function summary({ status, recent, problems, states }: Overview): Summary {
+export function summary({ status, recent, problems, states, pools, targets }: Overview): Summary {
   const counts = Object.values(states).flatMap((pool) => Object.entries(pool)) as [State, number][];
   const total = counts.reduce((sum, [, n]) => sum + n, 0);
   const up = counts.filter(([state]) => state === "up").reduce((sum, [, n]) => sum + n, 0);
@@ -85,8 +91,17 @@ export function summary({ status, recent, problems, states }: Overview): Summary
   if (recent.errors > 0 && (!worst || worst.severity === "notice")) return { tone: "bad", title: "Some requests are failing", more: traffic };
   if (worst) return { tone: SEVERITY_TONES[worst.severity], title: worst.message, more: traffic };
   if (total === 0) return { tone: "idle", title: "There are no targets", more: traffic };
+  const unknown = Object.values(states).reduce((sum, pool) => sum + (pool.unknown ?? 0), 0);
+  if (unknown > 0) {
+    const failed = targets.filter((target) => target.state === "unknown" && target.failures + target.connect_errors > 0).length;
+    const isUnprobed = pools.some(({ name, check }) => !check && states[name]?.unknown);
+    const more = isUnprobed ? `${traffic} Without health checks, only traffic shows whether a target works.` : traffic;
+    return failed > 0
+      ? { tone: "warn", title: `${count(failed, "target has", "targets have")} only failed so far`, more }
+      : { tone: "idle", title: `${count(unknown, "target has", "targets have")} not been checked`, more };
+  }
   if (up < total) {
-    return { tone: "good", title: "Nothing is wrong", more: `${traffic} ${count(total - up, "target")} on standby, drained or not checked yet.` };
+    return { tone: "good", title: `${up.toLocaleString("en")} of ${count(total, "target")} up`, more: `${traffic} ${count(total - up, "target")} on standby, drained or disabled.` };
   }
   return { tone: "good", title: total === 1 ? "The target is up" : `All ${total.toLocaleString("en")} targets are up`, more: traffic };
 }

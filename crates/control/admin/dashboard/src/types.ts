@@ -99,6 +99,7 @@ export interface Target {
   in_flight: number;
   requests: number;
   failures: number;
+  connect_errors: number;
   answers: Counts;
   recent: Traffic;
 }

@@ -304,6 +304,7 @@ pool.app.targets = ["127.0.0.1:1"]`);
   await picture(page, "agents");
   await open("Cluster");
   await page.getByText("2 of 2 nodes active").waitFor();
+  await page.getByRole("list", { name: "Agents on two" }).getByText("laptop").waitFor();
   await checkAccess(page, "cluster");
   await picture(page, "cluster");
   await press("Drain this node");
@@ -316,6 +317,21 @@ pool.app.targets = ["127.0.0.1:1"]`);
   await page.locator(".summary:not(.good)", { hasText: /node two/i }).waitFor();
   await page.close();
   [one, two, agent].forEach(({ child }) => child.kill("SIGKILL"));
+}
+
+async function lookAtManyListeners(context) {
+  const listeners = Array.from({ length: 60 }, (_, n) => `listener.site${n} = { bind = "127.0.0.1:0", protocol = "http", pool = "app" }`);
+  const config = ['admin.bind = "127.0.0.1:0"', 'pool.app.targets = ["127.0.0.1:1", "127.0.0.1:2"]', ...listeners];
+  writeFileSync(join(folder, "many"), config.join("\n"));
+  const { child, line } = await start(["run", join(folder, "many")], "admin API:");
+  const page = await context.newPage();
+  await page.goto(line.match(/http:\/\/[\d.:]+/)[0]);
+  await page.locator(".summary.idle", { hasText: "2 targets have not been checked" }).waitFor();
+  await picture(page, "many-listeners");
+  await page.getByRole("button", { name: "42 listeners hidden" }).click();
+  await page.locator(".flow .node", { hasText: "site" }).nth(59).waitFor();
+  await page.close();
+  child.kill("SIGKILL");
 }
 
 /** Another site is refused as such, before anybody asks for its token. */
@@ -389,6 +405,7 @@ async function story(browser) {
   await changeConfiguration(scene);
   await comeFromElsewhere(context, admin);
   await moveAgent(context);
+  await lookAtManyListeners(context);
 
   // It survives a restart of the balancer.
   running.child.removeAllListeners("exit");

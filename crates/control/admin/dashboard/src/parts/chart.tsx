@@ -33,6 +33,8 @@ interface Props {
 
 const HEIGHT = 168;
 const STEPS_S = [10, 15, 30, 60, 120, 300, 600];
+/** Values are whole numbers, so a smaller step would repeat its label. */
+const DECIMAL = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
 const BINARY = Array.from({ length: 44 }, (_, power) => 2 ** power);
 
 export function Chart({ title, history, lines, format, isBinary, span, marks = [] }: Props) {
@@ -102,7 +104,7 @@ function settings(
     scales: { y: { range: (_, __, max) => [0, max > 0 ? max * 1.12 : 1] } },
     axes: [
       { ...axis, grid: { show: false }, size: 24, space: 64, incrs: STEPS_S, values: times },
-      { ...axis, grid, size: 56, space: 34, incrs: isBinary ? BINARY : undefined, values: (_, splits) => splits.map((value) => format(value)) },
+      { ...axis, grid, size: 56, space: 34, incrs: isBinary ? BINARY : DECIMAL, values: (_, splits) => splits.map((value) => format(value)) },
     ],
     series: [
       {},

@@ -6,19 +6,18 @@ import { usePolled } from "../polling";
 import { Confirm } from "../parts/confirm";
 import { Events } from "../parts/events";
 import { useFilter } from "../parts/filter";
+import { Placement } from "../parts/placement";
 import { Reason } from "../parts/reason";
 import { type Column, Table } from "../parts/table";
-import type { Tone } from "../status";
+import { nodeTone } from "../status";
 import type { Change, ClusterNode, NodeLink } from "../types";
-
-const TONES: Record<string, Tone> = { active: "good", draining: "warn", overloaded: "warn", failing: "warn", unreachable: "bad" };
 
 const NODE_COLUMNS: Column<ClusterNode>[] = [
   { name: "Node", key: ({ name }) => name, cell: (node) => <div class="who"><b>{node.name}</b><small>{node.own ? "this one" : node.address}</small></div> },
   {
     name: "State",
     key: ({ state }) => state,
-    cell: ({ state, reason }) => <div class="who"><span class={`state ${TONES[state] ?? "idle"}`}>{state}</span><Reason name={reason} /></div>,
+    cell: ({ state, reason }) => <div class="who"><span class={`state ${nodeTone(state)}`}>{state}</span><Reason name={reason} /></div>,
   },
   { name: "For", cell: ({ state_age_s }) => span(state_age_s), isExtra: true },
   { name: "Zone", key: ({ zone }) => zone ?? "", cell: ({ zone }) => zone ?? "–", isExtra: true },
@@ -55,6 +54,7 @@ export function ClusterPage({ events }: { events: Change[] }) {
         <div><h1>Cluster</h1><p>{active} of {count(nodes.length, "node")} active</p></div>
         {own && <button onClick={() => setAction(own)}>{own.label} this node</button>}
       </header>
+      <Placement />
       <section class="card">
         <header><h2>Nodes</h2>{filter.field}</header>
         <Table label="All nodes" rows={filter.shown} columns={NODE_COLUMNS} id={({ name }) => name} nothing={filter.noMatch ?? ""} />

@@ -10,7 +10,7 @@ export function EventsPage({ events }: { events: Change[] }) {
     <>
       <header class="title"><h1>Events</h1>{filter.field}</header>
       <section class="card">
-        {filter.shown.length === 0 && filter.noMatch ? <p class="nothing">{filter.noMatch}</p> : <Events events={filter.shown} />}
+        {filter.shown.length === 0 && filter.noMatch ? <p class="nothing">{filter.noMatch}</p> : <Events events={filter.shown} max={Infinity} />}
       </section>
     </>
   );

@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { Charts } from "../parts/charts";
 import { Events } from "../parts/events";
 import { Flow } from "../parts/flow/flow";
+import { Placement } from "../parts/placement";
 import { Reason } from "../parts/reason";
 import type { Change, Overview } from "../types";
 import { type Rejection, rejections, SEVERITY_TONES, summary } from "../status";
@@ -16,6 +17,7 @@ const MAX_PROBLEMS = 8;
 
 export function OverviewPage({ overview, events }: Props) {
   const { tone, title, more } = summary(overview);
+  const [max, setMax] = useState(MAX_PROBLEMS);
   const others = overview.problems.filter(({ message }) => message !== title);
   return (
     <>
@@ -24,21 +26,21 @@ export function OverviewPage({ overview, events }: Props) {
         <p>{more}</p>
         {others.length > 0 && (
           <ul aria-label="Other problems">
-            {others.slice(0, MAX_PROBLEMS).map(({ severity, message }) => (
+            {others.slice(0, max).map(({ severity, message }) => (
               <li key={message}><span class={`state ${SEVERITY_TONES[severity]}`}>{severity}</span> {message}</li>
             ))}
-            {others.length > MAX_PROBLEMS && <li>and {others.length - MAX_PROBLEMS} more</li>}
+            {others.length > max && <li><button class="quiet" onClick={() => setMax(Infinity)}>{others.length - max} more</button></li>}
           </ul>
         )}
       </section>
       <Charts of="" events={events} uptime={overview.status.uptime_s} />
+      <Placement />
       <Flow overview={overview} />
       <div class="pair">
         <RejectionList found={rejections(overview)} />
         <section class="card" aria-labelledby="events">
           <h2 id="events">What changed</h2>
           <Events events={events} max={8} />
-          {events.length > 8 && <a class="more" href="#/events">All {events.length} events</a>}
         </section>
       </div>
     </>

@@ -27,7 +27,8 @@ export function Flow({ overview }: { overview: Overview }) {
     seen.observe(container.current!);
     return () => seen.disconnect();
   }, []);
-  const { columns, rows, nodes, links } = graph(overview);
+  const [showsAll, setShowsAll] = useState(false);
+  const { columns, rows, nodes, links, omitted } = graph(overview, showsAll);
   // A phone has room for what matters most.
   const first = width < 560 ? columns.length - 2 : 0;
   const number = columns.length - first;
@@ -41,7 +42,11 @@ export function Flow({ overview }: { overview: Overview }) {
   const shown = links.map((link) => ({ ...link, a: byId.get(link.from)!, b: byId.get(link.to)! })).filter(({ a }) => a.column >= first);
   return (
     <section class="card flow" aria-labelledby="flow">
-      <h2 id="flow">Where requests go</h2>
+      <header>
+        <h2 id="flow">Where requests go</h2>
+        {omitted.length > 0 && <button onClick={() => setShowsAll(true)}>{omitted.join(" and ")} hidden: show all</button>}
+        {showsAll && <button onClick={() => setShowsAll(false)}>Show fewer</button>}
+      </header>
       <div ref={container} class="scroll" tabIndex={whole > width + 1 ? 0 : undefined}>
       <div class="columns" aria-hidden="true" style={{ gap: `${gap}px`, width: `${whole}px` }}>
         {columns.slice(first).map((column) => <span key={column}>{column}</span>)}

@@ -30,6 +30,8 @@ export interface Graph {
   rows: number;
   nodes: Node[];
   links: Link[];
+  /** What is left out, such as "42 listeners". */
+  omitted: string[];
 }
 
 /** More would not fit on a screen. */
@@ -37,11 +39,20 @@ const MAX_ROWS = 18;
 
 const perSecond = (rate: number) => `${short(rate)}/s`;
 
-export function graph(overview: Overview): Graph {
+export function graph(overview: Overview, showsAll: boolean): Graph {
+  const max = showsAll ? Infinity : MAX_ROWS;
+  const isFailing = (pool: Pool) => ["bad", "warn"].includes(poolTone(overview, pool));
+  const failing = new Set<string | null>(overview.pools.filter(isFailing).map(({ name }) => name));
+  const listeners = mostRelevant(overview.listeners, max, ({ recent, pool }) => (recent.errors || failing.has(pool) ? 2 : Number(recent.requests > 0)));
+  const used = new Set(listeners.map(({ pool }) => pool));
+  const shownPools = mostRelevant(overview.pools, max, ({ name, recent }) => (failing.has(name) ? 3 : used.has(name) ? 2 : Number(recent.requests > 0)));
+  const omitted = Object.entries({ listener: overview.listeners.length - max, pool: overview.pools.length - max })
+    .filter(([, number]) => number > 0)
+    .map(([noun, number]) => count(number, noun));
   const hasRoutes = overview.routes.length > 0;
   const columns = ["Clients", "Listeners", ...(hasRoutes ? ["Routes"] : []), "Pools", "Targets"];
-  const right = pools(overview, columns.length - 2);
-  const left = listenersAndRoutes(overview, hasRoutes);
+  const right = pools(overview, shownPools, columns.length - 2);
+  const left = listenersAndRoutes(overview, listeners, hasRoutes);
   const rows = Math.max(left.rows, right.rows, 1);
   const clients: Node = {
     id: "clients",
@@ -55,10 +66,16 @@ export function graph(overview: Overview): Graph {
   const nodes = [clients, ...stretched(left, rows), ...stretched(right, rows)];
   const known = new Set(nodes.map((node) => node.id));
   const links = [...left.links, ...right.links].filter((link) => known.has(link.from) && known.has(link.to));
-  return { columns, rows, nodes, links };
+  return { columns, rows, nodes, links, omitted };
 }
 
-type Side = Omit<Graph, "columns">;
+/** The items with the highest rank, in their original order. */
+function mostRelevant<T>(items: T[], max: number, rank: (item: T) => number): T[] {
+  const chosen = new Set([...items].sort((a, b) => rank(b) - rank(a)).slice(0, max));
+  return items.filter((item) => chosen.has(item));
+}
+
+type Side = Omit<Graph, "columns" | "omitted">;
 
 /** The nodes of a side, spread over all rows. */
 function stretched({ rows, nodes }: Side, all: number): Node[] {
@@ -66,8 +83,7 @@ function stretched({ rows, nodes }: Side, all: number): Node[] {
 }
 
 /** Pools and their targets. */
-function pools(overview: Overview, column: number): Side {
-  const shown = overview.pools.slice(0, MAX_ROWS);
+function pools(overview: Overview, shown: Pool[], column: number): Side {
   const room = Math.max(1, Math.floor(MAX_ROWS / Math.max(1, shown.length)));
   const side: Side = { rows: 0, nodes: [], links: [] };
   for (const pool of shown) {
@@ -77,16 +93,16 @@ function pools(overview: Overview, column: number): Side {
       side.links.push({ from: `pool ${pool.name}`, to: node.id, rate, tone: node.tone });
     });
     const height = Math.max(1, members.length);
-    side.nodes.push(poolNode(pool, poolTone(overview, pool), column, side.rows + (height - 1) / 2));
+    side.nodes.push(poolNode(overview, pool, column, side.rows + (height - 1) / 2));
     side.rows += height;
   }
   return side;
 }
 
 /** Listeners and their routes, the last of which is for everything else. */
-function listenersAndRoutes(overview: Overview, hasRoutes: boolean): Side {
+function listenersAndRoutes(overview: Overview, shown: Listener[], hasRoutes: boolean): Side {
   const side: Side = { rows: 0, nodes: [], links: [] };
-  for (const listener of overview.listeners.slice(0, MAX_ROWS)) {
+  for (const listener of shown) {
     const id = `listener ${listener.name}`;
     const rate = listener.recent.requests;
     const steps = routeSteps(overview, listener, Math.max(2, Math.floor(MAX_ROWS / overview.listeners.length)));
@@ -148,13 +164,13 @@ function routeSteps(overview: Overview, listener: Listener, room: number): Step[
   return more || listener.pool ? [...steps, { title: own.length ? "everything else" : "everything", detail, pools, shares: [], rate }] : steps;
 }
 
-function poolNode(pool: Pool, tone: Tone, column: number, row: number): Node {
+function poolNode(overview: Overview, pool: Pool, column: number, row: number): Node {
   return {
     id: `pool ${pool.name}`,
     column,
     title: pool.name,
-    detail: `${pool.available} of ${pool.targets} up · ${perSecond(pool.recent.requests)}`,
-    tone,
+    detail: `${pool.available} of ${pool.targets} ${overview.states[pool.name]?.unknown ? "in use" : "up"} · ${perSecond(pool.recent.requests)}`,
+    tone: poolTone(overview, pool),
     href: `#/pools/${encodeURIComponent(pool.name)}`,
     row,
   };
@@ -175,7 +191,7 @@ function targetNodes(overview: Overview, pool: Pool, room: number, column: numbe
     shown.forEach((target) => (left[target.state] = (left[target.state] ?? 1) - 1));
     const words = (Object.entries(left) as [State, number][]).filter(([, number]) => number > 0);
     const hidden = all.filter((target) => !shown.includes(target));
-    const worst = hidden.some((target) => targetTone(target) === "bad") ? "bad" : "good";
+    const worst = (["bad", "warn"] as const).find((tone) => hidden.some((target) => targetTone(target) === tone)) ?? (left.up ? "good" : "idle");
     const rate = Math.max(0, pool.recent.requests - members.reduce((sum, member) => sum + member.rate, 0));
     const detail = words.map(([state, number]) => `${number} ${state}`).join(", ");
     const title = `${total - shown.length} ${shown.length ? "more" : total === 1 ? "target" : "targets"}`;

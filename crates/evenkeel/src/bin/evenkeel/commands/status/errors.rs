@@ -1,6 +1,7 @@
 //! `evenkeel status errors` and `events`.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 
 use evenkeel_admin_api::{
     Event, Listener, PREFIX, Pool, RecordedRequest, Slow, Target, TargetState, slow_path,
@@ -35,10 +36,13 @@ pub(super) fn page(
     let listeners: Vec<Listener> =
         if args.pool.is_none() { client.read(&format!("{PREFIX}/listeners"))? } else { Vec::new() };
     let slow: Slow = client.read(&slow_path(args.pool.as_ref().map(PoolName::as_str)))?;
-    let errors = Errors { reasons: reasons(&listeners), targets, failed: slow.failed };
+    let mut errors = Errors { reasons: reasons(&listeners), targets, failed: slow.failed };
     if args.json {
         return Ok(json(args, &errors));
     }
+    // A rejected request often ends its connection too. The larger count comes first.
+    let mut seen = HashSet::new();
+    errors.reasons.retain(|one| seen.insert((one.listener.clone(), one.reason.clone())));
     let Errors { reasons, targets, failed } = &errors;
     let mut sections = Vec::new();
     if !reasons.is_empty() {
