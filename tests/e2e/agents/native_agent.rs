@@ -387,7 +387,7 @@ fn slow_agent_delays_only_its_own_clients() {
     let slow =
         start(agent(way.addr().port(), "http", &server).replace("listener.shop", "listener.slow"));
     wait_until("the slow agent", WAIT_TIMEOUT, || agent_count(&balancer, "app:slow") == 1);
-    let memory = balancer.rss_bytes();
+    let memory = balancer.memory_bytes();
     let mut upload = TcpStream::connect(balancer.web()).unwrap();
     upload.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
     upload.write_all(b"PUT / HTTP/1.1\r\nHost: slow\r\nContent-Length: 100000000\r\n\r\n").unwrap();
@@ -400,7 +400,7 @@ fn slow_agent_delays_only_its_own_clients() {
             ErrorKind::WouldBlock
         );
     });
-    assert!(balancer.peak_rss_bytes() < memory + (20 << 20));
+    assert!(balancer.peak_memory_bytes() < memory + (20 << 20));
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn agent_protocol_violations_close_the_tunnel_in_bounded_memory() {
     let server = Origin::start("a");
     let balancer = start(balancer());
     let _honest = start_agent(&balancer, "http", "app:shop", &server);
-    let memory = balancer.rss_bytes();
+    let memory = balancer.memory_bytes();
     under_load(&balancer, || {
         for (name, lie, reason) in [
             ("beyond-the-window", frame(DATA, 0, 2, 256 * 1024 + 1), "window-exceeded"),
@@ -66,7 +66,7 @@ fn agent_protocol_violations_close_the_tunnel_in_bounded_memory() {
             assert_eq!(client.response("POST").status, 502, "{name}");
         }
     });
-    assert!(balancer.peak_rss_bytes() < memory + (20 << 20));
+    assert!(balancer.peak_memory_bytes() < memory + (20 << 20));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn node_protocol_violations_close_the_link_in_bounded_memory() {
     let port = reserve_port();
     let (files, rogue_node) = credentials();
     let node = certified_node("n0", &port, &files, "");
-    let memory = node.peak_rss_bytes();
+    let memory = node.peak_memory_bytes();
     for (name, lie, reason) in [
         ("four gigabytes", frame(DATA, SYN, 1, u32::MAX), "window-exceeded"),
         ("a stream of the other side", frame(WINDOW, SYN, 2, 0), "bad-stream"),
@@ -187,7 +187,7 @@ fn node_protocol_violations_close_the_link_in_bounded_memory() {
         let _ = link.write_all(&lie).and_then(|()| link.flush());
         wait_until(name, WAIT_TIMEOUT, || count() > before);
     }
-    assert!(node.peak_rss_bytes() < memory + (20 << 20));
+    assert!(node.peak_memory_bytes() < memory + (20 << 20));
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn forged_gossip_is_rejected_in_bounded_memory_and_isolates_no_node() {
     let [port, other] = [(); 2].map(|()| reserve_port());
     let (files, rogue_node) = credentials();
     let node = certified_node("n0", &port, &files, "");
-    let memory = node.peak_rss_bytes();
+    let memory = node.peak_memory_bytes();
     for (name, lie) in forged_gossip::invalid_messages() {
         let count = || node.admin.metric("evenkeel_gossip_refused_total", &[]);
         let before = count();
@@ -208,7 +208,7 @@ fn forged_gossip_is_rejected_in_bounded_memory_and_isolates_no_node() {
         gossip.flush().unwrap();
         wait_until(name, WAIT_TIMEOUT, || count() > before);
     }
-    assert!(node.peak_rss_bytes() < memory + (40 << 20));
+    assert!(node.peak_memory_bytes() < memory + (40 << 20));
     node.admin.wait_event("the complaint", |event| event.reason == "bad-frame");
     let _second = certified_node("n1", &other, &files, &format!("join = '{port}'"));
     let healthy =

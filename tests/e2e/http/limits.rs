@@ -258,7 +258,7 @@ fn rule_05_oversized_head_is_rejected_in_bounded_memory() {
     let origin = Origin::start("a");
     let proxy = start(Config::http().target(&origin));
     Client::connect(proxy.web()).assert_usable();
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     let mut held: Vec<Client> = (0..50).map(|_| Client::connect(proxy.web())).collect();
     for client in &mut held {
         client.send_in_background(vec![
@@ -269,7 +269,7 @@ fn rule_05_oversized_head_is_rejected_in_bounded_memory() {
     for client in &mut held {
         assert_eq!(client.response("GET").status_and_reason(), (431, "head-too-large"));
     }
-    let grown = proxy.rss_bytes().saturating_sub(before);
+    let grown = proxy.memory_bytes().saturating_sub(before);
     println!("fifty heads of a megabyte: {} KiB more memory", grown / 1024);
     assert!(grown < 8 << 20, "{grown} bytes more for 50 MiB of heads");
 }

@@ -97,7 +97,7 @@ fn a_flood_of_addresses_takes_bounded_memory_and_spares_an_established_flow() {
             // Often enough that no buffer of the kernel overflows.
             assert!(n % 100 != 99 || friend.server_name() == "a");
         }
-        proxy.rss_bytes()
+        proxy.memory_bytes()
     };
     let full = flood(0..5_000);
     let after = flood(5_000..sources);

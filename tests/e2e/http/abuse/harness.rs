@@ -81,7 +81,7 @@ pub(crate) fn withstand(
         )
     });
     let before = reconcile(&before, &[origin.journal()]).latency(99.0);
-    let memory = proxy.rss_bytes();
+    let memory = proxy.memory_bytes();
 
     let load = run_as_bystander(|| Load::start(web, bystander_load()));
     load.wait_responses(10);
@@ -107,7 +107,7 @@ pub(crate) fn withstand(
     load.wait_responses(10);
     let report = reconcile(&load.stop(), &[origin.journal()]);
     report.assert_all_succeeded(name);
-    let peak = proxy.peak_rss_bytes().saturating_sub(memory);
+    let peak = proxy.peak_memory_bytes().saturating_sub(memory);
     let waited = report.latency(99.0);
     println!(
         "{name}: {} KiB more at most; p99 of others {before:?} before, {waited:?} meanwhile",
@@ -117,8 +117,12 @@ pub(crate) fn withstand(
     assert_eq!(proxy.admin.status().panics, 0, "{name}");
     if attack_duration().is_some() {
         let room = memory / 10;
-        wait_until(name, Duration::from_secs(30), || proxy.rss_bytes() < memory + room);
-        println!("{name}: {} KiB before, {} KiB afterwards", memory >> 10, proxy.rss_bytes() >> 10);
+        wait_until(name, Duration::from_secs(30), || proxy.memory_bytes() < memory + room);
+        println!(
+            "{name}: {} KiB before, {} KiB afterwards",
+            memory >> 10,
+            proxy.memory_bytes() >> 10
+        );
         wait_until("the CPU to be idle", WAIT_TIMEOUT, || {
             let used = proxy.cpu_seconds();
             thread::sleep(Duration::from_secs(1));

@@ -55,7 +55,7 @@ fn f13_rule_13_an_endless_head_is_a_502_in_bounded_memory() {
     let origin = Origin::start("a");
     let proxy = start(Config::http().target(&origin));
     Client::connect(proxy.web()).assert_usable();
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     origin.set(|b| b.response_style = ResponseStyle::EndlessHead);
     for version in ["1.1", "1.0"] {
         let mut clients: Vec<Client> = (0..20).map(|_| Client::connect(proxy.web())).collect();
@@ -70,7 +70,7 @@ fn f13_rule_13_an_endless_head_is_a_502_in_bounded_memory() {
             );
         }
     }
-    let grown = proxy.rss_bytes().saturating_sub(before);
+    let grown = proxy.memory_bytes().saturating_sub(before);
     println!("F13: forty endless heads: {} KiB more memory", grown / 1024);
     assert!(grown < 8 << 20, "{grown} bytes more");
     origin.reset_behaviour();

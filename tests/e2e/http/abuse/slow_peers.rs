@@ -39,7 +39,7 @@ fn run_other_clients(proxy: &Evenkeel, origin: &Origin, requests: u64) {
 
 #[track_caller]
 fn assert_bounded(proxy: &Evenkeel, before: u64, what: &str) {
-    let grown = proxy.rss_bytes().saturating_sub(before);
+    let grown = proxy.memory_bytes().saturating_sub(before);
     println!("{what}: {} KiB more memory", grown / 1024);
     assert!(grown < 16 * MIB, "{what}: {grown} bytes more memory");
 }
@@ -48,7 +48,7 @@ fn assert_bounded(proxy: &Evenkeel, before: u64, what: &str) {
 fn f49_slow_readers_use_bounded_memory_and_block_no_other_client() {
     let origin = Origin::start("a");
     let proxy = one_worker(&origin);
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     let connect = || Client::connect(proxy.web()).with_timeout(Duration::from_secs(30));
     // Not more, since what they leave unread fills the kernel's buffers, which all tests on a
     // machine share.
@@ -80,7 +80,7 @@ fn f49_slow_readers_use_bounded_memory_and_block_no_other_client() {
 fn f50_slow_senders_use_bounded_memory_and_block_no_other_client() {
     let origin = Origin::start("a");
     let proxy = one_worker(&origin);
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     let mut slow: Vec<Client> = (0..40).map(|_| Client::connect(proxy.web())).collect();
     for (n, client) in slow.iter_mut().enumerate() {
         let framing = if n % 2 == 0 {
@@ -116,7 +116,7 @@ fn large_bodies_are_streamed_without_buffering() {
     let origin = Origin::start("a");
     origin.set(|b| b.keep_heads = false);
     let proxy = one_worker(&origin);
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     for chunked in [false, true] {
         let style = if chunked { ResponseStyle::Chunked } else { ResponseStyle::Length };
         origin.set(|b| b.response_style = style);
@@ -132,7 +132,7 @@ fn large_bodies_are_streamed_without_buffering() {
         let load = Load::start(proxy.web(), plan);
         while load.responses() + load.failed() < 1 {
             std::thread::sleep(Duration::from_millis(20));
-            let grown = proxy.rss_bytes().saturating_sub(before);
+            let grown = proxy.memory_bytes().saturating_sub(before);
             assert!(grown < 16 * MIB, "chunked: {chunked}: {grown} bytes more memory");
         }
         let client = load.finish();
@@ -146,7 +146,7 @@ fn large_bodies_are_streamed_without_buffering() {
 fn slow_target_applies_back_pressure_to_the_client() {
     let origin = Origin::start("a");
     let proxy = one_worker(&origin);
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     origin.set(|b| b.hang = Some(HangPoint::Read));
     let mut client = Client::connect(proxy.web());
     let body = vec![b'y'; 60 * MIB as usize];

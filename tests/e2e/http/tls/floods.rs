@@ -189,13 +189,13 @@ fn a_flood_of_key_updates_ends_its_connection() {
     let fixture = Fixture::new("");
     let web = fixture.proxy.web();
     let mut early = fixture.person.connect(web, "a.test").unwrap();
-    let before = fixture.proxy.rss_bytes();
+    let before = fixture.proxy.memory_bytes();
     for _ in 0..10 {
         let updated = update_keys(fixture.person.connect(web, "a.test").unwrap());
         assert!(updated.is_err(), "it was allowed to go on");
         assert!(fixture.serves(&mut early));
     }
-    let more = fixture.proxy.peak_rss_bytes().saturating_sub(before);
+    let more = fixture.proxy.peak_memory_bytes().saturating_sub(before);
     assert!(more < 8 << 20, "{more} bytes more");
     drop(early);
     fixture.proxy.admin.assert_idle();
@@ -213,10 +213,10 @@ fn an_idle_connection_takes_little_memory() {
         talk
     };
     let first: Vec<TlsConnection> = (0..100).map(served).collect();
-    let before = fixture.proxy.rss_bytes();
+    let before = fixture.proxy.memory_bytes();
     let idle: Vec<TlsConnection> = (0..MANY).map(served).collect();
     // Workers release their spare buffers a few times per second.
-    let each = || fixture.proxy.rss_bytes().saturating_sub(before) / MANY;
+    let each = || fixture.proxy.memory_bytes().saturating_sub(before) / MANY;
     println!("{} bytes for each idle connection at first", each());
     wait_until("less than 16 KiB for each idle connection", WAIT_TIMEOUT, || each() < 16 << 10);
     drop((first, idle));

@@ -111,7 +111,7 @@ fn f49_client_that_does_not_read_blocks_only_its_own_response() {
         send_partial_response(&mut client, &mut target, BodyLength::Streamed).await;
         drop(hurry);
         pair.proxy.reload(&pair.config);
-        let before = pair.proxy.rss_bytes();
+        let before = pair.proxy.memory_bytes();
         let piece = vec![b'x'; 64 << 10];
         let mut pieces = 0;
         while target.send(&piece).await.is_ok() {
@@ -121,7 +121,7 @@ fn f49_client_that_does_not_read_blocks_only_its_own_response() {
         }
         pair.assert_serves().await;
         assert_eq!(pair.proxy.admin.requests_ended("write-timeout"), 1);
-        assert!(pair.proxy.peak_rss_bytes() < before + (16 << 20));
+        assert!(pair.proxy.peak_memory_bytes() < before + (16 << 20));
     });
 }
 

@@ -140,18 +140,18 @@ fn both_ways(addr: SocketAddr, bytes: u64) {
 }
 
 #[test]
-fn f36_a_gibibyte_each_way_needs_less_than_64_mebibytes() {
+fn f36_a_gibibyte_each_way_needs_less_than_16_mebibytes() {
     let origin = start_origin();
     let proxy = start(Config::http().target(origin));
     let web = proxy.web();
     both_ways(web, 8 * MIB);
-    let small = proxy.rss_bytes();
+    let small = proxy.memory_bytes();
     let begun = Instant::now();
     both_ways(web, GIB);
-    let peak = proxy.peak_rss_bytes();
+    let peak = proxy.peak_memory_bytes();
     println!("F36: 2 GiB in {:?}, at most {} MiB resident", begun.elapsed(), peak / MIB);
-    assert!(peak < 64 * MIB, "{} MiB were resident", peak / MIB);
-    let after = proxy.rss_bytes();
+    assert!(peak < 16 * MIB, "{} MiB were resident", peak / MIB);
+    let after = proxy.memory_bytes();
     assert!(after < small + 8 * MIB, "{} MiB before, {} MiB after", small / MIB, after / MIB);
 }
 
@@ -161,11 +161,11 @@ fn f36_clients_that_do_not_read_use_bounded_memory() {
     let proxy = start(Config::http().target(origin));
     let web = proxy.web();
     both_ways(web, MIB);
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     let asleep: Vec<_> = (0..100).map(|_| stalled_reader(web).unwrap()).collect();
     // Other clients are served while those sleep.
     both_ways(web, 64 * MIB);
-    let peak = proxy.peak_rss_bytes();
+    let peak = proxy.peak_memory_bytes();
     println!(
         "F36: {} sleeping readers, {} MiB more at most",
         asleep.len(),
@@ -188,11 +188,11 @@ fn f36_many_short_connections_leave_nothing_behind() {
         }
     };
     round();
-    let first = proxy.rss_bytes();
+    let first = proxy.memory_bytes();
     for _ in 0..4 {
         round();
     }
-    let last = proxy.rss_bytes();
+    let last = proxy.memory_bytes();
     println!("F36: {} MiB after 200 connections, {} MiB after 1,000", first / MIB, last / MIB);
     assert!(last < first + 4 * MIB, "{first} bytes after 200 connections, {last} after 1,000");
 }
@@ -253,7 +253,7 @@ fn f36_a_cgroup_of_64_mebibytes_is_enough() {
     assert!(proxy.exited().is_none(), "the kernel ended it");
     println!(
         "F36: 640 MiB over 40 connections within 64 MiB, at most {} MiB resident",
-        proxy.peak_rss_bytes() / MIB
+        proxy.peak_memory_bytes() / MIB
     );
 }
 
@@ -268,7 +268,7 @@ fn f36_clients_beyond_the_memory_limit_are_rejected_before_an_oom_kill() {
     let origin = start_origin();
     let proxy = cgroup.start(Config::http().target(origin));
     let web = proxy.web();
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     let mut held = Vec::new();
     let mut rejected = 0;
     for _ in 0..1_500 {
@@ -302,9 +302,13 @@ fn f36_clients_beyond_the_memory_limit_are_rejected_before_an_oom_kill() {
     // Their memory must return to the system, not only to an allocator's cache that no other
     // process can use.
     wait_until("the memory to be given back", WAIT_TIMEOUT, || {
-        proxy.rss_bytes() < before + 12 * MIB
+        proxy.memory_bytes() < before + 12 * MIB
     });
-    println!("F36: {} MiB resident before, {} afterwards", before / MIB, proxy.rss_bytes() / MIB);
+    println!(
+        "F36: {} MiB resident before, {} afterwards",
+        before / MIB,
+        proxy.memory_bytes() / MIB
+    );
     both_ways(web, MIB);
 }
 

@@ -24,13 +24,13 @@ fn assert_returns(proxy: &Evenkeel, before: u64, peak: u64) {
         peak / MIB
     );
     wait_until("the memory to go back", RELEASE_TIMEOUT, || {
-        proxy.rss_bytes() < before + MAX_RETAINED
+        proxy.memory_bytes() < before + MAX_RETAINED
     });
     println!(
         "F36: {} MiB before, {} MiB at the peak, {} MiB after",
         before / MIB,
         peak / MIB,
-        proxy.rss_bytes() / MIB
+        proxy.memory_bytes() / MIB
     );
 }
 
@@ -44,10 +44,10 @@ fn f36_memory_used_by_stalled_clients_is_released() {
         let web = proxy.web();
         let sleepers = |count| (0..count).map(|_| stalled_reader(web).unwrap()).collect::<Vec<_>>();
         drop(sleepers(10));
-        let before = proxy.rss_bytes();
+        let before = proxy.memory_bytes();
         for _ in 0..2 {
             let asleep = sleepers(800);
-            let peak = proxy.rss_bytes();
+            let peak = proxy.memory_bytes();
             drop(asleep);
             assert_returns(&proxy, before, peak);
         }
@@ -72,7 +72,7 @@ fn f36_memory_used_by_a_large_configuration_is_released() {
         assert_eq!(response.status, 200, "{}", response.text());
     };
     check(1);
-    let before = proxy.rss_bytes();
+    let before = proxy.memory_bytes();
     check(9_000);
-    assert_returns(&proxy, before, proxy.peak_rss_bytes());
+    assert_returns(&proxy, before, proxy.peak_memory_bytes());
 }

@@ -16,7 +16,7 @@ fn a_thousand_routes_hold_one_copy_of_a_file() {
     let dir = TempDir::new();
     let users: String = (0..1_000).map(|number| format!("user{number}:{BCRYPT}\n")).collect();
     let keys = include_str!("../tokens/one.json").to_owned() + &" ".repeat(100_000);
-    let memory = |guard: &str| start(routes(1_000, guard)).rss_bytes() >> 20;
+    let memory = |guard: &str| start(routes(1_000, guard)).memory_bytes() >> 20;
     let base = memory("max_requests = 9");
     let added_mib = [("basic_auth.users", users), ("jwt.jwks", keys)].map(|(key, text)| {
         memory(&format!("{key} = {:?}", dir.write("file", &text))).saturating_sub(base)

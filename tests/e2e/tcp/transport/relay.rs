@@ -199,16 +199,16 @@ fn small_transfers_are_not_spliced() {
 }
 
 #[test]
-fn a_gibibyte_needs_less_than_64_mib_of_memory() {
+fn a_gibibyte_needs_less_than_16_mib_of_memory() {
     let bytes = 1024 * MIB;
     let server = ScriptedServer::start(move |mut call| drop(send(&mut call.stream, 1, bytes)));
     let proxy = start(Config::tcp().target(&server));
     let started = Instant::now();
     let mut client = connect(proxy.web());
     assert_eq!(receive_all(&mut client, 1, bytes), Ok(()));
-    let peak = proxy.peak_rss_bytes();
+    let peak = proxy.peak_memory_bytes();
     println!("relay: {bytes} bytes in {:?}, peak memory {} KiB", started.elapsed(), peak / KIB);
-    assert!(peak < 64 * MIB, "{peak} bytes of memory");
+    assert!(peak < 16 * MIB, "{peak} bytes of memory");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn clients_that_do_not_read_hold_the_server_back_in_bounded_memory() {
     let server = ScriptedServer::start(move |mut call| drop(send(&mut call.stream, 1, 64 * MIB)));
     let proxy = start(Config::tcp().target(&server));
     let addr = proxy.web();
-    // Twenty times what we may hold; more would use up the kernel memory for all sockets of the
+    // Eighty times what we may hold; more would use up the kernel memory for all sockets of the
     // machine.
     let mut clients: Vec<Stream> = (0..20).map(|_| connect(addr)).collect();
     for client in &mut clients {
@@ -229,9 +229,9 @@ fn clients_that_do_not_read_hold_the_server_back_in_bounded_memory() {
         moved() == before
     });
     assert!(moved() < 20 * 64 * MIB, "nobody was held back");
-    let peak = proxy.peak_rss_bytes();
+    let peak = proxy.peak_memory_bytes();
     assert!(
-        peak < 64 * MIB,
+        peak < 16 * MIB,
         "{peak} bytes of memory for {} clients that do not read",
         clients.len()
     );

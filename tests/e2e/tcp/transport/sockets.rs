@@ -155,7 +155,7 @@ fn a_thousand_connections_stay_open_together() {
         assert_eq!(seen, (0..1000).collect::<Vec<u64>>());
     }
     assert_eq!(proxy.admin.listener("web").open, 1000);
-    let resident = proxy.rss_bytes();
+    let resident = proxy.memory_bytes();
     println!("sockets: 1000 open connections, {} KiB resident", resident / 1024);
     drop(clients);
     proxy.admin.assert_idle();

@@ -136,6 +136,19 @@ impl ChildProcess {
         self.status_field("VmHWM:") * 1024
     }
 
+    /// Resident memory without mapped files, in bytes. How much of the executable is resident
+    /// depends on its size and on the page cache, not on what the process allocates.
+    pub fn memory_bytes(&self) -> u64 {
+        (self.status_field("RssAnon:") + self.status_field("RssShmem:")) * 1024
+    }
+
+    /// The highest [`Self::memory_bytes`] so far. The kernel keeps only the peak of the total, so
+    /// this is too low by the file pages that were mapped after the peak.
+    pub fn peak_memory_bytes(&self) -> u64 {
+        let peak = self.peak_rss_bytes().saturating_sub(self.status_field("RssFile:") * 1024);
+        peak.max(self.memory_bytes())
+    }
+
     /// Number of threads; 0 when it has ended.
     pub fn threads(&self) -> u64 {
         self.status_field("Threads:")
