@@ -151,8 +151,7 @@ impl Target {
 }
 
 /// Latencies in microseconds. A timeout counts with the time that was waited. Percentiles are at
-/// most 3.1% too low, and never too high; they are 0 if nothing was measured, and omit what release
-/// 0.1.0 measured before an upgrade.
+/// most 3.1% too low, and never too high; they are 0 if nothing was measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Latency {

@@ -36,8 +36,8 @@ section! {
     /// Serve `/metrics` without a token.
     /// Why this default: Metrics reveal the names of pools and targets.
     pub open_metrics: bool = flag(false);
-    /// A file for one JSON line per change made through the API. Without it, the lines go to
-    /// standard error. A relative path starts at the working directory.
+    /// A file for one JSON line per change made through the API. Without it, the process log gets a
+    /// summary of each change as text. A relative path starts at the working directory.
     pub audit_log: Option<PathBuf> = text("a file name", MAX_PATH_BYTES);
 
     /// If set, every call must carry it, except `/health` and `/ready` (and `/metrics` with

@@ -108,6 +108,17 @@ fn every_page_is_in_the_table_of_contents() {
 }
 
 #[test]
+fn every_page_is_in_the_index() {
+    let listed = Page::read(&Path::new(ROOT).join("docs/README.md")).links;
+    let missing: Vec<_> = pages()
+        .into_iter()
+        .filter_map(|(path, _)| Some(path.strip_prefix("docs").ok()?.display().to_string()))
+        .filter(|path| path != "README.md" && !listed.contains(path))
+        .collect();
+    assert_eq!(missing, [""; 0], "add these to docs/README.md");
+}
+
+#[test]
 fn the_site_builds_and_has_all_that_its_pages_link_to() {
     need!("mdbook");
     let site = TempDir::new();
