@@ -192,6 +192,10 @@ fn the_demo_moves_agents_and_no_request_fails() {
         .wait_stdout("moved from", LONG_TIMEOUT)
         .unwrap_or_else(|| panic!("{}{}", demo.stdout(), demo.stderr()));
     assert!(line.contains(" requests, 0 failed") && !line.starts_with('0'), "{line}");
+    assert!(
+        ["agent red-", "agent green-", "agent blue-"].iter().any(|name| line.contains(name)),
+        "{line}"
+    );
     let output = demo.stdout();
     for hint in ["node3 is process", "status nodes", "--watch", "kill -9", "add a node"] {
         assert!(output.contains(hint), "{hint}: {output}");

@@ -27,7 +27,7 @@ fn demo_serves_and_suggests_working_commands() {
     let state = evenkeel_testkit::TempDir::new();
     command
         .env("XDG_STATE_HOME", state.path())
-        .arg("demo")
+        .args(["demo", "--no-traffic"])
         .env_remove("EVENKEEL_ADMIN")
         .env_remove("EVENKEEL_ADMIN_TOKEN");
     let demo = ChildProcess::spawn(command).unwrap();
@@ -93,15 +93,8 @@ fn demo_serves_and_suggests_working_commands() {
     wait_until("it to have its share again", WAIT_TIMEOUT, || {
         Client::connect(web).get("/").text().contains(name)
     });
-    run_cli(&[
-        "target",
-        "drain",
-        "colors",
-        &api.targets("colors")[0].address,
-        "--api",
-        &format!("http://{admin}"),
-    ])
-    .expect_success();
+    run_cli(&["target", "drain", "colors", "blue", "--api", &format!("http://{admin}")])
+        .expect_success();
     demo.signal(signal::SIGINT);
     drop(client);
     assert_eq!(demo.wait_exit(WAIT_TIMEOUT).code(), Some(0), "{}", demo.stderr());
@@ -125,4 +118,25 @@ fn demo_explains_why_it_uses_another_port() {
     demo.wait_stderr("admin API:", WAIT_TIMEOUT);
     demo.signal(signal::SIGINT);
     demo.wait_exit(WAIT_TIMEOUT);
+}
+
+#[test]
+fn demo_sends_traffic_to_named_targets_that_can_be_slowed() {
+    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut command = Command::new(binary());
+    let state = evenkeel_testkit::TempDir::new();
+    command.env("XDG_STATE_HOME", state.path()).arg("demo");
+    let demo = ChildProcess::spawn(command).unwrap();
+    let admin = address(&demo.wait_stderr("admin API:", WAIT_TIMEOUT).unwrap());
+    let api = AdminClient::new(admin, None);
+    wait_until("traffic", WAIT_TIMEOUT, || {
+        ["red", "green", "blue"].iter().all(|name| api.target("colors", name).requests > 0)
+    });
+    let green = address(&demo.wait_stdout("/slow", WAIT_TIMEOUT).unwrap());
+    assert!(Client::connect(green).get("/slow").text().starts_with("green takes"));
+    wait_until("the latency", WAIT_TIMEOUT, || {
+        api.target("colors", "green").recent.p50_us > 200_000
+    });
+    demo.signal(signal::SIGINT);
+    assert_eq!(demo.wait_exit(WAIT_TIMEOUT).code(), Some(0), "{}", demo.stderr());
 }

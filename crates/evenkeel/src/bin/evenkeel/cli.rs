@@ -291,6 +291,9 @@ pub(crate) struct Demo {
     /// Run a cluster instead: three nodes, whose agents move without a failed request
     #[arg(value_name = "cluster", value_parser = ["cluster"], hide_possible_values = true)]
     pub(crate) cluster: Option<String>,
+    /// Send no requests, so that you see only your own
+    #[arg(long)]
+    pub(crate) no_traffic: bool,
     /// Run one of the demo's balancers, with this configuration
     #[arg(long, value_name = "TOML", hide = true)]
     pub(crate) balancer: Option<String>,

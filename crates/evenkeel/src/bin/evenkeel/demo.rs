@@ -4,6 +4,7 @@
 mod cluster;
 mod server;
 mod state;
+mod traffic;
 
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
@@ -44,7 +45,7 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, CliError> {
         return cluster::serve(config);
     }
     if demo.cluster.is_some() {
-        return cluster::run();
+        return cluster::run(!demo.no_traffic);
     }
     let failed =
         |name, error| CliError::failed(format!("the demo cannot start its server {name}: {error}"));
@@ -66,6 +67,13 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, CliError> {
     // Print the program's name as it was called, so that the examples can be pasted.
     let program = quoted(std::env::args().next().unwrap_or_else(|| "evenkeel".to_owned()));
     drop(progress);
+    if !demo.no_traffic {
+        print_line(&format!(
+            "The demo sends {} requests per second; --no-traffic turns that off.",
+            traffic::REQUESTS_PER_SECOND
+        ));
+        traffic::start(addrs.web);
+    }
     print_hints(&program, &addrs, &servers);
     for server in servers {
         std::thread::spawn(|| server.supervise());
@@ -95,7 +103,10 @@ struct DemoAddresses {
 /// Changes are reported as events and not recorded anywhere else, to keep JSON out of the output.
 fn config(addrs: &DemoAddresses, state_dir: &Path, servers: &[DemoServer]) -> String {
     let DemoAddresses { web, secure, admin } = addrs;
-    let targets: Vec<String> = servers.iter().map(|server| format!("\"{}\"", server.at)).collect();
+    let targets: Vec<String> = servers
+        .iter()
+        .map(|server| format!("{{ name = '{}', address = '{}' }}", server.name, server.at))
+        .collect();
     format!(
         "state_dir = {state_dir:?}\ngrace = \"2s\"\n[admin]\nbind = \"{admin}\"\naudit_log = \"/dev/null\"\n\
          [listener.web]\nbind = \"{web}\"\nprotocol = \"http\"\npool = \"colors\"\n\
@@ -154,7 +165,7 @@ fn print_hints(program: &str, addrs: &DemoAddresses, servers: &[DemoServer]) {
     }
     let api =
         if admin.port() == ADMIN_PORT { String::new() } else { format!(" --api http://{admin}") };
-    let [first, .., last] = servers else { return };
+    let [first, second, last] = servers else { return };
     print_line(&format!(
         "\
 Watch, in a browser:
@@ -163,21 +174,26 @@ Try, in another terminal:
 {}
 {}
 {}
+{}
   {program} status targets{api} --watch
   {program} target drain colors {}{api}
   curl http://{admin}/metrics
 Stop with Ctrl-C.
 ",
-        commented(&format!("curl http://{web}/"), "repeat it: the servers take turns"),
+        commented(&format!("curl http://{web}/"), "repeat it: different servers respond"),
         commented(
             &format!("curl -k https://{secure}/"),
             "over TLS; after `evenkeel certificate trust`, without -k"
         ),
         commented(
-            &format!("kill {}", first.process.id()),
-            &format!("{} dies: repeat the requests, and watch this terminal", first.name)
+            &format!("curl http://{}{}", second.at, server::SLOW_PATH),
+            &format!("{} slows down: watch the latency", second.name)
         ),
-        last.at
+        commented(
+            &format!("kill {}", first.process.id()),
+            &format!("{} dies: watch the others take over", first.name)
+        ),
+        last.name
     ));
 }
 

@@ -2,7 +2,7 @@
 //! requests are counted.
 
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use evenkeel_admin_api::{Agent, Listener, Moved, Node, PREFIX};
 use evenkeel_server::load_text;
 
+use super::traffic::send_request;
 use super::{
     ADMIN_PORT, DemoServer, LOOPBACK, NAMES, PortClaims, WEB_PORT, commented, print_line, quoted,
 };
@@ -48,7 +49,7 @@ struct ClusterDemo {
 }
 
 /// Runs the demo until a signal ends it, and with it all its processes.
-pub(super) fn run() -> Result<Exit, CliError> {
+pub(super) fn run(has_traffic: bool) -> Result<Exit, CliError> {
     let key = (0..2).map(|part| format!("{:016x}", RandomState::new().hash_one(part))).collect();
     let demo = Arc::new(ClusterDemo { key, ..ClusterDemo::default() });
     let mut claims = PortClaims::default();
@@ -67,7 +68,9 @@ pub(super) fn run() -> Result<Exit, CliError> {
     print_hints(&first, &last);
     let for_load = Arc::clone(&demo);
     let for_input = Arc::clone(&demo);
-    thread::spawn(move || for_load.generate_load());
+    if has_traffic {
+        thread::spawn(move || for_load.generate_load());
+    }
     thread::spawn(move || {
         io::stdin()
             .lines()
@@ -181,7 +184,7 @@ impl ClusterDemo {
     fn generate_load(&self) {
         loop {
             for member in self.members() {
-                let succeeded = send_request(&member.web).unwrap_or(false);
+                let succeeded = send_request("POST", &member.web).unwrap_or(false);
                 thread::sleep(REQUEST_INTERVAL);
                 if succeeded || TcpStream::connect(&member.web).is_ok() {
                     self.requests.fetch_add(1, Relaxed);
@@ -192,17 +195,6 @@ impl ClusterDemo {
     }
 }
 
-fn send_request(address: &str) -> io::Result<bool> {
-    let mut node = TcpStream::connect(address)?;
-    let mut response = String::new();
-    node.set_read_timeout(Some(Duration::from_secs(10)))?;
-    node.write_all(
-        b"POST / HTTP/1.1\r\nhost: demo\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
-    )?;
-    node.read_to_string(&mut response)?;
-    Ok(response.contains("hello from"))
-}
-
 /// The configuration of one process that is all agents. They know only the first node.
 fn agents(first: &DemoNode, servers: &[DemoServer]) -> String {
     let mut text = "workers.count = 1\nadmin.bind = 'off'\n".to_owned();
@@ -210,9 +202,12 @@ fn agents(first: &DemoNode, servers: &[DemoServer]) -> String {
         servers.iter().map(|server| format!("pool.{}.targets = ['{}']\n", server.name, server.at)),
     );
     for (number, pool) in NAMES.iter().cycle().take(AGENTS).enumerate() {
-        text += &format!("[listener.a{number}]\nprotocol = 'http'\npool = '{pool}'\n");
-        text +=
-            &format!("agent = {{ connect = 'http://{}', endpoint = 'colors' }}\n", first.agents);
+        let name = format!("{pool}-{}", number / NAMES.len() + 1);
+        text += &format!("[listener.{name}]\nprotocol = 'http'\npool = '{pool}'\n");
+        text += &format!(
+            "agent = {{ connect = 'http://{}', endpoint = 'colors', name = '{name}' }}\n",
+            first.agents
+        );
     }
     text
 }
@@ -221,10 +216,10 @@ fn agents(first: &DemoNode, servers: &[DemoServer]) -> String {
 fn move_one(from: &DemoNode) -> Option<String> {
     let mut client = client(&from.api).ok()?;
     let agents: Vec<Agent> = client.read(&format!("{PREFIX}/agents")).ok()?;
-    let id = agents.into_iter().max_by_key(|agent| agent.age_s)?.id;
+    let Agent { id, name, .. } = agents.into_iter().max_by_key(|agent| agent.age_s)?;
     let path = format!("{PREFIX}/agents/{id}/move");
     let Moved { node, .. } = client.submit(ChangeRequest::post(&path)).ok()?;
-    Some(format!("; agent {id} moved from {} to {node}", from.name))
+    Some(format!("; agent {} moved from {} to {node}", name.unwrap_or(id), from.name))
 }
 
 fn client(api: &str) -> Result<ApiClient, CliError> {
@@ -245,6 +240,7 @@ fn print_hints(first: &DemoNode, last: &DemoNode) {
         "{AGENTS} agents have connected to {}, which spreads them over the cluster.",
         first.name
     ));
+    print_line(&format!("Watch them move, in a browser:\n  {}/", first.api));
     print_line("Try, in another terminal:");
     print_line(&format!("  {program} status nodes --api {} --watch", first.api));
     print_line(&format!("  {program} status agents --api {}", first.api));

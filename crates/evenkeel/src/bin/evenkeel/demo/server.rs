@@ -2,10 +2,19 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use crate::exit::Exit;
 use crate::output::CliError;
+
+/// A request for this path makes the server slow for [`SLOW_PERIOD`].
+pub(super) const SLOW_PATH: &str = "/slow";
+const SLOW_PERIOD: Duration = Duration::from_secs(20);
+/// Plain to see in the charts, and too short to fail a probe.
+const SLOW_DELAY: Duration = Duration::from_millis(250);
+
+static SLOW_SINCE: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Prints its address on standard output, then responds to every request with its name until
 /// standard input is closed, which happens when the demo ends.
@@ -52,11 +61,24 @@ fn serve(client: TcpStream, name: &str) -> Option<()> {
             }
         }
         std::io::copy(&mut reader.by_ref().take(length as u64), &mut std::io::sink()).ok()?;
-        let body = format!("hello from {name}\n");
+        let body = respond(name, first.split(' ').nth(1)?);
         let head = format!(
             "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
         out.write_all((head + &body).as_bytes()).ok()?;
     }
+}
+
+/// Returns the body for a path, after a delay if the server is slow.
+fn respond(name: &str, path: &str) -> String {
+    let slow_since = || SLOW_SINCE.lock().unwrap_or_else(PoisonError::into_inner);
+    if path == SLOW_PATH {
+        *slow_since() = Some(Instant::now());
+        return format!("{name} takes {SLOW_DELAY:?} per request for the next {SLOW_PERIOD:?}\n");
+    }
+    if slow_since().is_some_and(|since| since.elapsed() < SLOW_PERIOD) {
+        std::thread::sleep(SLOW_DELAY);
+    }
+    format!("hello from {name}\n")
 }
