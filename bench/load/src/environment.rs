@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use evenkeel_testkit::{ChildProcess, TempDir, TestCa, TlsClient, program};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::json;
+use sha2::{Digest, Sha256};
 
 use crate::check_client::HOST;
 use crate::machine::{CorePlacement, Cores, core_list};
@@ -101,6 +103,18 @@ impl BenchEnv {
             issue(&self.authority, &[HOST, &TUNNEL_IP.to_string()]).write(&path);
         }
         path.display().to_string()
+    }
+
+    /// Stores a certificate as if the issuer `local` had issued it, so that clients trust it.
+    pub(crate) fn store_automatic_certificate(&self) -> Result<()> {
+        let issued = self.authority.issue(&[HOST, &TUNNEL_IP.to_string()]);
+        let pem = issued.cert + &issued.key;
+        let sha256: String =
+            Sha256::digest(&pem).iter().map(|byte| format!("{byte:02x}")).collect();
+        let certificate = json!({ "pem": pem, "sha256": sha256 });
+        let record = json!({ "version": 1, "issued": { "certificate": certificate, "obtained_at": 0, "renew_at": u32::MAX } });
+        std::fs::create_dir_all(self.dir.path().join("certificates/local"))?;
+        self.write(&format!("certificates/local/{HOST}.json"), &record.to_string()).map(drop)
     }
 
     /// The TLS configuration of the clients, if they use TLS.

@@ -161,7 +161,11 @@ fn measure_row(row: &Benchmark, peers: &[Peer], options: &Options) -> Result<Vec
     };
     let mut entries = Vec::new();
     for (variant, work) in row.variants.iter().enumerate() {
-        for peer in peers.iter().filter(|peer| peer.supports(work)).cloned() {
+        for peer in peers
+            .iter()
+            .filter(|peer| peer.supports(work))
+            .flat_map(|peer| peer.with_algorithms(work))
+        {
             let label = work.label.clone();
             let samples = Vec::new();
             entries.push(PeerResults { peer, variant, label, samples, error: None, calls: None });
@@ -169,7 +173,7 @@ fn measure_row(row: &Benchmark, peers: &[Peer], options: &Options) -> Result<Vec
     }
     let count = entries.len();
     ensure!(count > 0, "none of these peers supports this row");
-    let measured = count * options.runs as usize;
+    let measured = count * row.runs.unwrap_or(options.runs) as usize;
     let traced = if options.syscalls && matches!(row.run, RunKind::ClosedLoop | RunKind::Workers) {
         count
     } else {

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use evenkeel_testkit::{Framing, MessageReader, ReservedPort, ScriptedServer};
-use minijinja::context;
+use minijinja::value::Serde;
+use minijinja::{Value, context};
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
 use crate::environment::{BenchEnv, Process, installed};
@@ -109,7 +110,7 @@ impl Origin {
 fn nginx(bench_env: &BenchEnv, work: &Workload, address: SocketAddr) -> Result<Process> {
     // Several origins may keep their files in the same folder.
     let name = format!("origin-{}", address.port());
-    let body = "x".repeat(work.body);
+    let body = if work.compress.is_some() { json(work.body) } else { "x".repeat(work.body) };
     let in_file = work.body > MAX_DIRECTIVE_BODY;
     if in_file {
         bench_env.write(&format!("{name}.body"), &body)?;
@@ -120,12 +121,28 @@ fn nginx(bench_env: &BenchEnv, work: &Workload, address: SocketAddr) -> Result<P
         // A large pool uses every address of the loopback network.
         listen => if work.targets > 1 { format!("0.0.0.0:{}", address.port()) } else { address.to_string() },
         max_connections => work.max_connections * 2,
+        work => Value::from(Serde(work)),
         body => (!in_file).then_some(body),
     };
     let config =
         bench_env.write(&format!("{name}.conf"), &render("peers/origin.conf", &values)?)?;
     let words = ["-p", &bench_env.dir(), "-e", "stderr", "-c", &config];
     bench_env.start(&name, &bench_env.cores.load, &installed("nginx")?, words)
+}
+
+/// A list of records with identifiers, numbers and words, cut off after `length` bytes.
+fn json(length: usize) -> String {
+    const WORDS: [&str; 7] = ["open", "paid", "shipped", "returned", "express", "gift", "pending"];
+    let records = (1_u64..).map(|number| {
+        let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let [state, tag] = [id >> 8, id >> 24].map(|bits| WORDS[(bits % 7) as usize]);
+        let [customer, cents] = [id % 99_991, id % 49_999];
+        format!(
+            r#"{{"id":"{id:016x}","customer":{customer},"state":"{state}","cents":{cents},"tags":["{tag}"]}},"#
+        )
+    });
+    let bytes = std::iter::once(b'[').chain(records.flat_map(String::into_bytes));
+    bytes.take(length).map(char::from).collect()
 }
 
 /// Counts datagrams and echoes them, until the counter is dropped.

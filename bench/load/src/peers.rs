@@ -9,6 +9,7 @@ use evenkeel_testkit::signal::{SIGHUP, SIGUSR2};
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 
+use crate::check_client::HOST;
 use crate::environment::{BenchEnv, Process, TUNNEL_IP, installed, output};
 use crate::rows::{OriginKind, Workload};
 use crate::template::{render, workspace_root};
@@ -33,6 +34,7 @@ const BULK_BODY_BYTES: usize = 256 * 1024;
 /// The peers that are measured by default; the names of other programs begin with one of these. The
 /// templates of a kind are `peers/KIND.*`, and `KIND.args` is its command line.
 const PEER_KINDS: [&str; 5] = ["evenkeel", "haproxy", "nginx", "pen", "rathole"];
+const OTHER_ALGORITHMS: [&str; 3] = ["round-robin", "least-connections", "peak-ewma"];
 
 /// `NAME=PATH` of another peer.
 pub(crate) fn named_path(word: &str) -> Result<(String, PathBuf), &'static str> {
@@ -98,7 +100,23 @@ impl Peer {
     }
 
     pub(crate) fn is_ours(&self) -> bool {
-        self.kind == "evenkeel"
+        self.kind == "evenkeel" && !self.is_other_algorithm()
+    }
+
+    /// Whether it is Evenkeel with an algorithm that `auto` is compared with.
+    pub(crate) fn is_other_algorithm(&self) -> bool {
+        OTHER_ALGORITHMS.contains(&self.name.as_str())
+    }
+
+    /// Itself and, for Evenkeel in a balancing scenario, one peer for each other algorithm.
+    pub(crate) fn with_algorithms(&self, work: &Workload) -> impl Iterator<Item = Self> {
+        let others = if self.name == "evenkeel" && work.scenario.is_some() {
+            &OTHER_ALGORITHMS[..]
+        } else {
+            &[]
+        };
+        std::iter::once(self.clone())
+            .chain(others.iter().map(|name| Self { name: (*name).to_owned(), ..self.clone() }))
     }
 
     /// The signal that makes it reload its configuration.
@@ -116,7 +134,7 @@ impl Peer {
         match self.kind {
             // The others need a socket for each flow.
             _ if work.flows > 0 => self.is_ours(),
-            _ if work.dsr.is_some() => self.is_ours(),
+            _ if work.dsr.is_some() || work.automatic.is_some() => self.is_ours(),
             _ if work.round_trip_ms > 0 => self.is_ours(),
             _ if work.viewers.is_some() => self.is_ours(),
             "rathole" => {
@@ -127,6 +145,9 @@ impl Peer {
             }
             _ if work.tunnel.is_some() => self.is_ours(),
             "pen" => work.tcp || work.udp,
+            "nginx" if work.http2_targets => false,
+            // Its built-in compressor has only one level.
+            "haproxy" if work.compress.as_ref().is_some_and(|level| level != "fastest") => false,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),
             "haproxy" => !work.udp && !work.files,
             _ => true,
@@ -145,11 +166,18 @@ impl Peer {
         if work.files {
             bench_env.write("static.bin", &"x".repeat(work.body))?;
         }
+        let usual = if work.scenario.is_some() { "auto" } else { "round-robin" };
+        let algorithm = if self.is_other_algorithm() { &self.name } else { usual };
+        if work.automatic == Some(true) {
+            bench_env.store_automatic_certificate()?;
+        }
         let values = context! {
             dir => bench_env.dir(),
             listen => listen.to_string(),
             tunnels => tunnels(listen).to_string(),
             generation,
+            algorithm,
+            host => HOST,
             // With large bodies, larger buffers and splicing pay off.
             bulk => work.body.max(work.upload) >= BULK_BODY_BYTES || work.origin == OriginKind::Iperf,
             modules => self.stream_module.as_deref().filter(|_| work.tcp || work.udp).unwrap_or_default(),

@@ -20,6 +20,8 @@ pub(crate) struct Benchmark {
     pub(crate) about: String,
     #[serde(default)]
     pub(crate) run: RunKind,
+    /// Replaces `--runs`, for a row whose runs are many and long.
+    pub(crate) runs: Option<u32>,
     /// Usually one; several to show how a result scales.
     #[serde(default = "one")]
     pub(crate) variants: Vec<Workload>,
@@ -49,6 +51,7 @@ pub(crate) enum RunKind {
     Agents,
     Distant,
     Paired,
+    Balancing,
 }
 
 /// A goal of the row, evaluated on the medians of Evenkeel.
@@ -98,6 +101,16 @@ pub(crate) struct Workload {
     pub(crate) tls: bool,
     /// The certificate has an RSA-2048 key instead of a P-256 one.
     pub(crate) rsa: bool,
+    /// The certificate is an automatic one; only Evenkeel takes part.
+    pub(crate) automatic: Option<bool>,
+    /// Requests and responses have the headers of a browser and a web application.
+    pub(crate) browser: bool,
+    /// The proxy uses HTTP/2 to the origin, which nginx cannot.
+    pub(crate) http2_targets: bool,
+    /// The body is JSON, and the proxy applies gzip at this `compress.level`.
+    pub(crate) compress: Option<String>,
+    /// The name of a scenario in `tests/testkit/src/queueing`.
+    pub(crate) scenario: Option<String>,
     /// Clients resume their TLS sessions.
     pub(crate) resumes: bool,
     /// Only in the row that compares the two: whether packets are forwarded by direct server
@@ -195,6 +208,11 @@ impl Default for Workload {
             cluster: false,
             tls: false,
             rsa: false,
+            automatic: None,
+            browser: false,
+            http2_targets: false,
+            compress: None,
+            scenario: None,
             resumes: false,
             dsr: None,
             http2: false,
@@ -227,6 +245,12 @@ impl Default for Workload {
 }
 
 impl Workload {
+    /// The further header lines of every request.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = &'static str> {
+        let of_browser = if self.browser { include_str!("../browser-headers.txt") } else { "" };
+        of_browser.lines().chain(self.compress.as_ref().map(|_| "Accept-Encoding: gzip"))
+    }
+
     /// The proxy's URL for load generators.
     pub(crate) fn url(&self, proxy: SocketAddr) -> String {
         format!("{}://{proxy}/", if self.tls { "https" } else { "http" })

@@ -11,7 +11,10 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use evenkeel_balance::{Algorithm, Candidate, Loads, PickContext, TargetIndex, hash_target};
+use evenkeel_balance::{
+    Algorithm, AttemptOutcome, Candidate, Loads, PickContext, ResponseHistory, TargetIndex,
+    hash_target,
+};
 use evenkeel_config::{Config, EmptySource, load};
 use evenkeel_http1::{ChunkLimits, ForwardingInfo, HeadLimits};
 use evenkeel_route::{Request, RouteConditions};
@@ -88,6 +91,7 @@ pub fn candidates(targets: usize) -> Vec<Candidate> {
 pub struct BusyTargets {
     in_flight: Vec<u32>,
     latency_us: Vec<u32>,
+    histories: Vec<ResponseHistory>,
     in_all: u64,
 }
 
@@ -96,12 +100,30 @@ impl BusyTargets {
     pub fn new(targets: usize) -> Self {
         let mut random = SplitMix64::new(2);
         let mut below = |max: u64| (0..targets).map(|_| random.below(max) as u32).collect();
-        let (in_flight, latency_us): (Vec<u32>, _) = (below(64), below(20_000));
-        Self { in_all: in_flight.iter().copied().map(u64::from).sum(), in_flight, latency_us }
+        let (in_flight, latency_us): (Vec<u32>, Vec<u32>) = (below(64), below(20_000));
+        let history = |us: &u32| {
+            let history = ResponseHistory::default();
+            history.handle_outcome(
+                AttemptOutcome::Response(20_000 + u64::from(*us)),
+                std::time::Duration::ZERO,
+            );
+            history
+        };
+        let histories = latency_us.iter().map(history).collect();
+        Self {
+            histories,
+            in_all: in_flight.iter().copied().map(u64::from).sum(),
+            in_flight,
+            latency_us,
+        }
     }
 }
 
 impl Loads for BusyTargets {
+    fn history(&self, slot: TargetIndex) -> Option<&ResponseHistory> {
+        self.histories.get(slot.0 as usize)
+    }
+
     fn admits(&self, _: TargetIndex) -> bool {
         true
     }

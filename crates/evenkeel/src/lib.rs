@@ -24,14 +24,15 @@
 //!
 //! Does not know: how a balancer is built; that is the task of `evenkeel-server`.
 
+mod algorithm;
 mod config;
 pub mod contribute;
 mod error;
 mod server;
 
+pub use algorithm::LoadBalancingAlgorithm;
 pub use config::{Config, ConfigBuilder};
 pub use error::{Error, ErrorKind};
-pub use evenkeel_balance::Algorithm as LoadBalancingAlgorithm;
 pub use server::Server;
 
 /// Algorithms, health checks, discovery sources and filters of your own.

@@ -103,7 +103,7 @@ fn every_algorithm_serves_tcp() {
         let wanted = match algorithm {
             "ip-hash" | "maglev" | "rendezvous" | "first" => 1..=1,
             "consistent-hash" => 1..=3,
-            "ip-port-hash" | "random" | "p2c" | "peak-ewma" => 2..=3,
+            "ip-port-hash" | "random" | "p2c" | "peak-ewma" | "auto" => 2..=3,
             _ => 3..=3,
         };
         assert!(wanted.contains(&used), "{algorithm}: {:?}", shares(&clients));

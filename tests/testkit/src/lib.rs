@@ -37,6 +37,7 @@ mod load;
 mod net;
 mod origin;
 mod proxy;
+pub mod queueing;
 mod system;
 pub mod timing;
 mod tls;

@@ -23,6 +23,7 @@ pub(super) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<
         format!("--log-file={log}"),
         work.url(proxy.address),
     ];
+    let words = work.headers().map(|line| format!("--header={line}")).chain(words);
     let length = Duration::from_secs(seconds.into());
     let printed =
         setup.bench_env.start_on_load_cores("h2load", words)?.finish(length + EXIT_TIMEOUT)?;

@@ -23,6 +23,7 @@ pub(super) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<
         "--timeout=5s".to_owned(),
         format!("--script={SCRIPT}"),
     ];
+    words.extend(work.headers().map(|line| format!("--header={line}")));
     if work.close {
         words.extend(["--header".to_owned(), "Connection: close".to_owned()]);
     }

@@ -1,5 +1,6 @@
 //! Reports of the results: tables, goals, and the documentation page.
 
+mod balancing;
 pub(crate) mod command_line;
 pub(crate) mod goals;
 pub(crate) mod page;

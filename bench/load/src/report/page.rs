@@ -73,6 +73,15 @@ impl Page {
     /// # Errors
     /// If the page cannot be read or written, or lacks its markers.
     pub(crate) fn write(&self, results: &[RowResults]) -> Result<()> {
+        if let Some(values) = results.iter().find_map(super::balancing::values) {
+            let guide = self.path.with_file_name("guides/algorithms.md");
+            let table = render("page/balancing.md", &values)?;
+            fs::write(&guide, replace(&fs::read_to_string(&guide)?, &table)?)?;
+            fs::write(
+                guide.with_file_name("balancing.svg"),
+                render("page/balancing.svg", &values)?,
+            )?;
+        }
         let Summary { peers, lines } = summary::of(results, &self.ours);
         let run = Value::from(Serde(&self.run));
         let generated = render("page/results.md", &context! { peers, lines, run })?;

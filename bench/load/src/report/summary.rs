@@ -29,7 +29,10 @@ pub(crate) struct Summary {
 pub(crate) fn of(results: &[RowResults], ours: &Peer) -> Summary {
     let mut peers = MAIN_PEERS.to_vec();
     for entry in results.iter().flat_map(|results| &results.entries) {
-        if entry.peer.name != ours.name && !peers.contains(&&*entry.peer.name) {
+        if entry.peer.name != ours.name
+            && !entry.peer.is_other_algorithm()
+            && !peers.contains(&&*entry.peer.name)
+        {
             peers.push(&entry.peer.name);
         }
     }
@@ -61,7 +64,19 @@ fn line(results: &RowResults, variant: usize, ours: &str, peers: &[&str]) -> Vec
     let mut cells = vec![workload, row.measures.clone()];
     let numbers = figures.into_iter().chain(ratios);
     cells.extend(numbers.map(|cell| cell.unwrap_or_else(|| EMPTY_CELL.to_owned())));
-    cells.push(notes(&entries));
+    let has_size = |entry: &&&PeerResults| {
+        row.variants[variant].compress.is_some() && !entry.samples.is_empty()
+    };
+    let size = |entry: &&PeerResults| {
+        format!("{} {:.1} kB", display_name(&entry.peer.name), entry.figure(2))
+    };
+    let sizes = entries.iter().filter(has_size).map(size);
+    cells.push(
+        sizes
+            .chain(Some(notes(&entries)).filter(|all| !all.is_empty()))
+            .collect::<Vec<_>>()
+            .join("; "),
+    );
     cells
 }
 
@@ -88,7 +103,7 @@ fn notes(entries: &[&PeerResults]) -> String {
     marks.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-fn display_name(peer: &str) -> &str {
+pub(super) fn display_name(peer: &str) -> &str {
     match peer {
         "evenkeel" => "Evenkeel",
         "haproxy" => "HAProxy",

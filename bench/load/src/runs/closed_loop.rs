@@ -18,6 +18,13 @@ pub(super) fn measure(setup: &RunSetup<'_>, shows_cores: bool) -> Result<Sample>
     let seconds = loaded.duration_us as f64 / 1e6;
     let mut stats =
         vec![("CPU µs/request", 2, used.cpu_us / requests), ("requests/s", 0, requests / seconds)];
+    stats.extend(
+        setup
+            .work
+            .compress
+            .as_ref()
+            .map(|_| ("kB/response", 1, loaded.bytes as f64 / requests / 1e3)),
+    );
     if shows_cores {
         let cores = &setup.bench_env.cores;
         let proxy = used.busy.proxy_share * cores.proxy.len() as f64;

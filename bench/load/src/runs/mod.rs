@@ -1,5 +1,6 @@
 //! How one run of one peer is made: one file per kind of run.
 
+mod balancing;
 mod bulk;
 pub(crate) mod closed_loop;
 mod dashboards;
@@ -30,6 +31,7 @@ pub(crate) fn measure(run: RunKind, setup: &RunSetup<'_>) -> Result<Sample> {
         RunKind::Start => start::measure(setup),
         RunKind::Packets => packets::measure(setup),
         RunKind::Reload => reload::measure(setup),
+        RunKind::Balancing => balancing::measure(setup),
         RunKind::Bulk => bulk::measure(setup),
         RunKind::Datagrams => datagrams::measure(setup),
         RunKind::Paced => datagrams::paced(setup),

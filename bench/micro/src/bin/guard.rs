@@ -41,6 +41,7 @@ const HOT_FUNCTIONS: &[HotFunction] = &[
     ("find_among_1000_routes", find_among_1000_routes),
     ("pick_round_robin_of_100", || pick_of_100(Algorithm::RoundRobin)),
     ("pick_least_connections_of_100", || pick_of_100(Algorithm::LeastConnections)),
+    ("pick_auto_of_100", || pick_of_100(Algorithm::Auto)),
     ("pick_p2c_of_100", || pick_of_100(Algorithm::P2c)),
     ("lookup_among_1000_clients", lookup_among_1000_clients),
     ("choose_and_drop_a_lease", choose_and_drop_a_lease),

@@ -36,6 +36,8 @@ pub enum Algorithm {
     Rendezvous,
     /// The first target with free capacity, by priority, then by order.
     First,
+    /// Least connections, corrected by latency, silence and failures.
+    Auto,
 }
 
 /// What [`PickContext::hash`](crate::PickContext::hash) is computed from.
@@ -63,6 +65,7 @@ impl Algorithm {
         Self::Maglev,
         Self::Rendezvous,
         Self::First,
+        Self::Auto,
     ];
 
     /// The name used in configurations.
@@ -79,6 +82,7 @@ impl Algorithm {
             Self::Maglev => "maglev",
             Self::Rendezvous => "rendezvous",
             Self::First => "first",
+            Self::Auto => "auto",
         }
     }
 
@@ -95,7 +99,8 @@ impl Algorithm {
             | Self::Random
             | Self::P2c
             | Self::PeakEwma
-            | Self::First => HashKey::None,
+            | Self::First
+            | Self::Auto => HashKey::None,
         }
     }
 }
@@ -114,17 +119,26 @@ impl FromStr for Algorithm {
             .iter()
             .copied()
             .find(|algorithm| algorithm.as_str() == text)
-            .ok_or_else(|| UnknownAlgorithm(text.to_owned()))
+            .ok_or_else(|| UnknownAlgorithm::new(text, Self::ALL.iter().copied()))
     }
 }
 
 /// An unknown name. The message lists the valid ones.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not an algorithm; write one of {all}", all = all_names())]
-pub struct UnknownAlgorithm(String);
+#[error("{text:?} is not an algorithm; write one of {valid}")]
+pub struct UnknownAlgorithm {
+    text: String,
+    valid: String,
+}
 
-fn all_names() -> String {
-    Algorithm::ALL.iter().map(Algorithm::to_string).collect::<Vec<_>>().join(", ")
+impl UnknownAlgorithm {
+    /// For a text that names none of `valid`.
+    pub fn new(text: &str, valid: impl Iterator<Item = Algorithm>) -> Self {
+        Self {
+            text: text.to_owned(),
+            valid: valid.map(Algorithm::as_str).collect::<Vec<_>>().join(", "),
+        }
+    }
 }
 
 #[cfg(test)]

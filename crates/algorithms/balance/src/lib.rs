@@ -13,7 +13,7 @@
 //!
 //! | algorithm | a pick costs | sticks to |
 //! |---|---|---|
-//! | round-robin, random, p2c, peak-ewma | O(1) | – |
+//! | round-robin, random, p2c, peak-ewma, auto | O(1) | – |
 //! | least-connections | O(targets) | – |
 //! | ip-hash, ip-port-hash | O(log ring) | client address (and port) |
 //! | consistent-hash | O(log ring), plus O(targets) when the first is busy | client address |
@@ -27,19 +27,25 @@
 mod algorithm;
 mod candidate;
 mod hash;
+mod history;
 mod load;
+mod logarithm;
 mod member;
 mod pick_context;
 mod ring;
 mod scan;
 mod schedule;
+mod slow_start;
 mod strategies;
+mod subset;
 mod table;
 mod virtual_time;
 mod weight_scaling;
 
 #[cfg(test)]
 mod property_tests;
+#[cfg(test)]
+mod scenario_tests;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -48,6 +54,7 @@ mod testing;
 pub use algorithm::{Algorithm, HashKey, UnknownAlgorithm};
 pub use candidate::{Candidate, TargetIndex};
 pub use hash::{hash_bytes, hash_ip, hash_ip_port, hash_target};
+pub use history::{AttemptOutcome, ResponseHistory};
 pub use pick_context::{Loads, PickContext};
 pub use strategies::custom::Picker;
 pub use strategies::maglev::{MAGLEV_ENTRIES, maglev_table};

@@ -1,6 +1,9 @@
 //! The inputs of a choice: live loads and per-request values.
 
+use std::time::Duration;
+
 use crate::candidate::TargetIndex;
+use crate::history::ResponseHistory;
 
 /// The current loads. They may change between calls, since other workers use the same targets, so a
 /// choice can be based on slightly stale values.
@@ -13,6 +16,18 @@ pub trait Loads {
     fn in_flight_in_all(&self) -> u64;
     /// The smoothed (EWMA) response time in microseconds; 0: unknown.
     fn latency_us(&self, slot: TargetIndex) -> u32;
+
+    /// For the built-in algorithms; not part of the library's interface.
+    #[doc(hidden)]
+    fn history(&self, _slot: TargetIndex) -> Option<&ResponseHistory> {
+        None
+    }
+
+    /// The time on the clock of [`Loads::history`].
+    #[doc(hidden)]
+    fn history_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The input of a single choice.

@@ -8,6 +8,8 @@ use crate::candidate::{Candidate, TargetIndex};
 use crate::member::{Member, Selector};
 use crate::pick_context::{Loads, PickContext};
 use crate::ring::RingScale;
+use crate::slow_start::SlowStart;
+use crate::strategies::auto::Auto;
 use crate::strategies::consistent_hash::ConsistentHash;
 use crate::strategies::custom::{CustomStrategy, PickerFactory};
 use crate::strategies::first::FirstAvailable;
@@ -19,6 +21,7 @@ use crate::strategies::peak_ewma::PeakEwma;
 use crate::strategies::random::WeightedRandom;
 use crate::strategies::rendezvous::Rendezvous;
 use crate::strategies::round_robin::RoundRobin;
+use crate::subset::Subset;
 
 /// Precomputed from the candidates. Immutable: a change of weight or health needs a new one.
 pub struct Table {
@@ -26,9 +29,34 @@ pub struct Table {
     /// By ascending priority; none of them is empty.
     groups: Box<[GroupSelector]>,
     len: usize,
+    slow_start: Option<Box<SlowStart>>,
 }
 
 impl Table {
+    /// Ramps up the `candidates` of this table that get fewer than ten `tenths` of their share.
+    /// Their weights must be reduced accordingly.
+    #[must_use]
+    pub fn with_slow_start(self, candidates: &[Candidate], tenths: &[u8]) -> Self {
+        Self {
+            slow_start: SlowStart::new(self.algorithm, candidates, tenths).map(Box::new),
+            ..self
+        }
+    }
+
+    #[cold]
+    fn pick_starting<L: Loads>(
+        &self,
+        slow_start: &SlowStart,
+        loads: &L,
+        ticket: PickContext,
+    ) -> Option<TargetIndex> {
+        let subset = Subset { loads, includes: |slot| slow_start.includes(slot, ticket.random) };
+        slow_start.due(loads, ticket.random).or_else(|| match self.groups.first()? {
+            GroupSelector::First(first) => first.choose(&subset, ticket),
+            _ => None,
+        })
+    }
+
     /// Whether no candidate can get work, so that [`pick`] always returns `None`.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -87,12 +115,17 @@ fn build_with(
     }
     let len = groups.values().map(|group| group.members.len()).sum();
     let groups = groups.into_values().filter(|group| !group.members.is_empty());
-    Table { algorithm, groups: groups.map(order).collect(), len }
+    Table { algorithm, groups: groups.map(order).collect(), len, slow_start: None }
 }
 
 /// Chooses a target for the request of `ticket`: from the lowest priority with a target that
 /// `loads` admits, by the table's algorithm. `None` only if none is admitted. Does not allocate.
 pub fn pick<L: Loads>(table: &Table, loads: &L, ticket: PickContext) -> Option<TargetIndex> {
+    if let Some(slow_start) = &table.slow_start
+        && let Some(slot) = table.pick_starting(slow_start, loads, ticket)
+    {
+        return Some(slot);
+    }
     table.groups.iter().find_map(|order| order.choose(loads, ticket))
 }
 
@@ -110,6 +143,7 @@ enum GroupSelector {
     Random(WeightedRandom),
     P2c(P2c),
     PeakEwma(PeakEwma),
+    Auto(Auto),
     IpHash(IpHash),
     ConsistentHash(ConsistentHash),
     Maglev(Maglev),
@@ -132,6 +166,7 @@ impl GroupSelector {
             Algorithm::Random => Self::Random(WeightedRandom::new(members)),
             Algorithm::P2c => Self::P2c(P2c::new(members)),
             Algorithm::PeakEwma => Self::PeakEwma(PeakEwma::new(members)),
+            Algorithm::Auto => Self::Auto(Auto::new(members)),
             Algorithm::IpHash | Algorithm::IpPortHash => Self::IpHash(IpHash::new(members, scale)),
             Algorithm::ConsistentHash => Self::ConsistentHash(ConsistentHash::new(members, scale)),
             Algorithm::Maglev => Self::Maglev(Maglev::new(members, candidates)),
@@ -149,6 +184,7 @@ impl Selector for GroupSelector {
             Self::Random(order) => order.choose(loads, ticket),
             Self::P2c(order) => order.choose(loads, ticket),
             Self::PeakEwma(order) => order.choose(loads, ticket),
+            Self::Auto(order) => order.choose(loads, ticket),
             Self::IpHash(order) => order.choose(loads, ticket),
             Self::ConsistentHash(order) => order.choose(loads, ticket),
             Self::Maglev(order) => order.choose(loads, ticket),

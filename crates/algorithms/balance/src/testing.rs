@@ -14,6 +14,7 @@ pub(crate) struct FakeLoads {
     open: Vec<bool>,
     pub(crate) in_flight: Vec<u32>,
     pub(crate) latency_us: Vec<u32>,
+    history: crate::ResponseHistory,
     reads: Cell<u64>,
 }
 
@@ -23,6 +24,7 @@ impl FakeLoads {
             open: vec![true; targets],
             in_flight: vec![0; targets],
             latency_us: vec![0; targets],
+            history: crate::ResponseHistory::default(),
             reads: Cell::new(0),
         }
     }
@@ -54,6 +56,10 @@ impl FakeLoads {
 }
 
 impl Loads for FakeLoads {
+    fn history(&self, _: TargetIndex) -> Option<&crate::ResponseHistory> {
+        Some(&self.history)
+    }
+
     fn admits(&self, slot: TargetIndex) -> bool {
         self.count_read(self.is_open(slot))
     }

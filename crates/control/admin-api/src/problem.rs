@@ -52,6 +52,8 @@ keyword_enum! {
         NodeDegraded "node-degraded",
         /// A certificate in use expires within 21 days.
         CertificateExpiring "certificate-expiring",
+        /// The targets of a pool differ widely in latency, and its algorithm ignores that.
+        UnevenLatency "uneven-latency",
         /// The running configuration has changes that the file does not have.
         UnsavedChanges "unsaved-changes",
     }

@@ -32,3 +32,28 @@ impl fmt::Display for ContentCoding {
         f.write_str(self.as_str())
     }
 }
+
+/// How much CPU time compression may take. The codings' own numbers are not comparable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CompressionLevel {
+    /// The least time.
+    Fastest,
+    /// Most of the gain, in a fraction of the time of `Smallest`.
+    Balanced,
+    /// The fewest bytes that are affordable for every response.
+    Smallest,
+}
+
+impl CompressionLevel {
+    /// All levels, fastest first.
+    pub const ALL: &'static [Self] = &[Self::Fastest, Self::Balanced, Self::Smallest];
+
+    /// Its name in a configuration.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Fastest => "fastest",
+            Self::Balanced => "balanced",
+            Self::Smallest => "smallest",
+        }
+    }
+}

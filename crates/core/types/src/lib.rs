@@ -24,7 +24,7 @@ mod unsafe_chars;
 pub use addr::{AddrError, BindAddr, ClientAddr, TargetAddr, effective_addr};
 pub use byte_reader::{ByteReader, Truncated};
 pub use capability::Capability;
-pub use content_coding::ContentCoding;
+pub use content_coding::{CompressionLevel, ContentCoding};
 pub use destination::{Destination, DialAddr, OriginalClient, ProxyVersion};
 pub use handover::HandoverRecord;
 pub use id_map::{IdHasher, IdMap};

@@ -5,10 +5,10 @@
 //! Does not know: HTTP, which responses are compressed, or how many compressors there may be.
 //!
 //! ```
-//! use evenkeel_types::ContentCoding;
+//! use evenkeel_types::{CompressionLevel, ContentCoding};
 //! use evenkeel_compression::Compressor;
 //!
-//! let mut compressor = Compressor::new(ContentCoding::Gzip)?;
+//! let mut compressor = Compressor::new(ContentCoding::Gzip, CompressionLevel::Balanced)?;
 //! let mut out = Vec::new();
 //! compressor.write(b"first line\n", &mut out)?;
 //! compressor.flush(&mut out)?; // The receiver can read the first line now.
@@ -23,21 +23,19 @@ use std::io::{self, Write as _};
 
 use brotli::CompressorWriter;
 use brotli::enc::{BrotliEncoderInitParams, BrotliEncoderParams};
-use evenkeel_types::ContentCoding;
+use evenkeel_types::{CompressionLevel, ContentCoding};
 use flate2::{Compress, Compression, FlushCompress};
 use zstd::stream::raw::{CParameter, Encoder, InBuffer, Operation, OutBuffer};
 
-// Each value is a compromise: higher levels save a few percent of the bytes for several times the
-// CPU time, and larger windows save little on responses of usual sizes.
-/// Higher levels, here and for the other codings, save a few percent of the bytes for several times
-/// the CPU time. Larger windows gain little on typical responses.
-const GZIP_LEVEL: u32 = 4;
+/// By [`CompressionLevel`]. Higher levels, here and for the other codings, save a few percent of the
+/// bytes for several times the CPU time. Larger windows gain little on typical responses.
+const GZIP_LEVELS: [u32; 3] = [1, 4, 7];
 /// 32 KiB, the maximum.
 const GZIP_WINDOW_BITS: u8 = 15;
-const BROTLI_QUALITY: i32 = 4;
+const BROTLI_QUALITIES: [i32; 3] = [1, 4, 5];
 /// 256 KiB.
 const BROTLI_WINDOW_BITS: i32 = 18;
-const ZSTD_LEVEL: i32 = 3;
+const ZSTD_LEVELS: [i32; 3] = [1, 3, 7];
 /// How much input Brotli may buffer before we flush it. By default it buffers half a megabyte, for
 /// which it needs another three.
 const BROTLI_MAX_BUFFERED_BYTES: usize = 32 << 10;
@@ -55,22 +53,24 @@ pub struct Compressor(Backend);
 
 enum Backend {
     Gzip(Compress),
-    Brotli(Option<BrotliEncoder>),
+    /// With its quality.
+    Brotli(Option<BrotliEncoder>, i32),
     Zstd(Encoder<'static>),
 }
 
 impl Compressor {
     /// # Errors
     /// If there is no memory for it.
-    pub fn new(coding: ContentCoding) -> io::Result<Self> {
+    pub fn new(coding: ContentCoding, level: CompressionLevel) -> io::Result<Self> {
         Ok(Self(match coding {
-            ContentCoding::Gzip => {
-                Backend::Gzip(Compress::new_gzip(Compression::new(GZIP_LEVEL), GZIP_WINDOW_BITS))
-            }
-            ContentCoding::Brotli => Backend::Brotli(None),
+            ContentCoding::Gzip => Backend::Gzip(Compress::new_gzip(
+                Compression::new(GZIP_LEVELS[level as usize]),
+                GZIP_WINDOW_BITS,
+            )),
+            ContentCoding::Brotli => Backend::Brotli(None, BROTLI_QUALITIES[level as usize]),
             ContentCoding::Zstd => {
                 let [hash, chain] = ZSTD_TABLE_BITS;
-                let mut encoder = Encoder::new(ZSTD_LEVEL)?;
+                let mut encoder = Encoder::new(ZSTD_LEVELS[level as usize])?;
                 encoder.set_parameter(CParameter::WindowLog(ZSTD_WINDOW_BITS))?;
                 encoder.set_parameter(CParameter::HashLog(hash))?;
                 encoder.set_parameter(CParameter::ChainLog(chain))?;
@@ -86,8 +86,8 @@ impl Compressor {
     pub fn write(&mut self, body: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         match &mut self.0 {
             Backend::Gzip(gzip) => deflate(gzip, body, FlushCompress::None, out),
-            Backend::Brotli(encoder) => {
-                let brotli = encoder.get_or_insert_with(BrotliEncoder::new);
+            Backend::Brotli(encoder, quality) => {
+                let brotli = encoder.get_or_insert_with(|| BrotliEncoder::new(*quality));
                 for piece in body.chunks(BROTLI_MAX_BUFFERED_BYTES) {
                     brotli.encoder.write_all(piece)?;
                     brotli.buffered += piece.len();
@@ -115,8 +115,8 @@ impl Compressor {
     pub fn flush(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
         match &mut self.0 {
             Backend::Gzip(gzip) => deflate(gzip, b"", FlushCompress::Sync, out),
-            Backend::Brotli(encoder) => {
-                let brotli = encoder.get_or_insert_with(BrotliEncoder::new);
+            Backend::Brotli(encoder, quality) => {
+                let brotli = encoder.get_or_insert_with(|| BrotliEncoder::new(*quality));
                 brotli.flush()?;
                 out.append(brotli.encoder.get_mut());
                 Ok(())
@@ -135,9 +135,13 @@ impl Compressor {
     pub fn finish(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
         match &mut self.0 {
             Backend::Gzip(gzip) => deflate(gzip, b"", FlushCompress::Finish, out),
-            Backend::Brotli(encoder) => {
+            Backend::Brotli(encoder, quality) => {
                 out.append(
-                    &mut encoder.take().unwrap_or_else(BrotliEncoder::new).encoder.into_inner(),
+                    &mut encoder
+                        .take()
+                        .unwrap_or_else(|| BrotliEncoder::new(*quality))
+                        .encoder
+                        .into_inner(),
                 );
                 Ok(())
             }
@@ -155,7 +159,7 @@ impl Compressor {
     pub fn reset(&mut self) -> io::Result<()> {
         match &mut self.0 {
             Backend::Gzip(gzip) => gzip.reset(),
-            Backend::Brotli(encoder) => *encoder = None,
+            Backend::Brotli(encoder, _) => *encoder = None,
             Backend::Zstd(zstd) => zstd.reinit()?,
         }
         Ok(())
@@ -166,7 +170,7 @@ impl fmt::Debug for Compressor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
             Backend::Gzip(_) => "Compressor(gzip)",
-            Backend::Brotli(_) => "Compressor(br)",
+            Backend::Brotli(..) => "Compressor(br)",
             Backend::Zstd(_) => "Compressor(zstd)",
         })
     }
@@ -181,8 +185,7 @@ struct BrotliEncoder {
 }
 
 impl BrotliEncoder {
-    fn new() -> Self {
-        let quality = BROTLI_QUALITY;
+    fn new(quality: i32) -> Self {
         let lgwin = BROTLI_WINDOW_BITS;
         let params = BrotliEncoderParams { quality, lgwin, ..BrotliEncoderInitParams() };
         let encoder =
@@ -260,12 +263,16 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
-        #[test]
+        fn settings() -> impl Iterator<Item = (&'static ContentCoding, CompressionLevel)> {
+        ContentCoding::ALL.iter().flat_map(|coding| CompressionLevel::ALL.iter().map(move |level| (coding, *level)))
+    }
+
+    #[test]
         fn output_round_trips(
             pieces in vec((vec(any::<u8>(), 0..300), 0_usize..300, any::<bool>()), 0..12),
         ) {
-            for coding in ContentCoding::ALL {
-                let mut compressor = Compressor::new(*coding).unwrap();
+            for (coding, level) in settings() {
+                let mut compressor = Compressor::new(*coding, level).unwrap();
                 // Leave a previous body unfinished.
                 compressor.write(b"of somebody else", &mut Vec::new()).unwrap();
                 for _ in 0..2 {
@@ -294,8 +301,8 @@ mod tests {
             format!("{{\"number\":{number},\"square\":{},\"kind\":\"example\"}}\n", number * number)
         };
         let body: String = (0..4_000).map(line).collect();
-        for coding in ContentCoding::ALL {
-            let mut compressor = Compressor::new(*coding).unwrap();
+        for (coding, level) in settings() {
+            let mut compressor = Compressor::new(*coding, level).unwrap();
             let mut out = Vec::new();
             for piece in body.as_bytes().chunks(16 << 10) {
                 compressor.write(piece, &mut out).unwrap();

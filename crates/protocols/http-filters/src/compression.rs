@@ -12,6 +12,8 @@ use evenkeel_http1::Head;
 pub struct Compression {
     /// The preferred ones first. A client's own preference takes precedence.
     pub codings: Vec<ContentCoding>,
+    /// How much time compression may take.
+    pub level: evenkeel_types::CompressionLevel,
     /// Shorter responses are not compressed.
     pub min_bytes: u64,
     /// Only responses of these types are compressed.

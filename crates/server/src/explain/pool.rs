@@ -9,7 +9,7 @@ use evenkeel_config::{RequestTimeouts, Retry, Service, duration_text};
 use evenkeel_http1::Method;
 use evenkeel_state::{
     AffinityKey, AttemptFailure, Availability, Pool, RetryDecision, SelectionCause, SendState,
-    Target, TargetSelector, TargetStatus, decide_retry,
+    Target, TargetSelector, TargetStatus, decide_retry, uptime,
 };
 
 use super::ExplainContext;
@@ -42,7 +42,7 @@ pub(super) fn explain(
         Availability::Target(target, by) => {
             explanation.outcome = Outcome::Forward;
             explanation.summary = format!("{} of pool {} gets it", target.address, pool.name());
-            (Some(target), why(pool, target, *by).to_owned())
+            (Some(target), why(pool, target, *by).to_owned() + &auto_inputs(pool, target, *by))
         }
         Availability::Wait => {
             explanation.outcome = Outcome::Wait;
@@ -119,6 +119,7 @@ fn why(pool: &Pool, target: &Target, by: SelectionCause) -> &'static str {
         Algorithm::Random => "drawn at random; the next request may get another one",
         Algorithm::P2c => "the less busy one of two drawn at random",
         Algorithm::PeakEwma => "the faster one of two drawn at random",
+        Algorithm::Auto => "it should respond soonest, by load, latency and failures",
         Algorithm::IpPortHash => "by a hash of the client's address and port",
         Algorithm::IpHash
         | Algorithm::ConsistentHash
@@ -126,6 +127,36 @@ fn why(pool: &Pool, target: &Target, by: SelectionCause) -> &'static str {
         | Algorithm::Rendezvous => "by a hash of the client's address",
         Algorithm::First => "it is the first one available",
     }
+}
+
+/// What `auto` knows of the chosen target, and of the first few that it avoids.
+fn auto_inputs(pool: &Pool, chosen: &Target, by: SelectionCause) -> String {
+    const MAX_AVOIDED: usize = 3;
+    if pool.config.algorithm != Algorithm::Auto || by != SelectionCause::Algorithm {
+        return String::new();
+    }
+    let millis = |latency: Duration| format!("{:.1} ms", latency.as_secs_f64() * 1e3);
+    let own = chosen.live.history.typical_latency();
+    let others =
+        pool.targets.iter().filter(|other| other.id != chosen.id && pool.may_choose(other));
+    let avoided = others.filter_map(|other| {
+        let history = &other.live.history;
+        let what = if history.is_failing() {
+            "fails often".to_owned()
+        } else if history.is_stalled(uptime()) {
+            "has stopped responding".to_owned()
+        } else {
+            let slow = own? * 3 / 2 + Duration::from_millis(1);
+            format!("takes {}", millis(history.typical_latency().filter(|theirs| *theirs > slow)?))
+        };
+        Some(format!("; {} {what}", other.address))
+    });
+    let latency = own.map(|own| format!(", usually {}", millis(own))).unwrap_or_default();
+    format!(
+        ": {} in flight{latency}{}",
+        chosen.live.in_flight(),
+        avoided.take(MAX_AVOIDED).collect::<String>()
+    )
 }
 
 /// The timeouts and the retry policy that apply.

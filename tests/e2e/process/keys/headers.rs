@@ -78,6 +78,13 @@ impl Backends {
                 false => base.listener(line).route("path = '/r'", "pool = 'wordy'"),
             }
         };
+        if key.ends_with(".level") {
+            return Some(from(with("true"), with("{ level = 'fastest' }"), |world| {
+                let get = "GET /r HTTP/1.1\r\nhost: a\r\naccept-encoding: gzip\r\nx-answer-bytes: 2000\r\n\r\n";
+                // XFL in the gzip header (RFC 1952).
+                world.request(get).body[8] == 4
+            }));
+        }
         // With each of these values, the response is not compressed.
         let before = match key.trim_start_matches("route.") {
             "compress" => "false",

@@ -9,6 +9,7 @@ use evenkeel_testkit::{
     ALGORITHMS, Client, Config, Evenkeel, Load, LoadPlan, Origin, OriginJournal, reconcile,
 };
 
+use crate::process::helpers::run_cli_on;
 use crate::support::start;
 use crate::targets::helpers::{get, ms};
 
@@ -50,7 +51,7 @@ fn equal_targets_get_about_the_same_and_weights_count() {
 
 #[test]
 fn load_aware_algorithms_send_less_to_a_slow_target() {
-    for algorithm in ["least-connections", "p2c", "peak-ewma"] {
+    for algorithm in ["least-connections", "p2c", "peak-ewma", "auto"] {
         let origins = ["slow", "b", "c"].map(Origin::start);
         // Far more than a busy machine adds to the response times of the others.
         origins[0].set(|o| o.delay_head = ms(200));
@@ -219,4 +220,55 @@ fn algorithm_can_be_changed_under_load() {
     // Requests from before the last change may reach their targets at any later time.
     client.records.retain(|record| record.at > changed);
     assert_eq!(client.responses_from("a"), client.records.len(), "the last one was `first`");
+}
+
+#[test]
+fn auto_is_suggested_for_uneven_targets_and_explains_its_choice() {
+    let origins = ["slow", "b"].map(Origin::start);
+    origins[0].set(|o| o.delay_head = ms(400));
+    let proxy = start(Config::http().targets(&origins));
+    first_share(&proxy, &origins, 20, 120);
+    let file = proxy.config_path().display().to_string();
+    let suggestions = || {
+        let printed = [
+            run_cli_on(&proxy, &["status"]).stdout,
+            run_cli_on(&proxy, &["check", "--live", &file]).stderr,
+        ];
+        printed.map(|text| text.contains("\"auto\""))
+    };
+    assert_eq!(suggestions(), [true, true]);
+    proxy.reload(with_algorithm("auto").targets(&origins));
+    assert_eq!(suggestions(), [false, false]);
+    first_share(&proxy, &origins, 4, 60);
+    let url = format!("http://{}/", proxy.web());
+    // Now and then, a request tests the slow target.
+    let explain = || run_cli_on(&proxy, &["explain", "--live", "--json", &url]).expect_success();
+    assert!(
+        (0..3).any(|_| explain().contains(&format!("; {} takes ", origins[0]))),
+        "{}",
+        explain()
+    );
+}
+
+#[test]
+fn auto_is_not_attracted_by_fast_failures_even_without_ejection() {
+    let origins = ["failing", "b"].map(Origin::start);
+    origins[0].set(|o| o.status = 500);
+    origins[1].set(|o| o.delay_head = ms(10));
+    let proxy = start(with_algorithm("auto").targets(&origins).pool("passive = false"));
+    Load::run(proxy.web(), LoadPlan { connections: 8, requests: Some(600), ..LoadPlan::default() });
+    let failed = origins[0].journal().take().len();
+    assert!((1..60).contains(&failed), "{failed}");
+}
+
+#[test]
+fn slow_start_gives_a_new_target_some_sequential_requests() {
+    for algorithm in ["least-connections", "p2c", "first"] {
+        let origins = ["new", "old"].map(Origin::start);
+        let config = || with_algorithm(algorithm).pool("slow_start = '1h'");
+        let proxy = start(config().target(&origins[1]));
+        proxy.reload(config().targets(&origins));
+        let share = first_share(&proxy, &origins, 1, 400);
+        assert!((2..=20).contains(&share), "{algorithm}: {share} %");
+    }
 }

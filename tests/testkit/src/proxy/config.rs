@@ -4,7 +4,7 @@
 use std::fmt::{self, Display};
 
 /// All values of the key `algorithm`.
-pub const ALGORITHMS: [&str; 11] = [
+pub const ALGORITHMS: [&str; 12] = [
     "round-robin",
     "least-connections",
     "random",
@@ -16,6 +16,7 @@ pub const ALGORITHMS: [&str; 11] = [
     "maglev",
     "rendezvous",
     "first",
+    "auto",
 ];
 
 /// A listener `web` in front of a pool `app`, with two workers. Displayed as TOML.

@@ -1,5 +1,6 @@
 //! The balancing algorithms, one per module.
 
+pub(crate) mod auto;
 pub(crate) mod consistent_hash;
 pub(crate) mod custom;
 pub(crate) mod first;

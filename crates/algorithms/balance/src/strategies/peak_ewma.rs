@@ -8,6 +8,7 @@ use crate::member::{Member, Selector};
 use crate::pick_context::{Loads, PickContext};
 use crate::strategies::p2c::better_of_two;
 use crate::strategies::random::AliasTable;
+use crate::subset::Subset;
 
 pub(crate) struct PeakEwma {
     alias_table: AliasTable,
@@ -21,9 +22,14 @@ impl PeakEwma {
 
 impl Selector for PeakEwma {
     fn choose<L: Loads>(&self, loads: &L, ticket: PickContext) -> Option<TargetIndex> {
-        better_of_two(&self.alias_table, loads, ticket, |first, second| {
+        let order = |first: &Member, second: &Member| {
             ExpectedWait::of(first, loads).compare(ExpectedWait::of(second, loads))
-        })
+        };
+        // A paused target keeps its good estimate until it responds again.
+        let includes =
+            |slot| !loads.history(slot).is_some_and(|own| own.is_stalled(loads.history_time()));
+        better_of_two(&self.alias_table, &Subset { loads, includes }, ticket, order)
+            .or_else(|| better_of_two(&self.alias_table, loads, ticket, order))
     }
 }
 

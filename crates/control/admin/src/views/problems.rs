@@ -7,8 +7,10 @@ use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use evenkeel_config::{Action, Config, DiscoverySource};
 use evenkeel_state::{
-    AutomaticCertificates, NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target, unix_time,
+    AutomaticCertificates, NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target,
+    TargetStatus, unix_time,
 };
+use evenkeel_telemetry::humanize;
 use evenkeel_types::{PoolName, Reason};
 
 use crate::app::AppState;
@@ -25,6 +27,7 @@ impl AppState {
             found.targets(pool, pool.name().is_endpoint() || used.contains(pool.name()));
             found.primaries(pool);
             found.discovery(pool);
+            found.latencies(pool);
         }
         for pool in missing_endpoints(snapshot) {
             let message = format!("Pool {pool} has no targets");
@@ -118,6 +121,40 @@ impl Problems {
                 "{count} targets of pool {name} claim to be the primary; only {used} is used"
             );
             self.add(Critical, ProblemKind::SeveralPrimaries, Some(name), &message);
+        }
+    }
+
+    /// Suggests `auto`, unless the algorithm was chosen for its order or its hash.
+    fn latencies(&mut self, pool: &Pool) {
+        const MIN_RESPONSES: u64 = 50;
+        const MIN_FACTOR: u64 = 3;
+        const MIN_DIFFERENCE_US: u64 = 10_000;
+        if !["round-robin", "random", "least-connections", "p2c"]
+            .contains(&pool.config.algorithm_name())
+        {
+            return;
+        }
+        let available = pool
+            .targets
+            .iter()
+            .filter(|one| one.status() == TargetStatus::Available && !one.emergency);
+        let priority = available.clone().map(|one| one.priority).min();
+        let measured = available.filter(|one| {
+            Some(one.priority) == priority && one.live.responses().0[1] >= MIN_RESPONSES
+        });
+        let mut medians: Vec<_> = measured
+            .map(|one| (convert::latency(&one.live.totals()).p50_us, &one.address))
+            .collect();
+        medians.sort_by_key(|(us, _)| *us);
+        if let [(fast, _), .., (slow, address)] = medians[..]
+            && slow >= (fast * MIN_FACTOR).max(fast + MIN_DIFFERENCE_US)
+        {
+            let name = pool.name().as_str();
+            let [fast, slow] = [fast, slow].map(|us| humanize::latency(us, 1));
+            let message = format!(
+                "Target {address} of pool {name} usually takes {slow}, and the fastest {fast}; algorithm = \"auto\" would send it less"
+            );
+            self.add(Notice, ProblemKind::UnevenLatency, Some(name), &message);
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Poll;
 use std::time::Instant;
 
-use evenkeel_balance::{Algorithm, TargetIndex};
+use evenkeel_balance::{Algorithm, AttemptOutcome, TargetIndex};
 use evenkeel_config::PoolProtocol;
 use evenkeel_health::{Outcome, TimeoutCause};
 use evenkeel_http1::{GrpcStatus, Head, ResponseDefect};
@@ -63,6 +63,9 @@ impl Lease {
     pub(crate) fn begin(pool: PoolRef, choice: Selection, worker: WorkerId) -> Self {
         let target_slot = &pool.target_slots[choice.slot.0 as usize];
         target_slot.live.counters(worker).started.add(1);
+        if pool.tracks_latency && pool.config.chooses_by_latency() {
+            target_slot.live.history.handle_attempt(uptime());
+        }
         let counters = pool.live.counters(worker);
         if choice.is_retry { &counters.retries } else { &counters.first_attempts }.add(1);
         let counted = (target_slot.is_limited(), pool.is_limited);
@@ -338,6 +341,7 @@ impl Lease {
         }
         self.counters().own_failures.add(1);
         self.slot_state().live.set_last_failure(reason);
+        self.record_outcome(AttemptOutcome::Failure, None);
         let streak = streak.fetch_add(1, Relaxed).saturating_add(1);
         self.report_trial(false);
         if streak >= self.pool.streak_limit {
@@ -405,7 +409,7 @@ impl Lease {
         let counters = self.counters();
         let class = usize::from((status / 100).clamp(1, 5) - 1);
         counters.responses[class].add(1);
-        self.record_latency(latency_us, status < 500);
+        self.record_latency(latency_us, Some(status));
     }
 
     /// Records that a request got a complete and successful response, so errors for its URL count.
@@ -458,6 +462,10 @@ impl Lease {
             counters.excused_5xx.add(1);
         } else {
             self.report_trial(status < 500);
+            self.record_outcome(
+                if status < 500 { AttemptOutcome::Success } else { AttemptOutcome::Failure },
+                None,
+            );
         }
         self.succeeded();
     }
@@ -477,18 +485,28 @@ impl Lease {
     pub fn record_grpc_status(&self, status: GrpcStatus, request: &Head) {
         let passive = self.pool.config.passive.as_ref();
         if !passive.is_some_and(|passive| passive.grpc_status.contains(&status)) {
-            self.record_working_url(request);
-        } else if !self.record_url_error(request, None) {
+            return self.record_working_url(request);
+        }
+        self.record_outcome(AttemptOutcome::Failure, None);
+        if !self.record_url_error(request, None) {
             self.counters().failed_calls.add(1);
             self.report_trial(false);
         }
     }
 
     /// The attempt was given up after this time, for example because a hedged one was faster. That
-    /// is no failure, but `peak-ewma` learns that the target is at least this slow.
+    /// is no failure, but the algorithm learns that the target is at least this slow.
     pub fn record_unfinished(&self, latency_us: u64) {
+        self.record_outcome(AttemptOutcome::Unfinished(latency_us), Some(latency_us));
+    }
+
+    /// Informs the algorithms that choose by latency.
+    fn record_outcome(&self, outcome: AttemptOutcome, latency_us: Option<u64>) {
         if self.pool.config.chooses_by_latency() {
-            self.slot_state().live.latency.record(latency_us, uptime());
+            let history = &self.slot_state().live.history;
+            let now = uptime();
+            latency_us.into_iter().for_each(|latency_us| history.record_peak(latency_us, now));
+            history.handle_outcome(outcome, now);
         }
     }
 
@@ -505,30 +523,31 @@ impl Lease {
 
     /// Records that a client got its first reply after this time (UDP).
     pub fn record_first_reply(&self, latency_us: u64) {
-        self.record_latency(latency_us, true);
+        self.record_latency(latency_us, None);
     }
 
     /// The connection was established after this time (TCP).
     pub fn connected(&self, latency_us: u64) {
         self.counters().connects.add(1);
-        self.record_latency(latency_us, true);
+        self.record_latency(latency_us, None);
     }
 
+    /// `status` is that of an HTTP response.
     #[inline]
-    fn record_latency(&self, latency_us: u64, is_good: bool) {
+    fn record_latency(&self, latency_us: u64, status: Option<u16>) {
         self.counters().latency.record(latency_us);
         if self.pool.tracks_latency {
-            self.track_latency(latency_us, is_good);
+            self.track_latency(latency_us, status);
         }
         self.succeeded();
     }
 
     /// Updates everything that depends on response latency.
-    fn track_latency(&self, latency_us: u64, is_good: bool) {
+    fn track_latency(&self, latency_us: u64, status: Option<u16>) {
         let config = &self.pool.config;
-        if config.chooses_by_latency() {
-            self.slot_state().live.latency.record(latency_us, uptime());
-        }
+        let is_good = status.is_none_or(|status| status < 500);
+        let of_response = status.map(|status| AttemptOutcome::of_status(status, latency_us));
+        self.record_outcome(of_response.unwrap_or(AttemptOutcome::Success), Some(latency_us));
         let is_slow = config.breaker.as_ref().is_some_and(|breaker| breaker.is_slow(latency_us));
         let counters = self.counters();
         counters.timed.add(1);

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::time::Duration;
 
 use evenkeel_balance::{
-    Algorithm, HashKey, Loads, PickContext, TargetIndex, hash_bytes, hash_ip, hash_ip_port, pick,
+    Algorithm, HashKey, Loads, PickContext, ResponseHistory, TargetIndex, hash_bytes, hash_ip,
+    hash_ip_port, pick,
 };
 use evenkeel_config::AffinitySource;
 use evenkeel_http1::Fields;
@@ -140,7 +141,15 @@ impl Loads for PoolLoads<'_> {
         self.pool
             .target_slots
             .get(slot.0 as usize)
-            .map_or(0, |target_slot| target_slot.live.latency.estimate_us(self.now))
+            .map_or(0, |target_slot| target_slot.live.latency_estimate_us(self.now))
+    }
+
+    fn history(&self, slot: TargetIndex) -> Option<&ResponseHistory> {
+        self.pool.target_slots.get(slot.0 as usize).map(|target_slot| &target_slot.live.history)
+    }
+
+    fn history_time(&self) -> Duration {
+        self.now
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
+use evenkeel_balance::ResponseHistory;
 use evenkeel_config::edit::AdminState;
 use evenkeel_health::{Activity, HealthState};
 use evenkeel_http1::ResponseDefect;
@@ -319,8 +320,8 @@ pub struct TargetLive {
     last_failure: AtomicU32,
     /// The last generation in which it was up; kept only for pools of DNS listeners.
     pub(crate) last_available: AtomicU64,
-    /// For `peak-ewma`.
-    pub(crate) latency: PeakEwma,
+    /// Kept only for algorithms that choose by latency.
+    pub history: ResponseHistory,
     /// See [`UNPROVED`].
     proof: AtomicU8,
     error: ArcSwapOption<ErrorDetail>,
@@ -345,7 +346,7 @@ impl TargetLive {
             timeouts: TimeoutHistory::default(),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
             last_available: AtomicU64::new(0),
-            latency: PeakEwma::default(),
+            history: ResponseHistory::default(),
             proof: AtomicU8::new(UNPROVED),
             error: ArcSwapOption::empty(),
             next_bad_response_event_s: AtomicU64::new(0),
@@ -489,7 +490,7 @@ impl TargetLive {
 
     /// The latency that `peak-ewma` expects at this uptime, in microseconds; 0: unknown.
     pub fn latency_estimate_us(&self, now: Duration) -> u32 {
-        self.latency.estimate_us(now)
+        self.history.peak_latency_us(now)
     }
 
     /// Leases held now, also by the old processes of upgrades.
@@ -521,74 +522,5 @@ impl TargetLive {
     pub(crate) fn reset_failures(&self) {
         self.failures_in_a_row.store(0, Relaxed);
         self.broken_in_a_row.store(0, Relaxed);
-    }
-}
-
-/// A target's response time as `peak-ewma` sees it. A slower response counts at once and a faster
-/// one by an eighth; without responses, the value halves every second (Finagle's Peak EWMA also
-/// decays over time). Otherwise a target that was slow once would never again get the request that
-/// proves it fast.
-#[derive(Debug, Default)]
-pub(crate) struct PeakEwma {
-    /// The upper half holds microseconds, the lower half the time of the last response in quarter
-    /// seconds. One word, so that both always match.
-    us_and_time: AtomicU64,
-}
-
-impl PeakEwma {
-    /// In microseconds; 0: unknown.
-    pub(crate) fn estimate_us(&self, now: Duration) -> u32 {
-        let word = self.us_and_time.load(Relaxed);
-        let us = (word >> 32) as u32;
-        let idle_seconds = quarters(now).saturating_sub(word as u32) / 4;
-        if us == 0 { 0 } else { us.checked_shr(idle_seconds).unwrap_or(0).max(1) }
-    }
-
-    /// Records a response's latency. Of two simultaneous updates, one may be lost.
-    pub(crate) fn record(&self, us: u64, now: Duration) {
-        let old = u64::from(self.estimate_us(now));
-        let new = us.max(1);
-        let mean = if new > old { new } else { old - (old - new) / 8 };
-        let word = mean.min(u64::from(u32::MAX)) << 32 | u64::from(quarters(now));
-        self.us_and_time.store(word, Relaxed);
-    }
-}
-
-/// Quarter seconds; saturates after 34 years.
-fn quarters(now: Duration) -> u32 {
-    u32::try_from(now.as_millis() / 250).unwrap_or(u32::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(seconds: u64) -> Duration {
-        Duration::from_secs(seconds)
-    }
-
-    #[test]
-    fn slower_responses_count_at_once_and_faster_ones_by_an_eighth() {
-        let latency = PeakEwma::default();
-        assert_eq!(latency.estimate_us(at(9)), 0);
-        latency.record(800, at(9));
-        latency.record(1600, at(9));
-        assert_eq!(latency.estimate_us(at(9)), 1600);
-        latency.record(0, at(9));
-        assert_eq!(latency.estimate_us(at(9)), 1401);
-    }
-
-    #[test]
-    fn the_estimate_decays_but_never_becomes_unknown() {
-        let latency = PeakEwma::default();
-        latency.record(1 << 20, at(100));
-        assert_eq!(
-            [100, 101, 103].map(|t| latency.estimate_us(at(t))),
-            [1 << 20, 1 << 19, 1 << 17]
-        );
-        assert_eq!([120, 1_000, u64::MAX].map(|t| latency.estimate_us(at(t))), [1, 1, 1]);
-        assert_eq!(latency.estimate_us(at(50)), 1 << 20, "the past counts as then");
-        latency.record(u64::MAX, Duration::MAX);
-        assert_eq!(latency.estimate_us(Duration::ZERO), u32::MAX);
     }
 }

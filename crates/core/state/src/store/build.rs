@@ -255,7 +255,8 @@ fn build_pool(
     }
     let weights = weights_of(state, &targets, uses_headroom(&state.config).then_some(headroom));
     let fail_open = FailOpen::of(&state.config, &targets);
-    let tiers = build_tiers(&state.config, fail_open, &targets, &weights);
+    let tenths: Vec<u8> = targets.iter().map(|target| state.slow_start.tenths(target.id)).collect();
+    let tiers = build_tiers(&state.config, fail_open, &targets, &weights, &tenths);
     let is_about_to_serve = tiers.iter().all(Table::is_empty)
         && targets
             .iter()
@@ -392,6 +393,7 @@ fn build_tiers(
     fail_open: FailOpen,
     targets: &[Arc<Target>],
     weights: &[u16],
+    slow_start_tenths: &[u8],
 ) -> [Table; TIERS] {
     let mut candidates = candidates(targets, weights, |_| false);
     std::array::from_fn(|tier| {
@@ -399,7 +401,8 @@ fn build_tiers(
             candidate.available = target.tier(fail_open) == Some(tier);
         }
         let Some(custom) = &config.custom_algorithm else {
-            return build(config.algorithm, &candidates);
+            return build(config.algorithm, &candidates)
+                .with_slow_start(&candidates, slow_start_tenths);
         };
         let eligible = |&(slot, weight): &(TargetIndex, u16)| EligibleTarget {
             slot,

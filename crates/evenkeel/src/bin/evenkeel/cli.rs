@@ -220,6 +220,7 @@ pub(crate) enum CliCommand {
 
 /// The subcommands that call a running process, or may do so.
 const API_SUBCOMMANDS: &[&str] = &[
+    "check",
     "explain",
     "plan",
     "reload",
@@ -246,6 +247,7 @@ impl CliCommand {
         matches!(
             self,
             Self::Explain(ExplainArgs { live: true, .. })
+                | Self::Check(Check { live: true, .. })
                 | Self::Plan(_)
                 | Self::Reload(_)
                 | Self::Confirm
@@ -400,6 +402,9 @@ pub(crate) struct Check {
     /// Print the JSON schema of configuration files instead, for completion in editors
     #[arg(long, conflicts_with_all = ["file", "config"])]
     schema: bool,
+    /// Also give hints from the traffic of the running balancer
+    #[arg(long, conflicts_with = "schema")]
+    pub(crate) live: bool,
 }
 
 impl Check {

@@ -61,7 +61,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Forward(args) => commands::forward::run(&args),
         CliCommand::Node(args) => commands::node::run(&global, &args),
         CliCommand::Origin(origin) => commands::origin::run(origin),
-        CliCommand::Check(check) => commands::config::check::run(&check),
+        CliCommand::Check(check) => commands::config::check::run(&global, &check),
         CliCommand::Import(import) => commands::config::import::run(&import),
         CliCommand::Certificate(command) => commands::certificate::run(&command),
         CliCommand::Doctor(of) => commands::config::doctor::run(of),

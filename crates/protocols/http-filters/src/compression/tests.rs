@@ -4,7 +4,12 @@ use super::*;
 
 fn compression() -> Compression {
     let types = ["text/*", "application/json", "*+json"].map(|range| range.parse().unwrap());
-    Compression { codings: vec![Zstd, Brotli, Gzip], min_bytes: 1024, types: types.into() }
+    Compression {
+        codings: vec![Zstd, Brotli, Gzip],
+        level: evenkeel_types::CompressionLevel::Balanced,
+        min_bytes: 1024,
+        types: types.into(),
+    }
 }
 
 #[test]

@@ -369,8 +369,10 @@ fn check_pool(cx: &ReadContext<'_>, placed: &NamedSection<'_, Pool>, dsr: &DsrSe
             "targets must serve the ports in `bind`",
         );
     }
-    if matches!(pool.algorithm, Algorithm::LeastConnections | Algorithm::P2c | Algorithm::PeakEwma)
-    {
+    if matches!(
+        pool.algorithm,
+        Algorithm::LeastConnections | Algorithm::P2c | Algorithm::PeakEwma | Algorithm::Auto
+    ) {
         hint(
             "which chooses by hash and weight, not by load",
             "remove `algorithm`, or write \"maglev\"",

@@ -51,8 +51,8 @@ section! {
     pub custom_algorithm: Option<NamedExtension<dyn CustomAlgorithm>> => custom_algorithm;
     /// How a target is chosen. Programs that use [the library](../guides/library.md) can add
     /// `custom:NAME`.
-    /// Why this default: It is exact and reproducible. `p2c` and `least-connections` are better if
-    /// the cost of requests varies widely.
+    /// Why this default: It is exact and reproducible. `auto` is better if requests or targets
+    /// differ in speed.
     pub algorithm?: Algorithm = word().or_text("round-robin"),
         read if custom.is_some() { Some(Algorithm::RoundRobin) } else { reader.try_get(POOL.algorithm) },
         print |pool, out| out.text(POOL.algorithm, pool.algorithm_name());
@@ -196,7 +196,8 @@ impl Pool {
 
     /// Whether the algorithm may read the smoothed latency of targets.
     pub fn chooses_by_latency(&self) -> bool {
-        self.algorithm == Algorithm::PeakEwma || self.custom_algorithm.is_some()
+        matches!(self.algorithm, Algorithm::PeakEwma | Algorithm::Auto)
+            || self.custom_algorithm.is_some()
     }
 
     /// The number of consecutive failures after which a target is ejected, or at least reported as

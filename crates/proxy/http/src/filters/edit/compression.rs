@@ -49,7 +49,11 @@ impl Filter for CompressionFilter {
         {
             let worker = &body.admitted.worker;
             let compressors = body.shared.state.get::<CompressorPool>();
-            match if worker.is_memory_scarce() { None } else { compressors.take(coding) } {
+            match if worker.is_memory_scarce() {
+                None
+            } else {
+                compressors.take(coding, self.0.level)
+            } {
                 Some(compressor) => {
                     body.transform(Box::new(compressor.counted_for(body.view, worker.id)));
                 }

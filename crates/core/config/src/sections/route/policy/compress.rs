@@ -1,7 +1,7 @@
 //! `compress`: which responses are compressed.
 
 use evenkeel_http_filters::{Compression, MediaRange};
-use evenkeel_types::ContentCoding;
+use evenkeel_types::{CompressionLevel, ContentCoding};
 
 use crate::schema::definition::KeyDefinition;
 use crate::schema::field::{PrintField, ReadField, Slot};
@@ -25,6 +25,10 @@ table! {
     algorithms: Vec<ContentCoding> = one_or_list(
         &ValueKind::Keyword { words: keywords::<ContentCoding>, later: &[("brotli", BROTLI), ("deflate", DEFLATE)] },
         ContentCoding::ALL.len()).or_texts(&["zstd", "br", "gzip"]);
+    /// How much CPU time to spend. For gzip, Brotli and Zstandard, `fastest` is level 1, `balanced`
+    /// 4, 4 and 3, and `smallest` 7, 5 and 7.
+    /// Why this default: Higher levels save a few percent of the bytes for about twice the time.
+    level: CompressionLevel = word().or_text("balanced");
     /// Shorter responses are not compressed. A response of unknown length counts as long enough.
     /// Why this default: Compressing less saves no packet.
     min_bytes: u64 = size(0, MAX_BODY_BYTES).or(1_024);
@@ -36,6 +40,7 @@ table! {
 }
 
 impl_keyword!(ContentCoding = ContentCoding::ALL);
+impl_keyword!(CompressionLevel = CompressionLevel::ALL);
 text_value!(MediaRange);
 
 impl Holds for Compression {
@@ -51,6 +56,7 @@ impl ReadField for Compression {
         }
         Some(Self {
             codings: reader.get(COMPRESS.algorithms),
+            level: reader.get(COMPRESS.level),
             min_bytes: reader.get(COMPRESS.min_bytes),
             types: reader.get(COMPRESS.types),
         })
@@ -61,6 +67,7 @@ impl PrintField for Compression {
     fn print_field(&self, key: &'static KeyDefinition, is_optional: bool, out: &mut TableEntries) {
         out.put_table(key, is_optional, |out| {
             out.put(COMPRESS.algorithms, &self.codings);
+            out.put(COMPRESS.level, &self.level);
             out.put(COMPRESS.min_bytes, &self.min_bytes);
             out.put(COMPRESS.types, &self.types);
         });

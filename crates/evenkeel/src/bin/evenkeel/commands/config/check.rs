@@ -2,28 +2,47 @@
 
 use std::path::Path;
 
+use evenkeel_admin_api::{PREFIX, ProblemKind, Status};
 use evenkeel_config::Config;
 use evenkeel_telemetry::humanize::plural;
 
-use crate::cli::Check;
+use crate::cli::{Check, GlobalArgs};
+use crate::client::ApiClient;
 use crate::color;
 use crate::exit::Exit;
 use crate::output::{self, CliError};
 
 /// Prints that everything is fine, or every problem; or the schema.
-pub(crate) fn run(check: &Check) -> Result<Exit, CliError> {
+pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> {
     let Some(file) = check.file() else {
         return output::print(&format!("{:#}\n", evenkeel_config_tools::json_schema()));
     };
     match evenkeel_server::check(file) {
         Ok((config, hints)) => {
             output::eprint(&hints.render(color::stderr()));
+            if check.live {
+                print_live_hints(global, &config)?;
+            }
             let name =
                 if file == Path::new("-") { "<stdin>".into() } else { file.to_string_lossy() };
             output::print(&format!("{name}: ok, {}\n", summary(&config)))
         }
         Err(error) => output::config_error(error),
     }
+}
+
+/// Suggests `auto` for the pools of the file whose targets differ in latency.
+fn print_live_hints(global: &GlobalArgs, config: &Config) -> Result<(), CliError> {
+    let status: Status = ApiClient::new(global)?.read(&format!("{PREFIX}/status"))?;
+    for problem in
+        status.problems.iter().filter(|one| one.kind == ProblemKind::UnevenLatency.as_str())
+    {
+        let pool = problem.subject.as_deref().and_then(|name| config.pool(name));
+        if pool.is_some_and(|pool| !pool.chooses_by_latency()) {
+            output::eprint(&format!("hint: {}\n", problem.message));
+        }
+    }
+    Ok(())
 }
 
 /// The numbers of listeners, pools and targets.

@@ -7,7 +7,7 @@ use evenkeel_compression::Compressor;
 use evenkeel_http1::Head;
 use evenkeel_net::{ObjectPool, Pooled};
 use evenkeel_state::CachedView;
-use evenkeel_types::{ContentCoding, Reason, WorkerId};
+use evenkeel_types::{CompressionLevel, ContentCoding, Reason, WorkerId};
 
 use crate::body::filter::{BodyFilter, Frame};
 use crate::type_map::PerWorker;
@@ -19,7 +19,7 @@ const MAX_COMPRESSORS: usize = 256;
 /// This worker's compressors.
 #[derive(Debug)]
 pub(super) struct CompressorPool {
-    free: [ObjectPool<Option<Compressor>>; ContentCoding::ALL.len()],
+    free: [ObjectPool<Option<Compressor>>; ContentCoding::ALL.len() * CompressionLevel::ALL.len()],
     /// Every compressor in use holds a reference.
     permits: Rc<()>,
 }
@@ -38,11 +38,16 @@ impl Default for CompressorPool {
 
 impl CompressorPool {
     /// A compressor for one body; `None` if too many are in use, or memory is short.
-    pub(super) fn take(&self, coding: ContentCoding) -> Option<CompressedBody> {
+    pub(super) fn take(
+        &self,
+        coding: ContentCoding,
+        level: CompressionLevel,
+    ) -> Option<CompressedBody> {
         if Rc::strong_count(&self.permits) > MAX_COMPRESSORS {
             return None;
         }
-        let coder = self.free[coding as usize].get_or_create(|| Compressor::new(coding).ok());
+        let free = &self.free[coding as usize * CompressionLevel::ALL.len() + level as usize];
+        let coder = free.get_or_create(|| Compressor::new(coding, level).ok());
         let permit = Rc::clone(&self.permits);
         coder.is_some().then(|| CompressedBody {
             coder,
@@ -157,13 +162,17 @@ mod tests {
     #[test]
     fn compressors_are_limited_and_reused() {
         let coders = CompressorPool::default();
-        let mut all: Vec<_> =
-            (0..MAX_COMPRESSORS).map(|_| coders.take(ContentCoding::Brotli).unwrap()).collect();
-        assert!(coders.take(ContentCoding::Gzip).is_none(), "all of them together are limited");
+        let mut all: Vec<_> = (0..MAX_COMPRESSORS)
+            .map(|_| coders.take(ContentCoding::Brotli, CompressionLevel::Balanced).unwrap())
+            .collect();
+        assert!(
+            coders.take(ContentCoding::Gzip, CompressionLevel::Balanced).is_none(),
+            "all of them together are limited"
+        );
         all[0].handle_frame(Frame::Data(b"of a client that has gone")).unwrap();
         drop(all);
         assert_eq!(coders.free[ContentCoding::Brotli as usize].len(), MAX_COMPRESSORS);
-        assert!(coders.take(ContentCoding::Gzip).is_some());
+        assert!(coders.take(ContentCoding::Gzip, CompressionLevel::Balanced).is_some());
         coders.release();
         assert_eq!(coders.free[ContentCoding::Brotli as usize].len(), 0);
     }
