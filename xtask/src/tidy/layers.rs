@@ -21,7 +21,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("compression", "brotli flate2 zstd"),
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("types", "regex"),
-    ("http1", "memchr"),
+    ("http1", "memchr wide"),
     ("tunnel-transport", "data-encoding sha1"),
     // A resumable stream and its tunnel refer to the same bytes.
     ("mux tunnel-io", "bytes"),
@@ -33,7 +33,10 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("config-tools", "serde_json toml_edit"),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
-    ("telemetry", "arc-swap jiff libc opentelemetry-proto prost rustix tokio tracing-subscriber"),
+    (
+        "telemetry",
+        "arc-swap itoa jiff libc opentelemetry-proto prost rustix tokio tracing-subscriber",
+    ),
     (
         "net",
         "backtrace bytes libc libmimalloc-sys pin-project-lite rustix rustls socket2 tokio tokio-rustls",

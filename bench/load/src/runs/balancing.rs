@@ -1,5 +1,7 @@
 //! The latency that clients see behind servers with queues. Every peer gets the same requests.
 
+#![expect(clippy::disallowed_types, reason = "clients and servers are not part of the data plane")]
+
 mod clients;
 mod servers;
 

@@ -261,13 +261,15 @@ mod tests {
         body
     }
 
-    proptest! {
-        #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
-        fn settings() -> impl Iterator<Item = (&'static ContentCoding, CompressionLevel)> {
-        ContentCoding::ALL.iter().flat_map(|coding| CompressionLevel::ALL.iter().map(move |level| (coding, *level)))
+    fn settings() -> impl Iterator<Item = (&'static ContentCoding, CompressionLevel)> {
+        ContentCoding::ALL
+            .iter()
+            .flat_map(|coding| CompressionLevel::ALL.iter().map(move |level| (coding, *level)))
     }
 
-    #[test]
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
+        #[test]
         fn output_round_trips(
             pieces in vec((vec(any::<u8>(), 0..300), 0_usize..300, any::<bool>()), 0..12),
         ) {

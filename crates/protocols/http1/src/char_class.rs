@@ -1,9 +1,13 @@
-//! Character classes, and the two searches that examine every byte of a head.
+//! Character classes, and the searches that examine every byte of a head.
+
+use wide::u8x16;
 
 /// RFC 9110 §5.6.2 `tchar`: method and field name characters.
 pub(crate) const TOKEN: u8 = 1;
 /// Allowed in a request target.
 pub(crate) const TARGET: u8 = 2;
+/// Not a capital letter, which HTTP/2 forbids in field names.
+pub(crate) const NOT_CAPITAL: u8 = 4;
 /// Allowed in a host name or an IPv4 address.
 pub(crate) const HOST: u8 = 8;
 /// Stands for itself between quotes: visible ASCII and the space, without `"` and `\`.
@@ -28,37 +32,25 @@ pub(crate) fn classes_of(bytes: &[u8]) -> u8 {
 }
 
 /// The index of the first byte from `from` on that is not allowed in a line (a control character
-/// other than HTAB, RFC 9110 §5.5), or the length of `buf`. Examines eight bytes per step.
-#[inline]
+/// other than HTAB, RFC 9110 §5.5), or the length of `buf`. Examines 16 bytes per step.
+#[inline(always)]
 pub(crate) fn first_control(buf: &[u8], from: usize) -> usize {
-    let mut rest = buf.get(from..).unwrap_or_default();
-    while let Some((word, tail)) = rest.split_first_chunk::<8>() {
-        let mut hits = maybe_control(u64::from_le_bytes(*word));
-        while hits != 0 {
-            let index = (hits.trailing_zeros() / 8) as usize;
-            if is_control(word[index & 7]) {
-                return buf.len() - rest.len() + index;
-            }
-            hits &= hits - 1;
-        }
-        rest = tail;
-    }
-    let tail = rest.iter().position(|&b| is_control(b)).unwrap_or(rest.len());
-    buf.len() - rest.len() + tail
+    let controls = |block| (in_range(block, 0, 0x1f) & !equal(block, b'\t')) | equal(block, 0x7f);
+    first_match(buf, from, controls, is_control)
+}
+
+/// The index of the first byte from `from` on that is not a letter or a hyphen, or the length of
+/// `buf`. Few field names have other bytes, so one pass validates a name and finds its colon.
+#[inline(always)]
+pub(crate) fn end_of_letters(buf: &[u8], from: usize) -> usize {
+    let others = |block| !(in_range(block | u8x16::splat(0x20), b'a', b'z') | equal(block, b'-'));
+    first_match(buf, from, others, |byte| !byte.is_ascii_alphabetic() && byte != b'-')
 }
 
 /// The index of the first colon.
 #[inline]
 pub(crate) fn first_colon(line: &[u8]) -> Option<usize> {
-    let mut rest = line;
-    while let Some((word, tail)) = rest.split_first_chunk::<8>() {
-        let hits = zero_bytes(u64::from_le_bytes(*word) ^ (ONES * b':' as u64));
-        if hits != 0 {
-            return Some(line.len() - rest.len() + (hits.trailing_zeros() / 8) as usize);
-        }
-        rest = tail;
-    }
-    rest.iter().position(|&b| b == b':').map(|index| line.len() - rest.len() + index)
+    memchr::memchr(b':', line)
 }
 
 /// The text without surrounding white space (SP, HTAB).
@@ -73,21 +65,43 @@ pub(crate) fn trim(mut text: &[u8]) -> &[u8] {
     text
 }
 
-const ONES: u64 = 0x0101_0101_0101_0101;
-const HIGH: u64 = ONES * 0x80;
-
-/// Sets the high bit of each byte that may be a control character. A borrow or a carry can add false
-/// ones, so the caller must check the byte itself.
-#[inline]
-fn maybe_control(word: u64) -> u64 {
-    // A byte below the space wraps in the difference, and DEL overflows in the sum.
-    (word.wrapping_sub(ONES * 0x20) | word.wrapping_add(ONES)) & !word & HIGH
+/// `select` and `is_match` are the same condition, for a block and for one byte.
+#[inline(always)]
+fn first_match(
+    buf: &[u8],
+    from: usize,
+    select: impl Fn(u8x16) -> u8x16,
+    is_match: impl Fn(u8) -> bool,
+) -> usize {
+    let Some(mut rest) = buf.get(from..) else { return buf.len() };
+    let hits = |block: &[u8; 16]| select(u8x16::from_array(*block)).to_bitmask();
+    let offset = loop {
+        match (rest.split_first_chunk(), buf.last_chunk()) {
+            (Some((block, tail)), _) => match hits(block) {
+                0 => rest = tail,
+                hits => break hits.trailing_zeros() as usize,
+            },
+            // The last block overlaps earlier bytes, which the shift drops. Bit 16 is the end.
+            (None, Some(last)) => {
+                break ((hits(last) | 1 << 16) >> (16 - rest.len())).trailing_zeros() as usize;
+            }
+            (None, None) => {
+                break rest.iter().position(|&byte| is_match(byte)).unwrap_or(rest.len());
+            }
+        }
+    };
+    buf.len().wrapping_sub(rest.len()).wrapping_add(offset)
 }
 
-/// Sets the high bit of each zero byte; there may be false ones, but only above a real one.
-#[inline]
-fn zero_bytes(word: u64) -> u64 {
-    word.wrapping_sub(ONES) & !word & HIGH
+#[inline(always)]
+fn in_range(block: u8x16, first: u8, last: u8) -> u8x16 {
+    let offset = block - u8x16::splat(first);
+    offset.min(u8x16::splat(last - first)).simd_eq(offset)
+}
+
+#[inline(always)]
+fn equal(block: u8x16, byte: u8) -> u8x16 {
+    block.simd_eq(u8x16::splat(byte))
 }
 
 #[inline]
@@ -102,7 +116,7 @@ const fn classes() -> [u8; 256] {
     let mut table = [TARGET; 256];
     let mut byte = 0_u8;
     while byte < 0x80 {
-        let mut class = 0;
+        let mut class = if byte.is_ascii_uppercase() { 0 } else { NOT_CAPITAL };
         let alphanumeric = byte.is_ascii_alphanumeric();
         if alphanumeric
             || matches!(byte, b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' | b'^'..=b'`' | b'|' | b'~')
@@ -156,6 +170,10 @@ mod tests {
                 text[place] = byte;
                 let expected = if is_control(byte) { place } else { 20 };
                 assert_eq!(first_control(&text, 0), expected, "{byte:#x} at {place}");
+                let mut name = [b'a'; 20];
+                name[place] = byte;
+                let expected = if byte.is_ascii_alphabetic() || byte == b'-' { 20 } else { place };
+                assert_eq!(end_of_letters(&name, 0), expected, "{byte:#x} at {place}");
             }
         }
         assert_eq!(first_control(b"", 0), 0);

@@ -5,7 +5,7 @@ use std::ops::BitOr;
 
 use evenkeel_types::Reason;
 
-use crate::char_class::{TOKEN, all_in, first_colon};
+use crate::char_class::{TOKEN, all_in, end_of_letters, first_colon};
 
 /// The maximum number of fields in a head, regardless of
 /// [`HeadLimits::headers`](crate::HeadLimits::headers).
@@ -295,11 +295,11 @@ impl FieldSpan {
 #[inline(always)]
 pub(crate) fn read_line(window: &[u8], at: usize, cr: usize) -> Result<FieldSpan, Reason> {
     let line = &window[at..cr];
-    let Some(colon) = first_colon(line) else { return Err(diagnose_line(line)) };
+    let colon = match end_of_letters(window, at).wrapping_sub(at) {
+        length @ 1.. if line.get(length) == Some(&b':') => length,
+        _ => name_length(line)?,
+    };
     let name = &line[..colon];
-    if name.is_empty() || !all_in(name, TOKEN) {
-        return Err(diagnose_line(line));
-    }
     let mut start = colon + 1;
     let mut end = line.len();
     start += usize::from(line.get(start) == Some(&b' '));
@@ -316,6 +316,14 @@ pub(crate) fn read_line(window: &[u8], at: usize, cr: usize) -> Result<FieldSpan
         kind,
         hop: HOP_BY_HOP.has(kind),
     })
+}
+
+/// Validates a name with other characters than letters and hyphens.
+#[cold]
+fn name_length(line: &[u8]) -> Result<usize, Reason> {
+    first_colon(line)
+        .filter(|&colon| crate::is_token(&line[..colon]))
+        .ok_or_else(|| diagnose_line(line))
 }
 
 /// Finds out what is wrong with a field line, or with its part up to the first bad byte.

@@ -7,7 +7,7 @@
 
 use evenkeel_types::Reason;
 
-use crate::char_class::{TOKEN, all_in, first_control};
+use crate::char_class::{NOT_CAPITAL, TOKEN, all_in, classes_of, first_control};
 use crate::fields::{FieldKind, classify};
 use crate::head_writer::{
     end_head, write_chunked, write_content_length, write_field, write_status_line, write_text,
@@ -72,7 +72,7 @@ pub fn write_request_from_h2<'h, F: Iterator<Item = (&'h [u8], &'h [u8])>>(
         if count > max {
             return Err(Reason::TooManyHeaders);
         }
-        if name.is_empty() || !all_in(name, TOKEN) || name.iter().any(u8::is_ascii_uppercase) {
+        if name.is_empty() || !classes_of(name) & (TOKEN | NOT_CAPITAL) != 0 {
             return Err(Reason::BadHeaderName);
         }
         match classify(name) {
@@ -101,7 +101,7 @@ pub fn write_request_from_h2<'h, F: Iterator<Item = (&'h [u8], &'h [u8])>>(
             }
             FieldKind::Cookie => {
                 cookies = true;
-                let crumbs = fields().filter(|(name, _)| classify(name) == FieldKind::Cookie);
+                let crumbs = fields().filter(|(name, _)| *name == b"cookie");
                 write_cookie(out, crumbs.map(|(_, value)| value))?;
             }
             FieldKind::ContentLength
@@ -240,9 +240,11 @@ fn default_port(pseudo: &PseudoHeaders<'_>) -> Result<&'static [u8], Reason> {
 /// Writes one field. Rejects values that HTTP/1 could not carry unchanged (RFC 9113 §8.2.1).
 fn push(out: &mut Vec<u8>, name: &[u8], value: &[u8], error: Reason) -> Result<(), Reason> {
     check(value, error)?;
-    for part in [name, b": ", value, b"\r\n"] {
-        out.extend_from_slice(part);
-    }
+    // Not a loop, so that the constant parts need no call of `memcpy`.
+    out.extend_from_slice(name);
+    out.extend_from_slice(b": ");
+    out.extend_from_slice(value);
+    out.extend_from_slice(b"\r\n");
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Writes heads, by appending to a buffer without any further allocation.
 
-use crate::char_class::{QUOTABLE, TOKEN, all_in, first_control};
+use crate::char_class::{TOKEN, all_in, first_control};
 
 /// The end of a chunked body without trailers.
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
@@ -68,7 +68,7 @@ pub fn end_head(out: &mut Vec<u8>) {
 /// Writes text, replacing characters that are not allowed in a line.
 #[inline]
 pub(crate) fn write_text(out: &mut Vec<u8>, text: &[u8]) {
-    if all_in(text, QUOTABLE) {
+    if first_control(text, 0) == text.len() {
         out.extend_from_slice(text);
     } else {
         write_sanitized_text(out, text);

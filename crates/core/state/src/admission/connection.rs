@@ -104,7 +104,10 @@ impl ClientInfo {
             Some(connection) => line.display("connection", connection),
             None => line.absent("connection"),
         }
-        line.display("client", &forwarded.unwrap_or(self.client));
+        match forwarded.unwrap_or(self.client) {
+            ClientAddr::Ip(address) => line.address("client", address),
+            client @ ClientAddr::Unix => line.display("client", &client),
+        }
         line.text("listener", self.view.config.name.as_str());
         let tls_field = |text: fn(&TlsInfo) -> Option<&str>| {
             self.tls_info.as_deref().and_then(text).map(str::as_bytes)

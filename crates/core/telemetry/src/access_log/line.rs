@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::fmt::{self, Display, Write as _};
 use std::io::{self, Write as _};
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evenkeel_config::LineFormat;
@@ -40,11 +41,8 @@ impl<'o> LineWriter<'o> {
             LineFormat::Json => {
                 out.extend_from_slice(b"{\"time\":\"");
                 let now = write_time(out);
-                let _ = write!(
-                    out,
-                    "\",\"time_ms\":{}",
-                    now.as_secs() * 1000 + u64::from(now.subsec_millis())
-                );
+                out.extend_from_slice(b"\",\"time_ms\":");
+                write_number(out, now.as_secs() * 1000 + u64::from(now.subsec_millis()));
             }
             LineFormat::Text => {
                 out.extend_from_slice(b"time=");
@@ -61,11 +59,17 @@ impl<'o> LineWriter<'o> {
     }
 
     /// Writes a key without a value, so that every line has the same keys.
+    #[inline(always)]
     pub fn absent(&mut self, key: &str) {
         self.key(key);
-        self.out.extend_from_slice(if self.format == LineFormat::Json { b"null" } else { b"-" });
+        match self.format {
+            LineFormat::Json => self.out.extend_from_slice(b"null"),
+            _ => self.out.push(b'-'),
+        }
     }
 
+    // Keys are constants, and a copy of a known length needs no call.
+    #[inline(always)]
     fn key(&mut self, key: &str) {
         match self.format {
             LineFormat::Json => {
@@ -78,13 +82,7 @@ impl<'o> LineWriter<'o> {
                 self.out.extend_from_slice(key.as_bytes());
                 self.out.push(b'=');
             }
-            LineFormat::Common | LineFormat::Combined => {
-                self.clf.close(self.out.len());
-                self.clf.open = CLF_FIELDS.iter().position(|clf| *clf == key);
-                if let Some(open) = self.clf.open {
-                    self.clf.ranges[open].0 = self.out.len();
-                }
-            }
+            LineFormat::Common | LineFormat::Combined => self.clf.start(key, self.out.len()),
         }
     }
 
@@ -101,23 +99,28 @@ impl<'o> LineWriter<'o> {
     }
 
     /// A number.
+    #[inline(always)]
     pub fn number(&mut self, key: &str, value: u64) {
         self.key(key);
-        let _ = write!(self.out, "{value}");
+        write_number(self.out, value);
     }
 
     /// A duration, in microseconds.
+    #[inline(always)]
     pub fn micros(&mut self, key: &str, value: Duration) {
         self.number(key, u64::try_from(value.as_micros()).unwrap_or(u64::MAX));
     }
 
     /// Text from anywhere, hostile text included: quotes, backslashes, and control and invisible
     /// characters are escaped, and bytes that are not UTF-8 are shown as U+FFFD.
+    #[inline(always)]
     pub fn bytes(&mut self, key: &str, value: &[u8]) {
-        self.display(key, &String::from_utf8_lossy(value));
+        self.key(key);
+        self.value(value);
     }
 
     /// [`LineWriter::bytes`], or [`LineWriter::absent`].
+    #[inline(always)]
     pub fn maybe_bytes(&mut self, key: &str, value: Option<&[u8]>) {
         match value {
             Some(value) => self.bytes(key, value),
@@ -125,27 +128,62 @@ impl<'o> LineWriter<'o> {
         }
     }
 
-    /// Text that rarely needs escaping, such as our own words; escaped like [`LineWriter::bytes`]
-    /// where it does.
+    /// [`LineWriter::bytes`] for a string.
+    #[inline(always)]
     pub fn text(&mut self, key: &str, value: &str) {
-        let is_plain = |b: u8| b > b' ' && b != b'"' && b != b'\\' && b < 0x7f;
-        if value.is_empty() || !value.bytes().all(is_plain) {
-            return self.display(key, &value);
-        }
+        self.bytes(key, value.as_bytes());
+    }
+
+    /// The same as [`LineWriter::display`], and several times faster.
+    pub fn address(&mut self, key: &str, address: SocketAddr) {
+        let SocketAddr::V4(address) = address else { return self.display(key, &address) };
         self.key(key);
-        match self.format {
-            LineFormat::Json => {
-                self.out.push(b'"');
-                self.out.extend_from_slice(value.as_bytes());
-                self.out.push(b'"');
-            }
-            _ => self.out.extend_from_slice(value.as_bytes()),
+        self.quote_for_json();
+        for (octet, separator) in address.ip().octets().into_iter().zip(*b"...:") {
+            write_number(self.out, octet.into());
+            self.out.push(separator);
         }
+        write_number(self.out, address.port().into());
+        self.quote_for_json();
     }
 
     /// Anything that implements `Display`, escaped like [`LineWriter::bytes`].
     pub fn display(&mut self, key: &str, value: &dyn Display) {
         self.key(key);
+        let begin = self.out.len();
+        self.quote_for_json();
+        let text = self.out.len();
+        let _ = write!(self.out, "{value}");
+        if treatment(&self.out[text..]) == PLAIN {
+            self.quote_for_json();
+        } else {
+            self.out.truncate(begin);
+            self.escaped(value);
+        }
+    }
+
+    fn value(&mut self, value: &[u8]) {
+        match (treatment(value), self.format) {
+            (PLAIN | QUOTE, LineFormat::Json) | (QUOTE, LineFormat::Text) => {
+                self.out.push(b'"');
+                self.out.extend_from_slice(value);
+                self.out.push(b'"');
+            }
+            (PLAIN | QUOTE, _) => self.out.extend_from_slice(value),
+            _ => self.escaped(&String::from_utf8_lossy(value)),
+        }
+    }
+
+    #[inline]
+    fn quote_for_json(&mut self) {
+        if self.format == LineFormat::Json {
+            self.out.push(b'"');
+        }
+    }
+
+    /// Writes any value, character by character.
+    #[cold]
+    fn escaped(&mut self, value: &dyn Display) {
         let is_quoted = match self.format {
             LineFormat::Json => true,
             LineFormat::Text => !QuotingCheck::is_plain(value),
@@ -173,6 +211,15 @@ impl<'o> LineWriter<'o> {
 }
 
 impl ClfFields {
+    /// The value of `key` begins `at` this position.
+    fn start(&mut self, key: &str, at: usize) {
+        self.close(at);
+        self.open = CLF_FIELDS.iter().position(|clf| *clf == key);
+        if let Some(open) = self.open {
+            self.ranges[open].0 = at;
+        }
+    }
+
     fn close(&mut self, end: usize) {
         if let Some(open) = self.open.take() {
             self.ranges[open].1 = end;
@@ -237,10 +284,43 @@ fn write_time(out: &mut Vec<u8>) -> Duration {
             text.clear();
             let _ = fmt::Write::write_fmt(text, format_args!("{}", time.unwrap_or(Timestamp::MAX)));
         }
-        out.extend_from_slice(text.trim_end_matches('Z').as_bytes());
+        out.extend_from_slice(text.strip_suffix('Z').unwrap_or(text).as_bytes());
     });
-    let _ = write!(out, ".{:03}Z", now.subsec_millis());
+    let digit = |place: u32| b'0' + (now.subsec_millis() / place % 10) as u8;
+    out.extend_from_slice(&[b'.', digit(100), digit(10), digit(1), b'Z']);
     now
+}
+
+#[inline]
+fn write_number(out: &mut Vec<u8>, number: u64) {
+    match number {
+        0..10 => out.push(b'0' + number as u8),
+        _ => out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes()),
+    }
+}
+
+const PLAIN: u8 = 0;
+const QUOTE: u8 = 1;
+const ESCAPE: u8 = 3;
+
+/// Whether a value can be written as it is, needs quotes, or may need escapes.
+#[inline]
+fn treatment(value: &[u8]) -> u8 {
+    static OF_BYTE: [u8; 256] = {
+        let mut table = [ESCAPE; 256];
+        let mut byte = b' ';
+        while byte < 0x7f {
+            table[byte as usize] = match byte {
+                b' ' => QUOTE,
+                b'"' | b'\\' => ESCAPE,
+                _ => PLAIN,
+            };
+            byte += 1;
+        }
+        table
+    };
+    let least = if value.is_empty() { QUOTE } else { PLAIN };
+    value.iter().fold(least, |so_far, byte| so_far | OF_BYTE[usize::from(*byte)])
 }
 
 /// Finds out whether a value can stand unquoted in a text line.
@@ -302,6 +382,28 @@ mod tests {
         let (time, rest) = rest.split_once("] ").unwrap();
         assert_eq!((time.len(), time.get(20..)), (26, Some(" +0000")), "{time}");
         format!("{begin} {rest}")
+    }
+
+    #[test]
+    fn fast_paths_write_what_the_general_one_writes() {
+        for format in [LineFormat::Json, LineFormat::Text, LineFormat::Combined] {
+            let assert_same = |value: &dyn Display, write: &dyn Fn(&mut LineWriter<'_>)| {
+                let [mut fast, mut general] = [Vec::new(), Vec::new()];
+                write(&mut LineWriter::resume(&mut fast, format));
+                let mut line = LineWriter::resume(&mut general, format);
+                line.key("k");
+                line.escaped(value);
+                assert_eq!(fast, general, "{value}");
+            };
+            for value in (0..=255).map(|byte| vec![b'a', byte]).chain([Vec::new()]) {
+                let text = String::from_utf8_lossy(&value);
+                assert_same(&text, &|line| line.bytes("k", &value));
+                assert_same(&text, &|line| line.display("k", &text));
+            }
+            for address in ["0.9.10.255:0", "127.0.0.1:65535", "[::1]:80"] {
+                assert_same(&address, &|line| line.address("k", address.parse().unwrap()));
+            }
+        }
     }
 
     #[test]

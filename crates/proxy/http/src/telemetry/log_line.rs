@@ -1,12 +1,11 @@
 //! The access log line of a request. Every line has the same keys, even those without a value.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use evenkeel_config::{LineFormat, LogField};
 use evenkeel_state::ClientInfo;
 use evenkeel_telemetry::access_log::LineWriter;
-use evenkeel_types::{ClientAddr, HandoverRecord, Reason};
+use evenkeel_types::{ClientAddr, HandoverRecord, Reason, TargetAddr};
 
 use crate::message::malformed::MalformedHead;
 
@@ -42,7 +41,7 @@ pub(crate) struct LogLine<'a> {
 /// A target's address.
 #[derive(Clone, Copy)]
 pub(crate) enum LoggedTarget<'a> {
-    Address(&'a dyn Display),
+    Address(&'a TargetAddr),
     /// As the old process of an upgrade has written it.
     Text(&'a str),
 }
@@ -97,6 +96,9 @@ impl<'a> LogLine<'a> {
                 }
             }
             match self.target {
+                Some(LoggedTarget::Address(TargetAddr::Ip(address))) => {
+                    line.address("target", *address);
+                }
                 Some(LoggedTarget::Address(address)) => line.display("target", address),
                 Some(LoggedTarget::Text(address)) => line.text("target", address),
                 None => line.absent("target"),
