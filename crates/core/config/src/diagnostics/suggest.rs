@@ -57,11 +57,12 @@ const OTHER_PROXY_KEYS: &[(&str, &str, &str)] = &[
 pub(crate) fn rewritten<'c>(
     word: &str,
     number: Option<&str>,
-    keys: impl Iterator<Item = &'c str> + Clone,
+    keys: impl Iterator<Item = &'c str>,
 ) -> Option<String> {
-    let (.., line) = OTHER_PROXY_KEYS.iter().find(|(elsewhere, key, _)| {
-        *elsewhere == plain(word) && keys.clone().any(|known| known == *key)
-    })?;
+    let keys: Vec<_> = keys.collect();
+    let (.., line) = OTHER_PROXY_KEYS
+        .iter()
+        .find(|(elsewhere, key, _)| *elsewhere == plain(word) && keys.contains(key))?;
     Some(format!("write {}", line.replace('N', number.unwrap_or("2"))))
 }
 
