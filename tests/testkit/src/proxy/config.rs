@@ -15,8 +15,8 @@ pub const ALGORITHMS: [&str; 12] = [
     "consistent-hash",
     "maglev",
     "rendezvous",
-    "first",
     "auto",
+    "first",
 ];
 
 /// A listener `web` in front of a pool `app`, with two workers. Displayed as TOML.
