@@ -78,7 +78,7 @@ pub(super) const MAY_LINK: &[&str] = &["microbench", "test-harness", "test-suppo
 /// Up to this layer, time, randomness and files are passed in as arguments; clippy rejects their
 /// sources there, as configured in [`PURE_LINTS`].
 const MAX_PURE_LAYER: u8 = 4;
-const PURE_LINTS: &str = "crates/core/types/clippy.toml";
+const PURE_LINTS: &str = "crates/types/clippy.toml";
 
 /// One package depends on another.
 #[derive(Debug)]

@@ -213,7 +213,7 @@ fn every_example_loads() {
 
 const REASONS_INTRODUCTION: &str = "# Reasons (error codes)
 
-<!-- Generated from the enum Reason in crates/core/types. To update: UPDATE_GOLDEN=1 cargo test -p evenkeel-config --test golden -->
+<!-- Generated from the enum Reason in crates/types. To update: UPDATE_GOLDEN=1 cargo test -p evenkeel-config --test golden -->
 
 Every rejected request, closed connection and state change has a reason. The same name appears in
 the `x-evenkeel-reason` response header, the logs, the metrics and the admin API. To find the cause
