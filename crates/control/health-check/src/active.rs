@@ -102,6 +102,7 @@ impl Prober<'_> {
         let Some(outcome) = outcome else {
             return self.scheduler.finish_without_outcome(target, Instant::now());
         };
+        self.scheduler.record(target, outcome == Outcome::ProbeOk);
         self.scheduler.finish(target, Instant::now());
         self.registry.handle(probe.pool.as_str(), &[(target, outcome)]);
     }

@@ -23,7 +23,8 @@ use crate::error::ProbeError;
 use crate::spec::{CheckDestination, TargetProbeSpec};
 use crate::stall_timeout::timeout_excluding_stalls;
 use crate::{
-    checks::custom, checks::datagram, checks::exec, checks::grpc, checks::redis, checks::smtp,
+    checks::custom, checks::datagram, checks::exec, checks::grpc, checks::redis, checks::script,
+    checks::smtp,
 };
 
 /// How often to repeat a probe that failed while this thread was stalled, before giving up without
@@ -126,6 +127,7 @@ fn is_probe_only_reason(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::ProbeNotReady
+            | Reason::ProbeBody
             | Reason::ProbeWrongRole
             | Reason::ProbeLogin
             | Reason::ProbeCommand
@@ -295,6 +297,11 @@ async fn check(
         Check::Mysql { login, database, role } => {
             let check = MysqlCheck { login, database: database.as_deref(), role: *role, call };
             check.run(transport).await
+        }
+        Check::Script(steps) => {
+            let result = script::check(&mut transport, steps, call).await;
+            close(&mut transport).await;
+            result
         }
         Check::Smtp => {
             let result = smtp::check(&mut transport).await;

@@ -48,6 +48,9 @@ struct ProbedTarget {
     state: ProbeState,
     /// The target is down, and its pool has none available.
     urgent: bool,
+    is_down: bool,
+    /// Whether the latest probe succeeded.
+    has_passed: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +61,14 @@ enum ProbeState {
 
 impl ProbedTarget {
     fn interval(&self) -> Duration {
-        let interval = self.spec.health.interval;
+        let health = &self.spec.health;
+        let is_changing = self.has_passed == Some(self.is_down);
+        let special = if is_changing {
+            health.fast_interval
+        } else {
+            health.down_interval.filter(|_| self.is_down)
+        };
+        let interval = special.unwrap_or(health.interval);
         if self.urgent { interval.min(RECOVERY_INTERVAL) } else { interval }
     }
 }
@@ -103,6 +113,13 @@ impl ProbeScheduler {
         Some(Arc::clone(&entry.spec))
     }
 
+    /// Records the result of a probe, on which the next interval depends.
+    pub(crate) fn record(&mut self, id: TargetId, has_passed: bool) {
+        if let Some(entry) = self.targets.get_mut(&id) {
+            entry.has_passed = Some(has_passed);
+        }
+    }
+
     /// A probe has ended. The next one is due an interval after this one began.
     pub(crate) fn finish(&mut self, id: TargetId, now: Instant) {
         let Some(entry) = self.targets.get(&id) else { return };
@@ -133,8 +150,8 @@ impl ProbeScheduler {
         {
             let Some(spec) = TargetProbeSpec::of(pool, target) else { continue };
             probed.push(target.id);
-            let urgent = is_empty && matches!(target.health, HealthState::Down { .. });
-            if self.update_target(spec, urgent, now) {
+            let is_down = matches!(target.health, HealthState::Down { .. });
+            if self.update_target(spec, is_down, is_empty && is_down, now) {
                 stopped.push(target.id);
             }
         }
@@ -150,13 +167,25 @@ impl ProbeScheduler {
     }
 
     /// Returns whether a running probe is obsolete.
-    fn update_target(&mut self, spec: TargetProbeSpec, urgent: bool, now: Instant) -> bool {
+    fn update_target(
+        &mut self,
+        spec: TargetProbeSpec,
+        is_down: bool,
+        urgent: bool,
+        now: Instant,
+    ) -> bool {
         let id = spec.target;
         let interval = spec.health.interval;
         let Some(entry) = self.targets.get_mut(&id) else {
             self.targets.insert(
                 id,
-                ProbedTarget { spec: Arc::new(spec), state: ProbeState::Running(now), urgent },
+                ProbedTarget {
+                    spec: Arc::new(spec),
+                    state: ProbeState::Running(now),
+                    urgent,
+                    is_down,
+                    has_passed: None,
+                },
             );
             self.schedule_soon(id, interval, now);
             return false;
@@ -165,6 +194,9 @@ impl ProbeScheduler {
         let same_addresses = entry.spec.has_same_addresses(&spec);
         let more_urgent = urgent && !entry.urgent;
         entry.urgent = urgent;
+        let scheduled = entry.interval();
+        entry.is_down = is_down;
+        let wanted = entry.interval();
         if !same_checks || !same_addresses {
             entry.spec = Arc::new(spec);
         }
@@ -177,6 +209,10 @@ impl ProbeScheduler {
         if let (ProbeState::Due(at), true) = (entry.state, more_urgent || !same_addresses) {
             let soon = now + first_probe_delay(interval, self.random.next_u64());
             self.schedule(id, at.min(soon));
+        } else if wanted != scheduled && matches!(entry.state, ProbeState::Due(_)) {
+            // The probe that changed the state was followed by `fast_interval`.
+            let delay = probe_delay(wanted, self.random.next_u64());
+            self.schedule(id, now + delay);
         }
         false
     }

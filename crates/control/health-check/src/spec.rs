@@ -69,8 +69,8 @@ impl TargetProbeSpec {
         let call = |probe: &ProbeSpec| CheckDestination {
             destination: target
                 .destination
-                .for_probe(probe.port.map(NonZeroU16::get), health.timeout),
-            tls: tls_connector(target, probe),
+                .for_probe(target.health_port.or(probe.port.map(NonZeroU16::get)), health.timeout),
+            tls: tls_connector(target, probe, pool.config.protocol),
             host: host(&target.address, &probe.check),
             starttls: probe
                 .own_tls
@@ -145,9 +145,18 @@ fn negotiates_tls(check: &Check) -> bool {
 }
 
 /// The TLS parameters of the probe, if it begins with a handshake.
-fn tls_connector(target: &Target, probe: &ProbeSpec) -> Option<Arc<TlsConnector>> {
+fn tls_connector(
+    target: &Target,
+    probe: &ProbeSpec,
+    protocol: PoolProtocol,
+) -> Option<Arc<TlsConnector>> {
     if let Some(tls) = probe.own_tls.as_ref().filter(|_| !negotiates_tls(&probe.check)) {
-        return Some(Arc::new(tls.tls_connector(&target.address)));
+        let own = tls.tls_connector(&target.address);
+        let is_http2 = matches!(
+            (&probe.check, protocol),
+            (Check::Grpc { .. }, _) | (Check::Http(_), PoolProtocol::Http2)
+        );
+        return Some(Arc::new(if is_http2 { own.with_alpn("h2") } else { own }));
     }
     let own = target.peer.as_ref().filter(|_| probe.tls);
     match &probe.check {

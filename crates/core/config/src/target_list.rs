@@ -118,6 +118,9 @@ pub fn targets_to_json(targets: &[Target], more: &[(&str, Json)]) -> String {
         if let Some(name) = &target.name {
             entry["name"] = name.as_str().into();
         }
+        if let Some(port) = target.health_port {
+            entry["health_port"] = port.into();
+        }
         entry
     };
     let mut object: Map<String, Json> =

@@ -75,6 +75,15 @@ impl Backends {
                 from(quick, secured, |world| world.get("/").status == 504)
             }
             key if key.starts_with("tls.") => self.tls_of_pool(key)?,
+            "health.verify" => self.reported(probed("verify = false")),
+            "health.fast_interval" | "health.down_interval" => self.reported(pool(&format!("{key} = '9s'"))),
+            key if key.starts_with("health.script") => {
+                let part = key.strip_prefix("health.script.").unwrap_or("send");
+                self.reported(pool(&format!("health.script = [{{ {part} = 'ff' }}]")))
+            }
+            "targets.health_port" => {
+                self.reported(self.of(Config::http().target_with(&self.a, "health_port = 9").target(&self.b)))
+            }
             "health.tls" => self.reported(probed("tls = false")),
             "fail_open_below_percent" => {
                 self.reported(pool("fail_open = true\nfail_open_below_percent = 50"))

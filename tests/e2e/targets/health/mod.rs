@@ -5,4 +5,5 @@ pub(crate) mod breaker;
 pub(crate) mod ejection;
 pub(crate) mod fail_open;
 pub(crate) mod outage;
-pub(crate) mod probes;
+pub(crate) mod probe_options;
+mod probes;

@@ -231,6 +231,7 @@ fn validate_new_target(new: NewTarget) -> ApiResult<evenkeel_config::Target> {
         weight: weight.map_or(Ok(Weight::ONE), validate_weight)?,
         priority: priority.map_or(Ok(0), validate_priority)?,
         max_connections: max_connections.map(validate_limit).transpose()?,
+        health_port: None,
     })
 }
 

@@ -128,6 +128,7 @@ impl SourceWatcher {
                 weight: target.weight,
                 priority: target.priority,
                 max_connections: target.max_connections,
+                health_port: target.health_port,
             })
             .collect()
     }

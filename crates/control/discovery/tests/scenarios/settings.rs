@@ -18,6 +18,7 @@ fn target(address: &str) -> Target {
         name: None,
         priority: 0,
         max_connections: None,
+        health_port: None,
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod line_protocol;
 pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod redis;
+pub(crate) mod script;
 pub(crate) mod smtp;
 pub(crate) mod starttls;
 pub(crate) mod substring;

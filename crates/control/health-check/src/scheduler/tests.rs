@@ -190,6 +190,7 @@ fn agents_are_scheduled_separately_and_retried_soon_when_unreachable() {
     ));
     let address = TargetAddr::Agent(AgentId(1));
     let agent = evenkeel_config::Target {
+        health_port: None,
         address,
         weight: Weight::ONE,
         name: None,
@@ -234,4 +235,32 @@ fn only_target_is_up_half_a_second_after_recovery() {
     assert_eq!(available, 1);
     // Each pause varies by a tenth.
     assert!((450 * MS..=550 * MS).contains(&(found - back)), "{:?}", found - back);
+}
+
+#[test]
+fn the_interval_depends_on_whether_a_target_is_up_changing_or_down() {
+    let registry = registry(
+        "targets = ['10.0.0.1:1', '10.0.0.2:1']\n\
+         health = { interval = '10s', fast_interval = '1s', down_interval = '100s', fall = 2 }",
+    );
+    let target = id(&registry, "10.0.0.1:1");
+    let mut now = Instant::now();
+    let mut scheduler = scheduler(&registry, now);
+    now += 200 * MS;
+    // The probe of the other target never ends.
+    let results = [true, false, true, false, false, false, true, false, true, true];
+    for (has_passed, seconds) in results.into_iter().zip([10, 1, 10, 1, 100, 100, 1, 100, 1, 10]) {
+        assert!(due(&mut scheduler, now).contains(&target));
+        scheduler.record(target, has_passed);
+        scheduler.finish(target, now);
+        let failure = Outcome::ProbeFailed(evenkeel_types::Reason::ProbeRefused);
+        registry.handle("p", &[(target, if has_passed { Outcome::ProbeOk } else { failure })]);
+        scheduler.update(&registry.snapshot(), now);
+        let pause = scheduler.next_due().unwrap() - now;
+        assert!(
+            (seconds * 900 * MS..=seconds * 1100 * MS).contains(&pause),
+            "{seconds}: {pause:?}"
+        );
+        now += pause;
+    }
 }

@@ -286,6 +286,7 @@ fn around(path: &str, line: &str) -> String {
                 + &field("ask", "ask = { pool = 'app', path = '/' }\n");
             format!("{whole}{pool}[listener.web.tls.automatic.on_demand]\n{needed}{line}")
         }
+        "pool.NAME.health.script" => format!("{whole}{pool}health.script = [{{ {inline} }}]\n"),
         "issuer.NAME" => format!(
             "{whole}{pool}[issuer.a]\n{}{line}",
             field("accept_terms", "accept_terms = true\n")
@@ -414,6 +415,9 @@ fn every_default_is_a_valid_value() {
             let text = around(section.path, &format!("{} = {value}\n", key.name));
             let context = match (section.path, key.name) {
                 (_, "same_site") => "by = \"cookie\"\n",
+                // Either one enables TLS once it is set.
+                ("pool.NAME.health", "tls") => "verify = true\n",
+                ("pool.NAME.health", "verify") => "tls = true\n",
                 // Once they are set, they limit these pauses, too.
                 ("listener.NAME.timeouts", "response") => "event_idle = '30s'\n",
                 ("listener.NAME.timeouts", "write") => "download = '30s'\n",

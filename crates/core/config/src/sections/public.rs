@@ -35,6 +35,7 @@ pub use super::pool::health::checks::{
     Check, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole,
 };
 pub use super::pool::health::dns_types::{DnsCode, DnsRecord};
+pub use super::pool::health::script::ScriptStep;
 pub use super::pool::health::settings::HealthCheck;
 pub use super::pool::limits::PoolLimits;
 pub use super::pool::passive::PassiveHealth;

@@ -145,6 +145,8 @@ pub struct Target {
     pub priority: u16,
     /// The most concurrent leases.
     pub max_connections: Option<u32>,
+    /// The port for its probes, if it has its own.
+    pub health_port: Option<u16>,
     /// The admin state that an operator has set.
     pub admin_state: AdminState,
     /// The admin state that its pool imposes; the stricter one applies.

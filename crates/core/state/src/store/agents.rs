@@ -250,6 +250,7 @@ mod tests {
             name: None,
             priority: 0,
             max_connections: None,
+            health_port: None,
         };
         ids.iter().map(target).collect()
     }

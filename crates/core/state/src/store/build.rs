@@ -369,6 +369,7 @@ fn build_target(
         weight: config.weight,
         priority: config.priority,
         max_connections: config.max_connections,
+        health_port: config.health_port,
         admin_state: member.admin_state,
         pool_admin_state: AdminState::Enabled,
         listing: listing.unwrap_or(TargetOrigin::Config),

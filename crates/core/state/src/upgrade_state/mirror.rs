@@ -46,10 +46,15 @@ impl Registry {
                 pool_state(pool),
                 pool.own_admin_state.maintenance
             ));
-            for Target { address, weight, priority, max_connections, .. } in &pool.config.targets {
+            for Target { address, weight, priority, max_connections, health_port, .. } in
+                &pool.config.targets
+            {
                 let max = max_connections.unwrap_or(0);
-                records
-                    .push(format!("{TARGET}\n{address}\n{}\n{priority}\n{max}", weight.as_u16()));
+                let port = health_port.unwrap_or(0);
+                records.push(format!(
+                    "{TARGET}\n{address}\n{}\n{priority}\n{max}\n{port}",
+                    weight.as_u16()
+                ));
             }
             for target in
                 pool.targets.iter().filter(|target| target.listing != TargetOrigin::Delisted)
@@ -126,7 +131,8 @@ fn parse(records: &[String]) -> Option<(&str, MirroredPool<'_>)> {
         MirroredPool { transport, state, maintenance, targets: Vec::new(), states: HashMap::new() };
     for record in records {
         match record[..] {
-            [TARGET, address, weight, priority, max, ..] => pool.targets.push(Target {
+            [TARGET, address, weight, priority, max, port, ..] => pool.targets.push(Target {
+                health_port: port.parse().ok().filter(|port| *port > 0),
                 weight: Weight::new(weight.parse().ok()?)?,
                 priority: priority.parse().ok()?,
                 max_connections: max.parse().ok().filter(|max| *max > 0),

@@ -354,10 +354,10 @@ fn hint_of_mysql(reader: &PoolReader<'_>, targets: &[Target], health: Option<&He
     };
     let probes = health.into_iter().flat_map(|health| &health.probes);
     let connects_only = probes.filter(|probe| probe.check == Check::Tcp).any(|probe| {
-        probe.port.map_or_else(
-            || targets.iter().any(|target| port_of(target) == Some(MYSQL_PORT)),
-            |port| port.get() == MYSQL_PORT,
-        )
+        let port = probe.port.map(u16::from);
+        let is_mysql =
+            |target: &Target| target.health_port.or(port).or(port_of(target)) == Some(MYSQL_PORT);
+        port == Some(MYSQL_PORT) || targets.iter().any(is_mysql)
     });
     if connects_only {
         reader.cx.hint(

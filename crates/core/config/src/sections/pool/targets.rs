@@ -50,12 +50,24 @@ section! {
     /// The most concurrent connections (TCP) or requests (HTTP) over all workers. Without this key,
     /// there is no limit.
     pub max_connections: Option<u32> = count(1, MAX_CONNECTIONS);
+    /// Probes of this target use this port, even if `health.port` is set.
+    pub health_port: Option<u16> = count(1, 65_535);
+    let () = if health_port.is_some() && matches!(address, Some(TargetAddr::Unix(_))) {
+        reader.conflict(TARGET.health_port, "a unix socket has no port", "remove `health_port`");
+    };
 }
 
 impl Target {
     /// A target with default settings.
     pub fn new(address: TargetAddr) -> Self {
-        Self { address, name: None, weight: Weight::ONE, priority: 0, max_connections: None }
+        Self {
+            address,
+            name: None,
+            weight: Weight::ONE,
+            priority: 0,
+            max_connections: None,
+            health_port: None,
+        }
     }
 
     /// As an entry of `targets`: only the address, or a table if there is more.

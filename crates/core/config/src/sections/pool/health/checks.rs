@@ -31,6 +31,8 @@ pub struct ProbeSpec {
 pub enum Check {
     /// The port must accept a connection.
     Tcp,
+    /// It must also respond to these steps, of which there is at least one.
+    Script(Vec<super::script::ScriptStep>),
     /// A TLS handshake must succeed, certificate included.
     Tls,
     /// The gRPC health service (`grpc.health.v1`) must report `SERVING`.
@@ -100,7 +102,7 @@ impl Check {
     /// As configurations write it.
     pub fn as_str(&self) -> &str {
         match self {
-            Self::Tcp => "tcp",
+            Self::Tcp | Self::Script(_) => "tcp",
             Self::Tls => "tls",
             Self::Grpc { .. } => "grpc",
             Self::Http(_) => "http",

@@ -3,6 +3,7 @@
 pub(crate) mod checks;
 pub(crate) mod dns_types;
 pub(crate) mod reader;
+pub(crate) mod script;
 pub(crate) mod settings;
 pub(crate) mod tls;
 pub(crate) mod udp;

@@ -8,7 +8,7 @@ use evenkeel_types::Regex;
 
 use super::checks::{Check, CheckKind, HttpCheck, Login, ProbeSpec};
 use super::settings::{EXPECT, ExpectKeys, HEALTH, HealthCheck, HealthKeys};
-use super::tls::{TLS_CHECKS, own_tls};
+use super::tls::{HANDSHAKE_CHECKS, TLS_CHECKS, TLS_KEYS, own_tls};
 use super::udp::{self, expects_only};
 use crate::diagnostics::problem::Position;
 use crate::schema::definition::quoted;
@@ -78,6 +78,8 @@ fn check_list(
     }
     let shared = [
         HEALTH.interval.untyped(),
+        HEALTH.fast_interval.untyped(),
+        HEALTH.down_interval.untyped(),
         HEALTH.timeout.untyped(),
         HEALTH.rise.untyped(),
         HEALTH.fall.untyped(),
@@ -99,7 +101,11 @@ fn check_list(
 
 fn probe(reader: &HealthReader<'_>, context: &ProbeContext) -> Option<ProbeSpec> {
     let custom = extension::custom_value(reader, HEALTH.check);
-    // A custom check has no keys of its own, like `tcp`.
+    // A custom check has no keys of its own, like `tcp` without TLS or a script.
+    let of_tcp = [HEALTH.script.untyped(), HEALTH.host.untyped()].into_iter().chain(TLS_KEYS);
+    for key in of_tcp.filter(|key| custom.is_some() && reader.has(*key)) {
+        reader.conflict(key, format!("`{}` is not for custom checks", key.name()), "remove it");
+    }
     let check_kind =
         if custom.is_some() { Some(CheckKind::Tcp) } else { reader.try_get(HEALTH.check) };
     if let Some(check_kind) = check_kind {
@@ -110,7 +116,7 @@ fn probe(reader: &HealthReader<'_>, context: &ProbeContext) -> Option<ProbeSpec>
     let check = match check_kind? {
         CheckKind::Tcp => match custom {
             Some(item) => extension::find(&item, "check", |all| &all.checks).map(Check::Custom),
-            None => Some(Check::Tcp),
+            None => super::script::read(reader),
         },
         CheckKind::Tls => Some(Check::Tls),
         CheckKind::Grpc => Some(Check::Grpc {
@@ -192,16 +198,9 @@ fn by_path(item: &Item<'_>) -> Option<HealthCheck> {
 /// Rejects keys that this kind of check does not use.
 fn reject_unused_keys(reader: &HealthReader<'_>, check_kind: CheckKind) {
     const DATABASES: &[CheckKind] = &[CheckKind::Redis, CheckKind::Postgres, CheckKind::Mysql];
-    const WITH_HOST: &[CheckKind] = &[
-        CheckKind::Tls,
-        CheckKind::Http,
-        CheckKind::Grpc,
-        CheckKind::Redis,
-        CheckKind::Postgres,
-        CheckKind::Mysql,
-        CheckKind::Smtp,
-    ];
-    const KEY_USERS: [(Key<HealthKeys, ()>, &[CheckKind]); 18] = [
+    const KEY_USERS: [(Key<HealthKeys, ()>, &[CheckKind]); 20] = [
+        (HEALTH.script.untyped(), &[CheckKind::Tcp]),
+        (HEALTH.verify.untyped(), HANDSHAKE_CHECKS),
         (HEALTH.path.untyped(), &[CheckKind::Http]),
         (HEALTH.method.untyped(), &[CheckKind::Http]),
         (HEALTH.headers.untyped(), &[CheckKind::Http]),
@@ -210,7 +209,7 @@ fn reject_unused_keys(reader: &HealthReader<'_>, check_kind: CheckKind) {
         (HEALTH.password.untyped(), DATABASES),
         (HEALTH.database.untyped(), &[CheckKind::Postgres, CheckKind::Mysql]),
         (HEALTH.role.untyped(), DATABASES),
-        (HEALTH.host.untyped(), WITH_HOST),
+        (HEALTH.host.untyped(), TLS_CHECKS),
         (HEALTH.service.untyped(), &[CheckKind::Grpc]),
         (HEALTH.ca.untyped(), TLS_CHECKS),
         (HEALTH.certificate.untyped(), TLS_CHECKS),
@@ -268,10 +267,7 @@ fn http_check(reader: &HealthReader<'_>, path: &str) -> HttpCheck {
             "write another method",
         );
     }
-    let regex = expect.item(EXPECT.regex).and_then(|item| {
-        let compiled = Regex::anywhere(expect.text(EXPECT.regex)?);
-        compiled.map_err(|error| item.problem(error.to_string(), None)).ok()
-    });
+    let regex = regex(&expect, EXPECT.regex);
     HttpCheck {
         method: method.into(),
         path: path.into(),
@@ -281,6 +277,11 @@ fn http_check(reader: &HealthReader<'_>, path: &str) -> HttpCheck {
         body: body.map(Into::into),
         regex,
     }
+}
+
+pub(super) fn regex<T: Table>(reader: &Reader<'_, T>, key: Key<T, Text>) -> Option<Regex> {
+    let item = reader.item(key)?;
+    Regex::anywhere(reader.text(key)?).map_err(|error| item.problem(error.to_string(), None)).ok()
 }
 
 /// Further headers, sorted by name.

@@ -7,6 +7,7 @@ use evenkeel_types::Regex;
 
 use super::checks::{Check, CheckKind, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole};
 use super::dns_types::{DnsCode, DnsRecord};
+use super::script::{ScriptStep, StepKeys};
 use crate::schema::prelude::*;
 use crate::sections::secret::SecretKeys;
 use crate::values::units::statuses_text;
@@ -37,23 +38,29 @@ section! {
     method: Text = text("a method such as \"HEAD\"", 32).or_text("GET");
     /// HTTP: further headers of the request.
     headers: Map = map();
-    /// HTTP and gRPC: the host to request. `tls`, `redis`, `postgres`, `mysql` and `smtp`, in a
-    /// pool without TLS: require TLS, and this name in the certificate. Without this key, the
-    /// target's address.
+    /// HTTP and gRPC: the host to request. In a pool without TLS, also the name that the
+    /// certificate must have if the probe uses TLS; other checks require TLS with this key. Without
+    /// this key, the target's address.
     host: Text = text("a host name", 255);
     /// gRPC: the service to check, as `package.Service`. Without this key, the server as a whole.
     /// Why this default: Every gRPC health service reports on the server as a whole.
     service: Text = text("a service such as \"shop.v1.Orders\"", 255);
-    /// `tls`, `redis`, `postgres`, `mysql` and `smtp`, in a pool without TLS: require TLS, and trust
+    /// In a pool without TLS: require TLS, and trust
     /// the authorities in these files. Without this key, those that the system trusts; `postgres`
     /// and `mysql` verify the certificate only with `ca` or `host`.
     /// Why this default: Clients usually trust the same authorities.
     ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
-    /// `tls`, `redis`, `postgres`, `mysql` and `smtp`, in a pool without TLS: require TLS, and
+    /// In a pool without TLS: require TLS, and
     /// present the client certificate in this file, in PEM format.
     certificate: CustomSyntax = form("a file with a certificate");
     /// The file with its private key, if it is not in the same file.
     key: CustomSyntax = form("a file with a private key");
+    /// In a pool without TLS: require TLS, and with `false`, accept any certificate. Not for
+    /// `postgres` and `mysql`.
+    /// Why this default: Clients would reject an invalid certificate, too.
+    verify: bool = flag(true);
+    /// `tcp`: what to send and to expect after connecting, like HAProxy's `tcp-check`.
+    script: TableArray<StepKeys> = many();
     /// `exec`: the program and its arguments, in which `{host}` and `{port}` stand for the target.
     /// No shell is involved, unless it is the program. It is killed after `timeout`. The probe
     /// fails if it would put a socket path with shell syntax into a script.
@@ -88,7 +95,8 @@ section! {
     /// Probe this port instead of the target's.
     port: Option<u16> = count(1, 65_535);
     /// Use TLS if the pool does, or if a `postgres` or `mysql` server offers it. Set it to `false`
-    /// if `port` is without TLS.
+    /// if `port` is without TLS. Writing `tls = true` makes the other checks over TCP use TLS even
+    /// if the pool does not.
     /// Why this default: Probes should find the same problems as real traffic, such as an expired
     /// certificate.
     tls: bool = flag(true);
@@ -98,6 +106,12 @@ section! {
     /// Why this default: With `fall = 3`, a dead target is detected in 4 to 6 s, and passive checks
     /// are usually faster. HAProxy uses 2 s, too.
     pub interval: Duration = wait(seconds(2));
+    /// The interval while a target is rising or falling, like HAProxy's `fastinter`. Without this
+    /// key, `interval`.
+    pub fast_interval: Option<Duration> = inherited_wait();
+    /// The interval while a target is down, like HAProxy's `downinter`. Without this key,
+    /// `interval`. While a pool has no available target, it is at most 250 ms.
+    pub down_interval: Option<Duration> = inherited_wait();
     /// The longest time for one probe; at most `interval`.
     /// Why this default: A healthy target responds within a second, and each probe ends before the
     /// next begins.
@@ -205,6 +219,9 @@ impl ProbeSpec {
                 out.maybe_text(HEALTH.host, host.as_ref());
                 out.maybe_text(HEALTH.service, Some(service).filter(|service| !service.is_empty()));
             }
+            Check::Script(steps) => {
+                out.push(HEALTH.script, Value::tables(steps, ScriptStep::print), false)
+            }
             Check::Http(check) => http(out, check),
             Check::Dns { query, record, codes, address } => {
                 out.maybe_text(HEALTH.query, Some(query).filter(|query| !query.is_empty()));
@@ -236,20 +253,35 @@ impl ProbeSpec {
                 out.maybe_text(HEALTH.database, database.as_ref());
             }
         }
-        if let Some(own) = &self.own_tls {
-            let files = own.certificate.as_ref();
-            out.maybe_text(HEALTH.host, own.host.as_ref());
-            out.texts(HEALTH.ca, &own.ca);
-            out.maybe_text(HEALTH.certificate, files.map(|files| &files.cert));
-            out.maybe_text(HEALTH.key, files.and_then(|files| files.key.as_ref()));
-        }
+        let needs_tls_key = self.own_tls.as_ref().is_some_and(|own| !self.print_tls(own, out));
         out.put(HEALTH.port, &self.port.map(NonZeroU16::get));
-        out.put(HEALTH.tls, &self.tls);
+        out.push(HEALTH.tls, Value::Plain(self.tls.to_string()), self.tls && !needs_tls_key);
+    }
+
+    /// Returns whether the check or the printed keys imply TLS.
+    fn print_tls(&self, own: &HealthTls, out: &mut TableEntries) -> bool {
+        let files = own.certificate.as_ref();
+        let is_request = matches!(self.check, Check::Http(_) | Check::Grpc { .. });
+        let host = own.host.as_ref().filter(|_| !is_request);
+        out.maybe_text(HEALTH.host, host);
+        out.texts(HEALTH.ca, &own.ca);
+        out.maybe_text(HEALTH.certificate, files.map(|files| &files.cert));
+        out.maybe_text(HEALTH.key, files.and_then(|files| files.key.as_ref()));
+        if matches!(self.check, Check::Postgres { .. } | Check::Mysql { .. }) {
+            return true;
+        }
+        out.put(HEALTH.verify, &own.client.settings().authorities.is_some());
+        self.check == Check::Tls || host.is_some() || !own.ca.is_empty() || files.is_some()
     }
 }
 
 /// Bytes as text, if they are one.
-fn bytes<T>(out: &mut TableEntries, text: Key<T, Text>, hex: Key<T, Text>, bytes: &[u8]) {
+pub(super) fn bytes<T>(
+    out: &mut TableEntries,
+    text: Key<T, Text>,
+    hex: Key<T, Text>,
+    bytes: &[u8],
+) {
     match std::str::from_utf8(bytes) {
         Ok(readable) => out.text(text, readable),
         Err(_) => {

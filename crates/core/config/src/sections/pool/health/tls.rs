@@ -10,8 +10,25 @@ use crate::schema::prelude::*;
 use crate::sections::pool::tls_files::{authorities, certificate};
 
 /// The checks that can have their own TLS settings.
-pub(crate) const TLS_CHECKS: &[CheckKind] =
-    &[CheckKind::Tls, CheckKind::Redis, CheckKind::Postgres, CheckKind::Mysql, CheckKind::Smtp];
+pub(crate) const TLS_CHECKS: &[CheckKind] = &[
+    CheckKind::Tcp,
+    CheckKind::Tls,
+    CheckKind::Http,
+    CheckKind::Grpc,
+    CheckKind::Redis,
+    CheckKind::Smtp,
+    CheckKind::Postgres,
+    CheckKind::Mysql,
+];
+/// Those that begin with the handshake; the last two negotiate TLS within their protocols.
+pub(super) const HANDSHAKE_CHECKS: &[CheckKind] = TLS_CHECKS.split_at(TLS_CHECKS.len() - 2).0;
+/// The keys that enable TLS for any check.
+pub(super) const TLS_KEYS: [Key<HealthKeys, ()>; 4] = [
+    HEALTH.ca.untyped(),
+    HEALTH.certificate.untyped(),
+    HEALTH.key.untyped(),
+    HEALTH.verify.untyped(),
+];
 
 /// `None` if the check uses no TLS or that of the pool, or if a problem was reported. `position`:
 /// where the check is configured.
@@ -24,13 +41,10 @@ pub(crate) fn own_tls(
     if !TLS_CHECKS.contains(&kind) {
         return None;
     }
-    let keys = [
-        HEALTH.host.untyped(),
-        HEALTH.ca.untyped(),
-        HEALTH.certificate.untyped(),
-        HEALTH.key.untyped(),
-    ];
-    let written: Vec<_> = keys.into_iter().filter(|key| reader.has(*key)).collect();
+    // There, `host` is a part of the request, with or without TLS.
+    let is_request = matches!(kind, CheckKind::Http | CheckKind::Grpc);
+    let keys = (!is_request).then_some(HEALTH.host.untyped()).into_iter().chain(TLS_KEYS);
+    let written: Vec<_> = keys.filter(|key| reader.has(*key)).collect();
     let is_on = reader.get(HEALTH.tls);
     if !is_on && kind == CheckKind::Tls {
         let advice = "remove `tls = false`, or write check = \"tcp\"";
@@ -50,17 +64,38 @@ pub(crate) fn own_tls(
         }
         return None;
     }
-    let negotiates = matches!(kind, CheckKind::Postgres | CheckKind::Mysql);
-    if written.is_empty() && !negotiates && kind != CheckKind::Tls {
+    let negotiates = !HANDSHAKE_CHECKS.contains(&kind);
+    if written.is_empty() && !reader.has(HEALTH.tls) && !negotiates && kind != CheckKind::Tls {
         return None;
     }
     // Like `psql` and `mysql`, by default accept the self-signed certificates of these servers.
-    let verifies = !negotiates || reader.has(HEALTH.ca) || reader.has(HEALTH.host);
-    read(reader, verifies, position).map(Box::new)
+    let verifies = match negotiates {
+        true => reader.has(HEALTH.ca) || reader.has(HEALTH.host),
+        false => reader.get(HEALTH.verify),
+    };
+    if !verifies && reader.has(HEALTH.ca) {
+        reader.conflict(
+            HEALTH.ca,
+            "`ca` has no effect with `verify = false`",
+            "remove one of them",
+        );
+    }
+    let host =
+        reader.plain(HEALTH.host).map(|host| if is_request { without_port(host) } else { host });
+    read(reader, host, verifies, position).map(Box::new)
 }
 
-fn read(reader: &Reader<'_, HealthKeys>, verifies: bool, position: &Position) -> Option<HealthTls> {
-    let host = reader.plain(HEALTH.host);
+fn without_port(authority: &str) -> &str {
+    let (host, end) = authority.strip_prefix('[').map_or((authority, ':'), |rest| (rest, ']'));
+    host.split(end).next().unwrap_or(host)
+}
+
+fn read(
+    reader: &Reader<'_, HealthKeys>,
+    host: Option<&str>,
+    verifies: bool,
+    position: &Position,
+) -> Option<HealthTls> {
     if let Some(host) = host.filter(|host| !is_server_name(host)) {
         let message = format!("{host:?} is neither a host name nor an address");
         let advice = "write one such as \"app.example.com\", without a port";

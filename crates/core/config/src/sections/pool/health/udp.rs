@@ -83,7 +83,7 @@ pub(crate) fn expects_only(
 
 /// The bytes from either the text key or the hex key. The outer `None` means that a problem was
 /// reported.
-fn bytes<T: Table>(
+pub(super) fn bytes<T: Table>(
     reader: &Reader<'_, T>,
     text: Key<T, Text>,
     hex: Key<T, Text>,
