@@ -122,14 +122,14 @@ fn imported_debian_haproxy_examples_admit_nothing_that_haproxy_denies() {
 }
 
 #[test]
-fn debians_site_for_nginx_is_reported_to_serve_files() {
+fn debians_site_for_nginx_serves_its_files() {
     need!("nginx");
     let sites = fs::read_to_string("/etc/nginx/sites-enabled/default").unwrap_or_default();
     if !sites.contains("index.nginx-debian.html") || files("/etc/nginx/sites-enabled").len() > 1 {
         skip!("nginx is not configured as Debian installs it");
     }
     let imported = ImportResult::new(&["nginx", "/etc/nginx/nginx.conf", "--prove"]);
-    imported.assert(0, "missing: Evenkeel serves no files");
+    assert!(imported.toml.contains("files.root = \"/var/www/html\""), "{}", imported.toml);
     imported.assert(0, " alike; 0 reached a target");
 }
 
@@ -171,4 +171,25 @@ fn import_exit_code_shows_whether_the_result_is_usable() {
     ImportResult::new(&["pen", "--", "-E", "/missing.pem", "443", "a"]).assert(78, "/missing.pem");
     ImportResult::new(&["nginx", "/missing.conf"]).assert(78, "there is no such file");
     ImportResult::new(&["nginx", "--", "80"]).assert(2, "name a file");
+}
+
+#[test]
+fn only_comments_may_be_latin_1_and_a_required_line_fails_the_import() {
+    let dir = TempDir::new();
+    let path = dir.path().join("original");
+    for (line, code, words) in [
+        (&b"# f\xfcr alle"[..], 0, "the result is valid"),
+        (b"acl a path /f\xfcr", 78, "original:4: this is not UTF-8"),
+        (b"balance uri", 1, "1 line marked `required`"),
+    ] {
+        fs::write(&path, [b"listen a\nbind :80\nserver a a:80\n", line].concat()).unwrap();
+        ImportResult::new(&["haproxy", path.to_str().unwrap()]).assert(code, words);
+    }
+}
+
+#[test]
+fn a_proof_in_which_no_request_reaches_a_target_fails() {
+    need!("nginx");
+    ImportResult::proved("nginx", "server { location @app { proxy_pass http://a; } }")
+        .assert(1, "nothing was proved: there are targets, but no request reached one");
 }

@@ -186,6 +186,7 @@ pub struct FileSource {
     running: Option<Arc<Config>>,
     /// See [`Source::keeps_certificates`].
     keeps_certificates: bool,
+    is_lossy: bool,
     /// See [`Source::inherited`].
     inherited: Option<InheritedFiles>,
     extensions: Extensions,
@@ -209,6 +210,7 @@ impl FileSource {
             included: RefCell::default(),
             running: None,
             keeps_certificates: false,
+            is_lossy: false,
             inherited: None,
             extensions: Extensions::new(),
         }
@@ -229,9 +231,21 @@ impl FileSource {
         self.included.into_inner()
     }
 
+    /// Reads invalid bytes in included files as U+FFFD, for formats whose comments may have any
+    /// encoding.
+    #[must_use]
+    pub fn lossy(self) -> Self {
+        Self { is_lossy: true, ..self }
+    }
+
     fn read_included(&self, path: PathBuf) -> Result<(String, String), String> {
         let named = |cause| format!("{}: {cause}", path.display());
-        let text = read_regular(&path, MAX_FILE_BYTES).map_err(named)?;
+        let text = if self.is_lossy {
+            evenkeel_types::decode_text_lossy(&read_bytes(&path, MAX_FILE_BYTES).map_err(named)?)
+                .into_owned()
+        } else {
+            read_regular(&path, MAX_FILE_BYTES).map_err(named)?
+        };
         let real = path.canonicalize().map_err(|error| named(cause(&error)))?;
         let mut names_by_path = self.names_by_path.borrow_mut();
         let name = names_by_path

@@ -4,6 +4,7 @@
 mod backend;
 mod conditions;
 mod frontend;
+mod probes;
 mod responses;
 mod rules;
 mod sandbox;

@@ -97,10 +97,19 @@ impl SourceConfig<'_> {
 
     fn read(&self) -> Result<Vec<Line>, Error> {
         let reader = &mut IncludeReader::new(self.source);
-        match self.dialect {
+        let lines = match self.dialect {
             Dialect::Pen => pen::read(reader, self.name, self.text),
             Dialect::Haproxy => haproxy::read(reader, self.name, self.text),
             Dialect::Nginx => nginx::read(reader, self.name, self.text),
+        }?;
+        let is_damaged = |line: &&Line| {
+            line.words().iter().any(|word| word.contains(char::REPLACEMENT_CHARACTER))
+        };
+        match statement::flattened(&lines).into_iter().find(is_damaged) {
+            Some(line) => {
+                Err(line.error("this is not UTF-8; only comments may have another encoding"))
+            }
+            None => Ok(lines),
         }
     }
 

@@ -1,11 +1,13 @@
 //! nginx: the servers on an address become a listener, their locations routes, and upstreams pools.
 
 mod directives;
+mod files;
 mod listeners;
 mod locations;
 mod request;
 mod rewrite;
 mod sandbox;
+mod simplify;
 mod syntax;
 mod upstream;
 

@@ -45,6 +45,8 @@ impl Error {
 pub enum LineStatus {
     /// Not translated, and it may restrict access: all requests that it may apply to are rejected.
     Closed,
+    /// Not translated, and it decides where traffic goes or which targets are healthy.
+    Required,
     /// Not translated.
     Missing,
     /// Translated into something similar.
@@ -58,6 +60,7 @@ impl LineStatus {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Closed => "closed",
+            Self::Required => "required",
             Self::Missing => "missing",
             Self::Changed => "changed",
             Self::Unneeded => "not needed",

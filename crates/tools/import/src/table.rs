@@ -174,6 +174,15 @@ impl Table {
     /// Stands in for a request header whose value cannot be translated. Targets may trust it, so
     /// clients must not set it.
     pub(crate) fn withhold(&mut self, name: &str, line: &Line) {
+        if ["x-forwarded-host", "x-forwarded-proto"]
+            .iter()
+            .any(|own| name.eq_ignore_ascii_case(own))
+        {
+            return line.note(
+                LineStatus::Changed,
+                "Evenkeel writes its own value; see `http.trust_forwarded`",
+            );
+        }
         if HeaderRules::name(name).is_err() {
             return line.note(LineStatus::Missing, "this cannot be expressed");
         }

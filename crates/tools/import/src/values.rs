@@ -17,6 +17,7 @@ pub(crate) fn text(value: impl Display) -> String {
     let escaped = |c| match c {
         '"' | '\\' => format!("\\{c}"),
         '\n' => "\\n".to_owned(),
+        '\r' => "\\r".to_owned(),
         c if is_unsafe_char(c) => format!("\\U{:08X}", u32::from(c)),
         c => c.to_string(),
     };

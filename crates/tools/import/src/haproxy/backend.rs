@@ -1,11 +1,16 @@
 //! Translates a backend into a pool.
 
+use super::probes::health;
 use super::sections::{Proxy, Sections};
 use super::syntax::{address, options};
 use crate::draft::Pool;
 use crate::statement::{Line, LineStatus};
 use crate::table::Table;
-use crate::values::{MIN_TABLE_SIZE, duration, key, milliseconds, number, size, text};
+use crate::values::{MIN_TABLE_SIZE, duration, milliseconds, number, size, text};
+
+/// How the options of a server begin that decide neither its traffic nor its health.
+const TUNING: &str = "cipher curves error-limit force-tls max-reuse maxqueue minconn no-ssl no-tls observe on-error \
+    pool- resolve ssl- tcp-ut tfo tls-tickets allow-0rtt";
 
 /// The pool, or the rejection that replaces it.
 pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table> {
@@ -16,7 +21,7 @@ pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table
             && setting(proxy, line, &mut pool.table).is_none()
         {
             line.note(
-                LineStatus::Missing,
+                if keyword == "retries" { LineStatus::Missing } else { LineStatus::Required },
                 "pools have no such setting; see docs/reference/configuration.md",
             );
         }
@@ -57,6 +62,12 @@ pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table
                 "all targets of a pool are probed like the first with `check`",
             );
         }
+        if server.is_checked
+            && checked
+                .is_some_and(|(_, first)| sorted(&first.probe_tls) != sorted(&server.probe_tls))
+        {
+            line.note(LineStatus::Required, "all probes of a pool share their TLS settings");
+        }
         pool.table.extend(&server.transport);
         pool.table.extend(&server.shared);
         pool.targets.push(server.target.clone());
@@ -64,6 +75,7 @@ pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table
     if let Some((line, server)) = checked {
         pool.table.set("health.check", text("tcp"), line);
         pool.table.extend(&server.health);
+        pool.table.extend(&server.probe_tls);
         health(proxy, server.interval_ms, line, &mut pool.table);
     }
     Ok(pool)
@@ -140,6 +152,10 @@ struct Server {
     /// Its other keys.
     shared: Table,
     health: Table,
+    probe_tls: Table,
+    /// `check-ssl` or `no-check-ssl`.
+    checks_with_tls: Option<bool>,
+    checks_with_proxy_header: bool,
     interval_ms: u64,
     is_checked: bool,
     is_backup: bool,
@@ -165,10 +181,13 @@ impl Server {
         for (line, first) in defaults.iter().map(|line| (*line, 1)).chain([(line, 3)]) {
             for (name, value) in options(&line.rest(first)) {
                 if server.option(sections, name, value, line).is_none() {
-                    line.note(LineStatus::Missing, &format!("`{name}` is not translated"));
+                    let is_tuning = TUNING.split_whitespace().any(|start| name.starts_with(start));
+                    let status = if is_tuning { LineStatus::Missing } else { LineStatus::Required };
+                    line.note(status, &format!("`{name}` is not translated"));
                 }
             }
         }
+        server.probe_transport(line);
         if !server.is_tls {
             server.transport.unset("tls.");
         } else if server.transport.value("tls.verify") == Some("false") {
@@ -178,6 +197,43 @@ impl Server {
             server.target.set("weight", 0, line);
         }
         Ok(server)
+    }
+
+    /// HAProxy's checks connect like the traffic, unless they have their own port.
+    fn probe_transport(&mut self, line: &Line) {
+        let inherits = !self.target.has("health_port");
+        match (self.checks_with_tls.unwrap_or(self.is_tls && inherits), self.is_tls) {
+            (false, true) => self.probe_tls.set("health.tls", false, line),
+            (true, false) => {
+                let verifies = self.transport.value("tls.verify") == Some("true");
+                for (from, to) in [
+                    ("verify", "verify"),
+                    ("certificate", "certificate"),
+                    ("ca", "ca"),
+                    ("server_name", "host"),
+                ] {
+                    if let Some(value) = self.transport.value(&format!("tls.{from}"))
+                        && (verifies || from != "ca")
+                    {
+                        self.probe_tls.set(&format!("health.{to}"), value, line);
+                    }
+                }
+                if verifies && !self.probe_tls.has("health.host") {
+                    line.note(
+                        LineStatus::Changed,
+                        "the certificate must also name the target, or `health.host`",
+                    );
+                }
+            }
+            _ => {}
+        }
+        let sends_header = self.transport.has("send_proxy_protocol");
+        if self.is_checked && self.checks_with_proxy_header && !(sends_header && inherits) {
+            line.note(
+                LineStatus::Required,
+                "probes send a PROXY header only where the traffic does",
+            );
+        }
     }
 
     fn option(
@@ -195,7 +251,14 @@ impl Server {
             ("backup" | "no-backup", _) => self.is_backup = name == "backup",
             ("ssl" | "no-ssl", _) => self.is_tls = name == "ssl",
             ("disabled" | "enabled", _) => self.is_disabled = name == "disabled",
-            ("rise" | "fall" | "port", _) => {
+            ("check-ssl" | "no-check-ssl", _) => self.checks_with_tls = Some(name == "check-ssl"),
+            ("check-send-proxy", _) => self.checks_with_proxy_header = true,
+            ("port", _) => self.target.set("health_port", number(value)?, line),
+            ("fastinter" | "downinter", _) => {
+                let key = format!("health.{}_interval", name.strip_suffix("inter")?);
+                self.health.set(&key, duration(milliseconds(value, 1)?), line);
+            }
+            ("rise" | "fall", _) => {
                 self.health.set(&format!("health.{name}"), number(value)?, line);
             }
             ("inter", _) => {
@@ -233,68 +296,4 @@ impl Server {
         }
         Some(())
     }
-}
-
-fn health(proxy: &Proxy, interval_ms: u64, server: &Line, table: &mut Table) {
-    let (timeout_ms, line) = proxy.timeout_ms("check").unwrap_or((interval_ms, server.clone()));
-    table.set("health.timeout", duration(timeout_ms.min(interval_ms)), &line);
-    if timeout_ms > interval_ms {
-        line.note(LineStatus::Changed, "a probe takes at most its interval");
-    }
-    let Some(option) = proxy
-        .last("option httpchk, option redis-check, option pgsql-check, option mysql-check, option smtpchk")
-    else {
-        return;
-    };
-    let details = if option.is("option httpchk") { proxy.all("http-check") } else { Vec::new() };
-    for line in [option].into_iter().chain(details) {
-        if probe(line, table).is_none() {
-            line.note(
-                LineStatus::Missing,
-                "probes cannot do all of this; see docs/guides/health-checks.md",
-            );
-        }
-    }
-}
-
-fn probe(line: &Line, table: &mut Table) -> Option<()> {
-    let mut set = |key: &str, value: &str| table.set(&format!("health.{key}"), text(value), line);
-    match line.rest(1)[..] {
-        ["httpchk", ref request @ ..] => {
-            set("check", "http");
-            set("method", if request.len() > 1 { request[0] } else { "OPTIONS" });
-            set("path", request.get(1).or(request.first()).unwrap_or(&"/"));
-            for header in request.get(2).into_iter().flat_map(|version| version.lines().skip(1)) {
-                set("host", header.strip_prefix("Host:")?.trim());
-            }
-        }
-        ["redis-check"] => set("check", "redis"),
-        ["smtpchk", ..] => set("check", "smtp"),
-        [name @ ("pgsql-check" | "mysql-check"), ref options @ ..] => {
-            set("check", if name == "pgsql-check" { "postgres" } else { "mysql" });
-            if let ["user", user, ..] = options {
-                set("user", user);
-            }
-        }
-        ["expect", "status", status] => set("expect.status", status),
-        ["expect", "string", body] => set("expect.body", body),
-        ["expect", "rstring", regex] => set("expect.regex", regex),
-        ["send", ref options @ ..] => {
-            let mut words = options.iter();
-            while let Some(name) = words.next() {
-                match (*name, words.next()?) {
-                    ("meth", method) => set("method", method),
-                    ("uri", path) => set("path", path),
-                    ("ver", _) => {}
-                    ("hdr", name) if name.eq_ignore_ascii_case("host") => {
-                        set("host", words.next()?);
-                    }
-                    ("hdr", name) => set(&format!("headers.{}", key(name)), words.next()?),
-                    _ => return None,
-                }
-            }
-        }
-        _ => return None,
-    }
-    Some(())
 }

@@ -28,7 +28,7 @@ pub(super) fn translate(
         let mut listener = Listener {
             name: format!("{}{}", proxy.head.word(1), if is_tls { "-tls" } else { "" }),
             protocol: if proxy.is_http() { Protocol::Http } else { Protocol::Tcp },
-            binds: binds.iter().flat_map(|line| addresses(line)).collect(),
+            binds: binds.iter().flat_map(|line| addresses(sections, line)).collect(),
             ..Listener::default()
         };
         if listener.binds.is_empty() {
@@ -74,26 +74,34 @@ pub(super) fn translate(
     Ok(())
 }
 
-fn addresses(line: &Line) -> Vec<String> {
+fn addresses(sections: &Sections<'_>, line: &Line) -> Vec<String> {
     let ours = |word| {
         let address = address(word);
         if address.is_none() {
             line.note(
-                LineStatus::Missing,
+                LineStatus::Required,
                 &format!(
                     "nothing listens on {word}: only single ports and unix sockets are translated"
                 ),
             );
         }
         let address = address?.replace("localhost:", "127.0.0.1:");
-        if address.starts_with("[::]")
-            && !line.words().iter().any(|word| matches!(*word, "v4v6" | "v6only"))
-        {
-            line.note(LineStatus::Changed, "this is for IPv6 alone; write `:PORT` for IPv4, too");
-        }
-        Some(if line.words().contains(&"v4v6") { address.replace("[::]", "") } else { address })
+        // As on Linux by default, `[::]` includes IPv4, unless another `bind` has that.
+        Some(match address.strip_prefix("[::]") {
+            Some(port) if !line.words().contains(&"v6only") && !has_ipv4_bind(sections, port) => {
+                port.to_owned()
+            }
+            _ => address,
+        })
     };
     line.word(1).split(',').filter_map(ours).collect()
+}
+
+/// `port` begins with its colon.
+fn has_ipv4_bind(sections: &Sections<'_>, port: &str) -> bool {
+    let binds = sections.proxies.iter().flat_map(|proxy| proxy.all("bind"));
+    let mut addresses = binds.flat_map(|line| line.word(1).split(',')).filter_map(address);
+    addresses.any(|address| !address.starts_with('[') && address.ends_with(port))
 }
 
 fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
@@ -130,6 +138,7 @@ fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
         .collect();
     table.set_longest("idle_timeout", &tunnels);
     if proxy.is_http() {
+        table.set("http.path", text("as-received"), &proxy.head);
         for (name, key) in [
             ("http-request", "header"),
             ("client", "body"),

@@ -1,7 +1,7 @@
 //! Frontends and backends with their defaults, and the keywords that are not translated.
 
 use super::conditions::{Acls, Condition};
-use crate::statement::LineStatus::{Changed, Closed, Missing, Unneeded};
+use crate::statement::LineStatus::{Changed, Closed, Missing, Required, Unneeded};
 use crate::statement::{Error, Line, NoteRule, Source, UNKNOWN_DIRECTIVE_NOTE};
 use crate::values::milliseconds;
 
@@ -14,7 +14,8 @@ const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server,
     stick on src, stick-table, retries, maxconn, backlog, source, monitor-uri, compression algo, compression type, disabled, \
     enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
-    option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option";
+    option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option, \
+    option tcp-check, tcp-check, option ssl-hello-chk";
 
 pub(super) const GLOBAL_NOTES: &[NoteRule] = &[
     (
@@ -63,19 +64,25 @@ const PROXY_NOTES: &[NoteRule] = &[
         "stats",
         "the dashboard replaces it, at the address of the admin API; the path of this page returns 404",
     ),
-    (Missing, "errorfile*, errorloc*, http-error", "Evenkeel has its own error pages"),
+    (Missing, "errorfile*, errorloc*, http-error", "see docs/guides/error-pages.md"),
     (Missing, "log-*, capture, unique-id-*, declare", "see `[access_log]` and `http.request_id`"),
     (
-        Missing,
-        "tcp-check, option tcp-check, option ssl-hello-chk, option ldap-check, option external-check, external-check",
+        Required,
+        "option ldap-check, option external-check, external-check",
         "probes only connect; see docs/guides/health-checks.md",
     ),
-    (Missing, "server-template", "see `discover` in docs/guides/service-discovery.md"),
+    (
+        Missing,
+        "load-server-state-from-file, server-state-file-name",
+        "the state of targets survives reloads and upgrades, but not restarts",
+    ),
+    (Required, "stick, monitor, option http_proxy, option transparent", "there is no such setting"),
+    (Required, "server-template", "see `discover` in docs/guides/service-discovery.md"),
     (Missing, "retry-on", "see `retry.on` of pools"),
     (Missing, "option abortonclose", "see `abort_on_close` of listeners"),
     (
         Missing,
-        "option, timeout, stick, compression, filter compression, filter cache, email-alert, monitor, rate-limit, hash-balance-factor",
+        "option, timeout, compression, filter compression, filter cache, email-alert, rate-limit, hash-balance-factor",
         "there is no such setting",
     ),
 ];

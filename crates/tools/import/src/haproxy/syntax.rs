@@ -108,6 +108,11 @@ fn split(line: &str, source: &dyn Source) -> Result<Vec<String>, String> {
                 let value = source
                     .env(name)
                     .or(default)
+                    // HAProxy defines these itself, and log formats are not translated.
+                    .or_else(|| {
+                        (name.starts_with("HAPROXY_") && name.ends_with("_FMT"))
+                            .then(|| format!("${{{name}}}"))
+                    })
                     .ok_or(format!("the variable {name} is not set; set it as for HAProxy"))?;
                 word.get_or_insert_default().push_str(&value);
             }

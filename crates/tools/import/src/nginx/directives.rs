@@ -1,7 +1,7 @@
 //! Which directives are known, and which of them apply to a block.
 
 use crate::networks::{AccessRules, network};
-use crate::statement::LineStatus::{Changed, Closed, Missing, Unneeded};
+use crate::statement::LineStatus::{Changed, Closed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::Table;
 use crate::values::milliseconds;
@@ -12,7 +12,9 @@ const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, 
     proxy_timeout, proxy_responses, proxy_protocol, proxy_bind, proxy_next_upstream, proxy_next_upstream_tries, proxy_ssl, \
     proxy_ssl_verify, proxy_ssl_name, proxy_ssl_trusted_certificate, proxy_ssl_certificate, proxy_ssl_certificate_key, \
     ssl_certificate, ssl_certificate_key, ssl_protocols, ssl_verify_client, ssl_client_certificate, ssl_crl, keepalive_timeout, \
-    client_header_timeout, client_body_timeout, send_timeout, set_real_ip_from, real_ip_header";
+    client_header_timeout, client_body_timeout, send_timeout, set_real_ip_from, real_ip_header, root, alias, index, try_files, proxy_redirect";
+
+pub(super) const SCRIPTS: &str = "fastcgi_pass, uwsgi_pass, scgi_pass";
 
 pub(super) const REMARKS: &[NoteRule] = &[
     (Missing, "user", "process privileges are not imported; see packaging/evenkeel.service"),
@@ -28,8 +30,9 @@ pub(super) const REMARKS: &[NoteRule] = &[
     ),
     (
         Unneeded,
-        "proxy_http_version, proxy_redirect off, proxy_buffering off, proxy_request_buffering off, server_tokens, tcp_nodelay, http2 on, \
-         gzip_vary, satisfy all, proxy_ssl_server_name, underscores_in_headers on, limit_req_status 429, ssl_preread, proxy_pass_header",
+        "proxy_http_version, autoindex off, proxy_buffering off, proxy_request_buffering off, server_tokens, tcp_nodelay, http2 on, \
+         gzip_vary, satisfy all, proxy_ssl_server_name, underscores_in_headers on, limit_req_status 429, ssl_preread, proxy_pass_header, \
+         proxy_pass_request_* on, map $http_upgrade $connection_upgrade",
         "Evenkeel does this automatically",
     ),
     (
@@ -37,26 +40,35 @@ pub(super) const REMARKS: &[NoteRule] = &[
         "events, load_module, worker_*, pcre_jit, sendfile*, tcp_nopush, aio, types*, server_names_hash_*, variables_hash_*, map_hash_*, \
          proxy_headers_hash_*, proxy_buffer*, proxy_busy_*, proxy_temp_*, proxy_max_temp_*, client_body_buffer_size, \
          client_body_temp_path, client_header_buffer_size, keepalive_requests, reset_timedout_connection, lingering_*, log_*, \
-         open_file_cache*, ssl_session_*, ssl_buffer_size, gzip_*, http2_*",
+         open_file_cache*, ssl_session_*, ssl_buffer_size, gzip_*, http2_*, aio_write, slice, directio*, output_buffers, postpone_output, \
+         read_ahead, thread_pool, keepalive_time, keepalive_disable, client_body_in_single_buffer, proxy_ssl_session_reuse",
         "it tunes nginx",
     ),
     (
         Changed,
-        "ssl_ciphers, ssl_prefer_server_ciphers, ssl_dhparam, ssl_ecdh_curve, proxy_ssl_protocols, proxy_ssl_ciphers",
+        "ssl_ciphers, ssl_prefer_server_ciphers, ssl_conf_command, ssl_dhparam, ssl_ecdh_curve, proxy_ssl_protocols, proxy_ssl_ciphers",
         "TLS 1.2 and 1.3 are used, with all ciphers that are secure",
     ),
     (Changed, "default_type", "the responses of `return` are plain text"),
     (Changed, "limit_req_status", "the status is 429"),
     (Closed, "satisfy any", "clients need both an allowed address and a password"),
+    (Required, SCRIPTS, "targets must speak HTTP; put a web server in front of this one"),
+    (Missing, "fastcgi_*, uwsgi_*, scgi_*", "Evenkeel runs no scripts"),
+    (Missing, "autoindex*", "folders are never listed"),
+    (Unneeded, "ssl", "it is a part of `listen` now"),
     (
-        Missing,
-        "root, alias, index, try_files, autoindex*, fastcgi_*, uwsgi_*, scgi_*",
-        "Evenkeel serves no files or scripts; make their server a target",
+        Required,
+        "error_page * = @*, error_page * @*",
+        "an error cannot pass a request to another route",
     ),
     (Missing, "include", "no file matches; if there are some where nginx runs, import there"),
     (Missing, "stub_status", "see `/metrics` of the admin API"),
-    (Missing, "error_page, proxy_intercept_errors", "Evenkeel has its own error pages"),
-    (Missing, "map, geo, split_clients, set, auth_request_set", "variables are not translated"),
+    (Missing, "error_page, proxy_intercept_errors", "see docs/guides/error-pages.md"),
+    (
+        Missing,
+        "map, geo, split_clients, set, auth_request_set",
+        "variables are not translated, except constants in `proxy_pass`",
+    ),
     (
         Missing,
         "limit_conn*, limit_rate*",
@@ -70,10 +82,11 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (Missing, "resolver*", "see `[resolver]`"),
     (
         Missing,
-        "proxy_redirect, proxy_cookie_*, proxy_send_timeout, proxy_next_upstream_timeout, proxy_ignore_*, proxy_socket_keepalive, \
+        "proxy_cookie_*, proxy_send_timeout, proxy_next_upstream_timeout, proxy_ignore_*, proxy_socket_keepalive, \
          proxy_request_buffering, grpc_read_timeout, grpc_send_timeout, charset*, sub_filter*, ssl_stapling*, ssl_trusted_certificate, \
          ssl_early_data, http2, http3*, brotli*, mirror*, large_client_header_buffers, absolute_redirect, port_in_redirect, \
-         server_name_in_redirect, chunked_transfer_encoding, real_ip_recursive, limit_req_log_level",
+         server_name_in_redirect, chunked_transfer_encoding, real_ip_recursive, limit_req_log_level, ignore_invalid_headers, \
+         proxy_force_ranges, max_ranges, if_modified_since, recursive_error_pages, quic_*",
         "this is not translated",
     ),
 ];

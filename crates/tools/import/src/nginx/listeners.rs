@@ -12,7 +12,7 @@ use crate::networks::network;
 use crate::routes::explore;
 use crate::statement::{Error, Line, LineStatus, flattened};
 use crate::table::Table;
-use crate::values::{list, number, text};
+use crate::values::{list, milliseconds, number, text};
 
 /// Addresses with the same servers and options.
 struct Socket<'l> {
@@ -136,6 +136,8 @@ impl Socket<'_> {
                     "http2" if self.has("ssl").is_none() => table.set("http.h2c", true, line),
                     "default_server" | "default" | "ssl" | "http2" | "udp" | "proxy_protocol"
                     | "reuseport" | "bind" | "ipv6only=on" => {}
+                    "ipv6only=off" => line
+                        .note(LineStatus::Required, "to accept IPv4 too, write `:PORT` in `bind`"),
                     "deferred" => table.set("defer_accept", true, line),
                     _ if let Some(length) = option.strip_prefix("backlog=").and_then(number) => {
                         table.set("backlog", length, line);
@@ -156,6 +158,8 @@ impl Socket<'_> {
         }
         if protocol == Protocol::Http {
             table.set("http.max_body_bytes", DEFAULT_BODY_BYTES, top);
+            table.set("http.path", text("as-received"), top);
+            table.set_longest("idle_timeout", self.longest_read_timeout(top).as_slice());
             let keys = [
                 ("keepalive_timeout", "keep_alive"),
                 ("client_header_timeout", "header"),
@@ -175,6 +179,16 @@ impl Socket<'_> {
             self.tls(&scope, &mut listener);
         }
         listener
+    }
+
+    /// nginx applies `proxy_read_timeout` to WebSockets, too. `None` if our default is enough.
+    fn longest_read_timeout(&self, top: &Line) -> Option<(u64, Line)> {
+        const DEFAULT_IDLE_MS: u64 = 600_000;
+        let own = self.servers.iter().flat_map(|server| flattened(server.children()));
+        let lines = own.chain(top.children()).filter(|line| line.is("proxy_read_timeout"));
+        let times =
+            lines.filter_map(|line| Some((milliseconds(line.word(1), 1_000)?, line.clone())));
+        times.filter(|(ms, _)| *ms > DEFAULT_IDLE_MS).max_by_key(|(ms, _)| *ms)
     }
 
     fn tls(&self, default: &Scope<'_>, listener: &mut Listener) {

@@ -1,6 +1,7 @@
 //! Runs a request through a server, in the order of nginx's phases.
 
 use super::directives::{RuleResult, Scope};
+use super::files;
 use super::locations::{self, parts};
 use super::rewrite::{RewriteInterpreter, template};
 use super::syntax::url;
@@ -14,6 +15,7 @@ use crate::values::{list, number, replacement, size, text, verbatim};
 
 /// nginx's limit without `client_max_body_size`.
 pub(super) const DEFAULT_BODY_BYTES: u64 = 1 << 20;
+const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
 /// Stands for "unlimited", which routes have no keyword for.
 const UNLIMITED_BYTES: u64 = 1 << 53;
 
@@ -39,7 +41,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
     pub(super) fn decide(mut self, draft: &mut DraftConfig) -> Table {
         let (Ok(mut route) | Err(mut route)) = self.forward(draft);
         if route.has("pool") {
-            route.set_response_timeout(self.scope.time_ms("proxy_read_timeout"));
+            let default = (DEFAULT_READ_TIMEOUT_MS, self.scope.top().clone());
+            route.set_response_timeout(self.scope.time_ms("proxy_read_timeout").or(Some(default)));
         }
         for line in self.scope.all("add_header") {
             match template(line.word(2), self.script.server, false) {
@@ -52,7 +55,18 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 None => line.note(LineStatus::Missing, "there is no such variable"),
             }
             if line.word(3) != "always" {
-                line.note(LineStatus::Changed, "the header is added to errors, too");
+                let caches = line.word(1).eq_ignore_ascii_case("cache-control")
+                    && line
+                        .word(2)
+                        .split_once("max-age=")
+                        .is_some_and(|(_, age)| !age.starts_with('0'));
+                match caches {
+                    true => line.note(
+                        LineStatus::Required,
+                        "errors get this header too, and would be cached",
+                    ),
+                    false => line.note(LineStatus::Changed, "the header is added to errors, too"),
+                }
             }
         }
         route
@@ -60,7 +74,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
 
     fn forward(&mut self, draft: &mut DraftConfig) -> RuleResult<Table> {
         self.scope.check_known()?;
-        self.script.run(self.scope.innermost())?;
+        let server = self.scope.innermost();
+        self.script.run(server)?;
         let (found, _) = locations::find(self.script.case, self.scope.innermost())?;
         found.iter().for_each(|location| self.scope.enter(location));
         let location = self.scope.innermost();
@@ -73,22 +88,17 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         self.scope.check_known()?;
         let mut route = self.script.run(self.scope.innermost())?;
         self.access_control(&mut route)?;
-        let Some(pass) = limited
+        let own = limited
             .into_iter()
             .chain([location])
-            .find_map(|block| block.all("proxy_pass, grpc_pass").pop())
-        else {
-            location.note(
-                LineStatus::Missing,
-                "nginx serves files or scripts for requests that end here; they get 404",
-            );
-            route.unset("rewrite");
-            route.extend(&Table::response(404, location));
-            return Ok(route);
+            .find_map(|block| block.all("proxy_pass, grpc_pass").pop());
+        let pass = match (own, location.all("try_files").pop()) {
+            (Some(_), Some(line)) => {
+                return Err(Table::closed(line, "which requests are passed on depends on files"));
+            }
+            (Some(pass), None) => pass,
+            (None, _) => self.serve_files(location, server, &mut route)?,
         };
-        if let Some(line) = location.all("try_files").pop() {
-            return Err(Table::closed(line, "which requests are passed on depends on files"));
-        }
         route.set("pool", draft.pool(upstream::pool(&self.scope, pass)?), pass);
         match (parts(location).1, url(pass.word(1)).2) {
             (from, to) if to.is_empty() || from == to || route.has("rewrite") => {}
@@ -111,6 +121,33 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         }
         self.compress(&mut route);
         Ok(route)
+    }
+
+    /// Returns the `proxy_pass` for requests without a file, or else the complete route.
+    fn serve_files(
+        &mut self,
+        block: &'l Line,
+        server: &'l Line,
+        route: &mut Table,
+    ) -> RuleResult<&'l Line> {
+        if let Some(named) = files::serve(&self.scope, block, server, route)?
+            && let Some(pass) = named.last("proxy_pass")
+        {
+            route.cite(named.innermost());
+            self.scope = named;
+            return Ok(pass);
+        }
+        if route.has("files") {
+            self.compress(route);
+        } else {
+            block.note(
+                LineStatus::Missing,
+                "requests that end here have neither a folder nor a target; they get 404",
+            );
+            route.unset("rewrite");
+            route.extend(&Table::response(404, block));
+        }
+        Err(std::mem::take(route))
     }
 
     /// Whether the request has one of the methods of a `limit_except`.
@@ -223,13 +260,46 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 },
             }
         }
-        if route.value("rewrite.host") == Some(&text(host))
-            && self.scope.last("proxy_redirect").is_none()
-        {
-            pass.note(LineStatus::Changed, "redirects of targets keep the host in `rewrite.host`; remove that key if the targets do not need it");
-        }
+        self.redirects(pass, route);
         for line in self.scope.all("proxy_hide_header") {
             route.header("response", line.word(1), HeaderChange::Remove, line);
+        }
+    }
+
+    /// By default, nginx maps the redirects that name the destination of `proxy_pass`.
+    fn redirects(&self, pass: &Line, route: &mut Table) {
+        let map = |route: &mut Table, line: &Line| {
+            // With another path, we would also map relative redirects, which nginx does not.
+            if ["rewrite.strip_prefix", "rewrite.add_prefix", "rewrite.regex"]
+                .iter()
+                .any(|key| route.has(key))
+            {
+                line.note(
+                    LineStatus::Changed,
+                    "redirects of targets are not mapped back; see `rewrite_response`",
+                );
+            } else {
+                route.set("rewrite_response", "{ cookies = false }", line);
+            }
+        };
+        let lines = self.scope.all("proxy_redirect");
+        let is_default = lines.is_empty() || lines.iter().any(|line| line.is("* default"));
+        if is_default && route.value("rewrite.host") == Some(&text(url(pass.word(1)).1)) {
+            map(route, pass);
+        }
+        for line in lines.into_iter().filter(|line| !line.is("* off, * default")) {
+            let keeps_scheme = line.is("* http:// $scheme://");
+            if self.script.is_tls
+                && (keeps_scheme || line.is("* http:// https://"))
+                && route.has("rewrite.host")
+            {
+                map(route, line);
+            } else if self.script.is_tls || !keeps_scheme {
+                line.note(
+                    LineStatus::Required,
+                    "only redirects to the target's own host can be mapped; see `rewrite_response`",
+                );
+            }
         }
     }
 

@@ -206,7 +206,11 @@ impl RewriteInterpreter<'_> {
     fn redirect(&self, status: u64, to: &str, line: &Line) -> Option<Table> {
         let has_groups =
             self.groups.is_some() && self.groups.as_ref() == self.case.when.texts.get(&Field::Path);
-        let to = template(to, self.server, has_groups)?
+        // A group at the start could name another site, which `redirect` does not allow.
+        let is_relative = to.starts_with("$1")
+            && self.groups.as_ref().is_some_and(|path| path.regex().starts_with('('));
+        let origin = if is_relative { "$scheme://$http_host" } else { "" };
+        let to = template(&format!("{origin}{to}"), self.server, has_groups)?
             .replace("{scheme}", if self.is_tls { "https" } else { "http" });
         let mut table = Table::default();
         table.set("redirect", format!("{{ to = {}, status = {status} }}", text(to)), line);
@@ -220,13 +224,7 @@ pub(super) fn template(value: &str, server: &Line, has_groups: bool) -> Option<S
     let mut parts = value.split('$');
     let mut out = verbatim(parts.next()?);
     for part in parts {
-        let (name, plain) = match part.strip_prefix('{') {
-            Some(inner) => inner.split_once('}')?,
-            None if part.starts_with(|c: char| c.is_ascii_digit()) => part.split_at(1),
-            None => part.split_at(
-                part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len()),
-            ),
-        };
+        let (name, plain) = variable(part)?;
         out.push_str(&match name {
             "host" | "scheme" | "request_id" => format!("{{{name}}}"),
             "remote_addr" => "{client_ip}".to_owned(),
@@ -245,4 +243,15 @@ pub(super) fn template(value: &str, server: &Line, has_groups: bool) -> Option<S
         out.push_str(&verbatim(plain));
     }
     Some(out)
+}
+
+/// Splits what follows a `$` into the name of the variable, and the rest.
+pub(super) fn variable(part: &str) -> Option<(&str, &str)> {
+    Some(match part.strip_prefix('{') {
+        Some(inner) => inner.split_once('}')?,
+        None if part.starts_with(|c: char| c.is_ascii_digit()) => part.split_at(1),
+        None => part.split_at(
+            part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len()),
+        ),
+    })
 }

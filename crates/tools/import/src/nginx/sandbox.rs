@@ -113,6 +113,8 @@ fn block(top: &Line, outer: &Line, to: &mut Sandbox<'_>) -> Result<Line, Error> 
             }
             // The comparison's client also acts as the proxy in front.
             "set_real_ip_from" => with("127.0.0.0/8", &[]),
+            // The copy has no documents, so every request goes on to the named location.
+            "try_files" if options.last().is_some_and(|last| last.starts_with('@')) => line.clone(),
             _ if line.is(ALLOWED_DIRECTIVES) => line.clone(),
             _ => continue,
         });

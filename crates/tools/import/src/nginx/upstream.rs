@@ -63,7 +63,11 @@ pub(super) fn pool(scope: &Scope<'_>, pass: &Line) -> RuleResult<Pool> {
             server(line, &mut pool);
         } else if setting(line, &mut pool.table).is_none() {
             line.note(
-                LineStatus::Missing,
+                if line.is("keepalive*, resolver*, proxy_next_*, proxy_connect_*") {
+                    LineStatus::Missing
+                } else {
+                    LineStatus::Required
+                },
                 "pools have no such setting; see docs/reference/configuration.md",
             );
         }
@@ -95,7 +99,10 @@ fn server(line: &Line, pool: &mut Pool) {
                 share("passive.eject_for", duration(ms));
                 share("passive.max_eject_for", duration(ms));
             }
-            _ => line.note(LineStatus::Missing, &format!("`{option}` is not translated")),
+            _ => line.note(
+                if name == "service" { LineStatus::Required } else { LineStatus::Missing },
+                &format!("`{option}` is not translated"),
+            ),
         }
     }
     if line.rest(2).contains(&"down") {

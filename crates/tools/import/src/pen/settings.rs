@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use super::syntax::{OPERAND, fields};
 use crate::networks::{AccessRules, network};
-use crate::statement::LineStatus::{Changed, Closed, Missing, Unneeded};
+use crate::statement::LineStatus::{Changed, Closed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule, UNKNOWN_DIRECTIVE_NOTE};
 use crate::values::number;
 
@@ -69,7 +69,7 @@ const REMARKS: &[NoteRule] = &[
     (Missing, "ssl_ocsp_response", "put the response beside the certificate, as NAME.ocsp"),
     (Missing, "-A", "join these authorities in the file of `tls.client_ca`"),
     (
-        Missing,
+        Required,
         "dsr_if, dsr_ip, tarpit_acl",
         "direct server return is not imported; this listener relays",
     ),

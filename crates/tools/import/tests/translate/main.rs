@@ -3,10 +3,11 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // tests
 
 mod access;
+mod completeness;
 mod notes;
 mod settings;
 
-use evenkeel_config::{Config, EmptySource};
+use evenkeel_config::{Config, EmptySource, ServedFolder};
 use evenkeel_import::{Dialect, Error, Source, SourceConfig, Translation};
 
 /// Has one file, which includes itself.
@@ -33,6 +34,27 @@ impl Source for Files {
     }
 }
 
+/// Has no files, but every folder can be served.
+struct AnyFolder;
+
+impl evenkeel_config::Source for AnyFolder {
+    fn include(&self, pattern: &str) -> Result<evenkeel_config::Files<'_>, String> {
+        EmptySource.include(pattern)
+    }
+
+    fn env(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn secret_file(&self, path: &str) -> Result<String, String> {
+        EmptySource.secret_file(path)
+    }
+
+    fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
+        Ok(ServedFolder { path: path.into(), problem: None })
+    }
+}
+
 fn translate(dialect: Dialect, text: &str) -> Result<Translation, Error> {
     SourceConfig { dialect, name: "f", text, source: &Files }.translate()
 }
@@ -40,7 +62,7 @@ fn translate(dialect: Dialect, text: &str) -> Result<Translation, Error> {
 /// A translation that must be valid.
 fn checked(dialect: Dialect, text: &str) -> (Translation, Config) {
     let translation = translate(dialect, text).unwrap();
-    let config = evenkeel_config::load(&translation.toml, "result", &EmptySource);
+    let config = evenkeel_config::load(&translation.toml, "result", &AnyFolder);
     let config =
         config.unwrap_or_else(|problems| panic!("{text}\n{}\n{problems}", translation.toml));
     (translation, config)

@@ -89,6 +89,7 @@ fn the_settings_of_haproxy_keep_their_values() {
         bind = ['0.0.0.0:80', '[::1]:81']
         protocol = 'http'
         max_connections = 900
+        http.path = 'as-received'
         timeouts.response = '60s'
         route = [{ pool = 'app', rate_limit = { rate = '150/m', burst = 25 } }]
         [pool.app]
@@ -111,6 +112,8 @@ fn the_settings_of_nginx_keep_their_values() {
         bind = ['0.0.0.0:8080', '[::]:8080']
         protocol = 'http'
         backlog = 99
+        idle_timeout = '1d'
+        http.path = 'as-received'
         http.max_body_bytes = '1MiB'
         timeouts = { keep_alive = '90s', response = '1d' }
         [[listener.http-8080.route]]

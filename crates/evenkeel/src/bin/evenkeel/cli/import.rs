@@ -11,7 +11,7 @@ Examples:
   evenkeel import nginx /etc/nginx/nginx.conf --prove > evenkeel.toml
   evenkeel import pen -- -r -F /etc/pen.cfg 80 www1:8000 www2:8000
 
-It exits with 1 if requests are rejected in place of a rule that could not be translated, or if
+It exits with 1 if a line that decides about routing, health or access is not translated, or if
 --prove finds a difference, and with 78 if the original cannot be read or the result has problems.";
 
 #[derive(Debug, Args)]

@@ -34,13 +34,19 @@ pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
     if import.prove {
         prove::run(&original, &folder.0)?;
     }
-    match translation.notes.iter().filter(|note| note.status == LineStatus::Closed).count() {
-        0 => Ok(Exit::Ok),
-        count => Err(CliError::failed(format!(
-            "the result rejects requests because of {} marked `closed`; translate by hand what you need",
-            plural(count, "line")
-        ))),
+    for (status, effect) in
+        [(LineStatus::Closed, "rejects requests"), (LineStatus::Required, "is incomplete")]
+    {
+        let count = translation.notes.iter().filter(|note| note.status == status).count();
+        if count > 0 {
+            return Err(CliError::failed(format!(
+                "the result {effect} because of {} marked `{}`; translate by hand what you need",
+                plural(count, "line"),
+                status.as_str()
+            )));
+        }
     }
+    Ok(Exit::Ok)
 }
 
 fn bad(message: String) -> CliError {
@@ -101,6 +107,7 @@ impl Source for TempDir {
                 .map_or(name.clone(), |short| short.display().to_string())
         };
         FileSource::here()
+            .lossy()
             .include(&self.absolute(pattern))?
             .map(|file| Ok(file.map(|(name, text)| (short(name), text))?))
             .collect()

@@ -33,6 +33,7 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     }
     let config = load_text(&format!("{SETTINGS}{}", trial.toml), Path::new("<copy on loopback>"))
         .map_err(|why| failed(&why))?;
+    let has_targets = !targets.is_empty();
     targets.serve(&trial.response_headers).map_err(|why| failed(&why))?;
 
     let processes =
@@ -42,7 +43,11 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     let balancer = Server::start(config).map_err(|why| failed(&why))?;
     let ours = observe_all("evenkeel", &trial.samples).map_err(|why| failed(&why))?;
     balancer.stop();
-    compare(name, &trial.samples, &theirs, &ours)
+    compare(name, &trial.samples, &theirs, &ours)?;
+    if has_targets && !ours.iter().any(Observation::is_forwarded) {
+        return Err(failed(&"there are targets, but no request reached one"));
+    }
+    Ok(())
 }
 
 fn observe_all(name: &str, samples: &[SampleRequest]) -> Result<Vec<Observation>, String> {

@@ -31,6 +31,10 @@ impl StubTargets {
         Self { address, ports: PORTS, sockets: Vec::new() }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.sockets.is_empty()
+    }
+
     /// Serves until the process ends, adding these headers to every response.
     pub(super) fn serve(self, headers: &[String]) -> io::Result<()> {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])

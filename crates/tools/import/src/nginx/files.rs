@@ -1,0 +1,130 @@
+//! `root`, `alias`, `index` and `try_files`.
+
+use std::rc::Rc;
+
+use super::directives::{RuleResult, SCRIPTS, Scope};
+use super::locations::parts;
+use crate::statement::{Line, LineStatus};
+use crate::table::Table;
+use crate::values::{list, text};
+
+/// The directives that must be the same for files and for the location that gets other requests.
+const GUARDS: [&str; 5] =
+    ["allow, deny", "auth_basic", "auth_basic_user_file", "auth_request", "limit_req"];
+
+/// Makes the route serve the files of a block without `proxy_pass`, if it has any. Returns the
+/// scope of the named location that gets the other requests.
+pub(super) fn serve<'l>(
+    scope: &Scope<'l>,
+    block: &'l Line,
+    server: &'l Line,
+    route: &mut Table,
+) -> RuleResult<Option<Scope<'l>>> {
+    if !block.all(SCRIPTS).is_empty() || !block.all("stub_status").is_empty() {
+        return Ok(None);
+    }
+    let tries = block.all("try_files").pop();
+    let mut candidates = tries.map_or(vec!["$uri", "$uri/", "=404"], |line| line.rest(1));
+    let last = candidates.pop().unwrap_or_default();
+    let line = tries.unwrap_or(block);
+    route.cite(line);
+    if candidates.iter().any(|path| !matches!(*path, "$uri" | "$uri/" | "$uri/index.html")) {
+        line.note(LineStatus::Required, "only `$uri`, `$uri/` and `$uri/index.html` can be tried");
+    }
+    let has_files = candidates.contains(&"$uri") && folder(scope, block, route);
+    if has_files {
+        index(scope, &candidates, line, route);
+    }
+    match last {
+        "=404" => {}
+        _ if last.starts_with('@') && !route.has("rewrite") => {
+            return named(scope, server, last, line).map(Some);
+        }
+        _ if has_files && is_page(last) && !route.has("rewrite") => {
+            route.set("files.fallback", text(last), line)
+        }
+        _ => line.note(
+            LineStatus::Required,
+            "the last resort must be `=404`, a named location, or an HTML page in `root`",
+        ),
+    }
+    Ok(None)
+}
+
+/// Returns whether there is a folder that can be served.
+fn folder(scope: &Scope<'_>, block: &Line, route: &mut Table) -> bool {
+    let Some(line) = scope.last("root, alias") else { return false };
+    let folder = line.word(1);
+    let (kind, prefix) = parts(block);
+    let replaces_prefix = matches!(kind, "" | "^~")
+        && prefix.ends_with('/') == folder.ends_with('/')
+        && (prefix.ends_with('/') || !prefix.contains('.'))
+        && !block.all("alias").is_empty()
+        && !route.has("rewrite");
+    if !folder.starts_with('/') || folder.contains('$') || (line.is("alias") && !replaces_prefix) {
+        line.note(
+            LineStatus::Required,
+            "files need a fixed, absolute folder, and `alias` a prefix to replace",
+        );
+        return false;
+    }
+    route.set("files.root", text(folder), line);
+    if line.is("alias") && prefix != "/" {
+        route.set("rewrite.strip_prefix", text(prefix.trim_end_matches('/')), line);
+    }
+    line.note(LineStatus::Changed, "hidden files and links that leave the folder are not served; index and fallback pages follow the rules of the requested URL");
+    true
+}
+
+fn index(scope: &Scope<'_>, candidates: &[&str], line: &Line, route: &mut Table) {
+    if !candidates.contains(&"$uri/") {
+        let names = candidates.iter().filter_map(|path| path.strip_prefix("$uri/"));
+        return route.set("files.index", list(names.filter(|name| *name == "index.html")), line);
+    }
+    let lines = scope.all("index");
+    let Some(last) = lines.last() else { return };
+    let names = lines.iter().flat_map(|line| line.rest(1));
+    // nginx passes `index.php` to the location that runs it. Its source must not be served.
+    let (pages, others): (Vec<_>, Vec<_>) =
+        names.partition(|name| is_page(name) && !name.contains('/'));
+    if !others.is_empty() {
+        last.note(LineStatus::Required, "only HTML pages can stand for their folder");
+    }
+    route.set("files.index", list(pages), last);
+}
+
+fn is_page(path: &str) -> bool {
+    !path.contains(['$', '?']) && matches!(path.rsplit_once('.'), Some((_, "html" | "htm")))
+}
+
+fn named<'l>(
+    scope: &Scope<'l>,
+    server: &'l Line,
+    name: &str,
+    line: &Line,
+) -> RuleResult<Scope<'l>> {
+    let found = server.all("location").into_iter().find(|location| location.word(1) == name);
+    let only_forwards = |location: &&Line| {
+        !location.all("proxy_pass").is_empty()
+            && location.all("return, rewrite, if, limit_except, try_files").is_empty()
+    };
+    let mut inner = Scope::new(scope.top(), server);
+    inner.enter(found.filter(only_forwards).ok_or_else(|| {
+        Table::closed(line, "the named location must have `proxy_pass`, and no further rules")
+    })?);
+    inner.check_known()?;
+    let differs = |phrases: &&str| {
+        scope
+            .all(phrases)
+            .into_iter()
+            .map(Rc::as_ptr)
+            .ne(inner.all(phrases).into_iter().map(Rc::as_ptr))
+    };
+    if GUARDS.iter().any(differs) {
+        return Err(Table::closed(line, "files and the named location need the same access rules"));
+    }
+    if differs(&"add_header") {
+        line.note(LineStatus::Changed, "files get the response headers of the named location");
+    }
+    Ok(inner)
+}

@@ -1,0 +1,131 @@
+//! What decides about routing or health is translated, or makes the import fail.
+
+use evenkeel_import::Dialect::{self, Haproxy, Nginx};
+use evenkeel_import::LineStatus;
+
+use crate::{around, checked, translate};
+
+fn backend(lines: &str) -> String {
+    format!("listen db\nbind :5432\n{lines}\n")
+}
+
+#[track_caller]
+fn assert_complete(dialect: Dialect, original: &str, wanted: &[&str]) {
+    let (translation, _) = checked(dialect, original);
+    let is_complete = translation.notes.iter().all(|note| note.status > LineStatus::Required);
+    let toml = translation.toml;
+    assert!(is_complete && wanted.iter().all(|text| toml.contains(text)), "{wanted:?}\n{toml}");
+}
+
+#[test]
+fn the_probes_of_haproxy_are_translated() {
+    for (lines, wanted) in [
+        (
+            "option httpchk GET /readyz\nserver a a:1 check check-ssl verify none",
+            &["health.verify = false"][..],
+        ),
+        ("option ssl-hello-chk\nserver a a:1 check", &["health.check = \"tls\""]),
+        (
+            "server a a:1 check port 8008\nserver b b:1 check port 8009",
+            &["health_port = 8008", "health_port = 8009"],
+        ),
+        ("server a a:1 ssl verify none check port 80", &["health.tls = false"]),
+        (
+            "server a a:1 check fastinter 1s downinter 5s",
+            &["fast_interval = \"1s\"", "down_interval = \"5s\""],
+        ),
+        (
+            "option tcp-check\ntcp-check connect\ntcp-check send PING\\r\\n comment x\n\
+             tcp-check expect string +PONG\nserver a a:1 check",
+            &["{ send = \"PING\\r\\n\" },\n  { expect = \"+PONG\" },"],
+        ),
+        (
+            "load-server-state-from-file global\nlog-format \"${HAPROXY_TCP_LOG_FMT} %b\"\nserver a a:1",
+            &["\"a:1\""],
+        ),
+        ("bind :::81\nbind :::5432\nserver a a:1", &["\":81\", \"[::]:5432\""]),
+    ] {
+        assert_complete(Haproxy, &backend(lines), wanted);
+    }
+}
+
+#[test]
+fn files_constants_and_harmless_directives_of_nginx_are_translated() {
+    for (lines, wanted) in [
+        (
+            "root /srv; location /a { try_files $uri @app; } location @app { proxy_pass http://app; }",
+            &["files.root = \"/srv\"", "files.index = []", "pool = \"app\""][..],
+        ),
+        (
+            "location /a { root /srv; try_files $uri $uri/ /index.html; }",
+            &["files.fallback = \"/index.html\""],
+        ),
+        ("location /a/ { alias /srv/b/; }", &["files.root = \"/srv/b/\"", "strip_prefix = \"/a\""]),
+        (
+            "set $port 81; location /a { set $app web; proxy_pass http://${app}:$port$request_uri; }",
+            &["\"web:81\""],
+        ),
+        (
+            "aio_write on; slice 1m; ignore_invalid_headers off; ssl_conf_command Options KTLS;",
+            &["\"z:80\""],
+        ),
+        (
+            "proxy_set_header X-Forwarded-Host $a;",
+            &["its own value", "response = \"1m\"", "rewrite_response"],
+        ),
+        ("proxy_read_timeout 1h;", &["idle_timeout = \"1h\""]),
+        ("rewrite ^(.+)/$ $1 permanent;", &["http://{header:host}${1}{query}"]),
+    ] {
+        assert_complete(Nginx, &around(Nginx, lines), wanted);
+    }
+    let old_tls = around(Nginx, "listen 443; ssl on; ssl_certificate a; ssl_certificate_key b;");
+    assert!(translate(Nginx, &old_tls).unwrap().toml.contains("tls.certificates"));
+}
+
+#[test]
+fn what_is_needed_and_not_translated_fails_the_import() {
+    let haproxy = [
+        "balance uri",
+        "server-template a 3 a:1",
+        "server a a:1 check addr 10.0.0.1",
+        "server a a:1 track other/a",
+        "server a a:1 check check-ssl verify none\nserver b b:1 check",
+        "option external-check",
+        "option tcp-check\ntcp-check expect ! string no\nserver a a:1 check",
+        "option tcp-check\ntcp-check send a\ntcp-check connect\nserver a a:1 check",
+        "option httpchk\nhttp-check send uri /a\nhttp-check send meth GET uri /b\nserver a a:1 check",
+        "bind :1-9",
+        "option httpchk GET\nserver a a:1 check",
+    ];
+    let nginx = [
+        "location /a { fastcgi_pass a:9000; }",
+        "location /a { root /srv/$host; }",
+        "location /a { root /srv; try_files $uri /index.php?$args; }",
+        "location /a { root /srv; try_files $uri $uri.html =404; }",
+        "location /a { try_files $uri @b; } location @b { deny all; proxy_pass http://b; }",
+        "location /a { set $b b; if ($arg_c = 1) { set $b c; } proxy_pass http://$b; }",
+        "location /a { set $b b; proxy_pass http://$b/c; }",
+        "proxy_redirect /a/ /b/;",
+        "add_header Cache-Control max-age=9999;",
+        "error_page 418 = @other;",
+    ];
+    let haproxy = haproxy.map(|lines| (Haproxy, around(Haproxy, lines)));
+    for (dialect, original) in
+        haproxy.into_iter().chain(nginx.map(|lines| (Nginx, around(Nginx, lines))))
+    {
+        let translation = checked(dialect, &original).0;
+        assert!(translation.notes[0].status <= LineStatus::Required, "{}", translation.toml);
+    }
+}
+
+#[test]
+fn the_source_of_scripts_is_not_served() {
+    let original =
+        r"server { root /srv; index index.php a.html; location ~ \.php$ { fastcgi_pass a:1; } }";
+    let toml = checked(Nginx, original).0.toml;
+    assert!(
+        toml.contains("files.index = [\"a.html\"]") && toml.contains("respond.status = 404"),
+        "{toml}"
+    );
+    assert_eq!(toml.matches("files.root").count(), 1, "{toml}");
+}
