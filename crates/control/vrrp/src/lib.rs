@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use evenkeel_config::VirtualRouter;
-use evenkeel_state::Registry;
+use evenkeel_state::{InheritedRole, Registry};
 use evenkeel_types::RouterName;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -40,7 +40,6 @@ use crate::node::RouterNode;
 use crate::thread::ElectionThread;
 
 pub use hooks::HookRunner;
-pub use node::InheritedState;
 
 /// Takes part in the elections of all configured virtual routers until dropped; then the addresses
 /// are released to other machines at once. `before` holds their states in the process that this one
@@ -48,7 +47,7 @@ pub use node::InheritedState;
 pub async fn run(
     registry: Arc<Registry>,
     programs: HookRunner,
-    mut before: BTreeMap<RouterName, InheritedState>,
+    mut before: BTreeMap<RouterName, InheritedRole>,
 ) {
     let mut changes = registry.subscribe();
     let mut tasks = JoinSet::new();

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_config::VirtualRouter;
 use evenkeel_net::InterfaceMonitor;
-use evenkeel_state::{EventKind, Registry, RouterLive, RouterRole, uptime};
+use evenkeel_state::{EventKind, InheritedRole, Registry, RouterLive, RouterRole, uptime};
 use evenkeel_types::{Reason, RouterName};
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -69,15 +69,6 @@ enum Input {
     OutdatedHook,
 }
 
-/// A virtual router's state in the old process, unless it was an ordinary backup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InheritedState {
-    /// The addresses are here.
-    Active,
-    /// An operator has made it give up the addresses.
-    GivenUp,
-}
-
 /// Why a node detaches from the network.
 enum DetachReason {
     /// The virtual router is no longer configured, or left to another process.
@@ -114,9 +105,9 @@ impl RouterNode {
     }
 
     /// Takes part until the virtual router is no longer configured.
-    pub(crate) async fn run(mut self, programs: HookRunner, before: Option<InheritedState>) {
-        let is_active = before == Some(InheritedState::Active);
-        if before == Some(InheritedState::GivenUp) {
+    pub(crate) async fn run(mut self, programs: HookRunner, before: Option<InheritedRole>) {
+        let is_active = before == Some(InheritedRole::Active);
+        if before == Some(InheritedRole::GivenUp) {
             self.live.update(|status| status.reason = Some(Reason::GivenUp));
             self.live.has_given_up.store(true, Relaxed);
         }

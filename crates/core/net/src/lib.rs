@@ -15,6 +15,7 @@ pub mod disk;
 mod drain;
 mod fd_reserve;
 mod files;
+#[cfg(target_os = "linux")]
 pub mod netlink;
 pub mod process;
 mod relay;
@@ -32,10 +33,13 @@ pub use buffer::object_pool::{ObjectPool, Pooled};
 pub use drain::{Drain, DrainSignal, DrainWatch, HandoverTarget, PausedRelay};
 pub use fd_reserve::{descriptor_limit, reserve_descriptors, wait_for_descriptor_shortage};
 pub use files::replace_file;
+#[cfg(target_os = "linux")]
 pub use netlink::interface::InterfaceAddress;
+#[cfg(target_os = "linux")]
 pub use netlink::link_layer::{
     Interface, PacketSocket, RawIpReceiver, RawIpSender, ReceivedPacket, has_network_capabilities,
 };
+#[cfg(target_os = "linux")]
 pub use netlink::monitor::{InterfaceChange, InterfaceMonitor};
 pub use relay::{
     Relay, RelayDirection, RelayError, RelayTimeouts, ResumedRelay, relay, relay_unlimited,
@@ -56,12 +60,13 @@ pub use stream::duplex::{DuplexStream, RejectHandle};
 pub use stream::transport::{ByteSink, VirtualStream};
 pub use stream::unconfirmed::{Unconfirmed, unconfirmed_stream};
 pub use stream::worker_dial::{DialRequest, RelayedStream, WorkerDialer};
+pub use sys::named_socket::{bind_named, connect_named};
+pub use sys::process::{
+    disable_huge_pages, host_name, lower_thread_priority, raise_descriptor_limit,
+};
 #[cfg(feature = "mimalloc")]
 pub use sys::release_heap;
-pub use sys::{
-    cpu_count, disable_huge_pages, host_name, ignore_signals, lower_thread_priority,
-    raise_descriptor_limit, register_fd,
-};
+pub use sys::{cpu_count, ignore_signals, interface_index, register_fd};
 pub use tls::client::{TlsSocket, connect_tls, dial_with_tls};
 pub use tls::cluster::{
     GOSSIP_PREFACE, LINK_PREFACE, RPC_PREFACE, link_handshake, stream_from_std,

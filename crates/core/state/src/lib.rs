@@ -47,7 +47,9 @@ pub use cluster::nodes::{
 pub use cluster::tunnels::{
     LinkLive, ResumeCounters, RetiredStreams, TunnelCommand, TunnelLive, TunnelRegistry,
 };
-pub use cluster::vrrp::{DropCause, RouterLive, RouterRole, RouterStatus, VirtualRouters};
+pub use cluster::vrrp::{
+    DropCause, InheritedRole, RouterLive, RouterRole, RouterStatus, VirtualRouters,
+};
 pub use connections::{
     ConnectionGuard, ConnectionId, ConnectionState, ConnectionView, Connections,
 };

@@ -7,7 +7,7 @@ use evenkeel_config::{Config, Hints, Problems, load_with_hints};
 
 use crate::config::loader::{FileSource, LoadError, read_config_text, read_regular};
 use crate::config::relative_paths;
-use crate::process::pid_file;
+use crate::process::{pid_file, platform};
 
 /// Loads a configuration like [`load_file`](crate::load_file), or from standard input for `-`. Logs
 /// and a pid file that could not be written on this machine are problems, too. Hints at paths
@@ -20,7 +20,9 @@ pub fn check(path: &Path) -> Result<(Config, Hints), LoadError> {
     let name = path.to_string_lossy();
     let files = FileSource::beside(&path);
     let (config, mut hints) = load_with_hints(&text, &name, &files).map_err(LoadError::Problems)?;
+    let unsupported = platform::unsupported(&config);
     let mut found = unwritable(&config);
+    found.extend(unsupported.iter().map(|(key, error)| (key.as_str(), error.clone())));
     let relative = relative_paths::hints(&config, &path);
     if found.is_empty() && relative.is_empty() {
         return Ok((config, hints));

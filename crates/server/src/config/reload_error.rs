@@ -2,12 +2,17 @@
 
 use evenkeel_admin::ApiRejection;
 use evenkeel_config::Problems;
+#[cfg(not(portable))]
 use evenkeel_dsr::DsrError;
 use evenkeel_net::BindError;
 use evenkeel_telemetry::log::LogError;
 use evenkeel_types::Reason;
 
 use crate::config::loader::LoadError;
+
+/// Only Linux has direct server return.
+#[cfg(portable)]
+type DsrError = std::convert::Infallible;
 
 /// Why a configuration was not applied. Nothing was changed.
 #[derive(Debug, thiserror::Error)]

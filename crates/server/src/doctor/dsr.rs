@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use evenkeel_config::{Config, DsrMode};
 
-use super::MissingRequirement;
-use super::system::System;
+#[cfg(not(portable))]
+use super::{MissingRequirement, system::System};
 
+#[cfg(not(portable))]
 pub(super) fn examine(config: &Config, system: &dyn System) -> Vec<MissingRequirement> {
     let found = evenkeel_dsr::check_requirements(config, |target| system.resolve(target));
     let missing = |error: evenkeel_dsr::DsrError| MissingRequirement {

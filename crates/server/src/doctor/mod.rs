@@ -10,6 +10,7 @@ mod capabilities;
 mod dsr;
 mod portless;
 mod system;
+#[cfg(not(portable))]
 mod vrrp;
 
 use std::collections::BTreeSet;
@@ -54,7 +55,9 @@ impl fmt::Display for MissingRequirement {
 pub fn doctor(config: &Config) -> Vec<MissingRequirement> {
     let all = [
         examine(config, &LocalSystem),
+        #[cfg(not(portable))]
         vrrp::examine(config, &LocalSystem),
+        #[cfg(not(portable))]
         dsr::examine(config, &LocalSystem),
     ];
     capabilities::adapt(all.concat(), config, &LocalSystem.program())

@@ -84,6 +84,7 @@ pub(crate) trait Subsystem: Send {
 pub(crate) struct Transition<'c> {
     pub(crate) config: &'c Config,
     /// This is the start, and the old process of an upgrade is still running.
+    #[cfg_attr(portable, allow(dead_code, reason = "only direct server return needs it"))]
     pub(crate) takes_over: bool,
     /// The log files of a reload. They are opened before the lifecycle is locked, so that a hung
     /// disk cannot delay a shutdown.

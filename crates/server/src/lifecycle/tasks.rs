@@ -80,6 +80,7 @@ impl Task {
     }
 
     /// Cancels the task, and waits until its future is dropped.
+    #[cfg_attr(portable, allow(dead_code, reason = "only VRRP needs it"))]
     pub(crate) async fn cancel(self) {
         self.abort();
         let _ = self.supervisor.await;

@@ -1,7 +1,6 @@
 //! What the process is allowed to do, compared with what a configuration needs.
 
 use evenkeel_config::Config;
-use evenkeel_types::Capability;
 
 use crate::config::reload_error::ReloadError;
 use crate::lifecycle::{BoxFuture, PrepareResult, Subsystem, Transition, prepared};
@@ -30,6 +29,14 @@ impl Subsystem for Capabilities {
 /// # Errors
 /// What is missing, and what to do.
 pub(crate) fn check(config: &Config) -> Result<(), String> {
+    crate::process::platform::check(config)?;
+    #[cfg(not(portable))]
+    check_routers(config)?;
+    Ok(())
+}
+
+#[cfg(not(portable))]
+fn check_routers(config: &Config) -> Result<(), String> {
     if config.routers.is_empty() || evenkeel_net::has_network_capabilities() {
         return Ok(());
     }
@@ -41,7 +48,8 @@ pub(crate) fn check(config: &Config) -> Result<(), String> {
         );
     }
     // setcap replaces the file's existing capabilities.
-    let binds = crate::process::privileges::needed(config).contains(&Capability::NetBindService);
+    let binds = crate::process::privileges::needed(config)
+        .contains(&evenkeel_types::Capability::NetBindService);
     let low_ports = if binds { ",cap_net_bind_service" } else { "" };
     let program = std::env::current_exe().unwrap_or_else(|_| "evenkeel".into());
     Err(format!(

@@ -1,13 +1,11 @@
 //! The socket on which a process reports its health to `evenkeel health`, for containers.
 //!
 //! It exists only if `EVENKEEL_HEALTH_SOCKET` names it. Unlike the admin API, it does not depend on
-//! the configuration, and as an abstract unix socket, it needs no writable folder. A client sends
-//! nothing, and reads one line.
+//! the configuration, and on Linux, it needs no writable folder. A client sends nothing, and reads
+//! one line.
 
 use std::io::{self, Read};
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -41,8 +39,8 @@ pub enum HealthError {
 
 /// Asks the process of this container whether it is healthy; `None` if no socket is named.
 pub fn query_health() -> Option<Result<(), HealthError>> {
-    let read = |address: &SocketAddr| -> io::Result<String> {
-        let mut stream = UnixStream::connect_addr(address)?;
+    let read = |address: &String| -> io::Result<String> {
+        let mut stream = evenkeel_net::connect_named(address)?;
         stream.set_read_timeout(Some(QUERY_TIMEOUT))?;
         let mut line = String::new();
         stream.read_to_string(&mut line)?;
@@ -109,20 +107,19 @@ async fn serve(check: impl Fn() -> Result<(), &'static str>, is_over: impl Fn() 
     }
 }
 
-fn bind(address: &SocketAddr) -> io::Result<tokio::net::UnixListener> {
-    let listener = UnixListener::bind_addr(address)?;
+fn bind(address: &str) -> io::Result<tokio::net::UnixListener> {
+    let listener = evenkeel_net::bind_named(address)?;
     listener.set_nonblocking(true)?;
     tokio::net::UnixListener::from_std(listener)
 }
 
 /// The possible addresses, best first. Containers that share a network also share abstract sockets,
 /// so the name includes the PID namespace, unless a chroot hides `/proc`.
-fn addresses() -> Vec<SocketAddr> {
+fn addresses() -> Vec<String> {
     let Some(name) = std::env::var(NAME_VARIABLE).ok().filter(|name| !name.is_empty()) else {
         return Vec::new();
     };
     let namespace = std::fs::metadata("/proc/self/ns/pid").ok();
     let own = namespace.map(|namespace| format!("{name}-{}", namespace.ino()));
-    let names = own.into_iter().chain([name]);
-    names.filter_map(|name| SocketAddr::from_abstract_name(name).ok()).collect()
+    own.into_iter().chain([name]).collect()
 }

@@ -6,10 +6,11 @@
 //! each worker reads at its next tick. So requests pay nothing, and a small service keeps its spare
 //! memory.
 
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+
+use evenkeel_net::process::anonymous_bytes;
 
 /// How often the control plane checks usage, and repeats the trim request while it is high.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -56,13 +57,6 @@ impl MemoryTrimmer {
             }
         }
     }
-}
-
-/// Anonymous memory of this process, in bytes (`proc_pid_status(5)`).
-fn anonymous_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    kib.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kib| kib << 10)
 }
 
 #[cfg(test)]

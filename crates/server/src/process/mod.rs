@@ -7,6 +7,7 @@ pub(crate) mod health_socket;
 pub(crate) mod memory_pressure;
 pub(crate) mod memory_trim;
 pub(crate) mod pid_file;
+pub(crate) mod platform;
 pub(crate) mod privileges;
 pub(crate) mod seed;
 pub(crate) mod shutdown;

@@ -34,7 +34,8 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         options.hints.extend(warnings.unwrap_or_default());
     }
     let report = |error: &StartError| early::report_failure(&error.to_string());
-    privileges::confine(&config, options.file.as_deref())
+    crate::process::platform::check(&config)
+        .and_then(|()| privileges::confine(&config, options.file.as_deref()))
         .map_err(StartError::Privileges)
         .inspect_err(report)?;
     // After an upgrade, the file has just been loaded with these privileges.

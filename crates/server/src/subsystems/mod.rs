@@ -5,11 +5,13 @@ mod admin;
 mod affinity_sync;
 mod cluster;
 mod discovery;
+#[cfg(not(portable))]
 mod dsr;
 mod listeners;
 mod logs;
 mod takeover;
 mod telemetry;
+#[cfg(not(portable))]
 mod vrrp;
 
 use std::os::fd::OwnedFd;
@@ -78,6 +80,7 @@ pub(crate) async fn create(
     let api = admin.api();
     Ok(vec![
         Box::new(Capabilities),
+        #[cfg(not(portable))]
         Box::new(dsr::Dsr::new(registry())),
         Box::new(listeners::Listeners(own())),
         Box::new(affinity_sync::AffinitySync::new(own(), with.sync_socket)),
@@ -90,6 +93,7 @@ pub(crate) async fn create(
         task("health checks", evenkeel_health_check::run(registry(), seed(), dialer)),
         Box::new(discovery),
         // Drains before the listeners, so that new clients go to another machine.
+        #[cfg(not(portable))]
         Box::new(vrrp::Vrrp::new(registry(), takeover.routers())),
         Box::new(ConfigWatch(own())),
         finite_task("certificate files", certificates::watch_files(own())),

@@ -38,7 +38,8 @@ pub(super) async fn begin(
 
 impl Takeover {
     /// The states of the old process's virtual routers.
-    pub(super) fn routers(&self) -> BTreeMap<RouterName, evenkeel_vrrp::InheritedState> {
+    #[cfg_attr(portable, expect(dead_code, reason = "only Linux has VRRP"))]
+    pub(super) fn routers(&self) -> BTreeMap<RouterName, evenkeel_state::InheritedRole> {
         self.old_process.as_ref().map(|old| old.routers.clone()).unwrap_or_default()
     }
 }

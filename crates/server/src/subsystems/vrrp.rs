@@ -5,23 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_health_check::run_program;
-use evenkeel_state::Registry;
+use evenkeel_state::{InheritedRole, Registry};
 use evenkeel_types::RouterName;
-use evenkeel_vrrp::{HookRunner, InheritedState};
+use evenkeel_vrrp::HookRunner;
 
 use crate::lifecycle::{BoxFuture, Subsystem, Task, Tasks};
 
 pub(super) struct Vrrp {
     registry: Arc<Registry>,
     /// The states of the routers in the old process of an upgrade.
-    inherited: BTreeMap<RouterName, InheritedState>,
+    inherited: BTreeMap<RouterName, InheritedRole>,
     elections: Option<Task>,
 }
 
 impl Vrrp {
     pub(super) fn new(
         registry: Arc<Registry>,
-        inherited: BTreeMap<RouterName, InheritedState>,
+        inherited: BTreeMap<RouterName, InheritedRole>,
     ) -> Self {
         Self { registry, inherited, elections: None }
     }

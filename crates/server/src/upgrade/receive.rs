@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use evenkeel_affinity_sync::SyncTables;
 use evenkeel_net::FdChannel;
+use evenkeel_state::InheritedRole;
 use evenkeel_state::{Registry, SharingStage, uptime};
 use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{ListenerName, RouterName};
 use evenkeel_udp::HandoverSocket;
-use evenkeel_vrrp::InheritedState;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::warn;
@@ -52,7 +52,7 @@ pub(crate) struct OldProcess {
     /// `None`: a socket whose message could not be read.
     flows: Vec<Option<(usize, ListenAddr, HandoverSocket)>>,
     /// The state of its virtual routers.
-    pub(crate) routers: BTreeMap<RouterName, InheritedState>,
+    pub(crate) routers: BTreeMap<RouterName, InheritedRole>,
 }
 
 /// The outcome of waiting for the old process.
@@ -227,7 +227,7 @@ impl OldProcess {
             }
             [label @ (ROUTER | GIVEN_UP), name] => {
                 let before =
-                    if *label == ROUTER { InheritedState::Active } else { InheritedState::GivenUp };
+                    if *label == ROUTER { InheritedRole::Active } else { InheritedRole::GivenUp };
                 self.routers.insert(RouterName::new(name).ok()?, before);
             }
             [FLOWS, flows @ ..] => {

@@ -1,6 +1,5 @@
 //! How much of its CPU, memory and network this node uses.
 
-use std::fs;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
@@ -16,7 +15,7 @@ pub(crate) struct UsageSampler {
 impl UsageSampler {
     /// Of CPU, memory and network, each from 0 to 1.
     pub(crate) fn sample(&mut self, registry: &Registry, bandwidth_mbit: Option<u32>) -> [f64; 3] {
-        let busy_ns = busy_ns().unwrap_or_default();
+        let busy_ns = evenkeel_net::process::worker_busy_ns().unwrap_or_default();
         let bytes = registry.tunnels().bytes.load(Relaxed);
         let Some((then, busy_before, bytes_before)) =
             self.last.replace((Instant::now(), busy_ns, bytes))
@@ -30,19 +29,4 @@ impl UsageSampler {
         [cpu, memory, bandwidth_mbit.map_or(0.0, |limit| megabits / seconds / f64::from(limit))]
             .map(|usage| usage.min(1.0))
     }
-}
-
-/// How long the average worker has run or waited for a CPU (Linux `sched-stats.rst`). The waiting
-/// makes it count if other processes take the CPU away.
-fn busy_ns() -> Option<u64> {
-    let of_worker = |thread: fs::DirEntry| {
-        fs::read_to_string(thread.path().join("comm"))
-            .ok()
-            .filter(|name| name.starts_with("worker-"))?;
-        let stats = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-        stats.split(' ').take(2).map(|field| field.parse::<u64>().ok()).sum::<Option<u64>>()
-    };
-    let workers: Vec<u64> =
-        fs::read_dir("/proc/self/task").ok()?.flatten().filter_map(of_worker).collect();
-    workers.iter().sum::<u64>().checked_div(workers.len() as u64)
 }

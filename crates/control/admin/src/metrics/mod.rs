@@ -21,6 +21,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
+use evenkeel_net::process;
 use evenkeel_state::{Snapshot, uptime};
 use evenkeel_telemetry::metrics::{MetricSink, MetricType, PrometheusText};
 use evenkeel_types::Reason;
@@ -29,7 +30,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::app::{ApiResult, AppState, SharedState};
 use crate::control::ApiRejection;
-use crate::stats::process;
 
 /// How much to send at a time: about the size of a socket's buffer.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -1,6 +1,5 @@
 //! Statistics derived from counters and events: history, rates and process usage.
 
 pub(crate) mod history;
-pub(crate) mod process;
 pub(crate) mod tls_rates;
 pub(crate) mod transitions;

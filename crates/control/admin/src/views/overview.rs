@@ -6,11 +6,11 @@ use std::sync::PoisonError;
 use axum::body::Bytes;
 use evenkeel_admin_api::{Listener, ListenerRoute, Overview, Status, Target, TargetState};
 use evenkeel_config::{Action, route_texts};
+use evenkeel_net::process::resident_bytes;
 use evenkeel_state::{Snapshot, TargetStatus, uptime};
 
 use crate::app::AppState;
 use crate::stats::history::{MAX_ROUTES, SeriesKey, TrafficHistory};
-use crate::stats::process::resident_bytes;
 use crate::time_format::rfc3339;
 use crate::views::convert::{self, ordered_pools};
 

@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
-use evenkeel_types::decode_text_lossy;
 use hickory_resolver::proto::rr::Name;
 
 const DNS_PORT: u16 = 53;
@@ -47,7 +46,7 @@ impl ResolverEnvironment {
     /// That of this process. May block on a disk.
     pub(crate) fn read() -> Self {
         Self {
-            hostname: std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default(),
+            hostname: evenkeel_net::host_name().unwrap_or_default(),
             search: std::env::var("LOCALDOMAIN").ok(),
             options: std::env::var("RES_OPTIONS").unwrap_or_default(),
         }
@@ -120,10 +119,7 @@ fn server_address(text: &str) -> Option<SocketAddr> {
     let Some((ip, interface)) = text.split_once('%') else {
         return Some((text.parse::<IpAddr>().ok()?, DNS_PORT).into());
     };
-    let index = interface.parse().ok().or_else(|| {
-        let index = std::fs::read(format!("/sys/class/net/{interface}/ifindex")).ok()?;
-        decode_text_lossy(&index).trim().parse().ok()
-    });
+    let index = interface.parse().ok().or_else(|| evenkeel_net::interface_index(interface));
     Some(SocketAddrV6::new(ip.parse().ok()?, DNS_PORT, 0, index.unwrap_or(0)).into())
 }
 

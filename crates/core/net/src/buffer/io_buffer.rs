@@ -8,7 +8,7 @@ use std::task::Poll;
 use evenkeel_http1::Head;
 
 use crate::buffer::object_pool::{ObjectPool, Pooled};
-use crate::sys::Pipe;
+use crate::sys::pipe::Pipe;
 
 /// Size of a pooled buffer. A 16 KiB page and its head pass in one read and one write (measured: a
 /// fifth less CPU than with 16 KiB buffers); for more than that, `splice` is cheaper.
@@ -327,6 +327,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(not(portable))]
     fn reuses_pipes_and_closes_unneeded_ones() {
         let buffers = BufferPool::default();
         let id = |pooled: &Option<Pipe>| pooled.as_ref().map(Pipe::id);

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use crate::buffer::io_buffer::{Buffer, BufferPool};
 use crate::buffer::object_pool::Pooled;
 use crate::socket::connected::Socket;
-use crate::sys::Pipe;
+use crate::sys::pipe::Pipe;
 
 /// A pooled pipe and its fill level.
 #[derive(Debug)]
@@ -71,6 +71,7 @@ impl Drop for PooledPipe {
 }
 
 #[cfg(test)]
+#[cfg(not(portable))]
 mod tests {
     use super::*;
 

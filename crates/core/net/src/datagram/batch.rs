@@ -1,5 +1,5 @@
-//! Batched UDP I/O with `recvmmsg(2)` and `sendmmsg(2)`; no library wraps them with all the options
-//! we need. The product's other `unsafe` blocks are in `sys` and `process`.
+//! Batched UDP I/O: the buffers, addresses and control messages. No library has all the options
+//! that we need.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -7,8 +7,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use evenkeel_types::Reason;
-use libc::{c_int, cmsghdr, iovec, mmsghdr, msghdr, sockaddr_in, sockaddr_in6, socklen_t};
+use libc::{c_int, cmsghdr, iovec, msghdr, sockaddr_in, sockaddr_in6, socklen_t};
 use rustix::net::{SendFlags, sendto};
+
+use crate::sys::NO_SIGNAL;
+use crate::sys::udp::{self, Message};
 
 /// How many datagrams one call moves at most. Larger batches save little, and delay the first
 /// datagram.
@@ -88,8 +91,8 @@ pub struct Batch {
     coalesced: Vec<u8>,
     /// Separate from the send headers, so that the receive headers need not be set up for every
     /// call.
-    inbound: (Vec<MessageBuffers>, Vec<mmsghdr>),
-    outbound: (Vec<MessageBuffers>, Vec<mmsghdr>),
+    inbound: (Vec<MessageBuffers>, Vec<Message>),
+    outbound: (Vec<MessageBuffers>, Vec<Message>),
     /// The drop counter of the most recently read socket, if the kernel reported it.
     dropped: Option<u32>,
 }
@@ -175,6 +178,7 @@ impl Batch {
 
     /// Marks a slot as several datagrams of this length.
     #[cfg(test)]
+    #[cfg(not(portable))]
     pub(super) fn set_segment_size(&mut self, slot: usize, segment: u16) {
         self.meta[slot].segment = segment;
     }
@@ -196,18 +200,8 @@ impl Batch {
         let last = BATCH_SLOTS.min(first + max);
         let headers = &mut self.inbound.1[first..last];
         // SAFETY: every header points to its own message buffers, which point to their own slot;
-        // all live as long as `self`, which is borrowed mutably. The count is the length of the
-        // slice.
-        let count = unsafe {
-            libc::recvmmsg(
-                socket.as_raw_fd(),
-                headers.as_mut_ptr(),
-                headers.len() as _,
-                libc::MSG_DONTWAIT as _,
-                std::ptr::null_mut(),
-            )
-        };
-        let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
+        // all live as long as `self`, which is borrowed mutably.
+        let count = unsafe { udp::receive(socket, headers) }?;
         self.dropped = None;
         for slot in first..first + count {
             let buffers = &self.inbound.0[slot];
@@ -220,11 +214,10 @@ impl Batch {
             };
             let dropped = &mut self.dropped;
             for_each_cmsg(&header.msg_hdr, |level, kind, data| match (level, kind) {
-                (libc::IPPROTO_IP, libc::IP_PKTINFO) => {
-                    // `spec_dst`, which is an address of ours even for a broadcast.
-                    if let Some(own) = field::<4>(data, 4).filter(|own| *own != [0; 4]) {
-                        meta.to = Ipv4Addr::from(own).into();
-                        meta.is_broadcast = field::<4>(data, 8) != Some(own);
+                (libc::IPPROTO_IP, udp::IPV4_ADDRESS) => {
+                    if let Some((own, is_broadcast)) = udp::parse_destination(data) {
+                        meta.to = own.into();
+                        meta.is_broadcast = is_broadcast;
                     }
                 }
                 // For IPv4 on a dual-stack socket, this may be a broadcast address, so `IP_PKTINFO`
@@ -234,11 +227,11 @@ impl Batch {
                     meta.is_broadcast = to.is_some_and(|to| to.is_multicast());
                     meta.to = to.filter(|to| !to.is_multicast()).unwrap_or(meta.to);
                 }
-                (libc::SOL_UDP, libc::UDP_GRO) => {
+                other if Some(other) == udp::RECEIVED_SEGMENT => {
                     let segment = field::<4>(data, 0).map_or(0, c_int::from_ne_bytes);
                     meta.segment = u16::try_from(segment).unwrap_or(0);
                 }
-                (libc::SOL_SOCKET, libc::SO_RXQ_OVFL) => {
+                other if Some(other) == udp::DROP_COUNT => {
                     *dropped = field::<4>(data, 0).map(u32::from_ne_bytes);
                 }
                 _ => {}
@@ -268,7 +261,7 @@ impl Batch {
             && to.is_ipv6() == is_ipv6
             && self.meta[slot].segment == 0
         {
-            sendto(socket, self.bytes(slot), SendFlags::DONTWAIT | SendFlags::NOSIGNAL, &to)?;
+            sendto(socket, self.bytes(slot), SendFlags::DONTWAIT | NO_SIGNAL, &to)?;
             return Ok(1);
         }
         let transmits = &transmits[..transmits.len().min(BATCH_SLOTS)];
@@ -284,15 +277,7 @@ impl Batch {
         }
         let headers = &mut self.outbound.1[..transmits.len()];
         // SAFETY: as in `receive`; the kernel only reads what the headers point to.
-        let count = unsafe {
-            libc::sendmmsg(
-                socket.as_raw_fd(),
-                headers.as_mut_ptr(),
-                headers.len() as _,
-                (libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) as _,
-            )
-        };
-        usize::try_from(count).map_err(|_| io::Error::last_os_error())
+        unsafe { udp::send(socket, headers) }
     }
 
     /// Splits a slot with several datagrams: calls `each` for one after the other, as if it had
@@ -321,15 +306,12 @@ impl Batch {
         let header = &mut self.inbound.1[slot].msg_hdr;
         // SAFETY: as in `receive`.
         let len = unsafe {
-            libc::recvmsg(socket.as_raw_fd(), header, libc::MSG_ERRQUEUE | libc::MSG_DONTWAIT)
+            libc::recvmsg(socket.as_raw_fd(), header, udp::ERROR_QUEUE? | libc::MSG_DONTWAIT)
         };
         let len = usize::try_from(len).ok()?;
         let mut errno = 0;
         for_each_cmsg(header, |level, kind, data| {
-            if matches!(
-                (level, kind),
-                (libc::IPPROTO_IP, libc::IP_RECVERR) | (libc::IPPROTO_IPV6, libc::IPV6_RECVERR)
-            ) {
+            if udp::ICMP_ERRORS.contains(&(level, kind)) {
                 // `ee_errno`, the first field of `struct sock_extended_err`.
                 errno = field::<4>(data, 0).map_or(0, c_int::from_ne_bytes);
             }
@@ -350,7 +332,7 @@ fn zeroed_sockaddr() -> sockaddr_in6 {
 }
 
 /// A message header that points to these buffers.
-fn header(buffers: &mut MessageBuffers) -> mmsghdr {
+fn header(buffers: &mut MessageBuffers) -> Message {
     // SAFETY: plain old data, for which zeros are valid.
     let mut header: msghdr = unsafe { std::mem::zeroed() };
     header.msg_name = (&raw mut buffers.name).cast();
@@ -359,7 +341,7 @@ fn header(buffers: &mut MessageBuffers) -> mmsghdr {
     header.msg_iovlen = 1;
     header.msg_control = buffers.control.as_mut_ptr().cast();
     header.msg_controllen = CONTROL_BYTES as _;
-    mmsghdr { msg_hdr: header, msg_len: 0 }
+    Message { msg_hdr: header, msg_len: 0 }
 }
 
 /// Calls `each` with the level, type and data of every control message that the kernel has written.
@@ -442,12 +424,8 @@ fn write_control(control: &mut ControlBuffer, from: IpAddr, is_ipv6: bool, segme
     };
     match from {
         from if from.is_unspecified() => {}
-        // `in_pktinfo`: interface, source address, and an address that only applies to received
-        // datagrams.
         IpAddr::V4(from) if !is_ipv6 => {
-            let mut info = [0; 12];
-            info[4..8].copy_from_slice(&from.octets());
-            push(libc::IPPROTO_IP, libc::IP_PKTINFO, &info);
+            push(libc::IPPROTO_IP, udp::IPV4_ADDRESS, udp::encode_source(from).as_ref());
         }
         from => {
             let from =
@@ -459,8 +437,11 @@ fn write_control(control: &mut ControlBuffer, from: IpAddr, is_ipv6: bool, segme
             push(libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, &info);
         }
     }
-    if segment > 0 {
-        push(libc::SOL_UDP, libc::UDP_SEGMENT, &segment.to_ne_bytes());
+    // Only a system that can send segments receives them.
+    if segment > 0
+        && let Some((level, kind)) = udp::SENT_SEGMENT
+    {
+        push(level, kind, &segment.to_ne_bytes());
     }
     used
 }

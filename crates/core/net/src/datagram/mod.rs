@@ -51,9 +51,8 @@ pub(crate) fn bind(
     if share_port {
         socket.set_reuse_port(true)?;
     }
-    match address {
-        SocketAddr::V4(_) => socket.set_freebind_v4(options.freebind)?,
-        SocketAddr::V6(_) => socket.set_freebind_v6(options.freebind)?,
+    if options.freebind {
+        sys::socket::set_freebind(&socket, address.is_ipv4())?;
     }
     set_listener_options(&socket, address)?;
     socket.bind(&SockAddr::from(address))?;
@@ -68,11 +67,11 @@ pub(crate) fn bind(
 
 /// Sets the options of a listener's socket with this address.
 pub(crate) fn set_listener_options(socket: &Socket, address: SocketAddr) -> io::Result<()> {
-    sys::set_receive_buffer(socket.as_fd(), RECEIVE_BUFFER_BYTES);
+    sys::udp::set_receive_buffer(socket.as_fd(), RECEIVE_BUFFER_BYTES);
     report_destinations(socket.as_fd(), address)?;
     // Older kernels lack these options, which only costs speed or one metric.
-    let _ = sys::enable_gro(socket.as_fd());
-    let _ = sys::enable_drop_counter(socket.as_fd());
+    let _ = sys::udp::enable_gro(socket.as_fd());
+    let _ = sys::udp::enable_drop_counter(socket.as_fd());
     Ok(())
 }
 
@@ -87,25 +86,14 @@ fn report_destinations(socket: BorrowedFd<'_>, address: SocketAddr) -> io::Resul
     let ip = address.ip();
     let is_shared = ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST;
     if is_shared || (address.is_ipv4() && is_broadcast()) {
-        // IPv4 datagrams also arrive at dual-stack sockets.
-        sys::enable_pktinfo(socket, false)?;
-        if address.is_ipv6() {
-            sys::enable_pktinfo(socket, true)?;
-            // Receive the machine's IPv4 groups, as an IPv4 socket does by default.
-            let _ = socket2::SockRef::from(&socket).set_multicast_all_v4(true);
-        }
+        sys::udp::report_destinations(socket, address.is_ipv6())?;
     }
     Ok(())
 }
 
 fn open(address: SocketAddr) -> io::Result<Socket> {
-    let kind = Type::DGRAM.nonblocking().cloexec();
-    let socket = Socket::new(Domain::for_address(address), kind, Some(Protocol::UDP))?;
-    if address.is_ipv4() {
-        // Let routers fragment datagrams that exceed the path MTU; otherwise they would be lost
-        // wherever ICMP is blocked. In IPv6, only senders fragment.
-        sys::allow_fragmentation(socket.as_fd())?;
-    }
+    let socket = sys::socket::open(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    sys::udp::allow_large_datagrams(socket.as_fd(), address.is_ipv6())?;
     Ok(socket)
 }
 

@@ -1,17 +1,16 @@
 //! Upstream UDP sockets. There may be thousands, so one task polls them all through one epoll
-//! instance.
+//! or kqueue instance.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use evenkeel_types::Reason;
-use rustix::event::Timespec;
-use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use mio::unix::SourceFd;
 use socket2::SockAddr;
-use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::batch::{Batch, IcmpError, Transmit};
@@ -32,7 +31,7 @@ impl TargetSocket {
     /// # Errors
     /// `PermissionDenied` without the capability `CAP_NET_ADMIN`.
     pub fn make_transparent(&self) -> io::Result<()> {
-        sys::set_transparent(self.socket.as_fd(), !self.is_ipv6)
+        sys::socket::set_transparent(self.socket.as_fd(), !self.is_ipv6)
     }
 
     /// Sends datagrams; `failed` is called for each that could not be sent.
@@ -74,15 +73,15 @@ pub struct Readiness {
     pub has_errors: bool,
 }
 
-/// An epoll set of upstream sockets.
+/// A set of upstream sockets.
 pub struct TargetSockets {
-    epoll: AsyncFd<OwnedFd>,
-    events: Vec<epoll::Event>,
+    poller: AsyncFd<mio::Poll>,
+    events: mio::Events,
 }
 
 impl std::fmt::Debug for TargetSockets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TargetSockets").field("epoll", &self.epoll).finish_non_exhaustive()
+        f.debug_struct("TargetSockets").field("poller", &self.poller).finish_non_exhaustive()
     }
 }
 
@@ -92,11 +91,7 @@ const MAX_EVENTS: usize = 64;
 impl TargetSockets {
     /// Creates an empty set.
     pub fn new() -> io::Result<Self> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        Ok(Self {
-            epoll: sys::register_fd(epoll, Interest::READABLE)?,
-            events: Vec::with_capacity(MAX_EVENTS),
-        })
+        Ok(Self { poller: sys::nested_poller()?, events: mio::Events::with_capacity(MAX_EVENTS) })
     }
 
     /// Whether all sets together have half of the workers' descriptors. A single datagram can
@@ -113,8 +108,8 @@ impl TargetSockets {
         if address.is_ipv6() {
             socket.set_only_v6(true)?;
         }
-        sys::enable_icmp_errors(socket.as_fd(), address.is_ipv6())?;
-        let _ = sys::enable_gro(socket.as_fd());
+        sys::udp::enable_icmp_errors(socket.as_fd(), address.is_ipv6())?;
+        let _ = sys::udp::enable_gro(socket.as_fd());
         socket.bind(&SockAddr::from(address))?;
         self.watch(socket.into(), source, token)
     }
@@ -125,11 +120,10 @@ impl TargetSockets {
         let address =
             address.filter(|address| address.ip() == source).ok_or(io::ErrorKind::InvalidInput)?;
         // Edge-triggered, so the reader must drain the socket.
-        epoll::add(
-            &self.epoll,
-            &socket,
-            EventData::new_u64(token),
-            EventFlags::IN | EventFlags::ET,
+        self.poller.get_ref().registry().register(
+            &mut SourceFd(&socket.as_raw_fd()),
+            mio::Token(usize::try_from(token).map_err(io::Error::other)?),
+            mio::Interest::READABLE,
         )?;
         Ok(TargetSocket {
             socket,
@@ -140,7 +134,8 @@ impl TargetSockets {
 
     /// Deregisters a socket so that it can be passed to another process.
     pub fn release(&self, socket: TargetSocket) -> OwnedFd {
-        let _ = epoll::delete(&self.epoll, &socket.socket);
+        let _ =
+            self.poller.get_ref().registry().deregister(&mut SourceFd(&socket.socket.as_raw_fd()));
         socket.socket
     }
 
@@ -151,18 +146,16 @@ impl TargetSockets {
         ready: &mut Vec<Readiness>,
     ) -> Poll<io::Result<()>> {
         loop {
-            let mut readiness = ready!(self.epoll.poll_read_ready(cx))?;
-            self.events.clear();
-            let spare = rustix::buffer::spare_capacity(&mut self.events);
-            let count = epoll::wait(readiness.get_inner(), spare, Some(&Timespec::default()))?;
+            let mut readiness = ready!(self.poller.poll_read_ready_mut(cx))?;
+            readiness.get_inner_mut().poll(&mut self.events, Some(Duration::ZERO))?;
+            let count = self.events.iter().count();
             if count < MAX_EVENTS {
                 readiness.clear_ready();
             }
             if count > 0 {
-                let of = |event: &epoll::Event| {
-                    let token = event.data.u64();
-                    let flags = event.flags;
-                    Readiness { token, has_errors: flags.contains(EventFlags::ERR) }
+                let of = |event: &mio::event::Event| Readiness {
+                    token: event.token().0 as u64,
+                    has_errors: event.is_error(),
                 };
                 ready.extend(self.events.iter().map(of));
                 return Poll::Ready(Ok(()));

@@ -56,6 +56,7 @@ fn batch_reports_both_addresses_and_replies_from_the_local_one() {
 }
 
 #[test]
+#[cfg(not(portable))]
 fn icmp_error_returns_the_datagram_and_its_destination() {
     rt::run_worker(async {
         // Connected to itself, so it rejects all other senders and keeps its port reserved.
@@ -93,6 +94,7 @@ fn icmp_error_returns_the_datagram_and_its_destination() {
 }
 
 #[test]
+#[cfg(not(portable))]
 fn several_datagrams_in_one_slot_are_sent_as_several() {
     rt::run_worker(async {
         let receiver = UdpSocket::bind("127.0.0.1:0").unwrap();

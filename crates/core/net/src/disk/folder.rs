@@ -5,15 +5,16 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat, openat2};
+use rustix::fs::{Mode, OFlags, open, openat};
 use rustix::io::Errno;
 
 use crate::fd_reserve;
+use crate::sys::files;
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
 const READ: OFlags =
     OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK).union(OFlags::NOCTTY);
-const SEARCH: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::DIRECTORY);
+const SEARCH: OFlags = files::SEARCH_ONLY.union(OFlags::CLOEXEC).union(OFlags::DIRECTORY);
 /// The kernel gives up on a link with `..` if anything is renamed meanwhile.
 const MAX_OPEN_ATTEMPTS: usize = 8;
 
@@ -36,11 +37,9 @@ impl Folder {
     /// [`NotFound`](io::ErrorKind::NotFound) for any path that leads to nothing in the folder, and
     /// [`OutOfMemory`](io::ErrorKind::OutOfMemory) also for a lack of descriptors.
     pub fn open_beneath(&self, path: &Path) -> io::Result<File> {
-        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-        let mut attempts =
-            (0..MAX_OPEN_ATTEMPTS).map(|_| openat2(&self.0, path, READ, Mode::empty(), resolve));
+        let mut attempts = (0..MAX_OPEN_ATTEMPTS).map(|_| files::open_beneath(&self.0, path, READ));
         let file = match attempts.find(|result| !matches!(result, Err(Errno::AGAIN))) {
-            // Linux before 5.6, or a container that filters the call.
+            // Another system, Linux before 5.6, or a container that filters the call.
             Some(Err(Errno::NOSYS | Errno::PERM)) => self.open_without_links(path),
             result => result.unwrap_or(Err(Errno::AGAIN)),
         };
@@ -67,6 +66,7 @@ fn classify(error: Errno) -> io::Error {
         Errno::NOTDIR
         | Errno::XDEV
         | Errno::LOOP
+        | Errno::MLINK
         | Errno::NAMETOOLONG
         | Errno::NXIO
         | Errno::ILSEQ => io::ErrorKind::NotFound.into(),

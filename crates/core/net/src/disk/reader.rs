@@ -6,8 +6,9 @@
 
 use std::cell::RefCell;
 use std::fs::File;
-use std::io::{self, Cursor, IoSliceMut, Read as _};
+use std::io::{self, Cursor, Read as _};
 use std::ops::Range;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -15,10 +16,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::io::Errno;
 
 use super::threads::{DiskTask, spawn};
 use crate::stream::byte_stream::Stream;
+use crate::sys::files;
 
 /// How much a disk thread reads at a time.
 const CHUNK_BYTES: u64 = 128 << 10;
@@ -160,8 +162,7 @@ impl FileReader {
             let Range { start, end } = self.left;
             let file = self.shared.file()?;
             if self.inline_bytes < MAX_INLINE_BYTES {
-                let read =
-                    preadv2(file, &mut [IoSliceMut::new(space)], start, ReadWriteFlags::NOWAIT);
+                let read = files::read_cached(file, space, start);
                 self.may_send.get_or_insert(matches!(read, Ok(_) | Err(Errno::AGAIN)));
                 // Linux 5.9 and 5.10 may also return 0 before the end of the file.
                 if let Ok(read @ 1..) = read {
@@ -202,7 +203,7 @@ impl FileReader {
 /// nothing.
 fn prefetch(file: &File, range: Range<u64>) -> io::Result<Prefetched> {
     let sink = File::options().write(true).open("/dev/null")?;
-    let mut end = range.start;
-    rustix::fs::sendfile(&sink, file, Some(&mut end), (range.end - range.start) as usize)?;
+    let sent = files::send(sink.as_fd(), file, range.start, (range.end - range.start) as usize)?;
+    let end = range.start + sent as u64;
     Ok(Prefetched { range: range.start..end, at: Instant::now() })
 }

@@ -11,6 +11,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use crate::netlink::interface::{self, InterfaceAddress, Link};
+use crate::netlink::raw;
 use crate::sys;
 
 /// Packets are sent with this hop limit, so a lower one shows that they have passed a router.
@@ -119,7 +120,7 @@ impl Interface {
     /// Opens a packet socket on this interface.
     pub fn packet_socket(&self) -> io::Result<PacketSocket> {
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
-        Ok(PacketSocket { socket, interface: sys::link_address(self.index())? })
+        Ok(PacketSocket { socket, interface: raw::link_address(self.index())? })
     }
 }
 
@@ -233,7 +234,7 @@ impl RawIpReceiver {
     pub async fn receive(&self, into: &mut [u8]) -> io::Result<ReceivedPacket> {
         loop {
             let mut ready = self.socket.readable().await?;
-            let received = match ready.try_io(|socket| sys::receive_with_hops(socket.as_fd(), into))
+            let received = match ready.try_io(|socket| raw::receive_with_hops(socket.as_fd(), into))
             {
                 Ok(received) => received?,
                 Err(_would_block) => continue,
@@ -264,7 +265,7 @@ fn raw_socket(
     let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(protocol))?;
     socket.bind_device(Some(interface.name.as_bytes()))?;
     if address.is_ipv6() {
-        sys::set_checksum_offset(socket.as_fd(), checksum_at)?;
+        raw::set_checksum_offset(socket.as_fd(), checksum_at)?;
     }
     Ok(socket)
 }

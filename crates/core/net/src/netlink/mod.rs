@@ -3,4 +3,5 @@
 pub(crate) mod interface;
 pub(crate) mod link_layer;
 pub(crate) mod monitor;
+mod raw;
 pub mod route;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use rustix::thread::{CapabilitySet, capabilities};
 
 use crate::netlink::interface::{address, attributes, push_attribute, request};
-pub use crate::sys::monotonic_seconds;
+pub use crate::netlink::raw::monotonic_seconds;
 
 /// Whether this thread may load XDP programs, attach them, and send frames.
 pub fn is_permitted() -> bool {

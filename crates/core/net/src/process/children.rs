@@ -7,11 +7,12 @@ use std::process::{Child, Command, ExitStatus};
 
 use rustix::io::retry_on_intr;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, kill_process_group,
-    set_child_subreaper, waitid, waitpid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group, waitid,
+    waitpid,
 };
 
 use crate::fd_reserve::descriptor_limit;
+use crate::sys::process::{WAIT_THIS_THREAD, close_all_descriptors};
 
 /// A process that can become the child of the service manager while this one still runs.
 ///
@@ -100,15 +101,10 @@ pub fn signal_group(group: u32, signal: i32) {
     }
 }
 
-/// Makes this process the parent of descendants that lose theirs, as PID 1 is.
-pub fn adopt_orphans() -> io::Result<()> {
-    Ok(set_child_subreaper(Some(getpid()))?)
-}
-
 /// Reaps an orphan that has ended, without blocking. Only for the main thread, to which the kernel
 /// gives orphans. The children of other threads are left to the code that waits for them.
 pub fn reap_orphan() -> Option<EndedChild> {
-    reap(libc::WNOHANG | libc::__WNOTHREAD)
+    reap(libc::WNOHANG | WAIT_THIS_THREAD?)
 }
 
 /// Blocks until any child has ended, and reaps it. `None` if there are no children.
@@ -156,8 +152,8 @@ unsafe fn run_intermediate(child: i32, report: RawFd) -> ! {
         libc::sigfillset(&raw mut all);
         libc::sigprocmask(libc::SIG_BLOCK, &raw const all, std::ptr::null_mut());
         libc::write(report, (&raw const child).cast(), size_of::<i32>());
-        // The copies would keep connections open. Linux has had `close_range` since 5.9.
-        if libc::syscall(libc::SYS_close_range, 0, u32::MAX, 0) != 0 {
+        // The copies would keep connections open.
+        if !close_all_descriptors() {
             for descriptor in 0..i32::try_from(descriptor_limit()).unwrap_or(i32::MAX) {
                 libc::close(descriptor);
             }

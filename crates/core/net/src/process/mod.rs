@@ -3,23 +3,23 @@
 #![allow(unsafe_code)]
 
 mod children;
-mod privileges;
-mod seccomp;
-mod stack;
+mod users;
 
-use std::ffi::{CStr, OsStr, c_char};
 use std::os::fd::{FromRawFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub use children::{
-    DetachableChild, EndedChild, adopt_orphans, has_children_in, reap_any, reap_orphan,
-    signal_group, signal_process,
+    DetachableChild, EndedChild, has_children_in, reap_any, reap_orphan, signal_group,
+    signal_process,
 };
-pub use privileges::{drop_privileges, find_group, find_user, raise_ambient_capabilities};
-pub use seccomp::restrict_system_calls;
-pub use stack::Thread;
+pub use users::{find_group, find_user};
+
+pub use crate::sys::privileges::{
+    drop_privileges, raise_ambient_capabilities, restrict_system_calls,
+};
+pub use crate::sys::process::{adopt_orphans, executed_path, own_program};
+pub use crate::sys::stack::Thread;
+pub use crate::sys::usage::{anonymous_bytes, open_descriptors, resident_bytes, worker_busy_ns};
 
 /// Whether the process runs as root.
 pub fn is_root() -> bool {
@@ -43,16 +43,4 @@ pub fn take_activated_sockets() -> Vec<OwnedFd> {
         is_passed.then(|| OwnedFd::from_raw_fd(fd))
     };
     (FIRST..).take(number("LISTEN_FDS").unwrap_or(0) as usize).map_while(own).collect()
-}
-
-/// The path that was passed to execve(2) to start this program. Unlike `/proc/self/exe`, it has its
-/// symbolic links, and unlike the first argument, it is the result of the search in `PATH`.
-pub fn executed_path() -> Option<PathBuf> {
-    // SAFETY: the value of AT_EXECFN is 0, or the address of a terminated string on the initial
-    // stack, which lasts as long as the process.
-    let path = unsafe {
-        let address = libc::getauxval(libc::AT_EXECFN) as *const c_char;
-        (!address.is_null()).then(|| CStr::from_ptr(address))
-    };
-    path.map(|path| OsStr::from_bytes(path.to_bytes()).into())
 }

@@ -35,8 +35,7 @@ impl Stream {
 
 async fn transmit(to: &Stream) {
     let _ = poll_fn(|cx| to.poll_flush(cx)).await;
-    let is_sending = |socket: &Socket| socket.has_unsent() && !socket.has_hung_up();
-    while to.transport_socket().is_some_and(is_sending) {
+    while to.transport_socket().is_some_and(Socket::is_sending) {
         rt::sleep(SEND_QUEUE_POLL_INTERVAL).await;
     }
 }

@@ -15,7 +15,7 @@ use tokio::io::unix::{AsyncFd, AsyncFdReadyGuard};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
 use crate::buffer::io_buffer::Buffer;
-use crate::sys::{self, Pipe};
+use crate::sys::{self, NO_SIGNAL, pipe::Pipe};
 
 /// A connected socket. It makes system calls directly, not through the C library, whose wrappers
 /// are thread cancellation points, which we never need.
@@ -90,7 +90,7 @@ impl Socket {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut flags = SendFlags::NOSIGNAL;
+        let mut flags = NO_SIGNAL;
         flags.set(SendFlags::EOR, self.separates_writes.get());
         if self.has_room.replace(false)
             && let [one] = bytes
@@ -182,8 +182,7 @@ impl Socket {
 
     /// See [`Stream::quick_ack`](crate::Stream::quick_ack).
     pub(crate) fn quick_ack(&self) {
-        // Unix sockets have no acknowledgements, and return an error.
-        let _ = rustix::net::sockopt::set_tcp_quickack(&self.fd, true);
+        sys::socket::quick_ack(self.fd.as_fd());
     }
 
     /// Our address, for TCP.
@@ -198,7 +197,7 @@ impl Socket {
 
     /// How many of our bytes the peer's kernel has acknowledged, if known (TCP).
     pub(crate) fn bytes_acked(&self) -> Option<u64> {
-        let acked = sys::tcp_bytes_acked(self.fd.get_ref().as_fd()).ok()?;
+        let acked = sys::socket::tcp_bytes_acked(self.fd.get_ref().as_fd()).ok()?;
         Some(acked.saturating_sub(self.uncounted.1.get().into()))
     }
 
@@ -206,19 +205,24 @@ impl Socket {
     /// small limit, each write ends its segment (`MSG_EOR`), or the limit would have no effect.
     pub fn limit_unsent(&self, bytes: usize) {
         let limit = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let is_set = socket2::SockRef::from(self.fd.get_ref()).set_tcp_notsent_lowat(limit).is_ok();
+        let is_set = sys::socket::limit_unsent(self.fd.as_fd(), limit);
         self.separates_writes.set(is_set && bytes < MAX_SEGMENT_BYTES);
     }
 
     /// Whether the kernel is known to have bytes that it has not sent yet (TCP).
     pub fn has_unsent(&self) -> bool {
-        sys::tcp_unsent_bytes(self.fd.get_ref().as_fd()).is_ok_and(|bytes| bytes > 0)
+        sys::socket::tcp_unsent_bytes(self.fd.get_ref().as_fd()).is_ok_and(|bytes| bytes > 0)
+    }
+
+    /// Whether a reset would discard written bytes that can still be delivered.
+    pub(crate) fn is_sending(&self) -> bool {
+        sys::socket::is_sending(self.fd.as_fd()) && !self.has_hung_up()
     }
 
     /// Sends the first bytes of a new connection. The kernel has room for them, and no stream
     /// counts them.
     pub(crate) fn send_prefix(&self, bytes: &[u8]) -> io::Result<()> {
-        let sent = rustix::net::send(&self.fd, bytes, SendFlags::NOSIGNAL)?;
+        let sent = rustix::net::send(&self.fd, bytes, NO_SIGNAL)?;
         self.uncounted.1.set(u16::try_from(sent).unwrap_or(u16::MAX));
         if sent == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
@@ -262,11 +266,8 @@ impl Socket {
     /// Whether an EOF after `received` bytes is really a reset, whose error a failed write has
     /// consumed.
     pub(crate) fn is_truncated(&self, received: u64) -> bool {
-        let available = || sys::tcp_bytes_received(self.fd.get_ref().as_fd());
-        // After a proper close, the peer's FIN would count as one more byte.
         self.write_failed.get()
-            && available()
-                .is_ok_and(|available| available <= received + u64::from(self.uncounted.0.get()))
+            && sys::socket::was_reset(self.fd.as_fd(), received + u64::from(self.uncounted.0.get()))
     }
 
     /// Splices into a pipe: waits until the socket is readable, then moves up to `len` bytes.
@@ -300,8 +301,7 @@ impl Socket {
         let wanted = (range.end - range.start) as usize;
         loop {
             let mut readiness = ready!(self.fd.poll_write_ready(cx))?;
-            let mut offset = range.start;
-            let sent = rustix::fs::sendfile(&self.fd, file, Some(&mut offset), wanted);
+            let sent = sys::files::send(self.fd.as_fd(), file, range.start, wanted);
             if let Some(sent) = finish_io(&mut readiness, sent) {
                 return Poll::Ready(self.record_write(sent, wanted));
             }

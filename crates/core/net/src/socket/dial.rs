@@ -142,21 +142,18 @@ async fn connect_any(addresses: &[SocketAddr], to: &Destination) -> Result<Socke
 }
 
 async fn connect_ip(address: SocketAddr, to: &Destination) -> Result<Socket, DialError> {
-    let socket = RawSocket::new(
-        Domain::for_address(address),
-        Type::STREAM.nonblocking(),
-        Some(Protocol::TCP),
-    )?;
+    let socket =
+        sys::socket::open(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     fd_reserve::allow(&socket)?;
     if let Some(source) = to.source().filter(|source| source.is_ipv4() == address.is_ipv4()) {
         if to.is_transparent() {
-            let allowed = sys::set_transparent(socket.as_fd(), source.is_ipv4());
+            let allowed = sys::socket::set_transparent(socket.as_fd(), source.is_ipv4());
             allowed.map_err(|error| DialError {
                 reason: Reason::SourceForbidden,
                 source: Some(error),
             })?;
         }
-        sys::bind_address_no_port(socket.as_fd())?;
+        sys::socket::bind_address_no_port(socket.as_fd())?;
         socket.bind(&SocketAddr::new(source, 0).into()).map_err(source_error)?;
     }
     socket.set_tcp_nodelay(true)?;
@@ -201,7 +198,7 @@ pub fn source_ip(to: SocketAddr) -> Option<IpAddr> {
 /// Whether this process may connect from addresses that this machine does not have.
 pub fn may_use_any_address() -> bool {
     let socket = RawSocket::new(Domain::IPV4, Type::STREAM, None);
-    socket.is_ok_and(|socket| sys::set_transparent(socket.as_fd(), true).is_ok())
+    socket.is_ok_and(|socket| sys::socket::set_transparent(socket.as_fd(), true).is_ok())
 }
 
 /// No port was requested, so "address not available" means that the address is not this machine's.
@@ -217,7 +214,7 @@ fn source_error(error: io::Error) -> DialError {
 /// If the target's accept queue is full, the kernel fails at once with `EAGAIN` instead of retrying
 /// as it does for TCP, so we retry here.
 async fn connect_unix(path: &Path) -> io::Result<Socket> {
-    let socket = RawSocket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+    let socket = sys::socket::open(Domain::UNIX, Type::STREAM, None)?;
     fd_reserve::allow(&socket)?;
     let address = SockAddr::unix(path)?;
     let mut pause = Duration::from_millis(1);

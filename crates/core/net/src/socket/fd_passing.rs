@@ -1,22 +1,20 @@
 //! Passes sockets to another process over a unix socket (`SCM_RIGHTS`).
 
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use evenkeel_types::BindAddr;
 use rustix::cmsg_space;
-use rustix::io::retry_on_intr;
 use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair,
-    sockopt,
+    RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer, SendAncillaryMessage, sockopt,
 };
 
 use crate::socket::connected::Socket;
 use crate::socket::listen::{BoundSocket, Transport};
 use crate::stream::byte_stream::Stream;
+use crate::sys::channel::{self, Channel};
 
 /// Maximum number of sockets in one message; the kernel allows 253.
 const MAX_FDS_PER_MESSAGE: usize = 200;
@@ -25,32 +23,31 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
 /// One end of a connection between two processes that preserves message boundaries.
 #[derive(Debug)]
-pub struct FdChannel(OwnedFd);
+pub struct FdChannel(Channel);
 
 impl From<OwnedFd> for FdChannel {
     fn from(socket: OwnedFd) -> Self {
-        Self(socket)
+        Self(Channel::new(socket))
     }
 }
 
 impl From<FdChannel> for OwnedFd {
     fn from(handover: FdChannel) -> Self {
-        handover.0
+        handover.0.socket
     }
 }
 
 impl FdChannel {
     /// Creates a connected pair.
     pub fn pair() -> io::Result<(Self, Self)> {
-        let pair =
-            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
-        Ok((Self(pair.0), Self(pair.1)))
+        let (first, second) = channel::pair()?;
+        Ok((first.into(), second.into()))
     }
 
     /// Sets the send and receive timeouts.
     pub fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
-        sockopt::set_socket_timeout(&self.0, sockopt::Timeout::Send, Some(timeout))?;
-        Ok(sockopt::set_socket_timeout(&self.0, sockopt::Timeout::Recv, Some(timeout))?)
+        sockopt::set_socket_timeout(&self.0.socket, sockopt::Timeout::Send, Some(timeout))?;
+        Ok(sockopt::set_socket_timeout(&self.0.socket, sockopt::Timeout::Recv, Some(timeout))?)
     }
 
     /// Sends a message of at most 64 KiB with duplicates of these sockets. If they do not fit in
@@ -64,14 +61,7 @@ impl FdChannel {
             if !now.is_empty() {
                 control.push(SendAncillaryMessage::ScmRights(now));
             }
-            retry_on_intr(|| {
-                sendmsg(
-                    &self.0,
-                    &[IoSlice::new(message.as_ref())],
-                    &mut control,
-                    SendFlags::NOSIGNAL,
-                )
-            })?;
+            self.0.send(message.as_ref(), &mut control)?;
             rest = later;
             if rest.is_empty() {
                 return Ok(());
@@ -85,20 +75,14 @@ impl FdChannel {
         let mut sockets = Vec::new();
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(MAX_FDS_PER_MESSAGE))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
-        let received = retry_on_intr(|| {
-            recvmsg(
-                &self.0,
-                &mut [IoSliceMut::new(&mut text)],
-                &mut control,
-                RecvFlags::CMSG_CLOEXEC,
-            )
-        })?;
+        let len = self.0.receive(&mut text, &mut control)?;
         for message in control.drain() {
             if let RecvAncillaryMessage::ScmRights(received) = message {
                 sockets.extend(received);
             }
         }
-        text.truncate(received.bytes);
+        sockets.iter().try_for_each(channel::close_on_exec)?;
+        text.truncate(len);
         if text.is_empty() && sockets.is_empty() {
             return Ok(None);
         }

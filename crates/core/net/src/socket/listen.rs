@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use evenkeel_types::{BindAddr, ClientAddr};
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::net::SocketFlags;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -90,7 +89,7 @@ impl BoundSocket {
 
 fn listen(socket: BorrowedFd<'_>, queue: AcceptQueue, is_unix: bool) -> io::Result<()> {
     if !is_unix {
-        sys::defer_accept(socket, queue.defer)?;
+        sys::socket::defer_accept(socket, queue.defer)?;
     }
     SockRef::from(&socket).listen(i32::try_from(queue.backlog).unwrap_or(i32::MAX))
 }
@@ -99,6 +98,9 @@ fn listen(socket: BorrowedFd<'_>, queue: AcceptQueue, is_unix: bool) -> io::Resu
 /// connections; for unix sockets, all workers share one. Returns them with the actual address (port
 /// 0 is replaced). No client is accepted before [`BoundSocket::listen`], so the caller can bind
 /// several addresses first and back out without resetting clients if one is in use.
+///
+/// Where the kernel does not distribute clients, workers share one TCP socket, and only the first
+/// worker gets a UDP socket.
 ///
 /// `overlaps_own` means that this process already listens on an overlapping address. Otherwise, a
 /// port used by another process fails as "in use" even if that process allows `SO_REUSEPORT`,
@@ -170,7 +172,12 @@ fn bind_ip(
     let mut sockets: Vec<BoundSocket> = Vec::with_capacity(workers);
     let mut bound = addr;
     for _ in 0..workers.max(1) {
-        let socket = socket(bound, true)?;
+        let socket = match sockets.first().filter(|_| !sys::socket::BALANCES_SHARED_PORTS) {
+            None => socket(bound, true)?,
+            Some(BoundSocket::Tcp(first)) => BoundSocket::Tcp(first.try_clone()?),
+            // All datagrams of a flow must reach the same worker.
+            Some(_) => break,
+        };
         bound = match &socket {
             BoundSocket::Tcp(socket) => socket.local_addr()?,
             BoundSocket::Udp(socket) => socket.local_addr()?,
@@ -207,9 +214,8 @@ fn tcp_socket(addr: SocketAddr, options: BindOptions, share_port: bool) -> io::R
     if share_port {
         socket.set_reuse_port(true)?;
     }
-    match addr {
-        SocketAddr::V4(_) => socket.set_freebind_v4(options.freebind)?,
-        SocketAddr::V6(_) => socket.set_freebind_v6(options.freebind)?,
+    if options.freebind {
+        sys::socket::set_freebind(&socket, addr.is_ipv4())?;
     }
     set_listener_options(&socket)?;
     socket.bind(&SockAddr::from(addr))?;
@@ -218,7 +224,7 @@ fn tcp_socket(addr: SocketAddr, options: BindOptions, share_port: bool) -> io::R
 
 /// Accepted sockets inherit these options, which saves a system call each per connection.
 pub(crate) fn set_listener_options(socket: &Socket) -> io::Result<()> {
-    socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
+    sys::socket::limit_unsent(socket.as_fd(), MAX_UNSENT_BYTES);
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)
 }
@@ -400,9 +406,8 @@ impl Listener {
     }
 
     fn accept_next(&self) -> io::Result<(OwnedFd, ClientAddr)> {
-        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-        let (socket, address) = rustix::net::acceptfrom_with(&self.socket, flags)?;
-        let client = match address.and_then(|address| SocketAddr::try_from(address).ok()) {
+        let (socket, address) = sys::socket::accept(self.socket.as_fd())?;
+        let client = match address {
             Some(address) if !self.is_unix => ClientAddr::from_socket(address),
             _ => ClientAddr::Unix,
         };

@@ -88,6 +88,15 @@ impl DropCause {
     }
 }
 
+/// A virtual router's state in the old process, unless it was an ordinary backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InheritedRole {
+    /// The addresses are here.
+    Active,
+    /// An operator has made it give up the addresses.
+    GivenUp,
+}
+
 /// A virtual router as this machine sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterStatus {

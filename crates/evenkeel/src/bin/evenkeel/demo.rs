@@ -8,8 +8,7 @@ mod traffic;
 
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{self as unix, UnixDatagram};
+use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -120,10 +119,9 @@ fn config(addrs: &DemoAddresses, state_dir: &Path, servers: &[DemoServer]) -> St
 /// Keeps other demos away from our ports while it exists: a port that was found free stays so until
 /// the balancer binds it.
 ///
-/// A claim is the name of an abstract socket. Like a port, it belongs to the network namespace, and
-/// ends with its process.
+/// A claim is a named socket. Like a port, it ends with its process.
 #[derive(Default)]
-struct PortClaims(Vec<UnixDatagram>);
+struct PortClaims(Vec<UnixListener>);
 
 impl PortClaims {
     /// The expected port, or any free one if that is taken.
@@ -137,8 +135,7 @@ impl PortClaims {
 
     /// Returns `false` if another demo was first.
     fn claim(&mut self, port: u16) -> bool {
-        let name = unix::SocketAddr::from_abstract_name(format!("evenkeel-demo-{port}"));
-        match name.and_then(|name| UnixDatagram::bind_addr(&name)) {
+        match evenkeel_net::bind_named(&format!("evenkeel-demo-{port}")) {
             Ok(claim) => {
                 self.0.push(claim);
                 true
@@ -220,7 +217,7 @@ impl DemoServer {
     /// Starts a server; port 0 chooses a free one.
     fn start(name: &'static str, at: SocketAddr) -> std::io::Result<Self> {
         // The program's file may have been replaced since this process started.
-        let mut process = Command::new("/proc/self/exe")
+        let mut process = Command::new(evenkeel_net::process::own_program()?)
             .arg0("evenkeel")
             .args(["demo", "--server", name, &at.to_string()])
             // Ctrl-C should reach only the balancer, which lets connections finish.

@@ -154,7 +154,7 @@ impl ClusterDemo {
 
     /// Starts a balancer. Returns its process and the address of its API, once it serves.
     fn start(&self, config: &str) -> io::Result<(u32, String)> {
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = Command::new(evenkeel_net::process::own_program()?);
         command
             .arg0("evenkeel")
             .args(["demo", "--balancer", config])

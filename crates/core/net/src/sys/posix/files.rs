@@ -1,0 +1,23 @@
+//! POSIX has none of these calls, so callers use the same fallbacks as on an old Linux: they follow
+//! no symbolic links, and read on disk threads.
+
+use std::fs::File;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use rustix::fs::OFlags;
+use rustix::io::{Errno, Result};
+
+pub(crate) const SEARCH_ONLY: OFlags = OFlags::RDONLY;
+
+pub(crate) fn open_beneath(_folder: &OwnedFd, _: &Path, _: OFlags) -> Result<OwnedFd> {
+    Err(Errno::NOSYS)
+}
+
+pub(crate) fn read_cached(_: &File, _space: &mut [u8], _offset: u64) -> Result<usize> {
+    Err(Errno::NOSYS)
+}
+
+pub(crate) fn send(_to: BorrowedFd<'_>, _: &File, _offset: u64, _len: usize) -> Result<usize> {
+    Err(Errno::NOSYS)
+}
