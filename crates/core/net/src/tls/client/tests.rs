@@ -178,6 +178,7 @@ fn readability_check_does_not_disturb_a_waiting_task() {
 }
 
 #[test]
+#[cfg_attr(portable, ignore = "needs TCP_INFO")]
 fn detects_undelivered_bytes_through_tls() {
     let fixture = Fixture::new();
     let ended = rt::Notify::new();
