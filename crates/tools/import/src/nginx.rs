@@ -12,11 +12,18 @@ mod syntax;
 mod upstream;
 
 pub(crate) use sandbox::sandboxed_copy;
-pub(crate) use syntax::read;
 
 use crate::draft::DraftConfig;
-use crate::statement::{Error, Line, LineStatus, flattened};
+use crate::statement::{Error, IncludeReader, Line, LineStatus, flattened};
 use crate::values::{duration, milliseconds, number, text};
+
+pub(crate) fn read(
+    reader: &mut IncludeReader<'_>,
+    name: &str,
+    text: &str,
+) -> Result<Vec<Line>, Error> {
+    Ok(syntax::read(reader, name, text)?.iter().map(simplify::simplified).collect())
+}
 
 pub(crate) fn translate(lines: &[Line]) -> Result<DraftConfig, Error> {
     let mut draft = DraftConfig::default();

@@ -41,7 +41,7 @@ pub(super) fn serve<'l>(
             return named(scope, server, last, line).map(Some);
         }
         _ if has_files && is_page(last) && !route.has("rewrite") => {
-            route.set("files.fallback", text(last), line)
+            route.set("files.fallback", text(last), line);
         }
         _ => line.note(
             LineStatus::Required,

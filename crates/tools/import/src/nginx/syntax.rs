@@ -3,7 +3,6 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use super::simplify::simplified;
 use crate::statement::{Error, IncludeReader, Line, MAX_DEPTH, Statement};
 
 /// The directives that name a file, relative to the configuration.
@@ -20,9 +19,9 @@ pub(crate) fn read(
     let lines = Parser::new(name, text).block(reader, 0, false)?;
     if lines.iter().any(|line| line.is("server")) {
         let http = Statement::new(name, &["http"], Some(lines));
-        return Ok(vec![simplified(&http)]);
+        return Ok(vec![http]);
     }
-    Ok(lines.iter().map(simplified).collect())
+    Ok(lines)
 }
 
 struct Parser<'t> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod checks;
 pub(crate) mod dns_types;
+mod payload;
 pub(crate) mod reader;
 pub(crate) mod script;
 pub(crate) mod settings;

@@ -4,9 +4,10 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use evenkeel_http1::is_token;
-use evenkeel_types::Regex;
 
 use super::checks::{Check, CheckKind, HttpCheck, Login, ProbeSpec};
+use super::payload::regex;
+use super::script::ScriptStep;
 use super::settings::{EXPECT, ExpectKeys, HEALTH, HealthCheck, HealthKeys};
 use super::tls::{HANDSHAKE_CHECKS, TLS_CHECKS, TLS_KEYS, own_tls};
 use super::udp::{self, expects_only};
@@ -116,7 +117,7 @@ fn probe(reader: &HealthReader<'_>, context: &ProbeContext) -> Option<ProbeSpec>
     let check = match check_kind? {
         CheckKind::Tcp => match custom {
             Some(item) => extension::find(&item, "check", |all| &all.checks).map(Check::Custom),
-            None => super::script::read(reader),
+            None => tcp(reader),
         },
         CheckKind::Tls => Some(Check::Tls),
         CheckKind::Grpc => Some(Check::Grpc {
@@ -149,6 +150,16 @@ fn probe(reader: &HealthReader<'_>, context: &ProbeContext) -> Option<ProbeSpec>
         tls: reader.get(HEALTH.tls),
         own_tls: own_tls(reader, check_kind?, context.uses_tls, &context.position),
     })
+}
+
+/// A TCP check, with its script if it has any steps.
+fn tcp(health: &HealthReader<'_>) -> Option<Check> {
+    // Read every step first, so that all problems are reported together.
+    let steps: Vec<_> = health.tables(HEALTH.script).iter().map(ScriptStep::read).collect();
+    if steps.is_empty() {
+        return Some(Check::Tcp);
+    }
+    steps.into_iter().collect::<Option<_>>().map(Check::Script)
 }
 
 fn login(reader: &HealthReader<'_>) -> Login {
@@ -277,11 +288,6 @@ fn http_check(reader: &HealthReader<'_>, path: &str) -> HttpCheck {
         body: body.map(Into::into),
         regex,
     }
-}
-
-pub(super) fn regex<T: Table>(reader: &Reader<'_, T>, key: Key<T, Text>) -> Option<Regex> {
-    let item = reader.item(key)?;
-    Regex::anywhere(reader.text(key)?).map_err(|error| item.problem(error.to_string(), None)).ok()
 }
 
 /// Further headers, sorted by name.

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use evenkeel_types::Regex;
 
-use super::checks::Check;
-use super::settings::{self, HEALTH, HealthKeys};
-use super::udp;
+use super::payload::{bytes, print_bytes, regex};
 use crate::schema::prelude::*;
 
 table! {
@@ -37,21 +35,11 @@ pub struct ScriptStep {
     pub regex: Option<Regex>,
 }
 
-/// A TCP check, with its script if it has any steps.
-pub(super) fn read(health: &Reader<'_, HealthKeys>) -> Option<Check> {
-    // Read every step first, so that all problems are reported together.
-    let steps: Vec<_> = health.tables(HEALTH.script).iter().map(ScriptStep::read).collect();
-    if steps.is_empty() {
-        return Some(Check::Tcp);
-    }
-    steps.into_iter().collect::<Option<_>>().map(Check::Script)
-}
-
 impl ScriptStep {
-    fn read(reader: &Reader<'_, StepKeys>) -> Option<Self> {
-        let send = udp::bytes(reader, STEP.send, STEP.send_hex);
-        let expect = udp::bytes(reader, STEP.expect, STEP.expect_hex);
-        let regex = super::reader::regex(reader, STEP.expect_regex);
+    pub(super) fn read(reader: &Reader<'_, StepKeys>) -> Option<Self> {
+        let send = bytes(reader, STEP.send, STEP.send_hex);
+        let expect = bytes(reader, STEP.expect, STEP.expect_hex);
+        let regex = regex(reader, STEP.expect_regex);
         let keys = [STEP.send, STEP.send_hex, STEP.expect, STEP.expect_hex, STEP.expect_regex];
         if !keys.into_iter().any(|key| reader.has(key)) {
             reader.conflict(STEP.send, "this step does nothing", "add `send` or `expect`");
@@ -61,10 +49,10 @@ impl ScriptStep {
 
     pub(super) fn print(&self, out: &mut TableEntries) {
         if let Some(send) = &self.send {
-            settings::bytes(out, STEP.send, STEP.send_hex, send);
+            print_bytes(out, STEP.send, STEP.send_hex, send);
         }
         if let Some(expect) = &self.expect {
-            settings::bytes(out, STEP.expect, STEP.expect_hex, expect);
+            print_bytes(out, STEP.expect, STEP.expect_hex, expect);
         }
         out.maybe_text(STEP.expect_regex, self.regex.as_ref().map(Regex::as_str));
     }

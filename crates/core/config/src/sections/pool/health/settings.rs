@@ -7,6 +7,7 @@ use evenkeel_types::Regex;
 
 use super::checks::{Check, CheckKind, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole};
 use super::dns_types::{DnsCode, DnsRecord};
+use super::payload::print_bytes;
 use super::script::{ScriptStep, StepKeys};
 use crate::schema::prelude::*;
 use crate::sections::secret::SecretKeys;
@@ -220,7 +221,7 @@ impl ProbeSpec {
                 out.maybe_text(HEALTH.service, Some(service).filter(|service| !service.is_empty()));
             }
             Check::Script(steps) => {
-                out.push(HEALTH.script, Value::tables(steps, ScriptStep::print), false)
+                out.push(HEALTH.script, Value::tables(steps, ScriptStep::print), false);
             }
             Check::Http(check) => http(out, check),
             Check::Dns { query, record, codes, address } => {
@@ -237,11 +238,11 @@ impl ProbeSpec {
             }
             Check::Udp { send, expect: expected } => {
                 if !send.is_empty() {
-                    bytes(out, HEALTH.send, HEALTH.send_hex, send);
+                    print_bytes(out, HEALTH.send, HEALTH.send_hex, send);
                 }
                 let mut expect = TableEntries::inline();
                 if let Some(expected) = expected {
-                    bytes(&mut expect, EXPECT.body, EXPECT.hex, expected);
+                    print_bytes(&mut expect, EXPECT.body, EXPECT.hex, expected);
                 }
                 out.push(HEALTH.expect, expect.table(), expected.is_none());
             }
@@ -272,21 +273,6 @@ impl ProbeSpec {
         }
         out.put(HEALTH.verify, &own.client.settings().authorities.is_some());
         self.check == Check::Tls || host.is_some() || !own.ca.is_empty() || files.is_some()
-    }
-}
-
-/// Bytes as text, if they are one.
-pub(super) fn bytes<T>(
-    out: &mut TableEntries,
-    text: Key<T, Text>,
-    hex: Key<T, Text>,
-    bytes: &[u8],
-) {
-    match std::str::from_utf8(bytes) {
-        Ok(readable) => out.text(text, readable),
-        Err(_) => {
-            out.text(hex, &bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
-        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! `check = "dns"` and `check = "udp"` in `[pool.NAME.health]`.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use super::checks::{Check, CheckKind};
 use super::dns_types::{DnsCode, DnsRecord};
+use super::payload::bytes;
 use super::settings::{EXPECT, ExpectKeys, HEALTH, HealthKeys};
 use crate::schema::definition::quoted;
 use crate::schema::prelude::*;
@@ -81,42 +81,6 @@ pub(crate) fn expects_only(
     }
 }
 
-/// The bytes from either the text key or the hex key. The outer `None` means that a problem was
-/// reported.
-pub(super) fn bytes<T: Table>(
-    reader: &Reader<'_, T>,
-    text: Key<T, Text>,
-    hex: Key<T, Text>,
-) -> Option<Option<Arc<[u8]>>> {
-    if reader.has(text) && reader.has(hex) {
-        let message = format!("`{}` and `{}` exclude each other", text.name(), hex.name());
-        reader.conflict(hex, message, "remove one of them");
-        return None;
-    }
-    if let Some(text) = reader.text(text) {
-        return Some(Some(text.as_bytes().into()));
-    }
-    let Some(digits) = reader.text(hex) else { return Some(None) };
-    let read = from_hex(digits);
-    if read.is_none() {
-        let message = format!("{digits:?} does not consist of bytes in hexadecimal form");
-        reader.conflict(hex, message, "write two digits for each byte, such as \"0a ff\"");
-    }
-    read.map(|bytes| Some(bytes.into()))
-}
-
-/// Two digits per byte; spaces are ignored.
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text
-        .chars()
-        .filter(|c| *c != ' ')
-        .map(|c| c.to_digit(16).map(|digit| digit as u8))
-        .collect();
-    let pairs = digits?;
-    let (pairs, rest) = pairs.as_chunks::<2>();
-    rest.is_empty().then(|| pairs.iter().map(|[high, low]| high << 4 | low).collect())
-}
-
 /// A name as resolvers accept it; empty for the root.
 pub(crate) fn is_domain(name: &str) -> bool {
     let is_label = |label: &str| {
@@ -129,13 +93,6 @@ pub(crate) fn is_domain(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_have_two_digits() {
-        assert_eq!(from_hex("0a FF 7f"), Some(vec![10, 255, 127]));
-        assert_eq!(from_hex(""), Some(vec![]));
-        assert!(["0", "0a f", "0x0a", "zz", "é"].iter().all(|text| from_hex(text).is_none()));
-    }
 
     #[test]
     fn names_are_domains() {

@@ -1,0 +1,75 @@
+//! What probes send and expect: text, hexadecimal bytes and patterns.
+
+use std::sync::Arc;
+
+use evenkeel_types::Regex;
+
+use crate::schema::prelude::*;
+
+/// The bytes from either the text key or the hex key. The outer `None` means that a problem was
+/// reported.
+pub(super) fn bytes<T: Table>(
+    reader: &Reader<'_, T>,
+    text: Key<T, Text>,
+    hex: Key<T, Text>,
+) -> Option<Option<Arc<[u8]>>> {
+    if reader.has(text) && reader.has(hex) {
+        let message = format!("`{}` and `{}` exclude each other", text.name(), hex.name());
+        reader.conflict(hex, message, "remove one of them");
+        return None;
+    }
+    if let Some(text) = reader.text(text) {
+        return Some(Some(text.as_bytes().into()));
+    }
+    let Some(digits) = reader.text(hex) else { return Some(None) };
+    let read = from_hex(digits);
+    if read.is_none() {
+        let message = format!("{digits:?} does not consist of bytes in hexadecimal form");
+        reader.conflict(hex, message, "write two digits for each byte, such as \"0a ff\"");
+    }
+    read.map(|bytes| Some(bytes.into()))
+}
+
+/// Two digits per byte; spaces are ignored.
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digits: Option<Vec<u8>> = text
+        .chars()
+        .filter(|c| *c != ' ')
+        .map(|c| c.to_digit(16).map(|digit| digit as u8))
+        .collect();
+    let pairs = digits?;
+    let (pairs, rest) = pairs.as_chunks::<2>();
+    rest.is_empty().then(|| pairs.iter().map(|[high, low]| high << 4 | low).collect())
+}
+
+/// Bytes as text, if they are one.
+pub(super) fn print_bytes<T>(
+    out: &mut TableEntries,
+    text: Key<T, Text>,
+    hex: Key<T, Text>,
+    bytes: &[u8],
+) {
+    match std::str::from_utf8(bytes) {
+        Ok(readable) => out.text(text, readable),
+        Err(_) => {
+            out.text(hex, &bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+        }
+    }
+}
+
+pub(super) fn regex<T: Table>(reader: &Reader<'_, T>, key: Key<T, Text>) -> Option<Regex> {
+    let item = reader.item(key)?;
+    Regex::anywhere(reader.text(key)?).map_err(|error| item.problem(error.to_string(), None)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_have_two_digits() {
+        assert_eq!(from_hex("0a FF 7f"), Some(vec![10, 255, 127]));
+        assert_eq!(from_hex(""), Some(vec![]));
+        assert!(["0", "0a f", "0x0a", "zz", "é"].iter().all(|text| from_hex(text).is_none()));
+    }
+}
