@@ -122,13 +122,13 @@ const OTHER_KEYS: [&str; 10] = [
 /// or that pass the bytes on to the PEM reader or to a client.
 const OTHER_READERS: [&str; 8] = [
     "control/vrrp/src/virtual_mac.rs",
+    "core/net/src/sys/linux/usage.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",
     "proxy/dsr/src/pins.rs",
     "proxy/http/src/files/lookup.rs",
     "sdk/src/client.rs",
     "server/src/doctor/capabilities.rs",
     "server/src/process/cgroup.rs",
-    "tunnel/cluster/src/usage.rs",
 ];
 
 fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -276,7 +276,9 @@ fn text_that_is_not_utf8_is_reported_with_its_line() {
         fs::write(&path, [b"\n# M\xfcller\n", &valid[..]].concat()).unwrap();
         let (is_ok, printed) = run_in(dir.path(), COMMANDS[command]);
         let is_located = printed.contains("not UTF-8 text at line 2, column 4");
-        assert!(!is_ok && is_located, "{name}: {printed}");
+        // The other balancers accept such a comment, and so does the import.
+        let is_right = if COMMANDS[command][0] == "import" { is_ok } else { !is_ok && is_located };
+        assert!(is_right, "{name}: {printed}");
         fs::write(&path, valid).unwrap();
     }
 }
