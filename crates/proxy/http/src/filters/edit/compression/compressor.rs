@@ -171,9 +171,9 @@ mod tests {
         );
         all[0].handle_frame(Frame::Data(b"of a client that has gone")).unwrap();
         drop(all);
-        assert_eq!(coders.free[ContentCoding::Brotli as usize].len(), MAX_COMPRESSORS);
+        assert_eq!(coders.free.iter().map(ObjectPool::len).sum::<usize>(), MAX_COMPRESSORS);
         assert!(coders.take(ContentCoding::Gzip, CompressionLevel::Balanced).is_some());
         coders.release();
-        assert_eq!(coders.free[ContentCoding::Brotli as usize].len(), 0);
+        assert_eq!(coders.free.iter().map(ObjectPool::len).sum::<usize>(), 0);
     }
 }
