@@ -150,7 +150,7 @@ mod tests {
         for &algorithm in Algorithm::ALL {
             assert_eq!(algorithm.to_string().parse(), Ok(algorithm));
         }
-        assert_eq!(Algorithm::ALL.len(), Algorithm::First as usize + 1);
+        assert_eq!(Algorithm::ALL.len(), Algorithm::Auto as usize + 1);
     }
 
     #[test]
