@@ -506,6 +506,12 @@ impl Changes {
             let new = text(new.max_connections);
             self.push(format!("target {address} max_connections {old} → {new}"));
         }
+        if old.health_port != new.health_port {
+            let [old, new] = [old, new].map(|target| {
+                target.health_port.map_or("none".to_owned(), |port| port.to_string())
+            });
+            self.push(format!("target {address} health_port {old} → {new}"));
+        }
     }
 }
 
