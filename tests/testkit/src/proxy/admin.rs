@@ -247,8 +247,9 @@ impl AdminClient {
         let connected = Stream::connect(&self.addr, WAIT_TIMEOUT);
         let mut stream = connected.map_err(|error| format!("{}: {error}", self.addr))?;
         // Configurations are checked at a low priority, which gets a tenth of the time on a busy
-        // machine.
-        let is_checked = method != "GET" && (path.contains("/config") || path.contains("/reload"));
+        // machine. An upgrade may take a minute.
+        let is_checked = method != "GET"
+            && ["/config", "/reload", "/upgrade"].iter().any(|slow| path.contains(slow));
         stream.set_deadline(Some(Instant::now() + WAIT_TIMEOUT * if is_checked { 10 } else { 1 }));
         let mut head = format!("{method} {path} HTTP/1.1\r\n");
         for (name, value) in fields {
