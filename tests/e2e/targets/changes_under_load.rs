@@ -50,6 +50,10 @@ fn targets_weights_rewrites_and_a_breaker_change_and_no_request_fails() {
     proxy.admin.remove_target("app", &a);
     load.wait_responses(500);
 
+    // A request that was routed before a reload selects from the targets after it. With both changes
+    // in one reload, `d` could therefore see the old prefix.
+    proxy.reload(config(&[&b, &c], "/v2"));
+    load.wait_responses(500);
     proxy.reload(config(&[&b, &c, &d], "/v2"));
     d.wait_requests(100);
 
