@@ -1,11 +1,13 @@
 //! Opens files below a folder, and nowhere else. Everything here blocks.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 
-use rustix::fs::{Mode, OFlags, open, openat};
+use rustix::fs::{Mode, OFlags, open, openat, readlinkat};
 use rustix::io::Errno;
 
 use crate::fd_reserve;
@@ -17,6 +19,8 @@ const READ: OFlags =
 const SEARCH: OFlags = files::SEARCH_ONLY.union(OFlags::CLOEXEC).union(OFlags::DIRECTORY);
 /// The kernel gives up on a link with `..` if anything is renamed meanwhile.
 const MAX_OPEN_ATTEMPTS: usize = 8;
+/// How many symbolic links a path may lead through, as on Linux.
+const MAX_LINKS: usize = 40;
 
 /// An open folder.
 #[derive(Debug)]
@@ -40,7 +44,7 @@ impl Folder {
         let mut attempts = (0..MAX_OPEN_ATTEMPTS).map(|_| files::open_beneath(&self.0, path, READ));
         let file = match attempts.find(|result| !matches!(result, Err(Errno::AGAIN))) {
             // Another system, Linux before 5.6, or a container that filters the call.
-            Some(Err(Errno::NOSYS | Errno::PERM)) => self.open_without_links(path),
+            Some(Err(Errno::NOSYS | Errno::PERM)) => self.open_name_by_name(path),
             result => result.unwrap_or(Err(Errno::AGAIN)),
         };
         let file = file.map_err(classify)?;
@@ -48,16 +52,45 @@ impl Folder {
         Ok(file.into())
     }
 
-    fn open_without_links(&self, path: &Path) -> Result<OwnedFd, Errno> {
-        let mut opened = None;
-        let mut names = path.components().peekable();
-        while let Some(name) = names.next() {
-            let Component::Normal(name) = name else { return Err(Errno::XDEV) };
-            let flags = if names.peek().is_some() { SEARCH } else { READ };
-            let parent = opened.as_ref().unwrap_or(&self.0);
-            opened = Some(openat(parent, name, flags | OFlags::NOFOLLOW, Mode::empty())?);
+    /// The kernel follows no link and never sees `..`, so a concurrent rename cannot lead outside.
+    fn open_name_by_name(&self, path: &Path) -> Result<OwnedFd, Errno> {
+        if path.as_os_str().is_empty() {
+            return Err(Errno::NOENT);
         }
-        opened.ok_or(Errno::NOENT)
+        let mut folders = Vec::new();
+        let mut links = 0;
+        let mut rest = path.to_owned();
+        loop {
+            let mut names = rest.components();
+            let first = names.next();
+            let mut after = names.as_path().to_owned();
+            let parent = folders.last().unwrap_or(&self.0);
+            match first {
+                // The path ends with a folder.
+                None => return openat(parent, ".", READ, Mode::empty()),
+                Some(Component::CurDir) => {}
+                Some(Component::ParentDir) => drop(folders.pop().ok_or(Errno::XDEV)?),
+                Some(Component::RootDir | Component::Prefix(_)) => return Err(Errno::XDEV),
+                Some(Component::Normal(name)) => {
+                    let is_last = names.next().is_none();
+                    let flags = if is_last { READ } else { SEARCH };
+                    match openat(parent, name, flags | OFlags::NOFOLLOW, Mode::empty()) {
+                        Ok(file) if is_last => return Ok(file),
+                        Ok(folder) => folders.push(folder),
+                        // Systems differ in the error for a link.
+                        Err(error) => {
+                            let link = readlinkat(parent, name, Vec::new()).map_err(|_| error)?;
+                            links += 1;
+                            if links > MAX_LINKS {
+                                return Err(Errno::LOOP);
+                            }
+                            after = Path::new(OsStr::from_bytes(link.as_bytes())).join(after);
+                        }
+                    }
+                }
+            }
+            rest = after;
+        }
     }
 }
 
@@ -80,14 +113,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_openat2_no_link_or_parent_is_followed() {
-        let folder = Folder::open(Path::new("/proc/self")).unwrap();
-        assert!(folder.open_without_links(Path::new("net/dev")).is_ok());
-        for path in
-            ["exe", "cwd/Cargo.toml", "../version", "/proc/version", "net/../../version", ""]
-        {
-            let error = folder.open_without_links(Path::new(path)).unwrap_err();
-            assert_eq!(classify(error).kind(), io::ErrorKind::NotFound, "{path}");
+    fn without_openat2_only_links_that_stay_in_the_folder_are_followed() {
+        let outer = std::env::temp_dir().join(format!("evenkeel-folder-{}", std::process::id()));
+        let root = outer.join("root");
+        std::fs::create_dir_all(root.join("a/b")).unwrap();
+        std::fs::write(root.join("a/file"), "inside").unwrap();
+        std::fs::write(outer.join("secret"), "outside").unwrap();
+        for (link, to) in [
+            ("deep", Path::new("./a/b/")),
+            ("a/b/up", Path::new("../file")),
+            ("chain", Path::new("deep/up")),
+            ("a/top", Path::new("..")),
+            ("out", Path::new("../secret")),
+            ("back", Path::new("../root/a/file")),
+            ("absolute", &root.join("a/file")),
+            ("loop", Path::new("loop")),
+            ("dangling", Path::new("nothing")),
+        ] {
+            std::os::unix::fs::symlink(to, root.join(link)).unwrap();
         }
+        let folder = Folder::open(&root).unwrap();
+        let open = |path| folder.open_name_by_name(Path::new(path)).map(File::from);
+        for path in ["a/file", "deep/up", "chain", "a/top/a/file", "deep/../file"] {
+            assert_eq!(io::read_to_string(open(path).unwrap()).unwrap(), "inside", "{path}");
+        }
+        for path in ["deep", "a/top"] {
+            assert!(open(path).unwrap().metadata().unwrap().is_dir(), "{path}");
+        }
+        let through_links = ["out", "back", "absolute", "loop", "dangling", "a/top/../secret"];
+        for path in through_links.into_iter().chain(["../secret", "/etc", "a/file/x", ""]) {
+            assert_eq!(classify(open(path).unwrap_err()).kind(), io::ErrorKind::NotFound, "{path}");
+        }
+        std::fs::remove_dir_all(outer).unwrap();
     }
 }

@@ -1,5 +1,5 @@
-//! POSIX has none of these calls, so callers use the same fallbacks as on an old Linux: they follow
-//! no symbolic links, and read on disk threads.
+//! POSIX has none of these calls, so callers use the same fallbacks as on an old Linux: they resolve
+//! paths name by name, and read on disk threads.
 
 use std::fs::File;
 use std::os::fd::{BorrowedFd, OwnedFd};
