@@ -7,6 +7,21 @@ use std::process::Command;
 use evenkeel_testkit::{Evenkeel, Launcher};
 pub(crate) use evenkeel_tests::binary;
 
+/// Skips the current test in the portable build, which lacks this mechanism of Linux.
+macro_rules! need_linux {
+    ($mechanism:literal) => {
+        if $crate::support::is_portable() {
+            evenkeel_testkit::skip!("the portable build has no {}", $mechanism);
+        }
+    };
+}
+pub(crate) use need_linux;
+
+/// Whether the binary is the portable build, as `.ci/portable` declares.
+pub(crate) fn is_portable() -> bool {
+    std::env::var_os("EVENKEEL_PORTABLE").is_some()
+}
+
 /// Starts the balancer with this configuration.
 #[track_caller]
 pub(crate) fn start(config: impl Display) -> Evenkeel {

@@ -14,7 +14,7 @@ use evenkeel_testkit::{
 };
 
 use crate::agents::helpers::agent_count;
-use crate::support::{launch, start};
+use crate::support::{launch, need_linux, start};
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 const SLOW: LinePlan =
@@ -229,16 +229,19 @@ macro_rules! site {
 
 #[test]
 fn downloads_share_a_slow_tunnel_and_a_small_request_overtakes_them() {
+    need_linux!("TCP_NOTSENT_LOWAT");
     assert_line_is_shared(site!(SLOW, Path::Tunnel), Direction::Download);
 }
 
 #[test]
 fn uploads_share_a_slow_tunnel_and_a_small_request_overtakes_them() {
+    need_linux!("TCP_NOTSENT_LOWAT");
     assert_line_is_shared(site!(SLOW, Path::Tunnel), Direction::Upload);
 }
 
 #[test]
 fn downloads_share_a_slow_link_and_a_small_request_overtakes_them() {
+    need_linux!("TCP_NOTSENT_LOWAT");
     assert_line_is_shared(site!(SLOW, Path::Link), Direction::Download);
 }
 

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 
 use evenkeel_testkit::{Config, Netns, WAIT_TIMEOUT, need, skip, wait_until};
 
-use crate::support::launch;
+use crate::support::{is_portable, launch};
 use crate::udp::helpers::EchoServer;
 
 #[test]
@@ -25,7 +25,7 @@ fn a_broadcast_is_forwarded_once_and_answered_from_our_own_address() {
     let binds = [":80", "0.0.0.0:81", "10.79.1.255:82", "239.1.2.3:83"];
     let config = Config::udp().workers(3).bind(binds).target(&server);
     let _proxy = launch(config).wrap(&balancer.wrap()).start();
-    let destinations = [
+    let mut destinations = vec![
         "255.255.255.255:80",
         "10.79.1.255:80",
         "224.0.0.1:80",
@@ -35,7 +35,11 @@ fn a_broadcast_is_forwarded_once_and_answered_from_our_own_address() {
         "10.79.1.255:82",
         "239.1.2.3:83",
     ];
-    for to in destinations {
+    if is_portable() {
+        // A dual-stack socket gets IPv4 groups only with Linux's `IP_MULTICAST_ALL`.
+        destinations.retain(|to| *to != "224.0.0.1:80");
+    }
+    for to in &destinations {
         let to: SocketAddr = to.parse().unwrap();
         let (own, theirs) =
             if to.is_ipv4() { ("10.79.1.2", "10.79.1.1") } else { ("fd79::2", "fd79::1") };

@@ -5,7 +5,7 @@
 
 use evenkeel_testkit::Config;
 
-use crate::support::start;
+use crate::support::{is_portable, start};
 use crate::udp::helpers::{EchoServer, UdpClient, non_ephemeral_address};
 
 #[test]
@@ -29,7 +29,8 @@ fn a_flood_of_ports_replaces_only_flows_of_its_own_kind() {
     }
     let listener = proxy.admin.listener("web");
     assert!(listener.open <= 100, "{listener:?}");
-    assert!(listener.sockets <= 200, "{listener:?}");
+    // The limit is per target, and only Linux shares sockets among targets.
+    assert!(listener.sockets <= if is_portable() { 400 } else { 200 }, "{listener:?}");
     assert!(listener.connections_ended["flow-replaced"] > 1_000, "{listener:?}");
     // The friends' flows are still the first ones.
     assert!(listener.accepted <= 2_010, "{listener:?}");

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use evenkeel_testkit::{Config, Netns, WAIT_TIMEOUT, command, need, skip, wait_until};
 
-use crate::support::{binary, start};
+use crate::support::{binary, need_linux, start};
 use crate::udp::helpers::{EchoServer, UdpClient, non_ephemeral_address, wait_ended};
 
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -186,6 +186,7 @@ fn a_header_cannot_name_an_address_that_no_client_has() {
 
 #[test]
 fn a_transparent_target_that_leads_back_gets_nothing() {
+    need_linux!("transparent mode");
     if let Err(error) = Netns::new() {
         skip!("no privileges for transparent sockets: {error}");
     }

@@ -8,7 +8,7 @@ use evenkeel_testkit::{
 };
 
 use crate::pair::helpers::upgrade;
-use crate::support::{launch, start};
+use crate::support::{is_portable, launch, need_linux, start};
 use crate::udp::helpers::{UdpClient, receive_from, socket_at, wait_ended};
 
 const READ_REQUEST: &[u8] = b"\0\x01file\0octet\0";
@@ -70,6 +70,7 @@ fn flow(line: &str, first: &[u8]) -> (Evenkeel, UdpSocket, UdpClient, SocketAddr
 
 #[test]
 fn only_the_targets_address_may_reply_and_only_while_its_port_is_unknown() {
+    need_linux!("unconnected sockets with ICMP errors");
     let (proxy, target, client, flow) = flow("", b"hello");
     socket_at("127.0.0.2").send_to(b"another host", flow).unwrap();
     socket_at("127.0.0.1").send_to(b"a second socket", flow).unwrap();
@@ -90,7 +91,10 @@ fn other_ports_may_not_reply_if_that_is_off_or_replies_are_counted() {
         socket_at("127.0.0.1").send_to(b"another port", flow).unwrap();
         target.send_to(b"the target", flow).unwrap();
         assert_eq!(client.receive(), b"the target", "{line}");
-        wait_ended(&proxy, "unexpected-answer", 1);
+        // For a connected socket, the kernel drops the other reply.
+        if !is_portable() {
+            wait_ended(&proxy, "unexpected-answer", 1);
+        }
     }
 }
 

@@ -15,6 +15,8 @@ use crate::agents::address_of;
 
 /// How many sockets a listener's worker may open even if others have used the share of UDP.
 const GUARANTEED_SOCKETS: usize = 16;
+/// Beyond this many groups, targets share unconnected sockets, since groups are searched linearly.
+const MAX_CONNECTED_GROUPS: usize = 1024;
 
 /// Sockets with the same local address.
 #[derive(Debug)]
@@ -28,7 +30,26 @@ struct SocketGroup {
     /// Beyond lane 0, a group has only one target per IP address, so that a reply from any port of
     /// that address can be attributed.
     lane: u16,
+    /// The group's only target, where ICMP errors need connected sockets. These get no replies from
+    /// other ports, so only lane 0 has them.
+    connected_to: Option<SocketAddr>,
+    /// Its only target has no flows, so another one may take its number.
+    is_vacant: bool,
     sockets: Vec<Option<TargetSocket>>,
+}
+
+impl SocketGroup {
+    fn new(source: IpAddr) -> Self {
+        Self {
+            source,
+            is_transparent: false,
+            is_for_agents: false,
+            lane: 0,
+            connected_to: None,
+            is_vacant: false,
+            sockets: Vec::new(),
+        }
+    }
 }
 
 /// A socket: the number of its group, and its own.
@@ -68,21 +89,44 @@ impl UpstreamSockets {
         let source =
             to.source().filter(|source| source.is_ipv4() == address.is_ipv4()).unwrap_or(any);
         let is_transparent = to.is_transparent();
+        if TargetSockets::NEEDS_CONNECTING
+            && lane == 0
+            && !is_for_agents
+            && let Some(group) = self.connected_group(source, address)
+        {
+            return Some(TargetPeer { group: group as u16, address });
+        }
         let is_alike = |group: &SocketGroup| {
             (group.source, group.is_transparent, group.is_for_agents, group.lane)
                 == (source, is_transparent, is_for_agents, lane)
+                && group.connected_to.is_none()
         };
         let group = self.groups.iter().position(is_alike).unwrap_or_else(|| {
-            self.groups.push(SocketGroup {
-                source,
-                is_transparent,
-                is_for_agents,
-                lane,
-                sockets: Vec::new(),
-            });
+            let shared = SocketGroup::new(source);
+            self.groups.push(SocketGroup { is_transparent, is_for_agents, lane, ..shared });
             self.groups.len() - 1
         });
         Some(TargetPeer { group: group as u16, address })
+    }
+
+    /// The group of sockets that are connected to this target; `None` if there are too many groups.
+    fn connected_group(&mut self, source: IpAddr, target: SocketAddr) -> Option<usize> {
+        let connected_to = Some(target);
+        let is_alike = |group: &SocketGroup| {
+            (group.source, group.connected_to, group.is_vacant) == (source, connected_to, false)
+        };
+        if let Some(index) = self.groups.iter().position(is_alike) {
+            return Some(index);
+        }
+        let group = SocketGroup { connected_to, ..SocketGroup::new(source) };
+        if let Some(index) = self.groups.iter().position(|group| group.is_vacant) {
+            self.groups[index] = group;
+            return Some(index);
+        }
+        (self.groups.len() < MAX_CONNECTED_GROUPS).then(|| {
+            self.groups.push(group);
+            self.groups.len() - 1
+        })
     }
 
     /// Whether the sockets of a group send from the addresses of clients.
@@ -124,8 +168,9 @@ impl UpstreamSockets {
         }
         if group_sockets.sockets[index].is_none() {
             let event = u64::from(group) << 32 | u64::from(number);
+            let SocketGroup { source, connected_to, .. } = *group_sockets;
             let socket = match handed {
-                Some(handed) => self.all.watch(handed, group_sockets.source, event)?,
+                Some(handed) => self.all.watch(handed, source, connected_to, event)?,
                 // Without sockets 0 and 1, a group has no flow that a new one could replace.
                 None if number > 1
                     && self.open >= GUARANTEED_SOCKETS
@@ -133,7 +178,7 @@ impl UpstreamSockets {
                 {
                     return Err(io::ErrorKind::QuotaExceeded.into());
                 }
-                None => self.all.open(group_sockets.source, event)?,
+                None => self.all.open(source, connected_to, event)?,
             };
             if group_sockets.is_transparent {
                 socket.make_transparent()?;
@@ -165,6 +210,7 @@ impl UpstreamSockets {
         self.local.clear();
         for (number, group) in (0..).zip(&mut self.groups) {
             let needed = needed(number);
+            group.is_vacant = needed == 0 && group.connected_to.is_some();
             if needed < group.sockets.len() {
                 self.open -= group.sockets.drain(needed..).flatten().count();
                 group.sockets.shrink_to(2 * needed);

@@ -13,7 +13,7 @@ use super::helpers::{
     LONG_TIMEOUT, TestCluster, agents, is_full_size, nodes, wait_agents, wait_reason, wait_state,
 };
 use super::traffic::{crowd_without_loss, without_loss};
-use crate::support::start;
+use crate::support::{need_linux, start};
 use crate::udp::helpers::EchoServer;
 
 const FAST_POLICY: &str = "rebalance = { min_tunnels = 0, warm_up = '0s', shed_rate = '5%' }";
@@ -191,6 +191,7 @@ fn first_move(node: &Evenkeel) -> Option<String> {
 
 #[test]
 fn cpu_starved_node_is_overloaded_and_sheds_tunnels_first() {
+    need_linux!("scheduler statistics");
     need!("taskset");
     let _alone = exclusive_lock();
     let (count, policy) = size(SENSITIVE_POLICY);

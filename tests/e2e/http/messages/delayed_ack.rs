@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_testkit::{Config, WAIT_TIMEOUT, wait_until};
 
-use crate::support::start;
+use crate::support::{need_linux, start};
 
 /// The shortest time for which Linux delays an acknowledgement (`TCP_DELACK_MIN`).
 const MIN_ACK_DELAY: Duration = Duration::from_millis(40);
@@ -66,6 +66,7 @@ fn quickest(web: SocketAddr, request: &[&str], response_bytes: usize) -> Duratio
 
 #[test]
 fn split_writes_do_not_wait_for_a_delayed_ack() {
+    need_linux!("TCP_QUICKACK");
     const GET: &[&str] = &["GET / HTTP/1.1\r\nhost: a\r\n\r\n"];
     const POST: &[&str] = &["POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 5\r\n\r\n", "hello"];
     const LINES: &[&str] = &["GET / HTTP/1.1\r\n", "host: a\r\n\r\n"];

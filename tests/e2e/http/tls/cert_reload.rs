@@ -11,7 +11,7 @@ use rcgen::date_time_ymd;
 
 use super::TicketClient;
 use crate::process::helpers::run_cli_on;
-use crate::support::{binary, launch, start};
+use crate::support::{binary, launch, need_linux, start};
 
 #[test]
 fn new_certificate_files_are_loaded_and_broken_ones_keep_the_last_valid_version() {
@@ -235,6 +235,7 @@ fn certificate_expiry_is_logged_once_per_threshold() {
 
 #[test]
 fn files_are_polled_while_inotify_is_exhausted() {
+    need_linux!("inotify");
     if !Command::new("unshare").args(["-Ur", "true"]).status().is_ok_and(|status| status.success())
     {
         evenkeel_testkit::skip!("no user namespaces");

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use evenkeel_testkit::{Config, Evenkeel, ReadErrorKind, ScriptedServer, Stream, wait_until};
 use evenkeel_types::SplitMix64;
 
-use crate::support::start;
+use crate::support::{need_linux, start};
 use crate::tcp::helpers::{
     IO_TIMEOUT, Payload, connect, exchange_line, line, read_to_end, receive, receive_all, send,
 };
@@ -162,6 +162,7 @@ fn small_messages_interleave_in_both_directions() {
 
 #[test]
 fn a_long_flow_is_spliced_and_gives_its_pipe_back() {
+    need_linux!("splice");
     let (sender, result) = channel();
     let (go, may_go) = channel::<()>();
     let may_go = std::sync::Mutex::new(may_go);

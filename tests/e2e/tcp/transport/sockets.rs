@@ -9,7 +9,7 @@ use evenkeel_testkit::{
     wait_until,
 };
 
-use crate::support::{launch, start};
+use crate::support::{is_portable, launch, need_linux, start};
 use crate::tcp::helpers::{IO_TIMEOUT, connect, connect_from, exchange_line, line, try_line};
 
 #[test]
@@ -87,11 +87,14 @@ fn backlog_follows_the_configuration() {
     let listening = ss(&format!("-Hltn sport = :{}", proxy.web().port()));
     let backlogs: Vec<_> =
         listening.iter().map(|socket| socket.split_whitespace().nth(2)).collect();
-    assert_eq!(backlogs, [Some("77"), Some("77")], "one per worker: {listening:?}");
+    // One socket per worker, or one that they share.
+    let sockets = if is_portable() { 1 } else { 2 };
+    assert_eq!(backlogs, vec![Some("77"); sockets], "{listening:?}");
 }
 
 #[test]
 fn defer_accept_waits_for_the_first_bytes() {
+    need_linux!("TCP_DEFER_ACCEPT");
     let server = ScriptedServer::echo("a");
     let proxy = start(Config::tcp().target(&server).listener("defer_accept = true"));
     // A silent client is accepted, too, after a second: on a busy machine that may happen before

@@ -224,8 +224,9 @@ impl Batch {
                 // takes precedence.
                 (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO) if meta.to.is_unspecified() => {
                     let to = field::<16>(data, 0).map(|to| Ipv6Addr::from(to).to_canonical());
-                    meta.is_broadcast = to.is_some_and(|to| to.is_multicast());
-                    meta.to = to.filter(|to| !to.is_multicast()).unwrap_or(meta.to);
+                    meta.is_broadcast =
+                        to.is_some_and(|to| to.is_multicast() || to == Ipv4Addr::BROADCAST);
+                    meta.to = to.filter(|_| !meta.is_broadcast).unwrap_or(meta.to);
                 }
                 other if Some(other) == udp::RECEIVED_SEGMENT => {
                     let segment = field::<4>(data, 0).map_or(0, c_int::from_ne_bytes);
@@ -273,7 +274,7 @@ impl Batch {
             buffers.vector = iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: len };
             header.msg_hdr.msg_namelen = write_address(&mut buffers.name, transmit.to, is_ipv6);
             header.msg_hdr.msg_controllen =
-                write_control(&mut buffers.control, transmit.from, is_ipv6, segment) as _;
+                write_control(&mut buffers.control, transmit.from, segment) as _;
         }
         let headers = &mut self.outbound.1[..transmits.len()];
         // SAFETY: as in `receive`; the kernel only reads what the headers point to.
@@ -409,7 +410,7 @@ fn write_address(name: &mut sockaddr_in6, address: SocketAddr, is_ipv6: bool) ->
 
 /// Writes control messages for the source address and the segment size, and returns their length in
 /// bytes.
-fn write_control(control: &mut ControlBuffer, from: IpAddr, is_ipv6: bool, segment: u16) -> usize {
+fn write_control(control: &mut ControlBuffer, from: IpAddr, segment: u16) -> usize {
     let mut used = 0;
     let mut push = |level: c_int, kind: c_int, data: &[u8]| {
         // SAFETY: `ControlBuffer` is aligned for a header, and has room for the two messages below.
@@ -424,16 +425,13 @@ fn write_control(control: &mut ControlBuffer, from: IpAddr, is_ipv6: bool, segme
     };
     match from {
         from if from.is_unspecified() => {}
-        IpAddr::V4(from) if !is_ipv6 => {
+        // Also on a dual-stack socket: macOS ignores `IPV6_PKTINFO` with a mapped address.
+        IpAddr::V4(from) => {
             push(libc::IPPROTO_IP, udp::IPV4_ADDRESS, udp::encode_source(from).as_ref());
         }
-        from => {
-            let from =
-                if let IpAddr::V4(from) = from { from.to_ipv6_mapped().into() } else { from };
+        IpAddr::V6(from) => {
             let mut info = [0; 20];
-            if let IpAddr::V6(from) = from {
-                info[..16].copy_from_slice(&from.octets());
-            }
+            info[..16].copy_from_slice(&from.octets());
             push(libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, &info);
         }
     }

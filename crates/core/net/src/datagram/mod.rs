@@ -2,6 +2,7 @@
 //! them.
 
 mod batch;
+mod connection;
 mod ports;
 mod sockets;
 mod stream;

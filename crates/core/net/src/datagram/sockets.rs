@@ -14,14 +14,16 @@ use socket2::SockAddr;
 use tokio::io::unix::AsyncFd;
 
 use super::batch::{Batch, IcmpError, Transmit};
+use super::connection::Connection;
 use super::ports::{LocalPortGuard, OPEN_SOCKETS};
 use crate::{fd_reserve, sys};
 
-/// An unconnected socket, which may have a flow with each of many targets.
+/// An upstream socket. Unless it is connected, it may have a flow with each of many targets.
 #[derive(Debug)]
 pub struct TargetSocket {
     socket: OwnedFd,
     is_ipv6: bool,
+    connection: Option<Box<Connection>>,
     _port: LocalPortGuard,
 }
 
@@ -41,7 +43,10 @@ impl TargetSocket {
         transmits: &[Transmit],
         failed: impl FnMut(&Transmit, Reason),
     ) {
-        super::send(self.socket.as_fd(), self.is_ipv6, batch, transmits, failed);
+        match self.connection() {
+            Some(connection) => connection.send(self.socket.as_fd(), batch, transmits, failed),
+            None => super::send(self.socket.as_fd(), self.is_ipv6, batch, transmits, failed),
+        }
     }
 
     /// Receives into at most `most` slots, starting at `first`, and returns how many were filled. A
@@ -60,7 +65,15 @@ impl TargetSocket {
 
     /// Reads the next ICMP error, if any. The returned part of the datagram goes into `slot`.
     pub fn next_icmp_error(&self, batch: &mut Batch, slot: usize) -> Option<IcmpError> {
-        batch.next_icmp_error(self.socket.as_fd(), slot)
+        match self.connection() {
+            Some(connection) => connection.next_icmp_error(self.socket.as_fd(), batch, slot),
+            None => batch.next_icmp_error(self.socket.as_fd(), slot),
+        }
+    }
+
+    #[inline]
+    fn connection(&self) -> Option<&Connection> {
+        self.connection.as_deref().filter(|_| TargetSockets::NEEDS_CONNECTING)
     }
 }
 
@@ -69,7 +82,7 @@ impl TargetSocket {
 pub struct Readiness {
     /// The token that the socket was registered with.
     pub token: u64,
-    /// ICMP errors are queued for the socket.
+    /// ICMP errors may be queued for the socket.
     pub has_errors: bool,
 }
 
@@ -89,6 +102,9 @@ impl std::fmt::Debug for TargetSockets {
 const MAX_EVENTS: usize = 64;
 
 impl TargetSockets {
+    /// Whether only connected sockets get ICMP errors on this system.
+    pub const NEEDS_CONNECTING: bool = sys::udp::ERROR_QUEUE.is_none();
+
     /// Creates an empty set.
     pub fn new() -> io::Result<Self> {
         Ok(Self { poller: sys::nested_poller()?, events: mio::Events::with_capacity(MAX_EVENTS) })
@@ -101,7 +117,13 @@ impl TargetSockets {
     }
 
     /// Opens a socket with this local address (unspecified for any) and registers it under a token.
-    pub fn open(&self, source: IpAddr, token: u64) -> io::Result<TargetSocket> {
+    /// A socket with a `peer` must not send to any other, and may get replies only from that one.
+    pub fn open(
+        &self,
+        source: IpAddr,
+        peer: Option<SocketAddr>,
+        token: u64,
+    ) -> io::Result<TargetSocket> {
         let address = SocketAddr::new(source, 0);
         let socket = super::open(address)?;
         fd_reserve::allow(&socket)?;
@@ -111,14 +133,33 @@ impl TargetSockets {
         sys::udp::enable_icmp_errors(socket.as_fd(), address.is_ipv6())?;
         let _ = sys::udp::enable_gro(socket.as_fd());
         socket.bind(&SockAddr::from(address))?;
-        self.watch(socket.into(), source, token)
+        if let Some(peer) = peer.filter(|_| Self::NEEDS_CONNECTING) {
+            // If there is no route, the socket stays unconnected, and sending reports the error.
+            let _ = socket.connect(&peer.into());
+        }
+        self.watch(socket.into(), source, peer, token)
     }
 
-    /// Watches a socket that has this local address, and may have been opened by another process.
-    pub fn watch(&self, socket: OwnedFd, source: IpAddr, token: u64) -> io::Result<TargetSocket> {
-        let address = socket2::SockRef::from(&socket).local_addr()?.as_socket();
-        let address =
-            address.filter(|address| address.ip() == source).ok_or(io::ErrorKind::InvalidInput)?;
+    /// Watches a socket that has this local address and is connected to `peer` or not at all. It may
+    /// have been opened by another process for the same target.
+    pub fn watch(
+        &self,
+        socket: OwnedFd,
+        source: IpAddr,
+        peer: Option<SocketAddr>,
+        token: u64,
+    ) -> io::Result<TargetSocket> {
+        let view = socket2::SockRef::from(&socket);
+        let is_connected = Self::NEEDS_CONNECTING && view.peer_addr().is_ok();
+        // Connecting replaces an unspecified local address with that of the route.
+        let is_expected = |address: &SocketAddr| match is_connected {
+            true => peer.is_some() && (source.is_unspecified() || address.ip() == source),
+            false => address.ip() == source,
+        };
+        let address = view.local_addr()?.as_socket();
+        let address = address.filter(is_expected).ok_or(io::ErrorKind::InvalidInput)?;
+        let connection =
+            peer.filter(|_| is_connected).map(|peer| Box::new(Connection::new(peer, source)));
         // Edge-triggered, so the reader must drain the socket.
         self.poller.get_ref().registry().register(
             &mut SourceFd(&socket.as_raw_fd()),
@@ -128,7 +169,8 @@ impl TargetSockets {
         Ok(TargetSocket {
             socket,
             is_ipv6: address.is_ipv6(),
-            _port: LocalPortGuard::new(address.port()),
+            connection,
+            _port: LocalPortGuard::new(address, is_connected),
         })
     }
 
@@ -155,7 +197,8 @@ impl TargetSockets {
             if count > 0 {
                 let of = |event: &mio::event::Event| Readiness {
                     token: event.token().0 as u64,
-                    has_errors: event.is_error(),
+                    // kqueue reports a pending error only as readability.
+                    has_errors: event.is_error() || Self::NEEDS_CONNECTING,
                 };
                 ready.extend(self.events.iter().map(of));
                 return Poll::Ready(Ok(()));

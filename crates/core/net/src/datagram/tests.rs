@@ -67,7 +67,7 @@ fn icmp_error_returns_the_datagram_and_its_destination() {
         let (listener, at) = listener("127.0.0.1:0");
         let mut batch = Batch::new();
         let mut sockets = TargetSockets::new().unwrap();
-        let socket = sockets.open(Ipv4Addr::UNSPECIFIED.into(), 7).unwrap();
+        let socket = sockets.open(Ipv4Addr::UNSPECIFIED.into(), None, 7).unwrap();
         UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"question", at).unwrap();
         receive(&listener, &mut batch).await;
         let from = Ipv4Addr::UNSPECIFIED.into();

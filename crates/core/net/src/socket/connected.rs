@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown};
 use tokio::io::unix::{AsyncFd, AsyncFdReadyGuard};
@@ -148,9 +147,7 @@ impl Socket {
     /// Whether the other side has closed completely, and not only its direction. Over TCP these
     /// look the same until we write; a unix socket knows.
     pub(crate) fn has_hung_up(&self) -> bool {
-        let mut polled_state = [PollFd::new(&self.fd, PollFlags::empty())];
-        let polled = rustix::event::poll(&mut polled_state, Some(&Timespec::default()));
-        polled.is_ok() && polled_state[0].revents().contains(PollFlags::HUP)
+        sys::has_hung_up(self.fd.as_fd())
     }
 
     /// Waits until the connection is established, or has failed.

@@ -10,8 +10,9 @@ mod posix;
 
 use std::ffi::CString;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
+use rustix::event::{PollFd, PollFlags, Timespec};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -47,6 +48,17 @@ pub fn ignore_signals(signals: &[i32]) {
 pub fn release_heap() {
     // SAFETY: may be called by any thread at any time, and touches no memory in use.
     unsafe { libmimalloc_sys::mi_collect(true) }
+}
+
+/// Whether both directions of a connected socket have ended.
+pub(crate) fn has_hung_up(socket: BorrowedFd<'_>) -> bool {
+    if cfg!(target_os = "macos") {
+        // Its `poll` reports only the events that are asked for, and `POLLHUP` after a half-close.
+        return rustix::net::getpeername(socket).is_err();
+    }
+    let mut polled_state = [PollFd::new(&socket, PollFlags::empty())];
+    let polled = rustix::event::poll(&mut polled_state, Some(&Timespec::default()));
+    polled.is_ok() && polled_state[0].revents().contains(PollFlags::HUP)
 }
 
 /// Registers a socket with this thread's runtime.

@@ -27,7 +27,7 @@ pub fn lower_thread_priority() {}
 pub fn disable_huge_pages() {}
 
 /// Raises the soft limit of open file descriptors, and returns the new one (`u64::MAX`: none). The
-/// kernel may accept less than the hard limit (`kern.maxfilesperproc`).
+/// kernel may allow less than the hard limit (`kern.maxfilesperproc`).
 pub fn raise_descriptor_limit() -> io::Result<u64> {
     let limit = getrlimit(Resource::Nofile);
     let mut wanted = limit.maximum.unwrap_or(MAX_DESCRIPTORS);
@@ -35,6 +35,11 @@ pub fn raise_descriptor_limit() -> io::Result<u64> {
         && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }).is_err()
     {
         wanted /= 2;
+    }
+    // macOS accepts a higher limit than it enforces, which would defeat the descriptor reserve.
+    // SAFETY: it touches no memory.
+    if let Ok(enforced @ 1..) = u64::try_from(unsafe { libc::getdtablesize() }) {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(enforced), ..limit })?;
     }
     Ok(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
 }
