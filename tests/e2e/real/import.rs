@@ -74,13 +74,13 @@ fn prove_all(program: &str, at_least: usize) {
 #[test]
 fn imports_from_haproxy_treat_requests_like_it() {
     need!("haproxy");
-    prove_all("haproxy", 13);
+    prove_all("haproxy", 14);
 }
 
 #[test]
 fn imports_from_nginx_treat_requests_like_it() {
     need!("nginx");
-    prove_all("nginx", 13);
+    prove_all("nginx", 15);
 }
 
 #[test]
@@ -104,10 +104,11 @@ fn imported_debian_haproxy_examples_admit_nothing_that_haproxy_denies() {
     for (name, code, words) in [
         ("quick-test", 0, " alike; "),
         ("transparent_proxy", 0, " alike; "),
-        // These have HAProxy's page of statistics.
-        ("basic-config-edge", 1, "; 0 reached a target only through evenkeel"),
+        ("basic-config-edge", 0, " alike; "),
+        // Its `monitor-uri` also takes requests with a query.
         ("content-sw-sample", 1, "; 0 reached a target only through evenkeel"),
-        ("socks4", 1, "; 0 reached a target only through evenkeel"),
+        // The copy has no SOCKS proxy.
+        ("socks4", 1, "3 lines marked `required`"),
         // A forward proxy.
         ("option-http_proxy", 1, "; 0 reached a target only through evenkeel"),
         // Debian's own build cannot run it.
@@ -192,4 +193,43 @@ fn a_proof_in_which_no_request_reaches_a_target_fails() {
     need!("nginx");
     ImportResult::proved("nginx", "server { location @app { proxy_pass http://a; } }")
         .assert(1, "nothing was proved: there are targets, but no request reached one");
+}
+
+#[test]
+fn a_proof_that_misses_a_pool_fails() {
+    need!("haproxy");
+    let text = "listen web\n bind :80\n use_backend six if { src 2001:db8::/32 }\n server a a:80\n\
+                backend six\n server b b:80\n";
+    ImportResult::proved("haproxy", text)
+        .assert(1, "the proof is incomplete: no request reached six;");
+}
+
+#[test]
+fn a_proof_compares_the_probes() {
+    need!("haproxy");
+    let text = "listen db\n bind :5432\n option httpchk GET /primary\n\
+                server a a:5432 check port 8008\n server b b:5432 check port 8009\n\
+                listen api\n bind :6443\n option httpchk GET /readyz\n\
+                server a a:6443 check check-ssl verify none\n\
+                listen plain\n bind :25\n server a a:25 check\n";
+    ImportResult::proved("haproxy", text).assert(0, "haproxy and evenkeel probe 4 servers alike");
+
+    let mixed = "listen api\n bind :6443\n option httpchk GET /readyz\n server a a:1 check\n\
+                 server b b:1 check check-ssl verify none\n";
+    ImportResult::proved("haproxy", mixed).assert(
+        1,
+        "differs: the probe of api/b\n  haproxy   sends GET /readyz over TLS\n  evenkeel  sends GET /readyz\n",
+    );
+}
+
+#[test]
+fn a_proof_sends_requests_over_ipv6() {
+    need!("nginx");
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        skip!("this machine has no IPv6");
+    }
+    let text = "server { listen 80; listen [::]:80; location / { \
+                proxy_set_header X-Address $server_addr; proxy_pass http://a; } }";
+    ImportResult::proved("nginx", text)
+        .assert(1, "at [::]:80\n  nginx     sends the target x-address: ::1\n");
 }

@@ -5,10 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net};
 
-use crate::draft::DraftConfig;
+use crate::draft::{DraftConfig, Pool};
 use crate::networks::network;
 use crate::samples::{SampleRequest, SampleValues};
 use crate::statement::{Error, Line, flattened};
+use crate::values::text;
 
 /// The network of a comparison's clients.
 const CLIENT_NETWORK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 128, 0, 0), 9);
@@ -20,6 +21,11 @@ pub trait LoopbackProvider {
     /// # Errors
     /// Why there is none.
     fn listener(&mut self) -> Result<SocketAddr, Box<dyn std::error::Error>>;
+    /// Like [`Self::listener`], but an IPv6 address if this machine has one.
+    ///
+    /// # Errors
+    /// Why there is none.
+    fn ipv6_listener(&mut self) -> Result<SocketAddr, Box<dyn std::error::Error>>;
     /// The address of a new target that responds with this name.
     ///
     /// # Errors
@@ -35,6 +41,8 @@ pub struct Invocation {
     pub arguments: Vec<String>,
     /// Its configuration.
     pub text: String,
+    /// A module of nginx that it needs and does not load, since it may be built in.
+    pub module: Option<&'static str>,
 }
 
 /// Two balancers for the same addresses, and the requests to send to both.
@@ -48,6 +56,30 @@ pub struct Comparison {
     pub samples: Vec<SampleRequest>,
     /// The response headers that the original changes, which targets should therefore send.
     pub response_headers: Vec<String>,
+    /// The pools that routes use.
+    pub pools: Vec<ComparedPool>,
+    /// What the original has and the copy lacks, such as "files".
+    pub omitted: BTreeSet<&'static str>,
+}
+
+/// A pool that the requests of a comparison should reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ComparedPool {
+    /// The names of its targets, as [`LoopbackProvider::target`] got them; at least one.
+    pub targets: Vec<String>,
+    /// Whether all its routes need a password or a client certificate, which no request has.
+    pub needs_credentials: bool,
+}
+
+/// Two balancers that probe the same targets once, right after their start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProbeComparison {
+    /// The original.
+    pub invocations: Vec<Invocation>,
+    /// Our listeners and pools.
+    pub toml: String,
+    /// How many servers the original probes.
+    pub servers: usize,
 }
 
 /// The statements of a copy, and how to run it.
@@ -57,6 +89,11 @@ pub(crate) type SandboxedConfig = (Vec<Line>, Vec<Invocation>);
 pub(crate) struct Sandbox<'a> {
     loopback: &'a mut dyn LoopbackProvider,
     listeners: BTreeMap<String, SocketAddr>,
+    /// The names of the targets, by their addresses as TOML values.
+    targets: BTreeMap<String, String>,
+    /// The IPv6 wildcard addresses that also accept IPv4, in our syntax.
+    pub(crate) dual_stack: BTreeMap<String, Line>,
+    pub(crate) omitted: BTreeSet<&'static str>,
     networks: BTreeMap<Ipv4Net, Ipv4Net>,
     /// Those of `networks` that rules are about.
     clients: BTreeMap<Ipv4Addr, String>,
@@ -87,22 +124,92 @@ impl<'a> Sandbox<'a> {
                 "the networks of the rules are nested too deeply to be copied to loopback",
             )
         })?;
-        let (listeners, clients, request_headers, response_headers) = Default::default();
-        Ok(Self { loopback, listeners, networks, clients, request_headers, response_headers })
+        Ok(Self {
+            loopback,
+            listeners: BTreeMap::new(),
+            targets: BTreeMap::new(),
+            dual_stack: BTreeMap::new(),
+            omitted: BTreeSet::new(),
+            networks,
+            clients: BTreeMap::new(),
+            request_headers: BTreeSet::new(),
+            response_headers: BTreeSet::new(),
+        })
     }
 
-    /// The loopback address for a listener; the same address always maps to the same result.
-    pub(crate) fn listener(&mut self, address: &str, line: &Line) -> Result<String, Error> {
-        let moved = match self.listeners.get(address) {
-            Some(moved) => *moved,
-            None => self.loopback.listener().map_err(|why| line.error(&why.to_string()))?,
+    /// The IPv4 loopback address for a listener; the same name always maps to the same result.
+    pub(crate) fn listener(&mut self, name: &str, line: &Line) -> Result<String, Error> {
+        self.moved(name, false, line)
+    }
+
+    /// A loopback address for each family of `address`, which is in our syntax.
+    pub(crate) fn listeners(
+        &mut self,
+        name: &str,
+        address: &str,
+        line: &Line,
+    ) -> Result<Vec<String>, Error> {
+        let mut all = vec![self.moved(name, address.starts_with('['), line)?];
+        if self.dual_stack.contains_key(address) {
+            all.push(self.listener(&format!("{name} over IPv4"), line)?);
+        }
+        Ok(all)
+    }
+
+    fn moved(&mut self, name: &str, is_ipv6: bool, line: &Line) -> Result<String, Error> {
+        let moved = match self.listeners.get(name) {
+            Some(moved) => Ok(*moved),
+            None if is_ipv6 => self.loopback.ipv6_listener(),
+            None => self.loopback.listener(),
         };
-        self.listeners.insert(address.to_owned(), moved);
+        let moved = moved.map_err(|why| line.error(&why.to_string()))?;
+        self.listeners.insert(name.to_owned(), moved);
         Ok(moved.to_string())
     }
 
+    /// The copy has no wildcard addresses, so their families are checked in the `result` itself.
+    pub(crate) fn check_families(&self, result: &DraftConfig) -> Result<(), Error> {
+        let binds: BTreeSet<_> =
+            result.listeners.iter().flat_map(|listener| &listener.binds).collect();
+        for (address, line) in &self.dual_stack {
+            let port = address.trim_start_matches("[::]");
+            if !binds.contains(&port.to_owned()) && !binds.contains(&format!("0.0.0.0{port}")) {
+                return Err(line.error("this accepts IPv4 clients too, and the result does not"));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn target(&mut self, name: &str, line: &Line) -> Result<SocketAddr, Error> {
-        self.loopback.target(name).map_err(|why| line.error(&why.to_string()))
+        let address = self.loopback.target(name).map_err(|why| line.error(&why.to_string()))?;
+        self.targets.insert(text(address), name.to_owned());
+        Ok(address)
+    }
+
+    fn pools(&self, draft: &DraftConfig) -> Vec<ComparedPool> {
+        let mut needs_credentials = BTreeMap::new();
+        for listener in &draft.listeners {
+            let needs_certificate =
+                listener.table.value("tls.client_certificate") == Some(&text("required"));
+            for route in &listener.routes {
+                for pool in
+                    ["pool", "forward_auth.pool"].iter().filter_map(|key| route.table.value(key))
+                {
+                    *needs_credentials.entry(pool).or_insert(true) &=
+                        needs_certificate || route.table.has("basic_auth");
+                }
+            }
+        }
+        let compared = |pool: &Pool| {
+            let serving = pool.targets.iter().filter(|target| target.value("weight") != Some("0"));
+            let names = serving.filter_map(|target| self.targets.get(target.value("address")?));
+            Some(ComparedPool {
+                targets: Some(names.cloned().collect::<Vec<_>>())
+                    .filter(|names| !names.is_empty())?,
+                needs_credentials: *needs_credentials.get(&*text(&pool.name))?,
+            })
+        };
+        draft.pools.iter().filter_map(compared).collect()
     }
 
     /// The part of loopback that stands for a network of clients; `None` if the word is no IPv4
@@ -120,6 +227,7 @@ impl<'a> Sandbox<'a> {
         copy: &[Line],
         invocations: Vec<Invocation>,
     ) -> Comparison {
+        let pools = self.pools(draft);
         let vocabulary = SampleValues::new(copy, self.clients, &self.request_headers);
         let mut samples = Vec::new();
         for (name, address) in &self.listeners {
@@ -134,6 +242,8 @@ impl<'a> Sandbox<'a> {
             invocations,
             toml: draft.tables(),
             samples,
+            pools,
+            omitted: self.omitted,
             response_headers: self.response_headers.into_iter().filter(is_free).collect(),
         }
     }

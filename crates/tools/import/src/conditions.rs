@@ -8,6 +8,9 @@ use ipnet::IpNet;
 use crate::pattern::Pattern;
 use crate::values::{key, list, text};
 
+/// The most networks in one `from`, `allow` or `deny`.
+pub(crate) const MAX_NETWORKS: usize = 1_000;
+
 /// A text in a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Field {
@@ -46,7 +49,10 @@ impl Conditions {
 
     /// Several if there are more networks than a route may have, and nothing if there are none.
     pub(crate) fn networks(networks: &[IpNet]) -> Vec<Self> {
-        networks.chunks(1_000).map(|from| Self { from: from.to_vec(), ..Self::default() }).collect()
+        networks
+            .chunks(MAX_NETWORKS)
+            .map(|from| Self { from: from.to_vec(), ..Self::default() })
+            .collect()
     }
 
     /// Whether this set includes all requests of the other; `false` if that cannot be proved.
@@ -72,7 +78,9 @@ impl Conditions {
         let mut texts = Vec::new();
         for (field, theirs) in &other.texts {
             let both = match self.texts.get(field) {
-                Some(own) if *field <= Field::Path => own.intersection(theirs),
+                Some(own) if *field <= Field::Path => {
+                    own.intersection(theirs).or_else(|| own.excludes(theirs).then(Vec::new))
+                }
                 // The others can be repeated, so that each pattern matches another value.
                 Some(own) => (self.reads_alike(other, field) && own.covers(theirs))
                     .then(|| vec![theirs.clone()]),

@@ -1,9 +1,10 @@
 //! The configuration under construction, and its TOML text.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::conditions::Conditions;
-use crate::routes::{Route, orders};
+use crate::routes::Route;
 use crate::statement::{Line, Note, collect_notes};
 use crate::table::Table;
 use crate::values::{is_bare, list, text};
@@ -25,7 +26,13 @@ pub struct Translation {
 pub(crate) struct DraftConfig {
     pub(crate) top: Table,
     pub(crate) listeners: Vec<Listener>,
-    pools: Vec<Pool>,
+    pub(crate) pools: Vec<Pool>,
+    /// The names that the pools have in the original.
+    pub(crate) original_pool_names: BTreeSet<String>,
+    listener_names: Names,
+    pool_names: Names,
+    /// The names of the pools, by their wanted name and content.
+    known_pools: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,36 +59,36 @@ pub(crate) struct Pool {
     pub(crate) name: String,
     pub(crate) table: Table,
     pub(crate) targets: Vec<Table>,
+    pub(crate) lookups: Vec<NameLookup>,
+}
+
+/// How the original resolves the host name of a target.
+#[derive(Debug, Clone)]
+pub(crate) struct NameLookup {
+    /// Empty for those of the system.
+    pub(crate) nameservers: Vec<String>,
+    pub(crate) line: Line,
 }
 
 impl DraftConfig {
     /// Adds a listener under a unique name derived from its own.
     pub(crate) fn listen(&mut self, mut listener: Listener) {
-        listener.name = unique_name(&listener.name, |name| {
-            self.listeners.iter().any(|known| known.name == name)
-        });
+        listener.name = self.listener_names.unique(&listener.name);
         self.listeners.push(listener);
     }
 
     /// Adds a pool under a unique name derived from its own, unless an identical one exists.
     /// Returns that name as a TOML value.
     pub(crate) fn pool(&mut self, mut pool: Pool) -> String {
-        let differs = |known: &Pool| {
-            known.table.content() != pool.table.content()
-                || known
-                    .targets
-                    .iter()
-                    .map(Table::content)
-                    .ne(pool.targets.iter().map(Table::content))
-        };
-        let name = unique_name(&pool.name, |name| {
-            name == REJECT_POOL_NAME
-                || self.pools.iter().any(|known| known.name == name && differs(known))
-        });
-        if self.pools.iter().all(|known| known.name != name) {
-            pool.name.clone_from(&name);
+        let targets: Vec<_> = pool.targets.iter().map(Table::content).collect();
+        let identity = format!("{:?}", (&pool.name, pool.table.content(), targets));
+        let name = self.known_pools.entry(identity).or_insert_with(|| {
+            self.pool_names.taken.insert(REJECT_POOL_NAME.to_owned());
+            let name = self.pool_names.unique(&pool.name);
+            self.original_pool_names.insert(std::mem::replace(&mut pool.name, name.clone()));
             self.pools.push(pool);
-        }
+            name
+        });
         text(name)
     }
 
@@ -156,9 +163,9 @@ impl Listener {
         if !self.certificates.is_empty() {
             write_list("tls.certificates", &self.certificates, out);
         }
-        for (route, order) in routes.iter().zip(orders(&routes)) {
+        for route in &routes {
             let mut head = format!("[[listener.{}.route]]\n", self.name);
-            head.extend(order.map(|order| format!("order = {order}\n")));
+            head.extend(route.order.map(|order| format!("order = {order}\n")));
             head.extend(
                 (route.when != Conditions::default())
                     .then(|| format!("when = {}\n", route.when.toml())),
@@ -173,15 +180,29 @@ fn write_list(key: &str, elements: &[Table], out: &mut String) {
         writeln!(out, "{key} = [\n{}]", elements.iter().map(Table::element).collect::<String>());
 }
 
-/// A valid, unused name derived from `wanted`.
-fn unique_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let mut stem =
-        wanted.split(|c| !is_bare(c)).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("-");
-    // Room for a number within 64 bytes.
-    stem.truncate(56);
-    if stem.is_empty() {
-        stem.push_str("main");
+#[derive(Debug, Default)]
+struct Names {
+    taken: BTreeSet<String>,
+    /// The last number that was appended to each stem.
+    numbers: BTreeMap<String, usize>,
+}
+
+impl Names {
+    /// Takes a valid, unused name derived from `wanted`.
+    fn unique(&mut self, wanted: &str) -> String {
+        let parts = wanted.split(|c| !is_bare(c)).filter(|part| !part.is_empty());
+        let mut stem = parts.collect::<Vec<_>>().join("-");
+        // Room for a number within 64 bytes.
+        stem.truncate(56);
+        if stem.is_empty() {
+            stem.push_str("main");
+        }
+        let number = self.numbers.entry(stem.clone()).or_insert(1);
+        let mut name = stem.clone();
+        while !self.taken.insert(name.clone()) {
+            *number += 1;
+            name = format!("{stem}-{number}");
+        }
+        name
     }
-    let numbered = (2_u32..).map(|number| format!("{stem}-{number}"));
-    std::iter::once(stem.clone()).chain(numbered).find(|name| !is_taken(name)).unwrap_or_default()
 }

@@ -11,10 +11,11 @@ mod sandbox;
 mod sections;
 mod syntax;
 
-pub(crate) use sandbox::sandboxed_copy;
+pub(crate) use sandbox::{Checks, sandboxed_copy};
 pub(crate) use syntax::read;
 
 use crate::draft::DraftConfig;
+use crate::process;
 use crate::statement::{Error, Line, LineStatus, Source};
 use crate::values::{duration, milliseconds, number};
 use sections::{GLOBAL_NOTES, Sections};
@@ -30,14 +31,20 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
             ["hard-stop-after", time] if let Some(ms) = milliseconds(time, 1) => {
                 draft.top.set("grace", duration(ms), line);
             }
+            ["user" | "uid", name] => process::identity(&mut draft, "user", name, line),
+            ["group" | "gid", name] => process::identity(&mut draft, "group", name, line),
             _ if line
-                .is("maxconn, ca-base, crt-base, ssl-default-bind-options, ssl-server-verify") => {}
+                .is("chroot, tune.bufsize, maxconn, ca-base, crt-base, ssl-default-bind-options, ssl-server-verify") => {}
             _ if line.remark(GLOBAL_NOTES).is_some() => {}
             _ => line.note(LineStatus::Missing, "there is no such setting"),
         }
     }
     for proxy in sections.proxies.iter().filter(|proxy| proxy.head.is("frontend, listen")) {
         frontend::translate(&sections, proxy, &mut draft)?;
+    }
+    process::resolver(&mut draft);
+    if let Some(line) = sections.global("chroot") {
+        process::chroot(&mut draft, line.word(1), line);
     }
     Ok(draft)
 }

@@ -11,6 +11,7 @@
 //! And anything not known to be harmless is treated as an access rule: the requests that it may
 //! apply to are rejected ([`LineStatus::Closed`]).
 
+mod automaton;
 mod comparison;
 mod conditions;
 mod draft;
@@ -19,13 +20,15 @@ mod networks;
 mod nginx;
 mod pattern;
 mod pen;
+mod process;
+mod route_index;
 mod routes;
 mod samples;
 mod statement;
 mod table;
 mod values;
 
-pub use comparison::{Comparison, Invocation, LoopbackProvider};
+pub use comparison::{ComparedPool, Comparison, Invocation, LoopbackProvider, ProbeComparison};
 pub use draft::Translation;
 pub use samples::SampleRequest;
 pub use statement::{Error, LineStatus, Note, Source};
@@ -85,14 +88,39 @@ impl SourceConfig<'_> {
     /// Like [`SourceConfig::translate`], or if `loopback` has no address left.
     pub fn comparison(&self, loopback: &mut dyn LoopbackProvider) -> Result<Comparison, Error> {
         let lines = self.read()?;
+        let result = self.draft(&lines)?;
         let mut sandbox = Sandbox::new(loopback, &lines)?;
         let (copy, invocations) = match self.dialect {
             Dialect::Pen => pen::sandboxed_copy(&lines, &mut sandbox)?,
-            Dialect::Haproxy => haproxy::sandboxed_copy(&lines, &mut sandbox)?,
+            Dialect::Haproxy => haproxy::sandboxed_copy(&lines, None, &mut sandbox)?,
             Dialect::Nginx => nginx::sandboxed_copy(&lines, &mut sandbox)?,
         };
+        sandbox.check_families(&result)?;
         let draft = self.draft(&copy)?;
         Ok(sandbox.finish(&draft, &copy, invocations))
+    }
+
+    /// Like [`SourceConfig::comparison`], but the copy keeps its health checks. `None` if the
+    /// original has none.
+    ///
+    /// # Errors
+    /// Like [`SourceConfig::comparison`].
+    pub fn probe_comparison(
+        &self,
+        loopback: &mut dyn LoopbackProvider,
+    ) -> Result<Option<ProbeComparison>, Error> {
+        if self.dialect != Dialect::Haproxy {
+            return Ok(None);
+        }
+        let lines = self.read()?;
+        let checks = haproxy::Checks::new(&lines, self.source, &self.draft(&lines)?)?;
+        if checks.servers == 0 {
+            return Ok(None);
+        }
+        let mut sandbox = Sandbox::new(loopback, &lines)?;
+        let (copy, invocations) = haproxy::sandboxed_copy(&lines, Some(&checks), &mut sandbox)?;
+        let toml = self.draft(&copy)?.tables();
+        Ok(Some(ProbeComparison { invocations, toml, servers: checks.servers }))
     }
 
     fn read(&self) -> Result<Vec<Line>, Error> {
@@ -117,7 +145,7 @@ impl SourceConfig<'_> {
         match self.dialect {
             Dialect::Pen => pen::translate(lines, self.source),
             Dialect::Haproxy => haproxy::translate(lines, self.source),
-            Dialect::Nginx => nginx::translate(lines),
+            Dialect::Nginx => nginx::translate(lines, self.source),
         }
     }
 }

@@ -4,7 +4,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use crate::statement::Line;
+use crate::conditions::{Conditions, MAX_NETWORKS};
+use crate::routes::RequestCase;
+use crate::statement::{Line, LineStatus};
 use crate::table::Table;
 use crate::values::list;
 
@@ -63,9 +65,36 @@ impl AccessRules {
         )
     }
 
+    /// Whether `allow` and `deny` can hold these rules.
+    pub(crate) fn fits(&self) -> bool {
+        IpNet::aggregate(&self.denied).len() <= MAX_NETWORKS
+            && (self.others != Some(false) || IpNet::aggregate(&self.allowed).len() <= MAX_NETWORKS)
+    }
+
+    /// Writes the rules into `table` if they fit, and else lets routes select the clients. Returns
+    /// the rejection for those that are not admitted.
+    pub(crate) fn apply(&self, case: &mut RequestCase, table: &mut Table) -> Result<(), Table> {
+        let Some(last) = self.lines.last().filter(|_| !self.fits()) else {
+            self.write(table);
+            return Ok(());
+        };
+        let mut is_in =
+            |networks| case.holds(&Conditions::networks(&IpNet::aggregate(networks)), last);
+        if is_in(&self.denied) || (self.others == Some(false) && !is_in(&self.allowed)) {
+            // The lines are too many to repeat above each route.
+            self.lines.iter().for_each(|line| drop(line.cite()));
+            return Err(Table::response(403, last));
+        }
+        Ok(())
+    }
+
     pub(crate) fn write(&self, table: &mut Table) {
         let Some(last) = self.lines.last().filter(|_| !self.is_open()) else { return };
         self.lines.iter().for_each(|line| table.cite(line));
+        if !self.fits() {
+            last.note(LineStatus::Closed, "a listener's lists can have 1,000 networks");
+            return table.set("allow", "[]", last);
+        }
         if self.others == Some(false) {
             table.set("allow", list(IpNet::aggregate(&self.allowed)), last);
         }
@@ -76,18 +105,21 @@ impl AccessRules {
 }
 
 fn without(networks: &[IpNet], holes: &[IpNet]) -> Vec<IpNet> {
-    let mut open = networks.to_vec();
-    let mut left = Vec::new();
-    while let Some(net) = open.pop() {
+    fn cut(net: IpNet, holes: &[IpNet], left: &mut Vec<IpNet>) {
         if holes.iter().any(|hole| hole.contains(&net)) {
-            continue;
+            return;
         }
-        if holes.iter().any(|hole| net.contains(hole)) {
-            open.extend(net.subnets(net.prefix_len() + 1).into_iter().flatten());
-        } else {
-            left.push(net);
+        let inner: Vec<_> = holes.iter().copied().filter(|hole| net.contains(hole)).collect();
+        if inner.is_empty() {
+            return left.push(net);
         }
+        net.subnets(net.prefix_len() + 1)
+            .into_iter()
+            .flatten()
+            .for_each(|half| cut(half, &inner, left));
     }
+    let mut left = Vec::new();
+    networks.iter().for_each(|net| cut(*net, holes, &mut left));
     left.sort();
     left
 }

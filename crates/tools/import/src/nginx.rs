@@ -1,20 +1,26 @@
 //! nginx: the servers on an address become a listener, their locations routes, and upstreams pools.
 
+mod auth;
 mod directives;
+mod error_pages;
 mod files;
 mod listeners;
 mod locations;
+mod proxy;
 mod request;
 mod rewrite;
 mod sandbox;
+mod scope;
 mod simplify;
 mod syntax;
 mod upstream;
+mod variables;
 
 pub(crate) use sandbox::sandboxed_copy;
 
 use crate::draft::DraftConfig;
-use crate::statement::{Error, IncludeReader, Line, LineStatus, flattened};
+use crate::process;
+use crate::statement::{Error, IncludeReader, Line, LineStatus, Source, flattened};
 use crate::values::{duration, milliseconds, number, text};
 
 pub(crate) fn read(
@@ -25,13 +31,17 @@ pub(crate) fn read(
     Ok(syntax::read(reader, name, text)?.iter().map(simplify::simplified).collect())
 }
 
-pub(crate) fn translate(lines: &[Line]) -> Result<DraftConfig, Error> {
+pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConfig, Error> {
     let mut draft = DraftConfig::default();
     for line in lines {
         match line.words()[..] {
             ["http" | "stream"] => {
-                directives::note_untranslated(line);
-                listeners::translate(line, &mut draft)?;
+                listeners::translate(&scope::Site::new(line, source), &mut draft)?;
+            }
+            ["mail"] => line.note(LineStatus::Required, "there is no mail proxy"),
+            ["user", user, ref group @ ..] => {
+                process::identity(&mut draft, "user", user, line);
+                group.iter().for_each(|group| process::identity(&mut draft, "group", group, line));
             }
             ["worker_processes", count] => draft.top.set(
                 "workers.count",
@@ -50,5 +60,6 @@ pub(crate) fn translate(lines: &[Line]) -> Result<DraftConfig, Error> {
     {
         draft.top.set("access_log.format", text("combined"), line);
     }
+    process::resolver(&mut draft);
     Ok(draft)
 }

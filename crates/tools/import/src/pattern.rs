@@ -6,6 +6,8 @@ use std::rc::Rc;
 use evenkeel_types::Regex;
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
+use crate::automaton::are_disjoint;
+
 /// The maximum number of regex alternatives that are tracked separately.
 const MAX_ALTERNATIVES: usize = 32;
 
@@ -112,6 +114,30 @@ impl Pattern {
         } else {
             (self.is_exact() && other.is_exact()).then_some(both)
         }
+    }
+
+    /// Whether no text is in both. It is slower than `intersection`, and decides more cases.
+    pub(crate) fn excludes(&self, other: &Self) -> bool {
+        let both = parse(&self.regex()).zip(parse(&other.regex()));
+        both.is_some_and(|(own, theirs)| are_disjoint(&own, &theirs))
+    }
+
+    /// What all its texts begin with, or in reverse what they end with, in lower case. A line break
+    /// follows if that is the whole text.
+    pub(crate) fn affix(&self, from_end: bool) -> String {
+        let of = |glob: &Glob| {
+            let mut letters = glob.tail.as_ref().filter(|_| from_end).unwrap_or(&glob.head).clone();
+            if from_end {
+                letters.reverse();
+            }
+            let known = letters.split(|letter| *letter == GlobChar::Any).next().unwrap_or_default();
+            let is_whole = glob.tail.is_none() && known.len() == letters.len();
+            shown(known).to_ascii_lowercase() + if is_whole { "\n" } else { "" }
+        };
+        let shared = |a: String, b: String| {
+            a.chars().zip(b.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a).collect()
+        };
+        self.bounds().iter().map(of).reduce(shared).unwrap_or_default()
     }
 
     /// Its head and tail, if they are plain text.
@@ -377,6 +403,12 @@ mod tests {
         for ((a, in_a), (b, in_b)) in sets.iter().flat_map(|a| sets.iter().map(move |b| (a, b))) {
             let in_both: Vec<_> = in_a.iter().zip(in_b).map(|(a, b)| *a && *b).collect();
             assert!(!a.covers(b) || in_both == *in_b, "{a:?} does not cover {b:?}");
+            assert!(!a.excludes(b) || !in_both.contains(&true), "{a:?} and {b:?}");
+            for from_end in [false, true] {
+                let [own, theirs] = [a, b].map(|pattern| pattern.affix(from_end));
+                let are_related = own.starts_with(&theirs) || theirs.starts_with(&own);
+                assert!(are_related || !in_both.contains(&true), "{a:?} and {b:?}");
+            }
             let Some(parts) = a.intersection(b) else {
                 assert!(!a.is_exact() || !b.is_exact());
                 continue;

@@ -5,27 +5,36 @@
 //! [`RequestCase::holds`]. Where both outcomes are possible, it gets `false`, and is run again for
 //! the requests that give `true`. Those get their routes first, so that no route needs a negation.
 
-use crate::conditions::Conditions;
+use std::collections::BTreeMap;
+
+use crate::conditions::{Conditions, Field};
+use crate::route_index::{RouteIndex, RouteKey};
 use crate::statement::{Error, Line};
 use crate::table::Table;
 
-/// The most cases for one listener. Independent conditions multiply, and all routes are compared
-/// with each other.
-const MAX_CASES: usize = 5_000;
+/// The most cases for one listener, which is also the most routes of a configuration.
+const MAX_CASES: usize = 20_000;
+/// The most routes that neither host nor path tells apart. Independent conditions multiply, and
+/// such routes are all compared with each other.
+const MAX_SIMILAR_ROUTES: usize = 5_000;
+/// The highest `order` of a route.
+const MAX_ORDER: usize = 100;
 
 /// What happens to the requests that no earlier route takes.
 #[derive(Debug, Clone)]
 pub(crate) struct Route {
     pub(crate) when: Conditions,
     pub(crate) table: Table,
+    /// Makes it win over later routes that are more specific.
+    pub(crate) order: Option<usize>,
 }
 
 /// A set of requests that the rules treat alike, as far as they have run.
 #[derive(Debug, Default)]
 pub(crate) struct RequestCase {
     pub(crate) when: Conditions,
-    /// The outcomes of the tests that lead here.
-    outcomes: Vec<bool>,
+    /// The outcomes of the tests that lead here: which alternative holds.
+    outcomes: Vec<Option<usize>>,
     next_test: usize,
     /// The lines whose conditions hold.
     cited: Table,
@@ -36,40 +45,69 @@ pub(crate) struct RequestCase {
 #[derive(Debug)]
 struct Fork {
     test_index: usize,
+    alternative: usize,
     when: Conditions,
     /// The line with the test, if `when` is only a superset of those requests because they cannot
     /// be expressed.
     inexact: Option<Line>,
 }
 
+/// One of the choices of [`RequestCase::first`].
+pub(crate) struct Alternative<T> {
+    pub(crate) when: Conditions,
+    pub(crate) line: Line,
+    pub(crate) value: T,
+}
+
 impl RequestCase {
+    /// The requests that meet these conditions.
+    pub(crate) fn of(when: Conditions) -> Self {
+        Self { when, ..Self::default() }
+    }
+
     /// Whether the request is in one of these sets.
     pub(crate) fn holds(&mut self, any: &[Conditions], line: &Line) -> bool {
-        let test_index = self.next_test;
-        self.next_test += 1;
-        if test_index == self.outcomes.len() {
-            let is_sure = any.iter().any(|when| when.covers(&self.when));
-            self.outcomes.push(is_sure);
-            for condition in any.iter().filter(|_| !is_sure) {
-                if let Some(both) = self.when.intersection(condition) {
-                    self.forks.extend(both.into_iter().map(|when| Fork {
-                        test_index,
-                        when,
-                        inexact: None,
-                    }));
-                } else {
-                    let mut when = self.when.clone();
-                    when.texts.extend(condition.texts.clone());
-                    when.lists.retain(|field| !condition.texts.contains_key(field));
-                    when.lists.extend_from_slice(&condition.lists);
-                    self.forks.push(Fork { test_index, when, inexact: Some(line.clone()) });
-                }
-            }
-        }
-        if self.outcomes[test_index] {
+        let is_new = self.next_test == self.outcomes.len();
+        let sure = any.iter().position(|when| is_new && when.covers(&self.when));
+        let candidates = sure.map_or(any, |at| &any[at..=at]);
+        let holds = self.test(candidates.iter().map(|when| (when, line))).is_some();
+        if holds {
             self.cite(line);
         }
-        self.outcomes[test_index]
+        holds
+    }
+
+    /// The first alternative that the request is in. Unlike a series of [`Self::holds`], it takes
+    /// constant time in all runs but the first.
+    pub(crate) fn first<'a, T>(&mut self, all: &'a [Alternative<T>]) -> Option<&'a T> {
+        let chosen = &all[self.test(all.iter().map(|one| (&one.when, &one.line)))?];
+        self.cite(&chosen.line);
+        Some(&chosen.value)
+    }
+
+    fn test<'a>(&mut self, all: impl Iterator<Item = (&'a Conditions, &'a Line)>) -> Option<usize> {
+        let test_index = self.next_test;
+        self.next_test += 1;
+        if let Some(known) = self.outcomes.get(test_index) {
+            return *known;
+        }
+        for (alternative, (condition, line)) in all.enumerate() {
+            let fork = |when, inexact| Fork { test_index, alternative, when, inexact };
+            if condition.covers(&self.when) {
+                self.outcomes.push(Some(alternative));
+                return Some(alternative);
+            } else if let Some(both) = self.when.intersection(condition) {
+                self.forks.extend(both.into_iter().map(|when| fork(when, None)));
+            } else {
+                let mut when = self.when.clone();
+                when.texts.extend(condition.texts.clone());
+                when.lists.retain(|field| !condition.texts.contains_key(field));
+                when.lists.extend_from_slice(&condition.lists);
+                self.forks.push(fork(when, Some(line.clone())));
+            }
+        }
+        self.outcomes.push(None);
+        None
     }
 
     /// Quotes a line in the comment above the route.
@@ -84,76 +122,135 @@ pub(crate) fn explore(
     of: &Line,
     decide: &mut dyn FnMut(&mut RequestCase) -> Table,
 ) -> Result<Vec<Route>, Error> {
-    let mut routes = Vec::new();
-    let mut cases = 0;
-    visit(RequestCase::default(), decide, &mut routes, &mut cases).ok_or_else(|| {
-        of.error(&format!("these rules need more than {MAX_CASES} routes; leave some out, and add them to the result by hand"))
-    })?;
-    for index in (0..routes.len()).rev() {
-        if is_redundant(&routes[index], &routes[index + 1..]) {
-            routes.remove(index);
-        }
-    }
+    let too_many = |what: &str| {
+        of.error(&format!(
+            "these rules need more than {what}; leave some out, and add them to the result by hand"
+        ))
+    };
+    let mut search = Search::default();
+    search
+        .visit(RequestCase::default(), decide)
+        .map_err(|limit| too_many(&format!("{limit} routes")))?;
+    let mut routes = without_redundant(search.routes);
+    // Ties go by the position in the file, which saves orders but rejects fewer ambiguous paths.
+    let orders = orders(&routes, wins)
+        .or_else(|| orders(&routes, |first, second| !second.outranks(first)))
+        .ok_or_else(|| too_many(&format!("{MAX_ORDER} values of `order`")))?;
+    routes.iter_mut().zip(orders).for_each(|(route, order)| route.order = order);
     Ok(routes)
 }
 
-fn visit(
-    mut case: RequestCase,
-    decide: &mut dyn FnMut(&mut RequestCase) -> Table,
-    routes: &mut Vec<Route>,
-    cases: &mut usize,
-) -> Option<()> {
-    *cases = Some(*cases + 1).filter(|cases| *cases <= MAX_CASES)?;
-    let mut table = decide(&mut case);
-    let is_taken =
-        |routes: &[Route], when: &Conditions| routes.iter().any(|route| route.when.covers(when));
-    for Fork { test_index, when, inexact } in case.forks {
-        if is_taken(routes, &when) {
-            continue;
-        }
-        if let Some(line) = inexact {
-            table = Table::closed(
-                &line,
-                "a route cannot have this pattern together with an earlier one for the same text",
-            );
-            break;
-        }
-        let outcomes = [&case.outcomes[..test_index], &[true]].concat();
-        visit(RequestCase { when, outcomes, ..RequestCase::default() }, decide, routes, cases)?;
-    }
-    if !is_taken(routes, &case.when) {
-        case.cited.extend(&table);
-        routes.push(Route { when: case.when, table: case.cited });
-    }
-    Some(())
+/// A depth-first search of the cases.
+#[derive(Default)]
+struct Search {
+    routes: Vec<Route>,
+    index: RouteIndex,
+    /// For each route, the [bits](Self::field_bits) of its fields.
+    route_fields: Vec<u64>,
+    field_numbers: BTreeMap<Field, usize>,
+    cases: usize,
 }
 
-/// Whether later routes would do the same with all its requests.
-fn is_redundant(route: &Route, later: &[Route]) -> bool {
-    let own = route.table.content();
-    let met = later.iter().filter(|other| other.when.overlaps(&route.when));
-    // The groups of a regular expression belong to their route.
-    !own.iter().any(|(_, value)| value.contains("${"))
-        && met
-            .take_while(|other| other.table.content() == own)
-            .any(|other| other.when.covers(&route.when))
+impl Search {
+    /// Fails with the limit that was reached.
+    fn visit(
+        &mut self,
+        mut case: RequestCase,
+        decide: &mut dyn FnMut(&mut RequestCase) -> Table,
+    ) -> Result<(), usize> {
+        self.cases = Some(self.cases + 1).filter(|cases| *cases <= MAX_CASES).ok_or(MAX_CASES)?;
+        let mut table = decide(&mut case);
+        for Fork { test_index, alternative, when, inexact } in case.forks {
+            if self.is_taken(&when) {
+                continue;
+            }
+            if let Some(line) = inexact {
+                table = Table::closed(
+                    &line,
+                    "a route cannot have this pattern together with an earlier one for the same text",
+                );
+                break;
+            }
+            let outcomes = [&case.outcomes[..test_index], &[Some(alternative)]].concat();
+            self.visit(RequestCase { when, outcomes, ..RequestCase::default() }, decide)?;
+        }
+        if self.is_taken(&case.when) {
+            return Ok(());
+        }
+        if self.index.insert(RouteKey::of(&case.when), self.routes.len()) > MAX_SIMILAR_ROUTES {
+            return Err(MAX_SIMILAR_ROUTES);
+        }
+        let fields = self.field_bits(&case.when);
+        self.route_fields.push(fields);
+        case.cited.extend(&table);
+        self.routes.push(Route { when: case.when, table: case.cited, order: None });
+        Ok(())
+    }
+
+    fn is_taken(&mut self, when: &Conditions) -> bool {
+        let absent = !self.field_bits(when);
+        let key = RouteKey::of(when);
+        let mut earlier = self.index.covering(&key);
+        earlier.any(|at| self.route_fields[at] & absent == 0 && self.routes[at].when.covers(when))
+    }
+
+    /// A Bloom filter of the fields in the conditions. A route cannot cover one that lacks a field.
+    fn field_bits(&mut self, when: &Conditions) -> u64 {
+        when.texts.keys().fold(0, |bits, field| {
+            let next = self.field_numbers.len();
+            bits | 1 << (*self.field_numbers.entry(field.clone()).or_insert(next) % 64)
+        })
+    }
+}
+
+/// Removes each route whose requests the later ones would treat alike.
+fn without_redundant(routes: Vec<Route>) -> Vec<Route> {
+    let mut index = RouteIndex::default();
+    let mut reversed: Vec<Route> = Vec::new();
+    for route in routes.into_iter().rev() {
+        let key = RouteKey::of(&route.when);
+        let mut later: Vec<_> = index.overlapping(&key).collect();
+        later.sort_unstable();
+        let own = route.table.content();
+        let later = later.into_iter().rev().map(|at| &reversed[at]);
+        // The groups of a regular expression belong to their route.
+        let is_redundant = !own.iter().any(|(_, value)| value.contains("${"))
+            && later
+                .filter(|other| other.when.overlaps(&route.when))
+                .take_while(|other| other.table.content() == own)
+                .any(|other| other.when.covers(&route.when));
+        if !is_redundant {
+            index.insert(key, reversed.len());
+            reversed.push(route);
+        }
+    }
+    reversed.reverse();
+    reversed
 }
 
 /// The `order` of each route, such that it wins over all later ones. Those that do so by being more
-/// specific get none.
-pub(crate) fn orders(routes: &[Route]) -> Vec<Option<usize>> {
+/// specific get none. `None` if that takes too many values.
+fn orders(
+    routes: &[Route],
+    wins: fn(&evenkeel_route::RouteConditions, &evenkeel_route::RouteConditions) -> bool,
+) -> Option<Vec<Option<usize>>> {
     let ranks: Vec<_> = routes.iter().map(|route| route.when.rank()).collect();
     let mut heights = vec![0; routes.len()];
+    let mut index = RouteIndex::default();
     for own in (0..routes.len()).rev() {
-        for later in own + 1..routes.len() {
-            let needed = heights[later] + usize::from(!wins(&ranks[own], &ranks[later]));
-            if needed > heights[own] && routes[own].when.overlaps(&routes[later].when) {
-                heights[own] = needed;
+        let key = RouteKey::of(&routes[own].when);
+        for later in index.overlapping(&key) {
+            if heights[later] >= heights[own] && routes[own].when.overlaps(&routes[later].when) {
+                heights[own] = heights[later] + usize::from(!wins(&ranks[own], &ranks[later]));
             }
         }
+        if heights[own] > MAX_ORDER {
+            return None;
+        }
+        index.insert(key, own);
     }
     let highest = heights.iter().copied().max().unwrap_or(0);
-    heights.into_iter().map(|height| (height > 0).then(|| highest + 1 - height)).collect()
+    Some(heights.into_iter().map(|height| (height > 0).then(|| highest + 1 - height)).collect())
 }
 
 /// Whether the first in the file wins without an order. Between two paths of a host, the paths

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use evenkeel_http_filters::HeaderRules;
 
@@ -39,7 +39,7 @@ pub struct SampleRequest {
     /// Further headers.
     pub headers: Vec<(String, String)>,
     /// The address to send it from.
-    pub from: Ipv4Addr,
+    pub from: IpAddr,
     /// The network of the original that this address stands for.
     pub network: Option<String>,
 }
@@ -119,7 +119,8 @@ impl SampleValues {
         listener: Option<&Listener>,
     ) -> BTreeSet<SampleRequest> {
         let none = Listener::default();
-        let Listener { protocol, routes, certificates, table, .. } = listener.unwrap_or(&none);
+        let Listener { protocol, binds, routes, certificates, table, .. } =
+            listener.unwrap_or(&none);
         let reads_hello =
             *protocol == Protocol::Tcp && routes.iter().any(|route| !route.when.texts.is_empty());
         let plain = SampleRequest {
@@ -133,13 +134,15 @@ impl SampleValues {
             query: String::new(),
             method: "GET".to_owned(),
             headers: Vec::new(),
-            from: Ipv4Addr::LOCALHOST,
+            from: localhost(address),
             network: None,
         };
         let examples: Vec<_> =
             routes.iter().map(|route| self.example(&plain, &route.when)).collect();
         let mut all = BTreeSet::from([plain]);
-        for example in &examples {
+        // All addresses of a listener have the same routes, so one family gets the variations.
+        let is_varied = address.is_ipv4() || binds.iter().all(|bind| bind.starts_with('['));
+        for example in examples.iter().filter(|_| is_varied) {
             let varied = self.variations(example, &examples, *protocol == Protocol::Http);
             let step = (varied.len() * examples.len()).div_ceil(MAX_VARIATIONS).max(1);
             all.extend(varied.into_iter().step_by(step));
@@ -167,14 +170,19 @@ impl SampleValues {
         if let Some(method) = when.methods.first() {
             sample.method.clone_from(method);
         }
-        if let Some((from, network)) = self
-            .clients
-            .iter()
-            .find(|(from, _)| when.from.iter().any(|net| net.contains(&IpAddr::V4(**from))))
+        let mut clients = self.clients(plain.address);
+        if let Some((from, network)) =
+            clients.find(|(from, _)| when.from.iter().any(|net| net.contains(from)))
         {
-            (sample.from, sample.network) = (*from, Some(network.clone()));
+            (sample.from, sample.network) = (from, Some(network.clone()));
         }
         sample
+    }
+
+    /// Loopback has only one IPv6 address, which cannot stand for networks.
+    fn clients(&self, listener: SocketAddr) -> impl Iterator<Item = (IpAddr, &String)> {
+        let all = self.clients.iter().filter(move |_| listener.is_ipv4());
+        all.map(|(from, network)| (IpAddr::V4(*from), network))
     }
 
     fn variations(
@@ -184,9 +192,9 @@ impl SampleValues {
         is_http: bool,
     ) -> Vec<SampleRequest> {
         let same = || of.clone();
-        let mut all = vec![SampleRequest { from: Ipv4Addr::LOCALHOST, network: None, ..same() }];
-        all.extend(self.clients.iter().map(|(from, network)| SampleRequest {
-            from: *from,
+        let mut all = vec![SampleRequest { from: localhost(of.address), network: None, ..same() }];
+        all.extend(self.clients(of.address).map(|(from, network)| SampleRequest {
+            from,
             network: Some(network.clone()),
             ..same()
         }));
@@ -206,4 +214,8 @@ impl SampleValues {
         }
         all
     }
+}
+
+fn localhost(listener: SocketAddr) -> IpAddr {
+    if listener.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() }
 }

@@ -1,7 +1,7 @@
 //! The statements of the original configuration, and the status of each.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_types::is_unsafe_char;
@@ -89,8 +89,12 @@ pub(crate) struct Statement {
     pub(crate) location: String,
     words: Vec<String>,
     pub(crate) block: Option<Vec<Line>>,
+    /// The positions in `block` by first word, since a block may have thousands of statements.
+    positions: OnceCell<BTreeMap<String, Vec<usize>>>,
     notes: RefCell<Vec<(LineStatus, String)>>,
     is_cited: Cell<bool>,
+    /// The destinations that its variables were found to name.
+    pub(crate) destinations: RefCell<BTreeSet<String>>,
 }
 
 impl Statement {
@@ -129,7 +133,30 @@ impl Statement {
 
     /// The statements in it that begin with one of these phrases.
     pub(crate) fn all(&self, phrases: &str) -> Vec<&Line> {
-        self.children().iter().filter(|line| line.is(phrases)).collect()
+        let children = self.children();
+        let positions = self.positions.get_or_init(|| {
+            let mut positions = BTreeMap::<_, Vec<_>>::new();
+            for (at, line) in children.iter().enumerate() {
+                positions.entry(line.word(0).to_owned()).or_default().push(at);
+            }
+            positions
+        });
+        let mut found = Vec::new();
+        for first in phrases.split(',').filter_map(|phrase| phrase.split_ascii_whitespace().next())
+        {
+            match first.strip_suffix('*') {
+                Some(prefix) => found.extend(
+                    positions
+                        .iter()
+                        .filter(|(word, _)| word.starts_with(prefix))
+                        .flat_map(|(_, at)| at),
+                ),
+                None => found.extend(positions.get(first).into_iter().flatten()),
+            }
+        }
+        found.sort_unstable();
+        found.dedup();
+        found.into_iter().map(|at: &usize| &children[*at]).filter(|line| line.is(phrases)).collect()
     }
 
     pub(crate) fn note(&self, status: LineStatus, why: &str) {

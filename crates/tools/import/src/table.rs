@@ -1,5 +1,6 @@
 //! Keys with their values, and the lines that they come from.
 
+use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 use std::rc::Rc;
 
@@ -9,15 +10,20 @@ use crate::statement::{Line, LineStatus};
 use crate::values::{duration, key, list, text};
 
 /// What all our timeouts allow.
-const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
+pub(crate) const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
 /// A key of both listeners and routes.
 const RESPONSE_TIMEOUT: &str = "timeouts.response";
+
+/// `Err` is a local response that ends processing.
+pub(crate) type RuleResult<T = ()> = Result<T, Table>;
 
 /// A table of the result. Keys may be dotted; values are TOML.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     /// What the table as a whole comes from.
     lines: Vec<Line>,
+    /// The addresses of `lines`.
+    cited: BTreeSet<usize>,
     entries: Vec<KeyValue>,
     /// The names in `headers.SIDE.remove`.
     removed: Vec<(&'static str, String, Line)>,
@@ -45,7 +51,7 @@ impl Table {
     }
 
     pub(crate) fn cite(&mut self, line: &Line) {
-        if !self.lines.iter().any(|known| Rc::ptr_eq(known, line)) {
+        if self.cited.insert(Rc::as_ptr(line).addr()) {
             self.lines.push(line.clone());
         }
     }
@@ -90,7 +96,8 @@ impl Table {
 
     /// A table from the same lines that has only this key.
     pub(crate) fn replaced_by(&self, key: &str, value: &str) -> Self {
-        let mut table = Self { lines: self.lines.clone(), ..Self::default() };
+        let mut table =
+            Self { lines: self.lines.clone(), cited: self.cited.clone(), ..Self::default() };
         self.entries.iter().for_each(|entry| table.set(key, value, &entry.line));
         table
     }
@@ -108,6 +115,15 @@ impl Table {
                     duration(*longest)
                 ),
             );
+        }
+    }
+
+    /// Raises a listener's limits for request heads, if the original's are higher.
+    pub(crate) fn set_head_limit(&mut self, bytes: u64, line: &Line) {
+        const DEFAULT_HEAD_BYTES: u64 = 16 << 10;
+        if bytes > DEFAULT_HEAD_BYTES {
+            self.set("http.max_head_bytes", bytes.min(1 << 20), line);
+            self.set("http.max_target_bytes", bytes.min(64 << 10), line);
         }
     }
 
@@ -184,7 +200,9 @@ impl Table {
             );
         }
         if HeaderRules::name(name).is_err() {
-            return line.note(LineStatus::Missing, "this cannot be expressed");
+            let is_host = name.eq_ignore_ascii_case("host");
+            let status = if is_host { LineStatus::Required } else { LineStatus::Missing };
+            return line.note(status, "this cannot be expressed");
         }
         line.note(
             LineStatus::Missing,

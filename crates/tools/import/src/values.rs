@@ -8,6 +8,9 @@ use evenkeel_types::is_unsafe_char;
 /// later.
 pub(crate) const MIN_TABLE_SIZE: u64 = 64;
 
+/// Our default `idle_timeout`.
+pub(crate) const DEFAULT_IDLE_MS: u64 = 600_000;
+
 /// A TOML string; a literal one if that saves doubled backslashes.
 pub(crate) fn text(value: impl Display) -> String {
     let value = value.to_string();
@@ -106,4 +109,9 @@ pub(crate) fn replacement(regex: &str, to: &str) -> String {
         is_escaped = c == '\\' && !is_escaped;
     }
     format!("{{ match = {}, to = {} }}", text(tolerant), text(to))
+}
+
+/// Whether one of our addresses has a host that name servers must resolve.
+pub(crate) fn has_host_name(address: &str) -> bool {
+    !address.starts_with("unix:") && address.parse::<std::net::SocketAddr>().is_err()
 }

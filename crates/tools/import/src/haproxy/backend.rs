@@ -1,19 +1,23 @@
 //! Translates a backend into a pool.
 
-use super::probes::health;
+use super::probes::{has_protocol, health};
 use super::sections::{Proxy, Sections};
 use super::syntax::{address, options};
-use crate::draft::Pool;
+use crate::draft::{NameLookup, Pool};
 use crate::statement::{Line, LineStatus};
 use crate::table::Table;
-use crate::values::{MIN_TABLE_SIZE, duration, milliseconds, number, size, text};
+use crate::values::{MIN_TABLE_SIZE, duration, has_host_name, milliseconds, number, size, text};
 
 /// How the options of a server begin that decide neither its traffic nor its health.
 const TUNING: &str = "cipher curves error-limit force-tls max-reuse maxqueue minconn no-ssl no-tls observe on-error \
-    pool- resolve ssl- tcp-ut tfo tls-tickets allow-0rtt";
+    pool- resolve- ssl- tcp-ut tfo tls-tickets allow-0rtt";
 
-/// The pool, or the rejection that replaces it.
-pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table> {
+/// The pool, or the rejection that replaces it. Servers without a port get `port`, the listener's.
+pub(super) fn pool(
+    sections: &Sections<'_>,
+    proxy: &Proxy,
+    port: Option<&str>,
+) -> Result<Pool, Table> {
     let mut pool = Pool { name: proxy.head.word(1).to_owned(), ..Pool::default() };
     pool.table.cite(&proxy.head);
     for keyword in ["balance", "retries", "source", "stick on src", "cookie"] {
@@ -37,7 +41,8 @@ pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table
             defaults.push(line);
             continue;
         }
-        let mut server = Server::new(sections, &defaults, line)?;
+        let mut server = Server::new(sections, &defaults, line, port)?;
+        pool.lookups.extend(server.lookup.take());
         if server.is_backup {
             // Without this option, only the first available backup is used.
             let all = proxy.last("option allbackups");
@@ -62,6 +67,12 @@ pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table
                 "all targets of a pool are probed like the first with `check`",
             );
         }
+        if checked.is_some() && !server.is_checked && has_protocol(proxy) {
+            line.note(
+                LineStatus::Required,
+                "this server has no `check`, but is probed like the others",
+            );
+        }
         if server.is_checked
             && checked
                 .is_some_and(|(_, first)| sorted(&first.probe_tls) != sorted(&server.probe_tls))
@@ -72,11 +83,19 @@ pub(super) fn pool(sections: &Sections<'_>, proxy: &Proxy) -> Result<Pool, Table
         pool.table.extend(&server.shared);
         pool.targets.push(server.target.clone());
     }
+    // HAProxy's default for the queue.
+    if pool.targets.iter().any(|target| target.has("max_connections")) && !pool.table.has("limits.")
+    {
+        pool.table.set_longest("limits.queue_timeout", proxy.timeout_ms("connect").as_slice());
+    }
     if let Some((line, server)) = checked {
         pool.table.set("health.check", text("tcp"), line);
         pool.table.extend(&server.health);
         pool.table.extend(&server.probe_tls);
-        health(proxy, server.interval_ms, line, &mut pool.table);
+        health(proxy, server.interval_ms, &server.connect_tls, line, &mut pool.table);
+        if pool.table.has("health.port") {
+            pool.targets.iter_mut().for_each(|target| target.unset("health_port"));
+        }
     }
     Ok(pool)
 }
@@ -92,6 +111,10 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
         ["balance", "source"] if let Some(kind) = proxy.last("hash-type consistent") => {
             table.cite(kind);
             table.set("algorithm", text("consistent-hash"), line);
+        }
+        // HAProxy falls back to round robin without an RDP cookie, which HTTP clients never send.
+        ["balance", name, ..] if name.starts_with("rdp-cookie") && proxy.is_http() => {
+            table.set("algorithm", text("round-robin"), line);
         }
         ["balance", name] => {
             let ours = match name {
@@ -153,6 +176,9 @@ struct Server {
     shared: Table,
     health: Table,
     probe_tls: Table,
+    /// What `probe_tls` is if a `connect` rule asks for TLS.
+    connect_tls: Table,
+    lookup: Option<NameLookup>,
     /// `check-ssl` or `no-check-ssl`.
     checks_with_tls: Option<bool>,
     checks_with_proxy_header: bool,
@@ -164,18 +190,21 @@ struct Server {
 }
 
 impl Server {
-    fn new(sections: &Sections<'_>, defaults: &[&Line], line: &Line) -> Result<Self, Table> {
+    fn new(
+        sections: &Sections<'_>,
+        defaults: &[&Line],
+        line: &Line,
+        port: Option<&str>,
+    ) -> Result<Self, Table> {
         let mut server = Self { interval_ms: 2_000, ..Self::default() };
-        let address = address(line.word(2)).filter(|address| !address.starts_with("0.0.0.0:"));
-        server.target.set(
-            "address",
-            text(
-                address.ok_or_else(|| {
-                    Table::closed(line, "a target needs a fixed address and port")
-                })?,
-            ),
-            line,
-        );
+        let written = line.word(2);
+        let address = address(written)
+            .or_else(|| address(&format!("{written}:{}", port.filter(|_| !written.contains(':'))?)))
+            .filter(|address| !address.starts_with("0.0.0.0:"))
+            .ok_or_else(|| Table::closed(line, "a target needs a fixed address and port"))?;
+        server.target.set("address", text(&address), line);
+        server.lookup = has_host_name(&address)
+            .then(|| NameLookup { nameservers: Vec::new(), line: line.clone() });
         let lax = sections.global("ssl-server-verify none");
         server.transport.set("tls.verify", lax.is_none(), lax.unwrap_or(line));
         for (line, first) in defaults.iter().map(|line| (*line, 1)).chain([(line, 3)]) {
@@ -188,6 +217,17 @@ impl Server {
             }
         }
         server.probe_transport(line);
+        let uses_tls = server.is_tls || (server.is_checked && server.checks_with_tls == Some(true));
+        if uses_tls
+            && server.transport.value("tls.verify") == Some("true")
+            && !server.transport.has("tls.server_name")
+        {
+            // HAProxy checks no name then, and few certificates have an IP address.
+            line.note(
+                if server.lookup.is_some() { LineStatus::Changed } else { LineStatus::Required },
+                "the certificate must also name the target; set `verifyhost` if it has another name",
+            );
+        }
         if !server.is_tls {
             server.transport.unset("tls.");
         } else if server.transport.value("tls.verify") == Some("false") {
@@ -202,29 +242,23 @@ impl Server {
     /// HAProxy's checks connect like the traffic, unless they have their own port.
     fn probe_transport(&mut self, line: &Line) {
         let inherits = !self.target.has("health_port");
+        let verifies = self.transport.value("tls.verify") == Some("true");
+        for (from, to) in [
+            ("verify", "verify"),
+            ("certificate", "certificate"),
+            ("ca", "ca"),
+            ("server_name", "host"),
+        ] {
+            if let Some(value) = self.transport.value(&format!("tls.{from}"))
+                && (verifies || from != "ca")
+                && !self.is_tls
+            {
+                self.connect_tls.set(&format!("health.{to}"), value, line);
+            }
+        }
         match (self.checks_with_tls.unwrap_or(self.is_tls && inherits), self.is_tls) {
             (false, true) => self.probe_tls.set("health.tls", false, line),
-            (true, false) => {
-                let verifies = self.transport.value("tls.verify") == Some("true");
-                for (from, to) in [
-                    ("verify", "verify"),
-                    ("certificate", "certificate"),
-                    ("ca", "ca"),
-                    ("server_name", "host"),
-                ] {
-                    if let Some(value) = self.transport.value(&format!("tls.{from}"))
-                        && (verifies || from != "ca")
-                    {
-                        self.probe_tls.set(&format!("health.{to}"), value, line);
-                    }
-                }
-                if verifies && !self.probe_tls.has("health.host") {
-                    line.note(
-                        LineStatus::Changed,
-                        "the certificate must also name the target, or `health.host`",
-                    );
-                }
-            }
+            (true, false) => self.probe_tls.extend(&self.connect_tls),
             _ => {}
         }
         let sends_header = self.transport.has("send_proxy_protocol");
@@ -252,6 +286,21 @@ impl Server {
             ("ssl" | "no-ssl", _) => self.is_tls = name == "ssl",
             ("disabled" | "enabled", _) => self.is_disabled = name == "disabled",
             ("check-ssl" | "no-check-ssl", _) => self.checks_with_tls = Some(name == "check-ssl"),
+            ("resolvers", _) => {
+                let section = sections.resolvers(value)?;
+                let Some(lookup) = &mut self.lookup else { return Some(()) };
+                let lines = section.all("nameserver");
+                lookup.nameservers =
+                    lines.iter().map(|line| address(line.word(2))).collect::<Option<_>>()?;
+                lookup.line = section.clone();
+                lines.iter().for_each(|line| drop(line.cite()));
+                for line in section.all("hold, timeout, resolve_retries") {
+                    line.note(
+                        LineStatus::Changed,
+                        "names are looked up when their TTL expires; see `[resolver]`",
+                    );
+                }
+            }
             ("check-send-proxy", _) => self.checks_with_proxy_header = true,
             ("port", _) => self.target.set("health_port", number(value)?, line),
             ("fastinter" | "downinter", _) => {

@@ -7,7 +7,7 @@ use crate::conditions::{Conditions, Field};
 use crate::networks::network;
 use crate::pattern::Pattern;
 use crate::routes::RequestCase;
-use crate::statement::{Line, LineStatus};
+use crate::statement::{Line, LineStatus, Source};
 use crate::values::number;
 
 /// What one ACL line tests.
@@ -16,6 +16,8 @@ enum AclTest {
     /// Whether the request is in one of these sets, as seen at this layer.
     Request(Layer, Vec<Conditions>),
     IsTls,
+    /// The value of an environment variable.
+    Env(bool),
     /// Whether the client has made more requests than this.
     Exceeds(u64),
     Unknown,
@@ -44,7 +46,10 @@ pub(super) struct RuleContext {
 type Acl = Vec<(Rc<AclTest>, Line)>;
 
 /// The named ACLs of a section.
-pub(super) struct Acls(BTreeMap<String, Acl>);
+pub(super) struct Acls<'a> {
+    named: BTreeMap<String, Acl>,
+    source: &'a dyn Source,
+}
 
 /// The `if` or `unless` of a rule.
 #[derive(Debug)]
@@ -56,17 +61,17 @@ pub(super) struct Condition {
     alternatives: Vec<Vec<(bool, Acl)>>,
 }
 
-impl Acls {
-    pub(super) fn new(lines: &[Line]) -> Self {
+impl<'a> Acls<'a> {
+    pub(super) fn new(lines: &[Line], source: &'a dyn Source) -> Self {
         let mut acls = BTreeMap::<String, Acl>::new();
         for line in lines.iter().filter(|line| line.is("acl")) {
-            let test = test(&line.rest(2)).unwrap_or_else(|| {
+            let test = test(&line.rest(2), source).unwrap_or_else(|| {
                 line.note(LineStatus::Missing, "routes have no such condition");
                 AclTest::Unknown
             });
             acls.entry(line.word(1).to_owned()).or_default().push((test.into(), line.clone()));
         }
-        Self(acls)
+        Self { named: acls, source }
     }
 
     pub(super) fn condition(&self, line: &Line) -> Condition {
@@ -76,8 +81,9 @@ impl Acls {
         let mut alternatives = Vec::new();
         let mut terms = Vec::new();
         let mut wanted = true;
-        let own =
-            |words: &[&str]| vec![(Rc::new(test(words).unwrap_or(AclTest::Unknown)), line.clone())];
+        let own = |words: &[&str]| {
+            vec![(Rc::new(test(words, self.source).unwrap_or(AclTest::Unknown)), line.clone())]
+        };
         let mut rest = words.iter().copied().skip(start + 1);
         while let Some(word) = rest.next() {
             let name = word.trim_start_matches('!');
@@ -89,7 +95,7 @@ impl Acls {
                     continue;
                 }
                 "{" => own(&rest.by_ref().take_while(|word| *word != "}").collect::<Vec<_>>()),
-                _ if let Some(acl) = self.0.get(name) => acl.clone(),
+                _ if let Some(acl) = self.named.get(name) => acl.clone(),
                 "TRUE" => own(&["always_true"]),
                 "FALSE" => own(&["always_false"]),
                 "LOCALHOST" => own(&["src", "127.0.0.0/8", "::1"]),
@@ -101,6 +107,12 @@ impl Acls {
             terms.push((std::mem::replace(&mut wanted, true), acl));
         }
         alternatives.push(terms);
+        // Constants come first, so that a rule that is switched off needs no routes.
+        for terms in &mut alternatives {
+            terms.sort_by_key(|(_, acl)| {
+                !acl.iter().all(|(test, _)| matches!(**test, AclTest::Env(_)))
+            });
+        }
         Condition { start, is_unless: line.word(start) == "unless", alternatives }
     }
 }
@@ -155,6 +167,10 @@ impl AclTest {
                 ([Layer::Address, context.layer].contains(layer) && !is_changed)
                     .then(|| case.holds(sets, line))
             }
+            Self::Env(value) => {
+                line.note(LineStatus::Changed, "the variable keeps the value that it has now");
+                Some(*value)
+            }
             Self::IsTls => (context.layer != Layer::Address).then_some(context.is_tls),
             Self::Exceeds(_) | Self::Unknown => None,
         }
@@ -162,7 +178,7 @@ impl AclTest {
 }
 
 /// Reads `FETCH [FLAGS] VALUES`.
-fn test(words: &[&str]) -> Option<AclTest> {
+fn test(words: &[&str], source: &dyn Source) -> Option<AclTest> {
     let (fetch, mut values) = words.split_first()?;
     let mut ignore_case = false;
     let mut method = None;
@@ -179,6 +195,15 @@ fn test(words: &[&str]) -> Option<AclTest> {
     Some(match (*fetch, method, values) {
         ("always_true", None, []) => AclTest::Request(Layer::Address, vec![Conditions::default()]),
         ("always_false", None, []) => AclTest::Request(Layer::Address, Vec::new()),
+        (_, Some("bool"), []) if let Some(name) = fetch.strip_prefix("env(") => {
+            AclTest::Env(source.env(name.strip_suffix(')')?)?.parse::<i64>().ok()? != 0)
+        }
+        // Routes see unreserved characters decoded.
+        ("path,url_dec", _, _)
+            if !values.concat().contains([' ', '@', ';', ':', '&', '=', ',', '#']) =>
+        {
+            text_test("path", method, ignore_case, values)?
+        }
         ("ssl_fc", None, []) => AclTest::IsTls,
         ("src", None | Some("ip"), _) => AclTest::Request(
             Layer::Address,

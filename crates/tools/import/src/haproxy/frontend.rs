@@ -1,15 +1,18 @@
 //! Translates a frontend into listeners.
 
+use std::collections::BTreeSet;
+
 use super::conditions::Layer;
 use super::rules::RuleInterpreter;
 use super::sections::{Proxy, Sections};
 use super::syntax::{address, options};
+use crate::conditions::MAX_NETWORKS;
 use crate::draft::{DraftConfig, Listener, Protocol};
 use crate::networks::AccessRules;
 use crate::routes::explore;
 use crate::statement::{Error, Line, LineStatus};
 use crate::table::Table;
-use crate::values::{list, number, text};
+use crate::values::{DEFAULT_IDLE_MS, list, number, text};
 
 pub(super) fn translate(
     sections: &Sections<'_>,
@@ -40,11 +43,17 @@ pub(super) fn translate(
             .chain(binds.iter().copied())
             .for_each(|line| listener.table.cite(line));
         limits(sections, proxy, &mut listener.table);
-        let closed = bind(sections, binds[0], is_tls, &mut listener).or(admission(
-            proxy,
-            binds[0],
-            &mut listener,
-        )?);
+        let closed = bind(sections, binds[0], is_tls, &mut listener);
+        let access = admission(proxy, binds[0], &mut listener.table)?;
+        let closed = closed.or(restrict(&access, binds[0], &mut listener));
+        let ports: BTreeSet<_> =
+            listener.binds.iter().map(|bind| bind.rsplit(':').next()).collect();
+        let port = ports
+            .first()
+            .copied()
+            .flatten()
+            .filter(|port| ports.len() == 1 && number(port).is_some());
+        let is_selected_by_routes = !access.fits() && !listener.table.has("proxy_protocol");
         let layer = match listener.protocol {
             Protocol::Http => Layer::Http,
             _ if is_tls => Layer::Session,
@@ -52,14 +61,17 @@ pub(super) fn translate(
         };
         let mut timeouts_ms = Vec::new();
         listener.routes = explore(&proxy.head, &mut |case| {
-            closed.clone().unwrap_or_else(|| {
-                RuleInterpreter::new(case, layer, is_tls).decide(
-                    sections,
-                    proxy,
-                    draft,
-                    &mut timeouts_ms,
-                )
-            })
+            if let Some(rejection) = &closed {
+                return rejection.clone();
+            }
+            if is_selected_by_routes
+                && let Err(rejection) = access.apply(case, &mut Table::default())
+            {
+                return rejection;
+            }
+            let mut interpreter = RuleInterpreter::new(case, layer, is_tls);
+            interpreter.port = port;
+            interpreter.decide(sections, proxy, draft, &mut timeouts_ms)
         })?;
         if proxy.is_http() {
             listener
@@ -87,21 +99,30 @@ fn addresses(sections: &Sections<'_>, line: &Line) -> Vec<String> {
         }
         let address = address?.replace("localhost:", "127.0.0.1:");
         // As on Linux by default, `[::]` includes IPv4, unless another `bind` has that.
-        Some(match address.strip_prefix("[::]") {
-            Some(port) if !line.words().contains(&"v6only") && !has_ipv4_bind(sections, port) => {
-                port.to_owned()
-            }
-            _ => address,
-        })
+        let is_v6only = line.words().contains(&"v6only");
+        let Some(port) = address.strip_prefix("[::]").filter(|_| !is_v6only) else {
+            return Some(address);
+        };
+        let others = ipv4_binds(sections, port);
+        if others.is_empty() {
+            return Some(port.to_owned());
+        }
+        if !others.iter().any(|other| other.starts_with("0.0.0.0:")) {
+            line.note(
+                LineStatus::Required,
+                "another `bind` has this port for IPv4, so this one accepts only IPv6",
+            );
+        }
+        Some(address)
     };
     line.word(1).split(',').filter_map(ours).collect()
 }
 
 /// `port` begins with its colon.
-fn has_ipv4_bind(sections: &Sections<'_>, port: &str) -> bool {
+fn ipv4_binds(sections: &Sections<'_>, port: &str) -> Vec<String> {
     let binds = sections.proxies.iter().flat_map(|proxy| proxy.all("bind"));
-    let mut addresses = binds.flat_map(|line| line.word(1).split(',')).filter_map(address);
-    addresses.any(|address| !address.starts_with('[') && address.ends_with(port))
+    let addresses = binds.flat_map(|line| line.word(1).split(',')).filter_map(address);
+    addresses.filter(|address| !address.starts_with('[') && address.ends_with(port)).collect()
 }
 
 fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
@@ -121,24 +142,27 @@ fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
             }
         }
     }
-    let is_used = |back: &&Proxy| {
-        let mut naming = proxy
-            .rules
-            .iter()
-            .map(|(line, _)| line)
-            .chain(proxy.last("default_backend"))
-            .chain([&proxy.head]);
-        naming.any(|line| line.word(1) == back.head.word(1))
+    let naming =
+        proxy.rules("use_backend").map(|(line, _)| line).chain(proxy.last("default_backend"));
+    let backends: Vec<_> =
+        naming.chain([&proxy.head]).filter_map(|line| sections.backend(line.word(1))).collect();
+    // Without `timeout tunnel`, WebSockets get `timeout server`.
+    let idle_ms = |back: &&Proxy| {
+        let server =
+            back.timeout_ms("server").filter(|(ms, _)| proxy.is_http() && *ms > DEFAULT_IDLE_MS);
+        back.timeout_ms("tunnel").or(server)
     };
-    let tunnels: Vec<_> = sections
-        .proxies
-        .iter()
-        .filter(is_used)
-        .filter_map(|back| back.timeout_ms("tunnel"))
-        .collect();
-    table.set_longest("idle_timeout", &tunnels);
+    table.set_longest("idle_timeout", &backends.iter().filter_map(idle_ms).collect::<Vec<_>>());
+    if let Some(line) = backends.iter().find_map(|back| back.last("option abortonclose")) {
+        table.set("abort_on_close", true, line);
+    }
     if proxy.is_http() {
         table.set("http.path", text("as-received"), &proxy.head);
+        if let Some(line) = sections.global("tune.bufsize")
+            && let Some(bytes) = number(line.word(1))
+        {
+            table.set_head_limit(bytes, line);
+        }
         for (name, key) in [
             ("http-request", "header"),
             ("client", "body"),
@@ -179,15 +203,12 @@ fn bind(
                 | ("ssl-min-ver", "TLSv1.2")
                 | ("verify", "none") => {}
                 ("crt", _) => {
-                    let mut certificate = Table::default();
-                    let path = sections.path("crt-base", value);
-                    certificate.set(
-                        if sections.source.is_folder(&path) { "directory" } else { "cert" },
-                        text(path),
-                        line,
-                    );
-                    certificates.extend(is_tls.then_some(certificate));
+                    certificates.extend(is_tls.then(|| certificate(sections, value, line)));
                 }
+                ("crt-list", _) if let Some(listed) = certificate_list(sections, value, line) => {
+                    certificates.extend(listed.into_iter().filter(|_| is_tls));
+                }
+                ("strict-sni", _) => table.set("tls.reject_unknown_names", true, line),
                 ("alpn", _) => {
                     table.set(
                         "tls.alpn",
@@ -242,8 +263,35 @@ fn bind(
     })
 }
 
-/// Translates `tcp-request connection`. Returns a rejection if that is not possible.
-fn admission(proxy: &Proxy, bind: &Line, listener: &mut Listener) -> Result<Option<Table>, Error> {
+fn certificate(sections: &Sections<'_>, file: &str, line: &Line) -> Table {
+    let path = sections.path("crt-base", file);
+    let mut table = Table::default();
+    table.set(
+        if sections.source.is_folder(&path) { "directory" } else { "cert" },
+        text(path),
+        line,
+    );
+    table
+}
+
+/// `None` if the list is unreadable, or has options, which may ask for client certificates.
+fn certificate_list(sections: &Sections<'_>, file: &str, line: &Line) -> Option<Vec<Table>> {
+    let (_, list) = sections.source.files(file).ok()?.pop()?;
+    let entries =
+        list.lines().map(str::trim).filter(|entry| !entry.is_empty() && !entry.starts_with('#'));
+    let read = |entry: &str| {
+        let mut words = entry.split_whitespace();
+        let table = certificate(sections, words.next()?, line);
+        if words.next().is_some() {
+            line.note(LineStatus::Changed, "certificates are chosen by their own names");
+        }
+        (!entry.contains('[')).then_some(table)
+    };
+    entries.map(read).collect()
+}
+
+/// Translates `tcp-request connection`.
+fn admission(proxy: &Proxy, bind: &Line, listener: &mut Table) -> Result<AccessRules, Error> {
     const KEYWORD: &str = "tcp-request connection";
     let routes = explore(&proxy.head, &mut |case| {
         RuleInterpreter::new(case, Layer::Address, false)
@@ -258,16 +306,25 @@ fn admission(proxy: &Proxy, bind: &Line, listener: &mut Listener) -> Result<Opti
             Some(&route.when.from[..]).filter(|from| !from.is_empty()),
             bind,
         );
-        listener.table.cite_all(&route.table);
+        listener.cite_all(&route.table);
     }
+    Ok(access)
+}
+
+/// Writes the lists of a listener, if they fit. Returns a rejection if the rules cannot be kept.
+fn restrict(access: &AccessRules, bind: &Line, listener: &mut Listener) -> Option<Table> {
     // These rules see the proxy in front, and not the client that it names.
     if listener.table.has("proxy_protocol") {
-        listener.table.set("trusted", list(access.admitted()), bind);
-    } else {
+        let mut trusted = access.admitted();
+        if trusted.len() > MAX_NETWORKS {
+            bind.note(LineStatus::Closed, "only the first 1,000 networks of proxies are trusted");
+            trusted.truncate(MAX_NETWORKS);
+        }
+        listener.table.set("trusted", list(trusted), bind);
+    } else if access.fits() {
         access.write(&mut listener.table);
     }
     let is_bypassed =
         !access.is_open() && listener.binds.iter().any(|address| address.starts_with("unix:"));
-    Ok(is_bypassed
-        .then(|| Table::closed(bind, "rules for connections do not apply to unix sockets")))
+    is_bypassed.then(|| Table::closed(bind, "rules for connections do not apply to unix sockets"))
 }

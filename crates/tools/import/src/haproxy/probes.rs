@@ -1,14 +1,29 @@
 //! Translates the health checks of a backend.
 
 use super::sections::Proxy;
+use crate::pattern::Pattern;
 use crate::statement::{Line, LineStatus};
 use crate::table::Table;
-use crate::values::{duration, key, text};
+use crate::values::{duration, key, list, number, text};
 
-const CHECKS: &str = "option httpchk, option tcp-check, option redis-check, option pgsql-check, option mysql-check, \
+pub(super) const CHECKS: &str = "option httpchk, option tcp-check, option redis-check, option pgsql-check, option mysql-check, \
     option smtpchk, option ssl-hello-chk";
 
-pub(super) fn health(proxy: &Proxy, interval_ms: u64, server: &Line, table: &mut Table) {
+/// Whether probes do more than connect.
+pub(super) fn has_protocol(proxy: &Proxy) -> bool {
+    proxy
+        .last(CHECKS)
+        .is_some_and(|line| !line.is("* tcp-check") || proxy.last("tcp-check").is_some())
+}
+
+/// `tls` has the keys that make probes use TLS in a pool without it.
+pub(super) fn health(
+    proxy: &Proxy,
+    interval_ms: u64,
+    tls: &Table,
+    server: &Line,
+    table: &mut Table,
+) {
     let (timeout_ms, line) = proxy.timeout_ms("check").unwrap_or((interval_ms, server.clone()));
     table.set("health.timeout", duration(timeout_ms.min(interval_ms)), &line);
     if timeout_ms > interval_ms {
@@ -28,7 +43,9 @@ pub(super) fn health(proxy: &Proxy, interval_ms: u64, server: &Line, table: &mut
             other.word(1) == line.word(1) && (line.is("* send") || other.word(2) == line.word(2))
         };
         let done = match line.words()[..] {
-            [_, "connect", ref options @ ..] if seen.len() == 1 => connect(options, line, table),
+            [_, "connect", ref options @ ..] if seen.len() == 1 => {
+                connect(options, tls, line, table)
+            }
             ["tcp-check", ref rule @ ..] => step(rule).map(|step| {
                 steps.push(step);
                 table.cite(line);
@@ -44,20 +61,76 @@ pub(super) fn health(proxy: &Proxy, interval_ms: u64, server: &Line, table: &mut
         }
         seen.push(line);
     }
+    // A rule about the body replaces HAProxy's default rule about the status.
+    if table.has("health.expect.") && !table.has("health.expect.status") {
+        table.set("health.expect.status", text("200-599"), option);
+    }
     if !steps.is_empty() {
         table.set("health.script", format!("[\n{}]", steps.concat()), option);
     }
 }
 
 /// Unlike an implicit `connect`, this one does not take TLS or the PROXY header from the server.
-fn connect(options: &[&str], line: &Line, table: &mut Table) -> Option<()> {
+fn connect(mut options: &[&str], tls: &Table, line: &Line, table: &mut Table) -> Option<()> {
     table.cite(line);
-    let is_plain = !["tls.", "health.verify", "send_proxy"].iter().any(|key| table.has(key));
-    match options {
-        ["default"] => Some(()),
-        [] | ["linger"] if is_plain => Some(()),
-        _ => None,
+    if matches!(options, ["default"] | ["default", "linger"]) {
+        return Some(());
     }
+    let mut is_tls = false;
+    let mut port = None;
+    while let Some(option) = options.split_off_first() {
+        match *option {
+            "linger" => {}
+            "ssl" => is_tls = true,
+            "port" => port = Some(number(options.split_off_first()?)?),
+            _ => return None,
+        }
+    }
+    table.unset("health.tls");
+    tls.content().into_iter().for_each(|(key, _)| table.unset(key));
+    if is_tls {
+        table.extend(tls);
+    } else if table.has("tls.") {
+        table.set("health.tls", false, line);
+    }
+    if is_tls && table.value("health.verify") == Some("true") && !table.has("health.host") {
+        line.note(
+            LineStatus::Required,
+            "the certificate must also name the target, or `health.host`",
+        );
+    }
+    if let Some(port) = port {
+        table.set("health.port", port, line);
+    }
+    (port.is_some() || !table.has("send_proxy")).then_some(())
+}
+
+/// The statuses that an `http-check expect` accepts, if it is about them.
+pub(super) fn statuses(rule: &[&str]) -> Option<Vec<u64>> {
+    let (is_negated, rule) = rule.strip_prefix(&["!"]).map_or((false, rule), |rule| (true, rule));
+    let listed: Vec<_> = match *rule {
+        ["rstatus", regex] => {
+            let regex = Pattern::search(regex, false)?;
+            (200..600)
+                .filter(|status: &u64| regex.covers(&Pattern::exact(&status.to_string(), false)))
+                .collect()
+        }
+        ["status", ranges] => {
+            let range = |range: &str| {
+                let (low, high) = range.split_once('-').unwrap_or((range, range));
+                Some(number(low)?..=number(high)?.min(599))
+            };
+            ranges
+                .split(',')
+                .map(range)
+                .collect::<Option<Vec<_>>>()?
+                .into_iter()
+                .flatten()
+                .collect()
+        }
+        _ => return None,
+    };
+    Some((200..600).filter(|status| listed.contains(status) != is_negated).collect())
 }
 
 /// A `tcp-check` rule as a line of `script`.
@@ -107,7 +180,13 @@ fn probe(line: &Line, table: &mut Table) -> Option<()> {
                 set("user", user);
             }
         }
-        ["expect", "status", status] => set("expect.status", status),
+        ["expect", ref rule @ ..] if let Some(all) = statuses(rule) => {
+            let ranges = all.chunk_by(|a, b| a + 1 == *b).map(|run| match run {
+                [low, .., high] => format!("{low}-{high}"),
+                _ => run[0].to_string(),
+            });
+            table.set("health.expect.status", list(ranges), line);
+        }
         ["expect", "string", body] => set("expect.body", body),
         ["expect", "rstring", regex] => set("expect.regex", regex),
         ["send", ref options @ ..] => {

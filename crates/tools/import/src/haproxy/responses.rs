@@ -1,10 +1,15 @@
 //! Local responses of rules, and templates with variables.
 
 use super::conditions::RuleContext;
+use super::sections::{Proxy, Sections};
 use crate::conditions::Field;
-use crate::statement::Line;
+use crate::draft::{DraftConfig, Pool};
+use crate::statement::{Line, LineStatus};
 use crate::table::{HeaderChange, Table};
-use crate::values::{number, text, verbatim};
+use crate::values::{number, replacement, text, verbatim};
+
+/// Our default `admin.bind`.
+const ADMIN_ADDRESS: &str = "127.0.0.1:9900";
 
 /// The response of `deny` or `return`.
 pub(super) fn response(status: u64, mut options: &[&str], line: &Line) -> Option<Table> {
@@ -28,6 +33,50 @@ pub(super) fn response(status: u64, mut options: &[&str], line: &Line) -> Option
         }
         options = &options[2..];
     }
+}
+
+/// A route to the metrics of the admin API. Its path is fixed, so clients reach nothing else there.
+pub(super) fn metrics(line: &Line, draft: &mut DraftConfig) -> Table {
+    let mut target = Table::default();
+    target.set("address", text(ADMIN_ADDRESS), line);
+    let pool = Pool { name: "metrics".to_owned(), targets: vec![target], ..Pool::default() };
+    let mut route = Table::default();
+    route.set("pool", draft.pool(pool), line);
+    route.set("rewrite.regex", replacement("^.*$", "/metrics"), line);
+    route.set("rewrite.host", text(ADMIN_ADDRESS), line);
+    line.note(LineStatus::Changed, "this path serves Evenkeel's metrics, in the Prometheus format");
+    route
+}
+
+/// The response of a backend without servers: its `errorfile 503`, which is a whole HTTP message.
+pub(super) fn error_file(sections: &Sections<'_>, back: &Proxy) -> Option<Table> {
+    const MAX_BODY_BYTES: usize = 16 << 10;
+    let line =
+        back.last("errorfile 503").filter(|_| back.all("server, server-template").is_empty())?;
+    let read = || {
+        let (_, message) = sections.source.files(line.word(2)).ok()?.pop()?;
+        let (head, body) = ["\r\n\r\n", "\n\n"]
+            .iter()
+            .filter_map(|end| message.split_once(end))
+            .min_by_key(|(head, _)| head.len())?;
+        let mut head = head.lines();
+        let mut table = Table::response(number(head.next()?.split(' ').nth(1)?)?, line);
+        table.set("respond.body", text(body), line);
+        for (name, value) in head.filter_map(|field| field.split_once(':')) {
+            if !matches!(&*name.to_ascii_lowercase(), "connection" | "content-length") {
+                table.header("response", name, HeaderChange::Set(verbatim(value.trim())), line);
+            }
+        }
+        (body.len() <= MAX_BODY_BYTES && !body.contains(char::REPLACEMENT_CHARACTER))
+            .then_some(table)
+    };
+    Some(read().unwrap_or_else(|| {
+        line.note(
+            LineStatus::Required,
+            "this must be an HTTP response with at most 16 KiB of text",
+        );
+        Table::response(503, line)
+    }))
 }
 
 pub(super) fn redirect(
@@ -57,11 +106,7 @@ pub(super) fn redirect(
         _ => return None,
     };
     let mut table = Table::default();
-    table.set(
-        "redirect",
-        format!("{{ to = {}, status = {status} }}", text(to.replace("{header:host}", "{host}"))),
-        line,
-    );
+    table.set("redirect", format!("{{ to = {}, status = {status} }}", text(to)), line);
     Some(table)
 }
 

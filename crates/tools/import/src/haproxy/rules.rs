@@ -4,14 +4,14 @@ use std::rc::Rc;
 
 use super::backend;
 use super::conditions::{Condition, Layer, RuleContext};
-use super::responses::{redirect, response, template};
+use super::responses::{error_file, metrics, redirect, response, template};
 use super::sections::{Proxy, Sections};
 use crate::conditions::{Conditions, Field};
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus, UNKNOWN_DIRECTIVE_NOTE};
-use crate::table::{HeaderChange, Table};
+use crate::table::{HeaderChange, RuleResult, Table};
 use crate::values::{list, milliseconds, replacement, verbatim};
 
 const UNSUPPORTED_CONDITION_NOTE: &str = "routes do not support this condition";
@@ -21,15 +21,16 @@ const HARMLESS_ACTIONS: &str = "* capture, * set-var*, * unset-var*, * set-log-l
     * track-sc*, * set-priority-*, * set-timeout, * early-hint, http-response replace-*, http-response set-status, \
     tcp-request * track-sc*, tcp-request * set-var*, tcp-request * capture";
 
-/// `Err` is a local response that ends processing.
-type RuleResult<T = ()> = Result<T, Table>;
-
 pub(super) struct RuleInterpreter<'a> {
     case: &'a mut RequestCase,
     view: RuleContext,
     route: Table,
     /// The rate limit, which also counts requests that get no target.
     limit: Table,
+    /// The port of the listener, if it has only one.
+    pub(super) port: Option<&'a str>,
+    /// The rule that has asked for the Prometheus exporter.
+    exporter: Option<Line>,
 }
 
 impl<'a> RuleInterpreter<'a> {
@@ -39,6 +40,8 @@ impl<'a> RuleInterpreter<'a> {
             view: RuleContext { layer, is_tls, changed: Vec::new() },
             route: Table::default(),
             limit: Table::default(),
+            port: None,
+            exporter: None,
         }
     }
 
@@ -52,7 +55,7 @@ impl<'a> RuleInterpreter<'a> {
         timeouts_ms: &mut Vec<(u64, Line)>,
     ) -> Table {
         if let Err(response) = self.forward(sections, front, draft, timeouts_ms) {
-            self.route = response;
+            self.route = self.exporter.take().map_or(response, |line| metrics(&line, draft));
         }
         self.route.extend(&self.limit);
         self.run(front, "http-after-response").err().unwrap_or(self.route)
@@ -82,6 +85,17 @@ impl<'a> RuleInterpreter<'a> {
             self.enter(back)?;
         }
         self.run(back, "use-server")?;
+        if self.view.layer == Layer::Http
+            && let Some(response) = error_file(sections, back)
+        {
+            return Err(response);
+        }
+        for line in front.all("errorfile").into_iter().chain(back.all("errorfile")) {
+            line.note(
+                LineStatus::Missing,
+                "save the page without its HTTP head, and name it in `errors.pages`; see docs/guides/error-pages.md",
+            );
+        }
         if is_apart {
             self.run(back, "http-response")?;
         }
@@ -91,8 +105,15 @@ impl<'a> RuleInterpreter<'a> {
         }
         if self.view.layer == Layer::Http {
             [front, back].into_iter().for_each(|proxy| self.options(proxy));
+            self.keep_tested_headers(&line);
         }
-        self.route.set("pool", draft.pool(backend::pool(sections, back)?), &line);
+        self.route.set("pool", draft.pool(backend::pool(sections, back, self.port)?), &line);
+        if back.last("timeout server").is_none() {
+            back.head.note(
+                LineStatus::Changed,
+                "without `timeout server`, HAProxy waits without limit; Evenkeel's default timeouts apply",
+            );
+        }
         if self.view.layer == Layer::Http {
             self.route.set_response_timeout(back.timeout_ms("server"));
         } else {
@@ -125,7 +146,16 @@ impl<'a> RuleInterpreter<'a> {
                 }),
                 404,
                 line,
-            )?;
+            )
+            .inspect_err(|_| {
+                match proxy.last("stats auth, stats http-request, stats scope") {
+                    Some(guard) => guard.note(
+                        LineStatus::Missing,
+                        "the path of this page returns 404; see `admin.token`",
+                    ),
+                    None => self.exporter = Some(line.clone()),
+                }
+            })?;
         }
         self.run(proxy, "redirect")
     }
@@ -146,16 +176,21 @@ impl<'a> RuleInterpreter<'a> {
     ) -> RuleResult<(&'s Proxy, Line)> {
         let mut chosen =
             front.last("default_backend").or(front.head.is("listen").then_some(&front.head));
-        for (line, condition) in
-            front.rules.iter().filter(|(line, _)| line.word(0) == "use_backend")
-        {
-            if condition
-                .holds(self.case, &self.view)
-                .ok_or_else(|| Table::closed(line, UNSUPPORTED_CONDITION_NOTE))?
-            {
-                chosen = Some(line);
-                break;
+        let mut undecided = Vec::new();
+        for (line, condition) in front.rules("use_backend") {
+            match condition.holds(self.case, &self.view) {
+                Some(true) => {
+                    chosen = Some(line);
+                    break;
+                }
+                Some(false) => {}
+                None => undecided.push(line),
             }
+        }
+        // A condition does not matter if the same backend is used either way.
+        let matters = |line: &&Line| chosen.is_none_or(|chosen| chosen.word(1) != line.word(1));
+        if let Some(line) = undecided.into_iter().find(matters) {
+            return Err(Table::closed(line, UNSUPPORTED_CONDITION_NOTE));
         }
         let line = chosen.ok_or_else(|| Table::response(503, &front.head))?;
         let back = sections
@@ -169,7 +204,7 @@ impl<'a> RuleInterpreter<'a> {
         if keyword.starts_with("http-") && self.view.layer != Layer::Http {
             return Ok(());
         }
-        let mut rules = proxy.rules.iter().filter(|(line, _)| line.is(keyword)).peekable();
+        let mut rules = proxy.rules(keyword).peekable();
         while let Some((line, condition)) = rules.next() {
             let words = line.words();
             let skipped =
@@ -240,6 +275,10 @@ impl<'a> RuleInterpreter<'a> {
             ["redirect", kind, to, options @ ..] => {
                 return redirect(&self.view, kind, to, options, line).map(Err);
             }
+            ["use-service", "prometheus-exporter"] => {
+                self.exporter = Some(line.clone());
+                return Some(Err(Table::default()));
+            }
             ["reject" | "silent-drop" | "tarpit", ..] => {
                 if self.view.layer == Layer::Http {
                     line.note(LineStatus::Changed, "the request is rejected with 403 immediately");
@@ -265,6 +304,7 @@ impl<'a> RuleInterpreter<'a> {
             _ => return None,
         };
         self.route.set("rewrite.regex", replacement(&from, &to), line);
+        line.note(LineStatus::Changed, "the new path is normalized");
         self.view.changed.push(Field::Path);
         Some(Ok(()))
     }
@@ -324,6 +364,21 @@ impl<'a> RuleInterpreter<'a> {
             "each route counts separately, rejected requests are not counted, and they get 429",
         );
         Some(())
+    }
+
+    /// We replace these headers by default. Rules that test one expect it from a proxy in front.
+    fn keep_tested_headers(&mut self, line: &Line) {
+        for name in ["x-forwarded-host", "x-forwarded-proto"] {
+            let field = Field::Header(name.to_owned());
+            if self.case.when.texts.contains_key(&field) && !self.view.changed.contains(&field) {
+                self.route.header(
+                    "request",
+                    name,
+                    HeaderChange::Set(format!("{{header:{name}}}")),
+                    line,
+                );
+            }
+        }
     }
 
     /// Settings that frontends and backends both may have.

@@ -1,12 +1,17 @@
 //! A sandboxed copy for a comparison. It has only the directives listed here, so that it reaches no
 //! real server, peer, socket or log.
 
-use super::syntax::options;
+use std::collections::BTreeSet;
+
+use super::probes::{CHECKS, has_protocol};
+use super::sections::Sections;
+use super::syntax::{address, options};
 use crate::comparison::{Invocation, Sandbox, SandboxedConfig};
-use crate::statement::{Error, Line, Statement, flattened};
+use crate::draft::DraftConfig;
+use crate::statement::{Error, Line, Source, Statement, flattened};
 
 const ALLOWED_DIRECTIVES: &str = "ca-base, crt-base, ssl-default-bind-options, ssl-server-verify, mode, acl, default_backend, use_backend, \
-    use-server, redirect, balance, hash-type, monitor-uri, stats uri, stats enable, stats auth, disabled, enabled, \
+    use-server, redirect, balance, hash-type, monitor-uri, disabled, enabled, \
     option forwardfor, option allbackups, tcp-request inspect-delay, tcp-request * accept, tcp-request * reject";
 
 const ACTIONS: &str = "* allow, * deny, * reject, * auth, * return, * redirect, * set-header, * add-header, * del-header, \
@@ -38,21 +43,91 @@ const SERVER_OPTIONS: [&str; 9] = [
     "send-proxy-v2",
 ];
 
+const CHECK_OPTIONS: [&str; 6] =
+    ["check", "no-check", "check-ssl", "no-check-ssl", "check-send-proxy", "port"];
+/// The checks that need no reply before they have sent their request.
+const COMPARED_CHECKS: &str = "option httpchk, option tcp-check, option ssl-hello-chk";
+
+/// The health checks of the backends that get traffic.
+pub(crate) struct Checks {
+    /// How many servers have one.
+    pub(crate) servers: usize,
+    backends: BTreeSet<String>,
+    /// The backends whose probes only connect in the copy.
+    connecting: BTreeSet<String>,
+}
+
+impl Checks {
+    pub(crate) fn new(
+        lines: &[Line],
+        source: &dyn Source,
+        result: &DraftConfig,
+    ) -> Result<Self, Error> {
+        let sections = Sections::new(lines, source)?;
+        let backends = result.original_pool_names.clone();
+        let mut servers = 0;
+        let mut connecting = BTreeSet::new();
+        for proxy in backends.iter().filter_map(|name| sections.backend(name)) {
+            if !has_protocol(proxy)
+                || proxy.last(CHECKS).is_some_and(|line| !line.is(COMPARED_CHECKS))
+            {
+                connecting.insert(proxy.head.word(1).to_owned());
+            }
+            let mut defaults = Vec::new();
+            for line in proxy.all("server, default-server") {
+                if line.is("default-server") {
+                    defaults.extend(options(&line.rest(1)));
+                    continue;
+                }
+                let all = [&defaults[..], &options(&line.rest(3))].concat();
+                let last = |names: [&str; 2]| {
+                    all.iter().map(|(name, _)| *name).rfind(|name| names.contains(name))
+                };
+                servers += usize::from(
+                    last(["check", "no-check"]) == Some("check")
+                        && last(["disabled", "enabled"]) != Some("disabled"),
+                );
+            }
+        }
+        Ok(Self { servers, backends, connecting })
+    }
+}
+
+/// Without `checks`, the copy probes nothing.
 pub(crate) fn sandboxed_copy(
     sections: &[Line],
+    checks: Option<&Checks>,
     to: &mut Sandbox<'_>,
 ) -> Result<SandboxedConfig, Error> {
-    let mut copy = Vec::new();
+    let added = |text: &str| Statement::new("--prove", &text.split(' ').collect::<Vec<_>>(), None);
+    let mut copy =
+        vec![Statement::new("--prove", &["global"], Some(vec![added("max-spread-checks 1")]))];
     for section in sections
         .iter()
         .filter(|section| section.is("global, defaults, frontend, backend, listen, userlist"))
     {
         let mut lines = Vec::new();
         for line in section.children() {
-            lines.extend(
-                sandboxed_line(section, line, to)?
-                    .map(|words| Statement::new(&line.location, &words, None)),
-            );
+            if line.is("stats, http-request use-service") && !section.is("global") {
+                to.omitted.insert("the statistics page");
+            }
+            let words = match line.word(0) {
+                "bind" => Some(bind(line, to)?),
+                "server" | "default-server" => Some(server(section, line, checks, to)?),
+                "http-check" | "tcp-check" if checks.is_some() => {
+                    Some(check_rule(section, line, to)?)
+                }
+                _ if checks.is_some() && line.is(COMPARED_CHECKS) => Some(owned(&line.words())),
+                _ => rule(section, line, to),
+            };
+            lines.extend(words.map(|words| Statement::new(&line.location, &words, None)));
+        }
+        // Without `linger`, HAProxy resets the connection before a target can accept it.
+        if section.is("backend, listen")
+            && checks.is_some_and(|checks| checks.connecting.contains(section.word(1)))
+        {
+            lines.retain(|line| !line.is("http-check, tcp-check") && !line.is(COMPARED_CHECKS));
+            lines.extend(["option tcp-check", "tcp-check connect default linger"].map(added));
         }
         copy.push(Statement::new(&section.location, &section.words(), Some(lines)));
     }
@@ -71,50 +146,104 @@ pub(crate) fn sandboxed_copy(
         vec![Invocation {
             arguments: ["-db", "-n", "100", "-f", "{file}"].map(str::to_owned).into(),
             text,
+            module: None,
         }],
     ))
 }
 
-fn sandboxed_line(
+fn owned(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}
+
+/// The options that are among `allowed`, with their values.
+fn allowed_options(words: &[&str], allowed: &[&str]) -> Vec<String> {
+    let kept = options(words).into_iter().filter(|(name, _)| allowed.contains(name));
+    kept.flat_map(<[&str; 2]>::from).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+}
+
+fn bind(line: &Line, to: &mut Sandbox<'_>) -> Result<Vec<String>, Error> {
+    let mut moved = Vec::new();
+    for name in line.word(1).split(',') {
+        let address = address(name).unwrap_or_default();
+        if address.starts_with("[::]") && !line.words().contains(&"v6only") {
+            to.dual_stack.insert(address.clone(), line.clone());
+        }
+        moved.extend(to.listeners(name, &address, line)?);
+    }
+    Ok([owned(&["bind", &moved.join(",")]), allowed_options(&line.rest(2), &BIND_OPTIONS)].concat())
+}
+
+fn server(
     section: &Line,
     line: &Line,
+    checks: Option<&Checks>,
     to: &mut Sandbox<'_>,
-) -> Result<Option<Vec<String>>, Error> {
-    let with = |head: &[&str], first, kept: &[&str]| {
-        let options = options(&line.rest(first))
-            .into_iter()
-            .filter(|(name, _)| kept.contains(name))
-            .flat_map(<[&str; 2]>::from);
-        Some(
-            head.iter()
-                .copied()
-                .chain(options)
-                .filter(|word| !word.is_empty())
-                .map(str::to_owned)
-                .collect(),
-        )
+) -> Result<Vec<String>, Error> {
+    let backend = section.word(1);
+    let is_default = line.is("default-server");
+    let options = line.rest(if is_default { 1 } else { 3 });
+    let role = options.iter().find(|word| matches!(**word, "backup" | "disabled"));
+    // Requests may go to any server of a backend, and probes must go to each.
+    let name = match (checks, role) {
+        _ if is_default => backend.to_owned(),
+        (Some(_), _) => format!("{backend}/{}", line.word(1)),
+        (None, Some(role)) => format!("{backend} {role}"),
+        (None, None) => backend.to_owned(),
     };
-    if line.is("bind") {
-        let addresses = line
-            .word(1)
-            .split(',')
-            .map(|address| to.listener(address, line))
-            .collect::<Result<Vec<_>, _>>()?;
-        return Ok(with(&["bind", &addresses.join(",")], 2, &BIND_OPTIONS));
+    let mut words = match is_default {
+        true => owned(&["default-server"]),
+        false => {
+            owned(&["server", line.word(1), &to.target(&name, line)?.to_string(), "verify", "none"])
+        }
+    };
+    words.extend(allowed_options(&options, &SERVER_OPTIONS));
+    let Some(checks) = checks else { return Ok(words) };
+    words.extend(with_moved_port(allowed_options(&options, &CHECK_OPTIONS), &name, line, to)?);
+    if !is_default {
+        words.extend(owned(&["inter", "30s"]));
+        words.extend((!checks.backends.contains(backend)).then(|| "no-check".to_owned()));
     }
-    if line.is("default-server") {
-        return Ok(with(&["default-server"], 1, &SERVER_OPTIONS));
+    Ok(words)
+}
+
+/// A line of `http-check` or `tcp-check`. Only `connect` can name an address.
+fn check_rule(section: &Line, line: &Line, to: &mut Sandbox<'_>) -> Result<Vec<String>, Error> {
+    if !line.is("* connect") {
+        return Ok(owned(&line.words()));
     }
-    if line.is("server") {
-        let role = line.rest(3).into_iter().find(|word| matches!(*word, "backup" | "disabled"));
-        let address = to
-            .target(format!("{} {}", section.word(1), role.unwrap_or_default()).trim(), line)?
-            .to_string();
-        return Ok(with(&["server", line.word(1), &address, "verify", "none"], 3, &SERVER_OPTIONS));
+    let mut kept = Vec::new();
+    let mut words = line.rest(2).into_iter();
+    while let Some(word) = words.next() {
+        match word {
+            "default" | "linger" | "ssl" | "send-proxy" => kept.push(word),
+            "port" => kept.extend([word, words.next().unwrap_or_default()]),
+            _ => {}
+        }
     }
+    let kept = with_moved_port(owned(&kept), section.word(1), line, to)?;
+    Ok([owned(&[line.word(0), "connect"]), kept].concat())
+}
+
+/// Replaces each `port` by that of a new target. All targets have the same IP address.
+fn with_moved_port(
+    mut words: Vec<String>,
+    name: &str,
+    line: &Line,
+    to: &mut Sandbox<'_>,
+) -> Result<Vec<String>, Error> {
+    for at in 1..words.len() {
+        if words[at - 1] == "port" {
+            let name = format!("{name} port {}", words[at]);
+            words[at] = to.target(name.trim(), line)?.port().to_string();
+        }
+    }
+    Ok(words)
+}
+
+fn rule(section: &Line, line: &Line, to: &mut Sandbox<'_>) -> Option<Vec<String>> {
     let is_action = line.is("http-request, http-response, http-after-response") && line.is(ACTIONS);
     if !(is_action || line.is(ALLOWED_DIRECTIVES) || section.is("userlist")) {
-        return Ok(None);
+        return None;
     }
     if is_action && line.word(1).ends_with("-header") {
         let names = if line.is("http-request") {
@@ -142,5 +271,5 @@ fn sandboxed_line(
             );
         }
     }
-    Ok(Some(words))
+    Some(words)
 }

@@ -1,8 +1,11 @@
 //! Frontends and backends with their defaults, and the keywords that are not translated.
 
+use std::collections::BTreeMap;
+
 use super::conditions::{Acls, Condition};
 use crate::statement::LineStatus::{Changed, Closed, Missing, Required, Unneeded};
 use crate::statement::{Error, Line, NoteRule, Source, UNKNOWN_DIRECTIVE_NOTE};
+use crate::table::MAX_TIMEOUT_MS;
 use crate::values::milliseconds;
 
 /// The keywords of rules, which may end with a condition.
@@ -15,14 +18,9 @@ const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server,
     enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
     option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option, \
-    option tcp-check, tcp-check, option ssl-hello-chk";
+    option tcp-check, tcp-check, option ssl-hello-chk, errorfile, option abortonclose";
 
 pub(super) const GLOBAL_NOTES: &[NoteRule] = &[
-    (
-        Missing,
-        "user, group, uid, gid, chroot",
-        "process privileges are not imported; see packaging/evenkeel.service",
-    ),
     (
         Unneeded,
         "daemon, master-worker, pidfile, ulimit-n, log, log-*",
@@ -59,16 +57,12 @@ const PROXY_NOTES: &[NoteRule] = &[
         "option http-server-close, option httpclose",
         "connections are kept open and used again",
     ),
-    (
-        Missing,
-        "stats",
-        "the dashboard replaces it, at the address of the admin API; the path of this page returns 404",
-    ),
-    (Missing, "errorfile*, errorloc*, http-error", "see docs/guides/error-pages.md"),
+    (Changed, "stats", "the dashboard replaces the page, at the address of the admin API"),
+    (Missing, "errorloc*, errorfiles, http-error", "see docs/guides/error-pages.md"),
     (Missing, "log-*, capture, unique-id-*, declare", "see `[access_log]` and `http.request_id`"),
     (
         Required,
-        "option ldap-check, option external-check, external-check",
+        "option ldap-check, option spop-check, option external-check, external-check",
         "probes only connect; see docs/guides/health-checks.md",
     ),
     (
@@ -79,7 +73,6 @@ const PROXY_NOTES: &[NoteRule] = &[
     (Required, "stick, monitor, option http_proxy, option transparent", "there is no such setting"),
     (Required, "server-template", "see `discover` in docs/guides/service-discovery.md"),
     (Missing, "retry-on", "see `retry.on` of pools"),
-    (Missing, "option abortonclose", "see `abort_on_close` of listeners"),
     (
         Missing,
         "option, timeout, compression, filter compression, filter cache, email-alert, rate-limit, hash-balance-factor",
@@ -90,6 +83,9 @@ const PROXY_NOTES: &[NoteRule] = &[
 pub(super) struct Sections<'a> {
     pub(super) global: Vec<Line>,
     pub(super) proxies: Vec<Proxy>,
+    /// The positions of backends in `proxies`.
+    backends: BTreeMap<String, usize>,
+    resolvers: Vec<Line>,
     pub(super) source: &'a dyn Source,
 }
 
@@ -99,6 +95,8 @@ pub(super) struct Proxy {
     /// Its lines, after those of its `defaults`; without rules and ACLs.
     lines: Vec<Line>,
     pub(super) rules: Vec<(Line, Condition)>,
+    /// The positions in `rules` of each keyword.
+    keywords: BTreeMap<&'static str, Vec<usize>>,
     /// A line that is not understood, so that all requests must be rejected.
     pub(super) unknown: Option<Line>,
 }
@@ -111,6 +109,9 @@ impl<'a> Sections<'a> {
         for head in sections {
             if head.is("global") {
                 global.extend_from_slice(head.children());
+                continue;
+            }
+            if head.is("resolvers") {
                 continue;
             }
             if !head.is("defaults, frontend, backend, listen") {
@@ -137,10 +138,17 @@ impl<'a> Sections<'a> {
             {
                 head.note(Unneeded, "it is disabled");
             } else {
-                proxies.push(Proxy::new(head, lines));
+                proxies.push(Proxy::new(head, lines, source));
             }
         }
-        Ok(Self { global, proxies, source })
+        let backends = proxies.iter().enumerate().filter(|(_, proxy)| !proxy.head.is("frontend"));
+        let backends = backends.map(|(at, proxy)| (proxy.head.word(1).to_owned(), at)).collect();
+        let resolvers = sections.iter().filter(|head| head.is("resolvers")).cloned().collect();
+        Ok(Self { global, proxies, backends, resolvers, source })
+    }
+
+    pub(super) fn resolvers(&self, name: &str) -> Option<&Line> {
+        self.resolvers.iter().find(|head| head.word(1) == name)
     }
 
     pub(super) fn global(&self, phrases: &str) -> Option<&Line> {
@@ -148,7 +156,7 @@ impl<'a> Sections<'a> {
     }
 
     pub(super) fn backend(&self, name: &str) -> Option<&Proxy> {
-        self.proxies.iter().find(|proxy| proxy.head.word(1) == name && !proxy.head.is("frontend"))
+        self.backends.get(name).map(|at| &self.proxies[*at])
     }
 
     /// The path of a file, which may be relative to `crt-base` or `ca-base`.
@@ -162,9 +170,9 @@ impl<'a> Sections<'a> {
 }
 
 impl Proxy {
-    fn new(head: &Line, mut lines: Vec<Line>) -> Self {
-        let acls = Acls::new(&lines);
-        let rules = lines
+    fn new(head: &Line, mut lines: Vec<Line>, source: &dyn Source) -> Self {
+        let acls = Acls::new(&lines, source);
+        let rules: Vec<_> = lines
             .extract_if(.., |line| line.is(RULES))
             .map(|line| (line.clone(), acls.condition(&line)))
             .collect();
@@ -176,7 +184,15 @@ impl Proxy {
             line.note(Closed, UNKNOWN_DIRECTIVE_NOTE);
             unknown = Some(line.clone());
         }
-        Self { head: head.clone(), lines, rules, unknown }
+        let positions = |keyword| (0..rules.len()).filter(|at| rules[*at].0.is(keyword)).collect();
+        let keywords =
+            RULES.split(',').map(|keyword| (keyword.trim(), positions(keyword))).collect();
+        Self { head: head.clone(), lines, rules, keywords, unknown }
+    }
+
+    /// The rules with one of the keywords in [`RULES`].
+    pub(super) fn rules(&self, keyword: &str) -> impl Iterator<Item = &(Line, Condition)> {
+        self.keywords.get(keyword).into_iter().flatten().map(|at| &self.rules[*at])
     }
 
     pub(super) fn all(&self, phrases: &str) -> Vec<&Line> {
@@ -197,7 +213,9 @@ impl Proxy {
 
     pub(super) fn timeout_ms(&self, name: &str) -> Option<(u64, Line)> {
         let line = self.last(&format!("timeout {name}"))?;
-        let ms = milliseconds(line.word(2), 1).filter(|ms| *ms > 0);
+        // Zero means no limit.
+        let ms =
+            milliseconds(line.word(2), 1).map(|ms| if ms == 0 { MAX_TIMEOUT_MS + 1 } else { ms });
         if ms.is_none() {
             line.note(Missing, "this time cannot be expressed; the default applies");
         }

@@ -14,7 +14,16 @@ pub(crate) fn read(
     let mut sections: Vec<(Line, Vec<Line>)> = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let location = format!("{name}:{}", index + 1);
-        let words = split(line, reader.source).map_err(|why| Error::at(&location, &why))?;
+        let failed = |why: String| Error::at(&location, &why);
+        let mut words = split(line, reader.source).map_err(failed)?;
+        // In addresses, variables need no quotes.
+        let at =
+            words.first().and_then(|first| ["bind", "server"].iter().position(|own| own == first));
+        if let Some(address) =
+            at.and_then(|at| words.get_mut(at + 1)).filter(|word| word.contains('$'))
+        {
+            *address = split(&format!("\"{address}\""), reader.source).map_err(failed)?.concat();
+        }
         let line = Statement::new(&location, &with_lists(reader, &location, words)?, None);
         match sections.last_mut() {
             _ if line.words().is_empty() => {}
@@ -108,10 +117,14 @@ fn split(line: &str, source: &dyn Source) -> Result<Vec<String>, String> {
                 let value = source
                     .env(name)
                     .or(default)
-                    // HAProxy defines these itself, and log formats are not translated.
+                    // Logs are not translated, and HAProxy defines some of their variables itself.
                     .or_else(|| {
-                        (name.starts_with("HAPROXY_") && name.ends_with("_FMT"))
-                            .then(|| format!("${{{name}}}"))
+                        let is_log = words.first().is_some_and(|first: &String| {
+                            first == "log"
+                                || first.starts_with("log-")
+                                || first.ends_with("-format")
+                        });
+                        is_log.then(|| format!("${{{name}}}"))
                     })
                     .ok_or(format!("the variable {name} is not set; set it as for HAProxy"))?;
                 word.get_or_insert_default().push_str(&value);

@@ -2,11 +2,12 @@
 
 use std::rc::Rc;
 
-use super::directives::{RuleResult, SCRIPTS, Scope};
+use super::directives::SCRIPTS;
 use super::locations::parts;
+use super::scope::Scope;
 use crate::statement::{Line, LineStatus};
-use crate::table::Table;
-use crate::values::{list, text};
+use crate::table::{RuleResult, Table};
+use crate::values::{list, replacement, text, verbatim};
 
 /// The directives that must be the same for files and for the location that gets other requests.
 const GUARDS: [&str; 5] =
@@ -17,7 +18,6 @@ const GUARDS: [&str; 5] =
 pub(super) fn serve<'l>(
     scope: &Scope<'l>,
     block: &'l Line,
-    server: &'l Line,
     route: &mut Table,
 ) -> RuleResult<Option<Scope<'l>>> {
     if !block.all(SCRIPTS).is_empty() || !block.all("stub_status").is_empty() {
@@ -38,9 +38,9 @@ pub(super) fn serve<'l>(
     match last {
         "=404" => {}
         _ if last.starts_with('@') && !route.has("rewrite") => {
-            return named(scope, server, last, line).map(Some);
+            return named(scope, last, line).map(Some);
         }
-        _ if has_files && is_page(last) && !route.has("rewrite") => {
+        _ if has_files && !route.has("rewrite") && is_fallback(scope, last) => {
             route.set("files.fallback", text(last), line);
         }
         _ => line.note(
@@ -56,8 +56,21 @@ fn folder(scope: &Scope<'_>, block: &Line, route: &mut Table) -> bool {
     let Some(line) = scope.last("root, alias") else { return false };
     let folder = line.word(1);
     let (kind, prefix) = parts(block);
+    if line.is("alias")
+        && kind == "="
+        && !route.has("rewrite")
+        && !folder.contains('$')
+        && let Some((parent, name)) = folder.rsplit_once('/')
+        && parent.starts_with('/')
+        && !name.is_empty()
+        && !name.starts_with('.')
+    {
+        route.set("files.root", text(parent), line);
+        route.set("rewrite.regex", replacement("^.*$", &format!("/{}", verbatim(name))), line);
+        return true;
+    }
     let replaces_prefix = matches!(kind, "" | "^~")
-        && prefix.ends_with('/') == folder.ends_with('/')
+        && (!prefix.ends_with('/') || folder.ends_with('/'))
         && (prefix.ends_with('/') || !prefix.contains('.'))
         && !block.all("alias").is_empty()
         && !route.has("rewrite");
@@ -93,25 +106,38 @@ fn index(scope: &Scope<'_>, candidates: &[&str], line: &Line, route: &mut Table)
     route.set("files.index", list(pages), last);
 }
 
+/// The file that nginx serves for an internal request for an HTML page.
+pub(super) fn page_file(scope: &Scope<'_>, path: &str) -> Option<String> {
+    let inner = scope.of_path(path).filter(|_| is_page(path) && path.starts_with('/'))?;
+    let location = inner.innermost();
+    let line = inner.last("root, alias")?;
+    let rest = if line.is("alias") { path.strip_prefix(parts(location).1)? } else { path };
+    let folder = if line.is("alias") { line.word(1) } else { line.word(1).trim_end_matches('/') };
+    let is_file =
+        location.all("proxy_pass, return, rewrite").is_empty() && location.all(SCRIPTS).is_empty();
+    (is_file && folder.starts_with('/') && !folder.contains(['$', '*']))
+        .then(|| format!("{folder}{rest}"))
+}
+
+/// Whether nginx serves this page from the `root` in scope.
+pub(super) fn is_fallback(scope: &Scope<'_>, path: &str) -> bool {
+    let root = scope.last("root").map(|line| line.word(1).trim_end_matches('/'));
+    root.is_some_and(|root| page_file(scope, path) == Some(format!("{root}{path}")))
+}
+
 fn is_page(path: &str) -> bool {
     !path.contains(['$', '?']) && matches!(path.rsplit_once('.'), Some((_, "html" | "htm")))
 }
 
-fn named<'l>(
-    scope: &Scope<'l>,
-    server: &'l Line,
-    name: &str,
-    line: &Line,
-) -> RuleResult<Scope<'l>> {
-    let found = server.all("location").into_iter().find(|location| location.word(1) == name);
-    let only_forwards = |location: &&Line| {
+fn named<'l>(scope: &Scope<'l>, name: &str, line: &Line) -> RuleResult<Scope<'l>> {
+    let only_forwards = |inner: &Scope<'_>| {
+        let location = inner.innermost();
         !location.all("proxy_pass").is_empty()
             && location.all("return, rewrite, if, limit_except, try_files").is_empty()
     };
-    let mut inner = Scope::new(scope.top(), server);
-    inner.enter(found.filter(only_forwards).ok_or_else(|| {
+    let inner = scope.named(name).filter(only_forwards).ok_or_else(|| {
         Table::closed(line, "the named location must have `proxy_pass`, and no further rules")
-    })?);
+    })?;
     inner.check_known()?;
     let differs = |phrases: &&str| {
         scope

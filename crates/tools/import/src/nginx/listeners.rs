@@ -1,18 +1,19 @@
 //! The servers of `http` or `stream`, by the addresses that they share.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::directives::{RuleResult, Scope};
 use super::locations::ServerNames;
 use super::request::{DEFAULT_BODY_BYTES, PhaseInterpreter};
+use super::scope::{Scope, Site};
 use super::syntax::address;
-use super::upstream;
+use super::upstream::{self, Destination};
+use super::variables::{Connection, Variables};
 use crate::draft::{DraftConfig, Listener, Protocol};
-use crate::networks::network;
-use crate::routes::explore;
+use crate::routes::{RequestCase, explore};
 use crate::statement::{Error, Line, LineStatus, flattened};
-use crate::table::Table;
-use crate::values::{list, milliseconds, number, text};
+use crate::table::{RuleResult, Table};
+use crate::values::{DEFAULT_IDLE_MS, milliseconds, number, size, text};
 
 /// Addresses with the same servers and options.
 struct Socket<'l> {
@@ -21,21 +22,25 @@ struct Socket<'l> {
     default: &'l Line,
     /// The `listen` directives, or the servers that have none.
     lines: Vec<&'l Line>,
+    /// The first `listen` with each option.
+    options: BTreeMap<&'l str, &'l Line>,
 }
 
-pub(super) fn translate(top: &Line, draft: &mut DraftConfig) -> Result<(), Error> {
-    for socket in sockets(top) {
-        let mut listener = socket.listener(top);
-        let names = ServerNames::new(&socket.servers);
+pub(super) fn translate(site: &Site<'_>, draft: &mut DraftConfig) -> Result<(), Error> {
+    for socket in sockets(site.top) {
+        let mut listener = socket.listener(site);
+        let names = ServerNames::new(&socket.servers, socket.default);
+        let trusted = listener.table.value("http.trust_forwarded").map(str::to_owned);
         let table = &mut listener.table;
         listener.routes = explore(socket.lines[0], &mut |case| {
             let mut evaluate = || {
-                let scope = Scope::new(top, names.server(case, socket.default)?);
+                let mut scope = Scope::new(site, names.server(case)?);
+                scope.trusted_by_listener = trusted.as_deref();
                 socket.check_compatible(&scope)?;
-                if top.is("stream") {
-                    return socket.relay(&scope, table, draft);
+                if site.top.is("stream") {
+                    return socket.relay(case, &scope, table, draft);
                 }
-                Ok(PhaseInterpreter::new(case, scope, socket.has("ssl").is_some()).decide(draft))
+                Ok(PhaseInterpreter::new(case, scope, socket.connection()).decide(draft))
             };
             evaluate().unwrap_or_else(|rejection| rejection)
         })?;
@@ -49,6 +54,7 @@ pub(super) fn translate(top: &Line, draft: &mut DraftConfig) -> Result<(), Error
 
 fn sockets(top: &Line) -> Vec<Socket<'_>> {
     let mut single: Vec<Socket<'_>> = Vec::new();
+    let mut positions = BTreeMap::new();
     for server in top.all("server") {
         let lines = Some(server.all("listen"))
             .filter(|lines| !lines.is_empty())
@@ -59,33 +65,53 @@ fn sockets(top: &Line) -> Vec<Socket<'_>> {
                 line.note(LineStatus::Missing, "HTTP/3 is not supported");
                 continue;
             }
-            let addresses = vec![
-                address(if line.is("listen") { line.word(1) } else { "80" }, 80)
-                    .replace("localhost:", "127.0.0.1:"),
-            ];
-            let known = single.iter_mut().find(|known| {
-                known.addresses == addresses
-                    && known.has("udp").is_some() == options.contains(&"udp")
-            });
-            let Some(socket) = known else {
+            let address = address(if line.is("listen") { line.word(1) } else { "80" }, 80)
+                .replace("localhost:", "127.0.0.1:");
+            let at = *positions
+                .entry((address.clone(), options.contains(&"udp")))
+                .or_insert(single.len());
+            if at == single.len() {
+                let (servers, lines, options) = Default::default();
                 single.push(Socket {
-                    addresses,
-                    servers: vec![server],
+                    addresses: vec![address],
+                    servers,
                     default: server,
-                    lines: vec![line],
+                    lines,
+                    options,
                 });
-                continue;
-            };
+            }
+            let socket = &mut single[at];
             socket.servers.push(server);
             socket.lines.push(line);
-            if options.iter().any(|option| option.starts_with("default")) {
-                socket.default = server;
+            for option in options {
+                socket.options.entry(option).or_insert(line);
+                if option.starts_with("default") {
+                    socket.default = server;
+                }
             }
         }
     }
+    let mut words = flattened(top.children()).into_iter().flat_map(|line| line.words());
+    let reads_port = words.any(|word| word.contains("server_port"));
     let mut joined: Vec<Socket<'_>> = Vec::new();
-    for socket in single {
-        match joined.iter_mut().find(|known| known.is_like(&socket)) {
+    let mut positions = BTreeMap::new();
+    for mut socket in single {
+        if socket.has("ipv6only=off").is_some()
+            && let Some(port) = socket.addresses[0].strip_prefix("[::]")
+        {
+            socket.addresses = vec![port.to_owned()];
+        }
+        let servers: Vec<_> = socket
+            .servers
+            .iter()
+            .chain([&socket.default])
+            .map(|server| Rc::as_ptr(server))
+            .collect();
+        let options =
+            ["ssl", "udp", "http2", "proxy_protocol"].map(|option| socket.has(option).is_some());
+        let port = reads_port.then(|| socket.connection().port.to_owned());
+        let at = *positions.entry((servers, options, port)).or_insert(joined.len());
+        match joined.get_mut(at) {
             Some(known) => {
                 known.addresses.extend(socket.addresses);
                 known.lines.extend(socket.lines);
@@ -99,26 +125,22 @@ fn sockets(top: &Line) -> Vec<Socket<'_>> {
 impl Socket<'_> {
     /// The `listen` with this option.
     fn has(&self, option: &str) -> Option<&Line> {
-        self.lines.iter().copied().find(|line| line.rest(2).contains(&option))
+        self.options.get(option).copied()
     }
 
-    fn is_like(&self, other: &Self) -> bool {
-        let servers = |of: &Self| {
-            of.servers
-                .iter()
-                .chain([&of.default])
-                .map(|server| Rc::as_ptr(server))
-                .collect::<Vec<_>>()
-        };
-        let options = |of: &Self| {
-            ["ssl", "udp", "http2", "proxy_protocol"].map(|option| of.has(option).is_some())
-        };
-        servers(self) == servers(other) && options(self) == options(other)
+    fn connection(&self) -> Connection<'_> {
+        let port = self.addresses[0].rsplit(':').next().filter(|port| number(port).is_some());
+        Connection {
+            is_tls: self.has("ssl").is_some(),
+            is_proxied: self.has("proxy_protocol").is_some(),
+            port: port.unwrap_or_default(),
+        }
     }
 
     /// The listener, without its routes.
-    fn listener(&self, top: &Line) -> Listener {
-        let scope = Scope::new(top, self.default);
+    fn listener(&self, site: &Site<'_>) -> Listener {
+        let top = site.top;
+        let scope = Scope::new(site, self.default);
         let (protocol, name) = match (top.is("http"), self.has("ssl"), self.has("udp")) {
             (true, Some(_), _) => (Protocol::Http, "https"),
             (true, None, _) => (Protocol::Http, "http"),
@@ -135,9 +157,7 @@ impl Socket<'_> {
                 match option {
                     "http2" if self.has("ssl").is_none() => table.set("http.h2c", true, line),
                     "default_server" | "default" | "ssl" | "http2" | "udp" | "proxy_protocol"
-                    | "reuseport" | "bind" | "ipv6only=on" => {}
-                    "ipv6only=off" => line
-                        .note(LineStatus::Required, "to accept IPv4 too, write `:PORT` in `bind`"),
+                    | "reuseport" | "bind" | "ipv6only=on" | "ipv6only=off" => {}
                     "deferred" => table.set("defer_accept", true, line),
                     _ if let Some(length) = option.strip_prefix("backlog=").and_then(number) => {
                         table.set("backlog", length, line);
@@ -146,7 +166,9 @@ impl Socket<'_> {
                 }
             }
         }
-        if let Some((line, trusted)) = self.has("proxy_protocol").zip(trusted(&scope)) {
+        if let Some((line, trusted)) =
+            self.has("proxy_protocol").zip(scope.proxies("proxy_protocol"))
+        {
             table.set("proxy_protocol", text("require"), line);
             table.set("trusted", trusted, line);
             scope
@@ -157,23 +179,7 @@ impl Socket<'_> {
             line.note(LineStatus::Changed, "only the proxies of `set_real_ip_from` may connect");
         }
         if protocol == Protocol::Http {
-            table.set("http.max_body_bytes", DEFAULT_BODY_BYTES, top);
-            table.set("http.path", text("as-received"), top);
-            table.set_longest("idle_timeout", self.longest_read_timeout(top).as_slice());
-            let keys = [
-                ("keepalive_timeout", "keep_alive"),
-                ("client_header_timeout", "header"),
-                ("client_body_timeout", "body"),
-                ("send_timeout", "write"),
-            ];
-            for (name, key) in keys {
-                let times: Vec<_> = self
-                    .servers
-                    .iter()
-                    .filter_map(|server| Scope::new(top, server).time_ms(name))
-                    .collect();
-                table.set_longest(&format!("timeouts.{key}"), &times);
-            }
+            self.http(site, table);
         }
         if self.has("ssl").is_some() {
             self.tls(&scope, &mut listener);
@@ -181,21 +187,66 @@ impl Socket<'_> {
         listener
     }
 
+    /// The settings that we have for a listener, and nginx for each server.
+    fn http(&self, site: &Site<'_>, table: &mut Table) {
+        let top = site.top;
+        let scopes: Vec<_> = self.servers.iter().map(|server| Scope::new(site, server)).collect();
+        let default = Scope::new(site, self.default);
+        table.set("http.max_body_bytes", DEFAULT_BODY_BYTES, top);
+        table.set("http.path", text("as-received"), top);
+        table.set_longest("idle_timeout", self.longest_read_timeout(top).as_slice());
+        let keys = [
+            ("keepalive_timeout", "keep_alive"),
+            ("client_header_timeout", "header"),
+            ("client_body_timeout", "body"),
+            ("send_timeout", "write"),
+        ];
+        for (name, key) in keys {
+            let times: Vec<_> = scopes.iter().filter_map(|scope| scope.time_ms(name)).collect();
+            table.set_longest(&format!("timeouts.{key}"), &times);
+        }
+        match (scopes.iter().find_map(|scope| scope.on("http2")), self.has("ssl")) {
+            (Some(line), None) => table.set("http.h2c", true, line),
+            (Some(line), Some(_)) => table.cite(line),
+            (None, _) => {}
+        }
+        if let Some(line) = default.last("large_client_header_buffers")
+            && let Some((count, bytes)) = number(line.word(1)).zip(size(line.word(2)))
+        {
+            table.set_head_limit(count.saturating_mul(bytes), line);
+        }
+        if let Some((proxies, line)) =
+            default.proxies("x-forwarded-for").zip(default.last("real_ip_header"))
+            && scopes
+                .iter()
+                .all(|scope| scope.proxies("x-forwarded-for").as_ref() == Some(&proxies))
+        {
+            table.set("http.trust_forwarded", proxies, line);
+            let lines = scopes.iter().flat_map(|scope| scope.all("set_real_ip_from"));
+            lines.chain(default.on("real_ip_recursive")).for_each(|line| table.cite(line));
+            line.note(
+                LineStatus::Changed,
+                "the client is the last address that is no proxy's, and the other `X-Forwarded-*` headers of proxies are kept",
+            );
+        }
+    }
+
     /// nginx applies `proxy_read_timeout` to WebSockets, too. `None` if our default is enough.
     fn longest_read_timeout(&self, top: &Line) -> Option<(u64, Line)> {
-        const DEFAULT_IDLE_MS: u64 = 600_000;
         let own = self.servers.iter().flat_map(|server| flattened(server.children()));
-        let lines = own.chain(top.children()).filter(|line| line.is("proxy_read_timeout"));
+        let lines =
+            own.chain(top.all("proxy_read_timeout")).filter(|line| line.is("proxy_read_timeout"));
         let times =
             lines.filter_map(|line| Some((milliseconds(line.word(1), 1_000)?, line.clone())));
         times.filter(|(ms, _)| *ms > DEFAULT_IDLE_MS).max_by_key(|(ms, _)| *ms)
     }
 
     fn tls(&self, default: &Scope<'_>, listener: &mut Listener) {
+        let mut known = BTreeSet::new();
         for scope in [&self.default]
             .into_iter()
             .chain(&self.servers)
-            .map(|server| Scope::new(default.top(), server))
+            .map(|server| Scope::new(default.site, server))
         {
             for (cert, key) in
                 scope.all("ssl_certificate").into_iter().zip(scope.all("ssl_certificate_key"))
@@ -203,7 +254,7 @@ impl Socket<'_> {
                 let mut pair = Table::default();
                 pair.set("cert", text(cert.word(1)), cert);
                 pair.set("key", text(key.word(1)), key);
-                if listener.certificates.iter().all(|known| known.content() != pair.content()) {
+                if known.insert((cert.word(1), key.word(1))) {
                     listener.certificates.push(pair);
                 }
             }
@@ -225,7 +276,8 @@ impl Socket<'_> {
     /// Rejects the requests of a server that needs different connection settings than the listener
     /// provides.
     fn check_compatible(&self, scope: &Scope<'_>) -> RuleResult {
-        let default = Scope::new(scope.top(), self.default);
+        let default = Scope::new(scope.site, self.default);
+        let trusted = |scope: &Scope<'_>| scope.proxies("proxy_protocol");
         if let Some(line) = self
             .has("proxy_protocol")
             .filter(|_| trusted(scope).is_none() || trusted(scope) != trusted(&default))
@@ -244,6 +296,13 @@ impl Socket<'_> {
             return Err(Table::closed(line, "lists of networks do not apply to unix sockets"));
         }
         let Some(listen) = self.has("ssl") else { return Ok(()) };
+        if let Some(line) = scope.on("ssl_reject_handshake") {
+            line.note(
+                LineStatus::Changed,
+                "the handshake completes, and the request gets 403; see `tls.reject_unknown_names`",
+            );
+            return Err(Table::response(403, line));
+        }
         if ["ssl_certificate", "ssl_certificate_key"]
             .iter()
             .any(|name| scope.last(name).or(default.last(name)).is_none())
@@ -264,6 +323,7 @@ impl Socket<'_> {
     /// The only route of a `stream` server.
     fn relay(
         &self,
+        case: &mut RequestCase,
         scope: &Scope<'_>,
         listener: &mut Table,
         draft: &mut DraftConfig,
@@ -277,7 +337,13 @@ impl Socket<'_> {
         let pass = scope
             .last("proxy_pass")
             .ok_or_else(|| Table::closed(server, "it has no `proxy_pass`"))?;
-        access.write(listener);
+        match self.has("udp") {
+            Some(_) => access.write(listener),
+            None => access.apply(case, listener)?,
+        }
+        let mut variables = Variables::new(case, scope, self.connection());
+        server.all("set").into_iter().for_each(|set| variables.assign(set, None));
+        let to = Destination::new(pass, &mut variables)?;
         listener.set_longest("idle_timeout", scope.time_ms("proxy_timeout").as_slice());
         if let Some(line) = self.has("udp").and(scope.last("proxy_responses"))
             && let Some(count) = number(line.word(1))
@@ -285,19 +351,9 @@ impl Socket<'_> {
             listener.set("udp.answers", count, line);
         }
         let mut route = Table::default();
-        route.set("pool", draft.pool(upstream::pool(scope, pass)?), pass);
+        route.set("pool", draft.pool(upstream::pool(scope, &to)), pass);
         Ok(route)
     }
-}
-
-/// The proxies whose PROXY headers nginx trusts.
-fn trusted(scope: &Scope<'_>) -> Option<String> {
-    let networks: Vec<_> = scope
-        .all("set_real_ip_from")
-        .iter()
-        .map(|line| network(line.word(1)))
-        .collect::<Option<_>>()?;
-    (!networks.is_empty() && scope.real_ip().is_none()).then(|| list(networks))
 }
 
 fn client_certificates(scope: &Scope<'_>) -> Table {

@@ -1,17 +1,21 @@
 //! Selects the server and the location for a request.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
-use super::directives::RuleResult;
 use crate::conditions::{Conditions, Field};
 use crate::pattern::Pattern;
-use crate::routes::RequestCase;
+use crate::routes::{Alternative, RequestCase};
 use crate::statement::Line;
-use crate::table::Table;
+use crate::table::{RuleResult, Table};
 use crate::values::text;
 
 /// The names of some servers, in the order in which nginx matches them.
-pub(super) struct ServerNames<'l>(Vec<ServerName<'l>>);
+pub(super) struct ServerNames<'l> {
+    /// A name that cannot be translated takes all requests, and is the error.
+    names: Vec<Alternative<Result<&'l Line, &'l Line>>>,
+    default: &'l Line,
+}
 
 struct ServerName<'l> {
     /// `None` if it cannot be translated.
@@ -21,7 +25,7 @@ struct ServerName<'l> {
 }
 
 impl<'l> ServerNames<'l> {
-    pub(super) fn new(servers: &[&'l Line]) -> Self {
+    pub(super) fn new(servers: &[&'l Line], default: &'l Line) -> Self {
         let mut ranked = Vec::new();
         for (server, line) in servers
             .iter()
@@ -59,25 +63,19 @@ impl<'l> ServerNames<'l> {
             }
         }
         ranked.sort_by_key(|(rank, _)| *rank);
-        Self(ranked.into_iter().map(|(_, name)| name).collect())
+        // The last names need no routes if they lead to the default server anyway.
+        while ranked.pop_if(|(_, name)| std::ptr::eq(name.server, default)).is_some() {}
+        let alternative = |(_, ServerName { when, line, server })| Alternative {
+            value: if when.is_some() { Ok(server) } else { Err(line) },
+            when: when.unwrap_or_default(),
+            line: Line::clone(line),
+        };
+        Self { names: ranked.into_iter().map(alternative).collect(), default }
     }
 
-    pub(super) fn server(&self, case: &mut RequestCase, default: &'l Line) -> RuleResult<&'l Line> {
-        // The last names need no routes if they lead to the default server anyway.
-        let needed = self
-            .0
-            .iter()
-            .rposition(|name| !std::ptr::eq(name.server, default))
-            .map_or(0, |last| last + 1);
-        for ServerName { when, line, server } in &self.0[..needed] {
-            if when.is_none() {
-                return Err(Table::closed(line, "routes cannot match this name"));
-            }
-            if case.holds(when.as_slice(), line) {
-                return Ok(server);
-            }
-        }
-        Ok(default)
+    pub(super) fn server(&self, case: &mut RequestCase) -> RuleResult<&'l Line> {
+        let chosen = case.first(&self.names).copied().unwrap_or(Ok(self.default));
+        chosen.map_err(|line| Table::closed(line, "routes cannot match this name"))
     }
 }
 
@@ -107,89 +105,128 @@ pub(super) fn path_regex(regex: &str, ignore_case: bool) -> Option<Pattern> {
     Pattern::search(regex, ignore_case).filter(|_| !is_odd)
 }
 
-/// Finds the locations within a block that take the request, the outermost first, and whether the
-/// search ends with them.
-pub(super) fn find<'l>(
-    case: &mut RequestCase,
-    block: &'l Line,
-) -> RuleResult<(Vec<&'l Line>, bool)> {
-    let of = |kinds: &[&str]| {
-        block
-            .all("location")
-            .into_iter()
-            .filter(|line| kinds.contains(&parts(line).0))
-            .collect::<Vec<_>>()
-    };
-    let mut plain = of(&["=", "", "^~"]);
-    plain.sort_by_key(|line| (parts(line).0 != "=", Reverse(parts(line).1.len())));
-    add_slash(case, &plain)?;
-    // Regular expressions win over plain prefixes. Testing them first avoids combining them with
-    // each prefix.
-    let is_special = |line: &&Line| !parts(line).0.is_empty() || !line.all("location").is_empty();
-    let special: Vec<_> = plain.iter().copied().filter(is_special).map(parts).collect();
-    let (early, late): (Vec<_>, Vec<_>) = plain.into_iter().partition(|line| {
-        is_special(line)
-            || special.iter().any(|(kind, path)| *kind != "=" && parts(line).1.starts_with(path))
-    });
-    let mut found = Vec::new();
-    if let Some(location) = first(case, &early)? {
-        let (inner, is_final) = find(case, location)?;
-        found = [vec![location], inner].concat();
-        if is_final || !parts(location).0.is_empty() {
-            return Ok((found, is_final || parts(location).0 == "="));
-        }
-    }
-    if let Some(location) = first(case, &of(&["~", "~*"]))? {
-        return Ok(([vec![location], find(case, location)?.0].concat(), true));
-    }
-    if found.is_empty() {
-        found.extend(first(case, &late)?);
-    }
-    Ok((found, false))
+/// The locations of a block, in the order in which they are tested.
+pub(super) struct Locations {
+    /// nginx redirects `/app` to a location `/app/` that is proxied.
+    without_slash: Vec<Alternative<Line>>,
+    early: Vec<Alternative<Location>>,
+    regex: Vec<Alternative<Location>>,
+    late: Vec<Alternative<Location>>,
 }
 
-/// nginx redirects `/app` to a location `/app/` that is proxied.
-fn add_slash(case: &mut RequestCase, locations: &[&Line]) -> RuleResult {
-    for location in locations.iter().filter(|line| !line.all("proxy_pass, grpc_pass").is_empty()) {
-        if let Some(path) = parts(location)
-            .1
-            .strip_suffix('/')
-            .filter(|path| !path.is_empty() && path.chars().all(is_unreserved))
-            && locations.iter().all(|other| parts(other).1 != path)
-            && case.holds(&[Conditions::text(Field::Path, Pattern::exact(path, false))], location)
-        {
-            let mut table = Table::default();
-            table.set(
-                "redirect",
-                format!("{{ to = {}, status = 301 }}", text(format!("{path}/{{query}}"))),
-                location,
-            );
-            return Err(table);
+struct Location {
+    /// Its position in the block.
+    position: usize,
+    /// Whether its condition has no more paths than it takes.
+    is_exact: bool,
+    nested: Locations,
+}
+
+impl Locations {
+    pub(super) fn new(block: &Line) -> Self {
+        let of = |kinds: &[&str]| {
+            let all = block.children().iter().enumerate();
+            all.filter(|(_, line)| line.is("location") && kinds.contains(&parts(line).0))
+                .collect::<Vec<_>>()
+        };
+        let mut plain = of(&["=", "", "^~"]);
+        plain.sort_by_key(|(_, line)| (parts(line).0 != "=", Reverse(parts(line).1.len())));
+        let paths: BTreeSet<_> = plain.iter().map(|(_, line)| parts(line).1).collect();
+        let proxied =
+            plain.iter().filter(|(_, line)| !line.all("proxy_pass, grpc_pass").is_empty());
+        let without_slash = proxied.filter_map(|(_, line)| {
+            let path = parts(line).1.strip_suffix('/')?;
+            (!path.is_empty() && path.chars().all(is_unreserved) && !paths.contains(path)).then(
+                || Alternative {
+                    when: Conditions::text(Field::Path, Pattern::exact(path, false)),
+                    line: Line::clone(line),
+                    value: Line::clone(line),
+                },
+            )
+        });
+        let without_slash = without_slash.collect();
+        // Regular expressions win over plain prefixes. Testing them first avoids combining them with
+        // each prefix.
+        let is_special =
+            |line: &Line| !parts(line).0.is_empty() || !line.all("location").is_empty();
+        let prefixes = plain.iter().filter(|(_, line)| is_special(line) && parts(line).0 != "=");
+        let special: BTreeSet<_> = prefixes.map(|(_, line)| parts(line).1).collect();
+        let (early, late) = plain.into_iter().partition(|(_, line)| {
+            let path = parts(line).1;
+            is_special(line)
+                || (0..path.len())
+                    .filter_map(|end| path.get(..end))
+                    .any(|start| special.contains(start))
+        });
+        let alternatives = |lines: Vec<(usize, &Line)>| {
+            let alternative = |(position, line)| {
+                let pattern = pattern(line);
+                Alternative {
+                    value: Location {
+                        position,
+                        is_exact: pattern.is_some(),
+                        nested: Self::new(line),
+                    },
+                    when: Conditions::text(Field::Path, pattern.unwrap_or_else(|| widened(line))),
+                    line: Line::clone(line),
+                }
+            };
+            lines.into_iter().map(alternative).collect()
+        };
+        Self {
+            without_slash,
+            early: alternatives(early),
+            regex: alternatives(of(&["~", "~*"])),
+            late: alternatives(late),
         }
     }
-    Ok(())
+
+    /// Finds the locations within `block` that take the request, the outermost first, and whether
+    /// the search ends with them.
+    pub(super) fn find<'l>(
+        &self,
+        case: &mut RequestCase,
+        block: &'l Line,
+    ) -> RuleResult<(Vec<&'l Line>, bool)> {
+        if let Some(location) = case.first(&self.without_slash) {
+            let to = text(format!("{}{{query}}", parts(location).1));
+            let mut table = Table::default();
+            table.set("redirect", format!("{{ to = {to}, status = 301 }}"), location);
+            return Err(table);
+        }
+        let mut first = |all: &[Alternative<Location>]| {
+            let Some(Location { position, is_exact, nested }) = case.first(all) else {
+                return Ok(None);
+            };
+            let line = &block.children()[*position];
+            if !is_exact {
+                return Err(Table::closed(line, "routes cannot match exactly these paths"));
+            }
+            let (inner, is_final) = nested.find(case, line)?;
+            Ok(Some(([vec![line], inner].concat(), is_final)))
+        };
+        let early = first(&self.early)?;
+        if let Some((found, is_final)) = &early
+            && (*is_final || !parts(found[0]).0.is_empty())
+        {
+            return Ok((found.clone(), *is_final || parts(found[0]).0 == "="));
+        }
+        if let Some((found, _)) = first(&self.regex)? {
+            return Ok((found, true));
+        }
+        let found = if early.is_some() { early } else { first(&self.late)? };
+        Ok((found.map(|(found, _)| found).unwrap_or_default(), false))
+    }
+
+    /// The locations of one path.
+    pub(super) fn of_path<'l>(&self, block: &'l Line, path: &str) -> Option<Vec<&'l Line>> {
+        let mut case = RequestCase::of(Conditions::text(Field::Path, Pattern::exact(path, false)));
+        Some(self.find(&mut case, block).ok()?.0)
+    }
 }
 
 pub(super) fn is_unreserved(c: char) -> bool {
     c.is_ascii_alphanumeric() || "/-._~".contains(c)
-}
-
-fn first<'l>(case: &mut RequestCase, locations: &[&'l Line]) -> RuleResult<Option<&'l Line>> {
-    for location in locations {
-        let pattern = pattern(location);
-        let is_exact = pattern.is_some();
-        if case.holds(
-            &[Conditions::text(Field::Path, pattern.unwrap_or_else(|| widened(location)))],
-            location,
-        ) {
-            return if is_exact {
-                Ok(Some(location))
-            } else {
-                Err(Table::closed(location, "routes cannot match exactly these paths"))
-            };
-        }
-    }
-    Ok(None)
 }
 
 pub(super) fn pattern(location: &Line) -> Option<Pattern> {

@@ -1,17 +1,16 @@
 //! Runs a request through a server, in the order of nginx's phases.
 
-use super::directives::{RuleResult, Scope};
-use super::files;
-use super::locations::{self, parts};
-use super::rewrite::{RewriteInterpreter, template};
-use super::syntax::url;
-use super::upstream;
+use super::rewrite::RewriteInterpreter;
+use super::scope::Scope;
+use super::upstream::{self, Destination};
+use super::variables::{Connection, Variables};
+use super::{auth, error_pages, files, proxy};
 use crate::conditions::Conditions;
 use crate::draft::DraftConfig;
 use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus};
-use crate::table::{HeaderChange, Table};
-use crate::values::{list, number, replacement, size, text, verbatim};
+use crate::table::{HeaderChange, RuleResult, Table};
+use crate::values::{list, number, size, text, verbatim};
 
 /// nginx's limit without `client_max_body_size`.
 pub(super) const DEFAULT_BODY_BYTES: u64 = 1 << 20;
@@ -21,31 +20,38 @@ const UNLIMITED_BYTES: u64 = 1 << 53;
 
 pub(super) struct PhaseInterpreter<'a, 'l> {
     scope: Scope<'l>,
-    script: RewriteInterpreter<'a>,
+    script: RewriteInterpreter<'a, 'l>,
 }
 
 impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
     /// `scope` ends with the server.
-    pub(super) fn new(case: &'a mut RequestCase, scope: Scope<'l>, is_tls: bool) -> Self {
-        let script = RewriteInterpreter {
-            case,
-            server: scope.innermost(),
-            is_tls,
-            has_real_ip: scope.real_ip().is_some(),
-            groups: None,
-        };
-        Self { scope, script }
+    pub(super) fn new(
+        case: &'a mut RequestCase,
+        scope: Scope<'l>,
+        connection: Connection<'l>,
+    ) -> Self {
+        let variables = Variables::new(case, &scope, connection);
+        Self { scope, script: RewriteInterpreter { variables, branch: None } }
     }
 
     /// Runs all phases. Adds the resulting pool to the draft.
     pub(super) fn decide(mut self, draft: &mut DraftConfig) -> Table {
         let (Ok(mut route) | Err(mut route)) = self.forward(draft);
-        if route.has("pool") {
-            let default = (DEFAULT_READ_TIMEOUT_MS, self.scope.top().clone());
-            route.set_response_timeout(self.scope.time_ms("proxy_read_timeout").or(Some(default)));
+        if route.has("respond.body")
+            && let Some(line) = self.scope.last("default_type")
+            && !matches!(line.word(1), "text/plain" | "application/octet-stream")
+        {
+            route.header(
+                "response",
+                "content-type",
+                HeaderChange::Set(verbatim(line.word(1))),
+                line,
+            );
         }
+        error_pages::translate(&self.scope, &mut self.script.variables, &mut route);
         for line in self.scope.all("add_header") {
-            match template(line.word(2), self.script.server, false) {
+            match self.script.variables.template(line.word(2), false) {
+                Some(value) if value.is_empty() => continue,
                 Some(value) if line.word(1).eq_ignore_ascii_case("content-type") => {
                     route.header("response", line.word(1), HeaderChange::Set(value), line);
                 }
@@ -74,72 +80,91 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
 
     fn forward(&mut self, draft: &mut DraftConfig) -> RuleResult<Table> {
         self.scope.check_known()?;
-        let server = self.scope.innermost();
+        let server = self.scope.server();
         self.script.run(server)?;
-        let (found, _) = locations::find(self.script.case, self.scope.innermost())?;
+        self.script.branch = None;
+        let (found, _) =
+            self.scope.site.locations(server).find(self.script.variables.case, server)?;
         found.iter().for_each(|location| self.scope.enter(location));
         let location = self.scope.innermost();
         if let Some(line) = self.scope.last("internal") {
             return Err(Table::response(404, line));
         }
-        self.script.has_real_ip |= self.scope.real_ip().is_some();
+        self.script.variables.has_real_ip |= self.scope.real_ip().is_some();
         let limited = location.all("limit_except").pop().filter(|block| !self.is_exempt(block));
         limited.iter().for_each(|block| self.scope.enter(block));
         self.scope.check_known()?;
-        let mut route = self.script.run(self.scope.innermost())?;
-        self.access_control(&mut route)?;
-        let own = limited
-            .into_iter()
-            .chain([location])
-            .find_map(|block| block.all("proxy_pass, grpc_pass").pop());
-        let pass = match (own, location.all("try_files").pop()) {
-            (Some(_), Some(line)) => {
-                return Err(Table::closed(line, "which requests are passed on depends on files"));
-            }
-            (Some(pass), None) => pass,
-            (None, _) => self.serve_files(location, server, &mut route)?,
+        // The rules of the server have run already.
+        let outcome = if found.is_empty() {
+            Ok(Table::default())
+        } else {
+            self.script.run(self.scope.innermost())
         };
-        route.set("pool", draft.pool(upstream::pool(&self.scope, pass)?), pass);
-        match (parts(location).1, url(pass.word(1)).2) {
-            (from, to) if to.is_empty() || from == to || route.has("rewrite") => {}
-            (from, to) if from.ends_with('/') && to.ends_with('/') => {
-                for (key, prefix) in [("rewrite.strip_prefix", from), ("rewrite.add_prefix", to)]
-                    .into_iter()
-                    .filter(|(_, prefix)| *prefix != "/")
-                {
-                    route.set(key, text(prefix.trim_end_matches('/')), pass);
-                }
+        let branch = self.script.branch;
+        branch.iter().for_each(|block| self.scope.enter(block));
+        let mut route = outcome?;
+        self.access_control(&mut route)?;
+        let mut blocks = branch.into_iter().chain(limited).chain([location]);
+        let own = blocks.find_map(|block| block.all("proxy_pass, grpc_pass").pop());
+        let pass = match (own, location.all("try_files").pop()) {
+            (_, Some(line)) if own.is_some() || branch.is_some() => {
+                return Err(Table::closed(
+                    line,
+                    "with `proxy_pass` or `if`, `try_files` is not translated",
+                ));
             }
-            (from, to) => route.set(
-                "rewrite.regex",
-                replacement(&format!("^{}", regex_syntax::escape(from)), &verbatim(to)),
-                pass,
-            ),
+            (Some(pass), _) => Some(pass),
+            (None, _) => self.serve_files(location, &mut route)?,
+        };
+        if let Some(pass) = pass {
+            self.pass(pass, location, draft, &mut route)?;
         }
-        if pass.is("proxy_pass") {
-            self.headers(pass, &mut route);
+        if !route.has("respond") {
+            self.compress(&mut route);
         }
-        self.compress(&mut route);
+        auth::forward_auth(&self.scope, &mut self.script.variables, draft, &mut route)?;
         Ok(route)
     }
 
-    /// Returns the `proxy_pass` for requests without a file, or else the complete route.
-    fn serve_files(
+    fn pass(
         &mut self,
-        block: &'l Line,
-        server: &'l Line,
+        pass: &Line,
+        location: &Line,
+        draft: &mut DraftConfig,
         route: &mut Table,
-    ) -> RuleResult<&'l Line> {
-        if let Some(named) = files::serve(&self.scope, block, server, route)?
+    ) -> RuleResult {
+        let scope = &self.scope;
+        if let Some(line) = scope.last("proxy_pass_request_body").filter(|line| line.is("* off")) {
+            line.note(LineStatus::Changed, "the body is forwarded, except by `forward_auth`");
+        }
+        let variables = &mut self.script.variables;
+        let to = Destination::new(pass, variables)?;
+        proxy::path(&to, location, variables, route)?;
+        route.set("pool", draft.pool(upstream::pool(scope, &to)), pass);
+        proxy::headers(&to, scope, variables, route);
+        let module = pass.word(0).trim_end_matches("pass");
+        let default = (DEFAULT_READ_TIMEOUT_MS, scope.site.top.clone());
+        route.set_response_timeout(
+            scope.time_ms(&format!("{module}read_timeout")).or(Some(default)),
+        );
+        route.set_longest(
+            "timeouts.send",
+            scope.time_ms(&format!("{module}send_timeout")).as_slice(),
+        );
+        Ok(())
+    }
+
+    /// Returns the `proxy_pass` for requests without a file, if there is one.
+    fn serve_files(&mut self, block: &'l Line, route: &mut Table) -> RuleResult<Option<&'l Line>> {
+        if let Some(named) = files::serve(&self.scope, block, route)?
             && let Some(pass) = named.last("proxy_pass")
         {
             route.cite(named.innermost());
+            self.script.run(named.innermost())?;
             self.scope = named;
-            return Ok(pass);
+            return Ok(Some(pass));
         }
-        if route.has("files") {
-            self.compress(route);
-        } else {
+        if !route.has("files") {
             block.note(
                 LineStatus::Missing,
                 "requests that end here have neither a folder nor a target; they get 404",
@@ -147,7 +172,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             route.unset("rewrite");
             route.extend(&Table::response(404, block));
         }
-        Err(std::mem::take(route))
+        Ok(None)
     }
 
     /// Whether the request has one of the methods of a `limit_except`.
@@ -156,22 +181,16 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         if methods.iter().any(|method| method.eq_ignore_ascii_case("GET")) {
             methods.push("HEAD");
         }
-        self.script.case.holds(&Conditions::methods(&methods), block)
+        self.script.variables.case.holds(&Conditions::methods(&methods), block)
     }
 
-    fn access_control(&self, route: &mut Table) -> RuleResult {
+    fn access_control(&mut self, route: &mut Table) -> RuleResult {
         let scope = &self.scope;
-        if let Some(line) = scope.on("auth_request") {
-            return Err(Table::closed(
-                line,
-                "`forward_auth` does this, but with other headers; see docs/guides/external-services.md",
-            ));
-        }
         let access = scope.access()?;
         if let Some(line) = scope.last("deny").filter(|_| access.admitted().is_empty()) {
             return Err(Table::response(403, line));
         }
-        access.write(route);
+        access.apply(self.script.variables.case, route)?;
         if let Some((realm, users)) = scope.on("auth_basic").zip(scope.last("auth_basic_user_file"))
         {
             route.set("basic_auth.realm", text(realm.word(1)), realm);
@@ -179,8 +198,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         }
         if let Some(line) = scope.real_ip() {
             line.note(
-                LineStatus::Missing,
-                "clients have the address of the proxy in front; see `http.trust_forwarded`",
+                if scope.last("limit_req").is_some() { LineStatus::Required } else { LineStatus::Missing },
+                "clients have the address of the proxy in front; `http.trust_forwarded` reads `X-Forwarded-For`, for a whole listener",
             );
         }
         if let Some(line) = scope.last("client_max_body_size") {
@@ -207,7 +226,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         fn option<'w>(line: &'w Line, name: &str) -> Option<&'w str> {
             line.words().into_iter().find_map(|word| word.strip_prefix(name)?.split(':').next())
         }
-        let zones = self.scope.top().all("limit_req_zone");
+        let zones = self.scope.site.top.all("limit_req_zone");
         let zone = zones
             .into_iter()
             .find(|zone| option(zone, "zone=") == option(line, "zone="))
@@ -225,82 +244,6 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         // nginx counts the requests beyond the first.
         route.set("rate_limit.burst", burst + 1, line);
         Some(())
-    }
-
-    fn headers(&self, pass: &Line, route: &mut Table) {
-        let host = url(pass.word(1)).1;
-        route.set(
-            "rewrite.host",
-            text(if host.starts_with("unix:") { "localhost" } else { host }),
-            pass,
-        );
-        for line in self.scope.all("proxy_set_header") {
-            let name = line.word(1).to_ascii_lowercase();
-            match (&*name, line.word(2)) {
-                ("host", "$proxy_host") => route.cite(line),
-                ("host", "$http_host") => {
-                    route.unset("rewrite.host");
-                    route.cite(line);
-                }
-                ("connection" | "upgrade", _)
-                | ("x-forwarded-proto", "$scheme")
-                | ("x-forwarded-for", "$remote_addr") => {
-                    line.note(LineStatus::Unneeded, "Evenkeel does this automatically");
-                }
-                ("x-forwarded-for", "$proxy_add_x_forwarded_for") => {
-                    line.note(
-                        LineStatus::Changed,
-                        "the client's value of this header is replaced; see `http.trust_forwarded`",
-                    );
-                }
-                (_, "") => route.header("request", &name, HeaderChange::Remove, line),
-                (_, value) => match template(value, self.script.server, false) {
-                    Some(value) => route.header("request", &name, HeaderChange::Set(value), line),
-                    None => route.withhold(&name, line),
-                },
-            }
-        }
-        self.redirects(pass, route);
-        for line in self.scope.all("proxy_hide_header") {
-            route.header("response", line.word(1), HeaderChange::Remove, line);
-        }
-    }
-
-    /// By default, nginx maps the redirects that name the destination of `proxy_pass`.
-    fn redirects(&self, pass: &Line, route: &mut Table) {
-        let map = |route: &mut Table, line: &Line| {
-            // With another path, we would also map relative redirects, which nginx does not.
-            if ["rewrite.strip_prefix", "rewrite.add_prefix", "rewrite.regex"]
-                .iter()
-                .any(|key| route.has(key))
-            {
-                line.note(
-                    LineStatus::Changed,
-                    "redirects of targets are not mapped back; see `rewrite_response`",
-                );
-            } else {
-                route.set("rewrite_response", "{ cookies = false }", line);
-            }
-        };
-        let lines = self.scope.all("proxy_redirect");
-        let is_default = lines.is_empty() || lines.iter().any(|line| line.is("* default"));
-        if is_default && route.value("rewrite.host") == Some(&text(url(pass.word(1)).1)) {
-            map(route, pass);
-        }
-        for line in lines.into_iter().filter(|line| !line.is("* off, * default")) {
-            let keeps_scheme = line.is("* http:// $scheme://");
-            if self.script.is_tls
-                && (keeps_scheme || line.is("* http:// https://"))
-                && route.has("rewrite.host")
-            {
-                map(route, line);
-            } else if self.script.is_tls || !keeps_scheme {
-                line.note(
-                    LineStatus::Required,
-                    "only redirects to the target's own host can be mapped; see `rewrite_response`",
-                );
-            }
-        }
     }
 
     fn compress(&self, route: &mut Table) {

@@ -1,14 +1,27 @@
 //! A sandboxed copy for a comparison. It has only the directives listed here, so that it reaches no
 //! real server, document or log.
 
-use super::syntax::{address, url};
+use std::collections::BTreeSet;
+
+use super::syntax::{address, url, without_path};
 use crate::comparison::{Invocation, Sandbox, SandboxedConfig};
-use crate::statement::{Error, Line, Statement};
+use crate::statement::{Error, Line, Statement, flattened};
 
 const ALLOWED_DIRECTIVES: &str = "server_name, return, rewrite, break, set, internal, satisfy, auth_basic*, auth_request*, valid_referers, \
     add_header, proxy_set_header, proxy_hide_header, proxy_http_version, proxy_protocol, proxy_responses, proxy_ssl, ssl_certificate*, \
     ssl_protocols, ssl_verify_client, ssl_client_certificate, ssl_crl, ssl_preread, ssl_reject_handshake, real_ip_header, least_conn, \
-    ip_hash, hash, random, map, geo, split_clients, server_names_hash_*, map_hash_*, absolute_redirect, merge_slashes";
+    ip_hash, hash, random, map, geo, split_clients, server_names_hash_*, map_hash_*, absolute_redirect, merge_slashes, \
+    variables_hash_*, real_ip_recursive";
+
+/// Directives that the copy lacks, and how a report names them.
+const OMITTED: [(&str, &str); 4] = [
+    ("root, alias", "files"),
+    ("error_page", "error pages"),
+    ("grpc_pass", "gRPC"),
+    ("stub_status", "the status page"),
+];
+
+const STREAM_MODULE: &str = "ngx_stream_module.so";
 
 const MAIN: &str =
     "daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\nevents {}\n";
@@ -20,106 +33,135 @@ pub(crate) fn sandboxed_copy(
     to: &mut Sandbox<'_>,
 ) -> Result<SandboxedConfig, Error> {
     let mut text = String::new();
-    write(
-        lines.iter().filter(|line| {
-            line.is("load_module") && line.word(1).ends_with("ngx_stream_module.so")
-        }),
-        &mut text,
-    );
+    let is_loader = |line: &&Line| line.is("load_module") && line.word(1).ends_with(STREAM_MODULE);
+    write(lines.iter().filter(is_loader), &mut text);
+    let lacks_module = text.is_empty() && lines.iter().any(|line| line.is("stream"));
     text.push_str(MAIN);
-    let copy = lines
-        .iter()
-        .filter(|line| line.is("http, stream"))
-        .map(|top| block(top, top, to))
-        .collect::<Result<Vec<_>, _>>()?;
+    for line in flattened(lines) {
+        let omitted = OMITTED.iter().filter(|(phrases, _)| line.is(phrases));
+        to.omitted.extend(omitted.map(|(_, what)| *what));
+        if line.is("listen [::]*") && line.words().contains(&"ipv6only=off") {
+            to.dual_stack.insert(address(line.word(1), 80), line.clone());
+        }
+    }
+    let mut copy = Vec::new();
+    for top in lines.iter().filter(|line| line.is("http, stream")) {
+        let upstreams = top.all("upstream").into_iter();
+        let upstreams = upstreams.map(|block| block.word(1).to_ascii_lowercase()).collect();
+        let mut copier = Copier { to, is_http: top.is("http"), upstreams, maps: Vec::new() };
+        let mut lines = copier.children(top)?;
+        lines.append(&mut copier.maps);
+        copy.push(Statement::new(&top.location, &top.words(), Some(lines)));
+    }
     write(copy.iter(), &mut text);
     let arguments = ["-p", "{folder}", "-e", "stderr", "-c", "{file}"].map(str::to_owned).into();
-    Ok((copy, vec![Invocation { arguments, text }]))
+    Ok((copy, vec![Invocation { arguments, text, module: lacks_module.then_some(STREAM_MODULE) }]))
 }
 
-fn block(top: &Line, outer: &Line, to: &mut Sandbox<'_>) -> Result<Line, Error> {
-    let mut lines = Vec::new();
-    if outer.is("server") && outer.all("listen").is_empty() {
-        lines.push(Statement::new(
-            &outer.location,
-            &["listen", &to.listener("0.0.0.0:80", outer)?],
-            None,
-        ));
+/// Copies an `http` or `stream` block.
+struct Copier<'s, 'a> {
+    to: &'s mut Sandbox<'a>,
+    is_http: bool,
+    /// In lower case.
+    upstreams: BTreeSet<String>,
+    /// One for each destination with variables.
+    maps: Vec<Line>,
+}
+
+impl Copier<'_, '_> {
+    fn children(&mut self, outer: &Line) -> Result<Vec<Line>, Error> {
+        let mut lines = Vec::new();
+        if outer.is("server") && outer.all("listen").is_empty() {
+            let address = self.to.listener("0.0.0.0:80", outer)?;
+            lines.push(Statement::new(&outer.location, &["listen", &address], None));
+        }
+        for line in outer.children() {
+            lines.extend(self.line(outer, line)?);
+        }
+        Ok(lines)
     }
-    for line in outer.children() {
-        let with = |first: &str, kept: &[&str]| {
-            let options = line
-                .rest(2)
-                .into_iter()
-                .filter(|option| kept.iter().any(|kept| option.starts_with(kept)));
-            Statement::new(
-                &line.location,
-                &[line.word(0), first].into_iter().chain(options).collect::<Vec<_>>(),
-                None,
-            )
-        };
+
+    fn line(&mut self, outer: &Line, line: &Line) -> Result<Vec<Line>, Error> {
         let first = line.word(1);
         let options = line.rest(2);
-        match line.word(0) {
-            "proxy_set_header" => drop(to.request_headers.insert(first.to_ascii_lowercase())),
-            "add_header" | "proxy_hide_header" => {
-                to.response_headers.insert(first.to_ascii_lowercase());
-            }
-            _ => {}
+        let with = |first: &str, kept: &[&str]| {
+            let options =
+                options.iter().filter(|option| kept.iter().any(|kept| option.starts_with(kept)));
+            let words: Vec<_> = [line.word(0), first].into_iter().chain(options.copied()).collect();
+            Statement::new(&line.location, &words, None)
+        };
+        if line.is("proxy_set_header") {
+            self.to.request_headers.insert(first.to_ascii_lowercase());
+        } else if line.is("add_header, proxy_hide_header") {
+            self.to.response_headers.insert(first.to_ascii_lowercase());
         }
-        lines.push(match line.word(0) {
+        let copy = match line.word(0) {
             "server" if outer.is("upstream") => {
-                let role =
-                    options.iter().find(|word| matches!(**word, "backup" | "down")).unwrap_or(&"");
-                with(
-                    &to.target(format!("{} {role}", outer.word(1)).trim(), line)?.to_string(),
-                    &["weight", "backup", "down"],
-                )
+                let role = options.iter().find(|word| matches!(**word, "backup" | "down"));
+                let name = format!("{} {}", outer.word(1), role.unwrap_or(&""));
+                with(&self.to.target(name.trim(), line)?.to_string(), &["weight", "backup", "down"])
             }
-            "server" | "upstream" | "location" | "limit_except" | "if" => block(top, line, to)?,
+            "server" | "upstream" | "location" | "limit_except" | "if" => {
+                Statement::new(&line.location, &line.words(), Some(self.children(line)?))
+            }
             "listen" if !options.contains(&"quic") => {
-                let name = format!(
-                    "{}{}",
-                    address(first, 80),
-                    if options.contains(&"udp") { " (UDP)" } else { "" }
-                );
-                with(&to.listener(&name, line)?, &["default", "ssl", "udp", "proxy_protocol"])
+                let address = address(first, 80);
+                let name =
+                    format!("{address}{}", if options.contains(&"udp") { " (UDP)" } else { "" });
+                let moved = self.to.listeners(&name, &address, line)?;
+                let kept = ["default", "ssl", "udp", "proxy_protocol"];
+                return Ok(moved.iter().map(|address| with(address, &kept)).collect());
             }
-            "proxy_pass" => {
-                let (scheme, host, path) = url(first);
-                let is_upstream = top
-                    .all("upstream")
-                    .iter()
-                    .any(|block| block.word(1).eq_ignore_ascii_case(host));
-                let moved =
-                    if is_upstream { host.to_owned() } else { to.target(host, line)?.to_string() };
-                let scheme = if top.is("stream") {
-                    ""
-                } else if scheme == "https" {
-                    "https://"
-                } else {
-                    "http://"
-                };
-                // Add a variable that is empty, so that the directive stays untranslatable.
-                let variable = if host.contains('$') || first.starts_with('$') {
-                    "$ssl_client_serial"
-                } else {
-                    ""
-                };
-                with(&format!("{scheme}{moved}{variable}{path}"), &[])
+            "proxy_pass" if without_path(first).contains('$') => {
+                with(&format!("${{{}}}{}", self.map(line)?, url(first).2), &[])
             }
-            "allow" | "deny" => {
-                to.network(first).map_or(line.clone(), |network| with(&network.to_string(), &[]))
-            }
+            "proxy_pass" => with(&self.destination(first, line)?, &[]),
+            "allow" | "deny" => self
+                .to
+                .network(first)
+                .map_or(line.clone(), |network| with(&network.to_string(), &[])),
             // The comparison's client also acts as the proxy in front.
-            "set_real_ip_from" => with("127.0.0.0/8", &[]),
+            "set_real_ip_from" => return Ok(vec![with("127.0.0.0/8", &[]), with("::1", &[])]),
             // The copy has no documents, so every request goes on to the named location.
             "try_files" if options.last().is_some_and(|last| last.starts_with('@')) => line.clone(),
             _ if line.is(ALLOWED_DIRECTIVES) => line.clone(),
-            _ => continue,
-        });
+            _ => return Ok(Vec::new()),
+        };
+        Ok(vec![copy])
     }
-    Ok(Statement::new(&outer.location, &outer.words(), Some(lines)))
+
+    /// Moves a destination whose host is fixed.
+    fn destination(&mut self, word: &str, line: &Line) -> Result<String, Error> {
+        let (scheme, host, path) = url(word);
+        let host = match self.upstreams.contains(&host.to_ascii_lowercase()) {
+            true => host.to_owned(),
+            false => self.to.target(host, line)?.to_string(),
+        };
+        Ok(format!("{}{host}{path}", self.scheme(scheme)))
+    }
+
+    fn scheme(&self, original: &str) -> &'static str {
+        match original {
+            _ if !self.is_http => "",
+            "https" => "https://",
+            _ => "http://",
+        }
+    }
+
+    /// Adds a variable that moves the destinations which the translation expects, so that nginx
+    /// still computes them itself. Any other gets no host. Returns the variable's name.
+    fn map(&mut self, pass: &Line) -> Result<String, Error> {
+        let entry = |key: &str, value: &str| Statement::new(&pass.location, &[key, value], None);
+        let mut entries = vec![entry("default", self.scheme(""))];
+        for known in pass.destinations.borrow().iter().filter(|known| !known.contains('$')) {
+            let key = format!("~^{}$", regex_syntax::escape(known));
+            entries.push(entry(&key, &self.destination(known, pass)?));
+        }
+        let name = format!("evenkeel_{}", self.maps.len());
+        let words = ["map", without_path(pass.word(1)), &format!("${name}")];
+        self.maps.push(Statement::new(&pass.location, &words, Some(entries)));
+        Ok(name)
+    }
 }
 
 fn write<'l>(lines: impl Iterator<Item = &'l Line>, out: &mut String) {

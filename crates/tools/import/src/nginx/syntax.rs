@@ -9,6 +9,9 @@ use crate::statement::{Error, IncludeReader, Line, MAX_DEPTH, Statement};
 const WITH_PATH: &str = "ssl_certificate, ssl_certificate_key, ssl_client_certificate, ssl_crl, auth_basic_user_file, \
     proxy_ssl_certificate, proxy_ssl_certificate_key, proxy_ssl_trusted_certificate";
 
+/// The variables that begin a path.
+const PATH_VARIABLES: [&str; 4] = ["$request_uri", "${request_uri}", "$uri", "${uri}"];
+
 /// The directives of a whole configuration. The file of a single site is taken for the content of
 /// `http`.
 pub(crate) fn read(
@@ -141,8 +144,28 @@ pub(super) fn url(word: &str) -> (&str, &str, &str) {
     let (scheme, rest) = word.split_once("://").unwrap_or(("", word));
     let end = match rest.strip_prefix("unix:") {
         Some(socket) => socket.find(':').map(|end| end + "unix:".len()),
-        None => rest.find('/'),
+        None => rest
+            .find('/')
+            .into_iter()
+            .chain(PATH_VARIABLES.iter().filter_map(|name| rest.find(name)))
+            .min(),
     };
     let (host, path) = rest.split_at(end.unwrap_or(rest.len()));
     (scheme, host, path.trim_start_matches(':'))
+}
+
+/// The scheme and host of a `proxy_pass`, as they are written.
+pub(super) fn without_path(word: &str) -> &str {
+    word.strip_suffix(url(word).2).unwrap_or(word)
+}
+
+/// Splits what follows a `$` into the name of the variable, and the rest.
+pub(super) fn variable(part: &str) -> Option<(&str, &str)> {
+    Some(match part.strip_prefix('{') {
+        Some(inner) => inner.split_once('}')?,
+        None if part.starts_with(|c: char| c.is_ascii_digit()) => part.split_at(1),
+        None => part.split_at(
+            part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len()),
+        ),
+    })
 }

@@ -1,32 +1,65 @@
 //! Translates the destination of a `proxy_pass` into a pool.
 
-use super::directives::{RuleResult, Scope};
-use super::syntax::{address, url};
-use crate::draft::Pool;
+use super::scope::Scope;
+use super::syntax::{address, url, without_path};
+use super::variables::Variables;
+use crate::draft::{NameLookup, Pool};
 use crate::statement::{Line, LineStatus};
-use crate::table::Table;
-use crate::values::{duration, list, milliseconds, number, text};
+use crate::table::{RuleResult, Table};
+use crate::values::{duration, has_host_name, list, milliseconds, number, text};
 
-pub(super) fn pool(scope: &Scope<'_>, pass: &Line) -> RuleResult<Pool> {
-    if pass.word(1).contains(['$', '?']) {
-        return Err(Table::closed(
-            pass,
-            "a destination with variables or a query is not translated",
-        ));
+/// The largest weight of a target.
+const MAX_WEIGHT: u64 = 1_000;
+
+/// A `proxy_pass` for one case of requests.
+pub(super) struct Destination<'l> {
+    pub(super) line: &'l Line,
+    /// Only its path may have variables.
+    pub(super) url: String,
+}
+
+impl<'l> Destination<'l> {
+    pub(super) fn new(line: &'l Line, variables: &mut Variables<'_, '_>) -> RuleResult<Self> {
+        let is_fixed = |expanded: &String| {
+            let (scheme, host, _) = url(expanded);
+            !scheme.contains('$') && !host.contains(['$', '?'])
+        };
+        let expanded = variables.expand(line.word(1)).filter(is_fixed);
+        let expanded = expanded.ok_or_else(|| {
+            Table::closed(
+                line,
+                "the host of a destination must be fixed, or come from `set` or `map`",
+            )
+        })?;
+        if url(&expanded).1.is_empty() {
+            return Err(Table::response(500, line));
+        }
+        line.destinations.borrow_mut().extend(variables.expand(without_path(line.word(1))));
+        Ok(Self { line, url: expanded })
     }
-    let (scheme, host, _) = url(pass.word(1));
+
+    pub(super) fn has_variables(&self) -> bool {
+        self.line.word(1).contains('$')
+    }
+}
+
+pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
+    let pass = to.line;
+    let (scheme, host, _) = url(&to.url);
     let is_tls = matches!(scheme, "https" | "grpcs") || scope.on("proxy_ssl").is_some();
     let mut pool = Pool { name: host.to_owned(), ..Pool::default() };
-    let upstream = scope
-        .top()
-        .all("upstream")
-        .into_iter()
-        .find(|block| block.word(1).eq_ignore_ascii_case(host));
+    let upstream = scope.site.upstreams.get(&host.to_ascii_lowercase()).copied();
     if let Some(block) = upstream {
         pool.table.cite(block);
     } else {
         let mut target = Table::default();
-        target.set("address", text(address(host, if is_tls { 443 } else { 80 })), pass);
+        let address = address(host, if is_tls { 443 } else { 80 });
+        pool.lookups.extend(lookup(
+            &address,
+            scope.last("resolver").filter(|_| to.has_variables()),
+            pass,
+        ));
+        target.set("address", text(address), pass);
         pool.targets.push(target);
     }
     if pass.is("grpc_pass") {
@@ -58,9 +91,18 @@ pub(super) fn pool(scope: &Scope<'_>, pass: &Line) -> RuleResult<Pool> {
     ];
     let settings =
         plain.iter().chain(secure.iter().filter(|_| is_tls)).filter_map(|name| scope.last(name));
+    let options =
+        upstream.into_iter().flat_map(|block| block.children()).flat_map(|line| line.rest(2));
+    let heaviest = options
+        .filter_map(|option| number(option.strip_prefix("weight=")?))
+        .fold(MAX_WEIGHT, u64::max);
     for line in upstream.into_iter().flat_map(|block| block.children()).chain(settings) {
         if line.is("server") {
-            server(line, &mut pool);
+            server(line, heaviest, &mut pool);
+            let resolver =
+                upstream.and_then(|block| block.all("resolver").pop()).or(scope.last("resolver"));
+            let resolver = resolver.filter(|_| line.rest(2).contains(&"resolve"));
+            pool.lookups.extend(lookup(&address(line.word(1), 80), resolver, line));
         } else if setting(line, &mut pool.table).is_none() {
             line.note(
                 if line.is("keepalive*, resolver*, proxy_next_*, proxy_connect_*") {
@@ -72,10 +114,27 @@ pub(super) fn pool(scope: &Scope<'_>, pass: &Line) -> RuleResult<Pool> {
             );
         }
     }
-    Ok(pool)
+    pool
 }
 
-fn server(line: &Line, pool: &mut Pool) {
+/// nginx asks a `resolver` only for names that it looks up while it runs.
+fn lookup(target: &str, resolver: Option<&Line>, line: &Line) -> Option<NameLookup> {
+    let words = resolver.into_iter().flat_map(|line| line.rest(1));
+    let nameservers = words.filter(|word| !word.contains('=')).map(|word| address(word, 53));
+    let (named, nameservers): (Vec<_>, Vec<_>) =
+        nameservers.partition(|server| has_host_name(server));
+    if !has_host_name(target) || target.starts_with("localhost:") {
+        return None;
+    }
+    let line = resolver.unwrap_or(line).clone();
+    if !named.is_empty() {
+        line.note(LineStatus::Required, "name servers must be IP addresses; see `[resolver]`");
+    }
+    Some(NameLookup { nameservers, line })
+}
+
+/// Weights are scaled down so that `heaviest` becomes our largest.
+fn server(line: &Line, heaviest: u64, pool: &mut Pool) {
     let mut target = Table::default();
     target.set("address", text(address(line.word(1), 80)), line);
     let mut share = |key, value: String| match pool.table.value(key) {
@@ -91,10 +150,14 @@ fn server(line: &Line, pool: &mut Pool) {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         match (name, number(value)) {
             ("max_conns", Some(0)) | ("resolve" | "down", _) => {}
-            ("weight", Some(weight)) => target.set("weight", weight, line),
+            ("weight", Some(weight)) => {
+                target.set("weight", (weight * MAX_WEIGHT).div_ceil(heaviest), line);
+            }
             ("max_conns", Some(max)) => target.set("max_connections", max, line),
             ("backup", _) => target.set("priority", 1, line),
-            ("max_fails", Some(max)) => share("passive.connect_errors", max.to_string()),
+            ("max_fails", _) if line.rest(2).contains(&"fail_timeout=0") => {}
+            ("max_fails", Some(max)) => share("passive.connect_errors", max.min(1_000).to_string()),
+            ("fail_timeout", Some(0)) => share("passive.connect_errors", "0".to_owned()),
             ("fail_timeout", _) if let Some(ms @ 1..) = milliseconds(value, 1_000) => {
                 share("passive.eject_for", duration(ms));
                 share("passive.max_eject_for", duration(ms));
@@ -124,13 +187,14 @@ fn setting(line: &Line, table: &mut Table) -> Option<()> {
         ["random", "two", ..] => ("algorithm", text("p2c")),
         ["keepalive", count] => ("max_idle", number(count)?.to_string()),
         ["keepalive_timeout", time] => ("keep_alive_timeout", duration(milliseconds(time, 1_000)?)),
-        ["zone" | "keepalive_requests", ..]
+        ["zone" | "keepalive_requests" | "resolver", ..]
         | ["proxy_protocol" | "proxy_bind", "off"]
         | ["proxy_next_upstream", "on"] => return Some(()),
         ["proxy_connect_timeout", time] => {
             ("connect_timeout", duration(milliseconds(time, 1_000)?))
         }
         ["proxy_bind", "$remote_addr", "transparent"] => ("source", text("client")),
+        ["proxy_ssl_name", "$proxy_host"] => return Some(()),
         [_, value, ..] if value.contains('$') => return None,
         ["proxy_bind", address] => ("source", text(address)),
         ["proxy_protocol", "on"] => ("send_proxy_protocol", text("v1")),

@@ -22,6 +22,7 @@ pub(crate) fn sandboxed_copy(
         let mut invocation = Invocation {
             arguments: ["-f", "-F", "{file}"].map(str::to_owned).into(),
             text: String::new(),
+            module: None,
         };
         let mut lines = Vec::new();
         for line in head.children() {

@@ -89,7 +89,7 @@ fn untranslatable_lines_close_everything_they_may_apply_to() {
         (Haproxy, "use_backend %[hdr(host)]", false),
         (Haproxy, "filter spoe engine firewall", false),
         (Haproxy, "reqideny ^/a", false),
-        (Nginx, &location("auth_request /check;"), true),
+        (Nginx, &location("auth_request /check?a=$arg_a;"), true),
         (Nginx, &location("secure_link_secret word;"), true),
         (Nginx, &location("if ($blocked) { return 403; }"), true),
         (Nginx, &location("set_real_ip_from 10.0.0.1; allow 10.0.0.0/8; deny all;"), true),

@@ -57,7 +57,7 @@ fn files_constants_and_harmless_directives_of_nginx_are_translated() {
             &["files.root = \"/srv\"", "files.index = []", "pool = \"app\""][..],
         ),
         (
-            "location /a { root /srv; try_files $uri $uri/ /index.html; }",
+            "root /srv; location /a { try_files $uri $uri/ /index.html; } location = /index.html {}",
             &["files.fallback = \"/index.html\""],
         ),
         ("location /a/ { alias /srv/b/; }", &["files.root = \"/srv/b/\"", "strip_prefix = \"/a\""]),
@@ -73,6 +73,10 @@ fn files_constants_and_harmless_directives_of_nginx_are_translated() {
             "proxy_set_header X-Forwarded-Host $a;",
             &["its own value", "response = \"1m\"", "rewrite_response"],
         ),
+        (
+            "location /a { set $b b; if ($arg_c = 1) { set $b c; } proxy_pass http://$b; }",
+            &["query.c = \"1\"", "\"b:80\"", "\"c:80\""],
+        ),
         ("proxy_read_timeout 1h;", &["idle_timeout = \"1h\""]),
         ("rewrite ^(.+)/$ $1 permanent;", &["http://{header:host}${1}{query}"]),
     ] {
@@ -80,6 +84,83 @@ fn files_constants_and_harmless_directives_of_nginx_are_translated() {
     }
     let old_tls = around(Nginx, "listen 443; ssl on; ssl_certificate a; ssl_certificate_key b;");
     assert!(translate(Nginx, &old_tls).unwrap().toml.contains("tls.certificates"));
+}
+
+#[test]
+fn variables_subrequests_and_proxies_of_nginx_are_translated() {
+    for (lines, wanted) in [
+        (
+            "location /a { auth_request /check; auth_request_set $u $upstream_http_x_user; \
+             proxy_set_header X-User $u; error_page 401 = @login; proxy_pass http://a; } \
+             location = /check { internal; proxy_pass http://auth/verify; } \
+             location @login { return 302 /login; }",
+            &[
+                "forward_auth.path = \"/verify\"",
+                "copy_headers = [\"x-user\"]",
+                "login = \"/login\"",
+            ][..],
+        ),
+        (
+            "set_real_ip_from 10.0.0.0/8; real_ip_header X-Forwarded-For; deny 192.0.2.1;",
+            &["trust_forwarded = [\"10.0.0.0/8\"]", "deny = [\"192.0.2.1/32\"]"],
+        ),
+        ("proxy_redirect http://z/ /;", &["rewrite_response"]),
+    ] {
+        assert_complete(Nginx, &around(Nginx, lines), wanted);
+    }
+    let original = "user web www; http { resolver 10.0.0.53 valid=9s;
+        map $host $app { hostnames; *.a.test first; default second; }
+        server { location / { proxy_pass http://$app:81; } } }";
+    let wanted = [
+        "\"first:81\"",
+        "\"second:81\"",
+        "[\"10.0.0.53:53\"]",
+        "user = \"web\"",
+        "group = \"www\"",
+    ];
+    assert_complete(Nginx, original, &wanted);
+}
+
+#[test]
+fn an_error_page_of_nginx_is_used_for_the_errors_that_can_occur() {
+    let lines = "error_page 404 502 /50x.html; location = /50x.html { root /srv; }";
+    let toml = translate(Nginx, &around(Nginx, lines)).unwrap().toml;
+    let (_, proxied) = toml.split_once("pool = \"z\"").unwrap();
+    assert!(proxied.contains("errors.pages.502 = \"/srv/50x.html\""), "{toml}");
+    assert!(!proxied.contains("errors.pages.404"), "{toml}");
+}
+
+#[test]
+fn the_process_settings_and_own_pages_of_haproxy_are_translated() {
+    let original = "global\nuser web\nchroot /var/empty
+        defaults\nmode http
+        frontend web\nbind :80\nstats uri /stats\ndefault_backend robots
+        backend robots\nerrorfile 503 robots.http";
+    let wanted = [
+        "user = \"web\"",
+        "chroot = \"/var/empty\"",
+        "to = \"/metrics\"",
+        "body = \"Disallow: /\"",
+    ];
+    assert_complete(Haproxy, original, &wanted);
+    let resolved = backend("server a a:1 resolvers dns\nresolvers dns\nnameserver a 10.0.0.53:53");
+    assert_complete(Haproxy, &resolved, &["nameservers = [\"10.0.0.53:53\"]"]);
+}
+
+#[test]
+fn a_guarded_statistics_page_exposes_no_metrics() {
+    for guard in ["stats auth anna:secret", "stats scope ."] {
+        let toml = checked(Haproxy, &around(Haproxy, &format!("stats uri /s\n{guard}"))).0.toml;
+        assert!(toml.contains("respond.status = 404") && !toml.contains("/metrics"), "{toml}");
+    }
+}
+
+#[test]
+fn long_lists_give_valid_results() {
+    let locations = (0..120).map(|n| format!("location ~ /p{n}/[0-9]+ {{ return 200 {n}; }}"));
+    assert_complete(Nginx, &around(Nginx, &locations.collect::<String>()), &["body = \"119\""]);
+    let denials = (0..1_001).map(|n| format!("deny 10.{}.{}.1;", n / 100, n % 100));
+    assert_complete(Nginx, &around(Nginx, &denials.collect::<String>()), &["\"10.10.0.1/32\""]);
 }
 
 #[test]
@@ -95,6 +176,7 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "option tcp-check\ntcp-check send a\ntcp-check connect\nserver a a:1 check",
         "option httpchk\nhttp-check send uri /a\nhttp-check send meth GET uri /b\nserver a a:1 check",
         "bind :1-9",
+        "bind 10.0.0.1:81\nbind :::81",
         "option httpchk GET\nserver a a:1 check",
     ];
     let nginx = [
@@ -103,8 +185,8 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "location /a { root /srv; try_files $uri /index.php?$args; }",
         "location /a { root /srv; try_files $uri $uri.html =404; }",
         "location /a { try_files $uri @b; } location @b { deny all; proxy_pass http://b; }",
-        "location /a { set $b b; if ($arg_c = 1) { set $b c; } proxy_pass http://$b; }",
-        "location /a { set $b b; proxy_pass http://$b/c; }",
+        "location /a { root /srv; try_files $uri /index.html; }",
+        "location /a { proxy_pass http://$arg_b; }",
         "proxy_redirect /a/ /b/;",
         "add_header Cache-Control max-age=9999;",
         "error_page 418 = @other;",

@@ -10,15 +10,18 @@ mod settings;
 use evenkeel_config::{Config, EmptySource, ServedFolder};
 use evenkeel_import::{Dialect, Error, Source, SourceConfig, Translation};
 
-/// Has one file, which includes itself.
+/// Has a file that includes itself, a page, and an HTTP response.
 struct Files;
 
 impl Source for Files {
     fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
-        Ok((pattern == "itself")
-            .then(|| ("itself".to_owned(), "include itself;".to_owned()))
-            .into_iter()
-            .collect())
+        let text = match pattern {
+            "itself" => "include itself;",
+            "/srv/50x.html" => "<p>Sorry</p>",
+            "robots.http" => "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\nDisallow: /",
+            _ => return Ok(Vec::new()),
+        };
+        Ok(vec![(pattern.to_owned(), text.to_owned())])
     }
 
     fn absolute(&self, path: &str) -> String {

@@ -95,6 +95,7 @@ fn the_settings_of_haproxy_keep_their_values() {
         [pool.app]
         algorithm = 'least-connections'
         connect_timeout = '5s'
+        limits.queue_timeout = '5s'
         retry.attempts = 1
         affinity = { by = 'cookie', cookie = 'SERVER' }
         health = { check = 'http', path = '/healthz', expect.status = '204', interval = '3s', timeout = '3s', fall = 5 }

@@ -3,8 +3,10 @@
 mod message;
 mod observe;
 mod original;
+mod probes;
 mod prove;
 mod targets;
+mod visits;
 
 use std::path::{Path, PathBuf};
 

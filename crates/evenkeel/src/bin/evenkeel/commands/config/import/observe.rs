@@ -18,7 +18,7 @@ use super::message::{ECHO_HEADER, IO_TIMEOUT, MAX_BYTES, Message, TARGET_HEADER}
 const DATAGRAM_ATTEMPTS: usize = 5;
 
 /// Headers that differ between balancers, or from one request to the next.
-const IGNORED_HEADERS: [&str; 9] = [
+pub(super) const IGNORED_HEADERS: [&str; 9] = [
     "connection",
     "keep-alive",
     "content-length",
@@ -77,7 +77,7 @@ fn by_connection(sample: &SampleRequest, request: &str) -> io::Result<Option<Mes
         stream.write_all(request.as_bytes()).ok()?;
         Message::read(&mut stream, !request.starts_with("HEAD "))
     }
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    let socket = Socket::new(Domain::for_address(sample.address), Type::STREAM, None)?;
     socket.set_read_timeout(Some(IO_TIMEOUT))?;
     socket.set_tcp_nodelay(true)?;
     socket.bind(&SocketAddr::from((sample.from, 0)).into())?;
@@ -95,7 +95,8 @@ fn by_connection(sample: &SampleRequest, request: &str) -> io::Result<Option<Mes
     }
     let mut stream = TcpStream::from(socket);
     let header = format!(
-        "PROXY TCP4 {} {} 1024 {}\r\n",
+        "PROXY TCP{} {} {} 1024 {}\r\n",
+        if sample.address.is_ipv4() { 4 } else { 6 },
         sample.from,
         sample.address.ip(),
         sample.address.port()
@@ -157,6 +158,8 @@ impl Observation {
                     add(format!("{SENT}{name}"), value.trim());
                 }
                 ("content-type" | "cache-control", _) if target.is_none() => {}
+                // Every cache tells hosts apart anyway.
+                ("vary", _) if target.is_none() && value == "host" => {}
                 (name, _) if name == ECHO_HEADER || IGNORED_HEADERS.contains(&name) => {}
                 _ => {
                     add(format!("responds with {name}"), value.strip_prefix(&own).unwrap_or(value));

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
-use evenkeel_import::Comparison;
+use evenkeel_import::{Invocation, SampleRequest};
 
 use super::message::IO_TIMEOUT;
 use crate::output::sanitize;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Finds a program in `PATH`, or in the `sbin` directories that only root's `PATH` includes.
 pub(super) fn find_program(name: &str) -> Option<PathBuf> {
@@ -25,20 +25,25 @@ pub(super) fn find_program(name: &str) -> Option<PathBuf> {
 
 /// The original balancer's processes and temporary files, cleaned up on drop.
 pub(super) struct OriginalProcesses {
+    program: PathBuf,
     folder: PathBuf,
     children: Vec<Child>,
 }
 
 impl OriginalProcesses {
-    /// Starts them in `home`, and waits until they listen.
-    pub(super) fn start(program: &Path, home: &Path, trial: &Comparison) -> io::Result<Self> {
+    /// Starts them in `home`.
+    pub(super) fn start(
+        program: &Path,
+        home: &Path,
+        invocations: &[Invocation],
+    ) -> io::Result<Self> {
         let now =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
         let folder = std::path::absolute(std::env::temp_dir())?
             .join(format!("evenkeel-import-{}-{now}", std::process::id()));
         // The copy may contain passwords.
         DirBuilder::new().mode(0o700).create(&folder)?;
-        let mut all = Self { folder, children: Vec::new() };
+        let mut all = Self { program: program.to_owned(), folder, children: Vec::new() };
         // nginx looks for modules in the folder that it is given.
         let modules =
             ["/usr/share/nginx/modules", "/etc/nginx/modules", "/usr/local/nginx/modules"];
@@ -46,9 +51,12 @@ impl OriginalProcesses {
             std::os::unix::fs::symlink(modules, all.folder.join("modules"))?;
         }
         let output = File::create(all.folder.join("output"))?;
-        for (index, invocation) in trial.invocations.iter().enumerate() {
+        for (index, invocation) in invocations.iter().enumerate() {
             let file = all.folder.join(format!("copy-{index}"));
-            fs::write(&file, &invocation.text)?;
+            let module = invocation.module.map(|name| format!("modules/{name}"));
+            let module = module.filter(|path| all.folder.join(path).exists());
+            let loader = module.map(|path| format!("load_module {path};\n")).unwrap_or_default();
+            fs::write(&file, loader + &invocation.text)?;
             let arguments = invocation.arguments.iter().map(|word| match &**word {
                 "{file}" => file.as_os_str(),
                 "{folder}" => all.folder.as_os_str(),
@@ -63,19 +71,29 @@ impl OriginalProcesses {
                 .stderr(output.try_clone()?);
             all.children.push(command.spawn()?);
         }
-        for of_listener in trial.samples.chunk_by(|a, b| a.address == b.address) {
-            all.wait(program, of_listener[0].address, of_listener[0].is_udp)?;
-        }
         Ok(all)
     }
 
-    fn wait(&mut self, program: &Path, address: SocketAddr, is_udp: bool) -> io::Result<()> {
+    /// Waits until they listen on the addresses of these requests.
+    pub(super) fn wait_for_listeners(&mut self, samples: &[SampleRequest]) -> io::Result<()> {
+        for of_listener in samples.chunk_by(|a, b| a.address == b.address) {
+            let SampleRequest { address, is_udp, .. } = of_listener[0];
+            self.wait("start", || match is_udp {
+                true => Ok(!is_udp_port_closed(address)?),
+                false => Ok(TcpStream::connect(address).is_ok()),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Fails with their output if they end, or take too long to do what the `verb` says.
+    pub(super) fn wait(
+        &mut self,
+        verb: &str,
+        mut is_done: impl FnMut() -> io::Result<bool>,
+    ) -> io::Result<()> {
         let begun = Instant::now();
-        while if is_udp {
-            is_udp_port_closed(address)?
-        } else {
-            TcpStream::connect(address).is_err()
-        } {
+        while !is_done()? {
             if begun.elapsed() > IO_TIMEOUT
                 || self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)))
             {
@@ -85,8 +103,8 @@ impl OriginalProcesses {
                     .map(|line| format!("\n  {}", sanitize(line)))
                     .collect();
                 return Err(io::Error::other(format!(
-                    "{} does not start with the copy on loopback:{log_text}",
-                    program.display()
+                    "{} does not {verb} with the copy on loopback:{log_text}",
+                    self.program.display()
                 )));
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -96,7 +114,7 @@ impl OriginalProcesses {
 }
 
 fn is_udp_port_closed(address: SocketAddr) -> io::Result<bool> {
-    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    let socket = UdpSocket::bind(if address.is_ipv4() { "127.0.0.1:0" } else { "[::1]:0" })?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(Duration::from_secs(1)))?;
     socket.send(b"GET / HTTP/1.0\r\n\r\n")?;

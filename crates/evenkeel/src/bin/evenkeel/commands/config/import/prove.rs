@@ -1,14 +1,19 @@
 //! `--prove`: both balancers get the same requests, one after the other on the same addresses.
 
+use std::collections::BTreeSet;
+use std::error::Error;
 use std::path::Path;
 
-use evenkeel_import::{SampleRequest, SourceConfig};
+use evenkeel_config::Config;
+use evenkeel_import::{ComparedPool, SampleRequest, SourceConfig};
 use evenkeel_server::{Server, load_text};
 use evenkeel_telemetry::humanize::plural;
 
 use super::observe::{Observation, observe};
 use super::original::{OriginalProcesses, find_program};
+use super::probes::{self, ProbeDifference, ProbeReport};
 use super::targets::StubTargets;
+use super::visits::Visit;
 use crate::output::{self, CliError};
 use crate::progress::Progress;
 
@@ -19,7 +24,7 @@ const SETTINGS: &str =
     "grace = \"0\"\nadmin.bind = \"off\"\nworkers.count = 1\nlog.level = \"error\"\n";
 
 /// # Errors
-/// If a response differs, or a balancer cannot be started.
+/// If a response or a probe differs, no request reaches a pool, or a balancer cannot be started.
 pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliError> {
     let name = original.dialect.program();
     let failed =
@@ -31,23 +36,80 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     if trial.samples.is_empty() {
         return Err(failed(&"the original configuration has no listener"));
     }
-    let config = load_text(&format!("{SETTINGS}{}", trial.toml), Path::new("<copy on loopback>"))
-        .map_err(|why| failed(&why))?;
+    let config = load(&trial.toml).map_err(|why| failed(&why))?;
     let has_targets = !targets.is_empty();
-    targets.serve(&trial.response_headers).map_err(|why| failed(&why))?;
+    let log = targets.serve(&trial.response_headers).map_err(|why| failed(&why))?;
 
-    let processes =
-        OriginalProcesses::start(&program, folder, &trial).map_err(|why| failed(&why))?;
+    let mut processes = OriginalProcesses::start(&program, folder, &trial.invocations)
+        .map_err(|why| failed(&why))?;
+    processes.wait_for_listeners(&trial.samples).map_err(|why| failed(&why))?;
     let theirs = observe_all(name, &trial.samples).map_err(|why| failed(&why))?;
     drop(processes);
+    log.clear();
     let balancer = Server::start(config).map_err(|why| failed(&why))?;
     let ours = observe_all("evenkeel", &trial.samples).map_err(|why| failed(&why))?;
     balancer.stop();
+
+    let mut omitted = trial.omitted;
+    omitted.extend(targets.lacks_ipv6.then_some("IPv6, which this machine lacks"));
+    if trial.pools.iter().any(|pool| pool.needs_credentials) {
+        omitted.insert("pools behind passwords or client certificates");
+    }
+    if !omitted.is_empty() {
+        output::eprint(&format!("not compared: {}\n", Vec::from_iter(omitted).join("; ")));
+    }
     compare(name, &trial.samples, &theirs, &ours)?;
     if has_targets && !ours.iter().any(Observation::is_forwarded) {
         return Err(failed(&"there are targets, but no request reached one"));
     }
-    Ok(())
+    check_reached(&trial.pools, &log.snapshot())?;
+    let report = probes::compare(original, &program, folder, load)
+        .map_err(|why| CliError::failed(format!("the probes were not compared: {why}")))?;
+    report.map_or(Ok(()), |report| check_probes(name, &report))
+}
+
+fn load(tables: &str) -> Result<Config, Box<dyn Error>> {
+    let config = load_text(&format!("{SETTINGS}{tables}"), Path::new("<copy on loopback>"));
+    Ok(config.map_err(|problems| problems.to_string())?)
+}
+
+fn check_reached(pools: &[ComparedPool], visits: &[Visit]) -> Result<(), CliError> {
+    let requests = visits.iter().filter(|visit| !visit.received.is_empty());
+    let reached: BTreeSet<_> = requests.map(|visit| &visit.target).collect();
+    let is_missed = |pool: &&ComparedPool| {
+        !pool.needs_credentials && !pool.targets.iter().any(|name| reached.contains(name))
+    };
+    let missed: BTreeSet<_> =
+        pools.iter().filter(is_missed).map(|pool| &*pool.targets[0]).collect();
+    if missed.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::failed(format!(
+        "the proof is incomplete: no request reached {}; try those routes with `evenkeel explain`",
+        output::sanitize(&Vec::from_iter(missed).join(", "))
+    )))
+}
+
+fn check_probes(name: &str, report: &ProbeReport) -> Result<(), CliError> {
+    for ProbeDifference { target, theirs, ours } in report.differences.iter().take(MAX_SHOWN) {
+        print_difference(name, &format!("the probe of {target}"), theirs, ours);
+    }
+    let servers = plural(report.servers, "server");
+    if report.differences.is_empty() {
+        output::eprint(&format!("{name} and evenkeel probe {servers} alike\n"));
+        return Ok(());
+    }
+    let count = plural(report.differences.len(), "probe");
+    Err(CliError::failed(format!("{name} and evenkeel differ in {count} of {servers}")))
+}
+
+fn print_difference(name: &str, subject: &str, theirs: &str, ours: &str) {
+    let lines = [
+        format!("differs: {subject}"),
+        format!("  {name:<8}  {theirs}"),
+        format!("  evenkeel  {ours}"),
+    ];
+    output::eprint(&lines.map(|line| output::sanitize(&line) + "\n").concat());
 }
 
 fn observe_all(name: &str, samples: &[SampleRequest]) -> Result<Vec<Observation>, String> {
@@ -81,12 +143,7 @@ fn compare(
         } else {
             String::new()
         };
-        let lines = [
-            format!("differs: {sample}{more}"),
-            format!("  {name:<8}  {theirs}"),
-            format!("  evenkeel  {ours}"),
-        ];
-        output::eprint(&lines.map(|line| output::sanitize(&line) + "\n").concat());
+        print_difference(name, &format!("{sample}{more}"), theirs, ours);
     }
     let request_count = plural(samples.len(), "request");
     if different.is_empty() {

@@ -2,7 +2,7 @@
 //! it received.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::sync::Arc;
 use std::thread::Builder;
@@ -13,22 +13,35 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::message::{ECHO_HEADER, IO_TIMEOUT, MAX_BYTES, Message, TARGET_HEADER};
+use super::visits::{RecordingReader, SharedVisit, VisitLog};
 
 /// Below the ephemeral range, so that the ports stay free between the runs of the two balancers.
 const PORTS: Range<u16> = 20_000..22_000;
+
+/// All runs share `::1`. Each reserves its ports there by listening on them at this address.
+const RESERVATIONS: Ipv4Addr = Ipv4Addr::new(127, 64, 0, 0);
 
 pub(super) struct StubTargets {
     /// Derived from the PID, so that concurrent runs use different addresses.
     address: Ipv4Addr,
     ports: Range<u16>,
     sockets: Vec<(String, TcpListener, UdpSocket)>,
+    reservations: Vec<TcpListener>,
+    /// Whether IPv4 had to stand in for IPv6.
+    pub(super) lacks_ipv6: bool,
 }
 
 impl StubTargets {
     pub(super) fn new() -> Self {
         let address =
             Ipv4Addr::new(127, 64, 0, 0) | Ipv4Addr::from_bits(std::process::id() % (1 << 22));
-        Self { address, ports: PORTS, sockets: Vec::new() }
+        Self {
+            address,
+            ports: PORTS,
+            sockets: Vec::new(),
+            reservations: Vec::new(),
+            lacks_ipv6: false,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -36,7 +49,7 @@ impl StubTargets {
     }
 
     /// Serves until the process ends, adding these headers to every response.
-    pub(super) fn serve(self, headers: &[String]) -> io::Result<()> {
+    pub(super) fn serve(&mut self, headers: &[String]) -> io::Result<VisitLog> {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])
             .map_err(io::Error::other)?;
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
@@ -49,23 +62,33 @@ impl StubTargets {
         let tls = Arc::new(tls.map_err(io::Error::other)?);
         let headers: String =
             headers.iter().map(|name| format!("{name}: from-target\r\n")).collect();
-        for (name, tcp, udp) in self.sockets {
-            let target = StubTarget { name, headers: headers.clone(), tls: Arc::clone(&tls) };
+        let log = VisitLog::default();
+        for (name, tcp, udp) in self.sockets.drain(..) {
+            let target = StubTarget {
+                name,
+                headers: headers.clone(),
+                tls: Arc::clone(&tls),
+                log: log.clone(),
+            };
             let same = target.clone();
             Builder::new().spawn(move || same.datagrams(&udp))?;
             Builder::new().spawn(move || {
                 for stream in tcp.incoming().map_while(Result::ok) {
                     let target = target.clone();
-                    let _ = Builder::new().spawn(move || target.connection(stream));
+                    let visit = target.log.begin(&target.name);
+                    let _ = Builder::new().spawn(move || {
+                        target.connection(stream, &visit);
+                        visit.update(|visit| visit.is_finished = true);
+                    });
                 }
             })?;
         }
-        Ok(())
+        Ok(log)
     }
 
-    fn bind(&mut self) -> Result<(SocketAddr, TcpListener, UdpSocket), String> {
+    fn bind(&mut self, ip: Ipv4Addr) -> Result<(SocketAddr, TcpListener, UdpSocket), String> {
         for port in &mut self.ports {
-            let address = SocketAddr::from((self.address, port));
+            let address = SocketAddr::from((ip, port));
             match TcpListener::bind(address)
                 .and_then(|tcp| Ok((address, tcp, UdpSocket::bind(address)?)))
             {
@@ -82,11 +105,29 @@ impl StubTargets {
 
 impl LoopbackProvider for StubTargets {
     fn listener(&mut self) -> Result<SocketAddr, Box<dyn std::error::Error>> {
-        Ok(self.bind()?.0)
+        Ok(self.bind(self.address)?.0)
+    }
+
+    fn ipv6_listener(&mut self) -> Result<SocketAddr, Box<dyn std::error::Error>> {
+        loop {
+            let (reserved, reservation, _) = self.bind(RESERVATIONS)?;
+            let address = SocketAddr::from((Ipv6Addr::LOCALHOST, reserved.port()));
+            match TcpListener::bind(address).and_then(|_| UdpSocket::bind(address)) {
+                Ok(_) => {
+                    self.reservations.push(reservation);
+                    return Ok(address);
+                }
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+                Err(_) => {
+                    self.lacks_ipv6 = true;
+                    return self.listener();
+                }
+            }
+        }
     }
 
     fn target(&mut self, name: &str) -> Result<SocketAddr, Box<dyn std::error::Error>> {
-        let (address, tcp, udp) = self.bind()?;
+        let (address, tcp, udp) = self.bind(self.address)?;
         self.sockets.push((name.to_owned(), tcp, udp));
         Ok(address)
     }
@@ -97,6 +138,7 @@ struct StubTarget {
     name: String,
     headers: String,
     tls: Arc<ServerConfig>,
+    log: VisitLog,
 }
 
 impl StubTarget {
@@ -104,32 +146,36 @@ impl StubTarget {
         let mut buffer = vec![0; MAX_BYTES];
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let _ = self
-                .respond(&mut &buffer[..length], "")
+                .respond(&mut &buffer[..length], &self.log.begin(&self.name))
                 .map(|response| socket.send_to(response.as_bytes(), from));
         }
     }
 
-    fn connection(mut self, mut stream: TcpStream) -> Option<()> {
+    fn connection(&self, mut stream: TcpStream, visit: &SharedVisit) -> Option<()> {
         stream.set_read_timeout(Some(IO_TIMEOUT)).ok()?;
         stream.set_nodelay(true).ok()?;
-        self.name.push_str(skip_proxy_header(&mut stream).ok()?);
+        let header = skip_proxy_header(&mut stream).ok()?;
+        visit.update(|visit| visit.transport.push_str(header));
         let mut first = [0];
         stream.peek(&mut first).ok()?;
         // The type of a TLS record with a handshake.
         if first != [22] {
-            let response = self.respond(&mut stream, "")?;
+            let response = self.respond(&mut stream, visit)?;
             return stream.write_all(response.as_bytes()).ok();
         }
+        visit.update(|visit| visit.transport.push_str(" over TLS"));
         let mut stream =
             StreamOwned::new(ServerConnection::new(Arc::clone(&self.tls)).ok()?, stream);
-        let response = self.respond(&mut stream, " over TLS")?;
+        let response = self.respond(&mut stream, visit)?;
         stream.write_all(response.as_bytes()).ok()?;
         stream.conn.send_close_notify();
         stream.flush().ok()
     }
 
-    fn respond(&self, stream: &mut dyn Read, transport: &str) -> Option<String> {
-        let Message { start, headers, .. } = Message::read(stream, true)?;
+    fn respond(&self, stream: &mut dyn Read, visit: &SharedVisit) -> Option<String> {
+        let Message { start, headers, .. } =
+            Message::read(&mut RecordingReader { stream, visit }, true)?;
+        let transport = visit.update(|visit| visit.transport.clone());
         let Self { name, headers: own, .. } = self;
         let request_line = start.get(..2)?.join(" ");
         let echo: String = headers

@@ -1,0 +1,104 @@
+//! `error_page`.
+
+use super::files;
+use super::scope::Scope;
+use super::variables::Variables;
+use crate::statement::{Line, LineStatus};
+use crate::table::Table;
+use crate::values::{number, text};
+
+/// nginx's own status for plain HTTP on a TLS port.
+const PLAIN_REQUEST: u64 = 497;
+
+/// Adds the pages of the errors that a complete route can have.
+pub(super) fn translate(scope: &Scope<'_>, variables: &mut Variables<'_, '_>, route: &mut Table) {
+    let intercepts = scope.on("proxy_intercept_errors").filter(|_| route.has("pool"));
+    for line in scope.all("error_page") {
+        let mut words = line.rest(1);
+        let target = words.pop().unwrap_or_default();
+        let new_status = words.pop_if(|word| word.starts_with('='));
+        for status in words.into_iter().filter_map(number) {
+            let is_page = new_status.is_none() && target.starts_with('/') && status >= 400;
+            let is_possible = intercepts.is_some() || can_occur(status, route);
+            match status {
+                401 if route.has("forward_auth") && !is_page => {
+                    login(scope, target, line, variables, route);
+                }
+                404 if new_status == Some("=200")
+                    && route.has("files")
+                    && !route.has("pool")
+                    && !route.has("rewrite")
+                    && files::is_fallback(scope, target) =>
+                {
+                    route.set("files.fallback", text(target), line);
+                }
+                PLAIN_REQUEST => {
+                    line.note(LineStatus::Missing, "plain HTTP on a TLS port gets no page");
+                }
+                _ if is_page && is_possible => page(scope, status, target, line, route),
+                _ if is_page || (matches!(status, 401 | 403) && !is_possible) => {}
+                _ => line.note(
+                    LineStatus::Required,
+                    "an error cannot pass a request to another route, or change its status",
+                ),
+            }
+        }
+    }
+    if let Some(line) = intercepts.filter(|_| route.has("errors.pages")) {
+        route.set("errors.replace", true, line);
+    }
+}
+
+/// Whether the balancer itself can respond with this status.
+fn can_occur(status: u64, route: &Table) -> bool {
+    let keys: &[&str] = match status {
+        401 => &["basic_auth", "forward_auth"],
+        403 => &["allow", "deny", "files", "forward_auth"],
+        404 | 405 => &["files"],
+        429 => &["rate_limit"],
+        400 | 408 | 413 | 500 | 502..=504 => &["pool"],
+        _ => &[],
+    };
+    keys.iter().any(|key| route.has(key))
+        || route.value("respond.status") == Some(&status.to_string())
+}
+
+fn page(scope: &Scope<'_>, status: u64, target: &str, line: &Line, route: &mut Table) {
+    let exists = |file: &String| scope.site.source.files(file).is_ok_and(|found| found.len() == 1);
+    let Some(file) = files::page_file(scope, target).filter(exists) else {
+        return line.note(
+            LineStatus::Missing,
+            "the page must be an HTML file that exists; see docs/guides/error-pages.md",
+        );
+    };
+    route.set(&format!("errors.pages.{status}"), text(file), line);
+    line.note(LineStatus::Changed, "only browsers get the page, and a change to it needs a reload");
+}
+
+/// Where clients go that `auth_request` has rejected with 401.
+fn login(
+    scope: &Scope<'_>,
+    target: &str,
+    line: &Line,
+    variables: &mut Variables<'_, '_>,
+    route: &mut Table,
+) {
+    let named = scope.named(target).map(|named| named.innermost());
+    let redirect = match named.map(|named| named.all("return, rewrite, if, set")).as_deref() {
+        Some([only]) if only.is("return 30*") => Some((only.word(2), *only)),
+        _ => Some((target, line)).filter(|_| !target.starts_with('@')),
+    };
+    let to = redirect.and_then(|(to, line)| Some((variables.template(to, false)?, line)));
+    match to {
+        Some((to, redirect)) => {
+            route.cite(line);
+            route.set("forward_auth.login", text(to), redirect);
+            line.note(
+                LineStatus::Changed,
+                "browsers are redirected with 302, and API clients get the 401",
+            );
+        }
+        None => line
+            .note(LineStatus::Required, "this must lead to one redirect; see `forward_auth.login`"),
+    }
+}
