@@ -74,6 +74,7 @@ impl DraftConfig {
     /// Adds a listener under a unique name derived from its own.
     pub(crate) fn listen(&mut self, mut listener: Listener) {
         listener.name = self.listener_names.unique(&listener.name);
+        listener.routes.iter().for_each(|route| route.table.note_canonical_paths());
         self.listeners.push(listener);
     }
 

@@ -211,6 +211,20 @@ impl Table {
         self.header("request", name, HeaderChange::Remove, line);
     }
 
+    /// Notes the lines for which a route uses the canonical path instead of the client's.
+    pub(crate) fn note_canonical_paths(&self) {
+        for KeyValue { key, value, line } in &self.entries {
+            if key.starts_with("rewrite.") && key != "rewrite.host" {
+                line.note(
+                    LineStatus::Changed,
+                    "the new path is normalized, and one with `..` may be rejected",
+                );
+            } else if key != "respond.body" && value.contains("{path}") {
+                line.note(LineStatus::Changed, "this has the canonical path: `/a%2Eb` becomes `/a.b`, and `/a/../b` becomes `/b`");
+            }
+        }
+    }
+
     /// Its keys and values, without their source lines.
     pub(crate) fn content(&self) -> Vec<(&str, &str)> {
         let removed = self.removed.iter().map(|(side, name, _)| (*side, &**name));

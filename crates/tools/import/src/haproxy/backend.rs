@@ -16,7 +16,7 @@ const TUNING: &str = "cipher curves error-limit force-tls max-reuse maxqueue min
 pub(super) fn pool(
     sections: &Sections<'_>,
     proxy: &Proxy,
-    port: Option<&str>,
+    port: Option<u64>,
 ) -> Result<Pool, Table> {
     let mut pool = Pool { name: proxy.head.word(1).to_owned(), ..Pool::default() };
     pool.table.cite(&proxy.head);
@@ -194,7 +194,7 @@ impl Server {
         sections: &Sections<'_>,
         defaults: &[&Line],
         line: &Line,
-        port: Option<&str>,
+        port: Option<u64>,
     ) -> Result<Self, Table> {
         let mut server = Self { interval_ms: 2_000, ..Self::default() };
         let written = line.word(2);

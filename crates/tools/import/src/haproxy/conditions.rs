@@ -38,6 +38,8 @@ pub(super) enum Layer {
 pub(super) struct RuleContext {
     pub(super) layer: Layer,
     pub(super) is_tls: bool,
+    /// The port of the listener, if it has only one.
+    pub(super) port: Option<u64>,
     /// The fields that earlier rules have changed; routes only see the original request.
     pub(super) changed: Vec<Field>,
 }

@@ -26,7 +26,7 @@ pub(super) fn translate(
             "the access log has its own format, and goes to standard output",
         );
     }
-    for binds in proxy.all("bind").chunk_by(|a, b| a.rest(2) == b.rest(2)) {
+    for binds in proxy.all("bind").chunk_by(|a, b| !sections.reads_port && a.rest(2) == b.rest(2)) {
         let is_tls = options(&binds[0].rest(2)).contains(&("ssl", ""));
         let mut listener = Listener {
             name: format!("{}{}", proxy.head.word(1), if is_tls { "-tls" } else { "" }),
@@ -48,11 +48,7 @@ pub(super) fn translate(
         let closed = closed.or(restrict(&access, binds[0], &mut listener));
         let ports: BTreeSet<_> =
             listener.binds.iter().map(|bind| bind.rsplit(':').next()).collect();
-        let port = ports
-            .first()
-            .copied()
-            .flatten()
-            .filter(|port| ports.len() == 1 && number(port).is_some());
+        let port = ports.first().filter(|_| ports.len() == 1).and_then(|port| number((*port)?));
         let is_selected_by_routes = !access.fits() && !listener.table.has("proxy_protocol");
         let layer = match listener.protocol {
             Protocol::Http => Layer::Http,
@@ -69,9 +65,12 @@ pub(super) fn translate(
             {
                 return rejection;
             }
-            let mut interpreter = RuleInterpreter::new(case, layer, is_tls);
-            interpreter.port = port;
-            interpreter.decide(sections, proxy, draft, &mut timeouts_ms)
+            RuleInterpreter::new(case, layer, is_tls, port).decide(
+                sections,
+                proxy,
+                draft,
+                &mut timeouts_ms,
+            )
         })?;
         if proxy.is_http() {
             listener
@@ -294,7 +293,7 @@ fn certificate_list(sections: &Sections<'_>, file: &str, line: &Line) -> Option<
 fn admission(proxy: &Proxy, bind: &Line, listener: &mut Table) -> Result<AccessRules, Error> {
     const KEYWORD: &str = "tcp-request connection";
     let routes = explore(&proxy.head, &mut |case| {
-        RuleInterpreter::new(case, Layer::Address, false)
+        RuleInterpreter::new(case, Layer::Address, false, None)
             .run(proxy, KEYWORD)
             .err()
             .unwrap_or_default()

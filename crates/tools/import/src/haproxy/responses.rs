@@ -10,6 +10,7 @@ use crate::values::{number, replacement, text, verbatim};
 
 /// Our default `admin.bind`.
 const ADMIN_ADDRESS: &str = "127.0.0.1:9900";
+const ERROR_FILE_NOTE: &str = "this must be an HTTP response with at most 16 KiB of text";
 
 /// The response of `deny` or `return`.
 pub(super) fn response(status: u64, mut options: &[&str], line: &Line) -> Option<Table> {
@@ -48,35 +49,57 @@ pub(super) fn metrics(line: &Line, draft: &mut DraftConfig) -> Table {
     route
 }
 
-/// The response of a backend without servers: its `errorfile 503`, which is a whole HTTP message.
+/// The response of `monitor-uri`.
+pub(super) fn monitor_page(line: &Line) -> Table {
+    let mut table = Table::response(200, line);
+    table.set(
+        "respond.body",
+        text("<html><body><h1>200 OK</h1>\nService ready.\n</body></html>\n"),
+        line,
+    );
+    table.header("response", "content-type", HeaderChange::Set("text/html".to_owned()), line);
+    table
+}
+
+/// The response of a backend without servers: its `errorfile 503`.
 pub(super) fn error_file(sections: &Sections<'_>, back: &Proxy) -> Option<Table> {
-    const MAX_BODY_BYTES: usize = 16 << 10;
     let line =
         back.last("errorfile 503").filter(|_| back.all("server, server-template").is_empty())?;
-    let read = || {
-        let (_, message) = sections.source.files(line.word(2)).ok()?.pop()?;
-        let (head, body) = ["\r\n\r\n", "\n\n"]
-            .iter()
-            .filter_map(|end| message.split_once(end))
-            .min_by_key(|(head, _)| head.len())?;
-        let mut head = head.lines();
-        let mut table = Table::response(number(head.next()?.split(' ').nth(1)?)?, line);
-        table.set("respond.body", text(body), line);
-        for (name, value) in head.filter_map(|field| field.split_once(':')) {
-            if !matches!(&*name.to_ascii_lowercase(), "connection" | "content-length") {
-                table.header("response", name, HeaderChange::Set(verbatim(value.trim())), line);
-            }
-        }
-        (body.len() <= MAX_BODY_BYTES && !body.contains(char::REPLACEMENT_CHARACTER))
-            .then_some(table)
-    };
-    Some(read().unwrap_or_else(|| {
-        line.note(
-            LineStatus::Required,
-            "this must be an HTTP response with at most 16 KiB of text",
-        );
+    Some(read_error_file(sections, line).unwrap_or_else(|| {
+        line.note(LineStatus::Required, ERROR_FILE_NOTE);
         Table::response(503, line)
     }))
+}
+
+/// Replaces the response of a `deny` by the `errorfile` for its status, if there is one.
+pub(super) fn with_error_file(sections: &Sections<'_>, proxy: &Proxy, mut denial: Table) -> Table {
+    let status = denial.value("respond.status").unwrap_or_default();
+    let Some(line) = proxy.last(&format!("errorfile {status}")) else { return denial };
+    match read_error_file(sections, line) {
+        Some(page) => {
+            let rule = std::mem::replace(&mut denial, page);
+            denial.cite_all(&rule);
+        }
+        None => line.note(LineStatus::Missing, ERROR_FILE_NOTE),
+    }
+    denial
+}
+
+/// An `errorfile` is a whole HTTP message.
+fn read_error_file(sections: &Sections<'_>, line: &Line) -> Option<Table> {
+    const MAX_BODY_BYTES: usize = 16 << 10;
+    let (_, message) = sections.source.files(line.word(2)).ok()?.pop()?;
+    let ends = ["\r\n\r\n", "\n\n"].iter().filter_map(|end| message.split_once(end));
+    let (head, body) = ends.min_by_key(|(head, _)| head.len())?;
+    let mut head = head.lines();
+    let mut table = Table::response(number(head.next()?.split(' ').nth(1)?)?, line);
+    table.set("respond.body", text(body), line);
+    for (name, value) in head.filter_map(|field| field.split_once(':')) {
+        if !matches!(&*name.to_ascii_lowercase(), "connection" | "content-length") {
+            table.header("response", name, HeaderChange::Set(verbatim(value.trim())), line);
+        }
+    }
+    (body.len() <= MAX_BODY_BYTES && !body.contains(char::REPLACEMENT_CHARACTER)).then_some(table)
 }
 
 pub(super) fn redirect(
@@ -128,6 +151,12 @@ pub(super) fn template(view: &RuleContext, mut format: &str) -> Option<String> {
             "src_port" | "cp" => "{client_port}".to_owned(),
             "method" | "HM" => "{method}".to_owned(),
             "ssl_fc" => u8::from(view.is_tls).to_string(),
+            "dst_port" => view.port?.to_string(),
+            _ if let Some(choices) = name.strip_prefix("ssl_fc,iif(") => {
+                let (secure, plain) = choices.strip_suffix(')')?.split_once(',')?;
+                let is_literal = !choices.contains(['"', '\'', '(']);
+                is_literal.then(|| verbatim(if view.is_tls { secure } else { plain }))?
+            }
             "ssl_fc_sni" => "{tls_server_name}".to_owned(),
             "path" => unchanged(Field::Path, "{path}")?,
             "pathq" | "url" | "capture.req.uri" => unchanged(Field::Path, "{path}{query}")?,

@@ -4,7 +4,9 @@ use std::rc::Rc;
 
 use super::backend;
 use super::conditions::{Condition, Layer, RuleContext};
-use super::responses::{error_file, metrics, redirect, response, template};
+use super::responses::{
+    error_file, metrics, monitor_page, redirect, response, template, with_error_file,
+};
 use super::sections::{Proxy, Sections};
 use crate::conditions::{Conditions, Field};
 use crate::draft::DraftConfig;
@@ -27,21 +29,26 @@ pub(super) struct RuleInterpreter<'a> {
     route: Table,
     /// The rate limit, which also counts requests that get no target.
     limit: Table,
-    /// The port of the listener, if it has only one.
-    pub(super) port: Option<&'a str>,
     /// The rule that has asked for the Prometheus exporter.
     exporter: Option<Line>,
+    /// Whether a `deny` without a body of its own has ended the request.
+    is_denied: bool,
 }
 
 impl<'a> RuleInterpreter<'a> {
-    pub(super) fn new(case: &'a mut RequestCase, layer: Layer, is_tls: bool) -> Self {
+    pub(super) fn new(
+        case: &'a mut RequestCase,
+        layer: Layer,
+        is_tls: bool,
+        port: Option<u64>,
+    ) -> Self {
         Self {
             case,
-            view: RuleContext { layer, is_tls, changed: Vec::new() },
+            view: RuleContext { layer, is_tls, port, changed: Vec::new() },
             route: Table::default(),
             limit: Table::default(),
-            port: None,
             exporter: None,
+            is_denied: false,
         }
     }
 
@@ -69,7 +76,7 @@ impl<'a> RuleInterpreter<'a> {
         timeouts_ms: &mut Vec<(u64, Line)>,
     ) -> RuleResult {
         self.run(front, "tcp-request session")?;
-        self.enter(front)?;
+        self.enter(sections, front)?;
         let (back, line) = self.choose(sections, front)?;
         if back.is_http() && self.view.layer != Layer::Http {
             back.head.note(
@@ -82,7 +89,7 @@ impl<'a> RuleInterpreter<'a> {
         }
         let is_apart = !Rc::ptr_eq(&front.head, &back.head);
         if is_apart {
-            self.enter(back)?;
+            self.enter(sections, back)?;
         }
         self.run(back, "use-server")?;
         if self.view.layer == Layer::Http
@@ -93,7 +100,7 @@ impl<'a> RuleInterpreter<'a> {
         for line in front.all("errorfile").into_iter().chain(back.all("errorfile")) {
             line.note(
                 LineStatus::Missing,
-                "save the page without its HTTP head, and name it in `errors.pages`; see docs/guides/error-pages.md",
+                "for errors other than `deny`, save the page without its HTTP head, and name it in `errors.pages`; see docs/guides/error-pages.md",
             );
         }
         if is_apart {
@@ -107,7 +114,7 @@ impl<'a> RuleInterpreter<'a> {
             [front, back].into_iter().for_each(|proxy| self.options(proxy));
             self.keep_tested_headers(&line);
         }
-        self.route.set("pool", draft.pool(backend::pool(sections, back, self.port)?), &line);
+        self.route.set("pool", draft.pool(backend::pool(sections, back, self.view.port)?), &line);
         if back.last("timeout server").is_none() {
             back.head.note(
                 LineStatus::Changed,
@@ -122,7 +129,7 @@ impl<'a> RuleInterpreter<'a> {
         Ok(())
     }
 
-    fn enter(&mut self, proxy: &Proxy) -> RuleResult {
+    fn enter(&mut self, sections: &Sections<'_>, proxy: &Proxy) -> RuleResult {
         if let Some(line) = &proxy.unknown {
             return Err(Table::closed(line, UNKNOWN_DIRECTIVE_NOTE));
         }
@@ -131,42 +138,48 @@ impl<'a> RuleInterpreter<'a> {
             return Ok(());
         }
         if let Some(line) = proxy.last("monitor-uri").filter(|_| !proxy.head.is("backend")) {
-            line.note(
-                LineStatus::Changed,
-                "the response has no body, and the request may have a query",
-            );
-            self.page(Pattern::exact(line.word(1), false), 200, line)?;
+            line.note(LineStatus::Changed, "a request with a query gets this response, too");
+            if self
+                .case
+                .holds(&[Conditions::text(Field::Path, Pattern::exact(line.word(1), false))], line)
+            {
+                return Err(monitor_page(line));
+            }
         }
-        self.run(proxy, "http-request")?;
+        self.run(proxy, "http-request").map_err(|response| match self.is_denied {
+            true => with_error_file(sections, proxy, response),
+            false => response,
+        })?;
         if let Some(line) = proxy.last("stats uri").or(proxy.last("stats")) {
-            let uri = if line.is("stats uri") { line.word(2) } else { "/haproxy?stats" };
-            self.page(
-                uri.split_once('?').map_or(Pattern::around(uri, "", false), |(path, _)| {
-                    Pattern::exact(path, false)
-                }),
-                404,
-                line,
-            )
-            .inspect_err(|_| {
-                match proxy.last("stats auth, stats http-request, stats scope") {
-                    Some(guard) => guard.note(
-                        LineStatus::Missing,
-                        "the path of this page returns 404; see `admin.token`",
-                    ),
-                    None => self.exporter = Some(line.clone()),
-                }
-            })?;
+            self.statistics(proxy, line)?;
         }
         self.run(proxy, "redirect")
     }
 
-    /// A page that HAProxy serves itself.
-    fn page(&mut self, path: Pattern, status: u64, line: &Line) -> RuleResult {
-        if self.case.holds(&[Conditions::text(Field::Path, path)], line) {
-            Err(Table::response(status, line))
-        } else {
-            Ok(())
+    /// The page of `stats`, for the requests whose URL begins with its `uri`.
+    fn statistics(&mut self, proxy: &Proxy, line: &Line) -> RuleResult {
+        let uri = if line.is("stats uri") { line.word(2) } else { "/haproxy?stats" };
+        let when = match uri.split_once('?') {
+            None => Conditions::text(Field::Path, Pattern::around(uri, "", false)),
+            Some((path, query)) => {
+                let mut when = Conditions::text(Field::Path, Pattern::exact(path, false));
+                for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
+                    let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+                    when.texts
+                        .insert(Field::Query(name.to_owned()), Pattern::around(value, "", false));
+                }
+                when
+            }
+        };
+        if !self.case.holds(&[when], line) {
+            return Ok(());
         }
+        match proxy.last("stats auth, stats http-request, stats scope") {
+            Some(guard) => guard
+                .note(LineStatus::Missing, "the path of this page returns 404; see `admin.token`"),
+            None => self.exporter = Some(line.clone()),
+        }
+        Err(Table::response(404, line))
     }
 
     fn choose<'s>(
@@ -270,7 +283,10 @@ impl<'a> RuleInterpreter<'a> {
 
     fn act(&mut self, action: &[&str], line: &Line) -> Option<RuleResult> {
         let (from, to) = match action {
-            ["deny", options @ ..] => return response(403, options, line).map(Err),
+            ["deny", options @ ..] => {
+                self.is_denied = !options.contains(&"string");
+                return response(403, options, line).map(Err);
+            }
             ["return", options @ ..] => return response(200, options, line).map(Err),
             ["redirect", kind, to, options @ ..] => {
                 return redirect(&self.view, kind, to, options, line).map(Err);
@@ -304,7 +320,6 @@ impl<'a> RuleInterpreter<'a> {
             _ => return None,
         };
         self.route.set("rewrite.regex", replacement(&from, &to), line);
-        line.note(LineStatus::Changed, "the new path is normalized");
         self.view.changed.push(Field::Path);
         Some(Ok(()))
     }

@@ -112,7 +112,10 @@ pub(crate) fn sandboxed_copy(
                 to.omitted.insert("the statistics page");
             }
             let words = match line.word(0) {
-                "bind" => Some(bind(line, to)?),
+                "bind" => {
+                    lines.extend(binds(line, to)?);
+                    continue;
+                }
                 "server" | "default-server" => Some(server(section, line, checks, to)?),
                 "http-check" | "tcp-check" if checks.is_some() => {
                     Some(check_rule(section, line, to)?)
@@ -161,7 +164,8 @@ fn allowed_options(words: &[&str], allowed: &[&str]) -> Vec<String> {
     kept.flat_map(<[&str; 2]>::from).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
-fn bind(line: &Line, to: &mut Sandbox<'_>) -> Result<Vec<String>, Error> {
+/// One line for each address, since each gets another port.
+fn binds(line: &Line, to: &mut Sandbox<'_>) -> Result<Vec<Line>, Error> {
     let mut moved = Vec::new();
     for name in line.word(1).split(',') {
         let address = address(name).unwrap_or_default();
@@ -170,7 +174,9 @@ fn bind(line: &Line, to: &mut Sandbox<'_>) -> Result<Vec<String>, Error> {
         }
         moved.extend(to.listeners(name, &address, line)?);
     }
-    Ok([owned(&["bind", &moved.join(",")]), allowed_options(&line.rest(2), &BIND_OPTIONS)].concat())
+    let options = allowed_options(&line.rest(2), &BIND_OPTIONS);
+    let words = |address: &str| [owned(&["bind", address]), options.clone()].concat();
+    Ok(moved.iter().map(|address| Statement::new(&line.location, &words(address), None)).collect())
 }
 
 fn server(
@@ -215,11 +221,12 @@ fn check_rule(section: &Line, line: &Line, to: &mut Sandbox<'_>) -> Result<Vec<S
     let mut words = line.rest(2).into_iter();
     while let Some(word) = words.next() {
         match word {
-            "default" | "linger" | "ssl" | "send-proxy" => kept.push(word),
+            "default" | "ssl" | "send-proxy" => kept.push(word),
             "port" => kept.extend([word, words.next().unwrap_or_default()]),
             _ => {}
         }
     }
+    kept.push("linger");
     let kept = with_moved_port(owned(&kept), section.word(1), line, to)?;
     Ok([owned(&[line.word(0), "connect"]), kept].concat())
 }

@@ -86,6 +86,8 @@ pub(super) struct Sections<'a> {
     /// The positions of backends in `proxies`.
     backends: BTreeMap<String, usize>,
     resolvers: Vec<Line>,
+    /// Whether a rule uses the port that a client has connected to.
+    pub(super) reads_port: bool,
     pub(super) source: &'a dyn Source,
 }
 
@@ -144,7 +146,10 @@ impl<'a> Sections<'a> {
         let backends = proxies.iter().enumerate().filter(|(_, proxy)| !proxy.head.is("frontend"));
         let backends = backends.map(|(at, proxy)| (proxy.head.word(1).to_owned(), at)).collect();
         let resolvers = sections.iter().filter(|head| head.is("resolvers")).cloned().collect();
-        Ok(Self { global, proxies, backends, resolvers, source })
+        let mut words =
+            proxies.iter().flat_map(|proxy| &proxy.rules).flat_map(|(line, _)| line.words());
+        let reads_port = words.any(|word| word.contains("%[dst_port]"));
+        Ok(Self { global, proxies, backends, resolvers, reads_port, source })
     }
 
     pub(super) fn resolvers(&self, name: &str) -> Option<&Line> {

@@ -148,6 +148,32 @@ fn the_process_settings_and_own_pages_of_haproxy_are_translated() {
 }
 
 #[test]
+fn a_denial_gets_the_error_file_for_its_status() {
+    let lines = "errorfile 429 robots.http\nhttp-request deny if { path /a }\n\
+                 http-request deny deny_status 429 if { path /b }";
+    assert_complete(Haproxy, &around(Haproxy, lines), &["status = 403", "body = \"Disallow: /\""]);
+}
+
+#[test]
+fn uses_of_the_canonical_path_are_noted() {
+    for (dialect, lines, wanted) in [
+        (Nginx, "return 301 https://$host$request_uri;", "this has the canonical path"),
+        (Nginx, "proxy_set_header X-Uri $request_uri;", "this has the canonical path"),
+        (Nginx, "location /a/ { proxy_pass http://a/; }", "the new path is normalized"),
+        (Haproxy, "redirect scheme https", "this has the canonical path"),
+        (Haproxy, "http-request set-path /a%[path]", "the new path is normalized"),
+    ] {
+        assert_complete(dialect, &around(dialect, lines), &[&format!("# changed: {wanted}")]);
+    }
+}
+
+#[test]
+fn a_statistics_page_with_a_query_leaves_its_path_to_the_targets() {
+    let wanted = ["when = { path = \"/\", query.stats = \"~.*\" }\npool = \"metrics\""];
+    assert_complete(Haproxy, &around(Haproxy, "stats uri /?stats"), &wanted);
+}
+
+#[test]
 fn a_guarded_statistics_page_exposes_no_metrics() {
     for guard in ["stats auth anna:secret", "stats scope ."] {
         let toml = checked(Haproxy, &around(Haproxy, &format!("stats uri /s\n{guard}"))).0.toml;
