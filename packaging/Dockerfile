@@ -14,14 +14,14 @@ COPY docs/openapi.json docs/
 COPY bench bench
 COPY tests tests
 COPY xtask xtask
-RUN cargo build --profile dist --locked --package evenkeel
+RUN cargo build --profile dist --locked --package evenkeel --package evenkeel-kubernetes
 
 FROM debian:trixie-slim
 # The authorities for TLS to targets, discovery sources, collectors and the balancer of an agent.
 RUN apt-get update \
     && apt-get install -y --no-install-recommends ca-certificates \
     && rm -rf /var/lib/apt/lists/*
-COPY --from=build /src/target/dist/evenkeel /usr/local/bin/evenkeel
+COPY --from=build /src/target/dist/evenkeel /src/target/dist/evenkeel-kubernetes /usr/local/bin/
 COPY packaging/evenkeel.toml /etc/evenkeel/evenkeel.toml
 # For unix sockets, log files and automatic certificates, if the configuration uses any.
 RUN install -d -o 65532 -g 65532 /run/evenkeel /var/log/evenkeel /var/lib/evenkeel

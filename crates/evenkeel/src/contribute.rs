@@ -4,8 +4,8 @@
 //! whenever something changes. This crate's `examples/contributions.rs` is a complete program.
 
 pub use evenkeel_config::contribution::{
-    ContributedCertificate, ContributedPool, ContributedRoute, Contribution, ObjectKind, Origin,
-    Rejection, escape_template,
+    ContributedCertificate, ContributedListener, ContributedPool, ContributedRoute, Contribution,
+    ObjectKind, Origin, RejectWith, Rejection, escape_regex, escape_template,
 };
 pub use evenkeel_config::{KeyPath, PathStep, Problem, Table, Value};
 use evenkeel_server::ContributionSource;

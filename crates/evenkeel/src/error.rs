@@ -54,9 +54,10 @@ impl Error {
             StartError::Listener(_) | StartError::Admin(_) | StartError::Inherited(_) => {
                 ErrorKind::Bind
             }
-            StartError::PidFile { .. } | StartError::Log(_) | StartError::Privileges(_) => {
-                ErrorKind::Config
-            }
+            StartError::PidFile { .. }
+            | StartError::Log(_)
+            | StartError::Privileges(_)
+            | StartError::Source(_) => ErrorKind::Config,
             StartError::Cluster(_) => ErrorKind::Cluster,
             StartError::Control(_) | StartError::Worker(_) | StartError::Panic => {
                 ErrorKind::Internal

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
+use evenkeel_admin::ConnectionSelector;
+
+use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
 use evenkeel_net::SessionTickets;
 use evenkeel_state::Registry;
@@ -23,7 +26,7 @@ use crate::lifecycle::{Lifecycle, Tasks};
 use crate::upgrade::control::client::OldProcesses;
 use crate::upgrade::progress::UpgradeProgress;
 use crate::upgrade::send::NewProcess;
-use crate::worker::listener_manager::ListenerManager;
+use crate::worker::listener_manager::{ListenerManager, PreparedSockets};
 
 /// The running balancer.
 #[derive(Debug)]
@@ -43,6 +46,8 @@ pub(crate) struct Balancer {
     pub(crate) draining: AtomicBool,
     pub(crate) listeners: tokio::sync::Mutex<ListenerManager>,
     bound: Mutex<Vec<(ListenerName, Vec<BindAddr>)>>,
+    /// The contributed listeners whose sockets could not be opened.
+    unbound: Mutex<Vec<Rejection>>,
     revisions: Mutex<Revisions>,
     file_state: Mutex<FileState>,
     /// Shared, so that any worker can resume a client's TLS session.
@@ -77,6 +82,7 @@ impl Balancer {
             draining: AtomicBool::new(false),
             listeners: tokio::sync::Mutex::new(listeners),
             bound: Mutex::default(),
+            unbound: Mutex::default(),
             revisions: Mutex::default(),
             tickets,
             new_process: OnceLock::new(),
@@ -208,8 +214,35 @@ impl Balancer {
             .collect()
     }
 
-    pub(crate) fn set_bound(&self, bound: Vec<(ListenerName, Vec<BindAddr>)>) {
-        *self.bound.lock().unwrap_or_else(PoisonError::into_inner) = bound;
+    pub(crate) fn unbound(&self) -> MutexGuard<'_, Vec<Rejection>> {
+        self.unbound.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens and closes sockets after a contribution. Before the start, its commit does that.
+    pub(crate) async fn update_contributed_listeners(&self) {
+        let mut listeners = self.listeners.lock().await;
+        if listeners.needs_update(&self.registry.snapshot().config) && !self.is_stopping() {
+            self.commit_sockets(&mut listeners, PreparedSockets::default()).await;
+        }
+    }
+
+    /// Gives the workers the sockets of the published configuration: `sockets` for the listeners of
+    /// the file, and those that can be opened for contributed ones.
+    pub(crate) async fn commit_sockets(
+        &self,
+        listeners: &mut ListenerManager,
+        mut sockets: PreparedSockets,
+    ) {
+        let config = Arc::clone(&self.registry.snapshot().config);
+        let unbound = listeners.prepare_contributed(&config, &mut sockets);
+        let known = std::mem::replace(&mut *self.unbound(), unbound.clone());
+        unbound.iter().filter(|one| !known.contains(one)).for_each(|one| warn!("{one}"));
+        let gone = listeners.commit(&config, sockets).await;
+        listeners.forget_inherited();
+        *self.bound.lock().unwrap_or_else(PoisonError::into_inner) = listeners.bound();
+        if !gone.is_empty() {
+            close_after_grace(self, gone, config.grace);
+        }
     }
 }
 
@@ -231,4 +264,23 @@ async fn load_in_background(
     let loaded =
         loaded.await.map_err(|_| unreadable("an internal error; see the log".to_owned()))?;
     loaded.map_err(ReloadError::from)
+}
+
+/// Closes the connections of removed listeners after the grace period.
+fn close_after_grace(balancer: &Balancer, gone: Vec<ListenerName>, grace: Duration) {
+    let connections = Arc::clone(balancer.registry.connections());
+    let old_processes = Arc::clone(&balancer.old_processes);
+    let removed = Instant::now();
+    balancer.tasks.spawn_finite("removed listeners", async move {
+        tokio::time::sleep(grace).await;
+        for connection in connections.list() {
+            if connection.since <= removed && gone.contains(&connection.listener) {
+                connections.close(connection.id);
+            }
+        }
+        for name in &gone {
+            // One that does not respond ends with its own grace period.
+            let _ = old_processes.close(ConnectionSelector::Listener(name.as_str())).await;
+        }
+    });
 }

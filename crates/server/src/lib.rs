@@ -52,7 +52,7 @@ mod upgrade;
 mod worker;
 
 pub use config::check::check;
-pub use config::contributions::ContributionSource;
+pub use config::contributions::{ContributionSource, KubernetesClient};
 pub use config::loader::{
     FileSource, LoadError, load_file, load_file_with, load_stdin, load_text, read_config_text,
 };

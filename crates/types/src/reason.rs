@@ -159,6 +159,8 @@ reasons! {
     FileForbidden "file-forbidden" [403] "The process has no permission to read the file.";
     FileMethodRefused "file-method-refused" [405] "Files can only be read, with GET or HEAD.";
     NoRoute "no-route" [404] "No route matches, and the listener has no default pool.";
+    RouteInvalid "route-invalid" [503] "The route was contributed with an error. It rejects its requests, so that no other route serves them without its access rules.";
+    BackendInvalid "backend-invalid" [500] "The route refers to a Kubernetes backend that does not exist, or that it may not use.";
 
     // Proxy and target errors (HTTP 5xx, TCP reset).
     KeysMissing "keys-missing" [503] "The keys for verifying tokens have not been loaded yet.";

@@ -16,6 +16,9 @@ use crate::pattern::{HostMatcher, HostPattern, PathPattern, PathRank};
 pub struct RouteConditions {
     /// Routes with an order come before all others, the lowest first, however specific they are.
     pub order: Option<u16>,
+    /// Among routes with the same host and path, the highest rank wins. `None`: the number of
+    /// further conditions.
+    pub rank: Option<u16>,
     /// The host; `None`: any.
     pub host: Option<HostPattern>,
     /// The path; `None`: any, like `/**`.
@@ -36,6 +39,16 @@ pub struct RouteConditions {
     /// The client must offer one of these protocols in its TLS handshake, given by their ALPN
     /// names; empty: any.
     pub alpn: Vec<String>,
+    /// The request's [random number](Request::random) must be below this.
+    pub random_below: Option<u32>,
+}
+
+/// The random number of a request is below this.
+pub const RANDOM_RANGE: u32 = 1_000_000;
+
+/// The random number of a request, from random bits.
+pub fn random_number(bits: u64) -> u32 {
+    (bits % u64::from(RANDOM_RANGE)) as u32
 }
 
 /// See [`RouteConditions::precedence`].
@@ -101,6 +114,10 @@ pub trait Request {
     fn offers(&self, _alpn: &str) -> bool {
         false
     }
+    /// A number below [`RANDOM_RANGE`] that is drawn once for the request.
+    fn random(&self) -> u32 {
+        0
+    }
     /// Whether the table passes over the route with this index, even if it matches.
     fn skips(&self, _route: usize) -> bool {
         false
@@ -156,6 +173,7 @@ impl RouteConditions {
                 || request.client().is_some_and(|ip| {
                     self.from.iter().any(|&(net, prefix)| contains(net, prefix, ip))
                 }))
+            && self.random_below.is_none_or(|limit| request.random() < limit)
             && (self.alpn.is_empty() || self.alpn.iter().any(|name| request.offers(name)))
             && self
                 .headers
@@ -193,6 +211,7 @@ impl RouteConditions {
         if is_unmet(&alone) {
             unmet.alpn = alone.alpn;
         }
+        unmet.random_below = self.random_below.filter(|limit| request.random() >= *limit);
         let is_missing = |place: fn(&mut Self) -> &mut Pairs, pair: &(String, ValueMatcher)| {
             let mut alone = Self::default();
             place(&mut alone).push(pair.clone());
@@ -219,8 +238,13 @@ impl RouteConditions {
         self.precedence() > other.precedence()
     }
 
+    /// Decides among routes with the same host and path.
     pub(crate) fn further_conditions(&self) -> usize {
+        if let Some(rank) = self.rank {
+            return rank.into();
+        }
         usize::from(!self.methods.is_empty())
+            + usize::from(self.random_below.is_some())
             + usize::from(!self.from.is_empty())
             + usize::from(!self.alpn.is_empty())
             + self.headers.len()

@@ -15,7 +15,7 @@ mod pattern;
 mod table;
 
 pub use canonical::{canonical_path, has_dot_segment, is_plain_path};
-pub use conditions::{Request, RouteConditions, ValueMatcher};
+pub use conditions::{RANDOM_RANGE, Request, RouteConditions, ValueMatcher, random_number};
 pub use overlap::shadowed_routes;
 pub use path_variants::may_traverse;
 pub use pattern::{

@@ -103,6 +103,9 @@ impl RouteConditions {
             && either(&|inner| list_covers(&self.methods, &inner.methods, String::eq))
             && either(&|inner| list_covers(&self.from, &inner.from, network_covers))
             && either(&|inner| list_covers(&self.alpn, &inner.alpn, String::eq))
+            && self.random_below.is_none_or(|limit| {
+                either(&|inner| inner.random_below.is_some_and(|own| own <= limit))
+            })
             && has_pairs(|when| &when.headers)
             && has_pairs(|when| &when.query)
             && has_pairs(|when| &when.cookies)

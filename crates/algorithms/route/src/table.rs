@@ -37,6 +37,7 @@ pub struct RouteTable {
     /// Whether some pattern distinguishes a reserved character from its escape, such as `@` from
     /// `%40`.
     has_reserved: bool,
+    has_random: bool,
 }
 
 /// A request that takes one route, while some targets read its path as that of another. `None`
@@ -121,7 +122,14 @@ impl RouteTable {
                 });
             }
         }
-        Self { routes, entries, levels: levels.into_values().collect(), has_reserved }
+        let has_random = routes.iter().any(|route| route.random_below.is_some());
+        Self { routes, entries, levels: levels.into_values().collect(), has_reserved, has_random }
+    }
+
+    /// Whether a route depends on [`Request::random`].
+    #[inline]
+    pub fn has_random(&self) -> bool {
+        self.has_random
     }
 
     /// The route for this request, as an index into the routes given to [`build`](Self::build).
@@ -280,6 +288,10 @@ impl<R: Request> Request for VariantRequest<'_, R> {
 
     fn client(&self) -> Option<IpAddr> {
         self.request.client()
+    }
+
+    fn random(&self) -> u32 {
+        self.request.random()
     }
 }
 

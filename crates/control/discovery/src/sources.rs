@@ -12,6 +12,7 @@ mod docker;
 mod file;
 mod http;
 mod key_sets;
+mod kubernetes;
 mod listing;
 mod provider;
 mod remote_service;
@@ -33,6 +34,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::dns::client_cache::DnsClientCache;
+pub use docker::DockerRoutes;
 pub use remote_service::{NameResolver, RemoteService};
 use watcher::SourceWatcher;
 

@@ -54,7 +54,7 @@ fn client_certificates(config: &Config) -> impl Iterator<Item = (&str, &Certific
     });
     let node = config.cluster.iter().filter_map(|cluster| match &cluster.key_source {
         ClusterKeySource::Certificates { files, certificate, .. } => {
-            Some((files.cert.as_str(), certificate))
+            Some((files.cert.as_str(), &**certificate))
         }
         ClusterKeySource::Secrets(..) => None,
     });

@@ -1,18 +1,24 @@
-//! Routes, pools and certificates from named sources outside the configuration file.
+//! Listeners, routes, pools and certificates from named sources outside the configuration file.
 //!
 //! A source describes its objects in a [`Contribution`]. [`Contributions`] checks each object with
 //! the readers of the file, and merges the valid ones into a [`Config`](crate::Config). An invalid
 //! object is rejected alone.
 
 mod check;
+mod files;
+mod listener;
 mod literal;
 mod merge;
 mod objects;
 mod rejection;
+mod words;
 
-pub use literal::escape_template;
+pub use listener::ContributedListener;
+pub use literal::{escape_regex, escape_template, object_name};
 pub use merge::{Contributions, Merged};
-pub use objects::{ContributedCertificate, ContributedPool, ContributedRoute, Contribution};
+pub use objects::{
+    ContributedCertificate, ContributedPool, ContributedRoute, Contribution, RejectWith,
+};
 pub use rejection::Rejection;
 
 pub use crate::origin::{ObjectKind, Origin};

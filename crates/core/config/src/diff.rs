@@ -575,6 +575,7 @@ fn behavior_text(route: &Route) -> String {
 fn action_text(action: &Action) -> String {
     match action {
         Action::Files => "static".to_owned(),
+        Action::Reject(reason) => format!("reject with {reason}"),
         Action::Pool(pool) => format!("pool {pool}"),
         Action::Endpoint { pool, endpoint } => format!("pool {pool}:{endpoint}"),
         Action::Split { shares, .. } => {

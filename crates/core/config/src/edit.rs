@@ -12,6 +12,7 @@ use crate::values::address;
 use crate::values::variables::expand;
 use crate::{Source, Target};
 
+pub(crate) use routes::typed_word;
 pub use routes::{RouteChange, RouteKeys, find_route, route_key, tree_with_route};
 pub use variables::SavedRoute;
 

@@ -25,15 +25,18 @@ pub enum ObjectKind {
     Pool,
     /// A certificate of a listener.
     Certificate,
+    /// A listener.
+    Listener,
 }
 
 impl ObjectKind {
-    /// `route`, `pool` or `certificate`.
+    /// `route`, `pool`, `certificate` or `listener`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Route => "route",
             Self::Pool => "pool",
             Self::Certificate => "certificate",
+            Self::Listener => "listener",
         }
     }
 }

@@ -60,7 +60,7 @@ pub use counters::{
 };
 pub use evenkeel_config::edit::{AdminState, TargetEdit};
 pub use events::{Event, EventKind, Events};
-pub use registry::Registry;
+pub use registry::{Registry, ServiceTargets};
 pub use select::affinity_cookies::AffinityCookies;
 pub use select::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
 pub use select::dns_selection::{AddressFamily, DnsPools};

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use evenkeel_auth::jwt::VerifyingKeys;
 use evenkeel_config::contribution::{Contribution, Contributions, Rejection};
 use evenkeel_config::edit::TargetEdit;
-use evenkeel_config::{Change, Config, ExpiryWarning};
+use evenkeel_config::{Change, Config, ExpiryWarning, ServicePort};
 use evenkeel_health::Outcome;
 use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, PoolName, Reason, TargetAddr, TargetId};
@@ -45,6 +45,9 @@ use evenkeel_telemetry::otlp::MetricHistory;
 /// same again.
 const MAX_PENDING_REPORTS: usize = 1024;
 
+/// The targets of Kubernetes Services, or why each has none.
+pub type ServiceTargets = HashMap<ServicePort, Result<Vec<evenkeel_config::Target>, String>>;
+
 /// The only writer of routing state.
 #[derive(Debug)]
 pub struct Registry {
@@ -65,6 +68,7 @@ pub struct Registry {
     changing: tokio::sync::Mutex<()>,
     /// The sources whose first contribution readiness waits for.
     awaited_sources: Mutex<Vec<String>>,
+    service_targets: watch::Sender<Option<ServiceTargets>>,
     own_key: TokenKey,
     process_stats: ProcessStats,
 }
@@ -106,6 +110,7 @@ impl Registry {
             store: Mutex::new(store),
             changing: tokio::sync::Mutex::default(),
             awaited_sources: Mutex::default(),
+            service_targets: watch::Sender::new(None),
             own_key,
             process_stats: ProcessStats::default(),
         }
@@ -220,6 +225,22 @@ impl Registry {
         let _ = self.change(Command::Contribute { source, objects }, ChangeOrigin::Operator);
         self.awaited_sources().retain(|awaited| awaited != source);
         self.snapshot().rejections_of(source)
+    }
+
+    /// Passes the endpoints of Services from the Kubernetes client to the pools that discover them.
+    /// It holds `None` in a process without that client.
+    pub fn service_targets(&self) -> &watch::Sender<Option<ServiceTargets>> {
+        &self.service_targets
+    }
+
+    /// Whether readiness still waits for this source.
+    pub fn awaits(&self, source: &str) -> bool {
+        self.awaited_sources().iter().any(|awaited| awaited == source)
+    }
+
+    /// Makes readiness wait for the next contribution of this source.
+    pub fn await_source(&self, source: &str) {
+        self.awaited_sources().push(source.to_owned());
     }
 
     /// A source that readiness still waits for.

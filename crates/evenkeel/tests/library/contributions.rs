@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use evenkeel::contribute::{
-    ContributedCertificate, ContributedPool, ContributedRoute, Contribution, Rejection,
+    ContributedCertificate, ContributedListener, ContributedPool, ContributedRoute, Contribution,
+    Rejection, Table,
 };
 use evenkeel::prelude::*;
 use evenkeel_testkit::{
@@ -226,4 +227,66 @@ async fn host_name_in_a_contributed_pool_is_resolved() {
     objects.add_route(ContributedRoute::new("all", "main").path_prefix("/").pool("named"));
     assert_eq!(program.server.source("test").unwrap().set(objects).await.unwrap(), []);
     program.wait_served_only_by("a");
+}
+
+#[tokio::test]
+async fn a_rejected_route_with_a_guard_rejects_its_requests() {
+    let [own, a] = ["own", "a"].map(Origin::start);
+    let program = EmbeddedProxy::start(builder(&[&own])).await;
+    let route = |name: &str| {
+        ContributedRoute::new(name, "main").path_prefix(&format!("/{name}")).pool("main")
+    };
+    let users = "anna:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
+    let mut objects = shop("shop", &a);
+    objects.add_route(route("valid").set("basic_auth.users", "users").file("users", users));
+    // The file belongs to the other route.
+    objects.add_route(route("foreign").set("basic_auth.users", "users"));
+    objects.add_route(route("misspelt").set("alow", "10.0.0.0/8"));
+    objects.add_route(route("poolless").set("allow", "10.0.0.0/8").pool("missing"));
+    objects.add_route(route("unguarded").pool("missing"));
+    let rejected = program.server.source("test").unwrap().set(objects).await.unwrap();
+    assert_eq!(names(&rejected), ["foreign", "misspelt", "poolless", "unguarded"]);
+    for path in ["/foreign", "/misspelt/x", "/poolless"] {
+        assert_eq!(
+            program.client().get(path).status_and_reason(),
+            (503, "route-invalid"),
+            "{path}"
+        );
+    }
+    assert_eq!(program.client().get("/valid").status, 401);
+    assert_eq!(program.client().get("/unguarded").origin(), "own");
+}
+
+#[tokio::test]
+async fn a_contributed_listener_keeps_its_hosts_from_later_sources() {
+    let own = Origin::start("own");
+    let mut program = EmbeddedProxy::start(builder(&[&own])).await;
+    let [first, second] = ["first", "second"].map(TestCa::new);
+    let certificate = |authority: &TestCa, year: i32| {
+        let issued = authority.issue_with(&["shop.test"], |params| {
+            params.not_after = params.not_after.replace_year(year).unwrap();
+        });
+        ContributedCertificate::new("site", "added", issued.cert, issued.key)
+    };
+    let mut objects = Contribution::new();
+    objects.add_listener(
+        ContributedListener::new("added", "http", "127.0.0.1:0").set("tls", Table::new()),
+    );
+    objects.add_certificate(certificate(&first, 2100));
+    let source = program.server.source("first").unwrap();
+    assert_eq!(source.set(objects).await.unwrap(), []);
+    let address = program.admin.listener("added").bound[0].parse().unwrap();
+
+    let mut objects = Contribution::new();
+    objects.add_certificate(certificate(&second, 2200));
+    objects.add_listener(ContributedListener::new("main", "tcp", "127.0.0.1:0"));
+    assert_eq!(
+        names(&program.server.source("second").unwrap().set(objects).await.unwrap()),
+        ["main"]
+    );
+    program.server.reload(builder(&[&own]).toml("[pool.extra]\ntargets = []").build()).unwrap();
+    assert!(is_trusted(address, &first));
+
+    source.remove().await.unwrap();
+    assert_eq!(program.admin.listeners().len(), 1);
 }

@@ -6,6 +6,8 @@ use std::str::FromStr;
 
 use evenkeel_http1::{FieldName, Head};
 
+/// Matches every origin, and is echoed like a named one.
+const ANY_ORIGIN: &str = "*://*";
 /// The prefix of all CORS header names.
 const PREFIX: &str = "access-control-";
 
@@ -59,6 +61,9 @@ impl FromStr for CorsOrigin {
     type Err = OriginError;
 
     fn from_str(text: &str) -> Result<Self, OriginError> {
+        if text == ANY_ORIGIN {
+            return Ok(Self { written: text.into(), below: None });
+        }
         let text = text.to_ascii_lowercase();
         let (scheme, host) = text.split_once("://").ok_or(OriginError)?;
         let (is_below, name) = host.strip_prefix("*.").map_or((false, host), |name| (true, name));
@@ -81,7 +86,9 @@ impl CorsOrigin {
     fn matches(&self, origin: &[u8]) -> bool {
         let written = self.written.as_bytes();
         let Some((scheme, parent)) = &self.below else {
-            return origin == written || origin.eq_ignore_ascii_case(written);
+            // Sandboxed frames and local files send `null`, which names no site.
+            let is_any = &*self.written == ANY_ORIGIN && origin != b"null";
+            return is_any || origin == written || origin.eq_ignore_ascii_case(written);
         };
         let Some((begin, rest)) = origin.split_at_checked(scheme.len()) else { return false };
         let (host, end) = rest.split_at(rest.len().saturating_sub(parent.len()));
@@ -126,9 +133,8 @@ impl Cors {
         if self.credentials {
             out.add("access-control-allow-credentials", "true");
         }
-        let Some(requested) = preflight else {
-            return add_list(out, EXPOSE_HEADERS, &self.expose, "");
-        };
+        add_list(out, EXPOSE_HEADERS, &self.expose, "");
+        let Some(requested) = preflight else { return };
         add_list(out, "access-control-allow-methods", &self.methods, requested.method);
         add_list(out, "access-control-allow-headers", &self.headers, requested.headers);
         out.add_number("access-control-max-age", self.max_age_s);
@@ -264,8 +270,8 @@ mod tests {
                 &some,
                 "https://app.example",
                 send,
-                "vary: origin; vary: both; allow-origin: https://app.example; allow-credentials: true; allow-methods: GET, PUT; \
-                 allow-headers: x-a; max-age: 600; ",
+                "vary: origin; vary: both; allow-origin: https://app.example; allow-credentials: true; \
+                 expose-headers: x-b, x-c; allow-methods: GET, PUT; allow-headers: x-a; max-age: 600; ",
             ),
         ] {
             assert_eq!(response_headers(cors, origin, preflight), expected, "{origin}");

@@ -24,6 +24,9 @@ pub struct Certificate {
     /// Kept because rustls cannot export a key.
     key_der: Arc<KeyDer>,
     names: Vec<String>,
+    /// Replaces `names` in the choice of a certificate.
+    hosts: Option<Arc<[String]>>,
+    pub(crate) owner: usize,
     issuer: String,
     not_before: i64,
     not_after: i64,
@@ -141,6 +144,8 @@ impl Certificate {
             key,
             key_der,
             names,
+            hosts: None,
+            owner: 0,
             issuer,
             not_before,
             not_after,
@@ -209,6 +214,29 @@ impl Certificate {
         &self.names
     }
 
+    /// Presents it for exactly these hosts, whatever its names are. `*` stands for clients that
+    /// request no host or an unknown one.
+    #[must_use]
+    pub fn for_hosts(self, hosts: Option<Arc<[String]>>) -> Self {
+        Self { hosts, ..self }
+    }
+
+    /// Sets the rank of its owner. While an owner has a valid certificate for a host, those of
+    /// higher ranks are not presented for that host.
+    #[must_use]
+    pub fn owned_by(self, owner: usize) -> Self {
+        Self { owner, ..self }
+    }
+
+    /// The hosts for which it is presented.
+    pub(crate) fn hosts(&self) -> &[String] {
+        self.hosts.as_deref().unwrap_or(&self.names)
+    }
+
+    pub(crate) fn has_own_hosts(&self) -> bool {
+        self.hosts.is_some()
+    }
+
     /// When it becomes valid, in seconds since 1970.
     pub fn not_before(&self) -> i64 {
         self.not_before
@@ -274,7 +302,9 @@ pub(crate) fn curve(key: &CertifiedKey) -> Option<NamedGroup> {
 /// Equal if they are identical from a client's point of view.
 impl PartialEq for Certificate {
     fn eq(&self, other: &Self) -> bool {
-        self.key.cert == other.key.cert && self.key.ocsp == other.key.ocsp
+        self.hosts == other.hosts
+            && self.key.cert == other.key.cert
+            && self.key.ocsp == other.key.ocsp
     }
 }
 

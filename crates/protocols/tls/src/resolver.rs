@@ -36,7 +36,15 @@ impl CertificateResolver {
         ranked.sort_by_key(|one| (!is_valid(one, now), one.rank(), Reverse(one.chain_not_after())));
         let (valid, invalid) = ranked.split_at(ranked.partition_point(|one| is_valid(one, now)));
         let by_name = index_names(valid, invalid);
-        let first = all.first().and_then(|first| first.names().first());
+        let first = all.iter().find_map(|one| {
+            let mut hosts = one.hosts().iter();
+            if one.has_own_hosts() {
+                hosts.find(|host| *host == "*").map(Some)
+            } else {
+                Some(hosts.next())
+            }
+        });
+        let first = first.flatten();
         let default = first.and_then(|name| by_name.get(name.strip_prefix('*').unwrap_or(name)));
         let default = default.cloned().unwrap_or_default();
         Self { all, by_name, default, ranked_at: now }
@@ -144,19 +152,25 @@ fn is_valid(certificate: &Certificate, now: Option<i64>) -> bool {
 /// Resolves all preferences up front, so that a handshake only looks up one list.
 fn index_names(valid: &[&Certificate], invalid: &[&Certificate]) -> NameIndex {
     let mut by_name = NameIndex::new();
-    add(&mut by_name, valid);
-    let names: HashSet<&String> = valid.iter().chain(invalid).flat_map(|one| one.names()).collect();
+    let mut owners = HashMap::<&String, usize>::new();
+    for (one, host) in valid.iter().flat_map(|one| one.hosts().iter().map(move |host| (one, host)))
+    {
+        owners.entry(host).and_modify(|owner| *owner = one.owner.min(*owner)).or_insert(one.owner);
+    }
+    add(&mut by_name, valid, &owners);
+    let names: HashSet<&String> = valid.iter().chain(invalid).flat_map(|one| one.hosts()).collect();
     for name in names.into_iter().filter(|name| !name.starts_with('*')) {
         let wildcards = name.find('.').and_then(|dot| by_name.get(&name[dot..])).cloned();
         by_name.entry(name.clone()).or_default().extend(wildcards.unwrap_or_default());
     }
-    add(&mut by_name, invalid);
+    add(&mut by_name, invalid, &owners);
     by_name
 }
 
-fn add(by_name: &mut NameIndex, certificates: &[&Certificate]) {
+fn add(by_name: &mut NameIndex, certificates: &[&Certificate], owners: &HashMap<&String, usize>) {
     for certificate in certificates {
-        for name in certificate.names() {
+        let is_own = |name: &&String| owners.get(name).is_none_or(|one| *one == certificate.owner);
+        for name in certificate.hosts().iter().filter(is_own) {
             let name = name.strip_prefix('*').unwrap_or(name);
             by_name.entry(name.to_owned()).or_default().push(Candidate {
                 key: Arc::clone(&certificate.key),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_net::{Buffer, Stream, rt};
-use evenkeel_route::{Request, RouteConditions};
+use evenkeel_route::{Request, RouteConditions, random_number};
 use evenkeel_state::{AdmittedConnection, ListenerView, Pool, RouteAction, TlsInfo};
 use evenkeel_tls::{ClientHelloPeek, peek_hello};
 use evenkeel_types::Reason;
@@ -24,16 +24,18 @@ pub(crate) async fn pool<'o>(
     hello: &mut Option<Rc<TlsInfo>>,
 ) -> Result<&'o Arc<Pool>, Reason> {
     let client_ip = admitted.live.client.ip();
+    let random = random_number(admitted.worker.random());
     let info = match &admitted.tls_info {
         // The handshake was done here, or by a proxy in front.
         Some(tls_info) => ConnectionInfo {
             host: tls_info.server_name.clone(),
             protocols: tls_info.protocol.iter().cloned().collect(),
             client: client_ip,
+            random,
         },
         // If no route depends on the hello, do not wait for the client.
         None if !admitted.view.config.routes().iter().any(|route| reads_hello(&route.when)) => {
-            ConnectionInfo { client: client_ip, ..ConnectionInfo::default() }
+            ConnectionInfo { client: client_ip, random, ..ConnectionInfo::default() }
         }
         None => {
             let read = rt::timeout(HELLO_TIMEOUT, read_client_hello(client, first)).await;
@@ -41,7 +43,7 @@ pub(crate) async fn pool<'o>(
             if admitted.worker.log.is_on() {
                 *hello = Some(Rc::new(TlsInfo { server_name: host.clone(), ..TlsInfo::default() }));
             }
-            ConnectionInfo { host, protocols, client: client_ip }
+            ConnectionInfo { host, protocols, client: client_ip, random }
         }
     };
     match_route(&admitted.view, &info).1
@@ -55,6 +57,7 @@ pub fn match_route<'v>(
     let route = view.table.find(info);
     let pool = match route.and_then(|index| view.routes.get(index)).map(|route| &route.action) {
         Some(RouteAction::Pool(pool)) => Ok(pool),
+        Some(RouteAction::Reject(reason)) => Err(*reason),
         _ => view.default_pool().ok_or(Reason::NoRoute),
     };
     (route, pool)
@@ -93,9 +96,15 @@ pub struct ConnectionInfo {
     pub protocols: Vec<String>,
     /// The client's address.
     pub client: Option<IpAddr>,
+    /// See [`Request::random`].
+    pub random: u32,
 }
 
 impl Request for ConnectionInfo {
+    fn random(&self) -> u32 {
+        self.random
+    }
+
     fn host(&self) -> &str {
         self.host.as_deref().unwrap_or_default()
     }

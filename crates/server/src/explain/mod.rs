@@ -243,6 +243,7 @@ impl ExplainContext<'_> {
             host: host.cloned(),
             protocols: alpn.to_vec(),
             client: self.client.ip(),
+            random: 0,
         };
         let (route, pool) = evenkeel_tcp::match_route(self.view, &input);
         self.route(route, &self.view.table.mismatches(&input, route, MAX_ROUTES), explanation);

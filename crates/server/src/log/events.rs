@@ -31,13 +31,15 @@ pub(crate) async fn log_events(registry: Arc<Registry>) {
     }
 }
 
-/// Logs the failures and warnings of discovery sources, key sets and pools during startup, and
+/// Logs the failures and warnings of discovery sources, key sets, pools and contributions during startup, and
 /// then every event. The other startup events are skipped as noise: there is one for each
 /// discovered target.
 pub(crate) async fn log_errors_and_events(registry: Arc<Registry>) {
     log_startup_errors(&registry.snapshot());
     for event in registry.events().recent() {
-        if matches!(event.reason, Reason::KeysSkipped | Reason::SeveralPrimaries) {
+        if matches!(event.reason, Reason::KeysSkipped | Reason::SeveralPrimaries)
+            || matches!(event.kind, EventKind::Contribution { .. })
+        {
             log_event(&event);
         }
     }

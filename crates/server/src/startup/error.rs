@@ -12,6 +12,9 @@ use crate::config::reload_error::ReloadError;
 /// left behind.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// A source of contributions cannot start.
+    #[error("{0}")]
+    Source(String),
     /// A listener cannot listen.
     #[error(transparent)]
     Listener(BindError),

@@ -158,11 +158,7 @@ impl ServerHandle {
 
     /// The source of contributions with this name.
     pub fn source(&self, name: &str) -> ContributionSource {
-        ContributionSource {
-            name: name.into(),
-            registry: Arc::clone(&self.started.balancer.registry),
-            runtime: self.started.runtime.clone(),
-        }
+        ContributionSource::new(name, &self.started.balancer, self.started.runtime.clone())
     }
 
     /// Stops accepting clients, lets connections finish within the configured `grace`, closes the

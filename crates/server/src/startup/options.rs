@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use evenkeel_config::LogFilter;
 
+use crate::config::contributions::KubernetesClient;
+
 /// What a balancer may do to and for the process that it runs in. Everything is off by default.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
@@ -37,6 +39,8 @@ pub struct Options {
     /// The sources of contributions that readiness waits for: `/ready` fails until each has made
     /// its first.
     pub awaited_sources: Vec<String>,
+    /// Without it, a configuration that uses Kubernetes does not start.
+    pub kubernetes: Option<KubernetesClient>,
     /// Makes this process's allocator return the calling thread's unused memory to the system.
     /// Every thread of the balancer calls it after a peak. Without it, the allocator decides.
     pub release_memory: Option<fn()>,
@@ -59,6 +63,7 @@ impl Options {
             pid_file: true,
             admin_may_move: false,
             awaited_sources: Vec::new(),
+            kubernetes: None,
             release_memory: None,
         }
     }

@@ -2,12 +2,9 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use evenkeel_admin::ConnectionSelector;
 use evenkeel_config::Config;
-use evenkeel_types::ListenerName;
 
 use crate::balancer::Balancer;
 use crate::config::reload_error::ReloadError;
@@ -51,37 +48,16 @@ impl Subsystem for Listeners {
 #[async_trait]
 impl Prepared for PreparedListeners<'_> {
     async fn before_publish(&mut self, config: &Config) {
-        self.balancer.listeners.lock().await.close_removed(config, &self.sockets).await;
+        // Contributed listeners are not in the file, and stay.
+        let running = Arc::clone(&self.balancer.registry.snapshot().config);
+        let contributed = running.listeners.iter().filter(|listener| listener.origin.is_some());
+        let listeners = config.listeners.iter().chain(contributed).cloned().collect();
+        let config = Config { listeners, ..Config::default() };
+        self.balancer.listeners.lock().await.close_removed(&config, &self.sockets).await;
     }
 
     async fn commit(self: Box<Self>) {
         let Self { balancer, sockets } = *self;
-        let config = Arc::clone(&balancer.registry.snapshot().config);
-        let mut listeners = balancer.listeners.lock().await;
-        let gone = listeners.commit(&config, sockets).await;
-        listeners.forget_inherited();
-        balancer.set_bound(listeners.bound());
-        if !gone.is_empty() {
-            close_after_grace(balancer, gone, config.grace);
-        }
+        balancer.commit_sockets(&mut *balancer.listeners.lock().await, sockets).await;
     }
-}
-
-/// Closes the connections of removed listeners after the grace period.
-fn close_after_grace(balancer: &Balancer, gone: Vec<ListenerName>, grace: Duration) {
-    let connections = Arc::clone(balancer.registry.connections());
-    let old_processes = Arc::clone(&balancer.old_processes);
-    let removed = Instant::now();
-    balancer.tasks.spawn_finite("removed listeners", async move {
-        tokio::time::sleep(grace).await;
-        for connection in connections.list() {
-            if connection.since <= removed && gone.contains(&connection.listener) {
-                connections.close(connection.id);
-            }
-        }
-        for name in &gone {
-            // One that does not respond ends with its own grace period.
-            let _ = old_processes.close(ConnectionSelector::Listener(name.as_str())).await;
-        }
-    });
 }

@@ -5,6 +5,7 @@ mod admin;
 mod affinity_sync;
 mod cluster;
 mod discovery;
+mod docker;
 #[cfg(not(portable))]
 mod dsr;
 mod listeners;
@@ -22,7 +23,7 @@ use evenkeel_tunnel_server::WorkerRouter;
 use evenkeel_types::BindAddr;
 
 use crate::balancer::Balancer;
-use crate::config::{certificates, watch::ConfigWatch};
+use crate::config::{certificates, contributions, watch::ConfigWatch};
 use crate::doctor;
 use crate::lifecycle::{Subsystem, finite_task, task};
 use crate::log::{dropped, events};
@@ -69,6 +70,11 @@ pub(crate) async fn create(
     let Resources { options, manager, workers, router, handover, .. } = with;
     let own = || Arc::clone(balancer);
     let registry = || Arc::clone(&balancer.registry);
+    // First, since what follows restores the state of pools and loads the certificates of routes.
+    let kubernetes = contributions::start_kubernetes(balancer, options.kubernetes.as_ref())?;
+    let docker = docker::start(balancer);
+    let sources = kubernetes.into_iter().chain(docker);
+    contributions::wait_for(&balancer.registry, sources, handover.is_some()).await?;
     let acme = acme::Acme::load(balancer).await;
     // These three learn the targets, so that the first client finds them.
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;

@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, Listener};
 use evenkeel_net::rt::mpsc;
 use evenkeel_net::{AcceptQueue, ActivatedSocket, BindError, BoundSocket, Transport, bind};
@@ -44,6 +45,7 @@ pub(crate) struct ListenerManager {
     inherited: InheritedState,
     /// Where that process listens, including the sockets that were taken from `inherited`.
     inherited_addresses: Vec<ListenAddr>,
+    has_started: bool,
 }
 
 #[derive(Debug)]
@@ -122,22 +124,67 @@ impl ListenerManager {
         inherited: InheritedState,
     ) -> Self {
         let inherited_addresses = inherited.sockets.iter().map(|entry| entry.at.clone()).collect();
-        Self { workers, held: HashMap::new(), agents: Vec::new(), inherited, inherited_addresses }
+        Self {
+            workers,
+            held: HashMap::new(),
+            agents: Vec::new(),
+            inherited,
+            inherited_addresses,
+            has_started: false,
+        }
     }
 
     pub(crate) fn worker_count(&self) -> usize {
         self.workers.len()
     }
 
-    /// Binds every new address in `config`, then listens on all of them. If that fails, nothing has
-    /// changed and no client was accepted.
+    /// Binds every new address of the file's listeners, then listens on all of them. If that fails,
+    /// nothing has changed and no client was accepted.
     pub(crate) fn prepare(&mut self, config: &Config) -> Result<PreparedSockets, BindError> {
-        let mut prepared = PreparedSockets::default();
+        let of_file = config.listeners.iter().filter(|listener| listener.origin.is_none());
+        Ok(PreparedSockets { wanted: self.open(config, of_file)? })
+    }
+
+    /// Adds the sockets of contributed listeners. Each one fails alone.
+    pub(crate) fn prepare_contributed(
+        &mut self,
+        config: &Config,
+        prepared: &mut PreparedSockets,
+    ) -> Vec<Rejection> {
+        let mut unbound = Vec::new();
         for listener in &config.listeners {
+            let Some(origin) = &listener.origin else { continue };
+            match self.open(config, [listener].into_iter()) {
+                Ok(wanted) => prepared.wanted.extend(wanted),
+                Err(error) => {
+                    unbound.push(Rejection::new(origin.clone(), "bind", &error.to_string()));
+                }
+            }
+        }
+        unbound
+    }
+
+    /// Whether the balancer has started, and has other sockets than `config` needs.
+    pub(crate) fn needs_update(&self, config: &Config) -> bool {
+        let lacks_socket = |listener: &Arc<Listener>| {
+            ListenAddr::all(listener).any(|address| !self.is_unchanged(listener, &address))
+        };
+        self.has_started
+            && (config.listeners.iter().any(lacks_socket)
+                || !self.removed_sockets(config).is_empty())
+    }
+
+    fn open<'c>(
+        &mut self,
+        config: &Config,
+        listeners: impl Iterator<Item = &'c Arc<Listener>>,
+    ) -> Result<Vec<PendingSocket>, BindError> {
+        let mut pending = Vec::new();
+        for listener in listeners {
             let is_new = |listen_addr: &ListenAddr| !self.is_unchanged(listener, listen_addr);
             let wanted: Vec<ListenAddr> = ListenAddr::all(listener).filter(is_new).collect();
             for listen_addr in wanted {
-                prepared.wanted.push(PendingSocket {
+                pending.push(PendingSocket {
                     name: listener.name.clone(),
                     queue: queue(listener),
                     from: self.source(
@@ -149,8 +196,8 @@ impl ListenerManager {
                 });
             }
         }
-        prepared.wanted.iter().try_for_each(PendingSocket::listen)?;
-        Ok(prepared)
+        pending.iter().try_for_each(PendingSocket::listen)?;
+        Ok(pending)
     }
 
     /// Briefly binds each new port without listening. Unix sockets are skipped because they would
@@ -207,6 +254,7 @@ impl ListenerManager {
         config: &Config,
         prepared: PreparedSockets,
     ) -> Vec<ListenerName> {
+        self.has_started = true;
         // Take all sockets before handing any out, since two listeners may swap.
         let taken: Vec<_> =
             prepared.wanted.into_iter().filter_map(|wanted| self.take(wanted)).collect();

@@ -204,6 +204,24 @@ impl Backends {
             "route.redirect.to" => self.observable(routed("redirect = { to = '/tea' }"), |world| {
                 world.get("/r").header("location") == Some("/tea")
             }),
+            "route.redirect.strip_prefix" | "route.redirect.add_prefix" => {
+                let (name, location) =
+                    if key.ends_with("add_prefix") { ("add", "/r/r") } else { ("strip", "/") };
+                let after =
+                    routed(&format!("redirect = {{ to = '{{path}}', {name}_prefix = '/r' }}"));
+                from(routed("redirect = { to = '/tea' }"), after, move |world| {
+                    world.get("/r").header("location") == Some(location)
+                })
+            }
+            "route.rank" => {
+                let config = |rank: &str| {
+                    let with_method =
+                        self.base().route("path = '/r', method = 'GET'", "pool = 'other'");
+                    with_method.route("path = '/r'", format!("respond.status = 418\n{rank}"))
+                };
+                from(config(""), config("rank = 2"), |world| world.get("/r").status == 418)
+            }
+            "route.when.random_below" => teapot("random_below = 1_000_000"),
             "route.redirect.status" => {
                 let after = routed("redirect = { to = '/tea', status = 308 }");
                 from(routed("redirect = { to = '/tea' }"), after, |world| {

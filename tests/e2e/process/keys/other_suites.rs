@@ -21,6 +21,12 @@ impl KeySuite {
         } else if key.starts_with("cluster.") {
             // A process that was started as a node.
             Some(suite!("agents/cluster/keys.rs"))
+        } else if key.starts_with("docker.") {
+            // A daemon.
+            Some(suite!("targets/discovery/docker/labels.rs"))
+        } else if key.starts_with("kubernetes.") || key.ends_with(".discover.kubernetes") {
+            // The other program, and a control plane.
+            Some(suite!("../../crates/kubernetes/tests/cluster/keys.rs"))
         } else if key.ends_with(".filters") || key.ends_with(".discover.custom") {
             // An embedding application with extensions.
             Some(suite!("../../crates/evenkeel/tests/library/keys.rs"))

@@ -55,6 +55,15 @@ impl Backends {
                     world.backends.c.journal().entries().iter().any(|copy| copy.path == path)
                 })
             }
+            ("mirror", "also") => {
+                from(with("pool = 'nobody'"), with("pool = 'nobody', also = 'other'"), |world| {
+                    world.get("/r?also");
+                    world.backends.c.journal().entries().iter().any(|copy| copy.path == "/r?also")
+                })
+            }
+            ("forward_auth", "host") => from(plain, other("host = 'auth.example'"), |world| {
+                world.triggers_subrequest(|request| request.header("host") == Some("auth.example"))
+            }),
             (_, "pool") => {
                 from(with("pool = 'nobody'"), plain, |world| world.triggers_subrequest(|_| true))
             }

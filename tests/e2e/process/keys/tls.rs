@@ -118,6 +118,14 @@ impl Backends {
             "tls.client_crl" => {
                 self.reported(with(&format!("{other_ca}, client_crl = '{CERTIFICATES}/../ca.crl'")))
             }
+            "tls.separate_hosts" => {
+                from(web(own), with("separate_hosts = ['*', 'b.test']"), move |world| {
+                    let stream = Stream::connect(&world.proxy.web().into(), WAIT_TIMEOUT).unwrap();
+                    let mut stream = anonymous.connect(stream, "a.test").unwrap();
+                    stream.write_all(b"GET / HTTP/1.1\r\nhost: b.test\r\n\r\n").unwrap();
+                    evenkeel_testkit::read_response(&mut stream, "GET").unwrap().status == 421
+                })
+            }
             "tls.reject_unknown_names" => {
                 from(web(own), with("reject_unknown_names = true"), move |world| {
                     let stream = Stream::connect(&world.proxy.web().into(), WAIT_TIMEOUT).unwrap();

@@ -1,5 +1,7 @@
 //! Discovery from a server that behaves like the Engine API of Docker or Podman.
 
+mod labels;
+
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
@@ -103,8 +105,10 @@ fn serve(call: ServerConnection, state: &Mutex<DaemonState>) {
     assert_eq!(path, "/containers/json");
     let mut listed = state.containers.clone();
     listed.retain(|container| {
-        let label =
-            format!("evenkeel.pool={}", container["Labels"]["evenkeel.pool"].as_str().unwrap());
+        let label = format!(
+            "evenkeel.pool={}",
+            container["Labels"]["evenkeel.pool"].as_str().unwrap_or_default()
+        );
         allows("label", &label) && allows("health", container["Health"]["Status"].as_str().unwrap())
     });
     for container in &mut listed {

@@ -88,6 +88,10 @@ impl<R: Request> Request for Guess<'_, R> {
             && self.request.preflight.has_header(name, fits)
     }
 
+    fn random(&self) -> u32 {
+        self.request.preflight.random()
+    }
+
     fn client(&self) -> Option<IpAddr> {
         self.request.preflight.client()
     }

@@ -14,6 +14,7 @@ use super::dns::{DnsAddressSource, DnsSrvSource};
 use super::docker::DockerSource;
 use super::file::FileSource;
 use super::http::HttpSource;
+use super::kubernetes::KubernetesSource;
 use super::listing;
 use super::remote_service::{ListingResult, NameResolver, RemoteService};
 
@@ -25,6 +26,7 @@ pub(super) enum Provider {
     Http(HttpSource),
     Docker(Box<DockerSource>),
     Consul(ConsulSource),
+    Kubernetes(KubernetesSource),
     Custom(CustomSource),
 }
 
@@ -58,6 +60,9 @@ impl Provider {
                 Self::Docker(Box::new(source))
             }
             DiscoverySource::Consul(endpoint) => Self::Consul(ConsulSource::new(service(endpoint))),
+            DiscoverySource::Kubernetes(port) => {
+                Self::Kubernetes(KubernetesSource::new(port.clone(), registry))
+            }
             DiscoverySource::Custom(list) => {
                 Self::Custom(CustomSource::new(list.clone(), pool.clone(), interval))
             }
@@ -68,7 +73,7 @@ impl Provider {
     /// Whether the source delays its own retries after an error. For all other sources, the caller
     /// must do so.
     pub(super) fn has_own_retry_delay(&self) -> bool {
-        matches!(self, Self::File(_) | Self::Custom(_))
+        matches!(self, Self::File(_) | Self::Kubernetes(_) | Self::Custom(_))
     }
 
     /// Takes the targets that the removal limit would keep although the last list omits them, and
@@ -77,6 +82,7 @@ impl Provider {
         match self {
             Self::Docker(source) => source.confirm_removed(unlisted),
             Self::Consul(source) => source.confirm_removed(unlisted).await,
+            Self::Kubernetes(_) => unlisted.iter().cloned().collect(),
             Self::Addresses(_)
             | Self::Services(_)
             | Self::File(_)
@@ -93,6 +99,7 @@ impl Provider {
             Self::File(source) => source.next().await,
             Self::Http(source) => source.next().await,
             Self::Docker(source) => source.next().await,
+            Self::Kubernetes(source) => source.next().await,
             Self::Custom(source) => source.next().await,
             Self::Consul(source) => source.next().await,
         };

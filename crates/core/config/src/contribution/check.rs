@@ -2,53 +2,38 @@
 
 use std::sync::Arc;
 
-use evenkeel_types::PoolName;
+use evenkeel_types::{PoolName, Reason};
 
+use super::files::{NO_FILES, RestrictedSource};
 use super::objects::{ContributedPool, ContributedRoute};
 use super::rejection::Rejection;
 use crate::diagnostics::problem::Position;
-use crate::origin::Origin;
+use crate::origin::{ObjectKind, Origin};
 use crate::read::{NamedTable, PoolReference, ReadContext, Reader};
 use crate::sections::route::reader::{EarlierRoutes, read_route};
-use crate::source::{Files, Source};
-use crate::{Check, DiscoverySource, Extensions, Jwt, Pool, Protocol, Route};
+use crate::tree::{Data, Table};
+use crate::{Action, Check, DiscoverySource, Extensions, Jwt, Pool, Protocol, Route};
 
-const NO_FILES: &str = "a contributed object cannot refer to files";
-
-/// Reads the certificates of the authorities that the system trusts, as PEM.
-pub(super) type ReadAuthorities = fn() -> Result<String, String>;
-
-/// What contributed objects may refer to: extensions, and the authorities that the system trusts.
-pub(super) struct RestrictedSource<'e> {
-    pub(super) extensions: &'e Extensions,
-    pub(super) authorities: Option<ReadAuthorities>,
-}
-
-impl Source for RestrictedSource<'_> {
-    fn include(&self, _pattern: &str) -> Result<Files<'_>, String> {
-        Err(NO_FILES.into())
-    }
-
-    fn env(&self, _name: &str) -> Option<String> {
-        None
-    }
-
-    fn has_environment(&self) -> bool {
-        false
-    }
-
-    fn secret_file(&self, _path: &str) -> Result<String, String> {
-        Err(NO_FILES.into())
-    }
-
-    fn authorities(&self, path: Option<&str>) -> Result<String, String> {
-        self.authorities.filter(|_| path.is_none()).ok_or(NO_FILES)?()
-    }
-
-    fn extensions(&self) -> Option<&Extensions> {
-        Some(self.extensions)
-    }
-}
+/// The keys that restrict no access. Any other one may, even if it is misspelt.
+const UNGUARDED_KEYS: [&str; 17] = [
+    "name",
+    "when",
+    "order",
+    "rank",
+    "pool",
+    "endpoint",
+    "split",
+    "split_by",
+    "redirect",
+    "rewrite",
+    "rewrite_response",
+    "headers",
+    "timeouts",
+    "compress",
+    "mirror",
+    "errors",
+    "files",
+];
 
 /// All that the meaning of a route's keys depends on in its listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +62,13 @@ pub(super) fn route(
     let reader = Reader::open(cx, &object.keys, Position::default(), "route".to_owned());
     let ListenerContext { protocol, jwt } = listener;
     let mut earlier = EarlierRoutes::default();
-    let route = read_route(&reader, &mut earlier, *protocol, jwt.as_ref());
+    let route = read_route(
+        &reader,
+        &mut earlier,
+        *protocol,
+        jwt.as_ref(),
+        object.rejects.map(Action::Reject),
+    );
     let uses = cx.pool_references.take();
     // The readers leave invalid pool names to the search for missing pools.
     let unnamed = uses.iter().filter(|using| PoolName::new(&using.name).is_err());
@@ -86,6 +77,36 @@ pub(super) fn route(
     let route = route.ok_or_else(|| Rejection::new(origin.clone(), "name", "it is not valid"))?;
     let route = Arc::new(Route { origin: Some(origin.clone()), ..route });
     Ok(CheckedRoute { route, uses: uses.into() })
+}
+
+/// What takes the place of a rejected route that may have access rules: its conditions, with which
+/// it rejects requests. `None` if they are invalid too, since no request is then known to be its own.
+pub(super) fn substitute(
+    cx: &ReadContext<'_>,
+    object: &ContributedRoute,
+    origin: &Origin,
+    listener: &ListenerContext,
+) -> Option<Arc<Route>> {
+    let members = object.keys.members();
+    let is_guarded = members.iter().any(|member| match member.name.as_str() {
+        "respond" => !responds_with_success(&member.value.data),
+        name => !UNGUARDED_KEYS.contains(&name),
+    });
+    if !(is_guarded || object.fails_closed || object.rejects.is_some()) {
+        return None;
+    }
+    let kept = members.iter().filter(|one| ["when", "order", "rank"].contains(&one.name.as_str()));
+    let mut keys = Table::from_iter(kept.map(|one| (one.name.clone(), one.value.clone())));
+    keys.number();
+    let invalid = object.invalid.clone().filter(|(key, _)| key.starts_with("when."));
+    let rejects = Some(Reason::RouteInvalid);
+    let conditions = ContributedRoute { keys, invalid, rejects, ..object.clone() };
+    route(cx, &conditions, origin, listener).ok().map(|checked| checked.route)
+}
+
+fn responds_with_success(respond: &Data) -> bool {
+    let status = respond.as_table().and_then(|table| table.get("status"));
+    status.is_some_and(|status| matches!(status.data, Data::Integer(..400)))
 }
 
 pub(super) fn missing_pool(cx: &ReadContext<'_>, using: &PoolReference) {
@@ -114,4 +135,23 @@ pub(super) fn pool(
         return Err(reject("discover.file", NO_FILES));
     }
     Ok(Arc::new(Pool { origin: Some(origin.clone()), ..pool }))
+}
+
+impl ContributedPool {
+    /// Checks it by itself, so that a source can fall back to other settings.
+    ///
+    /// # Errors
+    /// What contributing it would report, except that TLS needs authorities of its own.
+    pub fn check(&self) -> Result<(), Rejection> {
+        let source = RestrictedSource {
+            extensions: &Extensions::default(),
+            authorities: None,
+            files: Some(&self.files),
+        };
+        let origin =
+            Origin { source: "".into(), kind: ObjectKind::Pool, name: Arc::clone(&self.object) };
+        let mut numbered = self.clone();
+        numbered.keys.number();
+        pool(&ReadContext::new(&source), &numbered, &origin).map(drop)
+    }
 }

@@ -1,6 +1,22 @@
 //! Writes literal text in the pattern and template syntax of the configuration.
 
+use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXLOWER;
 use evenkeel_route::canonical_path;
+use evenkeel_types::{MAX_NAME_BYTES, PoolName};
+
+/// A valid name for a pool, route or listener. Text that is too long or has other characters ends in
+/// a hash of itself, so that different texts keep different names.
+pub fn object_name(text: &str) -> String {
+    if PoolName::new(text).is_ok() && !text.contains("..") {
+        return text.to_owned();
+    }
+    let hash = HEXLOWER.encode(&digest(&SHA256, text.as_bytes()).as_ref()[..8]);
+    let valid = text
+        .chars()
+        .map(|one| if one.is_ascii_alphanumeric() || "._".contains(one) { one } else { '-' });
+    format!("{}..{hash}", valid.take(MAX_NAME_BYTES - hash.len() - 2).collect::<String>())
+}
 
 /// Escapes `{`, `}` and `$`, for a key that takes a template, such as `rewrite.host`.
 pub fn escape_template(text: &str) -> String {
@@ -40,7 +56,12 @@ pub(super) fn value(text: &str) -> String {
 
 /// `~` and a regular expression that matches only this text.
 fn regex(text: &str) -> String {
-    let mut pattern = String::from('~');
+    format!("~{}", escape_regex(text))
+}
+
+/// A regular expression that matches only this text.
+pub fn escape_regex(text: &str) -> String {
+    let mut pattern = String::new();
     for character in text.chars() {
         if r"\.+*?()|[]{}^$".contains(character) {
             pattern.push('\\');

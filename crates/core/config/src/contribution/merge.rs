@@ -4,18 +4,22 @@
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use evenkeel_route::RouteConditions;
+use evenkeel_types::Reason;
 
-use super::check::{self, CheckedRoute, ListenerContext, ReadAuthorities, RestrictedSource};
+use super::check::{self, CheckedRoute, ListenerContext};
+use super::files::{MemoryFiles, ReadAuthorities, RestrictedSource};
+use super::listener::{self, CheckedListener, ContributedListener};
 use super::objects::{ContributedCertificate, ContributedPool, ContributedRoute, Contribution};
 use super::rejection::Rejection;
-use crate::limits::{MAX_POOLS, MAX_ROUTES};
+use crate::diagnostics::problem::Position;
+use crate::limits::{MAX_LISTENERS, MAX_POOLS, MAX_ROUTES};
 use crate::origin::{ObjectKind, Origin};
 use crate::read::ReadContext;
-use crate::sections::top_level::check_route_pool;
-use crate::{Config, Extensions, Listener, Pool, Protocol, Route, Service};
+use crate::sections::top_level::{check_listener_pool, check_route_pool};
+use crate::{Action, Config, Extensions, Listener, Pool, Protocol, Route, Service, TlsFiles};
 
 /// The contributions of all sources.
 ///
@@ -40,13 +44,16 @@ pub struct Merged {
     pub config: Config,
     /// All contributed certificates, not checked yet.
     pub certificates: Vec<(Origin, ContributedCertificate)>,
-    /// The pools and routes that are not in `config`.
+    /// The TLS settings of the accepted listeners.
+    pub tls_files: Vec<Arc<TlsFiles>>,
+    /// The objects that are not in `config`.
     pub rejected: Vec<Rejection>,
 }
 
 #[derive(Debug, Clone)]
 struct SourceObjects {
     name: Arc<str>,
+    listeners: Vec<Entry<ContributedListener, Result<CheckedListener, Rejection>>>,
     routes: Vec<Entry<ContributedRoute, RouteResult>>,
     pools: Vec<Entry<ContributedPool, Result<Arc<Pool>, Rejection>>>,
     certificates: Vec<ContributedCertificate>,
@@ -56,7 +63,13 @@ struct SourceObjects {
 type Entry<O, R> = (Arc<O>, Option<R>);
 
 /// The result of reading a route, and what it was read for.
-type RouteResult = (ListenerContext, Result<CheckedRoute, Rejection>);
+#[derive(Debug, Clone)]
+struct RouteResult {
+    context: ListenerContext,
+    checked: Result<CheckedRoute, Rejection>,
+    /// See [`check::substitute`]; read when it is first needed.
+    substitute: OnceLock<Option<Arc<Route>>>,
+}
 
 impl Contributions {
     /// No contributions yet. `authorities` reads the certificates that the system trusts, as PEM,
@@ -67,12 +80,14 @@ impl Contributions {
 
     /// Replaces all objects of a source.
     pub fn set(&mut self, source: &str, contribution: Contribution) {
-        let Contribution { routes, pools, certificates } = contribution;
+        let Contribution { listeners, routes, pools, certificates } = contribution;
         let index = self.sources.iter().position(|known| *known.name == *source);
         let old = index.map(|index| self.sources.remove(index));
-        let (old_routes, old_pools) = old.map(|old| (old.routes, old.pools)).unwrap_or_default();
+        let (old_listeners, old_routes, old_pools) =
+            old.map(|old| (old.listeners, old.routes, old.pools)).unwrap_or_default();
         let objects = SourceObjects {
             name: source.into(),
+            listeners: with_known_results(listeners, old_listeners),
             routes: with_known_results(routes, old_routes),
             pools: with_known_results(pools, old_pools),
             certificates,
@@ -91,17 +106,22 @@ impl Contributions {
         if self.extensions != base.extensions {
             self.extensions = base.extensions.clone();
             for source in &mut self.sources {
+                source.listeners.iter_mut().for_each(|(_, result)| *result = None);
                 source.routes.iter_mut().for_each(|(_, result)| *result = None);
                 source.pools.iter_mut().for_each(|(_, result)| *result = None);
             }
         }
-        let access =
-            RestrictedSource { extensions: &base.extensions, authorities: self.authorities };
+        let access = RestrictedSource {
+            extensions: &base.extensions,
+            authorities: self.authorities,
+            files: None,
+        };
         let cx = ReadContext::new(&access);
-        let mut merge = Merge::new(&cx, base);
+        let mut merge = Merge::new(&cx, access, base);
         // Pools come first, since a route may use those of a later source.
         let mut sources = Vec::new();
-        for SourceObjects { name, routes, pools, certificates } in &mut self.sources {
+        let mut all_listeners = Vec::new();
+        for SourceObjects { name, listeners, routes, pools, certificates } in &mut self.sources {
             let mut rejected_pools = HashSet::new();
             for (object, result) in pools {
                 let origin = origin(name, ObjectKind::Pool, &object.object);
@@ -113,7 +133,13 @@ impl Contributions {
             merge.certificates.extend(certificates.iter().map(|one| {
                 (origin(name, ObjectKind::Certificate, &one.name().into()), one.clone())
             }));
-            sources.push((name, routes, rejected_pools));
+            sources.push((&*name, routes, rejected_pools));
+            all_listeners.extend(listeners.iter_mut().map(|entry| (&*name, entry)));
+        }
+        for (name, (object, result)) in all_listeners {
+            let origin = origin(name, ObjectKind::Listener, &object.object);
+            let added = merge.add_listener(object, &origin, result);
+            merge.rejected.extend(added.err());
         }
         for (name, routes, rejected_pools) in sources {
             for (object, result) in routes {
@@ -147,8 +173,10 @@ fn with_known_results<O: Eq + Hash, R: Clone>(
 /// One merge in progress.
 struct Merge<'m> {
     cx: &'m ReadContext<'m>,
+    access: RestrictedSource<'m>,
     base: &'m Config,
     listeners: HashMap<&'m str, &'m Listener>,
+    added_listeners: Vec<&'m CheckedListener>,
     /// Only for listeners that contributed routes name.
     routes: HashMap<&'m str, ListenerRoutes<'m>>,
     route_count: usize,
@@ -168,9 +196,11 @@ struct ListenerRoutes<'m> {
 }
 
 impl<'m> Merge<'m> {
-    fn new(cx: &'m ReadContext<'m>, base: &'m Config) -> Self {
+    fn new(cx: &'m ReadContext<'m>, access: RestrictedSource<'m>, base: &'m Config) -> Self {
         Self {
             cx,
+            access,
+            added_listeners: Vec::new(),
             base,
             listeners: base.listeners.iter().map(|one| (one.name.as_str(), &**one)).collect(),
             routes: HashMap::new(),
@@ -183,16 +213,63 @@ impl<'m> Merge<'m> {
         }
     }
 
+    /// Reads an object. One with files gets a context of its own, which caches them by name.
+    fn read<T>(&mut self, files: &MemoryFiles, read: impl FnOnce(&ReadContext<'_>) -> T) -> T {
+        self.reads += 1;
+        if files.0.is_empty() {
+            return read(self.cx);
+        }
+        read(&ReadContext::new(&RestrictedSource { files: Some(files), ..self.access }))
+    }
+
+    fn add_listener(
+        &mut self,
+        object: &ContributedListener,
+        origin: &Origin,
+        result: &'m mut Option<Result<CheckedListener, Rejection>>,
+    ) -> Result<(), Rejection> {
+        let reject = |key, message: String| Rejection::new(origin.clone(), key, &message);
+        let result: &Result<_, _> = result.get_or_insert_with(|| {
+            self.read(&object.files, |cx| listener::check(cx, object, origin))
+        });
+        let checked = result.as_ref().map_err(Clone::clone)?;
+        let own = &*checked.listener;
+        if let Some(other) = self.listeners.get(own.name.as_str()) {
+            let owner = owner(other.origin.as_ref());
+            return Err(reject("name", format!("the name {:?} is taken by {owner}", object.name)));
+        }
+        if self.listeners.len() >= MAX_LISTENERS {
+            let message =
+                format!("there are already {MAX_LISTENERS} listeners, which is the limit");
+            return Err(reject("name", message));
+        }
+        for port in listener::ports(own) {
+            let mut others = self.listeners.values();
+            if let Some(other) = others.find(|other| listener::ports(other).any(|one| one == port))
+            {
+                let message = format!("the listener {:?} has port {}", other.name.as_str(), port.0);
+                return Err(reject("bind", message));
+            }
+        }
+        if let Some(name) = own.pool() {
+            let missing = || reject("pool", format!("there is no pool {:?}", name.as_str()));
+            let pool = self.pools.get(name.as_str()).ok_or_else(missing)?;
+            check_listener_pool(self.cx, &Position::default(), own.protocol(), pool);
+            Rejection::take(self.cx, origin, &object.keys)?;
+        }
+        self.listeners.insert(own.name.as_str(), own);
+        self.added_listeners.push(checked);
+        Ok(())
+    }
+
     fn add_pool(
         &mut self,
         object: &ContributedPool,
         origin: Origin,
         result: &'m mut Option<Result<Arc<Pool>, Rejection>>,
     ) -> Result<(), Rejection> {
-        let result: &Result<_, _> = result.get_or_insert_with(|| {
-            self.reads += 1;
-            check::pool(self.cx, object, &origin)
-        });
+        let result: &Result<_, _> = result
+            .get_or_insert_with(|| self.read(&object.files, |cx| check::pool(cx, object, &origin)));
         let pool = result.as_ref().map_err(Clone::clone)?;
         if let Some(other) = self.pools.get(pool.name.as_str()) {
             let owner = owner(other.origin.as_ref());
@@ -227,23 +304,42 @@ impl<'m> Merge<'m> {
             return Err(reject("listener", message));
         }
         let context = ListenerContext { protocol, jwt: listener.jwt().cloned() };
-        let known = result.take().filter(|(old, _)| *old == context);
-        let checked = known.map(|(_, checked)| checked).unwrap_or_else(|| {
-            self.reads += 1;
-            check::route(self.cx, object, origin, &context)
+        let known = result.take().filter(|known| known.context == context);
+        let known = known.unwrap_or_else(|| {
+            let checked = self.read(&object.files, |cx| check::route(cx, object, origin, &context));
+            RouteResult { context, checked, substitute: OnceLock::new() }
         });
-        let (_, checked) = &*result.insert((context, checked));
-        let checked = checked.as_ref().map_err(Clone::clone)?;
+        let RouteResult { context, checked, substitute } = &*result.insert(known);
+        let added = checked.as_ref().map_err(Clone::clone).and_then(|checked| {
+            self.check_pools(checked, protocol, origin, rejected_pools);
+            Rejection::take(self.cx, origin, &object.keys)?;
+            self.insert_route(listener, &checked.route, origin)
+        });
+        if added.is_err()
+            && let Some(route) =
+                substitute.get_or_init(|| check::substitute(self.cx, object, origin, context))
+        {
+            // It is not needed if another route has its conditions.
+            let _ = self.insert_route(listener, route, origin);
+        }
+        added
+    }
 
-        self.check_pools(checked, protocol, origin, rejected_pools);
-        Rejection::take(self.cx, origin, &object.keys)?;
-        if self.route_count >= MAX_ROUTES {
+    fn insert_route(
+        &mut self,
+        listener: &'m Listener,
+        route: &'m Arc<Route>,
+        origin: &Origin,
+    ) -> Result<(), Rejection> {
+        let reject = |key, message: String| Rejection::new(origin.clone(), key, &message);
+        // A substitute has no filters, and must not be what the limit leaves out.
+        if self.route_count >= MAX_ROUTES && route.action != Action::Reject(Reason::RouteInvalid) {
             let message = format!("there are already {MAX_ROUTES} routes, which is the limit");
             return Err(reject("name", message));
         }
         let routes = self.routes.entry(listener.name.as_str());
         let routes = routes.or_insert_with(|| ListenerRoutes::of(listener));
-        routes.add(&checked.route).map_err(|(key, message)| reject(key, message))?;
+        routes.add(route).map_err(|(key, message)| reject(key, message))?;
         self.route_count += 1;
         Ok(())
     }
@@ -274,6 +370,9 @@ impl<'m> Merge<'m> {
     fn finish(mut self) -> Merged {
         let mut config = self.base.clone();
         config.pools.extend(self.added_pools);
+        config.listeners.extend(self.added_listeners.iter().map(|one| Arc::clone(&one.listener)));
+        let tls_files =
+            self.added_listeners.iter().filter_map(|one| one.tls_files.clone()).collect();
         for listener in &mut config.listeners {
             let routes = self.routes.remove(listener.name.as_str());
             let Some(routes) = routes.filter(|routes| !routes.added.is_empty()) else { continue };
@@ -283,7 +382,7 @@ impl<'m> Merge<'m> {
                 Service::Dns(_) | Service::Dsr(_) | Service::Udp(_) | Service::Tunnel(_) => {}
             }
         }
-        Merged { config, certificates: self.certificates, rejected: self.rejected }
+        Merged { config, tls_files, certificates: self.certificates, rejected: self.rejected }
     }
 }
 
@@ -316,11 +415,11 @@ impl<'m> ListenerRoutes<'m> {
     }
 }
 
-/// Routes that differ only in `order` conflict too, as in the file.
+/// Routes that differ only in `order` or `rank` conflict too, as in the file.
 fn without_order(when: &RouteConditions) -> Cow<'_, RouteConditions> {
-    match when.order {
+    match when.order.or(when.rank) {
         None => Cow::Borrowed(when),
-        Some(_) => Cow::Owned(RouteConditions { order: None, ..when.clone() }),
+        Some(_) => Cow::Owned(RouteConditions { order: None, rank: None, ..when.clone() }),
     }
 }
 

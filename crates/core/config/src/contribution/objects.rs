@@ -3,7 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use evenkeel_types::Reason;
+
+use super::files::MemoryFiles;
+use super::listener::ContributedListener;
 use super::literal::{self, escape_template};
+use crate::Target;
 use crate::tree::{Table, Value};
 
 /// The complete set of objects of one source.
@@ -12,6 +17,7 @@ use crate::tree::{Table, Value};
 /// is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contribution {
+    pub(super) listeners: Vec<Arc<ContributedListener>>,
     pub(super) routes: Vec<Arc<ContributedRoute>>,
     pub(super) pools: Vec<Arc<ContributedPool>>,
     pub(super) certificates: Vec<ContributedCertificate>,
@@ -21,6 +27,13 @@ impl Contribution {
     /// An empty set.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Adds a listener. Routes and certificates of any source may name it.
+    pub fn add_listener(&mut self, mut listener: ContributedListener) -> &mut Self {
+        listener.keys.number();
+        self.listeners.push(Arc::new(listener));
+        self
     }
 
     /// Adds a route. Its pools may come from this source, another source or the file.
@@ -44,11 +57,12 @@ impl Contribution {
     }
 }
 
-/// A route for an HTTP or TCP listener of the file: conditions, and exactly one action.
+/// A route for an HTTP or TCP listener: conditions, and exactly one action.
 ///
 /// Methods take literal text, in which `*`, `~`, `{` and `$` are ordinary characters. Only the
 /// methods named `*_pattern`, and [`set`](Self::set), take the syntax of the configuration file.
-/// No method fails: an invalid value rejects the route when it is contributed.
+/// No method fails: an invalid value rejects the route when it is contributed. If it has
+/// access rules, it then keeps its conditions and rejects its requests with `route-invalid`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[must_use]
 pub struct ContributedRoute {
@@ -57,6 +71,21 @@ pub struct ContributedRoute {
     pub(super) keys: Table,
     /// The first literal that cannot be written as a pattern: its key, and a message.
     pub(super) invalid: Option<(&'static str, String)>,
+    pub(super) files: MemoryFiles,
+    pub(super) rejects: Option<Reason>,
+    pub(super) fails_closed: bool,
+}
+
+/// Why a [`ContributedRoute`] rejects its requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum RejectWith {
+    /// `no-route` (404): keeps less specific routes from serving them.
+    NoRoute,
+    /// `route-invalid` (503).
+    RouteInvalid,
+    /// `backend-invalid` (500).
+    BackendInvalid,
 }
 
 impl ContributedRoute {
@@ -64,7 +93,21 @@ impl ContributedRoute {
     /// listener and follow the rules for names in the file.
     pub fn new(name: &str, listener: &str) -> Self {
         let keys = Table::new().with("name", name);
-        Self { object: name.into(), listener: listener.to_owned(), keys, invalid: None }
+        Self {
+            object: name.into(),
+            listener: listener.to_owned(),
+            keys,
+            invalid: None,
+            files: MemoryFiles::default(),
+            rejects: None,
+            fails_closed: false,
+        }
+    }
+
+    /// Moves it to another listener, as for a copy that serves both HTTP and HTTPS.
+    pub fn listener(mut self, listener: &str) -> Self {
+        listener.clone_into(&mut self.listener);
+        self
     }
 
     /// Names the object that the route was made from, such as `Ingress shop/api`, for rejections
@@ -120,7 +163,12 @@ impl ContributedRoute {
 
     /// Requires a query parameter with exactly this value.
     pub fn query(self, name: &str, value: &str) -> Self {
-        self.set_in(&["when", "query"], name, &literal::value(value))
+        self.query_pattern(name, &literal::value(value))
+    }
+
+    /// Requires a query parameter whose value matches: `~` and a regular expression.
+    pub fn query_pattern(self, name: &str, pattern: &str) -> Self {
+        self.set_in(&["when", "query"], name, pattern)
     }
 
     /// Forwards to this pool.
@@ -149,6 +197,35 @@ impl ContributedRoute {
         self.set("redirect.status", status).set("redirect.to", escape_template(location))
     }
 
+    /// Rejects requests or connections, whatever other action it has.
+    pub fn reject(mut self, with: RejectWith) -> Self {
+        self.rejects = Some(match with {
+            RejectWith::NoRoute => Reason::NoRoute,
+            RejectWith::RouteInvalid => Reason::RouteInvalid,
+            RejectWith::BackendInvalid => Reason::BackendInvalid,
+        });
+        self
+    }
+
+    /// Makes the route invalid, for a problem that its source has found. If `key` begins with `when.`,
+    /// the route matches no request.
+    pub fn invalid(self, key: &'static str, message: &str) -> Self {
+        self.set_literal(key, Err(message.to_owned()))
+    }
+
+    /// If the route is invalid, it rejects its requests even if it has no access rules.
+    pub fn fail_closed(mut self) -> Self {
+        self.fails_closed = true;
+        self
+    }
+
+    /// Provides the content of a file that one of its keys names, such as `basic_auth.users`. No
+    /// other object can refer to it.
+    pub fn file(mut self, name: &str, content: impl AsRef<[u8]>) -> Self {
+        self.files.0.insert(name.to_owned(), content.as_ref().into());
+        self
+    }
+
     /// Sets a header of the requests that targets get.
     pub fn set_request_header(self, name: &str, value: &str) -> Self {
         self.set_in(&["headers", "request", "set"], name, &escape_template(value))
@@ -160,7 +237,7 @@ impl ContributedRoute {
     }
 
     /// Sets any key of `[[listener.NAME.route]]`, such as `timeouts.response`. A key that refers to
-    /// a file or an environment variable rejects the route.
+    /// an environment variable, or to a file other than [its own](Self::file), rejects the route.
     pub fn set(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.keys.set(key, value);
         self
@@ -192,6 +269,7 @@ pub struct ContributedPool {
     pub(super) name: String,
     pub(super) object: Arc<str>,
     pub(super) keys: Table,
+    pub(super) files: MemoryFiles,
 }
 
 impl ContributedPool {
@@ -199,7 +277,24 @@ impl ContributedPool {
     /// follow the rules for names in the file.
     pub fn new(name: &str) -> Self {
         let keys = Table::new().with("targets", Vec::<Value>::new());
-        Self { name: name.to_owned(), object: name.into(), keys }
+        Self { name: name.to_owned(), object: name.into(), keys, files: MemoryFiles::default() }
+    }
+
+    /// Like [`ContributedRoute::file`], as for `tls.ca`.
+    pub fn file(mut self, name: &str, content: impl AsRef<[u8]>) -> Self {
+        self.files.0.insert(name.to_owned(), content.as_ref().into());
+        self
+    }
+
+    /// Adds a target with its name, weight and priority.
+    pub fn target(mut self, target: &Target) -> Self {
+        let mut keys = Table::new().with("address", target.address.to_string());
+        keys = keys.with("weight", target.weight.as_u16()).with("priority", target.priority);
+        if let Some(name) = &target.name {
+            keys.set("name", name.as_str());
+        }
+        self.keys.value_mut("targets").push(keys.into());
+        self
     }
 
     /// Like [`ContributedRoute::object`].
@@ -230,13 +325,14 @@ impl ContributedPool {
     }
 }
 
-/// A certificate for a TLS listener of the file, held in memory.
+/// A certificate for a TLS listener, held in memory.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ContributedCertificate {
     name: Arc<str>,
     listener: Arc<str>,
     chain_pem: Arc<[u8]>,
     key_pem: Arc<[u8]>,
+    hosts: Option<Arc<[String]>>,
 }
 
 impl ContributedCertificate {
@@ -252,7 +348,23 @@ impl ContributedCertificate {
             listener: listener.into(),
             chain_pem: chain_pem.as_ref().into(),
             key_pem: key_pem.as_ref().into(),
+            hosts: None,
         }
+    }
+
+    /// Presents it for exactly these hosts instead of those that it names, so that a tenant's
+    /// certificate cannot be chosen for another tenant's host. `*.example.com` stands for one label,
+    /// and `*` for clients that request no host or an unknown one.
+    #[must_use]
+    pub fn hosts<H: AsRef<str>>(mut self, hosts: impl IntoIterator<Item = H>) -> Self {
+        self.hosts =
+            Some(hosts.into_iter().map(|host| host.as_ref().to_ascii_lowercase()).collect());
+        self
+    }
+
+    /// What [`hosts`](Self::hosts) has set.
+    pub fn served_hosts(&self) -> Option<&Arc<[String]>> {
+        self.hosts.as_ref()
     }
 
     /// Its name in messages.

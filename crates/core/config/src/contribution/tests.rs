@@ -140,7 +140,12 @@ fn an_invalid_route_is_rejected_alone_with_its_key() {
         let merged = merged(contribution(all, pools.clone()));
         let [found] = &rejections(&merged)[..] else { panic!("{expected}: {:?}", merged.rejected) };
         assert!(found.starts_with(&format!(r#"route "bad" from "test": {expected}"#)), "{found}");
-        assert_eq!(labels(&merged), ["own", "a", "z"]);
+        // A route that may have access rules keeps its requests, and rejects them.
+        let kept: &[&str] = match expected.split(':').next().unwrap() {
+            "timeout" | "jwt" => &["own", "a", "path=/bad", "z"],
+            _ => &["own", "a", "z"],
+        };
+        assert_eq!(labels(&merged), kept, "{expected}");
     }
 }
 
@@ -184,18 +189,22 @@ fn objects_cannot_reach_files_variables_or_commands() {
         (tls().set("tls.ca", "Cargo.toml"), "cannot refer to files"),
         (tls().set("tls.certificate", "Cargo.toml"), "cannot refer to files"),
     ];
-    let routes = [
+    let guarded_routes = [
         (guarded().set("basic_auth.users", "Cargo.toml"), "cannot refer to files"),
         (guarded().set("jwt.public_key", "Cargo.toml"), "cannot refer to files"),
         (guarded().set("jwt.jwks", "Cargo.toml"), "cannot refer to files"),
         (guarded().set("jwt.secret.env", "PATH"), "cannot refer to environment variables"),
     ];
-    let pools = pools.map(|(pool, expected)| (contribution([], [pool]), expected));
-    let routes = routes.map(|(route, expected)| (contribution([route], []), expected));
-    for (contribution, expected) in pools.into_iter().chain(routes) {
-        let merged = merged(contribution);
+    for (pool, expected) in pools {
+        let merged = merged(contribution([], [pool]));
         assert!(rejections(&merged).concat().contains(expected), "{:?}", rejections(&merged));
         assert_eq!(merged.config, file(FILE));
+    }
+    for (route, expected) in guarded_routes {
+        let merged = merged(contribution([route], []));
+        assert!(rejections(&merged).concat().contains(expected), "{:?}", rejections(&merged));
+        let [_own, substitute] = routes(&merged) else { panic!("{:?}", labels(&merged)) };
+        assert_eq!(substitute.action, Action::Reject(evenkeel_types::Reason::RouteInvalid));
     }
 }
 

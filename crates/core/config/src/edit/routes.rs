@@ -44,15 +44,9 @@ impl RouteKeys {
             };
             let (key, value) = word.split_once('=').ok_or_else(rejected)?;
             let path = Key::parse(key).map_err(|_| rejected())?;
-            let nested =
-                |leaf: Json| path.iter().rfold(leaf, |inner, key| json!({ key.get(): inner }));
-            let mut read = nested(if value.is_empty() { Json::Null } else { value.into() });
-            if (value.starts_with(['"', '\'']) || !takes_text(&read, policies::RouteKeys::SECTION))
-                && let Ok(parsed) = value.trim().parse()
-            {
-                read = nested(json_of(&Item::Value(parsed)));
-            }
-            if let Json::Object(read) = read {
+            let path: Vec<&str> = path.iter().map(Key::get).collect();
+            let leaf = typed_word(&path, value, policies::RouteKeys::SECTION);
+            if let Json::Object(read) = nested(&path, leaf) {
                 merge(&mut keys, read);
             }
         }
@@ -186,6 +180,21 @@ pub fn route_key(problem: &Problem, listener: &str, at: usize) -> Option<String>
     let steps = problem.path.as_ref()?.0.strip_prefix(&route)?;
     let keys = steps.iter().take_while(|step| matches!(step, PathStep::Key(_)));
     Some(KeyPath(keys.cloned().collect()).to_string()).filter(|key| !key.is_empty())
+}
+
+/// The value that a word gives the key at `path`; null if the word is empty.
+pub(crate) fn typed_word(path: &[&str], word: &str, section: &Section) -> Json {
+    let text = if word.is_empty() { Json::Null } else { word.into() };
+    if (word.starts_with(['"', '\'']) || !takes_text(&nested(path, text.clone()), section))
+        && let Ok(parsed) = word.trim().parse()
+    {
+        return json_of(&Item::Value(parsed));
+    }
+    text
+}
+
+fn nested(path: &[&str], leaf: Json) -> Json {
+    path.iter().rfold(leaf, |inner, key| json!({ *key: inner }))
 }
 
 /// Whether the only key in these nested tables takes its word as a text, even if that looks like a

@@ -317,7 +317,9 @@ fn around(path: &str, line: &str) -> String {
         }
         "pool.NAME.discover" => {
             let is_discovery =
-                ["dns", "file", "http", "docker", "consul", "custom", "agents"].into_iter().any(is);
+                ["dns", "file", "http", "docker", "consul", "kubernetes", "custom", "agents"]
+                    .into_iter()
+                    .any(is);
             let discovery_source = if is_discovery { "" } else { "dns = \"a:1\"\n" };
             format!("{whole}{pool}[pool.app.discover]\n{discovery_source}{line}")
         }

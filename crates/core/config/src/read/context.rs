@@ -19,6 +19,8 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) source: &'s dyn Source,
     /// A file could not be read, so missing names may be defined in it.
     pub(crate) is_incomplete: Cell<bool>,
+    /// Routes and certificates may be contributed later, so a listener needs none yet.
+    pub(crate) has_sources: Cell<bool>,
     /// The content of the files of the TLS listeners so far.
     pub(crate) tls_files: RefCell<Vec<Arc<TlsFiles>>>,
     pub(crate) parsed: ParsedFiles,
@@ -76,6 +78,7 @@ impl<'s> ReadContext<'s> {
         Self {
             source,
             is_incomplete,
+            has_sources: Cell::new(false),
             tls_files,
             parsed: ParsedFiles::default(),
             authorities,

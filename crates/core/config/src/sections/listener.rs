@@ -32,6 +32,7 @@ use self::service::{HttpService, Protocol, Service};
 use self::tls::Tls;
 use self::tunnel::{Tenant, TunnelService};
 use self::udp::UdpService;
+use crate::origin::Origin;
 use crate::read::Bind;
 use crate::schema::prelude::*;
 use crate::sections::extension::FILTER;
@@ -54,6 +55,8 @@ section! {
     LISTENER: ListenerKeys = "listener.NAME";
     pub struct Listener, read(reader, named: &NamedListener<'a>);
 
+    /// The contributed object that it comes from; `None`: the file.
+    pub origin: Option<Origin> => None;
     let name = named.name(ListenerName::new);
     let protocol = reader.try_get(LISTENER.protocol);
     let mut service = service::read(protocol, named);

@@ -13,5 +13,6 @@ pub(crate) mod process;
 pub(crate) mod public;
 pub(crate) mod route;
 pub(crate) mod secret;
+pub(crate) mod sources;
 pub(crate) mod top_level;
 pub(crate) mod total_limits;

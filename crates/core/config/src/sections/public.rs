@@ -75,4 +75,7 @@ pub use super::route::policy::timeouts::RouteTimeouts;
 pub use super::route::request_timeouts::RequestTimeouts;
 pub use super::route::routes::Route;
 pub use super::secret::{Secret, SecretSource};
+pub use super::sources::{
+    Docker, Ingress, IngressAnnotations, Kubernetes, ObjectName, ServicePort,
+};
 pub use super::top_level::Config;

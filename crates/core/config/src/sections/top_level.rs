@@ -21,6 +21,7 @@ use super::process::privileges::Privileges;
 use super::process::resolver::Resolver;
 use super::process::telemetry::{MetricsExport, Tracing};
 use super::process::workers::{WorkerCount, WorkersKeys};
+use super::sources::{self, Docker, Kubernetes};
 use super::total_limits;
 use super::{pool, route};
 use crate::diagnostics::problem::Position;
@@ -80,6 +81,7 @@ section! {
         };
     workers: SubTable<WorkersKeys> = one(),
         print |config, out| out.put_table(TOP.workers.definition, false, |out| config.workers.print(out));
+    let () = cx.has_sources.set(tops.iter().any(|top| top.has(TOP.docker) || top.has(TOP.kubernetes)));
     let pools = reader.named(TOP.pool, |named| Pool::read(&named.reader, named.name(PoolName::new)));
     let mut redirects = Vec::new();
     let listeners = reader.named(TOP.listener, |named| {
@@ -100,6 +102,8 @@ section! {
     pub log: Log = one();
     pub tracing: Option<Arc<Tracing>> = one();
     pub metrics: Option<Arc<MetricsExport>> = one();
+    pub docker: Option<Arc<Docker>> = one();
+    pub kubernetes: Option<Arc<Kubernetes>> = one();
     listener: NamedTables<ListenerKeys> = named().required();
     pool: NamedTables<PoolKeys> = named();
     issuer: NamedTables<IssuerKeys> = named();
@@ -107,6 +111,8 @@ section! {
     pub cluster: Option<Arc<Cluster>> = one(),
         read cluster(reader.setting(TOP.cluster), &listeners);
 
+    let () = sources::check(&reader.setting(TOP.docker).key_position(TOP.docker), docker.iter().flat_map(|own| &own.listeners), cx, &listeners);
+    let () = sources::check(&reader.setting(TOP.kubernetes).key_position(TOP.kubernetes), kubernetes.iter().flat_map(|own| &own.ingress).flat_map(|own| &own.listeners), cx, &listeners);
     let () = check_across_tables(cx, tops, &pools, &listeners, &routers);
     /// The extensions of the embedding application, used or not. Configuration changes at run time
     /// may use them too.
@@ -264,16 +270,29 @@ pub(crate) fn check_route_pool(
     route: &Route,
     pool: &Pool,
 ) {
-    if protocol == Protocol::Http {
-        pool::protocol_compat::check_http(cx, position, pool);
-    } else {
-        pool::protocol_compat::check_relayed(cx, position, pool);
-    }
+    check_listener_pool(cx, position, protocol, pool);
     if route.policies.subrequests.pools().any(|name| *name == pool.name) {
         route::subrequest_pools::check_pool(cx, position, pool);
     }
     if matches!(&route.action, Action::Endpoint { pool: name, .. } if *name == pool.name) {
         listener::tunnel::check_endpoint_pool(cx, position, &route.label, pool);
+    }
+}
+
+/// Checks that a pool suits the protocol of a listener that leads to it.
+pub(crate) fn check_listener_pool(
+    cx: &ReadContext<'_>,
+    position: &Position,
+    protocol: Protocol,
+    pool: &Pool,
+) {
+    if protocol == Protocol::Http {
+        pool::protocol_compat::check_http(cx, position, pool);
+    } else {
+        pool::protocol_compat::check_relayed(cx, position, pool);
+    }
+    if protocol == Protocol::Udp && pool.tls.is_some() {
+        cx.problem(position, "a UDP listener cannot use a pool with `tls`", None);
     }
 }
 

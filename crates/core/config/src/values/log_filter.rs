@@ -66,6 +66,7 @@ impl LogFilter {
         "evenkeel_dsr",
         "evenkeel_health_check",
         "evenkeel_http",
+        "evenkeel_kubernetes",
         "evenkeel_server",
         "evenkeel_state",
         "evenkeel_telemetry",

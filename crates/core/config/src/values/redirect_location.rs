@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use evenkeel_http_filters::{Template, TemplatePart, TemplateValues, Variable};
+use evenkeel_http_filters::{Template, TemplatePart, TemplateValues, Variable, without_prefix};
 use evenkeel_types::Regex;
 
 use crate::diagnostics::value_error::ValueError;
@@ -13,9 +13,19 @@ pub struct RedirectLocation {
     template: Template,
     /// It leads to the same host.
     is_path: bool,
+    /// What is removed from the beginning of `{path}`, and what is put there.
+    prefixes: [Option<Box<str>>; 2],
 }
 
 impl RedirectLocation {
+    pub(crate) fn with_prefixes(self, strip: Option<Box<str>>, add: Option<Box<str>>) -> Self {
+        Self { prefixes: [strip, add], ..self }
+    }
+
+    pub(crate) fn prefixes(&self) -> &[Option<Box<str>>; 2] {
+        &self.prefixes
+    }
+
     /// As written; for a fixed location, this is what the client gets.
     pub fn as_str(&self) -> &str {
         self.template.as_str()
@@ -54,7 +64,7 @@ impl RedirectLocation {
                     // scheme.
                     let is_in_host =
                         !self.is_path && text.iter().filter(|byte| ends_host(**byte)).count() == 2;
-                    UrlEncodedValues(values).write(variable, &mut text);
+                    UrlEncodedValues(values, self).write(variable, &mut text);
                     if is_in_host && is_any_text(variable) {
                         keep_host(&mut text, begin, &parts[at + 1..]);
                     }
@@ -110,12 +120,22 @@ fn keep_host(text: &mut Vec<u8>, begin: usize, later: &[TemplatePart]) {
 }
 
 /// Percent-encodes a request's values for use in a URL.
-struct UrlEncodedValues<'v, V>(&'v V);
+struct UrlEncodedValues<'v, V>(&'v V, &'v RedirectLocation);
 
 impl<V: TemplateValues> TemplateValues for UrlEncodedValues<'_, V> {
     fn write(&self, variable: &Variable, out: &mut Vec<u8>) {
         let mut value = Vec::new();
         self.0.write(variable, &mut value);
+        if *variable == Variable::Path && self.1.prefixes != [None, None] {
+            let [strip, add] =
+                self.1.prefixes.each_ref().map(|prefix| prefix.as_deref().unwrap_or_default());
+            let path = String::from_utf8_lossy(&value);
+            let rest = match without_prefix(&path, strip) {
+                "/" if !path.ends_with('/') => "",
+                rest => rest,
+            };
+            value = [add.trim_end_matches('/'), rest].concat().into_bytes();
+        }
         let mut value = &value[..];
         if *variable == Variable::Path {
             out.push(b'/');
@@ -167,7 +187,7 @@ pub(crate) fn location(text: &str, regex: Option<&Regex>) -> Result<RedirectLoca
         let advice = "write \"https://host/path\" or \"/path\", with special characters as %XX";
         return Err(ValueError::new(format!("{text:?} is neither a URL nor a path"), advice));
     }
-    Ok(RedirectLocation { template, is_path })
+    Ok(RedirectLocation { template, is_path, prefixes: [None, None] })
 }
 
 #[cfg(test)]

@@ -38,7 +38,12 @@ impl ContributedCertificates {
     ) -> ByListener {
         let mut before = std::mem::take(&mut self.0);
         let mut by_listener = ByListener::new();
+        // The files have rank 0, and the sources follow in their order.
+        let mut owner = (0, None);
         for (origin, content) in all {
+            if owner.1.as_ref() != Some(&origin.source) {
+                owner = (owner.0 + 1, Some(origin.source.clone()));
+            }
             let mut reject = |key, message: String| {
                 rejected.push(Rejection::new(origin.clone(), key, &message));
             };
@@ -64,7 +69,11 @@ impl ContributedCertificates {
                     CheckedCertificate::new(origin, content, last, now)
                 }
             };
-            entries.push(checked.entry.clone());
+            let CertificateEntry { name, certificate, error } = checked.entry.clone();
+            let certificate = certificate.map(|one| {
+                one.for_hosts(checked.content.served_hosts().cloned()).owned_by(owner.0)
+            });
+            entries.push(CertificateEntry { name, certificate, error });
             rejected.extend(checked.rejection.clone());
             slot.insert(checked);
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_config::RedirectLocation;
+use evenkeel_types::Reason;
 
 use crate::select::split::PoolSplit;
 use crate::snapshot::pool::Pool;
@@ -29,6 +30,8 @@ pub enum RouteAction {
     EndpointPools(EndpointPools),
     /// Serve static files, and nothing else.
     Files,
+    /// Reject with this reason.
+    Reject(Reason),
     /// Respond directly.
     Respond {
         /// Status code.
@@ -87,7 +90,7 @@ impl RouteAction {
             Self::Pool(pool) => Some(pool),
             Self::PoolSplit(split) => split.pool(share),
             Self::EndpointPools(endpoints) => endpoints.pool(share),
-            Self::Files | Self::Respond { .. } | Self::Redirect { .. } => None,
+            Self::Files | Self::Reject(_) | Self::Respond { .. } | Self::Redirect { .. } => None,
         }
     }
 

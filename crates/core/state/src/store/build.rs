@@ -175,6 +175,7 @@ fn build_listener(
             RouteAction::Respond { status: *status, body: Arc::clone(body) }
         }
         Action::Files => RouteAction::Files,
+        Action::Reject(reason) => RouteAction::Reject(*reason),
         Action::Redirect { to, status } => {
             RouteAction::Redirect { to: to.clone(), status: *status }
         }

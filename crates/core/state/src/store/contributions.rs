@@ -51,10 +51,12 @@ impl RoutingState {
     }
 
     /// Updates the certificates and the rejections, and returns the configuration to apply.
-    fn merge(&mut self, loaded: Vec<Arc<TlsFiles>>) -> Config {
+    fn merge(&mut self, mut loaded: Vec<Arc<TlsFiles>>) -> Config {
         let now = unix_time();
         let contributed = &mut self.contributed;
-        let Merged { config, certificates, mut rejected } = contributed.sources.merge(&self.base);
+        let Merged { config, certificates, tls_files, mut rejected } =
+            contributed.sources.merge(&self.base);
+        loaded.extend(tls_files);
         let certificates =
             contributed.certificates.check(certificates, &config, &mut rejected, now);
         self.is_changed |= self.certificates.apply(&config.listeners, loaded, certificates, now);

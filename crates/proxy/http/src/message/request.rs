@@ -19,6 +19,7 @@ use evenkeel_http1::{
     RequestHead, Version, parse_request,
 };
 use evenkeel_net::{Buffer, Pooled};
+use evenkeel_route::random_number;
 use evenkeel_state::{AffinityKey, Pool, SplitDraw};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use evenkeel_types::Reason;
@@ -177,7 +178,9 @@ impl ParseContext<'_> {
         let route_match = if routing::challenge_response(self.worker, &target).is_some() {
             RouteMatch::Challenge
         } else {
-            routing::match_route(self.view, &request, &target, client_ip, self.tls)
+            let random =
+                if self.view.table.has_random() { random_number(self.worker.random()) } else { 0 };
+            routing::match_route(self.view, &request, &target, client_ip, self.tls, random)
         };
         self.hide_identity_headers(&mut request, after_routing, route_match);
         let trace = Trace::of(self, &request);

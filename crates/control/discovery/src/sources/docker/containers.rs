@@ -39,7 +39,6 @@ impl PoolContainers {
 
 /// What is needed to interpret a container's entry.
 pub(super) struct ContainerReader<'a> {
-    pub(super) pool: &'a PoolName,
     /// Whether the pool receives datagrams.
     pub(super) is_udp: bool,
     /// The host at which the daemon's machine is reached.
@@ -51,16 +50,16 @@ pub(super) struct ContainerReader<'a> {
 }
 
 impl ContainerReader<'_> {
-    pub(super) fn read(&self, containers: &[Json]) -> PoolContainers {
+    pub(super) fn read(&self, pool: &PoolName, containers: &[Json]) -> PoolContainers {
         let mut found = PoolContainers::default();
         for container in containers {
-            if label(container, "pool") != Some(self.pool.as_str())
-                || container["State"] != "running"
-            {
+            if label(container, "pool") != Some(pool.as_str()) || container["State"] != "running" {
                 continue;
             }
             let id = container["Id"].as_str().unwrap_or_else(|| name(container)).to_owned();
-            match (self.target(container), self.is_healthy(container)) {
+            let target =
+                self.target(container, label(container, "port"), label(container, "network"));
+            match (target, self.is_healthy(container)) {
                 (Ok(target), true) => found.serving.push((id, target)),
                 (Ok(target), false) => drop(found.unhealthy.insert(id, target.address)),
                 (Err(why), true) => {
@@ -74,7 +73,7 @@ impl ContainerReader<'_> {
 
     /// True without a health check. `Health` exists since API version 1.52; Docker also describes
     /// it in `Status`, but Podman does not.
-    fn is_healthy(&self, container: &Json) -> bool {
+    pub(super) fn is_healthy(&self, container: &Json) -> bool {
         let status = container["Status"].as_str().unwrap_or_default();
         !(matches!(container["Health"]["Status"].as_str(), Some("starting" | "unhealthy"))
             || status.contains("(unhealthy)")
@@ -82,8 +81,14 @@ impl ContainerReader<'_> {
             || self.unhealthy.iter().any(|other| other["Id"] == container["Id"]))
     }
 
-    fn target(&self, container: &Json) -> Result<Target, String> {
-        let address = self.address(container)?;
+    /// Without a port, its only one; without a network, its first.
+    pub(super) fn target(
+        &self,
+        container: &Json,
+        port: Option<&str>,
+        network: Option<&str>,
+    ) -> Result<Target, String> {
+        let address = self.address(container, port, network)?;
         let weight = label(container, "weight").map(|text| {
             text.parse().map_err(|_| format!("has a weight of {text:?}, which is not a number"))
         });
@@ -91,21 +96,25 @@ impl ContainerReader<'_> {
         Ok(Target { name: name(container).parse().ok(), weight, ..Target::new(address) })
     }
 
-    fn address(&self, container: &Json) -> Result<TargetAddr, String> {
+    fn address(
+        &self,
+        container: &Json,
+        port: Option<&str>,
+        chosen: Option<&str>,
+    ) -> Result<TargetAddr, String> {
         let owner = match network_owner(container) {
             Some(owner) => (self.all.iter().find(|other| is_named(other, owner)))
                 .ok_or("shares the network of a container that is not running")?,
             None => container,
         };
-        let mut port = match label(container, "port") {
-            Some(text) => text.parse().map_err(|_| {
-                format!("has the label {LABEL_PREFIX}.port = {text:?}, which is not a port")
-            })?,
+        let mut port = match port {
+            Some(text) => text
+                .parse()
+                .map_err(|_| format!("has a port label of {text:?}, which is not a port"))?,
             None => self.only_port(container)?,
         };
         // `HostConfig.NetworkMode` is of no use here: Podman always reports "host".
         let networks = &owner["NetworkSettings"]["Networks"];
-        let chosen = label(container, "network");
         let host = if let Some(ip) = network_ip(networks, chosen) {
             ip
         } else if networks["host"].is_object() {
@@ -170,12 +179,12 @@ fn is_named(container: &Json, id_or_name: &str) -> bool {
 }
 
 /// A container's own name. Legacy links add others, such as `/web/db`.
-fn name(container: &Json) -> &str {
+pub(super) fn name(container: &Json) -> &str {
     let names = container["Names"].as_array().into_iter().flatten().filter_map(Json::as_str);
     names.map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/')).unwrap_or("")
 }
 
-fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
+pub(super) fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
     container["Labels"][format!("{LABEL_PREFIX}.{name}")].as_str()
 }
 
@@ -220,13 +229,12 @@ mod tests {
         }
         let owner = json!({ "Id": "77aa", "NetworkSettings": { "Networks": { "vpn": { "IPAddress": "10.7.0.2" } } } });
         let reader = ContainerReader {
-            pool: &PoolName::new("app").unwrap(),
             is_udp,
             daemon_host: "192.0.2.1",
             unhealthy: &[json!({ "Id": "sick" })],
             all: &[owner],
         };
-        let found = reader.read(&[container]);
+        let found = reader.read(&PoolName::new("app").unwrap(), &[container]);
         let TargetList { targets, skipped } = found.list();
         let serving = targets.iter().map(|target| {
             assert_eq!(target.name.as_ref().unwrap().as_str(), "web");

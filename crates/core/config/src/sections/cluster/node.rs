@@ -153,7 +153,7 @@ pub enum ClusterKeySource {
         /// This node's files.
         files: CertificateFiles,
         /// What they contain.
-        certificate: Certificate,
+        certificate: Box<Certificate>,
     },
 }
 
@@ -258,7 +258,7 @@ fn certificates(cluster: &Reader<'_, ClusterNodeKeys>) -> Option<(ClusterKeys, C
             ca,
             server_name: name?.to_owned(),
             files,
-            certificate: own?,
+            certificate: Box::new(own?),
         },
     ))
 }

@@ -181,7 +181,7 @@ fn check_listener(
         return cx.problem(position, format!("there is no issuer {name:?}"), Some(advice));
     }
     let names = automatic.fixed_names(listener);
-    if names.is_empty() && automatic.on_demand.is_none() {
+    if names.is_empty() && automatic.on_demand.is_none() && !cx.has_sources.get() {
         let message = "`tls.automatic` has no names, and no route has a host";
         cx.hint(position, message, "write tls.automatic.names = \"example.com\"");
     }

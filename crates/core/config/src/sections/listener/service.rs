@@ -133,7 +133,7 @@ pub(super) fn read(protocol: Option<Protocol>, named: &NamedListener<'_>) -> Opt
         }
         Protocol::Tcp => {
             reject_unused_keys(reader, protocol, &udp_and_tunnel);
-            if !reader.has(LISTENER.route) {
+            if !reader.has(LISTENER.route) && !reader.cx.has_sources.get() {
                 missing_pool(named, "a TCP listener needs a `pool`");
             }
             Some(Service::Tcp(TcpService {
@@ -156,7 +156,7 @@ pub(super) fn read(protocol: Option<Protocol>, named: &NamedListener<'_>) -> Opt
         }
         Protocol::Http => {
             reject_unused_keys(reader, protocol, &udp_and_tunnel);
-            if !reader.has(LISTENER.route) {
+            if !reader.has(LISTENER.route) && !reader.cx.has_sources.get() {
                 missing_pool(named, "this listener has neither a `pool` nor routes");
             }
             http(reader).map(|http| Service::Http(http.into()))

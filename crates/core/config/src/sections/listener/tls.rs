@@ -29,7 +29,8 @@ section! {
     /// Certificates with their keys, in PEM format. A client gets one for the host that it requests
     /// (SNI), of a type that it supports. The first one is also used if a client requests no host,
     /// or an unknown one. If there is an OCSP response next to a certificate, such as `a.ocsp` for
-    /// `a.pem`, it is stapled while it is valid. Required without `automatic`.
+    /// `a.pem`, it is stapled while it is valid. Required without `automatic`, `[docker]` or
+    /// `[kubernetes]`.
     pub certificates as locations: Vec<CertificateLocation> = one_or_list(
         &ValueKind::CustomSyntaxOr { what: "a file with a certificate and its key", table: CertificateKeys::SECTION },
         MAX_CERTIFICATES),
@@ -48,6 +49,10 @@ section! {
     /// (`unknown-server-name`).
     /// Why this default: Clients that connect by address, such as many monitors, request no host.
     pub reject_unknown_names: bool = flag(false);
+    /// Hosts that do not share connections: a request gets 421 (`misdirected`) if its host and the
+    /// server name of the handshake belong to different entries. A name belongs to the most specific
+    /// one of `example.com`, `*.example.com` and `*`. Only with `protocol = "http"`.
+    pub separate_hosts: Vec<String> = one_or_list(&ValueKind::Text { what: "a host such as \"*.example.com\"", max: 255 }, MAX_CERTIFICATES);
     /// The default of `alpn`, which depends on the listener's protocol.
     pub default_alpn: &'static [&'static str] => protocol.map_or(&[], Protocol::alpn);
     /// The protocols to offer by ALPN, most preferred first. With `protocol = "http"`: `h2`
@@ -205,6 +210,25 @@ pub(crate) struct FileContent {
     client_ca: Option<ClientCaEntry>,
 }
 
+impl Tls {
+    /// Whether `host` belongs to another entry of `separate_hosts` than `server_name`.
+    pub fn separates(&self, server_name: &str, host: &str) -> bool {
+        let entry = |name: &str| {
+            let specificity = |entry: &String| match entry.strip_prefix('*') {
+                Some(suffix) => {
+                    let end = name.get(name.len().checked_sub(suffix.len())?..)?;
+                    end.eq_ignore_ascii_case(suffix).then_some(suffix.len())
+                }
+                None => entry.eq_ignore_ascii_case(name).then_some(usize::MAX),
+            };
+            let entries = self.separate_hosts.iter().enumerate();
+            let best = entries.filter_map(|(at, entry)| Some((specificity(entry)?, at))).max();
+            best.map(|(_, at)| at)
+        };
+        entry(host).is_some_and(|own| Some(own) != entry(server_name))
+    }
+}
+
 impl ClientCertificates {
     fn print(&self, out: &mut TableEntries) {
         out.put(TLS.client_ca, &Some(self.ca.clone()));
@@ -274,7 +298,7 @@ fn locations(
     let problems = reader.cx.count();
     let is_automatic =
         reader.item(TLS.automatic).is_some_and(|item| item.value.as_bool() != Some(false));
-    let list = if is_automatic {
+    let list = if is_automatic || reader.cx.has_sources.get() {
         reader.item(TLS.certificates)
     } else {
         reader.required(TLS.certificates)

@@ -14,12 +14,12 @@ use crate::sections::extension;
 use crate::sections::secret::SecretKeys;
 use crate::sections::secret::token;
 use crate::values::address;
-use crate::{AsyncCallback, DiscoveredTarget, NamedExtension};
+use crate::{AsyncCallback, DiscoveredTarget, NamedExtension, ServicePort};
 
 section! {
     /// Discovers targets in addition to those in `targets`, and follows changes. Set exactly one of
-    /// `dns`, `file`, `http`, `docker`, `consul`, `custom` and `agents`. If the source fails, the
-    /// last known targets stay in use. Targets that it no longer lists are drained.
+    /// `dns`, `file`, `http`, `docker`, `consul`, `kubernetes`, `custom` and `agents`. If the source
+    /// fails, the last known targets stay in use. Targets that it no longer lists are drained.
     DISCOVER: DiscoverKeys = "pool.NAME.discover", alone dns;
     pub struct Discovery, read(reader, position: &Position);
 
@@ -41,6 +41,9 @@ section! {
     /// The URL of a Consul agent with the name of a service; parameters such as `tag` and `dc` may
     /// follow. The targets are the instances that pass Consul's own checks.
     consul: Text = text("a URL such as \"http://127.0.0.1:8500/web?tag=v2\"", MAX_URL_BYTES);
+    /// A port of a Kubernetes Service, by name or number. The targets are those of its
+    /// EndpointSlices, and are removed as soon as those omit them. Needs `evenkeel-kubernetes`.
+    kubernetes: CustomSyntax = form("a Service's port such as \"shop/api:http\"");
     /// A discovery source added by an application that embeds [the library](../guides/library.md).
     custom: Text = text("the name of a custom discovery source", 64);
     /// The targets are the agents that have registered this endpoint at a listener with
@@ -109,6 +112,8 @@ pub enum DiscoverySource {
     Docker(TargetAddr),
     /// The healthy instances of a service that a Consul agent knows.
     Consul(ServiceUrl),
+    /// The endpoints of a Kubernetes Service.
+    Kubernetes(ServicePort),
     /// A source that the embedding application provides.
     Custom(NamedExtension<AsyncCallback<PoolName, Vec<DiscoveredTarget>>>),
     /// The agents that have registered this endpoint; `None`: any endpoint, each with a pool of its
@@ -129,6 +134,7 @@ impl DiscoverySource {
             Self::Http(endpoint) => ("http", endpoint.url.clone()),
             Self::Docker(address) => ("docker", address.to_string()),
             Self::Consul(endpoint) => ("consul", endpoint.url.clone()),
+            Self::Kubernetes(port) => ("kubernetes", port.to_string()),
             Self::Custom(discovery_source) => ("custom", discovery_source.name().to_owned()),
             Self::Agents(None) => ("agents", ANY_ENDPOINT.to_owned()),
             Self::Agents(Some(endpoint)) => ("agents", endpoint.to_string()),
@@ -161,12 +167,13 @@ impl DiscoverySource {
 type DiscoverReader<'a> = Reader<'a, DiscoverKeys>;
 
 /// The keys that select a discovery source. A pool has exactly one.
-const SOURCE_KEYS: [Key<DiscoverKeys, ()>; 7] = [
+const SOURCE_KEYS: [Key<DiscoverKeys, ()>; 8] = [
     DISCOVER.dns.untyped(),
     DISCOVER.file.untyped(),
     DISCOVER.http.untyped(),
     DISCOVER.docker.untyped(),
     DISCOVER.consul.untyped(),
+    DISCOVER.kubernetes.untyped(),
     DISCOVER.custom.untyped(),
     DISCOVER.agents.untyped(),
 ];
@@ -221,6 +228,9 @@ fn read_source(reader: &DiscoverReader<'_>) -> Option<DiscoverySource> {
     }
     if let Some(item) = reader.item(DISCOVER.docker) {
         return item.read(address::target).map(DiscoverySource::Docker);
+    }
+    if let Some(item) = reader.item(DISCOVER.kubernetes) {
+        return item.read(ServicePort::read).map(DiscoverySource::Kubernetes);
     }
     if let Some(item) = reader.item(DISCOVER.custom) {
         return extension::find(&item, "feed", |all| &all.discovery_sources)

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use evenkeel_types::{PoolName, Regex};
+use evenkeel_types::{PoolName, Reason, Regex};
 
 use crate::schema::prelude::*;
 use crate::sections::route::policy::client_key::ClientKey;
 use crate::sections::route::policy::errors::Page;
+use crate::sections::route::policy::rewrite::prefix;
 use crate::tree::Data;
 use crate::values::redirect_location::{RedirectLocation, location};
 
@@ -33,6 +34,10 @@ table! {
     /// none: `https://{host}{path}{query}` is the same page over HTTPS. All variables of `headers`
     /// can be used.
     to: Text = text("a URL such as \"https://example.com/\", or a path", MAX_URL_BYTES).required();
+    /// Removes these segments from the beginning of `{path}`.
+    strip_prefix: Text = text("a path such as \"/old\"", MAX_PATH_BYTES);
+    /// Puts this before `{path}`. With both keys, `/old` becomes `/new`, and `/old/a` `/new/a`.
+    add_prefix: Text = text("a path such as \"/new\"", MAX_PATH_BYTES);
     /// 301, 302, 303, 307 or 308. Browsers cache 301 and 308.
     /// Why this default: It keeps the method and is not cached. A wrong 301 or 308 stays in browser
     /// caches for months.
@@ -60,6 +65,8 @@ pub enum Action {
     },
     /// Serve the route's `files`, and nothing else.
     Files,
+    /// Reject the request or connection. Only contributed routes do this.
+    Reject(Reason),
     /// Send a local response.
     Respond {
         /// 200 to 599.
@@ -81,7 +88,7 @@ pub enum Action {
 impl Action {
     /// Whether the response depends on how a target or the file system reads the request's path.
     pub fn serves_path(&self) -> bool {
-        !matches!(self, Self::Respond { .. } | Self::Redirect { .. })
+        !matches!(self, Self::Respond { .. } | Self::Redirect { .. } | Self::Reject(_))
     }
 
     /// The pools that it may lead to.
@@ -89,7 +96,9 @@ impl Action {
         let (one, several) = match self {
             Self::Pool(pool) | Self::Endpoint { pool, .. } => (Some(pool), &[][..]),
             Self::Split { shares, .. } => (None, &shares[..]),
-            Self::Files | Self::Respond { .. } | Self::Redirect { .. } => (None, &[][..]),
+            Self::Files | Self::Respond { .. } | Self::Redirect { .. } | Self::Reject(_) => {
+                (None, &[][..])
+            }
         };
         one.into_iter().chain(several.iter().map(|(pool, _)| pool))
     }
@@ -124,5 +133,10 @@ pub(super) fn redirect(reader: &Reader<'_, RedirectKeys>, regex: Option<&Regex>)
         reader.conflict(REDIRECT.status, format!("{status} is not a redirect status"), advice);
         return None;
     }
-    Some(Action::Redirect { to: to?, status: reader.get(REDIRECT.status) })
+    let strip = prefix(reader, REDIRECT.strip_prefix);
+    let add = prefix(reader, REDIRECT.add_prefix);
+    Some(Action::Redirect {
+        to: to?.with_prefixes(strip, add),
+        status: reader.get(REDIRECT.status),
+    })
 }

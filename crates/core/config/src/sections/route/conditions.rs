@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use evenkeel_balance::hash_bytes;
 use evenkeel_http1::is_token;
-use evenkeel_route::{HostPattern, PathPattern, PatternError, RouteConditions, ValueMatcher};
+use evenkeel_route::{
+    HostPattern, PathPattern, PatternError, RANDOM_RANGE, RouteConditions, ValueMatcher,
+};
 use evenkeel_types::{RegexError, RouteName};
 
 use crate::schema::entries::value_text;
@@ -42,6 +44,9 @@ table! {
     from: List = one_or_list(&NETWORK, MAX_NETWORKS);
     /// TCP: protocols, one of which the client must offer in its TLS handshake (ALPN).
     alpn: List = one_or_list(&ValueKind::CustomSyntax { what: "a protocol such as \"h2\"" }, MAX_ENTRIES);
+    /// Each request or TCP connection draws one random number below 1,000,000, which must be below
+    /// this. Unlike `split`, it lets a share of the traffic have its own rules.
+    random_below: Option<u32> = count(1, RANDOM_RANGE as u64);
 }
 
 pub(super) type WhenReader<'a> = Reader<'a, WhenKeys>;
@@ -65,6 +70,8 @@ pub(super) fn read(reader: &WhenReader<'_>) -> RouteConditions {
             is_field_value,
         ),
         order: None,
+        rank: None,
+        random_below: reader.get(WHEN.random_below),
         from: networks(reader, WHEN.from)
             .iter()
             .map(|net| (net.addr(), net.prefix_len()))
@@ -84,6 +91,9 @@ pub(crate) fn to_value(when: &RouteConditions) -> Value {
         out.pairs(WHEN.cookie, &when.cookies);
         out.texts(WHEN.from, when.from.iter().map(|(ip, prefix)| format!("{ip}/{prefix}")));
         out.texts(WHEN.alpn, &when.alpn);
+        if when.random_below.is_some() {
+            out.put(WHEN.random_below, &when.random_below);
+        }
     })
 }
 

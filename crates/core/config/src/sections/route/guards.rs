@@ -24,13 +24,19 @@ impl Route {
         let services = &self.policies.subrequests;
         let auth = other.subrequests.forward_auth.as_ref();
         let guards = [
-            ("respond", matches!(self.action, Action::Respond { status: 400.., .. })),
+            (
+                "respond",
+                matches!(self.action, Action::Respond { status: 400.., .. } | Action::Reject(_)),
+            ),
             ("allow", differs(allow.as_ref(), theirs.access.allow.as_ref())),
             ("deny", deny.iter().any(|net| !theirs.access.deny.contains(net))),
             (
                 "basic_auth",
                 own.basic_auth.as_ref().is_some_and(|own| {
-                    theirs.basic_auth.as_ref().is_none_or(|theirs| theirs.file != own.file)
+                    theirs
+                        .basic_auth
+                        .as_ref()
+                        .is_none_or(|theirs| theirs.file != own.file || theirs.users != own.users)
                 }),
             ),
             ("jwt", differs(own.jwt.own(), theirs.jwt.own())),

@@ -1,6 +1,7 @@
 //! Decides whether the spelling of a path bypasses another route's access control or destination.
 
 use evenkeel_route::PathBypass;
+use evenkeel_types::Reason;
 
 use crate::{AccessList, Action, Listener, Policies, Route};
 
@@ -18,7 +19,10 @@ impl Listener {
         }
         let is_rejected = match other.map(|route| &route.action) {
             None => self.pool().is_none() && !bypass.is_fallback,
-            Some(Action::Respond { status: 404, .. }) => !bypass.is_fallback,
+            Some(Action::Respond { status: 404, .. } | Action::Reject(Reason::NoRoute)) => {
+                !bypass.is_fallback
+            }
+            Some(Action::Reject(_)) => true,
             Some(Action::Respond { status, .. }) => *status >= 400,
             Some(_) => false,
         };

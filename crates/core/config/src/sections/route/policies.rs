@@ -49,6 +49,9 @@ section! {
     /// Routes with an order are tried first, the lowest number before the others, however specific
     /// they are.
     order: Option<u16> = count(1, MAX_ORDER);
+    /// Among routes with the same host and path, the one with the highest rank is tried first.
+    /// Without this key, the rank is the number of further conditions.
+    rank: Option<u16> = count(0, 65_535);
     /// Forward to this pool.
     pool: Option<PoolName> = text("the name of a pool", 64);
     /// With a `pool` that has `discover = { agents = "*" }`: forward to this endpoint, whichever

@@ -31,7 +31,7 @@ pub(crate) fn read(
     let mut routes = Vec::new();
     let mut positions = Vec::new();
     for reader in readers {
-        if let Some(route) = read_route(reader, &mut earlier, protocol, jwt) {
+        if let Some(route) = read_route(reader, &mut earlier, protocol, jwt, None) {
             routes.push(Arc::new(route));
             positions.push(reader.key_position(ROUTE.when));
         }
@@ -60,12 +60,13 @@ pub(crate) struct EarlierRoutes {
     conditions: HashMap<String, Position>,
 }
 
-/// Reads one route, of a file or of a contribution.
+/// Reads one route, of a file or of a contribution. With an `action`, its keys need none.
 pub(crate) fn read_route(
     reader: &RouteReader<'_>,
     earlier: &mut EarlierRoutes,
     protocol: Protocol,
     jwt: Option<&Arc<Jwt>>,
+    action: Option<Action>,
 ) -> Option<Route> {
     let problems = reader.cx.count();
     let name = earlier.names.read(reader);
@@ -97,10 +98,11 @@ pub(crate) fn read_route(
                 .with_related(&other),
         );
     }
-    let when = RouteConditions { order: reader.get(ROUTE.order), ..when };
+    let when =
+        RouteConditions { order: reader.get(ROUTE.order), rank: reader.get(ROUTE.rank), ..when };
     let regex = when.path.as_ref().and_then(PathPattern::regex);
     let policies = Policies::read(reader, regex, jwt).unwrap_or_default();
-    let action = read_action(reader, regex)?;
+    let action = action.or_else(|| read_action(reader, regex))?;
     if let Some(files) = &policies.files {
         if !action.serves_path() {
             let message = "`files` cannot be combined with `respond` or `redirect`";
@@ -139,6 +141,7 @@ fn reject_http_only(reader: &RouteReader<'_>, when: &WhenReader<'_>) {
         ROUTE.name.name(),
         ROUTE.when.name(),
         ROUTE.order.name(),
+        ROUTE.rank.name(),
         ROUTE.pool.name(),
         ROUTE.endpoint.name(),
         ROUTE.split_by.name(),

@@ -51,8 +51,17 @@ impl Route {
         let is_empty = conditions == Value::Table(Vec::new());
         out.push(ROUTE.when, conditions, is_empty);
         out.put(ROUTE.order, &self.when.order);
+        if self.when.rank.is_some() {
+            out.put(ROUTE.rank, &self.when.rank);
+        }
         match &self.action {
             Action::Files => {}
+            Action::Reject(reason) => {
+                let mut respond = TableEntries::inline();
+                respond.put(RESPOND.status, &Some(reason.status()));
+                respond.text(RESPOND.body, reason.as_str());
+                out.push(ROUTE.respond, respond.table(), false);
+            }
             Action::Pool(pool) => out.text(ROUTE.pool, pool),
             Action::Endpoint { pool, endpoint } => {
                 out.text(ROUTE.pool, pool);
@@ -75,6 +84,13 @@ impl Route {
             Action::Redirect { to, status } => {
                 let mut redirect = TableEntries::inline();
                 redirect.text(REDIRECT.to, to);
+                for (key, prefix) in
+                    [REDIRECT.strip_prefix, REDIRECT.add_prefix].into_iter().zip(to.prefixes())
+                {
+                    if let Some(prefix) = prefix {
+                        redirect.text(key, prefix);
+                    }
+                }
                 redirect.put(REDIRECT.status, status);
                 out.push(ROUTE.redirect, redirect.table(), false);
             }

@@ -78,7 +78,7 @@ impl Filter for External {
     ) -> Result<Flow, Stop> {
         state.insert(
             ctx.parse_ctx.worker_state,
-            SubrequestHead(self.service.head("POST", ctx, head)),
+            SubrequestHead(self.service.head("POST", ctx.request.host, ctx, head)),
         );
         Ok(Flow::Suspend)
     }

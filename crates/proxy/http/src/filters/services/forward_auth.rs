@@ -120,7 +120,8 @@ impl Filter for ForwardAuthFilter {
         edited: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        let head = self.service.head("GET", ctx, edited);
+        let host = self.config.host.as_deref().unwrap_or(ctx.request.host);
+        let head = self.service.head("GET", host, ctx, edited);
         let cache = self.config.cache.as_ref();
         let cache_key = cache.and_then(|cache| cache_key(self, cache, ctx, &head));
         let login = self.config.login.as_ref().filter(|_| can_log_in(ctx)).map(|to| to.of(ctx));

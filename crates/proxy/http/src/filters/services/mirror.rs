@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use evenkeel_config::Mirror;
 use evenkeel_net::rt;
+use evenkeel_types::PoolName;
 
 use crate::body::endpoints::Message;
 use crate::filters::{
@@ -41,39 +42,14 @@ impl Filter for MirrorFilter {
     }
 
     fn request_sent(&self, request: &SentRequest<'_>) {
-        let SentRequest { shared, admitted, client, method, .. } = *request;
-        if admitted.worker.random() % 100 >= u64::from(self.0.percent) {
-            return;
+        if request.admitted.worker.random() % 100 < u64::from(self.0.percent) {
+            self.0.pools().for_each(|pool| send_copy(request, pool));
         }
-        let in_flight = shared.state.get::<InFlight>();
-        let is_free = Rc::strong_count(&in_flight.0) <= MAX_MIRRORED_REQUESTS
-            && !admitted.worker.is_short_of_memory();
-        let body = if is_free && !request.is_upgrade { (request.copy_body)() } else { None };
-        let (Some(shared), Some(body)) = (shared.this.upgrade(), body) else {
-            return admitted.counters().mirror_skipped.add(1);
-        };
-        admitted.counters().mirrored.add(1);
-        let mut head = request.head.clone();
-        head.remove_if(|name| name.is_read_as(MIRROR_HEADER));
-        head.add(MIRROR_HEADER, "1");
-        let worker = Rc::clone(&admitted.worker);
-        let pool = self.0.pool.clone();
-        let task = async move {
-            let subrequest = Subrequest {
-                shared: &shared,
-                worker: &worker,
-                client,
-                pool: &pool,
-                method,
-                message: Message { head: &head, body: &body },
-            };
-            subrequest.send_and_discard(MIRROR_TIMEOUT, MAX_MIRROR_RESPONSE_BYTES).await;
-        };
-        drop(rt::spawn_holding(task, Rc::clone(&in_flight.0)));
     }
 
     fn explain(&self, ctx: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {
-        let Mirror { pool, percent } = &self.0;
+        let percent = self.0.percent;
+        let pool = self.0.pools().map(PoolName::as_str).collect::<Vec<_>>().join(" and pool ");
         let effect = match percent {
             _ if ctx.request.upgrade.is_some() => format!("pool {pool} gets no copy of an upgrade"),
             100 => format!("pool {pool} gets a copy"),
@@ -81,4 +57,33 @@ impl Filter for MirrorFilter {
         };
         out.effects.push(("mirror", effect));
     }
+}
+
+fn send_copy(request: &SentRequest<'_>, pool: &PoolName) {
+    let SentRequest { shared, admitted, client, method, .. } = *request;
+    let in_flight = shared.state.get::<InFlight>();
+    let is_free = Rc::strong_count(&in_flight.0) <= MAX_MIRRORED_REQUESTS
+        && !admitted.worker.is_short_of_memory();
+    let body = if is_free && !request.is_upgrade { (request.copy_body)() } else { None };
+    let (Some(shared), Some(body)) = (shared.this.upgrade(), body) else {
+        return admitted.counters().mirror_skipped.add(1);
+    };
+    admitted.counters().mirrored.add(1);
+    let mut head = request.head.clone();
+    head.remove_if(|name| name.is_read_as(MIRROR_HEADER));
+    head.add(MIRROR_HEADER, "1");
+    let worker = Rc::clone(&admitted.worker);
+    let pool = pool.clone();
+    let task = async move {
+        let subrequest = Subrequest {
+            shared: &shared,
+            worker: &worker,
+            client,
+            pool: &pool,
+            method,
+            message: Message { head: &head, body: &body },
+        };
+        subrequest.send_and_discard(MIRROR_TIMEOUT, MAX_MIRROR_RESPONSE_BYTES).await;
+    };
+    drop(rt::spawn_holding(task, Rc::clone(&in_flight.0)));
 }

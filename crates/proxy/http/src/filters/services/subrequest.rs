@@ -92,13 +92,14 @@ impl Service {
     pub(super) fn head(
         &self,
         method: &str,
+        host: &str,
         ctx: &RequestContext<'_>,
         edited: &Head,
     ) -> Pooled<Head> {
         let mut head = ctx.parse_ctx.buffers.head();
         head.start_request(method, &*self.path);
         let request = ctx.request;
-        head.add("host", request.host);
+        head.add("host", host);
         let is_omitted = |own: FieldName<'_>| self.omitted.iter().any(|name| own.is_read_as(name));
         head.append_if(edited, |name| !is_omitted(name) && !self.credentials.matches(name));
         let (forwarding, skip) = ctx.forwarding();

@@ -61,6 +61,7 @@ impl Request {
                 Method::Get | Method::Head => Reason::FileMissing,
                 _ => Reason::FileMethodRefused,
             }),
+            RouteAction::Reject(reason) => Action::Reject(*reason),
             RouteAction::Respond { status, body } => Action::Respond(*status, body),
             RouteAction::Redirect { to, status } => Action::Redirect(*status, to),
         }

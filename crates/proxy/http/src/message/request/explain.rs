@@ -114,6 +114,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         request: &request,
         target: &target,
         client: parsed.client.addr(client).ip(),
+        random: 0,
     };
     let own = view.table.find(&routed);
     // They differ for a preflight that is routed as the request that it announces.

@@ -19,6 +19,7 @@ pub(super) fn match_route(
     target: &RequestTarget<'_>,
     client: Option<IpAddr>,
     tls: Option<&TlsInfo>,
+    random: u32,
 ) -> RouteMatch {
     if tls.is_some_and(|tls| is_misdirected(view, request, tls)) {
         return RouteMatch::Reject(Reason::Misdirected);
@@ -32,7 +33,7 @@ pub(super) fn match_route(
     if view.table.is_empty() && !target.is_unresolved {
         return RouteMatch::of(None, view);
     }
-    let input = RouteInput { view, request, target, client };
+    let input = RouteInput { view, request, target, client, random };
     let own = match view.table.route(&input, |bypass| view.config.is_bypassed_by(bypass)) {
         Ok(found) if !target.is_unresolved => RouteMatch::of(found, view),
         _ => match_ambiguous(&input),
@@ -141,10 +142,14 @@ pub(super) fn response_text(
 /// Whether the request is for another host than the TLS handshake was. A client certificate
 /// accepted for one host must not give access to another (RFC 9110 §15.5.20).
 fn is_misdirected(view: &ListenerView, request: &RequestHead<'_>, secured: &TlsInfo) -> bool {
-    let verifies_clients = view.config.tls.as_ref().is_some_and(|tls| tls.clients.is_some());
+    let Some(tls) = &view.config.tls else { return false };
+    if tls.clients.is_none() && tls.separate_hosts.is_empty() {
+        return false;
+    }
     let host = request.host_name().trim_end_matches('.');
-    verifies_clients
-        && secured.server_name.as_ref().is_some_and(|name| !name.eq_ignore_ascii_case(host))
+    secured.server_name.as_ref().is_some_and(|name| {
+        !name.eq_ignore_ascii_case(host) && (tls.clients.is_some() || tls.separates(name, host))
+    })
 }
 
 /// `Max-Forwards`, if it is present and valid.
@@ -158,9 +163,14 @@ pub(super) struct RouteInput<'r> {
     pub(super) request: &'r RequestHead<'r>,
     pub(super) target: &'r RequestTarget<'r>,
     pub(super) client: Option<IpAddr>,
+    pub(super) random: u32,
 }
 
 impl evenkeel_route::Request for RouteInput<'_> {
+    fn random(&self) -> u32 {
+        self.random
+    }
+
     fn host(&self) -> &str {
         self.request.host_name()
     }

@@ -17,6 +17,7 @@ table! {
     CORS: CorsKeys = "listener.NAME.route.cors", alone origins;
 
     /// The sites, such as `https://app.example.com` or `https://*.example.com`. Without it, all.
+    /// `*://*` allows `credentials` for every site, which lets any of them act for your users.
     origins: Vec<CorsOrigin> = one_or_list(&ValueKind::CustomSyntax { what: "an origin such as \"https://app.example.com\"" }, MAX_ENTRIES);
     /// The methods that scripts may use. Without it, all.
     methods: Vec<Box<str>> = one_or_list(&ValueKind::CustomSyntax { what: "a method such as \"PUT\"" }, MAX_ENTRIES);

@@ -81,7 +81,7 @@ pub(crate) fn print(rewrite: &Rewrite, out: &mut TableEntries) {
 }
 
 /// A path without variables, which must be canonical as it is.
-fn prefix(reader: &Reader<'_, RewriteKeys>, key: Key<RewriteKeys, Text>) -> Option<Box<str>> {
+pub(crate) fn prefix<T: Table>(reader: &Reader<'_, T>, key: Key<T, Text>) -> Option<Box<str>> {
     let text = reader.plain(key)?;
     let is_canonical = text.starts_with('/')
         && evenkeel_route::canonical_path(text).is_ok_and(|path| path == text);

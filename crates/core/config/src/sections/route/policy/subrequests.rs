@@ -8,6 +8,9 @@ use evenkeel_types::PoolName;
 use crate::schema::prelude::*;
 use crate::values::redirect_location::{RedirectLocation, location};
 
+/// Each mirror multiplies the traffic.
+const MAX_MIRRORS: usize = 16;
+
 const HEADER: ValueKind = ValueKind::CustomSyntax { what: "a header name such as \"x-user\"" };
 
 section! {
@@ -26,6 +29,10 @@ section! {
     /// Why this default: Many authentication services have no other endpoint.
     pub path: Box<str> = text("a path such as \"/verify\"", MAX_URL_BYTES).or_text("/"),
         read request_path(reader, FORWARD_AUTH.path);
+    /// The `Host` of the subrequest, for a service behind a virtual host. Without this key, that of
+    /// the client's request.
+    pub host: Option<String> = text("a host such as \"auth.example.com\"", 255),
+        parse host;
     /// The total timeout for the response, including retries.
     /// Why this default: Every request waits for it, but there is time to try a second target after
     /// a lost packet.
@@ -76,6 +83,8 @@ section! {
 
     /// The pool that gets the copies.
     pub pool?: PoolName = text("the name of a pool", 64).required();
+    /// Further pools that get a copy of the same requests.
+    pub also: Vec<PoolName> = one_or_list(&ValueKind::Text { what: "the name of a pool", max: 64 }, MAX_MIRRORS - 1);
     /// The percentage of requests to copy.
     /// Why this default: The route already selects the requests to copy.
     pub percent: u8 = count(0, 100).or(100);
@@ -134,6 +143,13 @@ pub struct Subrequests {
     pub mirror: Option<Mirror>,
 }
 
+impl Mirror {
+    /// The pools that get copies.
+    pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
+        std::iter::once(&self.pool).chain(&self.also)
+    }
+}
+
 impl Subrequests {
     /// Whether the route sends no subrequests.
     pub fn is_empty(&self) -> bool {
@@ -144,8 +160,19 @@ impl Subrequests {
     pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
         let auth = self.forward_auth.iter().map(|auth| &auth.pool);
         let external = self.external.iter().map(|external| &external.pool);
-        auth.chain(external).chain(self.mirror.iter().map(|mirror| &mirror.pool))
+        auth.chain(external).chain(self.mirror.iter().flat_map(Mirror::pools))
     }
+}
+
+fn host(text: &str) -> Result<String, ValueError> {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_valid) {
+        return Ok(text.to_owned());
+    }
+    Err(ValueError::new(
+        format!("{text:?} is not a host"),
+        "write one such as \"auth.example.com\"",
+    ))
 }
 
 /// The name of a header, in lower case.

@@ -178,6 +178,7 @@ impl ReplayedRequest<'_> {
                 from.to_owned()
             }
             Action::Files => "files".to_owned(),
+            Action::Reject(reason) => format!("reject with {reason}"),
             Action::Pool(pool) => format!("pool {pool}"),
             Action::Endpoint { pool, endpoint } => format!("pool {pool}:{endpoint}"),
             Action::Respond { status, .. } | Action::Redirect { status, .. } => {

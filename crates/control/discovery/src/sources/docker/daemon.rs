@@ -1,0 +1,163 @@
+//! Lists the containers of a daemon, and waits for the events that make a listing outdated.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_http_client::{Error, Response, percent_encode};
+use evenkeel_types::TargetAddr;
+use serde_json::{Value as Json, json};
+use tokio::time::{Instant, timeout_at};
+
+use super::containers::{self, ContainerReader};
+use crate::sources::listing::json_list;
+use crate::sources::remote_service::{FetchError, RemoteService};
+
+/// Several containers often start or stop at once.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
+/// Docker sends network events before it updates its list, so the list is read again this long
+/// after an event.
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
+/// How long to trust that no event was missed.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
+/// A longer event is not parsed, but still causes a new listing.
+const MAX_EVENT_BYTES: usize = 1 << 20;
+
+/// The events that can change a container's address, name or availability.
+const EVENTS: [&str; 8] =
+    ["start", "die", "pause", "unpause", "rename", "health_status", "connect", "disconnect"];
+
+pub(super) struct Daemon {
+    service: RemoteService,
+    /// The host at which the daemon's machine is reached.
+    host: String,
+    events: Option<EventStream>,
+    /// When to list the containers, unless an event makes that earlier.
+    due: Instant,
+    /// Whether an event has arrived since the last listing.
+    has_event: bool,
+}
+
+/// Entries of `/containers/json`.
+#[derive(Default)]
+pub(super) struct Listing {
+    /// Those that were asked for.
+    pub(super) members: Vec<Json>,
+    unhealthy: Vec<Json>,
+    all: Vec<Json>,
+    daemon_host: String,
+}
+
+/// The body of `/events`: one JSON object per line.
+struct EventStream {
+    response: Response,
+    partial_line: Vec<u8>,
+}
+
+impl Daemon {
+    pub(super) fn new(service: RemoteService, address: &TargetAddr) -> Self {
+        let host = match address {
+            TargetAddr::Ip(address) => address.ip().to_string(),
+            TargetAddr::Name { host, .. } => host.to_string(),
+            TargetAddr::Unix(_) | TargetAddr::Agent(_) => Ipv4Addr::LOCALHOST.to_string(),
+        };
+        Self { service, host, events: None, due: Instant::now(), has_event: false }
+    }
+
+    /// Reads events until a listing is due, and passes the IDs of dead containers to `remove`.
+    /// Returns `true` earlier if that does.
+    pub(super) async fn wait(&mut self, mut remove: impl FnMut(&[String]) -> bool) -> bool {
+        while let Some(events) = &mut self.events
+            && Instant::now() < self.due
+        {
+            let Ok(died) = timeout_at(self.due, events.next_deaths()).await else { break };
+            self.has_event = true;
+            self.due = self.due.min(Instant::now() + DEBOUNCE_DELAY);
+            let Some(died) = died else {
+                // The daemon may be restarting, or a proxy may end every stream at once.
+                self.events = None;
+                tokio::time::sleep_until(self.due).await;
+                break;
+            };
+            if remove(&died) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Lists the containers with this `KEY=VALUE` label, or all.
+    pub(super) async fn list(&mut self, label: Option<&str>) -> Result<Listing, FetchError> {
+        let listing = self.fetch(label).await;
+        if listing.is_err() {
+            self.events = None;
+        }
+        listing
+    }
+
+    async fn fetch(&mut self, label: Option<&str>) -> Result<Listing, FetchError> {
+        if self.events.is_none() {
+            // Before the list, so that no event is missed in between.
+            let filters =
+                format!(r#"{{"type":["container","network"],"event":{}}}"#, json!(EVENTS));
+            let response =
+                self.get(&format!("/events?filters={}", percent_encode(&filters))).await?;
+            self.events = Some(EventStream { response, partial_line: Vec::new() });
+        }
+        let mut filters = label.map_or_else(|| json!({}), |label| json!({ "label": [label] }));
+        let response = self.get_filtered(&filters).await?;
+        let is_podman = response.header("libpod-api-version").is_some();
+        let members = json_list(&response.body(MAX_FILE_BYTES).await?)?;
+        // Podman before version 6 lists no health status, but can filter by it.
+        let mut unhealthy = Vec::new();
+        if is_podman && members.iter().all(|container| container["Health"].is_null()) {
+            filters["health"] = json!(["starting", "unhealthy"]);
+            unhealthy = json_list(&self.get_filtered(&filters).await?.body(MAX_FILE_BYTES).await?)?;
+        }
+        let mut all = Vec::new();
+        if members.iter().any(|container| containers::network_owner(container).is_some()) {
+            all = json_list(&self.get("/containers/json").await?.body(MAX_FILE_BYTES).await?)?;
+        }
+        let has_event = std::mem::take(&mut self.has_event);
+        self.due = Instant::now() + if has_event { RECHECK_DELAY } else { RESYNC_INTERVAL };
+        Ok(Listing { members, unhealthy, all, daemon_host: self.host.clone() })
+    }
+
+    async fn get_filtered(&self, filters: &Json) -> Result<Response, Error> {
+        self.get(&format!("/containers/json?filters={}", percent_encode(&filters.to_string())))
+            .await
+    }
+
+    async fn get(&self, path: &str) -> Result<Response, Error> {
+        self.service.client().await?.get(path, &[], Duration::ZERO).await?.require_ok()
+    }
+}
+
+impl Listing {
+    pub(super) fn reader(&self, is_udp: bool) -> ContainerReader<'_> {
+        ContainerReader {
+            is_udp,
+            daemon_host: &self.daemon_host,
+            unhealthy: &self.unhealthy,
+            all: &self.all,
+        }
+    }
+}
+
+impl EventStream {
+    /// Waits for more of the stream, and returns the IDs of the containers that it reports dead;
+    /// `None` at its end.
+    async fn next_deaths(&mut self) -> Option<Vec<String>> {
+        self.partial_line.extend_from_slice(&self.response.next_chunk().await?);
+        let end = self.partial_line.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let lines: Vec<u8> = self.partial_line.drain(..end).collect();
+        if self.partial_line.len() > MAX_EVENT_BYTES {
+            self.partial_line.clear();
+        }
+        let dead_container = |line: &[u8]| {
+            let event: Json = serde_json::from_slice(line).ok()?;
+            event["Actor"]["ID"].as_str().filter(|_| event["Action"] == "die").map(str::to_owned)
+        };
+        Some(lines.split(|byte| *byte == b'\n').filter_map(dead_container).collect())
+    }
+}

@@ -1,0 +1,45 @@
+//! Sets keys from text, as labels and annotations have it.
+
+use serde_json::Value as Json;
+
+use super::objects::{ContributedPool, ContributedRoute};
+use crate::edit::typed_word;
+use crate::schema::definition::{Section, Table as _};
+use crate::sections::pool::pools::PoolKeys;
+use crate::sections::route::policies::RouteKeys;
+use crate::tree::{Data, Table, Value};
+
+impl ContributedRoute {
+    /// Like [`set`](Self::set), with the value written as for `evenkeel route add`: text, or else a
+    /// number, a flag, a list or a table in TOML. It cannot reach another key.
+    pub fn set_word(mut self, key: &str, value: &str) -> Self {
+        set_word(&mut self.keys, RouteKeys::SECTION, key, value);
+        self
+    }
+}
+
+impl ContributedPool {
+    /// Like [`ContributedRoute::set_word`].
+    pub fn set_word(mut self, key: &str, value: &str) -> Self {
+        set_word(&mut self.keys, PoolKeys::SECTION, key, value);
+        self
+    }
+}
+
+fn set_word(keys: &mut Table, section: &Section, key: &str, value: &str) {
+    let path: Vec<&str> = key.split('.').collect();
+    keys.set(key, value_of(typed_word(&path, value, section)));
+}
+
+fn value_of(json: Json) -> Value {
+    match json {
+        Json::String(text) => text.into(),
+        Json::Bool(flag) => flag.into(),
+        Json::Number(number) => number.as_i64().map_or(Value::new(Data::FLOAT), Into::into),
+        Json::Array(entries) => entries.into_iter().map(value_of).collect(),
+        Json::Object(members) => {
+            Table::from_iter(members.into_iter().map(|(name, one)| (name, value_of(one)))).into()
+        }
+        Json::Null => "".into(),
+    }
+}

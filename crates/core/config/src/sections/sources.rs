@@ -1,0 +1,218 @@
+//! `[docker]` and `[kubernetes]`: the sources that contribute routes.
+
+use std::fmt;
+
+use evenkeel_route::RouteConditions;
+use evenkeel_types::TargetAddr;
+
+use crate::diagnostics::problem::Position;
+use crate::schema::prelude::*;
+use crate::values::address;
+use crate::{Action, ForwardedTrust, Listener, Protocol};
+
+const LISTENER: ValueKind = ValueKind::Text { what: "the name of a listener", max: 64 };
+const OBJECT: &str = "a namespace and a name, such as \"edge/public\"";
+const MAX_NAME_BYTES: u64 = 253;
+
+text_value!(ObjectName, ObjectName::read);
+
+section! {
+    /// Creates routes and pools from the labels of containers. Enabled by this table. See
+    /// [Docker labels](../guides/docker.md).
+    DOCKER: DockerKeys = "docker";
+    pub struct Docker;
+
+    /// The address of Docker's or Podman's API.
+    /// Why this default: Docker listens there.
+    pub address: String = text("an address such as \"unix:/var/run/docker.sock\"", MAX_PATH_BYTES).or_text("unix:/var/run/docker.sock"),
+        parse docker_address;
+    /// The HTTP listeners that get the routes. Without this key, all but those that
+    /// redirect every request, as that of `tls.redirect_from` does.
+    pub listeners: Vec<String> = one_or_list(&LISTENER, MAX_ENTRIES);
+    /// The network in which to reach containers that have no `evenkeel.network`. Without this key,
+    /// their first one.
+    pub network: Option<String> = text("the name of a network", 255);
+    /// Also read Traefik's labels, of containers with `traefik.enable=true`.
+    /// Why this default: Those containers may be meant for a Traefik that still runs.
+    pub traefik_labels: bool = flag(false);
+}
+
+section! {
+    /// Serves Ingresses and Gateways. Only the program `evenkeel-kubernetes` runs a configuration
+    /// with this table. See [Kubernetes](../operations/kubernetes.md).
+    KUBERNETES: KubernetesKeys = "kubernetes";
+    pub struct Kubernetes;
+
+    pub ingress: Option<Ingress> = one();
+    /// Serve the Gateways of this GatewayClass.
+    pub gateway_class: Option<String> = text("the name of a GatewayClass", MAX_NAME_BYTES);
+    /// Serve only this Gateway, so that it has a process and an address of its own.
+    pub gateway: Option<ObjectName> = form(OBJECT);
+    /// The Service whose addresses are written to the status of Ingresses and Gateways.
+    pub address_from: Option<ObjectName> = form(OBJECT);
+    /// Further IP addresses or host names for that status.
+    pub addresses: Vec<String> = one_or_list(&ValueKind::Text { what: "an IP address or a host name", max: MAX_NAME_BYTES }, 16);
+    /// The Lease whose holder writes status and Events. Without this key, `evenkeel` in the pod's
+    /// namespace. Deployments that serve different classes need different Leases.
+    pub lease: Option<ObjectName> = form(OBJECT);
+    /// The namespaces to watch. Without this key, all.
+    pub namespaces: Vec<String> = one_or_list(&ValueKind::Text { what: "a namespace", max: 63 }, MAX_ENTRIES);
+    /// Prefer the endpoints that have a hint for this zone. Without this key, the zone of the node
+    /// that the variable `NODE_NAME` names.
+    pub zone: Option<String> = text("a zone such as \"eu-west-1a\"", 63);
+    /// Forward to Services of type `ExternalName`.
+    /// Why this default: Such a name can point at the admin API, or at another namespace.
+    pub external_names: bool = flag(false);
+    /// A kubeconfig file. Without this key, that of `KUBECONFIG` or the user, and otherwise the
+    /// pod's service account, whose token is read again when it changes.
+    pub kubeconfig: Option<String> = text("a file name", MAX_PATH_BYTES);
+}
+
+section! {
+    /// Serves the Ingresses of one class. See [Ingress](../operations/ingress.md).
+    INGRESS: IngressKeys = "kubernetes.ingress";
+    pub struct Ingress;
+
+    /// The IngressClass. If it is marked as the default, Ingresses without a class are served too.
+    /// Why this default: The Helm chart creates it.
+    pub class: String = text("the name of an IngressClass", MAX_NAME_BYTES).or_text("evenkeel");
+    /// The HTTP listeners that get the routes. Without this key, all but those that
+    /// redirect every request, as that of `tls.redirect_from` does.
+    pub listeners: Vec<String> = one_or_list(&LISTENER, MAX_ENTRIES);
+    /// `nginx`: translate the annotations of ingress-nginx. `none`: translate none. In both cases,
+    /// an Ingress with an untranslated annotation that may restrict access rejects its requests.
+    /// Why this default: Most Ingresses were written for ingress-nginx.
+    pub annotations: IngressAnnotations = word().or_text("nginx");
+    /// Hosts for which all namespaces may have Ingresses; `*` stands for every host. Any other host
+    /// belongs to the namespace of its oldest Ingress.
+    pub shared_hosts: Vec<String> = one_or_list(&ValueKind::Text { what: "a host", max: MAX_NAME_BYTES }, MAX_CERTIFICATES);
+    /// The TLS Secret for hosts that have none. Without this key, the listener's own certificates.
+    pub default_certificate: Option<ObjectName> = form(OBJECT);
+}
+
+keyword_enum! {
+    /// Whose annotations an Ingress may have.
+    pub enum IngressAnnotations {
+        /// Those of ingress-nginx.
+        Nginx = "nginx",
+        /// None.
+        None = "none",
+    }
+}
+
+impl Docker {
+    /// Where the daemon listens.
+    pub fn daemon(&self) -> Option<TargetAddr> {
+        address::target(&self.address).ok()
+    }
+}
+
+impl Listener {
+    /// Whether it believes the `X-Forwarded-*` headers of any peer.
+    pub fn trusts_forwarded(&self) -> bool {
+        self.http().is_some_and(|http| http.settings.trust_forwarded != ForwardedTrust::Off)
+    }
+
+    /// Whether the file makes it redirect every request, as `tls.redirect_from` does.
+    pub fn only_redirects(&self) -> bool {
+        let mut own = self.routes().iter().filter(|route| route.origin.is_none());
+        let (Some(route), None) = (own.next(), own.next()) else { return false };
+        matches!(route.action, Action::Redirect { .. }) && route.when == RouteConditions::default()
+    }
+
+    /// Whether it gets the routes of a source with these `listeners`.
+    pub fn is_selected_by(&self, listeners: &[String]) -> bool {
+        if listeners.is_empty() {
+            self.protocol() == Protocol::Http && !self.only_redirects()
+        } else {
+            listeners.iter().any(|name| name == self.name.as_str())
+        }
+    }
+}
+
+/// A Kubernetes object, written as `namespace/name`. The namespace is empty for objects that have
+/// none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ObjectName {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl ObjectName {
+    /// Does not check the names.
+    pub fn new(namespace: &str, name: &str) -> Self {
+        Self { namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    fn read(text: &str) -> Result<Self, ValueError> {
+        let parts = text.split_once('/').filter(|(outer, inner)| is_name(outer) && is_name(inner));
+        parts.map(|(namespace, name)| Self::new(namespace, name)).ok_or_else(|| {
+            let advice = "write one such as \"edge/public\"";
+            ValueError::new(format!("{text:?} is not a namespace and a name"), advice)
+        })
+    }
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.namespace.is_empty() {
+            write!(f, "{}/", self.namespace)?;
+        }
+        f.write_str(&self.name)
+    }
+}
+
+/// A port of a Kubernetes Service, written as `namespace/service:port`.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ServicePort {
+    /// The Service.
+    pub service: ObjectName,
+    /// The port's name or number.
+    pub port: String,
+}
+
+impl ServicePort {
+    pub(crate) fn read(text: &str) -> Result<Self, ValueError> {
+        let parts = text.split_once(':').filter(|(_, port)| is_name(port));
+        let parsed = parts.and_then(|(service, port)| {
+            Some(Self { service: ObjectName::read(service).ok()?, port: port.to_owned() })
+        });
+        parsed.ok_or_else(|| {
+            let advice = "write NAMESPACE/SERVICE:PORT, such as \"shop/api:http\"";
+            ValueError::new(format!("{text:?} is not a port of a Service"), advice)
+        })
+    }
+}
+
+impl fmt::Display for ServicePort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.service, self.port)
+    }
+}
+
+/// Reports the listeners that a source names, and that cannot take its routes.
+pub(crate) fn check<'n>(
+    position: &Position,
+    names: impl Iterator<Item = &'n String>,
+    cx: &ReadContext<'_>,
+    listeners: &[NamedSection<'_, Listener>],
+) {
+    for name in names {
+        let named = listeners.iter().find(|listener| listener.name == name);
+        if named.is_none_or(|named| named.value.as_ref().is_some_and(|one| one.http().is_none())) {
+            let advice = format!("add [listener.{name}] with protocol = \"http\"");
+            cx.problem(position, format!("there is no HTTP listener {name:?}"), Some(advice));
+        }
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    let is_valid = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
+    (1..=MAX_NAME_BYTES).contains(&(text.len() as u64)) && text.bytes().all(is_valid)
+}
+
+fn docker_address(text: &str) -> Result<String, ValueError> {
+    address::target(text).map(|_| text.to_owned())
+}

@@ -1,0 +1,151 @@
+//! `check-ingress`: translates Ingresses without serving them, and lists their problems.
+
+use std::collections::HashSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use evenkeel_config::Source;
+use evenkeel_config::contribution::Contributions;
+use evenkeel_kubernetes_config::{Kind, Notice, Objects, translate};
+use evenkeel_server::{FileSource, LoadError, load_text};
+use kube::api::ListParams;
+use serde_json::Value as Json;
+
+use crate::api;
+use crate::report::{FAILED, Failure, print};
+
+const KINDS: [Kind; 3] = [Kind::Ingress, Kind::Service, Kind::Secret];
+
+/// Like the Helm chart's.
+const CONFIG: &str = r#"
+    kubernetes.ingress.class = "evenkeel"
+    listener.http = { bind = ":80", protocol = "http" }
+    listener.https = { bind = ":443", protocol = "http", tls = {} }
+"#;
+
+const DEFAULTS: &str = "For every Ingress, these defaults differ: no limit on request bodies (1 MiB there), no HSTS header, \
+    and status 429 for limit-rps (503 there).";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Manifests in YAML or JSON, or - for standard input. Services and Secrets are checked if there are any
+    #[arg(required_unless_present = "cluster", conflicts_with = "cluster")]
+    files: Vec<PathBuf>,
+    /// Read the objects from the cluster of the current kubeconfig
+    #[arg(long)]
+    cluster: bool,
+    /// Only check the Ingresses of this class, and those without a class
+    #[arg(long, value_name = "NAME")]
+    class: Option<String>,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
+    let mut all =
+        if arguments.cluster { api::runtime()?.block_on(from_cluster())? } else { Vec::new() };
+    for file in &arguments.files {
+        all.extend(from_file(file).map_err(|error| format!("{}: {error}", file.display()))?);
+    }
+    let mut objects = Objects::default();
+    let mut kinds = HashSet::new();
+    let mut count = 0;
+    for (kind, mut object) in all {
+        if kind == Kind::Ingress {
+            let class = object["spec"]["ingressClassName"]
+                .as_str()
+                .or(object["metadata"]["annotations"]["kubernetes.io/ingress.class"].as_str());
+            if class.zip(arguments.class.as_deref()).is_some_and(|(own, wanted)| own != wanted) {
+                continue;
+            }
+            if let Some(spec) = object["spec"].as_object_mut() {
+                spec.insert("ingressClassName".to_owned(), "evenkeel".into());
+            }
+            count += 1;
+        }
+        kinds.insert(kind);
+        objects.insert(kind, object);
+    }
+    if count == 0 {
+        return Err("there is no Ingress to check".to_owned().into());
+    }
+    let is_about_missing_input = |notice: &Notice| {
+        let is_missing = |kind: &Kind| {
+            !arguments.cluster
+                && !kinds.contains(kind)
+                && notice.message.contains(&format!("there is no {} ", kind.name()))
+        };
+        KINDS.iter().any(is_missing)
+    };
+    let notices: Vec<_> =
+        notices(&objects)?.filter(|notice| !is_about_missing_input(notice)).collect();
+    for notice in &notices {
+        print(&format!("{notice}\n"));
+    }
+    let affected: HashSet<_> = notices
+        .iter()
+        .map(|notice| &notice.object)
+        .filter(|object| object.kind == Kind::Ingress)
+        .collect();
+    print(&format!(
+        "Ingresses checked: {count}; with differences: {}.\n{DEFAULTS}\n",
+        affected.len()
+    ));
+    Ok(if notices.is_empty() { 0 } else { FAILED })
+}
+
+fn notices(objects: &Objects) -> Result<impl Iterator<Item = Notice>, Failure> {
+    let config = load_text(CONFIG, Path::new("check-ingress")).map_err(LoadError::Problems)?;
+    let translation = translate(&config, objects, None);
+    let mut contributions = Contributions::new(|| FileSource::here().authorities(None));
+    contributions.set("kubernetes", translation.contribution.clone());
+    Ok(translation.notices(&contributions.merge(&config).rejected).into_iter())
+}
+
+fn from_file(path: &Path) -> Result<Vec<(Kind, Json)>, String> {
+    let mut bytes = Vec::new();
+    let read = if path == Path::new("-") {
+        std::io::stdin().read_to_end(&mut bytes)
+    } else {
+        std::fs::File::open(path).and_then(|mut file| file.read_to_end(&mut bytes))
+    };
+    read.map_err(|error| error.to_string())?;
+    let text = evenkeel_types::decode_text(&bytes).map_err(|error| error.to_string())?;
+    let documents: Vec<Json> =
+        serde_saphyr::from_multiple(&text).map_err(|error| error.to_string())?;
+    let mut objects = Vec::new();
+    for document in &documents {
+        for object in
+            document["items"].as_array().map_or(std::slice::from_ref(document), Vec::as_slice)
+        {
+            let Some(kind) = KINDS.into_iter().find(|kind| object["kind"] == kind.name()) else {
+                continue;
+            };
+            if kind == Kind::Ingress && object["apiVersion"] != "networking.k8s.io/v1" {
+                return Err(format!(
+                    "the Ingress {} has the apiVersion {}; only networking.k8s.io/v1 is read",
+                    object["metadata"]["name"], object["apiVersion"]
+                ));
+            }
+            objects.push((kind, object.clone()));
+        }
+    }
+    Ok(objects)
+}
+
+async fn from_cluster() -> Result<Vec<(Kind, Json)>, String> {
+    let client = api::client(None).await?;
+    let mut objects = Vec::new();
+    for kind in KINDS {
+        let mut page = ListParams::default().limit(100);
+        loop {
+            let list = api::request(api::objects(&client, kind, "v1", None).list(&page)).await;
+            let list =
+                list.map_err(|error| format!("cannot list {}: {}", kind.plural(), error.message))?;
+            objects.extend(list.items.into_iter().map(|object| (kind, api::to_json(object))));
+            let Some(token) = list.metadata.continue_.filter(|token| !token.is_empty()) else {
+                break;
+            };
+            page = page.continue_token(&token);
+        }
+    }
+    Ok(objects)
+}

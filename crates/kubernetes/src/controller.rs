@@ -1,0 +1,214 @@
+//! Keeps the balancer up to date with the objects, and decides when status is written.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_config::contribution::Rejection;
+use evenkeel_config::{Config, Kubernetes, ObjectName};
+use evenkeel_kubernetes_config::{Kind, Notice, Objects, StatusContext, Translation, translate};
+use evenkeel_server::ContributionSource;
+use kube::Client;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::api;
+use crate::lease::Lease;
+use crate::watches::{self, Change, Scope};
+use crate::writer::Writer;
+
+/// The shortest time between two computations of the status.
+const STATUS_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_PENDING_CHANGES: usize = 1_024;
+
+/// Runs until the balancer stops. While it drains, its routes stay as they are.
+pub(crate) async fn run(mut client: Client, source: ContributionSource) {
+    let kubeconfig = |config: &Config| {
+        config.kubernetes.as_ref().and_then(|settings| settings.kubeconfig.clone())
+    };
+    while !source.is_stopping() {
+        let config = source.config();
+        let mut controller = Controller::new(&client, &source, Arc::clone(&config));
+        controller.run(&client).await;
+        if let Some(writer) = controller.writer {
+            writer.lease.release().await;
+        }
+        let file = kubeconfig(&source.config());
+        if file != kubeconfig(&config) {
+            match api::client(file.as_deref()).await {
+                Ok(new) => client = new,
+                Err(error) => {
+                    tracing::error!("{error}; the previous credentials for Kubernetes stay in use");
+                }
+            }
+        }
+    }
+}
+
+struct Controller<'s> {
+    source: &'s ContributionSource,
+    config: Arc<Config>,
+    objects: Objects,
+    /// Nothing is contributed before all lists are complete.
+    unlisted: BTreeSet<Scope>,
+    api_versions: HashMap<Kind, &'static str>,
+    zone: Option<String>,
+    /// What the balancer has adopted.
+    translation: Option<Translation>,
+    needs_translation: bool,
+    needs_status: bool,
+    rejections: Vec<Rejection>,
+    notices: BTreeSet<Notice>,
+    former_ingresses: BTreeSet<ObjectName>,
+    /// `None` if only pools are discovered.
+    writer: Option<Writer>,
+}
+
+impl<'s> Controller<'s> {
+    fn new(client: &Client, source: &'s ContributionSource, config: Arc<Config>) -> Self {
+        let settings = config.kubernetes.as_deref();
+        let has_status = |settings: &&Kubernetes| {
+            settings.ingress.is_some()
+                || settings.gateway_class.is_some()
+                || settings.gateway.is_some()
+        };
+        let writer = settings.filter(has_status).map(|settings| {
+            let lease = settings
+                .lease
+                .clone()
+                .unwrap_or_else(|| ObjectName::new(client.default_namespace(), "evenkeel"));
+            Writer::new(client.clone(), Lease::start(client, lease))
+        });
+        Self {
+            source,
+            objects: Objects::default(),
+            unlisted: watches::scopes(&config),
+            api_versions: HashMap::new(),
+            zone: settings.and_then(|settings| settings.zone.clone()),
+            translation: None,
+            needs_translation: true,
+            needs_status: false,
+            rejections: Vec::new(),
+            notices: BTreeSet::new(),
+            former_ingresses: BTreeSet::new(),
+            writer,
+            config,
+        }
+    }
+
+    /// Returns when the balancer stops, or a reload needs other watches.
+    async fn run(&mut self, client: &Client) {
+        let (sender, mut changes) = mpsc::channel(MAX_PENDING_CHANGES);
+        let mut tasks = JoinSet::new();
+        for scope in &self.unlisted {
+            tasks.spawn(watches::watch(client.clone(), scope.clone(), sender.clone()));
+        }
+        if self.zone.is_none() {
+            tasks.spawn(watches::find_zone(client.clone(), sender.clone()));
+        }
+        let mut ticks = interval(STATUS_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut batch = Vec::new();
+        while !self.source.is_stopping() {
+            if self.needs_translation && self.unlisted.is_empty() {
+                self.contribute().await;
+            }
+            tokio::select! {
+                _ = changes.recv_many(&mut batch, MAX_PENDING_CHANGES) => batch.drain(..).for_each(|change| self.apply(change)),
+                _ = ticks.tick() => self.write_status(),
+                () = self.source.config_changed(&self.config) => {
+                    let new = self.source.config();
+                    if new.kubernetes != self.config.kubernetes || watches::scopes(&new) != watches::scopes(&self.config) {
+                        return;
+                    }
+                    (self.config, self.needs_translation) = (new, true);
+                }
+            }
+        }
+    }
+
+    fn apply(&mut self, change: Change) {
+        match change {
+            Change::Listed(scope, version, objects) => {
+                let parsed =
+                    objects.into_iter().filter_map(|text| serde_json::from_str(&text).ok());
+                let names: HashSet<_> =
+                    parsed.map(|object| self.objects.insert(scope.kind, object).0.name).collect();
+                self.objects.retain(scope.kind, scope.namespace.as_deref(), &names);
+                self.api_versions.insert(scope.kind, version);
+                self.unlisted.remove(&scope);
+            }
+            Change::Applied(kind, object) => {
+                // Some kinds change all the time, in fields that nothing depends on.
+                self.needs_status |= kind.is_custom() || kind == Kind::Ingress;
+                if !self.objects.insert(kind, object).1 {
+                    return;
+                }
+            }
+            Change::Deleted(id) => self.objects.remove(&id),
+            Change::Zone(zone) => self.zone = Some(zone),
+        }
+        self.needs_translation = true;
+    }
+
+    async fn contribute(&mut self) {
+        let new = translate(&self.config, &self.objects, self.zone.as_deref());
+        self.source.set_service_targets(new.service_targets.clone());
+        let old = self.translation.take();
+        if old.as_ref().is_none_or(|old| old.contribution != new.contribution) {
+            self.source.replace(Some(new.contribution.clone())).await;
+        }
+        match old {
+            Some(old) => {
+                self.former_ingresses.extend(old.ingresses.difference(&new.ingresses).cloned());
+            }
+            None => evenkeel_net::release_heap(),
+        }
+        (self.translation, self.needs_translation, self.needs_status) = (Some(new), false, true);
+    }
+
+    fn write_status(&mut self) {
+        let Some(translation) = &self.translation else { return };
+        let rejections = self.source.rejections();
+        self.needs_status |= self.rejections != rejections;
+        self.rejections = rejections;
+        if self.needs_status {
+            // The balancer logs its own rejections.
+            let notices = translation.notices(&[]);
+            for notice in notices.difference(&self.notices) {
+                tracing::warn!(object = %notice.object, reason = notice.reason, "{notice}");
+            }
+            self.notices = notices;
+        }
+        let (Some(writer), Some(settings)) = (&mut self.writer, &self.config.kubernetes) else {
+            self.needs_status = false;
+            return;
+        };
+        writer.is_outdated |= std::mem::take(&mut self.needs_status);
+        let mut addresses = settings
+            .address_from
+            .as_ref()
+            .map(|name| self.objects.addresses_of(name))
+            .unwrap_or_default();
+        addresses.extend(settings.addresses.iter().cloned());
+        let Some(former_addresses) = writer.poll(&addresses) else { return };
+        let updates = translation.status_updates(StatusContext {
+            objects: &self.objects,
+            settings,
+            rejections: &self.rejections,
+            addresses: &addresses,
+            former_addresses: &former_addresses,
+            former_ingresses: &self.former_ingresses,
+            now: &crate::writer::now(),
+        });
+        self.former_ingresses
+            .retain(|name| updates.iter().any(|update| update.object.name == *name));
+        writer.write(
+            updates,
+            translation.notices(&self.rejections),
+            &self.objects,
+            &self.api_versions,
+        );
+    }
+}

@@ -1,0 +1,197 @@
+//! Watches the objects that a configuration needs.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use evenkeel_config::{Config, DiscoverySource, ObjectName};
+use evenkeel_kubernetes_config::{Kind, ObjectId};
+use futures_util::StreamExt;
+use k8s_openapi::api::core::v1::Node;
+use kube::runtime::watcher::{self, Error, Event};
+use kube::{Api, Client};
+use serde_json::Value as Json;
+use tokio::sync::mpsc::Sender;
+use tokio::time::sleep;
+
+use crate::api;
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
+/// How often to look for a kind whose definition is not installed.
+const DEFINITION_INTERVAL: Duration = Duration::from_secs(5);
+/// The server ends a watch after this time, so a dead connection is noticed soon after it.
+const WATCH_SECONDS: u32 = 60;
+/// These Secrets are large, and never hold a certificate.
+const SECRET_FIELDS: &str = "type!=helm.sh/release.v1,type!=kubernetes.io/dockerconfigjson";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+
+/// A kind in one namespace, or in all.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Scope {
+    pub(crate) kind: Kind,
+    pub(crate) namespace: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Change {
+    /// A complete list in this API version. As text, objects take far less memory.
+    Listed(Scope, &'static str, Vec<String>),
+    Applied(Kind, Json),
+    Deleted(ObjectId),
+    Zone(String),
+}
+
+/// Without `[kubernetes]`, only the namespaces of `discover.kubernetes` are watched.
+pub(crate) fn scopes(config: &Config) -> BTreeSet<Scope> {
+    let settings = config.kubernetes.as_deref();
+    let discovered =
+        config.pools.iter().filter_map(|pool| match &pool.discover.as_ref()?.discovery_source {
+            DiscoverySource::Kubernetes(port) => Some(&port.service),
+            _ => None,
+        });
+    let mut scopes = BTreeSet::new();
+    for kind in Kind::needed(settings) {
+        if settings.is_some_and(|settings| settings.namespaces.is_empty()) || !kind.is_namespaced()
+        {
+            scopes.insert(Scope { kind, namespace: None });
+            continue;
+        }
+        let named: Vec<&ObjectName> = match kind {
+            Kind::Service => discovered
+                .clone()
+                .chain(settings.and_then(|one| one.address_from.as_ref()))
+                .collect(),
+            Kind::EndpointSlice => discovered.clone().collect(),
+            Kind::Secret => settings
+                .and_then(|one| one.ingress.as_ref()?.default_certificate.as_ref())
+                .into_iter()
+                .collect(),
+            _ => Vec::new(),
+        };
+        let namespaces = settings
+            .into_iter()
+            .flat_map(|one| &one.namespaces)
+            .chain(named.iter().map(|name| &name.namespace));
+        scopes
+            .extend(namespaces.map(|namespace| Scope { kind, namespace: Some(namespace.clone()) }));
+    }
+    scopes
+}
+
+/// Never gives up, and reports nothing while the API server is away.
+pub(crate) async fn watch(client: Client, scope: Scope, changes: Sender<Change>) {
+    let mut watch = Watch { client, scope, changes, has_listed: false, error: None };
+    loop {
+        for version in watch.scope.kind.versions() {
+            watch.until_not_found(version).await;
+        }
+        // Objects are deleted before their definition, so a later 404 never empties the list.
+        if !std::mem::replace(&mut watch.has_listed, true) {
+            let kind = watch.scope.kind.name();
+            tracing::info!(kind, "the cluster has no definition of {kind}");
+            let _ = watch.changes.send(Change::Listed(watch.scope.clone(), "v1", Vec::new())).await;
+        }
+        sleep(DEFINITION_INTERVAL).await;
+    }
+}
+
+struct Watch {
+    client: Client,
+    scope: Scope,
+    changes: Sender<Change>,
+    has_listed: bool,
+    /// The last one that was logged.
+    error: Option<String>,
+}
+
+impl Watch {
+    async fn until_not_found(&mut self, version: &'static str) {
+        let kind = self.scope.kind;
+        let objects = api::objects(&self.client, kind, version, self.scope.namespace.as_deref());
+        let config = watcher::Config::default().timeout(WATCH_SECONDS);
+        let mut events = pin!(watcher::watcher(
+            objects,
+            if kind == Kind::Secret { config.fields(SECRET_FIELDS) } else { config }
+        ));
+        let mut listed = Vec::new();
+        let mut delay = FIRST_RETRY_DELAY;
+        while let Some(event) = events.next().await {
+            let change = match event {
+                Ok(Event::Init) => {
+                    listed.clear();
+                    continue;
+                }
+                Ok(Event::InitApply(object)) => {
+                    listed.push(api::to_json(object).to_string());
+                    continue;
+                }
+                Ok(Event::InitDone) => {
+                    Change::Listed(self.scope.clone(), version, std::mem::take(&mut listed))
+                }
+                Ok(Event::Apply(object)) => Change::Applied(kind, api::to_json(object)),
+                Ok(Event::Delete(object)) => {
+                    let (namespace, name) = (
+                        object.metadata.namespace.unwrap_or_default(),
+                        object.metadata.name.unwrap_or_default(),
+                    );
+                    Change::Deleted(ObjectId { kind, name: ObjectName { namespace, name } })
+                }
+                Err(error) => {
+                    match describe(&error) {
+                        (Some(404), _) if kind.is_custom() => return,
+                        (Some(410), _) => tracing::info!(
+                            "{}: the watch has expired; listing again",
+                            kind.plural()
+                        ),
+                        (_, message) => self.report(message),
+                    }
+                    sleep(delay).await;
+                    delay = (2 * delay).min(MAX_RETRY_DELAY);
+                    continue;
+                }
+            };
+            (self.has_listed, self.error, delay) = (true, None, FIRST_RETRY_DELAY);
+            let _ = self.changes.send(change).await;
+        }
+    }
+
+    fn report(&mut self, error: String) {
+        if self.error.as_ref() != Some(&error) {
+            let kind = self.scope.kind.plural();
+            tracing::warn!(kind, error, "cannot watch {kind}: {error}; the known ones stay in use");
+            self.error = Some(error);
+        }
+    }
+}
+
+fn describe(error: &Error) -> (Option<u16>, String) {
+    match error {
+        Error::InitialListFailed(error)
+        | Error::WatchStartFailed(error)
+        | Error::WatchFailed(error) => (api::status_of(error), api::describe(error)),
+        Error::WatchError(status) => (Some(status.code), status.message.clone()),
+        Error::NoResourceVersion => (None, error.to_string()),
+    }
+}
+
+/// Looks up the zone of the node in `NODE_NAME`.
+pub(crate) async fn find_zone(client: Client, changes: Sender<Change>) {
+    let Ok(name) = std::env::var("NODE_NAME") else { return };
+    loop {
+        match api::request(Api::<Node>::all(client.clone()).get(&name)).await {
+            Ok(node) => {
+                if let Some(zone) = node.metadata.labels.unwrap_or_default().remove(ZONE_LABEL) {
+                    let _ = changes.send(Change::Zone(zone)).await;
+                }
+                return;
+            }
+            Err(api::RequestError { status: Some(403 | 404), message }) => {
+                return tracing::warn!(
+                    "the zone is unknown, so the hints of endpoints are ignored: {message}"
+                );
+            }
+            Err(_) => sleep(MAX_RETRY_DELAY).await,
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Writes status and Events, beside the controller, so that a slow API server delays no route.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use evenkeel_kubernetes_config::{Kind, Notice, Objects, StatusUpdate};
+use futures_util::{FutureExt, StreamExt, stream};
+use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::api::{Patch, PatchParams, PostParams};
+use kube::{Api, Client};
+use serde_json::json;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::api::{self, RequestError, request};
+use crate::lease::{Leadership, Lease};
+
+const CONCURRENT_WRITES: usize = 8;
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Events expire, so those of lasting problems are created again.
+const EVENT_INTERVAL: Duration = Duration::from_secs(15 * 60);
+const MAX_EVENT_CHARS: usize = 1_000;
+
+pub(crate) struct Writer {
+    client: Client,
+    pub(crate) lease: Lease,
+    /// Whether the status must be computed again.
+    pub(crate) is_outdated: bool,
+    /// Results in whether all writes have succeeded.
+    running: Option<JoinHandle<bool>>,
+    /// The hashes of the Events that were created, and since when they are collected.
+    events: (HashSet<u64>, Instant),
+}
+
+enum Write {
+    Status(StatusUpdate, &'static str),
+    Event(Box<Event>),
+}
+
+impl Writer {
+    pub(crate) fn new(client: Client, lease: Lease) -> Self {
+        Self {
+            client,
+            lease,
+            is_outdated: false,
+            running: None,
+            events: (HashSet::new(), Instant::now()),
+        }
+    }
+
+    /// If it is time to [`write`](Self::write), returns the addresses that were ever published.
+    pub(crate) fn poll(&mut self, addresses: &[String]) -> Option<Vec<String>> {
+        self.lease.record(addresses);
+        let has_failed = match &mut self.running {
+            Some(task) => !task.now_or_never()?.unwrap_or(false),
+            None => false,
+        };
+        self.running = None;
+        let term = self.lease.leadership.term();
+        if has_failed || term.is_none() || self.events.1.elapsed() > EVENT_INTERVAL {
+            (self.is_outdated, self.events) = (true, (HashSet::new(), Instant::now()));
+        }
+        // An address is recorded first, so that any later holder can remove it.
+        let term = term.filter(|term| {
+            addresses.iter().take(16).all(|address| term.addresses.contains(address))
+        })?;
+        std::mem::take(&mut self.is_outdated).then_some(term.addresses)
+    }
+
+    pub(crate) fn write(
+        &mut self,
+        updates: Vec<StatusUpdate>,
+        notices: BTreeSet<Notice>,
+        objects: &Objects,
+        versions: &HashMap<Kind, &'static str>,
+    ) {
+        let version = |kind| versions.get(&kind).copied().unwrap_or("v1");
+        let mut writes: Vec<_> = updates
+            .into_iter()
+            .map(|update| (version(update.object.kind), update))
+            .map(|(version, update)| Write::Status(update, version))
+            .collect();
+        let created = std::mem::take(&mut self.events.0);
+        for notice in notices {
+            let Some(uid) = objects.version(&notice.object).map(|version| &version.uid) else {
+                continue;
+            };
+            // The same in every replica, so that a new holder repeats no Event.
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((uid, &notice));
+            self.events.0.insert(hash);
+            if !created.contains(&hash) {
+                writes.push(Write::Event(
+                    event(&notice, uid, version(notice.object.kind), hash).into(),
+                ));
+            }
+        }
+        self.running = Some(tokio::spawn(write_all(
+            self.client.clone(),
+            self.lease.leadership.clone(),
+            writes,
+        )));
+    }
+}
+
+/// In RFC 3339, with the precision that the API server keeps.
+pub(crate) fn now() -> String {
+    format!("{:.0}", jiff::Timestamp::now())
+}
+
+async fn write_all(client: Client, leadership: Leadership, writes: Vec<Write>) -> bool {
+    let is_leader = move |_: &Write| std::future::ready(leadership.term().is_some());
+    let results = stream::iter(writes)
+        .take_while(is_leader)
+        .map(|one| write(client.clone(), one))
+        .buffer_unordered(CONCURRENT_WRITES);
+    // After a conflict or a deletion, the watch delivers the newer version.
+    let errors = results.filter_map(|result| {
+        std::future::ready(result.err().filter(|error| !matches!(error.status, Some(404 | 409))))
+    });
+    let errors: Vec<_> = errors.collect().await;
+    let Some(first) = errors.first() else { return true };
+    tracing::warn!("{} writes of status or Events have failed: {}", errors.len(), first.message);
+    sleep(RETRY_DELAY).await;
+    false
+}
+
+async fn write(client: Client, write: Write) -> Result<(), RequestError> {
+    match write {
+        Write::Status(StatusUpdate { object, resource_version, status }, version) => {
+            let objects = api::objects(&client, object.kind, version, Some(&object.name.namespace));
+            let patch = Patch::Merge(
+                json!({ "metadata": { "resourceVersion": resource_version }, "status": status }),
+            );
+            request(objects.patch_status(&object.name.name, &PatchParams::default(), &patch))
+                .await
+                .map(drop)
+        }
+        Write::Event(event) => {
+            let events = Api::<Event>::namespaced(
+                client,
+                event.involved_object.namespace.as_deref().unwrap_or("default"),
+            );
+            request(events.create(&PostParams::default(), &event)).await.map(drop)
+        }
+    }
+}
+
+fn event(notice: &Notice, uid: &str, version: &str, hash: u64) -> Event {
+    let (kind, name) = (notice.object.kind, &notice.object.name);
+    let now = Some(Time(jiff::Timestamp::now()));
+    Event {
+        metadata: ObjectMeta {
+            name: Some(format!("evenkeel.{hash:016x}")),
+            ..ObjectMeta::default()
+        },
+        involved_object: ObjectReference {
+            api_version: Some(
+                format!("{}/{version}", kind.group()).trim_start_matches('/').to_owned(),
+            ),
+            kind: Some(kind.name().to_owned()),
+            namespace: kind.is_namespaced().then(|| name.namespace.clone()),
+            name: Some(name.name.clone()),
+            uid: Some(uid.to_owned()),
+            ..ObjectReference::default()
+        },
+        type_: Some("Warning".to_owned()),
+        reason: Some(notice.reason.to_owned()),
+        message: Some(notice.message.chars().take(MAX_EVENT_CHARS).collect()),
+        source: Some(EventSource { component: Some("evenkeel".to_owned()), host: None }),
+        count: Some(1),
+        first_timestamp: now.clone(),
+        last_timestamp: now,
+        ..Event::default()
+    }
+}

@@ -1,0 +1,68 @@
+//! `check-ingress` with files.
+
+use evenkeel_testkit::{TempDir, command};
+
+use crate::BINARY;
+use crate::ingress::ingress;
+
+fn check(content: &[u8]) -> (Option<i32>, String) {
+    let dir = TempDir::new();
+    let file = dir.path().join("ingress.yaml");
+    std::fs::write(&file, content).unwrap();
+    let output = command(BINARY).arg("check-ingress").arg(file).output().unwrap();
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+#[test]
+fn differences_are_listed_by_ingress() {
+    let fine = ingress(
+        "default/fine",
+        "fine.test",
+        "Prefix / web",
+        "proxy-body-size: 8m, auth-type: basic, auth-secret: users",
+    );
+    let (code, text) = check(fine.as_bytes());
+    assert_eq!(code, Some(0), "{text}");
+    let others = [
+        ingress(
+            "shop/snippet",
+            "a.test",
+            "Prefix / web",
+            "server-snippet: 'deny all;', proxy-buffering: 'off'",
+        ),
+        ingress("shop/range", "b.test", "Prefix / web", "whitelist-source-range: office"),
+        ingress("other/thief", "fine.test", "Prefix /x web", ""),
+    ];
+    let (code, text) = check((fine + &others.concat()).as_bytes());
+    assert_eq!(code, Some(1), "{text}");
+    for expected in [
+        "Ingress shop/snippet: annotations: nginx.ingress.kubernetes.io/server-snippet is not translated and may restrict access",
+        "Ingress shop/snippet: nginx.ingress.kubernetes.io/proxy-buffering is not translated",
+        "Ingress shop/range: allow",
+        "Ingress other/thief: the host fine.test belongs to another namespace",
+        "Ingresses checked: 4; with differences: 3.",
+    ] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+}
+
+#[test]
+fn files_are_read_as_editors_save_them() {
+    let text = ingress("default/fine", "fine.test", "Prefix / web", "").replace('\n', "\r\n");
+    let utf16: Vec<u8> =
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for content in [format!("\u{feff}{text}---\n# nothing\n").as_bytes(), &utf16] {
+        assert_eq!(check(content).0, Some(0));
+    }
+    for (content, expected) in [
+        ("", "there is no Ingress"),
+        ("a: [", "ingress.yaml"),
+        ("{kind: Ingress, apiVersion: extensions/v1beta1}", "only networking.k8s.io/v1"),
+    ] {
+        let (code, text) = check(content.as_bytes());
+        assert!(code == Some(1) && text.contains(expected), "{text}");
+    }
+}

@@ -1,0 +1,103 @@
+//! What a reload does to each key for Kubernetes.
+
+use evenkeel_testkit::{Evenkeel, TlsClient, wait_until};
+use serde_json::{Value as Json, json};
+
+use crate::control_plane::{Cluster, TIMEOUT, tls_secret};
+use crate::ingress::ingress;
+use crate::requests::{expect, https};
+
+/// Whether the effect of a key can be seen yet.
+type Effect<'e> = &'e dyn Fn() -> bool;
+
+/// For replica 1.
+pub(crate) fn reload_each(cluster: &Cluster, replica: &Evenkeel) {
+    let base = cluster.config(1);
+    let reload = |key: &str, value: &str| {
+        let (table, name) = key.rsplit_once('.').unwrap();
+        let (table, name) = if key.starts_with("pool") {
+            ("pool.discovered", "discover.kubernetes")
+        } else {
+            (table, name)
+        };
+        let others: Vec<_> =
+            base.lines().filter(|line| !line.starts_with(&format!("{name} ="))).collect();
+        let header = format!("[{table}]");
+        let plan = replica
+            .reload(others.join("\n").replace(&header, &format!("{header}\n{name} = {value}")));
+        assert!(!plan.changes.is_empty(), "{key}");
+    };
+    cluster.apply(&[
+        tls_secret("fallback", &cluster.authority.issue(&["any.test"])),
+        ingress("default/outside", "outside.test", "Prefix / outside", ""),
+        "---\n{apiVersion: v1, kind: Service, metadata: {name: outside}, spec: {type: ExternalName, externalName: outside.test}}".to_owned(),
+    ].concat());
+    let (moved, missing) = ("301 https://new.test/", "404 no-route");
+    for (key, value, request, before, after) in [
+        ("kubernetes.ingress.class", "'other'", "later.test/", moved, missing),
+        ("kubernetes.ingress.annotations", "'none'", "later.test/", moved, "503 route-invalid"),
+        ("kubernetes.ingress.listeners", "'https'", "later.test/", moved, missing),
+        (
+            "kubernetes.ingress.shared_hosts",
+            "'shop.test'",
+            "shop.test/app/login",
+            missing,
+            "503 no-target",
+        ),
+        ("kubernetes.namespaces", "'edge'", "later.test/", moved, missing),
+    ] {
+        if key.ends_with("shared_hosts") {
+            cluster.apply(&ingress("default/paths", "shop.test", "Exact /app b", ""));
+        }
+        replica.reload(&base);
+        expect(81, &[(request, before)]);
+        reload(key, value);
+        expect(81, &[(request, after)]);
+    }
+    let has_address =
+        |address: &str| cluster.get("ingress/later")["status"].to_string().contains(address);
+    let has_pool = |name: &str| replica.admin.pools().iter().any(|pool| pool.name == name);
+    let own_address: Json = cluster.get("service/web")["spec"]["clusterIP"].clone();
+    let effects: [(&str, &str, Effect<'_>); 7] = [
+        ("kubernetes.addresses", "'more.test'", &|| has_address("more.test")),
+        ("kubernetes.address_from", "'default/web'", &|| {
+            has_address(own_address.as_str().unwrap())
+        }),
+        ("kubernetes.external_names", "true", &|| has_pool("default_outside_80")),
+        ("kubernetes.ingress.default_certificate", "'default/fallback'", &|| {
+            https(&TlsClient::trusting(&cluster.authority), 444, "any.test", "any.test/").is_some()
+        }),
+        ("kubernetes.lease", "'edge/other'", &|| {
+            replica.stderr().contains("cannot get the Lease edge/other")
+        }),
+        ("pool.NAME.discover.kubernetes", "'default/a:80'", &|| {
+            replica.admin.targets("discovered").len() == 1
+        }),
+        ("kubernetes.zone", "'b'", &|| {
+            replica.admin.targets("default_a_80").iter().all(|target| target.priority == 0)
+        }),
+    ];
+    // The node is in zone `a`.
+    let endpoint = json!([{ "op": "add", "path": "/endpoints/0/hints", "value": { "forZones": [{ "name": "b" }] } }]);
+    cluster.kubectl(&format!("patch endpointslice/a --type=json -p {endpoint}"));
+    for (key, value, is_seen) in effects {
+        wait_until(&format!("no effect of {key}"), TIMEOUT, || !is_seen());
+        reload(key, value);
+        wait_until(key, TIMEOUT, is_seen);
+    }
+    // The chart's Role has no Gateways, so these wait for their lists. The routes must stay meanwhile.
+    for (key, value) in [
+        ("kubernetes.gateway_class", "'evenkeel'"),
+        ("kubernetes.gateway", "'edge/public'"),
+        ("kubernetes.kubeconfig", "'missing'"),
+    ] {
+        reload(key, value);
+        expect(81, &[("later.test/", moved)]);
+    }
+    assert!(
+        replica
+            .wait_stderr("the previous credentials for Kubernetes stay in use", TIMEOUT)
+            .is_some()
+    );
+    replica.reload(&base);
+}

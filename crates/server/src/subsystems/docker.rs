@@ -1,0 +1,29 @@
+//! Contributes the routes and pools that the labels of containers describe.
+
+use std::sync::Arc;
+
+use evenkeel_discovery::DockerRoutes;
+use tokio::runtime::Handle;
+
+use crate::balancer::Balancer;
+use crate::config::contributions::ContributionSource;
+
+const DOCKER: &str = "docker";
+
+/// Follows `[docker]`, also if a reload adds it later. Returns the name of the source if a first
+/// contribution is to be expected.
+pub(super) fn start(balancer: &Arc<Balancer>) -> Option<&'static str> {
+    let registry = Arc::clone(&balancer.registry);
+    let is_configured = registry.snapshot().base.docker.is_some();
+    if is_configured {
+        registry.await_source(DOCKER);
+    }
+    let source = ContributionSource::new(DOCKER, balancer, Handle::current());
+    balancer.tasks.spawn("Docker labels", async move {
+        let mut routes = DockerRoutes::new(registry);
+        loop {
+            source.replace(routes.next().await).await;
+        }
+    });
+    is_configured.then_some(DOCKER)
+}

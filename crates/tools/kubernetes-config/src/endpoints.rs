@@ -1,0 +1,137 @@
+//! Finds the targets behind a port of a Service.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, SocketAddr};
+
+use evenkeel_config::{ObjectName, Target, target_address};
+use evenkeel_types::TargetAddr;
+
+use crate::objects::{Object, Objects};
+use crate::spec::core::{Endpoint, EndpointSlice, Service, ServicePort};
+
+const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+
+/// The priority of ready endpoints whose hints are for other zones.
+const OTHER_ZONE: u16 = 1;
+/// The priority of endpoints that are terminating but still serving.
+const TERMINATING: u16 = 2;
+
+pub(crate) struct Services<'o> {
+    objects: &'o Objects,
+    /// By namespace and Service.
+    slices: HashMap<(&'o str, &'o str), Vec<&'o EndpointSlice>>,
+    zone: Option<&'o str>,
+    external_names: bool,
+}
+
+/// A port of a Service.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Backend<'o> {
+    pub(crate) service: &'o Object<Service>,
+    pub(crate) number: u16,
+    /// A Service of type `ExternalName` need not list its ports.
+    pub(crate) port: Option<&'o ServicePort>,
+}
+
+impl<'o> Services<'o> {
+    pub(crate) fn new(objects: &'o Objects, zone: Option<&'o str>, external_names: bool) -> Self {
+        let mut slices: HashMap<_, Vec<_>> = HashMap::new();
+        for slice in objects.slices.values() {
+            if let Some(service) = slice.labels.get(SERVICE_LABEL) {
+                slices.entry((slice.namespace(), service.as_str())).or_default().push(&slice.spec);
+            }
+        }
+        Self { objects, slices, zone, external_names }
+    }
+
+    /// `port` is a name or a number, and `protocols` lists `TCP`, `UDP` or both.
+    pub(crate) fn find(
+        &self,
+        name: &ObjectName,
+        port: &str,
+        protocols: &[&str],
+    ) -> Result<Backend<'o>, String> {
+        let service =
+            self.objects.services.get(name).ok_or_else(|| format!("there is no Service {name}"))?;
+        let is_external = service.spec.kind == "ExternalName";
+        if is_external && !self.external_names {
+            return Err(format!(
+                "the Service {name} is of type ExternalName, which needs kubernetes.external_names"
+            ));
+        }
+        let number = port.parse::<u16>().ok();
+        let found = service.spec.ports.iter().find(|one| {
+            (Some(one.port) == number || one.name == port)
+                && protocols.contains(&one.protocol.as_deref().unwrap_or("TCP"))
+        });
+        let number = found.map(|one| one.port).or(number.filter(|_| is_external));
+        let number = number.ok_or_else(|| {
+            format!("the Service {name} has no {} port {port:?}", protocols.join(" or "))
+        })?;
+        Ok(Backend { service, number, port: found })
+    }
+
+    pub(crate) fn discover(
+        &self,
+        port: &evenkeel_config::ServicePort,
+    ) -> Result<Vec<Target>, String> {
+        self.find(&port.service, &port.port, &["TCP", "UDP"]).map(|backend| self.targets(backend))
+    }
+
+    pub(crate) fn targets(&self, backend: Backend<'_>) -> Vec<Target> {
+        let Service { kind, external_name, ip_families, .. } = &backend.service.spec;
+        if kind == "ExternalName" {
+            let address = target_address(&format!("{external_name}:{}", backend.number));
+            return address
+                .ok()
+                .filter(|_| !external_name.contains(':') && external_name != "unix")
+                .map(Target::new)
+                .into_iter()
+                .collect();
+        }
+        let name = &backend.service.id.name;
+        let slices = self
+            .slices
+            .get(&(name.namespace.as_str(), name.name.as_str()))
+            .map_or(&[][..], Vec::as_slice);
+        // A pod of a dual-stack Service is in one slice of each family.
+        let is_primary = |slice: &EndpointSlice| ip_families.first() == Some(&slice.address_type);
+        let has_primary =
+            slices.iter().any(|slice| is_primary(slice) && !slice.endpoints.is_empty());
+        let mut targets: BTreeMap<SocketAddr, Target> = BTreeMap::new();
+        for slice in slices.iter().filter(|slice| is_primary(slice) || !has_primary) {
+            let port = slice
+                .ports
+                .iter()
+                .find(|one| backend.port.is_some_and(|port| port.name == one.name));
+            let Some(port) = port.and_then(|one| one.port) else { continue };
+            for endpoint in &slice.endpoints {
+                let ip =
+                    endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok());
+                let Some((ip, priority)) = ip.zip(self.priority(endpoint)) else { continue };
+                let address = SocketAddr::new(ip, port);
+                // While an endpoint moves between slices, it is in both.
+                if targets.get(&address).is_none_or(|known| known.priority > priority) {
+                    let name = endpoint.target_ref.name.parse().ok();
+                    targets.insert(
+                        address,
+                        Target { name, priority, ..Target::new(TargetAddr::Ip(address)) },
+                    );
+                }
+            }
+        }
+        targets.into_values().collect()
+    }
+
+    /// `None` if it must get no traffic.
+    fn priority(&self, endpoint: &Endpoint) -> Option<u16> {
+        let conditions = &endpoint.conditions;
+        if conditions.terminating == Some(true) {
+            return conditions.serving.or(conditions.ready).unwrap_or(true).then_some(TERMINATING);
+        }
+        let zones = &endpoint.hints.for_zones;
+        let is_near = zones.is_empty()
+            || self.zone.is_none_or(|own| zones.iter().any(|zone| zone.name == own));
+        conditions.ready.unwrap_or(true).then_some(if is_near { 0 } else { OTHER_ZONE })
+    }
+}

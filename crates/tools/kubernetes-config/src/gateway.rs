@@ -1,0 +1,161 @@
+//! Translates Gateway API.
+//!
+//! ```text
+//! Gateways, ListenerSets ──▶ listeners ──▶ ports ──▶ attach ──▶ http, streams ──▶ backends
+//! ```
+
+mod attach;
+mod backends;
+mod filters;
+mod http;
+mod listeners;
+mod outcome;
+mod ports;
+mod references;
+mod streams;
+mod tls_policy;
+
+use evenkeel_config::{Config, Kubernetes, ObjectName};
+
+use crate::kind::Kind;
+use crate::objects::{Object, Objects, oldest_first};
+use crate::output::Output;
+use crate::spec::gateway::Gateway;
+
+/// The `controllerName` of our GatewayClasses.
+pub const GATEWAY_CONTROLLER: &str = "evenkeel/gateway-controller";
+pub(crate) use attach::parent_id;
+use listeners::Listener;
+pub(crate) use outcome::{ListenerOutcome, Outcome, ParentOutcome, Problem, RouteOutcome};
+use references::References;
+
+pub(crate) fn translate<'o>(
+    config: &Config,
+    settings: &Kubernetes,
+    objects: &'o Objects,
+    output: &mut Output<'o>,
+) -> Outcome {
+    let mut outcome = Outcome::default();
+    let of_gateway = settings.gateway.as_ref().and_then(|name| objects.gateways.get(name));
+    let class = settings
+        .gateway_class
+        .as_ref()
+        .or(of_gateway.map(|gateway| &gateway.spec.gateway_class_name));
+    let class = class.and_then(|name| objects.gateway_classes.get(&ObjectName::new("", name)));
+    let Some(class) = class.filter(|class| class.spec.controller_name == GATEWAY_CONTROLLER) else {
+        return outcome;
+    };
+    let rejected = class.spec.parameters_ref.as_ref().map(|_| no_parameters());
+    let is_accepted = rejected.is_none();
+    outcome.class = Some(ParentOutcome { rejected, ..ParentOutcome::of(class) });
+    if !is_accepted {
+        return outcome;
+    }
+    let is_served = |gateway: &&Object<Gateway>| {
+        gateway.spec.gateway_class_name == class.id.name.name
+            && settings.gateway.as_ref().is_none_or(|name| *name == gateway.id.name)
+    };
+    let references = References::new(objects);
+    let mut listeners = Vec::new();
+    for gateway in oldest_first(objects.gateways.values().filter(is_served)) {
+        add_gateway(gateway, &references, &mut listeners, &mut outcome);
+    }
+    let mut ports = ports::assign(config, &mut listeners);
+    let mut backends = backends::Backends::new(&references, output);
+    let attachments = attach::all(&references, &mut listeners, &mut backends, &mut outcome);
+    for attachment in attachments {
+        let listener = &listeners[attachment.listener];
+        let count = match attachment.route.id.kind {
+            Kind::HttpRoute | Kind::GrpcRoute => http::add(&attachment, listener, &mut backends),
+            Kind::UdpRoute => streams::add_udp(&attachment, listener, &mut ports, &mut backends),
+            _ => streams::add_tcp(&attachment, listener, &mut backends),
+        };
+        outcome.routes[attachment.outcome].contributed += count;
+    }
+    outcome.policies = backends.into_policies();
+    ports::contribute(&ports, &listeners, output);
+    for listener in listeners {
+        outcome.parents[listener.outcome].listeners.push(listener.state);
+    }
+    outcome
+}
+
+fn add_gateway<'o>(
+    gateway: &'o Object<Gateway>,
+    references: &References<'o>,
+    listeners: &mut Vec<Listener<'o>>,
+    outcome: &mut Outcome,
+) {
+    let spec = &gateway.spec;
+    let mut address_types = spec.addresses.iter().filter_map(|address| address.kind.as_deref());
+    let rejected = match address_types.find(|kind| !["IPAddress", "Hostname"].contains(kind)) {
+        Some(kind) => Some(Problem::new(
+            "UnsupportedAddress",
+            format!("addresses of type {kind:?} are not supported"),
+        )),
+        None => spec.infrastructure.parameters_ref.as_ref().map(|_| no_parameters()),
+    };
+    let is_accepted = rejected.is_none();
+    let mut add = |owner: &'o Object<Gateway>, state: ParentOutcome| {
+        if state.gateway.is_none() || state.rejected.is_none() {
+            for spec in &owner.spec.listeners {
+                let mut listener =
+                    Listener::read(spec, owner, gateway, outcome.parents.len(), references);
+                listener.state.is_usable &= is_accepted;
+                listeners.push(listener);
+            }
+        }
+        outcome.parents.push(state);
+    };
+    add(
+        gateway,
+        ParentOutcome {
+            rejected,
+            unresolved: references.client_certificate(gateway).and_then(Result::err),
+            addresses: spec
+                .addresses
+                .iter()
+                .map(|address| address.value.clone())
+                .filter(|value| !value.is_empty())
+                .collect(),
+            ..ParentOutcome::of(gateway)
+        },
+    );
+    let is_child = |set: &&Object<Gateway>| {
+        let parent = &set.spec.parent_ref;
+        parent.is(Kind::Gateway, Kind::Gateway)
+            && parent.resolve(set.namespace()) == gateway.id.name
+    };
+    for set in oldest_first(references.objects.listener_sets.values().filter(is_child)) {
+        let rejected = if !references.allows(
+            &spec.allowed_listeners.namespaces,
+            "None",
+            gateway.namespace(),
+            set.namespace(),
+        ) {
+            Some(Problem::new(
+                "NotAllowed",
+                "the allowedListeners of its Gateway do not include its namespace",
+            ))
+        } else if !is_accepted {
+            Some(Problem::new("ParentNotAccepted", "its Gateway is not accepted"))
+        } else {
+            None
+        };
+        add(
+            set,
+            ParentOutcome {
+                rejected,
+                gateway: Some(gateway.id.name.clone()),
+                ..ParentOutcome::of(set)
+            },
+        );
+    }
+}
+
+fn no_parameters() -> Problem {
+    Problem::new(
+        "InvalidParameters",
+        "parametersRef is not supported; settings are in Evenkeel's configuration file",
+    )
+}

@@ -1,0 +1,235 @@
+//! Merges the listeners of all Gateways by port. Each port becomes one listener of the balancer,
+//! unless the configuration file has one on that port.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_config::contribution::{ContributedListener, ContributedPool};
+use evenkeel_config::{Config, Protocol, Table};
+
+use super::attach::host;
+use super::listeners::{Listener, Mode, covers};
+use crate::output::Output;
+
+/// By number, and whether it is for UDP.
+pub(super) type Ports = BTreeMap<(u16, bool), Port>;
+
+pub(super) struct Port {
+    name: String,
+    mode: Mode,
+    is_in_file: bool,
+    /// The indexes of its listeners, the oldest first.
+    members: Vec<usize>,
+    /// UDP: the pool of its oldest route.
+    pub(super) pool: Option<String>,
+}
+
+/// Rejects the listeners that conflict with older ones.
+pub(super) fn assign(config: &Config, listeners: &mut [Listener<'_>]) -> Ports {
+    reject_conflicts_within_owners(listeners);
+    let mut ports = Ports::new();
+    for index in 0..listeners.len() {
+        let listener = &listeners[index];
+        // One without a certificate keeps its hostname from less specific listeners.
+        let is_of_rejected_gateway =
+            !listener.state.is_usable && listener.state.unresolved.is_none();
+        let Some(mode) =
+            listener.mode.filter(|_| listener.state.rejected.is_none() && !is_of_rejected_gateway)
+        else {
+            continue;
+        };
+        let key = (listener.spec.port, mode == Mode::Udp);
+        let joined = match ports.remove(&key) {
+            None => open(config, listener, mode),
+            Some(port) => {
+                match port.members.iter().find_map(|other| conflict(&listeners[*other], listener)) {
+                    None => Ok(port),
+                    Some(problem) => {
+                        ports.insert(key, port);
+                        Err(problem)
+                    }
+                }
+            }
+        };
+        match joined {
+            Ok(mut port) => {
+                listeners[index].state.served_by = Some(port.name.clone());
+                port.members.push(index);
+                ports.insert(key, port);
+            }
+            Err((reason, message)) => listeners[index].reject(reason, message),
+        }
+    }
+    for port in ports.values() {
+        for &index in &port.members {
+            let own = &listeners[index];
+            // Gateways of one namespace are independent, but one namespace cannot take the hosts
+            // of another.
+            let is_isolated = |other: &&Listener<'_>| {
+                other.hostname() != own.hostname()
+                    && covers(own.hostname(), other.hostname())
+                    && (other.gateway.id == own.gateway.id
+                        || other.gateway.namespace() != own.gateway.namespace())
+            };
+            let others = port.members.iter().map(|other| &listeners[*other]);
+            listeners[index].excluded =
+                others.filter(is_isolated).map(Listener::hostname).collect();
+        }
+    }
+    ports
+}
+
+type Conflict = (&'static str, String);
+
+/// Within one object, no listener is older than another, so none wins.
+fn reject_conflicts_within_owners(listeners: &mut [Listener<'_>]) {
+    for siblings in listeners.chunk_by_mut(|one, other| one.outcome == other.outcome) {
+        for index in 0..siblings.len() {
+            let own = &siblings[index];
+            let shares_port = |(at, other): &(usize, &Listener<'_>)| {
+                *at != index
+                    && other.spec.port == own.spec.port
+                    && other
+                        .mode
+                        .zip(own.mode)
+                        .is_some_and(|(a, b)| (a == Mode::Udp) == (b == Mode::Udp))
+            };
+            let found = siblings
+                .iter()
+                .enumerate()
+                .filter(shares_port)
+                .find_map(|(_, other)| conflict(other, own));
+            if let Some((reason, message)) = found {
+                siblings[index].reject(reason, message);
+                siblings[index].state.kinds.clear();
+            }
+        }
+    }
+}
+
+fn conflict(older: &Listener<'_>, newer: &Listener<'_>) -> Option<Conflict> {
+    let port = newer.spec.port;
+    let is_same_gateway = older.gateway.id == newer.gateway.id;
+    if older.mode != newer.mode {
+        let reason = if is_same_gateway { "ProtocolConflict" } else { "PortUnavailable" };
+        return Some((
+            reason,
+            format!("another listener uses port {port} for another protocol or TLS mode"),
+        ));
+    }
+    if older.client_authorities != newer.client_authorities {
+        return Some((
+            "PortUnavailable",
+            format!("another Gateway validates clients differently on port {port}"),
+        ));
+    }
+    if !newer.mode.is_some_and(Mode::has_hosts) {
+        return Some((
+            if is_same_gateway { "ProtocolConflict" } else { "PortUnavailable" },
+            format!("another listener uses port {port}"),
+        ));
+    }
+    let is_foreign =
+        older.gateway.namespace() != newer.gateway.namespace() && !newer.hostname().is_empty();
+    (older.hostname() == newer.hostname() && (is_same_gateway || is_foreign))
+        .then(|| ("HostnameConflict", format!("another listener has this hostname on port {port}")))
+}
+
+fn open(config: &Config, listener: &Listener<'_>, mode: Mode) -> Result<Port, Conflict> {
+    let number = listener.spec.port;
+    let in_file = config.listeners.iter().find(|one| {
+        (one.protocol() == Protocol::Udp) == (mode == Mode::Udp)
+            && one.bind.iter().any(|address| address.port() == Some(number))
+    });
+    let port = |name, is_in_file| Port { name, mode, is_in_file, members: Vec::new(), pool: None };
+    let Some(file) = in_file else {
+        return Ok(port(
+            format!("gateway-{number}{}", if mode == Mode::Udp { "-udp" } else { "" }),
+            false,
+        ));
+    };
+    let fits = mode != Mode::Udp
+        && file.protocol().as_str() == mode.protocol()
+        && file.tls.is_some() == mode.terminates_tls()
+        && !file.only_redirects()
+        && listener.client_authorities.is_none();
+    if !fits {
+        return Err((
+            "PortUnavailable",
+            format!(
+                "Evenkeel's listener {:?} has port {number}, with other settings",
+                file.name.as_str()
+            ),
+        ));
+    }
+    Ok(port(file.name.to_string(), true))
+}
+
+pub(super) fn contribute<'o>(ports: &Ports, listeners: &[Listener<'o>], output: &mut Output<'o>) {
+    for ((number, _), port) in ports {
+        let members: Vec<_> = port.members.iter().map(|index| &listeners[*index]).collect();
+        if !port.is_in_file {
+            let listener = balancer_listener(*number, port, &members, output);
+            output.add_listener(listener);
+        }
+        let excluded: BTreeSet<_> = members.iter().flat_map(|member| &member.excluded).collect();
+        for member in &members {
+            if excluded.contains(&member.hostname()) {
+                output.close_host(&port.name, host(member.hostname()), &member.owner.id);
+            }
+            let hostname = if member.hostname().is_empty() { "*" } else { member.hostname() };
+            for secret in &member.certificates {
+                output.add_certificate(&port.name, hostname, secret, &member.owner.id);
+            }
+        }
+        // A listener for several hosts may have one certificate for each.
+        for (member, secret) in members
+            .iter()
+            .flat_map(|member| member.certificates.iter().map(move |secret| (member, secret)))
+        {
+            for name in secret.spec.hosts.iter().flatten() {
+                if covers(member.hostname(), name)
+                    && !member.excluded.iter().any(|other| covers(other, name))
+                {
+                    output.add_certificate(&port.name, name, secret, &member.owner.id);
+                }
+            }
+        }
+    }
+}
+
+fn balancer_listener(
+    number: u16,
+    port: &Port,
+    members: &[&Listener<'_>],
+    output: &mut Output<'_>,
+) -> ContributedListener {
+    let mut listener =
+        ContributedListener::new(&port.name, port.mode.protocol(), &format!(":{number}"));
+    if port.mode.terminates_tls() {
+        listener = listener.set("tls", Table::new());
+    }
+    if let Some(pem) = members.first().and_then(|first| first.client_authorities.as_ref()) {
+        listener = listener.set("tls.client_ca", "ca.crt").file("ca.crt", pem);
+    }
+    match port.mode {
+        // For gRPC.
+        Mode::Http => listener.set("http.h2c", true),
+        Mode::Https => {
+            let hosts: BTreeSet<_> = members
+                .iter()
+                .map(|member| if member.hostname().is_empty() { "*" } else { member.hostname() })
+                .collect();
+            if hosts.len() > 1 {
+                listener.set("tls.separate_hosts", Vec::from_iter(hosts))
+            } else {
+                listener
+            }
+        }
+        Mode::Udp => {
+            let pool = port.pool.as_ref().unwrap_or(&port.name);
+            output.add_pool(pool, ContributedPool::new(pool));
+            listener.set("pool", pool.as_str())
+        }
+        Mode::TlsPassthrough | Mode::TlsTerminate | Mode::Tcp => listener,
+    }
+}

@@ -1,0 +1,30 @@
+//! Translates Kubernetes objects into a contribution, and into the status of those objects.
+//!
+//! Owns: the meaning of Ingress, the annotations of ingress-nginx, Gateway API and EndpointSlices;
+//! which namespace may use what; and how our status merges with that of other controllers.
+//!
+//! Does not know: the API server, watches, the Lease, or the running balancer.
+//!
+//! ```text
+//! JSON ──▶ Objects ──▶ translate ──▶ Translation ──▶ contribution ──▶ balancer
+//!                                         └──▶ notices, status_updates ◀── rejections ─┘
+//! ```
+
+mod endpoints;
+mod gateway;
+mod ingress;
+mod kind;
+mod notice;
+mod objects;
+mod output;
+mod pools;
+mod spec;
+mod status;
+mod translation;
+
+pub use gateway::GATEWAY_CONTROLLER;
+pub use kind::{Kind, ObjectId};
+pub use notice::Notice;
+pub use objects::{Objects, Version};
+pub use status::{StatusContext, StatusUpdate};
+pub use translation::{Translation, translate};

@@ -1,0 +1,235 @@
+//! The known objects, reduced to the fields that are read.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use evenkeel_config::ObjectName;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use crate::kind::{Kind, ObjectId};
+use crate::notice::Notice;
+use crate::spec::core::{Credentials, EndpointSlice, Labels, Service};
+use crate::spec::gateway::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant};
+use crate::spec::ingress::Ingress;
+use crate::spec::routes::Route;
+
+/// It repeats the whole object.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// The known objects of a cluster.
+#[derive(Debug, Default)]
+pub struct Objects {
+    pub(crate) services: Store<Service>,
+    pub(crate) slices: Store<EndpointSlice>,
+    pub(crate) secrets: Store<Credentials>,
+    pub(crate) config_maps: Store<Credentials>,
+    pub(crate) namespaces: Store<()>,
+    pub(crate) ingress_classes: Store<()>,
+    pub(crate) ingresses: Store<Ingress>,
+    pub(crate) gateway_classes: Store<GatewayClass>,
+    pub(crate) gateways: Store<Gateway>,
+    pub(crate) listener_sets: Store<Gateway>,
+    pub(crate) routes: BTreeMap<Kind, Store<Route>>,
+    pub(crate) grants: Store<ReferenceGrant>,
+    pub(crate) tls_policies: Store<BackendTlsPolicy>,
+    versions: HashMap<ObjectId, Version>,
+    unreadable: BTreeMap<ObjectId, String>,
+}
+
+pub(crate) type Store<T> = BTreeMap<ObjectName, Object<T>>;
+
+/// What the translation depends on.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Object<T> {
+    pub(crate) id: ObjectId,
+    pub(crate) uid: String,
+    /// In RFC 3339, which sorts by time.
+    created: String,
+    pub(crate) generation: i64,
+    pub(crate) labels: Labels,
+    pub(crate) annotations: Labels,
+    pub(crate) spec: T,
+}
+
+/// What a write to an object depends on.
+#[derive(Debug)]
+pub struct Version {
+    /// Its `metadata.uid`.
+    pub uid: String,
+    /// Its `metadata.resourceVersion`.
+    pub resource_version: String,
+    /// As JSON text, which takes a fraction of the memory of a tree.
+    status: Box<str>,
+}
+
+impl Version {
+    pub(crate) fn status(&self) -> Json {
+        serde_json::from_str(&self.status).unwrap_or_default()
+    }
+}
+
+impl<T> Object<T> {
+    pub(crate) fn namespace(&self) -> &str {
+        &self.id.name.namespace
+    }
+
+    /// The order in which objects win conflicts: by age, and then by name.
+    pub(crate) fn seniority(&self) -> (&str, &ObjectName) {
+        (&self.created, &self.id.name)
+    }
+}
+
+pub(crate) fn oldest_first<'o, T: 'o>(
+    objects: impl IntoIterator<Item = &'o Object<T>>,
+) -> Vec<&'o Object<T>> {
+    let mut sorted = Vec::from_iter(objects);
+    sorted.sort_by(|one, other| one.seniority().cmp(&other.seniority()));
+    sorted
+}
+
+impl Objects {
+    /// Adds or replaces an object. Returns its name, and whether the translation may have changed.
+    pub fn insert(&mut self, kind: Kind, mut json: Json) -> (ObjectId, bool) {
+        remove_nulls(&mut json);
+        let text = |key: &str| json["metadata"][key].as_str().unwrap_or_default().to_owned();
+        let namespace = match text("namespace") {
+            _ if !kind.is_namespaced() => String::new(),
+            namespace if namespace.is_empty() => "default".to_owned(),
+            namespace => namespace,
+        };
+        let id = ObjectId { kind, name: ObjectName { namespace, name: text("name") } };
+        let status = json["status"].to_string().into();
+        self.versions.insert(
+            id.clone(),
+            Version { uid: text("uid"), resource_version: text("resourceVersion"), status },
+        );
+        let has_changed = match self.store(&id, Some(&json)) {
+            Ok(has_changed) => self.unreadable.remove(&id).is_some() || has_changed,
+            Err(error) => {
+                let _ = self.store(&id, None);
+                self.unreadable.insert(id.clone(), error.to_string());
+                true
+            }
+        };
+        (id, has_changed)
+    }
+
+    /// Forgets an object.
+    pub fn remove(&mut self, id: &ObjectId) {
+        let _ = self.store(id, None);
+        self.versions.remove(id);
+        self.unreadable.remove(id);
+    }
+
+    /// After a complete list of a kind, in one namespace or in all, forgets those that it lacks.
+    pub fn retain(&mut self, kind: Kind, namespace: Option<&str>, listed: &HashSet<ObjectName>) {
+        let is_gone = |id: &&ObjectId| {
+            id.kind == kind
+                && namespace.is_none_or(|namespace| id.name.namespace == namespace)
+                && !listed.contains(&id.name)
+        };
+        for id in Vec::from_iter(self.versions.keys().filter(is_gone).cloned()) {
+            self.remove(&id);
+        }
+    }
+
+    /// The version of an object that was seen last.
+    pub fn version(&self, id: &ObjectId) -> Option<&Version> {
+        self.versions.get(id)
+    }
+
+    /// The addresses at which clients reach a Service.
+    pub fn addresses_of(&self, service: &ObjectName) -> Vec<String> {
+        self.services.get(service).map(|service| service.spec.addresses()).unwrap_or_default()
+    }
+
+    pub(crate) fn unreadable(&self) -> impl Iterator<Item = Notice> {
+        let notice = |(id, error): (&ObjectId, &String)| Notice {
+            object: id.clone(),
+            reason: "Unreadable",
+            message: error.clone(),
+        };
+        self.unreadable.iter().map(notice)
+    }
+
+    fn store(&mut self, id: &ObjectId, json: Option<&Json>) -> serde_json::Result<bool> {
+        match id.kind {
+            Kind::Service => update(&mut self.services, id, json, service),
+            Kind::EndpointSlice => {
+                update(&mut self.slices, id, json, |json| EndpointSlice::deserialize(json))
+            }
+            Kind::Secret => {
+                update(&mut self.secrets, id, json, |json| Ok(Credentials::of_secret(json)))
+            }
+            Kind::ConfigMap => {
+                update(&mut self.config_maps, id, json, |json| Ok(Credentials::of_config_map(json)))
+            }
+            Kind::Namespace => update(&mut self.namespaces, id, json, |_| Ok(())),
+            Kind::IngressClass => update(&mut self.ingress_classes, id, json, |_| Ok(())),
+            Kind::Ingress => update(&mut self.ingresses, id, json, spec),
+            Kind::GatewayClass => update(&mut self.gateway_classes, id, json, spec),
+            Kind::Gateway => update(&mut self.gateways, id, json, spec),
+            Kind::ListenerSet => update(&mut self.listener_sets, id, json, spec),
+            Kind::ReferenceGrant => update(&mut self.grants, id, json, spec),
+            Kind::BackendTlsPolicy => update(&mut self.tls_policies, id, json, spec),
+            Kind::HttpRoute
+            | Kind::GrpcRoute
+            | Kind::TlsRoute
+            | Kind::TcpRoute
+            | Kind::UdpRoute => update(self.routes.entry(id.kind).or_default(), id, json, spec),
+        }
+    }
+}
+
+fn update<T: PartialEq>(
+    store: &mut Store<T>,
+    id: &ObjectId,
+    json: Option<&Json>,
+    read: impl Fn(&Json) -> serde_json::Result<T>,
+) -> serde_json::Result<bool> {
+    let Some(json) = json else { return Ok(store.remove(&id.name).is_some()) };
+    let metadata = &json["metadata"];
+    let map = |key: &str, kinds: &[Kind]| -> Labels {
+        let members =
+            metadata[key].as_object().filter(|_| kinds.contains(&id.kind)).into_iter().flatten();
+        let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        members
+            .filter(|(key, _)| *key != LAST_APPLIED)
+            .map(|(key, value)| (key.clone(), text(value)))
+            .collect()
+    };
+    let object = Object {
+        id: id.clone(),
+        uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
+        created: metadata["creationTimestamp"].as_str().unwrap_or_default().to_owned(),
+        generation: metadata["generation"].as_i64().unwrap_or_default(),
+        labels: map("labels", &[Kind::Namespace, Kind::EndpointSlice]),
+        annotations: map("annotations", &[Kind::Service, Kind::Ingress, Kind::IngressClass]),
+        spec: read(json)?,
+    };
+    let has_changed = store.get(&id.name) != Some(&object);
+    store.insert(id.name.clone(), object);
+    Ok(has_changed)
+}
+
+fn spec<T: for<'j> Deserialize<'j> + Default>(json: &Json) -> serde_json::Result<T> {
+    json.get("spec").map_or_else(|| Ok(T::default()), T::deserialize)
+}
+
+fn service(json: &Json) -> serde_json::Result<Service> {
+    let load_balancer =
+        Vec::deserialize(&json["status"]["loadBalancer"]["ingress"]).unwrap_or_default();
+    Ok(Service { load_balancer, ..spec(json)? })
+}
+
+/// Go writes an empty list as `null`.
+fn remove_nulls(json: &mut Json) {
+    match json {
+        Json::Object(members) => {
+            members.retain(|_, value| !value.is_null());
+            members.values_mut().for_each(remove_nulls);
+        }
+        Json::Array(entries) => entries.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}

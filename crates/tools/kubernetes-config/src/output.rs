@@ -1,0 +1,240 @@
+//! Collects the contribution, and resolves conflicts in favour of what was added first.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use evenkeel_config::contribution::{
+    ContributedCertificate, ContributedListener, ContributedPool, ContributedRoute, Contribution,
+    RejectWith, Rejection, object_name,
+};
+
+use crate::endpoints::Services;
+use crate::kind::ObjectId;
+use crate::notice::Notice;
+use crate::objects::Object;
+use crate::spec::core::Credentials;
+
+/// The conditions of a route.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct When {
+    pub(crate) host: Host,
+    pub(crate) path: Path,
+    pub(crate) method: Option<String>,
+    pub(crate) headers: BTreeMap<String, Text>,
+    pub(crate) query: BTreeMap<String, Text>,
+    pub(crate) cookie: Option<(String, &'static str)>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Host {
+    #[default]
+    Any,
+    Exact(String),
+    Pattern(String),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Path {
+    #[default]
+    Any,
+    Exact(String),
+    /// Whole segments, without a final slash.
+    Prefix(String),
+    Regex(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Text {
+    Exact(String),
+    Regex(String),
+}
+
+impl Path {
+    pub(crate) fn prefix(path: &str) -> Self {
+        match path.trim_end_matches('/') {
+            "" => Self::Any,
+            prefix => Self::Prefix(prefix.to_owned()),
+        }
+    }
+}
+
+impl When {
+    pub(crate) fn apply(&self, mut route: ContributedRoute) -> ContributedRoute {
+        route = match &self.host {
+            Host::Any => route,
+            Host::Exact(host) => route.host(host),
+            Host::Pattern(pattern) => route.host_pattern(pattern),
+        };
+        route = match &self.path {
+            Path::Any => route,
+            Path::Exact(path) => route.path(path),
+            Path::Prefix(path) => route.path_prefix(path),
+            Path::Regex(regex) => route.path_pattern(&format!("~{regex}")),
+        };
+        if let Some(method) = &self.method {
+            route = route.methods([method]);
+        }
+        for (name, value) in &self.headers {
+            route = match value {
+                Text::Exact(value) => route.header(name, value),
+                Text::Regex(regex) => route.header_pattern(name, &format!("~{regex}")),
+            };
+        }
+        for (name, value) in &self.query {
+            route = match value {
+                Text::Exact(value) => route.query(name, value),
+                Text::Regex(regex) => route.query_pattern(name, &format!("~{regex}")),
+            };
+        }
+        if let Some((name, value)) = &self.cookie {
+            route = route.set("when.cookie", evenkeel_config::Table::from_iter([(name, *value)]));
+        }
+        route
+    }
+}
+
+pub(crate) struct Output<'o> {
+    pub(crate) services: Services<'o>,
+    contribution: Contribution,
+    notices: BTreeSet<Notice>,
+    pools: HashSet<String>,
+    /// The object that has each set of conditions, by listener.
+    taken: HashMap<(String, When), &'o ObjectId>,
+    /// How often each route name was used, by listener.
+    names: HashMap<(String, String), usize>,
+    /// Hosts that no less specific route may serve, with their listeners.
+    closed_hosts: Vec<(String, Host, &'o ObjectId)>,
+    /// The hosts of each certificate, by listener and Secret.
+    certificates: BTreeMap<(String, &'o ObjectId), (&'o Credentials, Vec<String>)>,
+    /// The object that chooses the certificates of each host, by listener.
+    certified_hosts: HashMap<(String, String), &'o ObjectId>,
+}
+
+impl<'o> Output<'o> {
+    pub(crate) fn new(services: Services<'o>) -> Self {
+        Self {
+            services,
+            contribution: Contribution::new(),
+            notices: BTreeSet::new(),
+            pools: HashSet::new(),
+            taken: HashMap::new(),
+            names: HashMap::new(),
+            closed_hosts: Vec::new(),
+            certificates: BTreeMap::new(),
+            certified_hosts: HashMap::new(),
+        }
+    }
+
+    pub(crate) fn notice(&mut self, object: &ObjectId, reason: &'static str, message: String) {
+        self.notices.insert(Notice { object: object.clone(), reason, message });
+    }
+
+    pub(crate) fn add_listener(&mut self, listener: ContributedListener) {
+        self.contribution.add_listener(listener);
+    }
+
+    pub(crate) fn has_pool(&self, name: &str) -> bool {
+        self.pools.contains(name)
+    }
+
+    pub(crate) fn add_pool(&mut self, name: &str, pool: ContributedPool) {
+        if self.pools.insert(name.to_owned()) {
+            self.contribution.add_pool(pool);
+        }
+    }
+
+    /// Adds the routes that share these conditions. `part` names their part of the object. Fails
+    /// with the object that has the conditions already.
+    pub(crate) fn add_routes(
+        &mut self,
+        listener: &str,
+        (object, part): (&'o ObjectId, &str),
+        when: &When,
+        routes: impl IntoIterator<Item = ContributedRoute>,
+    ) -> Result<(), &'o ObjectId> {
+        let key = (listener.to_owned(), when.clone());
+        if let Some(owner) = self.taken.get(&key) {
+            return Err(owner);
+        }
+        self.taken.insert(key, object);
+        let base = format!("{}_{}_{part}", object.name.namespace, object.name.name);
+        for route in routes {
+            let uses = self.names.entry((listener.to_owned(), base.clone())).or_default();
+            *uses += 1;
+            let name = if *uses == 1 {
+                object_name(&base)
+            } else {
+                object_name(&format!("{base}_{uses}"))
+            };
+            let route = route
+                .listener(listener)
+                .set("name", name)
+                .object(&object.to_string())
+                .fail_closed();
+            self.contribution.add_route(when.apply(route));
+        }
+        Ok(())
+    }
+
+    /// Requests for this host get 404 if none of its own routes matches.
+    pub(crate) fn close_host(&mut self, listener: &str, host: Host, object: &'o ObjectId) {
+        self.closed_hosts.push((listener.to_owned(), host, object));
+    }
+
+    /// Presents a certificate for a host, unless another object than `owner` has chosen one.
+    pub(crate) fn add_certificate(
+        &mut self,
+        listener: &str,
+        host: &str,
+        secret: &'o Object<Credentials>,
+        owner: &'o ObjectId,
+    ) {
+        if *self.certified_hosts.entry((listener.to_owned(), host.to_owned())).or_insert(owner)
+            == owner
+        {
+            let (_, hosts) = self
+                .certificates
+                .entry((listener.to_owned(), &secret.id))
+                .or_insert((&secret.spec, Vec::new()));
+            if !hosts.iter().any(|known| known == host) {
+                hosts.push(host.to_owned());
+            }
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> (Contribution, BTreeSet<Notice>) {
+        for (listener, host, object) in std::mem::take(&mut self.closed_hosts) {
+            let route = blank_route().set("rank", 0).reject(RejectWith::NoRoute);
+            // It is not needed if a route takes all requests of the host.
+            let _ = self.add_routes(
+                &listener,
+                (object, "not-found"),
+                &When { host, ..When::default() },
+                [route],
+            );
+        }
+        for ((listener, secret), (content, hosts)) in self.certificates {
+            let certificate = ContributedCertificate::new(
+                &secret.to_string(),
+                &listener,
+                &content.chain,
+                &content.key,
+            );
+            self.contribution.add_certificate(certificate.hosts(hosts));
+        }
+        (self.contribution, self.notices)
+    }
+}
+
+/// A route that gets its name, listener and conditions in [`Output::add_routes`].
+pub(crate) fn blank_route() -> ContributedRoute {
+    ContributedRoute::new("", "")
+}
+
+/// The problems of a rejection, without the name of the object.
+pub(crate) fn describe(rejection: &Rejection) -> String {
+    let problems = rejection.problems.iter().map(|problem| match &problem.path {
+        Some(key) => format!("{key}: {}", problem.message),
+        None => problem.message.clone(),
+    });
+    problems.collect::<Vec<_>>().join("; ")
+}

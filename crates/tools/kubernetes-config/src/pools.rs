@@ -1,0 +1,110 @@
+//! Creates the pool for a port of a Service.
+
+use evenkeel_config::contribution::{ContributedPool, object_name};
+
+use crate::endpoints::Backend;
+use crate::output::{Output, describe};
+
+pub(crate) const ANNOTATION_PREFIX: &str = "evenkeel/";
+
+/// The pool keys that the annotations of a Service may set. The others could reach beyond its
+/// endpoints.
+const ANNOTATED_KEYS: [&str; 15] = [
+    "affinity",
+    "algorithm",
+    "breaker",
+    "connect_timeout",
+    "fail_open",
+    "fail_open_below_percent",
+    "health",
+    "keep_alive_timeout",
+    "limits",
+    "max_idle",
+    "passive",
+    "protocol",
+    "retry",
+    "send_proxy_protocol",
+    "slow_start",
+];
+
+impl Output<'_> {
+    /// Returns the name of the pool, which is created on first use. `variant` names the changes
+    /// that `configure` makes, and is empty for none.
+    ///
+    /// The name depends on no route, so a pool keeps its state when routes change.
+    pub(crate) fn service_pool(
+        &mut self,
+        backend: Backend<'_>,
+        variant: &str,
+        configure: impl FnOnce(ContributedPool) -> ContributedPool,
+    ) -> String {
+        let service = &backend.service.id;
+        let separator = if variant.is_empty() { "" } else { "_" };
+        let name = object_name(&format!(
+            "{}_{}_{}{separator}{variant}",
+            service.name.namespace, service.name.name, backend.number
+        ));
+        if !self.has_pool(&name) {
+            let mut pool = self.annotated_pool(&name, backend);
+            if backend
+                .port
+                .is_some_and(|port| port.app_protocol.as_deref() == Some("kubernetes.io/h2c"))
+            {
+                pool = pool.set("protocol", "http2");
+            }
+            let pool = self
+                .services
+                .targets(backend)
+                .iter()
+                .fold(configure(pool), ContributedPool::target);
+            self.add_pool(&name, pool);
+        }
+        name
+    }
+
+    /// If the annotations are invalid, none applies, so that the Service keeps its traffic.
+    fn annotated_pool(&mut self, name: &str, backend: Backend<'_>) -> ContributedPool {
+        let service = backend.service;
+        let plain = ContributedPool::new(name).object(&service.id.to_string());
+        let mut annotated = None;
+        for (key, value) in &service.annotations {
+            let Some(key) = key.strip_prefix(ANNOTATION_PREFIX) else { continue };
+            if !ANNOTATED_KEYS.contains(&key.split('.').next().unwrap_or_default()) {
+                self.notice(
+                    &service.id,
+                    "InvalidAnnotation",
+                    format!(
+                        "{ANNOTATION_PREFIX}{key} is ignored; a Service can set {}",
+                        ANNOTATED_KEYS.join(", ")
+                    ),
+                );
+                continue;
+            }
+            let pool = annotated.unwrap_or_else(|| plain.clone()).set_word(key, value);
+            annotated = Some(if key == "affinity.by" && value == "cookie" {
+                with_cookie_secret(pool, backend)
+            } else {
+                pool
+            });
+        }
+        match annotated.map(|pool| pool.check().map(|()| pool)) {
+            Some(Ok(pool)) => pool,
+            Some(Err(rejection)) => {
+                self.notice(
+                    &service.id,
+                    "InvalidAnnotation",
+                    format!("its annotations are ignored: {}", describe(&rejection)),
+                );
+                plain
+            }
+            None => plain,
+        }
+    }
+}
+
+/// All replicas must accept each other's cookies. The UID of the Service is random, and only known
+/// inside the cluster.
+pub(crate) fn with_cookie_secret(pool: ContributedPool, backend: Backend<'_>) -> ContributedPool {
+    let secret = format!("affinity-cookie-of-the-service-uid-{}", backend.service.uid);
+    pool.set("affinity.secret.file", "cookie-secret").file("cookie-secret", secret)
+}

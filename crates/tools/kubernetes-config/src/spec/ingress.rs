@@ -1,0 +1,60 @@
+//! Ingress.
+
+use serde::Deserialize;
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Ingress {
+    pub(crate) ingress_class_name: Option<String>,
+    pub(crate) default_backend: Option<Backend>,
+    pub(crate) tls: Vec<Tls>,
+    pub(crate) rules: Vec<Rule>,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Tls {
+    pub(crate) hosts: Vec<String>,
+    pub(crate) secret_name: String,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Rule {
+    pub(crate) host: String,
+    pub(crate) http: Paths,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Paths {
+    pub(crate) paths: Vec<Path>,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Path {
+    pub(crate) path: String,
+    pub(crate) path_type: String,
+    pub(crate) backend: Backend,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Backend {
+    pub(crate) service: Option<ServiceBackend>,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct ServiceBackend {
+    pub(crate) name: String,
+    pub(crate) port: Port,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Port {
+    pub(crate) name: String,
+    pub(crate) number: Option<u16>,
+}

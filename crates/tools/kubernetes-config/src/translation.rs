@@ -1,0 +1,57 @@
+//! The result for all objects together.
+
+use std::collections::{BTreeSet, HashMap};
+
+use evenkeel_config::contribution::{Contribution, Rejection};
+use evenkeel_config::{Config, DiscoverySource, ObjectName, ServicePort, Target};
+
+use crate::notice::Notice;
+use crate::objects::Objects;
+use crate::{endpoints, gateway, ingress, output};
+
+/// What the objects mean for a configuration.
+#[derive(Debug, Default)]
+pub struct Translation {
+    /// The listeners, routes, pools and certificates.
+    pub contribution: Contribution,
+    /// The targets of the pools with `discover.kubernetes`.
+    pub service_targets: HashMap<ServicePort, Result<Vec<Target>, String>>,
+    /// The Ingresses that are served.
+    pub ingresses: BTreeSet<ObjectName>,
+    notices: BTreeSet<Notice>,
+    pub(crate) gateways: gateway::Outcome,
+}
+
+/// Translates all objects. `zone` is that of this process.
+pub fn translate(config: &Config, objects: &Objects, zone: Option<&str>) -> Translation {
+    let settings = config.kubernetes.as_ref();
+    let external_names = settings.is_some_and(|settings| settings.external_names);
+    let services = endpoints::Services::new(objects, zone, external_names);
+    let mut translation = Translation::default();
+    for discover in config.pools.iter().filter_map(|pool| pool.discover.as_ref()) {
+        if let DiscoverySource::Kubernetes(port) = &discover.discovery_source {
+            translation.service_targets.insert(port.clone(), services.discover(port));
+        }
+    }
+    let mut output = output::Output::new(services);
+    if let Some(settings) = settings {
+        translation.gateways = gateway::translate(config, settings, objects, &mut output);
+        if let Some(ingress) = &settings.ingress {
+            translation.ingresses = ingress::translate(config, ingress, objects, &mut output);
+        }
+    }
+    (translation.contribution, translation.notices) = output.finish();
+    translation.notices.extend(objects.unreadable());
+    translation
+}
+
+impl Translation {
+    /// All problems, including the objects that the balancer has rejected.
+    pub fn notices(&self, rejections: &[Rejection]) -> BTreeSet<Notice> {
+        let rejected = rejections.iter().filter_map(|rejection| {
+            let object = rejection.origin.name.parse().ok()?;
+            Some(Notice { object, reason: "Rejected", message: output::describe(rejection) })
+        });
+        self.notices.iter().cloned().chain(rejected).collect()
+    }
+}

@@ -1,0 +1,50 @@
+//! EndpointSlices.
+
+use crate::Cluster;
+
+fn targets(slices: &[(&str, &str)]) -> String {
+    let mut cluster = Cluster::new();
+    for (index, (family, endpoints)) in slices.iter().enumerate() {
+        let ports = "ports: [{name: metrics, port: 9090}, {name: main, port: 8080}]";
+        cluster.add(&format!("EndpointSlice a/{index}"), &format!("labels: {{kubernetes.io/service-name: web}}, addressType: {family}, {ports}, endpoints: {endpoints}"));
+    }
+    let found = cluster.evaluate("").0.service_targets.into_values().next().unwrap().unwrap();
+    found
+        .iter()
+        .map(|target| format!("{}@{}", target.address, target.priority))
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+#[test]
+fn conditions_and_hints_give_priorities() {
+    for (members, expected) in [
+        ("", "10.0.0.1:8080@0"),
+        ("conditions: {ready: false}", ""),
+        ("hints: {forZones: [{name: here}]}", "10.0.0.1:8080@0"),
+        ("hints: {forZones: [{name: there}]}", "10.0.0.1:8080@1"),
+        ("conditions: {ready: false, serving: true, terminating: true}", "10.0.0.1:8080@2"),
+        ("conditions: {ready: false, serving: false, terminating: true}", ""),
+    ] {
+        assert_eq!(
+            targets(&[("IPv4", &format!("[{{addresses: [10.0.0.1], {members}}}]"))]),
+            expected,
+            "{members}"
+        );
+    }
+}
+
+#[test]
+fn slices_are_merged() {
+    let (four, six) = ("[{addresses: [10.0.0.1]}]", "[{addresses: ['2001:db8::1']}]");
+    let leaving =
+        "[{addresses: [10.0.0.1], conditions: {terminating: true}}, {addresses: [10.0.0.2]}]";
+    assert_eq!(
+        targets(&[("IPv4", leaving), ("IPv4", four), ("IPv6", six)]),
+        "10.0.0.1:8080@0 10.0.0.2:8080@0"
+    );
+    assert_eq!(
+        targets(&[("IPv4", "null"), ("IPv6", six), ("FQDN", "[{addresses: [a.test]}]")]),
+        "[2001:db8::1]:8080@0"
+    );
+}

@@ -1,0 +1,75 @@
+{{- $name := include "evenkeel.name" . }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+data:
+  evenkeel.toml: |
+    grace = "{{ .Values.graceSeconds }}s"
+    state_dir = "/var/lib/evenkeel"
+
+    [admin]
+    bind = ":9900"
+    token.env = "EVENKEEL_ADMIN_TOKEN"
+
+    [kubernetes]
+    address_from = "{{ .Release.Namespace }}/{{ $name }}"
+    lease = "{{ .Release.Namespace }}/{{ $name }}"
+    external_names = {{ .Values.externalNames }}
+    {{- with .Values.namespaces }}
+    namespaces = {{ toJson . }}
+    {{- end }}
+    {{- if .Values.gateway.enabled }}
+    gateway_class = {{ toJson .Values.gateway.className }}
+    {{- with .Values.gateway.only }}
+    gateway = {{ toJson . }}
+    {{- end }}
+    {{- end }}
+    {{- if .Values.ingress.enabled }}
+
+    [kubernetes.ingress]
+    class = {{ toJson .Values.ingress.className }}
+    listeners = ["http", "https"]
+    annotations = {{ toJson .Values.ingress.annotations }}
+    {{- with .Values.ingress.sharedHosts }}
+    shared_hosts = {{ toJson . }}
+    {{- end }}
+    {{- with .Values.ingress.defaultCertificate }}
+    default_certificate = {{ toJson . }}
+    {{- end }}
+
+    [listener.http]
+    bind = ":80"
+    protocol = "http"
+    http.h2c = true
+    {{- .Values.config.http | nindent 4 }}
+
+    [listener.https]
+    bind = ":443"
+    protocol = "http"
+    tls.min_version = "1.2"
+    {{- .Values.config.https | nindent 4 }}
+    {{- end }}
+    {{- if .Values.cluster.enabled }}
+
+    [cluster]
+    join = "{{ $name }}-nodes"
+    key.env = "EVENKEEL_CLUSTER_KEY"
+
+    [listener.agents]
+    bind = ":{{ .Values.cluster.agentPort }}"
+    protocol = "tunnel"
+    {{- if .Values.cluster.agentTlsSecret }}
+    tls.certificates = { cert = "/etc/evenkeel-agents/tls.crt", key = "/etc/evenkeel-agents/tls.key" }
+    {{- end }}
+    {{- if not .Values.cluster.agentTokenHashes }}
+    {{- fail "cluster.enabled needs cluster.agentTokenHashes; get a hash with: printf %s TOKEN | sha256sum" }}
+    {{- end }}
+    {{- range .Values.cluster.agentTokenHashes }}
+
+    [[listener.agents.tunnel.tokens]]
+    sha256 = {{ toJson . }}
+    {{- end }}
+    {{- end }}
+    {{- .Values.config.extra | nindent 4 }}

@@ -1,0 +1,69 @@
+{{- $name := include "evenkeel.name" . }}
+{{- $unique := printf "%s-%s" .Release.Namespace $name }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $unique }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+rules:
+  # For the zone of its own node.
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+  {{- if .Values.ingress.enabled }}
+  - {apiGroups: [networking.k8s.io], resources: [ingressclasses], verbs: [list, watch]}
+  {{- end }}
+  {{- if .Values.gateway.enabled }}
+  - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status], resourceNames: [{{ .Values.gateway.className | quote }}], verbs: [patch]}
+  {{- end }}
+  {{- if not .Values.namespaces }}
+  {{- include "evenkeel.namespacedRules" . | nindent 2 }}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $unique }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $unique }}}
+{{ include "evenkeel.subjects" . }}
+{{- $certificates := dir .Values.ingress.defaultCertificate }}
+{{- $others := .Values.namespaces }}
+{{- if and $others (ne $certificates ".") }}
+{{- $others = append $others $certificates }}
+{{- end }}
+{{- range append $others .Release.Namespace | uniq }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $unique }}
+  namespace: {{ quote . }}
+  labels: {{- include "evenkeel.labels" $ | nindent 4 }}
+rules:
+  {{- if has . $.Values.namespaces }}
+  {{- include "evenkeel.namespacedRules" $ | nindent 2 }}
+  {{- else if and $.Values.namespaces (eq . $certificates) }}
+  - {apiGroups: [""], resources: [secrets], verbs: [list, watch]}
+  {{- end }}
+  {{- if eq . $.Release.Namespace }}
+  - {apiGroups: [""], resources: [services], verbs: [list, watch]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $unique }}
+  namespace: {{ quote . }}
+  labels: {{- include "evenkeel.labels" $ | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $unique }}}
+{{ include "evenkeel.subjects" $ }}
+{{- end }}

@@ -1,0 +1,58 @@
+{{- $name := include "evenkeel.name" . }}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+  annotations: {{ toJson .Values.service.annotations }}
+spec:
+  type: {{ .Values.service.type }}
+  {{- if ne .Values.service.type "ClusterIP" }}
+  externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy }}
+  {{- end }}
+  selector: {{- include "evenkeel.selector" . | nindent 4 }}
+  ports:
+    - {name: http, port: 80}
+    - {name: https, port: 443}
+    {{- if .Values.cluster.enabled }}
+    - {name: agents, port: {{ .Values.cluster.agentPort }}}
+    {{- end }}
+    {{- range .Values.service.extraPorts }}
+    - {{ toJson . }}
+    {{- end }}
+---
+# For the nodes of a cluster to find each other, and for metrics.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-nodes
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+    app.kubernetes.io/component: nodes
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "evenkeel.selector" . | nindent 4 }}
+  ports:
+    - {name: admin, port: 9900}
+    {{- if .Values.cluster.enabled }}
+    - {name: cluster, port: 7946}
+    {{- end }}
+{{- if .Values.serviceMonitor.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+    {{- with .Values.serviceMonitor.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  selector:
+    matchLabels: {{- include "evenkeel.selector" . | nindent 6 }}
+      app.kubernetes.io/component: nodes
+  endpoints:
+    - port: admin
+      authorization:
+        credentials: {name: {{ include "evenkeel.secret" . }}, key: admin-token}
+{{- end }}

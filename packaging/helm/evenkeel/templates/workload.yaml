@@ -1,0 +1,98 @@
+{{- $name := include "evenkeel.name" . }}
+apiVersion: apps/v1
+kind: {{ .Values.cluster.enabled | ternary "StatefulSet" "Deployment" }}
+metadata:
+  name: {{ $name }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  {{- if .Values.cluster.enabled }}
+  serviceName: {{ $name }}-nodes
+  podManagementPolicy: Parallel
+  {{- else }}
+  strategy:
+    rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
+  {{- end }}
+  selector:
+    matchLabels: {{- include "evenkeel.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "evenkeel.labels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      serviceAccountName: {{ $name }}
+      # Its variables, such as EVENKEEL_PORT, are not needed.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds .Values.graceSeconds 5 }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+        # Gateways name the ports to listen on. This setting is safe, and affects only the pod.
+        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
+      containers:
+        - name: evenkeel
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [evenkeel-kubernetes, run, /etc/evenkeel/evenkeel.toml]
+          env:
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: EVENKEEL_ADMIN_TOKEN, valueFrom: {secretKeyRef: {name: {{ include "evenkeel.secret" . }}, key: admin-token}}}
+            {{- if .Values.cluster.enabled }}
+            - {name: EVENKEEL_CLUSTER_KEY, valueFrom: {secretKeyRef: {name: {{ include "evenkeel.secret" . }}, key: cluster-key}}}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: 80}
+            - {name: https, containerPort: 443}
+            - {name: admin, containerPort: 9900}
+          readinessProbe: {httpGet: {path: /ready, port: admin}, periodSeconds: 2}
+          livenessProbe: {httpGet: {path: /health, port: admin}, periodSeconds: 10, timeoutSeconds: 5}
+          lifecycle:
+            # Until the nodes and the cloud's load balancer have stopped sending new connections.
+            preStop: {sleep: {seconds: {{ .Values.preStopSeconds }}}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/evenkeel, readOnly: true}
+            - {name: state, mountPath: /var/lib/evenkeel}
+            {{- if .Values.cluster.agentTlsSecret }}
+            - {name: agents, mountPath: /etc/evenkeel-agents, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: config, configMap: {name: {{ $name }}}}
+        - {name: state, emptyDir: {}}
+        {{- with .Values.cluster.agentTlsSecret }}
+        - {name: agents, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "evenkeel.selector" . | nindent 14 }}
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      affinity: {{ toJson .Values.affinity }}
+      priorityClassName: {{ quote .Values.priorityClassName }}
+{{- if .Values.podDisruptionBudget.enabled }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels: {{- include "evenkeel.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
+  selector:
+    matchLabels: {{- include "evenkeel.selector" . | nindent 6 }}
+{{- end }}

@@ -1,0 +1,229 @@
+//! Routes from the labels of containers.
+
+use std::net::SocketAddr;
+
+use evenkeel_testkit::{
+    Client, Evenkeel, Load, LoadPlan, NewProcess, Origin, Stream, TlsClient, WAIT_TIMEOUT,
+    read_response, reconcile, signal, wait_until,
+};
+use serde_json::{Value as Json, json};
+
+use super::{Daemon, Engine, container, with};
+use crate::support::{launch, run_in, start};
+
+const SHOP: &str = "evenkeel.route.shop.when.host=shop.test";
+
+/// `labels` are `KEY=VALUE`.
+fn labelled(origin: &Origin, labels: &[&str]) -> Json {
+    let labels = labels.iter().map(|label| label.split_once('=').unwrap()).collect();
+    with(&container(origin.name(), &origin.to_string()), "/Labels", labels)
+}
+
+fn config(daemon: &Daemon, keys: &str) -> String {
+    let address = if keys.contains("address") { "" } else { "address = 'unix:{dir}/docker.sock'" };
+    let listener =
+        |name: &str| format!("[listener.{name}]\nbind = '127.0.0.1:0'\nprotocol = 'http'\n");
+    daemon.dir.expand(&format!(
+        "{}{}[docker]\n{address}\n{keys}\n",
+        listener("web"),
+        listener("inner")
+    ))
+}
+
+/// The container's name, or else the reason.
+fn outcome(listener: SocketAddr, url: &str) -> String {
+    let (host, path) = url.split_at(url.find('/').unwrap());
+    let mut client = Client::connect(listener);
+    client.send(format!("GET {path} HTTP/1.1\r\nhost: {host}\r\n\r\n"));
+    let response = client.response("GET");
+    if response.status == 200 { response.origin() } else { response.status_and_reason().1 }
+        .to_owned()
+}
+
+#[track_caller]
+fn wait_outcome(proxy: &Evenkeel, url: &str, expected: &str) {
+    wait_until(&format!("{expected} for {url}"), WAIT_TIMEOUT, || {
+        outcome(proxy.web(), url) == expected
+    });
+}
+
+#[test]
+fn replicas_share_a_route_that_stays_while_they_are_unhealthy() {
+    let [web, spare] = ["web", "spare"].map(Origin::start);
+    let labels =
+        [SHOP, "evenkeel.route.shop.headers.request.set.x-id=7", "evenkeel.pool.algorithm=random"];
+    let mut containers = [&web, &spare].map(|origin| labelled(origin, &labels));
+    let daemon = Daemon::start(Engine::Docker, &containers);
+    let proxy = start(config(&daemon, ""));
+    assert_eq!(proxy.admin.targets("docker-shop").len(), 2);
+    assert_eq!(proxy.admin.pool("docker-shop").algorithm, "random");
+    wait_outcome(&proxy, "shop.test/", "web");
+    assert_eq!(web.journal().last().unwrap().header("x-id"), Some("7"));
+
+    containers[0]["Health"]["Status"] = "unhealthy".into();
+    containers[1]["State"] = "paused".into();
+    daemon.change(&containers, "container health_status: unhealthy");
+    wait_outcome(&proxy, "shop.test/", "no-target");
+    daemon.change(&[], "container die");
+    wait_outcome(&proxy, "shop.test/", "no-route");
+}
+
+#[test]
+fn bad_labels_harm_only_their_route() {
+    let [web, admin, typo, other] = ["web", "admin", "typo", "other"].map(Origin::start);
+    let daemon = Daemon::start(
+        Engine::Docker,
+        &[
+            labelled(&web, &[SHOP]),
+            labelled(
+                &admin,
+                &[
+                    "evenkeel.route.admin.when.host=shop.test",
+                    "evenkeel.route.admin.when.path=/admin/**",
+                    "evenkeel.route.admin.allow=office",
+                ],
+            ),
+            labelled(&typo, &["evenkeel.route.typo.wen.host=typo.test"]),
+            // Another project has chosen the same name.
+            labelled(
+                &other,
+                &["evenkeel.route.shop.when.host=other.test", "evenkeel.route.shop.listener=inner"],
+            ),
+        ],
+    );
+    let proxy = start(config(&daemon, ""));
+    for (url, expected) in [
+        ("shop.test/", "web"),
+        ("shop.test/admin/x", "route-invalid"),
+        ("typo.test/", "no-route"),
+        ("other.test/", "no-route"),
+    ] {
+        assert_eq!(outcome(proxy.web(), url), expected, "{url}");
+    }
+    assert_eq!(outcome(proxy.listener_addr("inner"), "other.test/"), "other");
+    assert!(proxy.wait_stderr("typo of the container typo", WAIT_TIMEOUT).is_some());
+}
+
+#[test]
+fn traefik_routers_are_read_and_their_middlewares_reject() {
+    let [web, off] = ["web", "off"].map(Origin::start);
+    let port = format!(
+        "traefik.http.services.web.loadBalancer.server.port={}",
+        web.to_string().rsplit(':').next().unwrap()
+    );
+    let mut enabled = labelled(
+        &web,
+        &[
+            "traefik.enable=true",
+            &port,
+            "traefik.http.routers.web.rule=(Host(`a.test`) || Host(`b.test`)) && PathPrefix(`/app`)",
+            "traefik.http.routers.exact.rule=Path(`/exact`)",
+            "traefik.http.routers.exact.entrypoints=inner",
+            "traefik.http.routers.admin.rule=Host(`a.test`) && PathPrefix(`/app/admin`)",
+            "traefik.http.routers.admin.middlewares=auth",
+            "traefik.http.routers.office.rule=Host(`c.test`) && ClientIP(`10.0.0.0/8`)",
+        ],
+    );
+    enabled["Ports"] = json!([]);
+    let daemon = Daemon::start(
+        Engine::Docker,
+        &[enabled, labelled(&off, &["traefik.http.routers.off.rule=Host(`off.test`)"])],
+    );
+    let proxy = start(config(&daemon, "traefik_labels = true"));
+    for (url, expected) in [
+        ("a.test/apple", "web"),
+        ("b.test/app/admin", "web"),
+        ("a.test/app/admin/x", "route-invalid"),
+        ("a.test/exact", "no-route"),
+        ("c.test/", "no-route"),
+        ("off.test/", "no-route"),
+    ] {
+        assert_eq!(outcome(proxy.web(), url), expected, "{url}");
+    }
+    assert_eq!(outcome(proxy.listener_addr("inner"), "a.test/exact"), "web");
+}
+
+#[test]
+fn every_key_takes_effect_in_a_reload() {
+    let web = Origin::start("web");
+    let mut own = labelled(&web, &[SHOP]);
+    own["NetworkSettings"]["Networks"]["unreachable"] = json!({ "IPAddress": "127.0.9.9" });
+    let traefik = with(
+        &labelled(&web, &["traefik.enable=true", "traefik.http.routers.t.rule=Host(`t.test`)"]),
+        "/Id",
+        "t".into(),
+    );
+    let daemon = Daemon::start(Engine::Docker, &[own, traefik]);
+    let empty = Daemon::start(Engine::Docker, &[]);
+    let proxy = start(config(&daemon, ""));
+    for (key, value, url, before, after) in [
+        (
+            "docker.address",
+            empty.dir.expand("'unix:{dir}/docker.sock'"),
+            "shop.test/",
+            "web",
+            "no-route",
+        ),
+        ("docker.listeners", "'inner'".to_owned(), "shop.test/", "web", "no-route"),
+        ("docker.network", "'unreachable'".to_owned(), "shop.test/", "web", "connect-refused"),
+        ("docker.traefik_labels", "true".to_owned(), "t.test/", "no-route", "web"),
+    ] {
+        proxy.reload(config(&daemon, ""));
+        wait_outcome(&proxy, url, before);
+        proxy.reload(config(&daemon, &format!("{} = {value}", &key["docker.".len()..])));
+        wait_outcome(&proxy, url, after);
+    }
+}
+
+#[test]
+fn routes_survive_an_absent_daemon_and_an_upgrade() {
+    let web = Origin::start("web");
+    let daemon = Daemon::start(Engine::Docker, &[labelled(&web, &[SHOP])]);
+    let proxy = start(config(&daemon, ""));
+    let plan = LoadPlan {
+        host: "shop.test".to_owned(),
+        keep_alive: false,
+        connections: 2,
+        rate: 300,
+        ..LoadPlan::default()
+    };
+    let load = Load::start(proxy.web(), plan);
+    daemon.state.lock().unwrap().is_list_failing = true;
+    daemon.change(&[labelled(&web, &[SHOP])], "container start");
+    assert!(proxy.wait_stderr("containers cannot be listed", WAIT_TIMEOUT).is_some());
+    proxy.signal(signal::SIGUSR2);
+    // Meanwhile the new process waits for its routes.
+    load.wait_responses(300);
+    daemon.state.lock().unwrap().is_list_failing = false;
+    let _new = NewProcess::wait(&proxy.admin, proxy.pid());
+    load.wait_responses(50);
+    reconcile(&load.stop(), &[web.journal()]).assert_all_succeeded("an upgrade");
+}
+
+#[test]
+fn a_new_container_gets_a_certificate() {
+    let web = Origin::start("web");
+    let daemon = Daemon::start(Engine::Docker, &[]);
+    let config = config(&daemon, "").replacen(
+        "protocol = 'http'",
+        "protocol = 'http'\ntls.automatic = true",
+        1,
+    );
+    let proxy = launch(format!("state_dir = '{{dir}}/state'\n{config}")).start();
+    daemon.change(
+        &[labelled(&web, &["evenkeel.route.shop.when.host=shop.localhost"])],
+        "container start",
+    );
+    wait_until("HTTPS", WAIT_TIMEOUT, || {
+        let (_, root) = run_in(proxy.dir(), &["certificate", "root", "-c", "evenkeel.toml"]);
+        let Some(at) = root.find("-----BEGIN") else { return false };
+        let stream = Stream::connect(&proxy.web().into(), WAIT_TIMEOUT).unwrap();
+        let Ok(mut stream) = TlsClient::trusting_pem(&root[at..]).connect(stream, "shop.localhost")
+        else {
+            return false;
+        };
+        std::io::Write::write_all(&mut stream, b"GET / HTTP/1.1\r\nhost: shop.localhost\r\n\r\n")
+            .unwrap();
+        read_response(&mut stream, "GET").unwrap().status == 200
+    });
+}
