@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{env, fs, io};
+use std::{env, fs};
 
-use crate::process::{cargo, execute, git};
+use crate::process::{cargo, execute, git, path_error};
 use crate::tidy::TaskResult;
 
 /// The commit of release 0.2.0.
@@ -69,8 +69,4 @@ fn extract(root: &Path, hash: &str, destination: &Path) -> TaskResult {
     execute(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&partial))?;
     fs::remove_file(&archive).map_err(|error| path_error(&archive, &error))?;
     fs::rename(&partial, destination).map_err(|error| path_error(destination, &error))
-}
-
-fn path_error(path: &Path, error: &io::Error) -> String {
-    format!("{}: {error}", path.display())
 }

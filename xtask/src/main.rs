@@ -1,13 +1,15 @@
 //! Workspace tasks: `cargo xtask TASK`.
 //!
 //! Owns: the checks before a commit (`check`), the structural rules (`tidy`), the cross-version
-//! tests (`compat`), and the commands for tasks that live elsewhere (`ci`, `bench`).
+//! tests (`compat`), the files of a release (`dist`), and the commands for tasks that live
+//! elsewhere (`ci`, `bench`).
 //!
 //! Does not know: any crate of the product. It only reads their sources.
 #![allow(clippy::print_stdout, reason = "a task's output is its result")]
 
 mod check;
 mod compat;
+mod dist;
 mod process;
 mod tidy;
 
@@ -24,6 +26,7 @@ cargo xtask TASK
   tidy                 check the structural rules; list every violation
   ci [--no-install]    what continuous integration runs (.ci/run)
   compat [COMMIT]      test upgrades, pairs, clusters and agents against that commit (default: the last release)
+  dist [TARGET…]       build archives, Debian packages and the image; --profile NAME (default: dist)
   bench [ROW…]         measure side by side with other proxies; --help for its options
 
 Exit: 0 success, 1 failure, 2 invalid command line.";
@@ -39,6 +42,13 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(root),
         ["compat"] => compat::run(root, compat::LAST_RELEASE),
         ["compat", commit] if !commit.starts_with('-') => compat::run(root, commit),
+        ["dist", options @ ..] => match dist::Options::parse(options) {
+            Ok(options) => dist::run(root, &options),
+            Err(message) => {
+                eprintln!("xtask dist: {message}");
+                return ExitCode::from(2);
+            }
+        },
         ["ci", options @ ..] => exec_program(Command::new(root.join(".ci/run")).args(options)),
         ["bench", options @ ..] => exec_program(run_bench(root).args(options)),
         ["help" | "--help" | "-h"] => {

@@ -1,8 +1,8 @@
 //! Runs git and cargo.
 
-use std::env;
 use std::path::Path;
 use std::process::Command;
+use std::{env, io};
 
 use crate::tidy::TaskResult;
 
@@ -27,4 +27,8 @@ pub(crate) fn execute(command: &mut Command) -> TaskResult<String> {
         return Err(format!("{command:?} failed ({})", output.status));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+pub(crate) fn path_error(path: &Path, error: &io::Error) -> String {
+    format!("{}: {error}", path.display())
 }
