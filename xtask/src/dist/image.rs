@@ -12,7 +12,7 @@ use crate::process::{execute, path_error};
 use crate::tidy::TaskResult;
 
 /// The packages whose binaries are in the image. Each binary has the name of its package.
-pub(super) const PACKAGES: &[&str] = &["evenkeel"];
+pub(super) const PACKAGES: &[&str] = &["evenkeel", "evenkeel-kubernetes"];
 /// Mozilla's authorities, from Debian's `ca-certificates`. The bundle in `/etc/ssl` would also have
 /// the private authorities of the machine that builds the image.
 pub(super) const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
@@ -187,8 +187,9 @@ mod tests {
         let variables: Vec<_> = ["PATH=/usr/local/bin"].into_iter().chain(values("ENV ")).collect();
         assert_eq!(config["Env"], json!(variables));
         assert!(value("RUN install -d ").ends_with(&WRITABLE_FOLDERS.join(" /")));
+        let paths = values("COPY --from=build ").flat_map(str::split_whitespace);
         let binaries: Vec<_> =
-            values("COPY --from=build ").filter_map(|paths| paths.rsplit('/').next()).collect();
+            paths.filter_map(|path| path.strip_prefix("/src/target/dist/")).collect();
         assert_eq!(binaries, PACKAGES);
     }
 }
