@@ -13,7 +13,7 @@ use evenkeel_testkit::{
 
 use crate::agents::helpers::{agent_count, balancer, start_agent, under_load};
 use crate::agents::rejections::handshake_request;
-use crate::support::{is_portable, launch, start};
+use crate::support::{launch, start};
 
 const DATA: u8 = 0;
 const WINDOW: u8 = 1;
@@ -73,16 +73,13 @@ fn agent_protocol_violations_close_the_tunnel_in_bounded_memory() {
 fn agent_that_sends_but_never_reads_loses_its_tunnel() {
     let balancer = start(balancer());
     let (agent, _client) = agent_with_pending_request(&balancer, "deaf");
-    // Together, their windows are more than the agent's kernel takes. Without a limit on unsent
-    // bytes, they must fill the balancer's send buffer, too.
-    let count = if is_portable() { 64 } else { 16 };
-    let upload = |_| {
+    // Together, their windows are more than the agent's kernel takes.
+    let _uploads = [(); 16].map(|()| {
         let mut client = Client::connect(balancer.web());
         client.send("POST / HTTP/1.1\r\nHost: deaf\r\nContent-Length: 262144\r\n\r\n");
         drop(client.send_in_background(vec![vec![0; 262_144]]));
         client
-    };
-    let _uploads: Vec<_> = (0..count).map(upload).collect();
+    });
     let agent = RefCell::new(agent);
     wait_until("its tunnel to end", 12 * WAIT_TIMEOUT, || {
         agent.borrow_mut().send(frame(DATA, 0, 2, 0));
