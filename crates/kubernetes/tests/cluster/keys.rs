@@ -94,10 +94,6 @@ pub(crate) fn reload_each(cluster: &Cluster, replica: &Evenkeel) {
         reload(key, value);
         expect(81, &[("later.test/", moved)]);
     }
-    assert!(
-        replica
-            .wait_stderr("the previous credentials for Kubernetes stay in use", TIMEOUT)
-            .is_some()
-    );
+    replica.wait_stderr("the previous credentials for Kubernetes stay in use", TIMEOUT).unwrap();
     replica.reload(&base);
 }
