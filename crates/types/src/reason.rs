@@ -76,7 +76,7 @@ reasons! {
     // Client errors (HTTP 4xx).
     BadRequestLine "bad-request-line" [400] "The request line is not METHOD SP TARGET SP HTTP/1.x.";
     DowngradeRequired "downgrade-required" [505] "NTLM authenticates a connection, so it needs HTTP/1.1 from the client and to the target.";
-    StreamRefused "stream-refused" [400] "An HTTP/2 stream was rejected before it became a request: its head was malformed, it exceeded a limit, or it came after a GOAWAY.";
+    StreamRefused "stream-refused" [400] "A stream of HTTP/2 or HTTP/3 was rejected before it became a request: its head was malformed, it exceeded a limit, or it came after a GOAWAY.";
     TlsNotExpected "tls-not-expected" [400] "The client uses TLS on a port for plain HTTP.";
     PlainHttpOnTls "plain-http-on-tls" [400] "The client uses plain HTTP on a port for TLS.";
     ProxyHeaderBad "proxy-header-bad" [400] "The proxy in front began the connection with a malformed PROXY header, or a UDP flow has a second one.";
@@ -90,18 +90,18 @@ reasons! {
     CertificateRejected "certificate-rejected" [500] "The client does not accept the listener's certificate.";
     ClientCertificateMissing "client-certificate-missing" [500] "The client presented no certificate, but the listener requires one.";
     ClientCertificateRefused "client-certificate-refused" [500] "The client's certificate is not accepted: its issuer is not trusted, or it is revoked or out of date.";
-    HandshakeFlood "handshake-flood" [500] "Too many TLS handshakes were in progress, and this one had waited longest for its client.";
+    HandshakeFlood "handshake-flood" [500] "Too many TLS handshakes were in progress, and this one had waited longest for its client or, with QUIC, was new.";
     Misdirected "misdirected" [421] "The request's host differs from the server name in the TLS handshake of its connection.";
-    BadFrame "bad-frame" [500] "A connection-level protocol error: from an HTTP/2 client, from an agent on its tunnel, or in the gossip of a node.";
+    BadFrame "bad-frame" [500] "A connection-level protocol error: from a client of HTTP/2 or HTTP/3, from an agent on its tunnel, or in the gossip of a node.";
     PingFlood "ping-flood" [500] "An HTTP/2 client or an agent sent far too many pings.";
     SettingsFlood "settings-flood" [500] "The client changed its HTTP/2 settings far too often.";
-    PriorityFlood "priority-flood" [500] "The client sent far more HTTP/2 priorities than requests.";
+    PriorityFlood "priority-flood" [500] "The client sent far more priorities than requests.";
     WindowFlood "window-flood" [500] "The client sent far more HTTP/2 window updates than its data required.";
     HeaderFlood "header-flood" [500] "The compressed head of an HTTP/2 request expands to several times the allowed fields or bytes.";
     ContinuationFlood "continuation-flood" [500] "The client split the head of an HTTP/2 request into too many frames.";
-    DataFlood "data-flood" [500] "The client sent too many empty HTTP/2 data frames.";
-    FrameFlood "frame-flood" [500] "An HTTP/2 client or an agent sent too many frames without effect, such as frames of unknown types.";
-    ResetFlood "reset-flood" [500] "The client cancelled HTTP/2 requests, or caused them to be reset, at an abusive rate.";
+    DataFlood "data-flood" [500] "The client sent too many empty data frames.";
+    FrameFlood "frame-flood" [500] "A client or an agent sent too many frames without effect, such as frames of unknown types.";
+    ResetFlood "reset-flood" [500] "The client cancelled requests of HTTP/2 or HTTP/3, or caused them to be reset, at an abusive rate.";
     BadMethod "bad-method" [400] "The method is not a token, or is too long.";
     BadTarget "bad-target" [400] "The request target has a form or a character that RFC 9112 forbids, or a path that is invalid or that servers may read in different ways.";
     BadVersion "bad-version" [505] "The protocol version is not HTTP/1.0 or HTTP/1.1.";

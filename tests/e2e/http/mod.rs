@@ -10,6 +10,7 @@ mod files;
 mod guards;
 mod http2_clients;
 mod http2_targets;
+pub(crate) mod http3;
 mod limits;
 mod local_responses;
 mod messages;

@@ -19,6 +19,7 @@ pub mod fields;
 pub mod gossip;
 pub mod http2;
 pub mod http2_client;
+pub mod http3;
 pub mod http_proxy;
 pub mod mux;
 pub mod parsers;

@@ -26,11 +26,13 @@ mod index;
 mod key;
 mod lru_list;
 mod mappings;
+mod quic;
 mod records;
 mod table;
 
 pub use flows::{EndedFlow, FlowConfig, FlowId, FlowKey, FlowSummary, FlowTable, ReplyRoute};
 pub use key::ClientKey;
 pub use mappings::TargetPeer;
+pub use quic::{QuicIds, quic_keys};
 pub use records::AffinityEntry;
 pub use table::{AffinityTable, AffinityUpdate};

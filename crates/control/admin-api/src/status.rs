@@ -115,7 +115,10 @@ pub struct Listener {
     /// Those of them that used HTTP/2.
     #[serde(default)]
     pub http2: u64,
-    /// Open HTTP/2 requests.
+    /// Those of them that used HTTP/3.
+    #[serde(default)]
+    pub http3: u64,
+    /// Open requests of HTTP/2 and HTTP/3.
     #[serde(default)]
     pub streams: u64,
     /// Sockets for targets now open (UDP).

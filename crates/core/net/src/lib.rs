@@ -1,7 +1,7 @@
 //! The lowest layer: the only crate that touches sockets, timers and the kernel.
 //!
 //! Owns: the async runtime's types under our own names ([`rt`]), listening, dialling, buffers, the
-//! byte relay with `splice(2)`, batches of datagrams ([`datagram`]), reading files without blocking
+//! byte relay with `splice(2)`, batches of datagrams ([`datagram`]), QUIC ([`quic`]), reading files without blocking
 //! ([`disk`]), replacing a file safely, and every line of `unsafe` in the product.
 //!
 //! Does not know: pools, routes, health, HTTP, or what a connection is for.
@@ -18,6 +18,7 @@ mod files;
 #[cfg(target_os = "linux")]
 pub mod netlink;
 pub mod process;
+pub mod quic;
 mod relay;
 #[cfg(test)]
 mod relay_tests;

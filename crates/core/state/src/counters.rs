@@ -263,7 +263,11 @@ pub struct ListenerCounters {
     pub accepted: Counter,
     /// How many of these spoke HTTP/2.
     pub http2: Counter,
-    /// Requests of HTTP/2 that were opened.
+    /// How many of these spoke HTTP/3.
+    pub http3: Counter,
+    /// QUIC clients that were asked to prove their address.
+    pub quic_retries: Counter,
+    /// Requests of HTTP/2 and HTTP/3 that were opened.
     pub(crate) streams: Counter,
     /// Those of them that are over.
     pub(crate) streams_ended: Counter,

@@ -6,11 +6,11 @@
 mod decoder;
 mod encoder;
 mod field_list;
-mod huffman;
+pub(crate) mod huffman;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decoder::Decoder;
-pub(crate) use encoder::Encoder;
+pub(crate) use decoder::{Decoder, MAX_FIELDS, decode_integer};
+pub(crate) use encoder::{Encoder, encode_integer};
 pub use field_list::{FieldIter, FieldList};

@@ -1,5 +1,6 @@
 //! HTTP/2 (RFC 9113) with header compression (RFC 7541): [`Codec`] is the server's side of a
-//! connection, and [`ClientCodec`] the client's.
+//! connection, and [`ClientCodec`] the client's. [`h3`] is the server's side of HTTP/3, which
+//! shares the Huffman code, the rules for messages and the flood limits.
 //!
 //! Owns: which frames are valid and when, the state of streams, flow control in both directions,
 //! send scheduling, graceful shutdown, and flood limits. Sans-I/O: bytes and the time in,
@@ -15,6 +16,7 @@ mod flood_limits;
 mod flow_control;
 mod frame;
 mod frame_order;
+pub mod h3;
 mod handle_set;
 mod hpack;
 mod message;

@@ -229,7 +229,7 @@ impl Exchange<'_> {
     /// pool uses HTTP/2.
     fn needs_downgrade(&self, pool: &Pool) -> bool {
         self.request.connection_auth == Some(ConnectionAuth::Handshake)
-            && (self.client.stream_number > 0 || pool.config.protocol == PoolProtocol::Http2)
+            && (self.client.is_stream() || pool.config.protocol == PoolProtocol::Http2)
     }
 
     /// Sends the request to one target, over an idle connection if there is one. If that turns out

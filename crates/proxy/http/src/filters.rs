@@ -42,6 +42,7 @@ const FILTERS: &[Compile] = &[
     // These come first, so that they also apply to the response if a later filter stops a request.
     edit::compression::compile,
     edit::error_pages::compile,
+    edit::alt_svc::compile,
     edit::security_headers::compile,
     edit::response_headers::compile,
     edit::cors::compile,

@@ -3,11 +3,13 @@
 use std::future::Future;
 use std::rc::Rc;
 
+use evenkeel_net::quic::QuicConnection;
 use evenkeel_net::{BufferPool, Dial, DrainSignal, ResumedRelay, Stream, rt};
 use evenkeel_state::{AdmittedConnection, ClientInfo};
 use evenkeel_types::Reason;
 
 use crate::downstream::connection::{self, Connection};
+use crate::downstream::h3::connection::H3Connection;
 use crate::downstream::request_slot::{ClientConnection, SlotPool, new_pool};
 use crate::downstream::task::ConnectionTask;
 use crate::upgraded_relay;
@@ -39,6 +41,24 @@ impl HttpProxy {
     ) -> impl Future<Output = ()> + use<> {
         let connection = Connection::new(Rc::clone(&self.shared), admitted, client, drain);
         ConnectionTask::of(ClientConnection { connection, slots: self.slots.clone() })
+    }
+
+    /// Serves a client over HTTP/3, until it closes or one of the drains ends it.
+    pub fn serve_http3(
+        &self,
+        admitted: AdmittedConnection,
+        client: QuicConnection,
+        drains: [DrainSignal; 2],
+    ) -> impl Future<Output = ()> + use<> {
+        H3Connection::new(
+            Rc::clone(&self.shared),
+            self.slots.clone(),
+            admitted,
+            client,
+            drains,
+            ConnectionTask::of_stream,
+        )
+        .serve()
     }
 
     /// Serves an idle connection that was inherited from the old process.

@@ -13,19 +13,19 @@ use crate::body::endpoints::{BodyInput, BodySink, BodySource, FrameSink, FrameSo
 use crate::body::filter::Frame;
 use crate::body::framing::BodyDecoder;
 
-/// The client's or the target's side. Dropping it resets an HTTP/2 stream that is incomplete.
+/// The client's or the target's side. Dropping it resets a stream that is incomplete.
 #[derive(Debug)]
 pub(crate) enum Transport<S> {
     /// A connection, which carries one message after another as text.
     Http1(Stream),
     /// A stream of a shared connection, which carries one request and its response as frames.
-    Http2(Rc<S>),
+    Frames(Rc<S>),
 }
 
 /// A stream that carries one request and its response as frames.
 pub(crate) trait FrameStream: FrameSource + FrameSink + 'static {
-    /// The connection that it shares with other streams.
-    fn connection(&self) -> &Stream;
+    /// Whether its connection leads through a tunnel.
+    fn is_tunnelled(&self) -> bool;
     fn byte_counts(&self) -> &ByteCounts;
     /// Whether [`FrameSource::poll_frame`] may yield anything but the end.
     fn has_frames(&self) -> bool;
@@ -59,21 +59,12 @@ impl<S: FrameStream> Transport<S> {
         if let Self::Http1(stream) = self { Some(stream) } else { None }
     }
 
-    /// The connection, which may be shared.
-    #[inline]
-    pub(crate) fn connection(&self) -> &Stream {
-        match self {
-            Self::Http1(stream) => stream,
-            Self::Http2(stream) => stream.connection(),
-        }
-    }
-
     /// Where bodies are received from. `buffer` holds what has arrived already.
     #[inline]
     pub(crate) fn source<'s>(&'s self, buffer: &'s mut Buffer) -> BodySource<'s> {
         let input = match self {
             Self::Http1(stream) => BodyInput::Http1(stream),
-            Self::Http2(stream) => BodyInput::Frames(&**stream),
+            Self::Frames(stream) => BodyInput::Frames(&**stream),
         };
         BodySource { input, buffer }
     }
@@ -83,7 +74,7 @@ impl<S: FrameStream> Transport<S> {
     pub(crate) fn sink(&self) -> BodySink<'_> {
         match self {
             Self::Http1(stream) => BodySink::Http1(stream),
-            Self::Http2(stream) => BodySink::Frames(&**stream),
+            Self::Frames(stream) => BodySink::Frames(&**stream),
         }
     }
 
@@ -96,20 +87,20 @@ impl<S: FrameStream> Transport<S> {
         lenient: bool,
     ) -> BodyDecoder {
         match self {
-            Self::Http2(_) if framing.has_body() || self.may_have_trailers(framing) => {
+            Self::Frames(_) if framing.has_body() || self.may_have_trailers(framing) => {
                 BodyDecoder::of_frames(framing, *limits)
             }
             _ => BodyDecoder::of(framing, limits, lenient),
         }
     }
 
-    /// Whether trailers may follow a body from this side. Only HTTP/2 has them after a body of
+    /// Whether trailers may follow a body from this side. Only frames have them after a body of
     /// declared length.
     #[inline]
     pub(crate) fn may_have_trailers(&self, framing: Framing) -> bool {
         match self {
             Self::Http1(_) => framing == Framing::Chunked,
-            Self::Http2(stream) => stream.has_frames(),
+            Self::Frames(stream) => stream.has_frames(),
         }
     }
 
@@ -118,7 +109,7 @@ impl<S: FrameStream> Transport<S> {
     pub(crate) fn received(&self) -> u64 {
         match self {
             Self::Http1(stream) => stream.received(),
-            Self::Http2(stream) => stream.byte_counts().received.get(),
+            Self::Frames(stream) => stream.byte_counts().received.get(),
         }
     }
 
@@ -127,14 +118,17 @@ impl<S: FrameStream> Transport<S> {
     pub(crate) fn sent(&self) -> u64 {
         match self {
             Self::Http1(stream) => stream.sent(),
-            Self::Http2(stream) => stream.byte_counts().sent.get(),
+            Self::Frames(stream) => stream.byte_counts().sent.get(),
         }
     }
 
     /// Whether it leads through a tunnel, between a balancer and an agent.
     #[inline]
     pub(crate) fn is_tunnelled(&self) -> bool {
-        self.connection().is_tunnelled()
+        match self {
+            Self::Http1(stream) => stream.is_tunnelled(),
+            Self::Frames(stream) => stream.is_tunnelled(),
+        }
     }
 
     /// Whether dropping an HTTP/1 connection resets it; see [`Stream::reset_on_drop`].
@@ -149,7 +143,7 @@ impl<S: FrameStream> Transport<S> {
     pub(crate) fn upgraded<'s>(&'s self, storage: &'s mut Option<Stream>) -> &'s Stream {
         match self {
             Self::Http1(stream) => stream,
-            Self::Http2(stream) => {
+            Self::Frames(stream) => {
                 storage.insert(Stream::from_virtual(Box::new(DataFrames(Rc::clone(stream)))))
             }
         }

@@ -15,13 +15,11 @@ use evenkeel_types::{ClientAddr, Destination, Reason, TargetId};
 
 use crate::agents::leads_to;
 use crate::flow::{FlowAffinity, FlowState};
-use crate::handler::{REPLY_TIMEOUT, SocketHandler};
+use crate::handler::{AFFINITY_REFRESH_INTERVAL, REPLY_TIMEOUT, SocketHandler};
 use crate::listener::CloseMode;
 use crate::reply_port::{TargetPorts, is_tftp_request};
 use crate::upstream::SocketId;
 
-/// A flow's affinity entry is refreshed about this often, well before it expires.
-const AFFINITY_REFRESH_INTERVAL: Duration = Duration::from_secs(900);
 /// How many targets with one IP address can reply from other ports.
 const MAX_LANES: u16 = 256;
 
@@ -130,12 +128,16 @@ impl SocketHandler {
             };
         }
         let key = sender.subflow(branch);
+        let is_quic = self.settings.flow == FlowKeyMode::Quic;
         if let Some(flow) = self.find_flow(&key, now)? {
-            return self.revalidate(flow, client, now);
+            let flow = self.revalidate(flow, client, now)?;
+            return Ok(if is_quic { self.learn_quic_id(flow, datagram, now) } else { flow });
         }
         self.admit(sender.client(), client)?;
-        let lease = self.choose(client, None)?;
-        self.begin(key, lease, datagram, now)
+        let known = if is_quic { self.find_quic_id(datagram, now) } else { None };
+        let lease = self.choose_preferring(client, None, known.map(|known| known.target))?;
+        let flow = self.begin(key, lease, datagram, now)?;
+        Ok(if is_quic { self.learn_quic_id(flow, datagram, now) } else { flow })
     }
 
     /// The flow with this key. One that began under `answers = 0` gets a socket of its own once
@@ -182,6 +184,15 @@ impl SocketHandler {
         client: SocketAddr,
         rejected_by: Option<(&Lease, Reason)>,
     ) -> Result<Lease, Reason> {
+        self.choose_preferring(client, rejected_by, None)
+    }
+
+    fn choose_preferring(
+        &self,
+        client: SocketAddr,
+        rejected_by: Option<(&Lease, Reason)>,
+        preferred: Option<TargetId>,
+    ) -> Result<Lease, Reason> {
         let view = self.view.as_ref().ok_or(Reason::Draining)?;
         let pool = self.worker.hold(view.default_pool().ok_or(Reason::NoRoute)?);
         let mut selector = TargetSelector::new(pool, ClientAddr::Ip(client));
@@ -189,6 +200,7 @@ impl SocketHandler {
         let flow_affinity = is_by_address.then(|| view.live.flow_affinity(|| self.worker.random()));
         match rejected_by {
             Some((lease, reason)) => selector.record_external_failure(lease, reason),
+            None if let Some(target) = preferred => selector.prefer(target),
             None if self.is_synced => {
                 // Only for a flow that comes from another machine: one that has ended here is
                 // balanced anew.

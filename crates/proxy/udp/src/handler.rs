@@ -1,12 +1,13 @@
 //! One socket of a listener with its flows, driven by what arrives and by time.
 
+use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use evenkeel_config::{FlowKeyMode, OnDown, ProxyHeaderMode, ReplyPort, UdpService};
-use evenkeel_flow::{EndedFlow, FlowConfig, FlowTable};
+use evenkeel_flow::{EndedFlow, FlowConfig, FlowKey, FlowTable, QuicIds};
 use evenkeel_net::datagram::{Batch, Readiness, Transmit};
 use evenkeel_net::{DrainWatch, rt};
 use evenkeel_state::{CachedView, ClientInfo, FlowRequest, ListenerCounters, Worker, uptime};
@@ -29,6 +30,8 @@ const CLOSING_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLOSING_TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// A target counts as unresponsive once a reply has been outstanding for this long.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A flow's affinity entry is refreshed about this often, well before it expires.
+pub(crate) const AFFINITY_REFRESH_INTERVAL: Duration = Duration::from_secs(900);
 /// How often flows from the old process look for their agents.
 const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait for the kernel to have memory again.
@@ -59,6 +62,8 @@ pub(crate) struct SocketHandler {
     pub(crate) upstream: UpstreamSockets,
     pub(crate) agents: AgentStreams,
     pub(crate) proxied: ProxiedClients,
+    /// Only with `flow = "quic"`.
+    pub(crate) quic_ids: HashMap<FlowKey, QuicIds>,
     /// Where our PROXY headers are written.
     pub(crate) header: Vec<u8>,
     pub(crate) commands: rt::mpsc::Receiver<FlowRequest>,
@@ -128,6 +133,7 @@ impl SocketHandler {
             upstream: UpstreamSockets::new()?,
             agents,
             proxied: ProxiedClients::default(),
+            quic_ids: HashMap::new(),
             header: Vec::new(),
             commands: worker.connections.flows.register(),
             ready: Vec::new(),
@@ -199,6 +205,9 @@ impl SocketHandler {
     }
 
     pub(crate) fn close(&mut self, mut ended: EndedFlow<FlowState>) {
+        if !self.quic_ids.is_empty() {
+            self.quic_ids.remove(&ended.key);
+        }
         if self.has_handed_over && ended.reason != Reason::Finished {
             ended.reason = Reason::HandedOver;
         }
@@ -279,7 +288,8 @@ impl SocketHandler {
             sockets: max_sockets,
         });
         // Other flows end before they could be synced.
-        let lasts = flow == FlowKeyMode::Client && expected_replies.unwrap_or(0) == 0;
+        let lasts = matches!(flow, FlowKeyMode::Client | FlowKeyMode::Quic)
+            && expected_replies.unwrap_or(0) == 0;
         self.is_synced = lasts && self.worker.config().sync.is_some();
     }
 

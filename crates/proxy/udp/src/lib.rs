@@ -19,6 +19,7 @@ mod local_reply;
 mod proxied_clients;
 mod proxy;
 mod proxy_protocol;
+mod quic;
 mod reply_port;
 mod sessions;
 mod upgrade;

@@ -8,6 +8,7 @@
 mod acme;
 mod capabilities;
 mod dsr;
+mod http3;
 mod portless;
 mod system;
 #[cfg(not(portable))]
@@ -55,6 +56,7 @@ impl fmt::Display for MissingRequirement {
 pub fn doctor(config: &Config) -> Vec<MissingRequirement> {
     let all = [
         examine(config, &LocalSystem),
+        http3::examine(config),
         #[cfg(not(portable))]
         vrrp::examine(config, &LocalSystem),
         #[cfg(not(portable))]
@@ -65,7 +67,9 @@ pub fn doctor(config: &Config) -> Vec<MissingRequirement> {
 
 /// Whether the configuration needs anything that [`doctor`] checks.
 pub fn needs_doctor(config: &Config) -> bool {
-    is_transparent(config) || config.listeners.iter().any(|listener| listener.dsr().is_some())
+    is_transparent(config)
+        || http3::is_used(config)
+        || config.listeners.iter().any(|listener| listener.dsr().is_some())
 }
 
 fn is_transparent(config: &Config) -> bool {

@@ -1,6 +1,7 @@
 //! The accept path of a worker: from a socket's accept queue, through admission, to the proxy for
 //! the listener's protocol.
 
+mod quic;
 mod takeover;
 
 use std::cell::Cell;
@@ -12,8 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use evenkeel_config::{Cipher, LogField, Protocol, Tls};
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{
-    BufferPool, Drain, DrainSignal, HandshakeLimiter, SessionTickets, Stream, TlsAcceptError,
-    accept_tls,
+    BufferPool, Drain, DrainSignal, HandshakeLimiter, NegotiatedTls, SessionTickets, Stream,
+    TlsAcceptError, accept_tls,
 };
 use evenkeel_state::{
     AcceptedConnection, AdmittedConnection, ClientInfo, HandshakeCounters, ProxyHeaderInfo,
@@ -261,17 +262,19 @@ impl WorkerContext {
             accept_tls(stream, &server, &self.buffers, &self.handshakes, on_hello, worked);
         let negotiated = rt::timeout(tls.timeout, handshake).await;
         let (reason, server_name, detail) = match negotiated {
-            Some(Ok(stream)) => match complete_handshake(&tls, &admitted, &stream, ja4.clone()) {
-                Ok(tls_info) => {
-                    admitted.tls_info = tls_info;
-                    return self.serve(admitted, stream, drain);
+            Some(Ok(stream)) => {
+                match complete_handshake(&tls, &admitted, stream.negotiated_tls(), ja4.clone()) {
+                    Ok(tls_info) => {
+                        admitted.tls_info = tls_info;
+                        return self.serve(admitted, stream, drain);
+                    }
+                    Err(reason) => (
+                        reason,
+                        stream.negotiated_tls().and_then(|negotiated| negotiated.server_name),
+                        None,
+                    ),
                 }
-                Err(reason) => (
-                    reason,
-                    stream.negotiated_tls().and_then(|negotiated| negotiated.server_name),
-                    None,
-                ),
-            },
+            }
             Some(Err(TlsAcceptError::PlainHttp(stream)))
                 if admitted.view.config.protocol() == Protocol::Http =>
             {
@@ -406,10 +409,10 @@ impl WorkerContext {
 fn complete_handshake(
     tls: &Tls,
     admitted: &AdmittedConnection,
-    stream: &Stream,
+    negotiated: Option<NegotiatedTls>,
     ja4: Option<String>,
 ) -> Result<Option<Rc<TlsInfo>>, Reason> {
-    let Some(negotiated) = stream.negotiated_tls() else { return Ok(None) };
+    let Some(negotiated) = negotiated else { return Ok(None) };
     let HandshakeCounters { completed, ciphers, .. } = &admitted.counters().handshakes;
     if let Some(index) = Cipher::ALL.iter().position(|cipher| cipher.code() == negotiated.cipher) {
         ciphers[index].add(1);

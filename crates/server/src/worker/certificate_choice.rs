@@ -1,10 +1,12 @@
 //! Chooses an automatic certificate, or the response to a challenge, for a handshake.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use evenkeel_config::{CertificateName, Tls};
+use evenkeel_net::quic::CertificateOverride;
 use evenkeel_net::{ACME_TLS_PROTOCOL, CertificateChoice, Stream, rt};
-use evenkeel_state::{AdmittedConnection, AutomaticStatus, unix_time};
+use evenkeel_state::{AdmittedConnection, AutomaticStatus, ListenerView, Worker, unix_time};
 use evenkeel_tls::{ClientHelloPeek, peek_hello};
 use evenkeel_types::Reason;
 use tokio::sync::watch;
@@ -84,6 +86,27 @@ async fn find(
         Some(entry) => Some(wait_for_certificate(entry).await),
         None => files.all().is_empty().then_some(UNKNOWN),
     }
+}
+
+/// The choice for QUIC, whose handshake cannot wait or cause an order. Its clients have used TCP
+/// before, which does both.
+pub(super) fn without_waiting(worker: &Worker, view: &ListenerView) -> CertificateOverride {
+    let shared = Arc::clone(&worker.automatic_certificates);
+    let listener = Arc::clone(&view.config);
+    let files = view.certificates.as_ref().map(|certificates| Arc::clone(&certificates.resolver));
+    Arc::new(move |host| {
+        let tls = listener.tls.as_ref().filter(|tls| tls.automatic.is_some())?;
+        let now = unix_time();
+        let host = host.unwrap_or_default().to_ascii_lowercase();
+        let files = files.as_ref().filter(|files| !files.covers_at(&host, now))?;
+        let entry = shared.find(&listener.name, &host, now).or_else(|| {
+            let default = shared.default_name(&listener.name)?;
+            let is_for_address = host.is_empty() && default.ip().is_some();
+            let is_used = is_for_address || !tls.reject_unknown_names && files.all().is_empty();
+            shared.find(&listener.name, default.as_str(), now).filter(|_| is_used)
+        })?;
+        entry.borrow().certificate.clone()
+    })
 }
 
 /// Waits only while an order is in progress. An expired certificate tells a client more than an

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_net::datagram::DatagramListener;
+use evenkeel_net::quic::QuicShare;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{
     AcceptQueue, BoundSocket, BufferPool, Drain, Listener, PausedRelay, SessionTickets, Transport,
@@ -28,7 +29,7 @@ use crate::worker::accept::WorkerContext;
 use crate::worker::agent_listeners::{AgentIdentity, AgentListeners};
 use crate::worker::heartbeat::Heartbeat;
 use crate::worker::listen_addr::ListenAddr;
-use crate::worker::listener::{AcceptSocket, DatagramSocket, WorkerListener};
+use crate::worker::listener::{AcceptSocket, DatagramSocket, QuicSocket, WorkerListener};
 
 /// A command to a worker. If the channel closes, the worker closes its remaining connections and
 /// exits.
@@ -138,10 +139,16 @@ impl WorkerHandles {
 /// A socket for one worker.
 #[derive(Debug)]
 pub(crate) struct WorkerSocket {
-    /// Bound and listening.
-    pub(crate) socket: BoundSocket,
+    pub(crate) socket: SocketKind,
     /// Dropped once the worker has closed the socket.
     pub(crate) open: mpsc::Sender<()>,
+}
+
+#[derive(Debug)]
+pub(crate) enum SocketKind {
+    /// Bound and listening.
+    Own(BoundSocket),
+    Quic(QuicShare),
 }
 
 /// What a worker needs to reach agents connected to other workers, and to be reached itself.
@@ -291,6 +298,7 @@ struct WorkerListeners {
     listeners: HashMap<ListenerName, Rc<WorkerListener>>,
     /// For UDP. Those for TCP are in `shared.doors`.
     receiving: HashMap<ListenAddr, Rc<DatagramSocket>>,
+    quic: HashMap<ListenAddr, Rc<QuicSocket>>,
     agent_listeners: AgentListeners,
     heartbeat: Arc<Heartbeat>,
 }
@@ -305,6 +313,7 @@ impl WorkerListeners {
             shared,
             listeners: HashMap::new(),
             receiving: HashMap::new(),
+            quic: HashMap::new(),
             agent_listeners,
             heartbeat,
         }
@@ -331,7 +340,16 @@ impl WorkerListeners {
         name: &ListenerName,
     ) -> std::io::Result<()> {
         let listener = RefCell::new(self.listener(name));
-        if let BoundSocket::Udp(socket) = opened.socket {
+        let socket = match opened.socket {
+            SocketKind::Own(socket) => socket,
+            SocketKind::Quic(share) => {
+                let socket = Rc::new(QuicSocket { stop: Drain::default(), listener });
+                self.shared.serve_quic(Rc::clone(&socket), share, opened.open);
+                self.quic.insert(at.clone(), socket);
+                return Ok(());
+            }
+        };
+        if let BoundSocket::Udp(socket) = socket {
             let socket = DatagramListener::serve(socket)?;
             let receiving = Rc::new(DatagramSocket {
                 udp_listener: Rc::new(UdpListener::new(socket, name.clone())),
@@ -341,7 +359,7 @@ impl WorkerListeners {
             self.receiving.insert(at.clone(), receiving);
             return Ok(());
         }
-        let socket = Listener::serve(opened.socket)?;
+        let socket = Listener::serve(socket)?;
         self.heartbeat.register_socket(at.address.clone(), socket.handle());
         let accepting = Rc::new(AcceptSocket { socket, stop: Drain::default(), listener });
         self.shared.sockets.insert(at.address.clone(), Rc::clone(&accepting));
@@ -351,7 +369,9 @@ impl WorkerListeners {
 
     fn reassign(&mut self, at: &ListenAddr, name: &ListenerName, queue: AcceptQueue) {
         let listener = self.listener(name);
-        if let Some(receiving) = self.receiving.get(at) {
+        if let Some(socket) = self.quic.get(at) {
+            socket.listener.replace(listener);
+        } else if let Some(receiving) = self.receiving.get(at) {
             receiving.listener.replace(listener);
             receiving.udp_listener.reassign(name.clone());
         } else if let Some(accepting) =
@@ -364,7 +384,9 @@ impl WorkerListeners {
     }
 
     fn close(&mut self, at: &ListenAddr) {
-        if at.transport == Transport::Datagram {
+        if at.transport == Transport::Quic {
+            self.quic.remove(at).iter().for_each(|socket| socket.stop.start());
+        } else if at.transport == Transport::Datagram {
             self.receiving
                 .remove(at)
                 .iter()
@@ -423,6 +445,7 @@ impl WorkerListeners {
     /// Stops accepting clients, and signals the connections to drain.
     fn stop(&mut self, new_process: Option<&Arc<NewProcess>>) {
         self.shared.sockets.take_all().iter().for_each(|accepting| accepting.stop.start());
+        self.quic.drain().for_each(|(_, socket)| socket.stop.start());
         let closing = if new_process.is_some() { CloseMode::Replaced } else { CloseMode::WhenIdle };
         self.receiving.drain().for_each(|(_, receiving)| receiving.udp_listener.close(closing));
         for (name, WorkerListener { connections, .. }) in

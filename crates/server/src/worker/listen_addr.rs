@@ -21,10 +21,15 @@ impl ListenAddr {
             Protocol::Udp => &[Transport::Datagram],
             Protocol::Dsr => &[],
             Protocol::Dns => &[Transport::Stream, Transport::Datagram],
+            Protocol::Http if listener.http3.is_some() => &[Transport::Stream, Transport::Quic],
             Protocol::Tcp | Protocol::Http | Protocol::Tunnel => &[Transport::Stream],
         };
         listener.bind.iter().flat_map(move |address| {
-            transports.iter().map(move |&transport| Self { transport, address: address.clone() })
+            let has_port = address.port().is_some();
+            let usable = transports
+                .iter()
+                .filter(move |transport| has_port || **transport != Transport::Quic);
+            usable.map(move |&transport| Self { transport, address: address.clone() })
         })
     }
 
@@ -47,10 +52,15 @@ impl ListenAddr {
 
 /// Marks UDP addresses in the text form, which is sent to other processes.
 const UDP_PREFIX: &str = "udp:";
+const QUIC_PREFIX: &str = "quic:";
 
 impl fmt::Display for ListenAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let prefix = if self.transport == Transport::Datagram { UDP_PREFIX } else { "" };
+        let prefix = match self.transport {
+            Transport::Stream => "",
+            Transport::Datagram => UDP_PREFIX,
+            Transport::Quic => QUIC_PREFIX,
+        };
         write!(f, "{prefix}{}", self.address)
     }
 }
@@ -59,10 +69,12 @@ impl FromStr for ListenAddr {
     type Err = AddrError;
 
     fn from_str(text: &str) -> Result<Self, AddrError> {
-        let (transport, address) = match text.strip_prefix(UDP_PREFIX) {
-            Some(address) => (Transport::Datagram, address),
-            None => (Transport::Stream, text),
-        };
+        let (transport, address) =
+            match (text.strip_prefix(UDP_PREFIX), text.strip_prefix(QUIC_PREFIX)) {
+                (Some(address), _) => (Transport::Datagram, address),
+                (_, Some(address)) => (Transport::Quic, address),
+                (None, None) => (Transport::Stream, text),
+            };
         Ok(Self { transport, address: address.parse()? })
     }
 }

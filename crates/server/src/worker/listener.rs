@@ -107,3 +107,12 @@ pub(crate) struct DatagramSocket {
     /// The listener that it receives for; a reload may change it.
     pub(crate) listener: RefCell<Rc<WorkerListener>>,
 }
+
+/// This worker's part of a QUIC address.
+#[derive(Debug)]
+pub(crate) struct QuicSocket {
+    /// Signals its connections to drain. It is served until they have ended.
+    pub(crate) stop: Drain,
+    /// The listener that it accepts for; a reload may change it.
+    pub(crate) listener: RefCell<Rc<WorkerListener>>,
+}

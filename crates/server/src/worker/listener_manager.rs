@@ -9,11 +9,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, Listener};
+use evenkeel_net::quic::QuicSockets;
 use evenkeel_net::rt::mpsc;
 use evenkeel_net::{AcceptQueue, ActivatedSocket, BindError, BoundSocket, Transport, bind};
 use evenkeel_telemetry::access_log::LogWriter;
@@ -23,7 +24,7 @@ use tokio::sync::oneshot;
 
 use crate::upgrade::protocol::{InheritedSockets, InheritedState};
 use crate::upgrade::send::NewProcess;
-use crate::worker::event_loop::{ReplySender, WorkerCommand, WorkerSocket};
+use crate::worker::event_loop::{ReplySender, SocketKind, WorkerCommand, WorkerSocket};
 use crate::worker::listen_addr::ListenAddr;
 
 /// How long to wait for workers to close a socket: they still accept the clients in its queue.
@@ -45,6 +46,8 @@ pub(crate) struct ListenerManager {
     inherited: InheritedState,
     /// Where that process listens, including the sockets that were taken from `inherited`.
     inherited_addresses: Vec<ListenAddr>,
+    /// QUIC addresses that were removed, while their connections finish.
+    draining_quic: Vec<(ListenAddr, Weak<QuicSockets>)>,
     has_started: bool,
 }
 
@@ -62,6 +65,8 @@ struct ActiveSocket {
     at: ListenAddr,
     /// Closed when no worker has the socket open any more.
     open: mpsc::Receiver<()>,
+    /// For QUIC, whose sockets are not divided among the workers alone.
+    quic: Option<Arc<QuicSockets>>,
 }
 
 /// Sockets ready for a change; released if the change is abandoned.
@@ -130,6 +135,7 @@ impl ListenerManager {
             agents: Vec::new(),
             inherited,
             inherited_addresses,
+            draining_quic: Vec::new(),
             has_started: false,
         }
     }
@@ -184,12 +190,14 @@ impl ListenerManager {
             let is_new = |listen_addr: &ListenAddr| !self.is_unchanged(listener, listen_addr);
             let wanted: Vec<ListenAddr> = ListenAddr::all(listener).filter(is_new).collect();
             for listen_addr in wanted {
+                let at = self.actual_address(listener, &listen_addr, &pending);
                 pending.push(PendingSocket {
                     name: listener.name.clone(),
                     queue: queue(listener),
                     from: self.source(
                         listener,
                         &listen_addr,
+                        &at,
                         is_virtual_address(config, &listen_addr.address),
                     )?,
                     configured: listen_addr,
@@ -200,13 +208,38 @@ impl ListenerManager {
         Ok(pending)
     }
 
+    /// The address to bind. If the kernel chooses the port, QUIC takes the one that TCP has got.
+    fn actual_address(
+        &self,
+        listener: &Listener,
+        configured: &ListenAddr,
+        pending: &[PendingSocket],
+    ) -> BindAddr {
+        let tcp = ListenAddr { transport: Transport::Stream, address: configured.address.clone() };
+        let new = pending.iter().find_map(|one| match &one.from {
+            SocketOrigin::Bound(bound) if one.name == listener.name && one.configured == tcp => {
+                Some(&bound.at)
+            }
+            _ => None,
+        });
+        let of_tcp = new.or_else(|| Some(&self.held.get(&listener.name)?.sockets.get(&tcp)?.at));
+        of_tcp
+            .filter(|_| configured.transport == Transport::Quic)
+            .unwrap_or(configured)
+            .address
+            .clone()
+    }
+
     /// Briefly binds each new port without listening. Unix sockets are skipped because they would
     /// leave files behind, and our own ports because the test socket could steal datagrams from the
     /// workers.
     pub(crate) fn can_bind(&self, config: &Config) -> Result<(), BindError> {
         let listen_addrs = config.listeners.iter().flat_map(|listener| ListenAddr::all(listener));
-        let mut new = listen_addrs
-            .filter(|listen_addr| listen_addr.port().is_some() && !self.overlaps(listen_addr));
+        let mut new = listen_addrs.filter(|listen_addr| {
+            listen_addr.port().is_some()
+                && !self.overlaps(listen_addr)
+                && self.draining_group(listen_addr).is_none()
+        });
         new.try_for_each(|listen_addr| {
             bind(
                 listen_addr.transport,
@@ -242,6 +275,10 @@ impl ListenerManager {
             };
             self.broadcast(|| WorkerCommand::Close { at: served.at.clone() }).await;
             self.unlink(&served.at);
+            self.draining_quic.retain(|(_, group)| group.strong_count() > 0);
+            self.draining_quic.extend(
+                served.quic.as_ref().map(|group| (served.at.clone(), Arc::downgrade(group))),
+            );
             closed.push(served);
         }
         closed
@@ -319,7 +356,10 @@ impl ListenerManager {
         }
         for (name, held) in &self.held {
             for (configured, served) in &held.sockets {
-                let sockets = all.remove(&served.at).unwrap_or_default();
+                let sockets = match &served.quic {
+                    Some(group) => group.try_clone()?,
+                    None => all.remove(&served.at).unwrap_or_default(),
+                };
                 let name = name.clone();
                 let configured = configured.clone();
                 let at = served.at.clone();
@@ -449,6 +489,7 @@ impl ListenerManager {
         &mut self,
         listener: &Listener,
         listen_addr: &ListenAddr,
+        address: &BindAddr,
         is_virtual: bool,
     ) -> Result<SocketOrigin, BindError> {
         let holds = |name: &ListenerName| {
@@ -475,7 +516,19 @@ impl ListenerManager {
                 is_new: false,
             }));
         }
-        let ListenAddr { transport, address } = listen_addr;
+        // As in an upgrade, they are served in another bank.
+        if let Some(group) = self.draining_group(listen_addr) {
+            let copies = group
+                .try_clone()
+                .map_err(|source| BindError { address: address.clone(), source })?;
+            let sockets = copies.into_iter().map(|copy| BoundSocket::Udp(copy.into())).collect();
+            return Ok(SocketOrigin::Bound(BoundSockets {
+                at: listen_addr.clone(),
+                sockets,
+                is_new: false,
+            }));
+        }
+        let transport = &listen_addr.transport;
         let (sockets, address) =
             bind(*transport, address, self.workers.len(), self.overlaps(listen_addr), is_virtual)?;
         Ok(SocketOrigin::Bound(BoundSockets {
@@ -483,6 +536,13 @@ impl ListenerManager {
             sockets,
             is_new: true,
         }))
+    }
+
+    fn draining_group(&self, address: &ListenAddr) -> Option<Arc<QuicSockets>> {
+        self.draining_quic
+            .iter()
+            .filter(|(at, _)| at == address)
+            .find_map(|(_, group)| group.upgrade())
     }
 
     /// Whether this process, or the one that it replaces, already listens on an address with this
@@ -507,11 +567,18 @@ impl ListenerManager {
             }
             SocketOrigin::Bound(bound) => {
                 let (sender, open) = mpsc::channel(1);
-                let served = ActiveSocket { at: bound.at.clone(), open };
-                let sockets = std::mem::take(&mut bound.sockets).into_iter();
+                let mut served = ActiveSocket { at: bound.at.clone(), open, quic: None };
+                let sockets = std::mem::take(&mut bound.sockets);
+                let sockets: Vec<_> = if served.at.transport == Transport::Quic {
+                    let (group, shares) = QuicSockets::divide(sockets);
+                    served.quic = Some(group);
+                    shares.into_iter().map(SocketKind::Quic).collect()
+                } else {
+                    sockets.into_iter().map(SocketKind::Own).collect()
+                };
                 let opened =
-                    sockets.map(|socket| WorkerSocket { socket, open: sender.clone() }).collect();
-                Some((wanted, served, opened))
+                    sockets.into_iter().map(|socket| WorkerSocket { socket, open: sender.clone() });
+                Some((wanted, served, opened.collect()))
             }
         }
     }

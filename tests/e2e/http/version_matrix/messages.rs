@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn bodies_of_every_size_go_both_ways() {
     for_all_versions("", async |pair| {
-        let sizes = [0, 1, 16 << 10, 16 << 20];
+        // The largest exceeds all windows. QUIC is slow without optimization.
+        let sizes = [0, 1, 16 << 10, if pair.front == Version::Http3 { 3 << 20 } else { 16 << 20 }];
         for (size, body) in sizes
             .into_iter()
             .flat_map(|size| [(size, BodyLength::Length(size)), (size, BodyLength::Streamed)])
@@ -47,7 +48,7 @@ fn unannounced_trailers_follow_a_length_from_http2_to_http2() {
         assert_eq!(to.fields["content-length"], "4");
     }
     for_all_versions("", async |pair| {
-        if (pair.front, pair.back) == (Version::Http2, Version::Http2) {
+        if pair.front != Version::Http1 && pair.back == Version::Http2 {
             let (mut client, mut target) = pair.begin("POST", &[], BodyLength::Length(4)).await;
             pass(&mut client, &mut target).await;
             target.respond(200, &[], BodyLength::Length(4)).await;
@@ -65,7 +66,7 @@ fn headers_only_response_is_forwarded_as_headers_only() {
         target.respond(200, &[("grpc-status", "5")], EMPTY).await;
         assert_eq!(client.status().await, 200);
         assert!(
-            client.is_head_only() && client.fields["grpc-status"] == "5",
+            client.is_head_only().await && client.fields["grpc-status"] == "5",
             "{:?}",
             client.fields
         );
@@ -158,7 +159,7 @@ fn ntlm_never_uses_a_connection_that_is_shared() {
         for credentials in ["NTLM TlRMTVNTUAAB", "Negotiate TlRMTVNTUAAB"] {
             let mut client = pair.request("GET", &[("authorization", credentials)], EMPTY).await;
             match (pair.front, pair.back) {
-                (Version::Http2, _) => {
+                (Version::Http2 | Version::Http3, _) => {
                     assert_eq!(
                         client.aborted().await,
                         AbortKind::Stream(Reason::HTTP_1_1_REQUIRED)

@@ -1,6 +1,6 @@
-//! One set of scenarios for all eight combinations: HTTP/1.1 or HTTP/2 from clients, either of them
-//! to targets, and TLS on both sides or on none. A scenario drives the client and the targets of
-//! the real binary, step by step.
+//! One set of scenarios for all ten combinations: HTTP/1.1, HTTP/2 or HTTP/3 from clients, one of
+//! the first two to targets, and TLS on both sides or, except with HTTP/3, on none. A scenario
+//! drives the client and the targets of the real binary, step by step.
 #![allow(clippy::disallowed_types, reason = "clients and targets of tests are no part of a plane")]
 
 mod changes;
@@ -24,13 +24,16 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsConnector;
 
+use super::http3::client::H3Client;
 use crate::support::start;
+use crate::udp::helpers::non_ephemeral_address;
 use peer::{AbortKind, BodyLength, EMPTY, Fields, Io, Peer};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Version {
     Http1,
     Http2,
+    Http3,
 }
 
 impl Version {
@@ -105,6 +108,7 @@ struct Fixture {
     tls: Option<TlsConnector>,
     /// The connection that all HTTP/2 requests of a scenario share.
     shared: Option<SendRequest<Bytes>>,
+    http3: Option<H3Client>,
     _files: TempDir,
 }
 
@@ -130,10 +134,16 @@ impl Fixture {
         } else {
             config.listener("http.h2c = true")
         };
-        let tls = tls.map(|authority| {
-            TlsClient::trusting(authority).with_alpn(front.alpn()).config().into()
-        });
+        let config = match front {
+            Version::Http3 => config.bind([non_ephemeral_address()]).listener("http3 = true"),
+            _ => config,
+        };
         let proxy = start(&config);
+        let tls = tls.map(|authority| TlsClient::trusting(authority).with_alpn(front.alpn()));
+        let http3 = match (front, &tls) {
+            (Version::Http3, Some(tls)) => Some(H3Client::connect(proxy.web(), tls).await.unwrap()),
+            _ => None,
+        };
         Self {
             front,
             back,
@@ -142,8 +152,9 @@ impl Fixture {
             config,
             first,
             second,
-            tls,
+            tls: tls.map(|tls| tls.config().into()),
             shared: None,
+            http3,
             _files: files,
         }
     }
@@ -163,6 +174,9 @@ impl Fixture {
     async fn request(&mut self, method: &str, fields: Fields<'_>, body: BodyLength) -> Peer {
         if self.front == Version::Http1 {
             return Peer::http1_client(self.connect().await, method, fields, body).await;
+        }
+        if let Some(client) = &self.http3 {
+            return Peer::http3_client(client, method, fields, body).await;
         }
         if self.shared.is_none() {
             // As browsers do, so that an unread response leaves window for others.
@@ -208,10 +222,11 @@ async fn transfer(from: &mut Peer, to: &mut Peer, size: usize) {
 /// Runs a scenario for each combination, with these lines for the listener. No target may get a
 /// request that the scenario does not expect.
 fn for_all_versions(listener: &str, scenario: impl AsyncFn(&mut Fixture) + Copy) {
-    use Version::{Http1, Http2};
+    use Version::{Http1, Http2, Http3};
     let authority = TestCa::new("Test Authority");
     for tls in [None, Some(&authority)] {
-        for (front, back) in [(Http1, Http1), (Http1, Http2), (Http2, Http1), (Http2, Http2)] {
+        let fronts = [Http1, Http2].into_iter().chain(tls.map(|_| Http3));
+        for (front, back) in fronts.flat_map(|front| [(front, Http1), (front, Http2)]) {
             println!("{front:?} to {back:?}, TLS: {}", tls.is_some());
             retry_if_late(|| {
                 let runtime =
@@ -220,6 +235,7 @@ fn for_all_versions(listener: &str, scenario: impl AsyncFn(&mut Fixture) + Copy)
                 let outcome = runtime.block_on(async {
                     tokio::time::timeout(6 * WAIT_TIMEOUT, scenario(&mut pair)).await
                 });
+                pair.http3.take().into_iter().for_each(|client| runtime.block_on(client.close()));
                 drop(runtime);
                 outcome.expect("the story is stuck");
                 assert!(

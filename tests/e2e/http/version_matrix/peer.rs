@@ -1,4 +1,4 @@
-//! One request as its client or its target sees it, with the same methods for HTTP/1.1 and HTTP/2.
+//! One request as its client or its target sees it, with the same methods for all versions.
 
 use std::future::poll_fn;
 
@@ -8,6 +8,8 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http::{HeaderMap, HeaderName, Request, Response};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+
+use crate::http::http3::client::{self as h3, Failure, H3Client, H3Stream};
 
 /// A connection, with or without TLS.
 pub(super) trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -43,6 +45,21 @@ impl From<h2::Error> for AbortKind {
     }
 }
 
+/// The error codes of HTTP/2, and their equivalents in HTTP/3 (RFC 9114 §A.4).
+const CODES: [(Reason, u64); 4] = [
+    (Reason::NO_ERROR, h3::NO_ERROR),
+    (Reason::INTERNAL_ERROR, h3::INTERNAL_ERROR),
+    (Reason::CANCEL, h3::REQUEST_CANCELLED),
+    (Reason::HTTP_1_1_REQUIRED, h3::VERSION_FALLBACK),
+];
+
+impl From<Failure> for AbortKind {
+    fn from(failure: Failure) -> Self {
+        let Failure::Stream(code) = failure else { return Self::Connection };
+        Self::Stream(CODES.iter().find(|pair| pair.1 == code).unwrap().0)
+    }
+}
+
 /// A client or a target of one request.
 pub(super) struct Peer {
     transport: Transport,
@@ -53,6 +70,7 @@ pub(super) struct Peer {
 enum Transport {
     Http1 { io: BufReader<Box<dyn Io>>, sending: BodyLength },
     Http2 { role: Role, from: Option<RecvStream>, to: Option<SendStream<Bytes>> },
+    Http3(H3Stream),
 }
 
 enum Role {
@@ -60,7 +78,7 @@ enum Role {
     Target(SendResponse<Bytes>),
 }
 
-use Transport::{Http1, Http2};
+use Transport::{Http1, Http2, Http3};
 
 fn map(fields: Fields<'_>, body: BodyLength) -> HeaderMap {
     let field = |(name, value): &(&str, &str)| {
@@ -144,6 +162,23 @@ impl Peer {
         Self { transport, fields: HeaderMap::new() }
     }
 
+    /// The same over HTTP/3.
+    pub(super) async fn http3_client(
+        client: &H3Client,
+        method: &str,
+        fields: Fields<'_>,
+        body: BodyLength,
+    ) -> Self {
+        let map = map(fields, body);
+        let fields: Vec<_> =
+            map.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
+        let mut stream = client.request(method, "/", &fields).await.unwrap();
+        if body == EMPTY {
+            stream.finish();
+        }
+        Self { transport: Http3(stream), fields: HeaderMap::new() }
+    }
+
     /// A target that has read the head of a request.
     pub(super) async fn http1_target(io: Box<dyn Io>) -> Result<Self, AbortKind> {
         let mut io = BufReader::new(io);
@@ -179,7 +214,7 @@ impl Peer {
                     _ => *to = Some(respond.send_response(response, body == EMPTY).unwrap()),
                 }
             }
-            Http2 { .. } => panic!("clients do not answer"),
+            Http2 { .. } | Http3(_) => panic!("clients do not answer"),
         }
     }
 
@@ -205,6 +240,11 @@ impl Peer {
                 head.status.as_u16()
             }
             Http2 { .. } => panic!("targets get no answers"),
+            Http3(stream) => {
+                let status;
+                (status, self.fields) = stream.head().await.unwrap();
+                status
+            }
         }
     }
 
@@ -216,6 +256,8 @@ impl Peer {
                     .await
             }
             Http1 { io, .. } => write(io, bytes).await,
+            Http3(_) if bytes.is_empty() => Ok(()),
+            Http3(stream) => Ok(stream.send_data(bytes).await?),
             Http2 { to, .. } => {
                 let to = to.as_mut().unwrap();
                 while !bytes.is_empty() {
@@ -238,6 +280,12 @@ impl Peer {
                 write(io, format!("0\r\n{}\r\n", lines(trailers))).await.unwrap();
             }
             Http1 { .. } => {}
+            Http3(stream) => {
+                if !trailers.is_empty() {
+                    stream.send_fields(trailers).await.unwrap();
+                }
+                stream.finish();
+            }
             // It has ended already if its head said that there is no body.
             Http2 { to, .. } if trailers.is_empty() => {
                 drop(to.as_mut().unwrap().send_data(Bytes::new(), true));
@@ -262,6 +310,7 @@ impl Peer {
                     self.fields.get("content-length").map_or("0", |value| value.to_str().unwrap());
                 Ok((read_bytes(io, length.parse().unwrap()).await?, HeaderMap::new()))
             }
+            Http3(stream) => Ok(stream.body().await?),
             Http2 { from, .. } => {
                 let from = from.as_mut().unwrap();
                 while let Some(piece) = from.data().await.transpose()? {
@@ -274,18 +323,20 @@ impl Peer {
     }
 
     /// Whether the message has ended with its head: not even an empty frame or chunk follows.
-    pub(super) fn is_head_only(&self) -> bool {
-        match &self.transport {
+    pub(super) async fn is_head_only(&mut self) -> bool {
+        match &mut self.transport {
+            Http3(stream) => stream.is_at_end().await,
             Http1 { .. } => self.fields.get("content-length").is_some_and(|length| length == "0"),
             Http2 { from, .. } => from.as_ref().unwrap().is_end_stream(),
         }
     }
 
-    /// Aborts the request: HTTP/2 resets the stream with this code, HTTP/1.1 the connection.
+    /// Aborts the request: resets the stream with this code, or with HTTP/1.1, the connection.
     pub(super) fn abort(self, code: Reason) {
         match self.transport {
             Http2 { to: Some(mut to), .. } => to.send_reset(code),
             Http2 { role: Role::Target(mut respond), .. } => respond.send_reset(code),
+            Http3(mut stream) => stream.cancel(CODES.iter().find(|pair| pair.0 == code).unwrap().1),
             _ => {}
         }
     }
@@ -299,6 +350,7 @@ impl Peer {
             }
             Http2 { to: Some(to), .. } => poll_fn(|cx| to.poll_reset(cx)).await,
             Http2 { role: Role::Target(respond), .. } => poll_fn(|cx| respond.poll_reset(cx)).await,
+            Http3(stream) => return stream.aborted().await.into(),
             Http2 { .. } => unreachable!("clients can always send"),
         };
         code.map_or(AbortKind::Connection, AbortKind::Stream)

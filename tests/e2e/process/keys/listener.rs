@@ -89,7 +89,9 @@ impl Backends {
             key if pages::covers(key) => self.page(key),
             key if headers::covers(key) => self.headers(key)?,
             key if key.contains("compress") => self.compress(key)?,
-            key if key.starts_with("tls.") => self.tls_of_listener(key)?,
+            key if key.starts_with("tls.") || key.starts_with("http3") => {
+                self.tls_of_listener(key)?
+            }
             key if subrequests::covers(key) => self.subrequest(key)?,
             "backlog" if have("ss") => self.observable(web("backlog = 100"), |world| {
                 world.sockets("listening").split_whitespace().nth(1) == Some("100")

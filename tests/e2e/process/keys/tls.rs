@@ -132,6 +132,17 @@ impl Backends {
                     anonymous.connect(stream, "127.0.0.1").is_err()
                 })
             }
+            // `http::http3` shows their effects.
+            "http3" | "http3.advertise" | "http3.retry" => {
+                let value = match key {
+                    "http3.advertise" => "7",
+                    "http3.retry" => "'always'",
+                    _ => "true",
+                };
+                let before = web(own).bind([crate::udp::helpers::non_ephemeral_address()]);
+                let after = before.clone().listener(format!("{key} = {value}"));
+                KeyCase { before, ..self.reported(after) }
+            }
             "tls.max_handshakes" => self.reported(with("max_handshakes = 9")),
             "tls.min_version" => self.reported(with("min_version = '1.3'")),
             _ => return None,

@@ -1,4 +1,4 @@
-//! HTTP features, checked with real clients over HTTP/1.1 and HTTP/2.
+//! HTTP features, checked with real clients over all versions.
 
 pub(crate) mod access_control;
 pub(crate) mod browser;
@@ -7,6 +7,7 @@ pub(crate) mod credential_files;
 pub(crate) mod filters;
 pub(crate) mod http2;
 pub(crate) mod http2_targets;
+pub(crate) mod http3;
 pub(crate) mod jwks;
 pub(crate) mod jwt;
 pub(crate) mod resilience;

@@ -5,6 +5,7 @@
 mod config;
 mod gossip;
 mod http2;
+mod http3;
 mod mux;
 mod parsers;
 mod route;

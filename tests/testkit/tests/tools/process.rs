@@ -133,6 +133,7 @@ fn listener(name: &str, bound: &[&str]) -> Listener {
         max_connections: 1,
         accepted: 0,
         http2: 0,
+        http3: 0,
         streams: 0,
         sockets: 0,
         requests: 0,

@@ -46,6 +46,7 @@ export interface Listener {
   open: number;
   max_connections: number;
   accepted: number;
+  http3: number;
   requests: number;
   errors: Counts;
   recent: Traffic;

@@ -42,7 +42,13 @@ pub(super) fn collect(sink: &mut dyn MetricSink, snapshot: &Snapshot) {
     });
     let help = "Client connections that used HTTP/2.";
     each("evenkeel_listener_http2_connections_total", MetricType::Counter, help, |row| row.2.http2);
-    let help = "Open HTTP/2 requests.";
+    let help = "Client connections that used HTTP/3.";
+    each("evenkeel_listener_http3_connections_total", MetricType::Counter, help, |row| row.2.http3);
+    let help = "QUIC clients that were asked to prove their address.";
+    each("evenkeel_listener_quic_retries_total", MetricType::Counter, help, |row| {
+        row.2.quic_retries
+    });
+    let help = "Open requests of HTTP/2 and HTTP/3.";
     each("evenkeel_listener_http2_streams_open", MetricType::Gauge, help, |row| row.2.streams);
     let help = "Open sockets to targets (UDP).";
     each("evenkeel_listener_target_sockets_open", MetricType::Gauge, help, |row| row.2.sockets);

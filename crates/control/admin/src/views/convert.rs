@@ -210,6 +210,7 @@ pub(crate) fn listener(
         max_connections: view.config.max_connections,
         accepted: counts.accepted,
         http2: counts.http2,
+        http3: counts.http3,
         streams: counts.streams,
         sockets: counts.sockets,
         requests: counts.requests,
@@ -267,6 +268,8 @@ fn keys(view: &ListenerView) -> Vec<api::TokenKeys> {
 pub(crate) struct ListenerCounts {
     pub(crate) accepted: u64,
     pub(crate) http2: u64,
+    pub(crate) http3: u64,
+    pub(crate) quic_retries: u64,
     pub(crate) streams: u64,
     pub(crate) sockets: u64,
     pub(crate) closed: u64,
@@ -290,6 +293,8 @@ pub(crate) fn listener_counts(view: &ListenerView) -> ListenerCounts {
     for cell in view.live.worker_counters() {
         sum.accepted += cell.accepted.read();
         sum.http2 += cell.http2.read();
+        sum.http3 += cell.http3.read();
+        sum.quic_retries += cell.quic_retries.read();
         sum.streams += cell.open_streams();
         sum.sockets += cell.open_sockets();
         sum.closed += cell.connection_ends.total();

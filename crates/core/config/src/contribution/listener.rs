@@ -95,6 +95,7 @@ pub(super) fn ports(listener: &Listener) -> impl Iterator<Item = (u16, bool)> {
     let transports: &[bool] = match listener.protocol() {
         Protocol::Udp => &[true],
         Protocol::Dns => &[true, false],
+        Protocol::Http if listener.http3.is_some() => &[true, false],
         Protocol::Http | Protocol::Tcp | Protocol::Tunnel | Protocol::Dsr => &[false],
     };
     let ports = listener.bind.iter().filter_map(BindAddr::port).filter(|port| *port != 0);

@@ -9,6 +9,7 @@ pub(crate) mod dns;
 pub(crate) mod dsr;
 pub(crate) mod forwarded;
 pub(crate) mod http;
+pub(crate) mod http3;
 pub(crate) mod https_redirect;
 pub(crate) mod service;
 pub(crate) mod tls;
@@ -163,6 +164,7 @@ section! {
     jwt: Option<Arc<Jwt>> = one().inline();
     pub tls?: Option<Arc<Tls>> = one(),
         read reader.if_set(LISTENER.tls, || tls::read(named, protocol));
+    pub http3: Option<http3::Http3> = switch(false);
     http: SubTable<HttpKeys> = one(),
         print service::print_tables;
     timeouts: SubTable<TimeoutKeys> = one();
@@ -326,9 +328,50 @@ impl Listener {
 /// Reads one listener.
 pub(crate) fn read(named: &NamedListener<'_>) -> Option<Listener> {
     let listener = Listener::read(&named.reader, named)?;
+    check_http3(named, &listener);
     tls::hint_uncovered(&named.reader, &listener);
     tunnel::require_tunnel_auth(&named.reader, &listener);
     Some(listener)
+}
+
+/// Checks that `http3` can work, and records its UDP ports.
+fn check_http3(named: &NamedListener<'_>, listener: &Listener) {
+    if listener.http3.is_none() {
+        return;
+    }
+    let reader = &named.reader;
+    let problem = match &listener.tls {
+        _ if listener.http().is_none() => {
+            Some(("`http3` is only for protocol = \"http\"", "remove it"))
+        }
+        None => Some(("`http3` needs `tls`", "add tls.certificates or tls.automatic")),
+        Some(tls)
+            if !tls.ciphers.is_empty()
+                && !tls.ciphers.iter().any(|cipher| cipher.code() >> 8 == 0x13) =>
+        {
+            Some(("`http3` needs TLS 1.3", "add one of its suites to tls.ciphers"))
+        }
+        _ if listener.proxies.is_some() => Some((
+            "`http3` cannot be combined with `proxy_protocol`",
+            "QUIC has no PROXY header; use a second listener",
+        )),
+        _ if listener.bind.iter().all(|address| address.port().is_none()) => {
+            Some(("`http3` needs a port in `bind`", "add one, such as \":443\""))
+        }
+        _ => None,
+    };
+    if let Some((message, advice)) = problem {
+        return reader.conflict(LISTENER.http3, message, advice);
+    }
+    reader.cx.binds.borrow_mut().extend(
+        listener.bind.iter().filter(|address| address.port().is_some()).map(|address| Bind {
+            address: address.clone(),
+            is_udp: true,
+            is_listener: true,
+            owner: format!("listener {:?}", named.name),
+            position: Some(reader.key_position(LISTENER.http3)),
+        }),
+    );
 }
 
 /// Reads which proxies are trusted to send PROXY headers. Without those, `trusted` limits the peers

@@ -22,6 +22,7 @@ pub use super::listener::dns::{DnsName, DnsService, OnAllDown};
 pub use super::listener::dsr::{DsrMode, DsrService, DsrTransport, ServiceAddr, XdpMode};
 pub use super::listener::forwarded::ForwardedTrust;
 pub use super::listener::http::{HttpSettings, PathForm};
+pub use super::listener::http3::{Http3, QuicRetry};
 pub use super::listener::service::{HttpService, Protocol, Service, TcpService};
 pub use super::listener::tls::{
     Cipher, ClientCaEntry, ClientCertificates, ClientPolicy, Tls, TlsFiles, TlsVersion,

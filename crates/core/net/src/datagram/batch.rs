@@ -177,9 +177,7 @@ impl Batch {
     }
 
     /// Marks a slot as several datagrams of this length.
-    #[cfg(test)]
-    #[cfg(not(portable))]
-    pub(super) fn set_segment_size(&mut self, slot: usize, segment: u16) {
+    pub(crate) fn set_segment_size(&mut self, slot: usize, segment: u16) {
         self.meta[slot].segment = segment;
     }
 

@@ -30,7 +30,17 @@ pub use stream::{DatagramStream, PeerState};
 
 /// Receive buffer size of a listener. The usual 208 KiB hold 250 small datagrams, which is one
 /// millisecond on a busy server. Without privileges, the kernel caps it at `net.core.rmem_max`.
-const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
+pub const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
+
+/// How many bytes a listener's receive buffer would get in this process, at most
+/// [`RECEIVE_BUFFER_BYTES`].
+pub fn available_receive_buffer() -> io::Result<usize> {
+    let socket = open((std::net::Ipv4Addr::LOCALHOST, 0).into())?;
+    sys::udp::set_receive_buffer(socket.as_fd(), RECEIVE_BUFFER_BYTES);
+    // Linux reports twice the size, to include its bookkeeping.
+    let reported = socket.recv_buffer_size()? / if cfg!(target_os = "linux") { 2 } else { 1 };
+    Ok(reported.min(RECEIVE_BUFFER_BYTES))
+}
 
 /// The UDP socket of a listener, on one worker.
 #[derive(Debug)]

@@ -94,7 +94,7 @@ impl BoundSocket {
     /// A listening socket of another process, which was bound to this address.
     pub fn inherited(transport: Transport, address: &BindAddr, socket: OwnedFd) -> Self {
         match (transport, address) {
-            (Transport::Datagram, _) => Self::Udp(socket.into()),
+            (Transport::Datagram | Transport::Quic, _) => Self::Udp(socket.into()),
             (Transport::Stream, BindAddr::Unix(_)) => Self::Unix(socket.into()),
             (Transport::Stream, BindAddr::Ip(_) | BindAddr::Any(_)) => Self::Tcp(socket.into()),
         }

@@ -73,6 +73,8 @@ pub enum Transport {
     Stream,
     /// UDP.
     Datagram,
+    /// UDP for QUIC, whose sockets form a [group](crate::quic::QuicSockets).
+    Quic,
 }
 
 impl BoundSocket {
@@ -162,7 +164,9 @@ fn bind_ip(
 ) -> io::Result<(Vec<BoundSocket>, BindAddr)> {
     let socket = |addr: SocketAddr, share_port: bool| match transport {
         Transport::Stream => Ok(BoundSocket::Tcp(tcp_socket(addr, options, share_port)?.into())),
-        Transport::Datagram => datagram::bind(addr, options, share_port).map(BoundSocket::Udp),
+        Transport::Datagram | Transport::Quic => {
+            datagram::bind(addr, options, share_port).map(BoundSocket::Udp)
+        }
     };
     if !overlaps_own && addr.port() != 0 {
         // Binding without SO_REUSEPORT fails if another process listens there. The socket is
@@ -171,7 +175,8 @@ fn bind_ip(
     }
     let mut sockets: Vec<BoundSocket> = Vec::with_capacity(workers);
     let mut bound = addr;
-    for _ in 0..workers.max(1) {
+    let mut wanted = workers.max(1);
+    while sockets.len() < wanted {
         let socket = match sockets.first().filter(|_| !sys::socket::BALANCES_SHARED_PORTS) {
             None => socket(bound, true)?,
             Some(BoundSocket::Tcp(first)) => BoundSocket::Tcp(first.try_clone()?),
@@ -183,6 +188,9 @@ fn bind_ip(
             BoundSocket::Udp(socket) => socket.local_addr()?,
             BoundSocket::Unix(_) => bound,
         };
+        if let (Transport::Quic, BoundSocket::Udp(first), []) = (transport, &socket, &sockets[..]) {
+            wanted = if can_steer(first) { QUIC_BANKS * wanted } else { 1 };
+        }
         sockets.push(socket);
     }
     let address =
@@ -417,6 +425,16 @@ impl Listener {
 
 fn is_exhausted(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM))
+}
+
+/// How many sockets a QUIC address has for each worker. Three old processes can be draining at once.
+pub(crate) const QUIC_BANKS: usize = 4;
+
+/// Tries a BPF program that always chooses the first socket.
+fn can_steer(socket: &std::net::UdpSocket) -> bool {
+    const RETURN_CONSTANT: u16 = 0x06;
+    crate::sys::udp::set_steering(std::os::fd::AsFd::as_fd(socket), &[(RETURN_CONSTANT, 0, 0, 0)])
+        .is_ok()
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ pub struct TlsServerConfig<'o> {
 /// The server's side of a listener's handshakes.
 #[derive(Clone)]
 pub struct TlsServer {
-    config: Arc<ServerConfig>,
+    pub(crate) config: Arc<ServerConfig>,
     /// For clients without a common key exchange group, or with a port in the server name.
     fallback: Arc<ServerConfig>,
     reject_unknown_names: bool,

@@ -91,6 +91,8 @@ impl NamedCounters for ListenerCounters {
     fn each(&self, visit: CounterVisitor<'_>) {
         visit("accepted", &"", &self.accepted);
         visit("http2", &"", &self.http2);
+        visit("http3", &"", &self.http3);
+        visit("quic_retries", &"", &self.quic_retries);
         visit("requests", &"", &self.requests);
         numbered(visit, "answers.", &self.responses);
         visit("bytes_in", &"", &self.bytes_in);

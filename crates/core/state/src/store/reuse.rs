@@ -56,7 +56,7 @@ fn inherited_settings(listener: &Listener) -> impl PartialEq + '_ {
         (rate_limit, policies, jwt, settings)
     });
     let verifies_clients = listener.tls.as_ref().map(|tls| tls.clients.is_some());
-    (http, listener.jwt(), verifies_clients)
+    (http, listener.jwt(), verifies_clients, &listener.http3)
 }
 
 #[cfg(test)]

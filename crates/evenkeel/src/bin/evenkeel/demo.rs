@@ -110,7 +110,7 @@ fn config(addrs: &DemoAddresses, state_dir: &Path, servers: &[DemoServer]) -> St
         "state_dir = {state_dir:?}\ngrace = \"2s\"\n[admin]\nbind = \"{admin}\"\naudit_log = \"/dev/null\"\n\
          [listener.web]\nbind = \"{web}\"\nprotocol = \"http\"\npool = \"colors\"\n\
          [listener.secure]\nbind = \"{secure}\"\nprotocol = \"http\"\npool = \"colors\"\n\
-         tls.automatic.names = [\"localhost\", \"127.0.0.1\"]\n\
+         tls.automatic.names = [\"localhost\", \"127.0.0.1\"]\nhttp3 = true\n\
          [pool.colors]\ntargets = [{}]\n[pool.colors.health]\ncheck = \"http\"\npath = \"/healthz\"\ninterval = \"1s\"\n",
         targets.join(", ")
     )
@@ -127,10 +127,13 @@ impl PortClaims {
     /// The expected port, or any free one if that is taken.
     fn free_or_any(&mut self, port: u16) -> SocketAddr {
         let at = |port: u16| SocketAddr::from((LOOPBACK, port));
-        let free =
-            |port: u16| TcpListener::bind(at(port)).and_then(|listener| listener.local_addr()).ok();
+        let free = |port: u16| {
+            let address = TcpListener::bind(at(port)).and_then(|listener| listener.local_addr());
+            // HTTP/3 takes the same port.
+            address.and_then(|address| std::net::UdpSocket::bind(address).map(|_| address)).ok()
+        };
         let expected = if self.claim(port) { free(port) } else { None };
-        expected.or_else(|| free(0)).unwrap_or_else(|| at(port))
+        expected.or_else(|| (0..10).find_map(|_| free(0))).unwrap_or_else(|| at(port))
     }
 
     /// Returns `false` if another demo was first.

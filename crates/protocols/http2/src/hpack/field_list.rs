@@ -6,9 +6,9 @@ use super::table::ENTRY_OVERHEAD;
 #[derive(Debug, Default)]
 pub struct FieldList {
     /// Names and values, one after the other.
-    pub(super) bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
     /// For each field, where its name and its value end.
-    pub(super) offsets: Vec<(usize, usize)>,
+    pub(crate) offsets: Vec<(usize, usize)>,
 }
 
 impl FieldList {

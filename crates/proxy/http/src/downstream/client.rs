@@ -13,13 +13,13 @@ use evenkeel_types::Reason;
 use crate::body::endpoints::{BodySource, FrameSource, Message};
 use crate::body::filter::Frame;
 use crate::body::transfer::Transfer;
-use crate::downstream::h2::stream::H2ServerStream;
+use crate::downstream::client_stream::{ClientStream, ClientVersion};
 use crate::transport::{FrameStream, Transport};
 
-/// The client's connection, or its stream of an HTTP/2 connection.
+/// The client's connection, or its stream of a shared one.
 #[derive(Debug)]
 pub(crate) struct Downstream {
-    pub(crate) transport: Transport<H2ServerStream>,
+    pub(crate) transport: Transport<ClientStream>,
     /// Received, but not yet consumed.
     pub(crate) buffer: Buffer,
     pub(crate) deadline: Deadline,
@@ -34,7 +34,7 @@ pub(crate) struct Downstream {
     pub(crate) abort_on_close: bool,
     /// Part of the current response may have reached the client.
     pub(crate) response_started: bool,
-    /// Which stream of an HTTP/2 connection this is; 0 for HTTP/1.
+    /// For the log: the ID of an HTTP/2 stream, or the number of an HTTP/3 request, from 1.
     pub(crate) stream_number: u32,
 }
 
@@ -52,7 +52,7 @@ impl Downstream {
     /// `deadline` is when the client must have sent something. `abort_on_close` makes a half-close
     /// count as a disconnect.
     pub(crate) fn new(
-        transport: Transport<H2ServerStream>,
+        transport: Transport<ClientStream>,
         buffer: Buffer,
         deadline: Deadline,
         abort_on_close: bool,
@@ -71,8 +71,29 @@ impl Downstream {
     }
 
     /// Returns the parts, for serving the connection in a protocol other than HTTP/1.
-    pub(crate) fn into_parts(self) -> (Transport<H2ServerStream>, Buffer, Deadline) {
+    pub(crate) fn into_parts(self) -> (Transport<ClientStream>, Buffer, Deadline) {
         (self.transport, self.buffer, self.deadline)
+    }
+
+    /// Whether it carries one request, as frames.
+    #[inline]
+    pub(crate) fn is_stream(&self) -> bool {
+        matches!(self.transport, Transport::Frames(_))
+    }
+
+    pub(crate) fn version(&self) -> ClientVersion {
+        match &self.transport {
+            Transport::Http1(_) => ClientVersion::Http1,
+            Transport::Frames(stream) => stream.version(),
+        }
+    }
+
+    /// The address that the client has connected to.
+    pub(crate) fn local_addr(&self) -> Option<std::net::SocketAddr> {
+        match &self.transport {
+            Transport::Http1(stream) => stream.local_addr(),
+            Transport::Frames(stream) => stream.local_addr(),
+        }
     }
 
     /// Where the request's body comes from.
@@ -102,15 +123,15 @@ impl Downstream {
         self.transport.received().saturating_sub(self.buffer.len() as u64)
     }
 
-    /// On an HTTP/2 stream, puts the request's head into the buffer, once.
+    /// On a stream, puts the request's head into the buffer, once.
     #[inline]
     pub(crate) fn take_stream_head(&mut self) {
-        if let Transport::Http2(stream) = &self.transport {
+        if let Transport::Frames(stream) = &self.transport {
             stream.take_head(&mut self.buffer);
         }
     }
 
-    /// Reads more, growing the buffer if it is full. On an HTTP/2 stream, that is payload, and 0
+    /// Reads more, growing the buffer if it is full. On a stream, that is payload, and 0
     /// means that the body is complete.
     pub(crate) fn poll_read_more(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.buffer.is_full() {
@@ -119,7 +140,7 @@ impl Downstream {
         }
         match &self.transport {
             Transport::Http1(stream) => stream.poll_read(cx, &mut self.buffer),
-            Transport::Http2(stream) => poll_payload(cx, stream, &mut self.buffer),
+            Transport::Frames(stream) => poll_payload(cx, stream, &mut self.buffer),
         }
     }
 
@@ -128,7 +149,7 @@ impl Downstream {
     #[inline]
     pub(crate) fn is_gone(&mut self, cx: &mut Context<'_>, is_being_read: bool) -> bool {
         let stream = match &self.transport {
-            Transport::Http2(stream) => return stream.is_cancelled(),
+            Transport::Frames(stream) => return stream.is_cancelled(),
             Transport::Http1(stream) if is_being_read => {
                 return stream.poll_cancelled(cx).is_ready();
             }
@@ -185,8 +206,9 @@ impl Downstream {
             return;
         }
         let Self { transport, deadline, client_deadline, .. } = self;
+        let Some(stream) = transport.http1() else { return };
         rt::either(
-            transport.connection().broken(),
+            stream.broken(),
             poll_fn(|cx| poll_client_deadline(deadline, client_deadline.as_deref(), is_set, cx)),
         )
         .await;
@@ -249,7 +271,7 @@ impl Downstream {
 #[cold]
 fn poll_payload(
     cx: &mut Context<'_>,
-    stream: &H2ServerStream,
+    stream: &ClientStream,
     buffer: &mut Buffer,
 ) -> Poll<io::Result<usize>> {
     let trailers = &mut Head::default();

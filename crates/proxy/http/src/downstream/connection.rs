@@ -13,7 +13,7 @@ use evenkeel_types::{ClientAddr, Reason};
 
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
-use crate::downstream::h2::stream::H2ServerStream;
+use crate::downstream::client_stream::ClientStream;
 use crate::downstream::unix_host::replace_socket_path;
 use crate::exchange::{ConnectionNext, Exchange, PinnedUpstream, RequestStats};
 use crate::message::grpc::GrpcFormat;
@@ -90,12 +90,12 @@ impl Connection {
         }
     }
 
-    /// One HTTP/2 stream, which carries a single request. `pending_rejection` is the reason to
+    /// One stream of HTTP/2 or HTTP/3, which carries a single request. `pending_rejection` is the reason to
     /// reject that request, if it is invalid.
     pub(crate) fn for_stream(
         shared: Rc<WorkerContext>,
         admitted: AdmittedConnection,
-        stream: H2ServerStream,
+        stream: ClientStream,
         drain: DrainSignal,
         stream_number: u32,
         pending_rejection: Option<Reason>,
@@ -104,7 +104,7 @@ impl Connection {
         let timeout = admitted.view.http.settings.header_timeout;
         let deadline = shared.deadlines.take().unwrap_or_else(|| Deadline::after(timeout));
         let mut client = Downstream::new(
-            Transport::Http2(Rc::new(stream)),
+            Transport::Frames(Rc::new(stream)),
             shared.buffers.buffer(),
             deadline,
             admitted.view.config.abort_on_close,
@@ -123,9 +123,9 @@ impl Connection {
         }
     }
 
-    /// Whether this is a stream of an HTTP/2 connection.
+    /// Whether this is a stream of a shared connection.
     pub(crate) fn is_stream(&self) -> bool {
-        self.client.stream_number > 0
+        self.client.is_stream()
     }
 
     /// Whether the client's first bytes are the HTTP/2 preface. True at most once.
@@ -256,7 +256,7 @@ impl Connection {
             reason,
             Reason::BadRequestLine | Reason::BadMethod | Reason::BadTarget | Reason::BadVersion
         ) && accepts_http2(&self.admitted)
-            && self.client.stream_number == 0
+            && !self.is_stream()
             && self.client.bytes_consumed() == 0
             && !line.windows(6).any(|part| part == b" HTTP/")
     }
@@ -327,7 +327,7 @@ impl Connection {
             tls: tls.as_deref(),
             buffers: &shared.buffers,
             worker_state: &shared.state,
-            is_stream: self.client.stream_number > 0,
+            is_stream: self.client.is_stream(),
             is_dry_run: false,
             log_fields,
             reread: Reread::default(),
@@ -357,7 +357,7 @@ impl Connection {
             if self.client.has_bytes() && !has_deadline {
                 // Only an incomplete head needs a deadline; most arrive in one piece.
                 has_deadline = true;
-                self.client.transport.connection().quick_ack();
+                self.client.transport.http1().iter().for_each(|stream| stream.quick_ack());
                 self.client.deadline.set(view.http.settings.header_timeout);
             }
             match self.read_more().await {
@@ -402,7 +402,7 @@ impl Connection {
         let content_type = MalformedHead::of(self.client.buffer.filled())
             .and_then(|head| head.field("content-type"));
         // There is no gRPC over HTTP/1, and a malformed HTTP/1 request must never get status 200.
-        let grpc = self.client.stream_number > 0 && content_type.is_some_and(is_grpc);
+        let grpc = self.client.is_stream() && content_type.is_some_and(is_grpc);
         let grpc_format = content_type.map(GrpcFormat::of).unwrap_or_default();
         let head = MalformedHead::of(self.client.buffer.filled());
         let page = head.and_then(|head| {

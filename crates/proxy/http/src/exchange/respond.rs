@@ -4,7 +4,6 @@
 use std::future::poll_fn;
 
 use evenkeel_http1::{Framing, Method, Version};
-use evenkeel_http2::ErrorCode;
 use evenkeel_net::rt::Instant;
 use evenkeel_types::Reason;
 
@@ -148,11 +147,10 @@ impl Exchange<'_> {
         }
         let status =
             if self.request.grpc.is_some() { 200 } else { self.error_format().status(reason) };
-        if let (Reason::DowngradeRequired, None, Transport::Http2(stream)) =
+        if let (Reason::DowngradeRequired, None, Transport::Frames(stream)) =
             (reason, self.request.grpc, &self.client.transport)
         {
-            // This error code makes the client retry over HTTP/1.1 (RFC 9113 §7).
-            stream.reset(ErrorCode::Http11Required);
+            stream.require_http1();
             self.stats.status = status;
             return ConnectionNext::Close;
         }

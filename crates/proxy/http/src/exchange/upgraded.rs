@@ -41,7 +41,7 @@ impl Exchange<'_> {
             admitted: self.admitted,
             lease: Some(lease),
             drain: self.drain,
-            is_stream: self.client.stream_number > 0,
+            is_stream: self.client.is_stream(),
         };
         let describe = || {
             let mut record = HandoverRecord::default();

@@ -60,6 +60,7 @@ impl Exchange<'_> {
         let text = request.logged.as_ref();
         let trace_id = request.trace.map(|trace| trace.id_hex());
         use_line(&LogLine {
+            client_version: client.version(),
             stream: client.stream_number,
             is_http10: request.version == Version::Http10,
             forwarded: request.client.forwarded(),
@@ -103,6 +104,7 @@ pub(crate) fn log_rejection(
     }
     let malformed = MalformedHead::of(client.buffer.filled());
     let line = LogLine {
+        client_version: client.version(),
         stream: client.stream_number,
         method: malformed.map(|head| head.method),
         host: malformed.and_then(|head| head.field("host")),

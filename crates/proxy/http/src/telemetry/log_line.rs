@@ -7,12 +7,14 @@ use evenkeel_state::ClientInfo;
 use evenkeel_telemetry::access_log::LineWriter;
 use evenkeel_types::{ClientAddr, HandoverRecord, Reason, TargetAddr};
 
+use crate::downstream::client_stream::ClientVersion;
 use crate::message::malformed::MalformedHead;
 
 /// The values of a line.
 #[derive(Default)]
 pub(crate) struct LogLine<'a> {
-    /// The HTTP/2 stream; 0 for HTTP/1.
+    pub(crate) client_version: ClientVersion,
+    /// The stream; 0 for HTTP/1.
     pub(crate) stream: u32,
     pub(crate) is_http10: bool,
     /// The client according to a trusted proxy's header.
@@ -64,7 +66,11 @@ impl<'a> LogLine<'a> {
         let log = &client_info.worker.log;
         let wanted = log.fields().unwrap_or_default();
         log.line(&client_info.view.live, |out, format| {
-            let protocol = if self.stream > 0 { "http2" } else { "http" };
+            let protocol = match self.client_version {
+                ClientVersion::Http1 => "http",
+                ClientVersion::Http2 => "http2",
+                ClientVersion::Http3 => "http3",
+            };
             let mut line = client_info.forwarded_line(out, format, protocol, self.forwarded);
             match self.stream {
                 0 => line.absent("stream"),
@@ -115,10 +121,11 @@ impl<'a> LogLine<'a> {
 
     /// The HTTP version in the form that web servers log.
     fn version(&self) -> &'static str {
-        match self.is_http10 {
-            _ if self.stream > 0 => "HTTP/2.0",
-            true => "HTTP/1.0",
-            false => "HTTP/1.1",
+        match self.client_version {
+            ClientVersion::Http1 if self.is_http10 => "HTTP/1.0",
+            ClientVersion::Http1 => "HTTP/1.1",
+            ClientVersion::Http2 => "HTTP/2.0",
+            ClientVersion::Http3 => "HTTP/3.0",
         }
     }
 

@@ -8,6 +8,7 @@ use evenkeel_http1::Version;
 use evenkeel_telemetry::otlp::{AttributeValue, Span};
 use evenkeel_types::{ClientAddr, Reason};
 
+use crate::downstream::client_stream::ClientVersion;
 use crate::exchange::Exchange;
 use crate::message::request::LoggedRequest;
 use crate::message::request_context::scheme;
@@ -48,7 +49,8 @@ fn span(exchange: &Exchange<'_>, trace: &Trace, text: &LoggedRequest, reason: Re
     let chosen = request.route_match.route(view);
     let route = chosen.and_then(|route| route.when.path.as_ref()).map(ToString::to_string);
     let version = match request.version {
-        _ if exchange.client.stream_number > 0 => "2",
+        _ if exchange.client.version() == ClientVersion::Http2 => "2",
+        _ if exchange.client.version() == ClientVersion::Http3 => "3",
         Version::Http10 => "1.0",
         Version::Http11 => "1.1",
     };

@@ -119,7 +119,7 @@ impl WorkerContext {
         {
             return Ok(Some(upstream));
         }
-        let to = admitted.destination_for(lease, || client.transport.connection().local_addr());
+        let to = admitted.destination_for(lease, || client.local_addr());
         if protocol == PoolProtocol::Http2 || (protocol == PoolProtocol::Auto && !options.http1) {
             let waiting =
                 self.h2_pool.wait_for_client(lease, admitted, &to, options.checks_socket());

@@ -41,6 +41,17 @@ pub(crate) struct Upstream {
     pub(crate) reuse_until: Option<Instant>,
 }
 
+impl Transport<H2Stream> {
+    /// The connection, which may be shared.
+    #[inline]
+    pub(crate) fn connection(&self) -> &Stream {
+        match self {
+            Self::Http1(stream) => stream,
+            Self::Frames(stream) => stream.connection(),
+        }
+    }
+}
+
 impl Upstream {
     /// A new connection.
     pub(crate) fn new(stream: Stream, lease: &Lease) -> Self {
@@ -66,7 +77,7 @@ impl Upstream {
     /// A stream for one request. `reused`: its connection has served an earlier one.
     pub(crate) fn of_stream(stream: H2Stream, reused: bool) -> Self {
         Self {
-            transport: Transport::Http2(Rc::new(stream)),
+            transport: Transport::Frames(Rc::new(stream)),
             meter: ByteMeter::default(),
             reused,
             reusable: false,
@@ -103,7 +114,7 @@ impl Upstream {
     /// Whether the target cannot have read a request that began at this [`Stream::mark`] of the
     /// connection. Only valid after it has closed cleanly, or has reset the stream.
     pub(crate) fn is_unread_since(&self, mark: u64) -> bool {
-        matches!(&self.transport, Transport::Http2(stream) if stream.is_unprocessed())
+        matches!(&self.transport, Transport::Frames(stream) if stream.is_unprocessed())
             || self.transport.connection().is_unread_since(mark)
     }
 
@@ -113,7 +124,7 @@ impl Upstream {
         /// HTTP/2's initial window, which we send before a refusal can arrive.
         const MIN_HTTP2_BYTES: usize = 64 * 1024;
         match (lease.pool().config.retry.body_bytes as usize, &self.transport) {
-            (bytes @ 1.., Transport::Http2(_)) => bytes.max(MIN_HTTP2_BYTES),
+            (bytes @ 1.., Transport::Frames(_)) => bytes.max(MIN_HTTP2_BYTES),
             (bytes, _) => bytes,
         }
     }

@@ -34,7 +34,7 @@ impl Upstream {
                 }
             }
             match &self.transport {
-                Transport::Http2(stream) => ready!(stream.poll_heads(cx, buffer))?,
+                Transport::Frames(stream) => ready!(stream.poll_heads(cx, buffer))?,
                 Transport::Http1(stream) => {
                     let read = stream.poll_read(cx, buffer);
                     if read.is_pending() && !buffer.is_empty() {

@@ -123,7 +123,7 @@ export function ListenerPage({ name, overview, events }: { name: string; overvie
   return (
     <>
       <header class="title">
-        <div><h1>{name}</h1><p>{[listener.protocol, ...listener.bound, count(listener.open, "open connection")].join(" · ")}</p></div>
+        <div><h1>{name}</h1><p>{[listener.protocol, ...listener.bound, count(listener.open, "open connection"), ...(listener.http3 > 0 ? [`HTTP/3 on ${listener.http3} of ${count(listener.accepted, "connection")}`] : [])].join(" · ")}</p></div>
       </header>
       <Charts of={`listener=${segment(name)}`} events={events} uptime={overview.status.uptime_s} />
       <section class="card" aria-labelledby="routes">

@@ -19,7 +19,8 @@ section! {
 
     /// Which datagrams go to the same target. `client`: those from the same address and port.
     /// `client-address`: those from the same address, whatever the port. `none`: the target is
-    /// chosen for each datagram, so that even a single client is served by all targets.
+    /// chosen for each datagram, so that even a single client is served by all targets. `quic`: as
+    /// `client`, and a QUIC connection keeps its target when a NAT changes its address.
     /// Why this default: Most UDP protocols (QUIC, SIP, games) keep state per client port.
     pub flow: FlowKeyMode = word().or_text("client");
     /// How many replies each datagram gets, after which its flow ends: 1 for DNS. With 0, targets
@@ -77,6 +78,8 @@ keyword_enum! {
         ClientAddress = "client-address",
         /// None: the target is chosen for each.
         Datagram = "none",
+        /// Those from the same address and port, or with the same QUIC connection ID.
+        Quic = "quic",
     }
 }
 

@@ -118,6 +118,14 @@ pub(crate) fn enable_drop_counter(_: BorrowedFd<'_>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+pub(crate) fn set_steering(_: BorrowedFd<'_>, _program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(crate) fn forbid_fragments(_: BorrowedFd<'_>, _is_ipv6: bool) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub(crate) fn enable_gro(_: BorrowedFd<'_>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }

@@ -30,7 +30,7 @@ pub(crate) struct LocalCaArgs {
     pub(crate) config: Option<PathBuf>,
 }
 
-// The options of `--tls auto:NAME`.
+// The options that need `--tls`.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct AcmeArgs {
     /// Agree to the terms of service of the CA for --tls auto:NAME
@@ -42,4 +42,7 @@ pub(crate) struct AcmeArgs {
     /// Redirect plain HTTP on this address, such as :80, to HTTPS
     #[arg(long, value_name = "ADDR", requires = "tls")]
     pub(crate) redirect_from: Option<String>,
+    /// Also serve HTTP/3, on the same port over UDP
+    #[arg(long, requires = "tls")]
+    pub(crate) http3: bool,
 }

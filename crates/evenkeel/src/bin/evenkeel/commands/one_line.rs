@@ -134,6 +134,9 @@ fn with_options(mut tree: Table, line: &ServeArgs, has_token: bool, made: Option
     if let Some(address) = &line.acme.redirect_from {
         tree.set("listener.main.tls.redirect_from", with_any_host(address).to_string());
     }
+    if line.acme.http3 {
+        tree.set("listener.main.http3", true);
+    }
     if let Some(certificate) = certificate {
         tree.set("listener.main.tls.certificates", [certificate]);
     }

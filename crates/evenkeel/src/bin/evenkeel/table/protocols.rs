@@ -13,7 +13,7 @@ pub(crate) fn lines(listeners: &[Listener], table_style: TableStyle) -> String {
     let mut text = String::new();
     for listener in listeners {
         let tls = listener.tls.iter().flat_map(tls);
-        for line in tls.chain(http2(listener)).chain(listener.keys.iter().map(keys)) {
+        for line in tls.chain(versions(listener)).chain(listener.keys.iter().map(keys)) {
             text.push_str(&table_style.wrapped(&format!("{}: {line}", listener.name)));
         }
     }
@@ -71,12 +71,19 @@ pub(crate) fn agents(listeners: &[Listener], table_style: TableStyle) -> String 
     listeners.iter().filter_map(line).collect()
 }
 
-fn http2(listener: &Listener) -> Option<String> {
-    let spoke = count(listener.http2);
+fn versions(listener: &Listener) -> Option<String> {
+    let used = [("HTTP/2", listener.http2), ("HTTP/3", listener.http3)]
+        .into_iter()
+        .filter(|(_, connections)| *connections > 0);
+    let used: Vec<_> =
+        used.map(|(version, connections)| format!("{version} on {}", count(connections))).collect();
     let all = count(listener.accepted);
-    let line =
-        format!("HTTP/2 on {spoke} of {all} connections, {} streams open", count(listener.streams));
-    (listener.http2 > 0).then_some(line)
+    let line = format!(
+        "{} of {all} connections, {} streams open",
+        used.join(" and "),
+        count(listener.streams)
+    );
+    (!used.is_empty()).then_some(line)
 }
 
 /// The most frequent first.
@@ -124,6 +131,7 @@ mod tests {
             max_connections: 1,
             accepted: 5,
             http2: 0,
+            http3: 0,
             streams: 0,
             sockets: 0,
             requests: 0,

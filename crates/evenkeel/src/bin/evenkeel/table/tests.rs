@@ -210,6 +210,7 @@ app   round-robin          2        3      1.5 k        0   12.3 k  http   -
         max_connections: 10,
         accepted: 5,
         http2: 2,
+        http3: 0,
         streams: 0,
         sockets: 0,
         requests: 7,

@@ -6,21 +6,22 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use evenkeel_http2::{ErrorCode, Event, PREFACE, Settings};
+use evenkeel_http2::{ErrorCode, Event, PREFACE, Settings, StreamHandle};
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{Buffer, DrainSignal, DrainWatch};
 use evenkeel_state::{AdmittedConnection, ListenerView};
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_types::Reason;
 
-use super::request_head::IncomingRequest;
 use super::shutdown::{CLOSE_TIMEOUT, DeliveryProgress, close_gracefully};
 use super::stream::H2ServerStream;
-use super::stream_tasks::StreamTasks;
 use super::transport::H2Transport;
 use super::window::{self, RecvWindows};
+use crate::downstream::client_stream::ClientStream;
 use crate::downstream::connection::{self, Connection};
+use crate::downstream::request_head::{IncomingRequest, advertised_head_bytes};
 use crate::downstream::request_slot::{ClientConnection, RequestSlot, SlotPool};
+use crate::downstream::stream_tasks::StreamTasks;
 use crate::transport::Transport;
 
 /// How many requests are polled in a row before other connections get their turn.
@@ -31,9 +32,6 @@ const MAX_READ_PER_TURN: usize = 128 * 1024;
 const FRAME_COST: usize = 2048;
 /// How long a client may take to acknowledge our SETTINGS (RFC 9113 §6.5.3).
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Requests need one or two polls to end after the client is gone.
-const FINAL_POLL_ROUNDS: u32 = 4;
 
 /// A client connection with all its requests. It replaces the
 /// [slot](crate::downstream::request_slot) that holds a single HTTP/1 request.
@@ -53,7 +51,7 @@ struct ConnectionDriver<F> {
     /// More input may be available without a further wake-up.
     may_read: bool,
     begun: Instant,
-    new_requests: Vec<IncomingRequest>,
+    new_requests: Vec<IncomingRequest<StreamHandle>>,
     tasks: StreamTasks<F>,
     window: RecvWindows,
     /// The deadline for acknowledging our SETTINGS, until that has happened.
@@ -266,15 +264,20 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
                 let max = self.admitted.view.http.settings.max_headers;
                 let key = || websocket::key([worker.random(), worker.random()]);
                 self.new_requests.push(IncomingRequest::new(
-                    transport,
+                    &transport.shared.buffers,
                     handle,
                     &request,
+                    transport.codec().is_receiving(handle),
                     usize::from(max),
                     key,
                 ));
             }
             Event::TooLarge(handle, request) => {
-                self.new_requests.push(IncomingRequest::too_large(transport, handle, &request));
+                self.new_requests.push(IncomingRequest::too_large(
+                    &transport.shared.buffers,
+                    handle,
+                    Some(&request),
+                ));
             }
             Event::Rejected => self.count_refused_stream(),
             Event::Data(handle, bytes) => transport.recv_buffer(handle).add_data(bytes),
@@ -309,7 +312,7 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
             let connection = Connection::for_stream(
                 shared,
                 self.admitted.clone_for_stream(),
-                stream,
+                ClientStream::Http2(stream),
                 drain,
                 number,
                 rejection,
@@ -399,11 +402,7 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
     fn stop(&mut self, stop: CloseCause) -> Poll<Reason> {
         self.transport.codec().abort(None);
         std::mem::take(&mut self.new_requests).iter().for_each(|_| self.count_refused_stream());
-        for _ in 0..FINAL_POLL_ROUNDS {
-            self.tasks.mark_all_ready();
-            self.tasks.poll(u32::MAX);
-        }
-        self.tasks.clear();
+        self.tasks.finish();
         let (reason, timeout) = match stop {
             CloseCause::ClientGone(reason) => return Poll::Ready(reason),
             CloseCause::ProtocolError(reason) => (reason, None),
@@ -430,9 +429,7 @@ fn settings_for(view: &ListenerView) -> Settings {
     let http = &view.http.settings;
     Settings {
         stream_window: window::INITIAL_STREAM_WINDOW,
-        // RFC 9113 §6.5.2 counts 32 bytes of overhead per header. We advertise twice the limit, so
-        // that the log can show which request exceeded it.
-        head_bytes: 2 * http.max_head_bytes + 32 * u32::from(http.max_headers),
+        head_bytes: advertised_head_bytes(view),
         // WebSockets need a route that forwards to a pool.
         extended_connect: view
             .routes

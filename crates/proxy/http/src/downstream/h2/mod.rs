@@ -6,9 +6,7 @@
 //! protocol itself is in `evenkeel-http2`. [`crate::upstream::h2`] does the same for targets.
 
 pub(crate) mod connection;
-mod request_head;
 mod shutdown;
 pub(crate) mod stream;
-mod stream_tasks;
 mod transport;
 mod window;

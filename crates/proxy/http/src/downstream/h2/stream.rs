@@ -1,6 +1,6 @@
 //! One stream of a client's connection: it receives a request and sends the response as frames.
 //!
-//! A stream stores no waker. It is only used by the [stream task](super::stream_tasks) with the
+//! A stream stores no waker. It is only used by the [stream task](crate::downstream::stream_tasks) with the
 //! same handle, which the connection polls whenever the codec has an event for it.
 
 use std::cell::{Cell, RefCell};
@@ -14,11 +14,11 @@ use evenkeel_http2::{Codec, ErrorCode, StreamHandle};
 use evenkeel_net::{Buffer, Pooled, Stream};
 use evenkeel_types::Reason;
 
-use super::request_head::IncomingRequest;
 use super::transport::H2Transport;
 use super::window::{RecvWindows, UploadGuard};
 use crate::body::endpoints::{FrameSink, FrameSource};
 use crate::body::filter::Frame;
+use crate::downstream::request_head::IncomingRequest;
 use crate::transport::{ByteCounts, FrameStream};
 
 /// A body up to this size that has arrived completely is sent with a `Content-Length`, which
@@ -51,7 +51,7 @@ pub(crate) struct H2ServerStream {
 impl H2ServerStream {
     pub(super) fn new(
         transport: Rc<H2Transport>,
-        mut incoming: IncomingRequest,
+        mut incoming: IncomingRequest<StreamHandle>,
         window: &RecvWindows,
     ) -> Self {
         let handle = incoming.handle;
@@ -88,6 +88,11 @@ impl H2ServerStream {
             let read = self.read_data(buffer.space());
             buffer.advance(read);
         }
+    }
+
+    /// The connection that it shares with other streams.
+    pub(crate) fn connection(&self) -> &Stream {
+        &self.transport.stream
     }
 
     /// Resets the stream instead of responding.
@@ -236,8 +241,8 @@ impl FrameSink for H2ServerStream {
 }
 
 impl FrameStream for H2ServerStream {
-    fn connection(&self) -> &Stream {
-        &self.transport.stream
+    fn is_tunnelled(&self) -> bool {
+        self.connection().is_tunnelled()
     }
 
     fn byte_counts(&self) -> &ByteCounts {

@@ -1,5 +1,6 @@
 //! Filters that change requests and responses by the route's rules.
 
+pub(super) mod alt_svc;
 pub(super) mod compression;
 pub(super) mod cors;
 pub(super) mod error_pages;

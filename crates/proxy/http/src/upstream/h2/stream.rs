@@ -43,6 +43,11 @@ pub(crate) struct H2Stream {
 }
 
 impl H2Stream {
+    /// The connection that it shares with other streams.
+    pub(crate) fn connection(&self) -> &Stream {
+        self.connection.stream()
+    }
+
     /// A stream for one request on this connection.
     pub(super) fn new(connection: Rc<H2Connection>, keep_alive: Duration) -> Self {
         connection.begin(keep_alive);
@@ -250,8 +255,8 @@ impl FrameSink for H2Stream {
 }
 
 impl FrameStream for H2Stream {
-    fn connection(&self) -> &Stream {
-        self.connection.stream()
+    fn is_tunnelled(&self) -> bool {
+        self.connection().is_tunnelled()
     }
 
     fn byte_counts(&self) -> &ByteCounts {

@@ -4,16 +4,14 @@ use evenkeel_http1::{
     BodyPresence, Method, PseudoHeaders, declare_length, end_head, write_field,
     write_request_from_h2,
 };
-use evenkeel_http2::{Request, StreamHandle};
-use evenkeel_net::Pooled;
+use evenkeel_http2::Request;
+use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_types::Reason;
-
-use super::transport::H2Transport;
 
 /// A request whose head has arrived. It starts once the frames that came with it have been handled,
 /// too.
-pub(super) struct IncomingRequest {
-    pub(super) handle: StreamHandle,
+pub(super) struct IncomingRequest<H> {
+    pub(super) handle: H,
     pub(super) method: Method,
     pub(super) wants_websocket: bool,
     pub(super) head: Pooled<Vec<u8>>,
@@ -23,13 +21,14 @@ pub(super) struct IncomingRequest {
     pub(super) rejection: Option<Reason>,
 }
 
-impl IncomingRequest {
-    /// `most` limits the number of headers. `key` generates a `Sec-WebSocket-Key` if this is a
+impl<H> IncomingRequest<H> {
+    /// `max` limits the number of headers. `key` generates a `Sec-WebSocket-Key` if this is a
     /// WebSocket request.
     pub(super) fn new(
-        transport: &H2Transport,
-        handle: StreamHandle,
+        buffers: &BufferPool,
+        handle: H,
         request: &Request<'_>,
+        is_receiving: bool,
         max: usize,
         key: impl FnOnce() -> String,
     ) -> Self {
@@ -42,12 +41,8 @@ impl IncomingRequest {
             path,
             websocket_key: key.as_deref().map(str::as_bytes),
         };
-        let body_kind = if transport.codec().is_receiving(handle) {
-            BodyPresence::Streaming
-        } else {
-            BodyPresence::Absent
-        };
-        let mut head = transport.shared.buffers.byte_vec();
+        let body_kind = if is_receiving { BodyPresence::Streaming } else { BodyPresence::Absent };
+        let mut head = buffers.byte_vec();
         let written = match protocol {
             Some(_) if key.is_none() => Err(Reason::MethodRefused),
             _ => {
@@ -63,15 +58,15 @@ impl IncomingRequest {
         Self { handle, method, wants_websocket: key.is_some(), head, has_body, rejection }
     }
 
-    /// A request that is rejected because its head is too large.
+    /// A request that is rejected because its head is too large, perhaps even to be decoded.
     pub(super) fn too_large(
-        transport: &H2Transport,
-        handle: StreamHandle,
-        request: &Request<'_>,
+        buffers: &BufferPool,
+        handle: H,
+        request: Option<&Request<'_>>,
     ) -> Self {
-        let method = Method::from_bytes(request.method);
-        let mut head = transport.shared.buffers.byte_vec();
-        write_rejected_head(&mut head, request);
+        let method = request.map_or(Method::Get, |request| Method::from_bytes(request.method));
+        let mut head = buffers.byte_vec();
+        request.iter().for_each(|request| write_rejected_head(&mut head, request));
         let rejection = Some(Reason::HeadTooLarge);
         Self { handle, method, wants_websocket: false, head, has_body: false, rejection }
     }
@@ -97,4 +92,11 @@ fn write_rejected_head(head: &mut Vec<u8>, request: &Request<'_>) {
         write_field(head, "content-type", value);
     }
     end_head(head);
+}
+
+/// RFC 9113 §6.5.2 counts 32 bytes of overhead per header. We advertise twice the limit, so that the
+/// log can show which request exceeded it.
+pub(super) fn advertised_head_bytes(view: &evenkeel_state::ListenerView) -> u32 {
+    let http = &view.http.settings;
+    2 * http.max_head_bytes + 32 * u32::from(http.max_headers)
 }

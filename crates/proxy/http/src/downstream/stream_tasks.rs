@@ -11,6 +11,9 @@ use std::task::{Context, Wake, Waker};
 
 use evenkeel_http2::HandleSet;
 
+/// Requests need one or two polls to end after the client is gone.
+const FINAL_POLL_ROUNDS: u32 = 4;
+
 struct StreamWakers {
     woken_bits: Box<[AtomicU64]>,
     /// The task is running, and checks for wake-ups before it yields.
@@ -171,8 +174,12 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
         self.mark_ready(0..self.handles.len());
     }
 
-    /// Drops all remaining requests.
-    pub(super) fn clear(&mut self) {
+    /// Lets all requests notice that the client is gone, and drops those that do not end.
+    pub(super) fn finish(&mut self) {
+        for _ in 0..FINAL_POLL_ROUNDS {
+            self.mark_all_ready();
+            self.poll(u32::MAX);
+        }
         self.handles.clear();
         self.occupied = 0;
         self.ready = HandleSet::default();

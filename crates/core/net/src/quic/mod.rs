@@ -1,0 +1,16 @@
+//! The server's side of QUIC, on `quinn-proto`.
+//!
+//! Each worker has its own [endpoint](QuicEndpoint) and socket. The kernel steers datagrams by their
+//! connection ID, so a connection stays with its worker when the client's address changes, and with
+//! its process during an upgrade.
+
+mod connection;
+mod endpoint;
+mod settings;
+mod sockets;
+mod steering;
+
+pub use connection::{QuicConnection, QuicEvent, StreamEnd};
+pub use endpoint::{QuicEndpoint, QuicIncoming};
+pub use settings::{CertificateOverride, INITIAL_RECEIVE_WINDOW, QuicSettings};
+pub use sockets::{QuicShare, QuicSockets};

@@ -1,0 +1,104 @@
+//! The TLS configuration and the transport parameters of an endpoint. Every limit is set here,
+//! because several defaults of the library are unlimited.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_tls::Certificate;
+use quinn_proto::crypto::rustls::QuicServerConfig;
+use quinn_proto::{ServerConfig, TransportConfig};
+use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+
+use crate::TlsServer;
+
+/// What a client may send on all streams together, until the window is raised.
+pub const INITIAL_RECEIVE_WINDOW: u32 = 256 << 10;
+const STREAM_RECEIVE_WINDOW: u32 = 1 << 20;
+/// The most data that is kept until it is acknowledged.
+const SEND_WINDOW: u64 = 2 << 20;
+/// HTTP/3 needs three, and clients add some of reserved types.
+const MAX_UNIDIRECTIONAL_STREAMS: u32 = 16;
+/// Attempts that wait for a decision, and the further packets that are kept for one and for all.
+const MAX_INCOMING: usize = 256;
+const INCOMING_BYTES: u64 = 16 << 10;
+const ALL_INCOMING_BYTES: u64 = 2 << 20;
+/// A ClientHello or a client's certificates.
+const MAX_HANDSHAKE_BYTES: usize = 32 << 10;
+
+/// Chooses a certificate for a server name before the listener's own ones. It cannot wait.
+pub type CertificateOverride = Arc<dyn Fn(Option<&str>) -> Option<Arc<Certificate>> + Send + Sync>;
+
+/// A listener's settings.
+pub struct QuicSettings<'s> {
+    /// Its certificates, client authentication and tickets.
+    pub tls: &'s TlsServer,
+    /// The only protocol, by its ALPN name.
+    pub protocol: &'s str,
+    /// See [`CertificateOverride`].
+    pub certificates: CertificateOverride,
+    /// The most concurrent bidirectional streams of a client.
+    pub max_streams: u16,
+    /// The longest time without a packet; a client may ask for less.
+    pub idle_timeout: Duration,
+}
+
+impl fmt::Debug for QuicSettings<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("QuicSettings").field("protocol", &self.protocol).finish_non_exhaustive()
+    }
+}
+
+impl QuicSettings<'_> {
+    /// Keeps the key of `previous`, so that a reload invalidates no Retry token.
+    pub(super) fn build(self, previous: Option<ServerConfig>) -> Option<ServerConfig> {
+        let mut tls = (*self.tls.config).clone();
+        tls.alpn_protocols = vec![self.protocol.into()];
+        tls.cert_resolver =
+            Arc::new(Resolver { first: self.certificates, own: Arc::clone(&tls.cert_resolver) });
+        // Initial packets use this suite, even if the listener does not allow it.
+        let initial = TLS13_AES_128_GCM_SHA256.tls13()?.quic_suite()?;
+        let crypto = Arc::new(QuicServerConfig::with_initial(Arc::new(tls), initial).ok()?);
+        let mut config =
+            previous.unwrap_or_else(|| ServerConfig::with_crypto(Arc::clone(&crypto) as _));
+        config.crypto = crypto;
+        let mut transport = TransportConfig::default();
+        transport
+            .max_concurrent_bidi_streams(self.max_streams.into())
+            .max_concurrent_uni_streams(MAX_UNIDIRECTIONAL_STREAMS.into())
+            .max_idle_timeout(self.idle_timeout.try_into().ok())
+            .receive_window(INITIAL_RECEIVE_WINDOW.into())
+            .stream_receive_window(STREAM_RECEIVE_WINDOW.into())
+            .send_window(SEND_WINDOW)
+            .crypto_buffer_size(MAX_HANDSHAKE_BYTES)
+            .datagram_receive_buffer_size(None);
+        config
+            .transport_config(Arc::new(transport))
+            .max_incoming(MAX_INCOMING)
+            .incoming_buffer_size(INCOMING_BYTES)
+            .incoming_buffer_size_total(ALL_INCOMING_BYTES);
+        Some(config)
+    }
+}
+
+struct Resolver {
+    first: CertificateOverride,
+    own: Arc<dyn ResolvesServerCert>,
+}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.own.fmt(f)
+    }
+}
+
+impl ResolvesServerCert for Resolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        match (self.first)(hello.server_name()) {
+            Some(certificate) => Some(Arc::clone(certificate.certified_key())),
+            None => self.own.resolve(hello),
+        }
+    }
+}

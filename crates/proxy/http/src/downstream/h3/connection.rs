@@ -1,0 +1,365 @@
+//! A client connection that speaks HTTP/3.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use evenkeel_http2::h3::{self, Code, Error, Session};
+use evenkeel_net::quic::{INITIAL_RECEIVE_WINDOW, QuicConnection, QuicEvent};
+use evenkeel_net::rt::{Deadline, Instant};
+use evenkeel_net::{DrainSignal, DrainWatch};
+use evenkeel_state::AdmittedConnection;
+use evenkeel_types::Reason;
+
+use super::lifetime::{Action, Activity, Lifetime};
+use super::stream::{H3Stream, Receiver};
+use super::transport::H3Transport;
+use crate::downstream::client_stream::ClientStream;
+use crate::downstream::connection::Connection;
+use crate::downstream::request_head::{IncomingRequest, advertised_head_bytes};
+use crate::downstream::request_slot::{ClientConnection, SlotPool};
+use crate::downstream::stream_tasks::StreamTasks;
+use crate::worker_context::WorkerContext;
+
+/// How many requests are polled in a row before other connections get their turn.
+const MAX_POLLS_PER_TURN: u32 = 32;
+/// What an upload adds to the receive window, from the worker's budget. It exceeds the window of a
+/// stream, so one stalled upload does not stop the others.
+const UPLOAD_WINDOW: u32 = 2 << 20;
+/// The highest ID of a request stream.
+const LAST_STREAM: u64 = (1 << 62) - 4;
+/// The distance between the IDs of request streams, which are its multiples.
+const STREAM_STEP: u64 = 4;
+
+/// A request whose head is not complete.
+struct NewStream {
+    id: u64,
+    receiver: Receiver,
+    due: Instant,
+    has_input: bool,
+}
+
+pub(crate) struct H3Connection<F> {
+    make_future: fn(ClientConnection) -> F,
+    slots: SlotPool,
+    admitted: AdmittedConnection,
+    transport: Rc<H3Transport>,
+    tasks: StreamTasks<F>,
+    max_handles: usize,
+    new_streams: Vec<NewStream>,
+    /// The ID of the next request stream, and the first one to reject.
+    next_stream: u64,
+    stream_limit: u64,
+    control_stream: Option<u64>,
+    /// What waits to be sent on it.
+    control_output: Vec<u8>,
+    /// The drains of the listener and of the socket.
+    drains: [DrainWatch; 2],
+    lifetime: Lifetime,
+    deadline: Deadline,
+    begun: Instant,
+    /// Its part of the worker's budget for windows. Credit cannot be taken back, so it stays.
+    window: u32,
+}
+
+impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
+    pub(crate) fn new(
+        shared: Rc<WorkerContext>,
+        slots: SlotPool,
+        admitted: AdmittedConnection,
+        quic: QuicConnection,
+        drains: [DrainSignal; 2],
+        make_future: fn(ClientConnection) -> F,
+    ) -> Self {
+        admitted.counters().http3.add(1);
+        let settings = &admitted.view.http.settings;
+        let session =
+            Session::new(advertised_head_bytes(&admitted.view) as usize, settings.max_streams);
+        // A cancelled request may still be ending when the client opens the next stream.
+        let max_handles = 2 * usize::from(settings.max_streams);
+        let begun = Instant::now();
+        Self {
+            make_future,
+            slots,
+            tasks: StreamTasks::new(max_handles),
+            max_handles,
+            new_streams: Vec::new(),
+            next_stream: 0,
+            stream_limit: LAST_STREAM,
+            control_stream: None,
+            control_output: session.preface(),
+            drains: drains.map(DrainSignal::watch),
+            lifetime: Lifetime::new(begun),
+            deadline: Deadline::after(settings.keep_alive_timeout),
+            begun,
+            window: 0,
+            transport: Rc::new(H3Transport {
+                shared,
+                quic,
+                session: RefCell::new(session),
+                error: Cell::new(None),
+                requests: RefCell::default(),
+                is_uploading: Cell::new(false),
+            }),
+            admitted,
+        }
+    }
+
+    pub(crate) async fn serve(mut self) {
+        let Error { code, reason } = poll_fn(|cx| self.poll(cx)).await;
+        self.transport.quic.close(code as u32);
+        self.tasks.finish();
+        self.admitted.set_close_reason(reason);
+        let transport = Rc::clone(&self.transport);
+        drop(self);
+        transport.quic.linger().await;
+    }
+
+    /// Ready with why the connection ends, and the code to close it with.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.drains.iter_mut().for_each(|drain| drain.register_waker(cx));
+        self.tasks.begin_turn(cx.waker());
+        self.transport.quic.begin_turn(cx);
+        let result = self.turn(cx);
+        if result.is_ok() {
+            self.transport.quic.end_turn(cx);
+            self.tasks.end_turn();
+        }
+        let (received, sent) = self.transport.quic.traffic();
+        self.admitted.count_bytes(received, sent);
+        result.err().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    fn turn(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+        let now = Instant::now();
+        self.transport.session.borrow_mut().handle_time(now - self.begun);
+        self.accept_streams(now)?;
+        while let Some(event) = self.transport.quic.next_event() {
+            match event {
+                QuicEvent::Stream(id) => self.handle_stream_event(id)?,
+                QuicEvent::Closed(reason) => return Err(Error { code: Code::NoError, reason }),
+            }
+        }
+        let mut new_streams = std::mem::take(&mut self.new_streams);
+        new_streams.retain_mut(|stream| self.poll_new_stream(stream, now).is_pending());
+        self.new_streams = new_streams;
+        self.tasks.poll(MAX_POLLS_PER_TURN);
+        self.transport.error.get().map_or(Ok(()), Err)?;
+        self.update_window();
+        self.advance_lifetime(cx, now)?;
+        self.send_control_output()
+    }
+
+    fn accept_streams(&mut self, now: Instant) -> Result<(), Error> {
+        while let Some(id) = self.transport.quic.accept() {
+            if !id.is_multiple_of(STREAM_STEP) {
+                self.read_unidirectional(id)?;
+            } else if id >= self.stream_limit {
+                self.reject(id, Code::RequestRejected.into());
+            } else {
+                self.next_stream = id + STREAM_STEP;
+                let due = now + self.admitted.view.http.settings.header_timeout;
+                self.new_streams.push(NewStream {
+                    id,
+                    receiver: Receiver::default(),
+                    due,
+                    has_input: true,
+                });
+                self.lifetime.handle_activity(now, Activity::Requests);
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_stream_event(&mut self, id: u64) -> Result<(), Error> {
+        if Some(id) == self.control_stream {
+            return if self.transport.quic.is_stopped(id) {
+                Err(Code::ClosedCriticalStream.into())
+            } else {
+                Ok(())
+            };
+        }
+        if !id.is_multiple_of(STREAM_STEP) {
+            return self.read_unidirectional(id);
+        }
+        match self.new_streams.iter_mut().find(|stream| stream.id == id) {
+            Some(stream) => stream.has_input = true,
+            None => self.tasks.mark_ready(
+                self.transport.requests.borrow().iter().position(|known| *known == Some(id)),
+            ),
+        }
+        Ok(())
+    }
+
+    fn read_unidirectional(&self, id: u64) -> Result<(), Error> {
+        let transport = &self.transport;
+        if !transport
+            .session
+            .borrow_mut()
+            .read_unidirectional(id, &mut transport.input(id, &mut None))?
+        {
+            transport.quic.stop(id, Code::StreamCreation as u32);
+        }
+        Ok(())
+    }
+
+    /// Ready once its request has started or was rejected.
+    fn poll_new_stream(&mut self, stream: &mut NewStream, now: Instant) -> Poll<()> {
+        let polled =
+            if std::mem::take(&mut stream.has_input) { self.read_head(stream) } else { Ok(None) };
+        match polled {
+            Ok(Some(incoming)) => {
+                self.start(stream.id, incoming, std::mem::take(&mut stream.receiver));
+            }
+            Ok(None) if now < stream.due => return Poll::Pending,
+            Ok(None) => self.reject(
+                stream.id,
+                Error { code: Code::RequestIncomplete, reason: Reason::HeaderTimeout },
+            ),
+            Err(error) => self.reject(stream.id, error),
+        }
+        Poll::Ready(())
+    }
+
+    fn read_head(
+        &mut self,
+        stream: &mut NewStream,
+    ) -> Result<Option<IncomingRequest<usize>>, Error> {
+        let transport = &*self.transport;
+        if transport.quic.is_stopped(stream.id) {
+            return Err(Code::RequestCancelled.into());
+        }
+        let Receiver { reader, end, .. } = &mut stream.receiver;
+        let session = &mut transport.session.borrow_mut();
+        let input = &mut transport.input(stream.id, end);
+        if reader.poll_head(input, session)?.is_pending() {
+            return Ok(None);
+        }
+        let requests = transport.requests.borrow();
+        let handle = requests.iter().position(Option::is_none).unwrap_or(requests.len());
+        if handle >= self.max_handles {
+            return Err(Code::RequestRejected.into());
+        }
+        let buffers = &transport.shared.buffers;
+        let mut fields = transport.shared.fields.borrow_mut();
+        let Some(request) = reader.head(&mut fields, session)? else {
+            return Ok(Some(IncomingRequest::too_large(buffers, handle, None)));
+        };
+        // The end of the stream may come in a later packet. These methods should not reach a target
+        // with a chunked body just because of that.
+        let is_bodiless = matches!(request.method, b"GET" | b"HEAD" | b"DELETE" | b"OPTIONS")
+            && !reader.has_declared_length();
+        if reader.poll_next_frame(input, session)?.is_pending() && is_bodiless {
+            return Ok(None);
+        }
+        self.admitted.refresh();
+        let max = self.admitted.view.http.settings.max_headers.into();
+        Ok(Some(IncomingRequest::new(
+            buffers,
+            handle,
+            &request,
+            reader.has_more(),
+            max,
+            String::new,
+        )))
+    }
+
+    fn start(&mut self, id: u64, incoming: IncomingRequest<usize>, receiver: Receiver) {
+        let (handle, rejection) = (incoming.handle, incoming.rejection);
+        let mut requests = self.transport.requests.borrow_mut();
+        if handle == requests.len() {
+            requests.push(None);
+        }
+        requests[handle] = Some(id);
+        drop(requests);
+        let connection = Connection::for_stream(
+            Rc::clone(&self.transport.shared),
+            self.admitted.clone_for_stream(),
+            ClientStream::Http3(H3Stream::new(Rc::clone(&self.transport), id, incoming, receiver)),
+            DrainSignal::clone(&self.drains[0]),
+            u32::try_from(id / STREAM_STEP + 1).unwrap_or(u32::MAX),
+            rejection,
+        );
+        self.tasks.add(
+            handle,
+            (self.make_future)(ClientConnection { connection, slots: self.slots.clone() }),
+        );
+    }
+
+    fn reject(&self, id: u64, error: Error) {
+        self.admitted.counters().requests.add(1);
+        self.admitted.counters().request_ends.count(error.reason);
+        self.transport.fail(id, error);
+    }
+
+    fn update_window(&mut self) {
+        let budget = &self.transport.shared.window_budget;
+        if self.transport.is_uploading.take() && self.window < UPLOAD_WINDOW {
+            self.window += budget.reserve(UPLOAD_WINDOW - self.window);
+            self.transport.quic.set_receive_window(INITIAL_RECEIVE_WINDOW + self.window);
+        }
+        if self.window > 0 && self.tasks.is_empty() && !budget.is_half_free() {
+            // The client continues on a new connection, with a small window.
+            self.lifetime.go_away(Reason::Finished);
+        }
+    }
+
+    fn advance_lifetime(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), Error> {
+        let quic = &self.transport.quic;
+        if self.drains.iter().any(|drain| drain.is_draining()) || self.admitted.view.is_superseded()
+        {
+            self.lifetime.go_away(Reason::Draining);
+        } else if self.transport.session.borrow().is_near_flood_limit() {
+            // A legitimate client continues on a new connection.
+            self.lifetime.go_away(Reason::Finished);
+        }
+        let activity = if !self.tasks.is_empty() || !self.new_streams.is_empty() {
+            Activity::Requests
+        } else if quic.sending_streams() > usize::from(self.control_stream.is_some()) {
+            Activity::Delivery
+        } else {
+            Activity::Idle
+        };
+        self.lifetime.handle_activity(now, activity);
+        let due = loop {
+            match self.lifetime.poll(
+                now,
+                self.admitted.view.http.settings.keep_alive_timeout,
+                quic.rtt(),
+            ) {
+                Action::Ping => quic.ping(),
+                Action::Announce => h3::write_goaway(&mut self.control_output, LAST_STREAM),
+                Action::Limit => {
+                    self.stream_limit = self.next_stream;
+                    h3::write_goaway(&mut self.control_output, self.stream_limit);
+                }
+                Action::Close(reason) => return Err(Error { code: Code::NoError, reason }),
+                Action::WaitUntil(due) => {
+                    break self.new_streams.iter().map(|stream| stream.due).fold(due, Instant::min);
+                }
+            }
+        };
+        self.deadline.set_from(now, due.saturating_duration_since(now));
+        if self.deadline.poll_expired(cx).is_ready() {
+            self.tasks.request_turn();
+        }
+        Ok(())
+    }
+
+    fn send_control_output(&mut self) -> Result<(), Error> {
+        let quic = &self.transport.quic;
+        self.control_stream = self.control_stream.or_else(|| quic.open_control_stream());
+        if let Some(id) = self.control_stream.filter(|_| !self.control_output.is_empty()) {
+            let written = quic.write(id, &self.control_output).ok_or(Code::ClosedCriticalStream)?;
+            self.control_output.drain(..written);
+        }
+        Ok(())
+    }
+}
+
+impl<F> Drop for H3Connection<F> {
+    fn drop(&mut self) {
+        self.transport.shared.window_budget.release(self.window);
+    }
+}

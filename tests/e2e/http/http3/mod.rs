@@ -1,0 +1,78 @@
+//! What is special about HTTP/3. The scenarios of `version_matrix` run over it, too.
+#![allow(clippy::disallowed_types, reason = "clients of tests are no part of a plane")]
+
+mod addresses;
+mod changes;
+pub(crate) mod client;
+mod features;
+mod limits;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use evenkeel_testkit::{Config, Evenkeel, Origin, TempDir, TestCa, TlsClient, WAIT_TIMEOUT};
+
+use crate::support::start;
+use crate::udp::helpers::non_ephemeral_address;
+use client::H3Client;
+
+/// A target, and a certificate for `a.test`.
+pub(crate) struct Site {
+    pub(crate) origin: Origin,
+    pub(crate) authority: TestCa,
+    pub(crate) files: TempDir,
+    address: String,
+}
+
+impl Site {
+    pub(crate) fn new() -> Self {
+        let (authority, files) = (TestCa::new("Test Authority"), TempDir::new());
+        files.write("ca.pem", &authority.pem());
+        authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
+        Self { origin: Origin::start("a"), authority, files, address: non_ephemeral_address() }
+    }
+
+    pub(crate) fn certificate(&self) -> PathBuf {
+        self.files.path().join("a.pem")
+    }
+
+    /// Without `http3`.
+    fn https(&self) -> Config {
+        let certificates = format!("tls.certificates = '{}'", self.certificate().display());
+        Config::http().bind([&self.address]).target(&self.origin).listener(certificates)
+    }
+
+    pub(crate) fn config(&self) -> Config {
+        self.https().listener("http3 = true")
+    }
+
+    fn tls(&self) -> TlsClient {
+        TlsClient::trusting(&self.authority)
+    }
+
+    fn address(&self) -> SocketAddr {
+        self.address.parse().unwrap()
+    }
+
+    async fn connect(&self) -> H3Client {
+        H3Client::connect(self.address(), &self.tls()).await.unwrap()
+    }
+}
+
+/// Runs a test whose connections are served by another thread, so that it may block.
+fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (done, is_done) = tokio::sync::oneshot::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(|| runtime.block_on(is_done));
+        let _done = done;
+        runtime
+            .handle()
+            .block_on(async { tokio::time::timeout(18 * WAIT_TIMEOUT, test).await })
+            .expect("the test is stuck");
+    });
+}
+
+async fn status(client: &H3Client) -> u16 {
+    client.get("/", &[]).await.unwrap().0
+}
