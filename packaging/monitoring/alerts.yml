@@ -150,6 +150,20 @@ groups:
         annotations:
           summary: "{{ $labels.file }} is broken, and a restart would fail; see `evenkeel status certificates`."
 
+      - alert: EvenkeelPeerMissing
+        expr: evenkeel_peers_connected < evenkeel_peers_expected
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not share certificates, limits and bans with all nodes."
+
+      - alert: EvenkeelLimitsUnshared
+        expr: rate(evenkeel_limit_unshared_total[5m]) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Shared rate limits at {{ $labels.instance }} miss requests; compare the nodes' configurations."
+
       - alert: EvenkeelLogLinesLost
         expr: increase(evenkeel_access_log_dropped_total[10m]) > 0 or increase(evenkeel_audit_log_dropped_total[10m]) > 0
         labels: { severity: warning }

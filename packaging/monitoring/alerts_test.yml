@@ -365,6 +365,26 @@ tests:
           - exp_labels: { severity: warning, instance: a, file: bad.pem }
             exp_annotations: { summary: "bad.pem is broken, and a restart would fail; see `evenkeel status certificates`." }
 
+  - name: a missing peer and unshared requests, but not briefly
+    interval: 1m
+    input_series:
+      - { series: 'evenkeel_peers_connected{instance="a"}', values: '2 1 2 1x20' }
+      - { series: 'evenkeel_peers_expected{instance="a"}', values: '2x23' }
+      - { series: 'evenkeel_limit_unshared_total{instance="a"}', values: '0 0 0 0+600x20' }
+    alert_rule_test:
+      - { alertname: EvenkeelPeerMissing, eval_time: 12m, exp_alerts: [] }
+      - alertname: EvenkeelPeerMissing
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "a does not share certificates, limits and bans with all nodes." }
+      - { alertname: EvenkeelLimitsUnshared, eval_time: 12m, exp_alerts: [] }
+      - alertname: EvenkeelLimitsUnshared
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "Shared rate limits at a miss requests; compare the nodes' configurations." }
+
   - name: either log loses lines, but not before a restart
     interval: 1m
     input_series:

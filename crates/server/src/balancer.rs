@@ -12,6 +12,7 @@ use evenkeel_admin::ConnectionSelector;
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
 use evenkeel_net::SessionTickets;
+use evenkeel_net::peers::{Peer, PeerChannel};
 use evenkeel_state::Registry;
 use evenkeel_telemetry::log::{Logs, OpenedLogs, inherit};
 use evenkeel_types::{BindAddr, ListenerName};
@@ -56,6 +57,22 @@ pub(crate) struct Balancer {
     pub(crate) new_process: OnceLock<Arc<NewProcess>>,
     pub(crate) upgrade: UpgradeProgress,
     pub(crate) old_processes: Arc<OldProcesses>,
+    pub(crate) peers: Arc<PeerChannel>,
+}
+
+fn peer_channel(registry: &Registry) -> Arc<PeerChannel> {
+    let snapshot = registry.snapshot();
+    let cluster = snapshot.config.cluster.as_ref();
+    let name = cluster
+        .and_then(|cluster| Some(cluster.node.as_ref()?.to_string()))
+        .or_else(evenkeel_net::host_name);
+    PeerChannel::new(
+        Peer {
+            id: std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()),
+            name: name.unwrap_or_default(),
+        },
+        cluster.is_some(),
+    )
 }
 
 impl Balancer {
@@ -70,6 +87,7 @@ impl Balancer {
         Self {
             file_state: Mutex::new(FileState::new(Arc::clone(&registry.snapshot().base))),
             upgrade: UpgradeProgress::default(),
+            peers: peer_channel(&registry),
             old_processes: Arc::new(OldProcesses::new(Arc::clone(&registry))),
             registry,
             file,

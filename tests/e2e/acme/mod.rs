@@ -2,6 +2,7 @@
 
 mod helpers;
 mod local;
+mod nodes;
 mod on_demand;
 mod pebble;
 mod renewal;

@@ -311,3 +311,29 @@ fn doctor_says_why_a_challenge_cannot_reach_us() {
         assert!(printed.contains("the last attempt failed: tls-alpn-01: the CA"), "{printed}");
     });
 }
+
+#[test]
+fn a_node_answers_the_challenges_of_its_peer() {
+    with_pebble(&USUAL, |world| {
+        let names: Vec<_> = (0..16).map(|number| format!("n{number}.apps.example.com")).collect();
+        let ports = [(); 2].map(|()| evenkeel_testkit::reserve_port());
+        // They share a folder, too, as they might over NFS. The CA reaches only the first.
+        let nodes = [(0, "127.0.0.1:443"), (1, "127.0.0.2:443")].map(|(own, address)| {
+            let config = world.site(&format!("{names:?}"), &super::nodes::sync_table(&ports, own));
+            launch(config.bind([address])).env("SECRET", &"secret".repeat(8)).start()
+        });
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        nodes.iter().for_each(|node| world.assert_served(node, &names));
+        let orders = |result: &str| {
+            nodes.each_ref().map(|node| {
+                node.admin
+                    .metric("evenkeel_certificate_orders_total", &[&format!("result=\"{result}\"")])
+            })
+        };
+        let [first, second] = orders("issued");
+        assert!(
+            first + second == 16.0 && second > 0.0 && orders("failed") == [0.0; 2],
+            "{first} and {second}"
+        );
+    });
+}

@@ -42,7 +42,7 @@ const SECTIONS: [(&str, &str); 7] = [
     ("TLS and tokens", "certificate tls token"),
     ("Agents and tunnels", "agent agents tunnel tunnels"),
     ("Cluster", "cluster gossip grants link moves node replay resume resumes"),
-    ("High availability", "sync vrrp"),
+    ("High availability", "sync vrrp peers limit bans"),
     ("Process", ""),
 ];
 

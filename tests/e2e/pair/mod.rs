@@ -2,6 +2,7 @@
 //! the watchdog, and systemd.
 
 mod affinity_sync;
+mod bans_and_limits;
 pub(crate) mod helpers;
 mod package;
 mod privileges;

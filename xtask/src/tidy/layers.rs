@@ -62,7 +62,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("agent", "data-encoding"),
     // `openssl-probe` only knows where systems keep their authorities.
     ("sdk", "http openssl-probe tokio"),
-    ("affinity-sync vrrp", "tokio"),
+    ("affinity-sync shared-limits vrrp", "tokio"),
     ("admin", "axum http-body-util hyper hyper-util jiff serde serde_json subtle tokio"),
     ("server", "async-trait inotify jiff libc sd-notify tokio"),
 ];

@@ -20,6 +20,11 @@ const FIRST_TICK: u64 = 1 << 35;
 /// This much lag is tolerated.
 const MAX_CLOCK_LAG: Duration = Duration::from_secs(10);
 
+/// How long it may take until other nodes know of a request: a round, and the way to them.
+const SHARING_DELAY: Duration = Duration::from_millis(100);
+/// This many nodes may admit a whole burst each, before they know of each other's.
+const MAX_NODES: u64 = 32;
+
 /// A quota and the virtual clock that measures it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GcraClock {
@@ -32,6 +37,8 @@ pub struct GcraClock {
     speed: u64,
     /// How many ticks a client's TAT may be ahead of the clock for another request to be allowed.
     pub(crate) burst_tolerance: u64,
+    /// How many ticks a TAT can be ahead: a burst, or with other nodes, a debt.
+    pub(crate) max_used: u64,
     /// A TAT that appears further ahead than this has wrapped around, and is in the past.
     pub(crate) max_valid_ahead: u64,
 }
@@ -40,6 +47,23 @@ impl GcraClock {
     /// Starts the clock of a new limit.
     pub fn new(quota: Quota, now: Duration) -> Self {
         Self::from(quota, now, FIRST_TICK)
+    }
+
+    /// The same clock for a limit that other nodes [charge](crate::BudgetTable::charge) too. The burst
+    /// grows by what a client may send during the delay, since late charges would otherwise count
+    /// against a client that keeps to its limit.
+    #[must_use]
+    pub fn shared(self) -> Self {
+        let during_delay = ((SHARING_DELAY.as_nanos() * u128::from(self.speed)) >> 64) as u64 + 2;
+        let burst_tolerance = self.burst_tolerance + during_delay;
+        let max_used = MAX_NODES * (burst_tolerance + TICKS_PER_REQUEST + during_delay);
+        let lag = ((MAX_CLOCK_LAG.as_nanos() * u128::from(self.speed)) >> 64) as u64;
+        Self {
+            burst_tolerance,
+            max_used,
+            max_valid_ahead: self.max_valid_ahead.max(max_used + lag),
+            ..self
+        }
     }
 
     /// The quota being enforced.
@@ -69,6 +93,7 @@ impl GcraClock {
             start_tick,
             speed: speed as u64,
             burst_tolerance: whole.saturating_sub(TICKS_PER_REQUEST),
+            max_used: whole,
             max_valid_ahead: whole + ticks(MAX_CLOCK_LAG) as u64,
         }
     }

@@ -4,9 +4,10 @@ use std::net::IpAddr;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A keyed hash that identifies a client. Only this process can compute it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RateLimitKey(pub(crate) u64);
+/// A keyed hash that identifies a client. Only this process can compute it, and for a shared
+/// limit, its peers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct RateLimitKey(pub u64);
 
 /// Hashes clients to keys. Without the seed, an attacker cannot find two clients that share a key,
 /// and thus a budget.

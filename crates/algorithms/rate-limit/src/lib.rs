@@ -2,7 +2,8 @@
 //! without a lock.
 //!
 //! Owns: the text form of rates, a client's budget (GCRA, the generic cell rate algorithm), the
-//! table of clients with a partly used budget, and how table keys are derived.
+//! table of clients with a partly used budget, how table keys are derived, what nodes tell each
+//! other of their requests (`rounds`), and the table of bans with its merging between nodes.
 //!
 //! Does not know: HTTP, listeners, clocks or randomness. `now` is the monotonic time since an
 //! arbitrary start, and the secret seed of the keys is an argument.
@@ -24,12 +25,20 @@
 //! ```
 
 mod atomic;
+mod bans;
 mod gcra;
 mod key;
+mod network;
 mod rate;
+mod rounds;
+#[cfg(test)]
+mod simulation;
 mod table;
 
+pub use bans::{Ban, BanKey, BanSet, BanTable, MAX_BANS};
 pub use gcra::GcraClock;
 pub use key::{KeyHasher, RateLimitKey};
+pub use network::Network;
 pub use rate::{ParseRateError, Quota, Rate};
+pub use rounds::{Charge, Round, RoundAge};
 pub use table::{BudgetTable, UsedBudget};

@@ -115,6 +115,21 @@ impl BudgetTable {
         }
     }
 
+    /// Takes requests that another node has admitted, into debt if necessary.
+    pub fn charge(&self, pace: &GcraClock, client: RateLimitKey, count: u32, now: Duration) {
+        let tick = pace.tick(now);
+        loop {
+            let slot = self.find(pace, client, tick);
+            let used = if slot.is_own { slot.ahead } else { 0 };
+            let used = (used + u64::from(count) * TICKS_PER_REQUEST).min(pace.max_used.max(used));
+            let next = fingerprint(client) | (tick.wrapping_add(used) & TAT_MASK);
+            if slot.entry.compare_exchange(slot.word, next, Relaxed, Relaxed).is_ok() {
+                self.evictions.fetch_add(u64::from(!slot.is_own && slot.ahead > 0), Relaxed);
+                return;
+            }
+        }
+    }
+
     /// How many requests a client may make now. Takes none of them.
     ///
     /// # Errors
@@ -169,7 +184,7 @@ impl BudgetTable {
         used
     }
 
-    /// Enters a budget from another table, capped at the burst. Call it before the table is used,
+    /// Enters a budget from another table, capped at what it can be here. Call it before the table is used,
     /// or the client may get two entries.
     pub fn restore(&self, pace: &GcraClock, used: UsedBudget, now: Duration) {
         let Some(levels) = self.levels.get(..=usize::from(used.level)) else { return };
@@ -182,7 +197,7 @@ impl BudgetTable {
         }
         let mut slots = entries.iter().map(|entry| EntrySnapshot::read(entry, client, pace, tick));
         if let Some(slot) = slots.find(|slot| slot.is_own || slot.ahead == 0) {
-            let full_at = tick.wrapping_add(used.ticks.min(pace.burst_ticks()));
+            let full_at = tick.wrapping_add(used.ticks.min(pace.max_used));
             slot.entry.store(fingerprint(client) | (full_at & TAT_MASK), Relaxed);
         }
     }

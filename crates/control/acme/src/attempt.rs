@@ -12,6 +12,7 @@ use crate::client::account::IssuerClient;
 use crate::client::order::OrderContext;
 use crate::error::OrderError;
 use crate::local;
+use crate::peers::{Claim, SharedRecords, share};
 use crate::schedule::{FailureKind, HOUR};
 use crate::storage::files::blocking;
 use crate::storage::records::{Issued, PendingOrder, Record, Records};
@@ -23,6 +24,9 @@ pub(crate) struct Attempt<'a> {
     pub(crate) issuer: &'a IssuerClient,
     pub(crate) records: &'a mut Records,
     pub(crate) challenges: &'a Challenges,
+    /// `None` for `local`, since each node has its own.
+    pub(crate) claim: Option<&'a Claim>,
+    pub(crate) shared: &'a SharedRecords,
     pub(crate) has_plain_http: bool,
     /// Order even if nothing can be stored, because expiry would be worse.
     pub(crate) is_overdue: bool,
@@ -42,10 +46,17 @@ impl Attempt<'_> {
             return Ok(Issued::new(certificate, None, unix_time()));
         };
         let account = &self.issuer.account(transport).await?;
-        let cx = OrderContext { account, transport, name: &name, challenges: self.challenges };
+        let cx = OrderContext {
+            account,
+            transport,
+            name: &name,
+            challenges: self.challenges,
+            claim: self.claim,
+        };
         match self.order(&cx).await {
             Ok(certificate) => {
-                Ok(Issued::new(certificate, Some(account.id().to_owned()), unix_time()))
+                let issued = Issued::new(certificate, Some(account.id().to_owned()), unix_time());
+                Ok(Issued { owner: self.issuer.peers.own_name(), ..issued })
             }
             Err(error) => {
                 self.issuer.close_account(account, &error).await;
@@ -111,13 +122,19 @@ impl Attempt<'_> {
             record.issued.as_ref().filter(|old| old.account.as_deref() == Some(cx.account.id()));
         let order = cx.create(own.map(|old| &*old.certificate)).await?;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem();
+        // It must count as newer than the order that it replaces.
+        let created_at = unix_time().max(record.order.as_ref().map_or(0, |old| old.created_at + 1));
         record.order = Some(PendingOrder {
             url: order.url().to_owned(),
             key: key.clone(),
             challenge: kind.as_str().to_owned(),
-            created_at: unix_time(),
+            created_at,
         });
         self.save().await?;
+        share(self.shared, self.records);
+        if let Some(claim) = self.claim {
+            claim.replicate_records(cx.name, vec![self.record().clone()]).await;
+        }
         cx.complete(order, &key, kind, false).await
     }
 

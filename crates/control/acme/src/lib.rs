@@ -5,7 +5,9 @@
 //! The [`Manager`] follows the snapshot and runs one task per name (`renewal`), which publishes its
 //! certificate in the index that handshakes read.
 //!
-//! Does not know: handshakes, listeners' sockets, the admin API, or other nodes.
+//! With other nodes, one of them orders for all (`peers`).
+//!
+//! Does not know: handshakes, listeners' sockets, the admin API, or how nodes find each other.
 
 mod ask;
 mod attempt;
@@ -15,6 +17,7 @@ mod diagnose;
 mod error;
 mod local;
 mod manager;
+mod peers;
 mod renewal;
 mod schedule;
 mod storage;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_config::{CertificateName, Config, IssuerChoice};
 use evenkeel_discovery::NameResolver;
+use evenkeel_net::peers::PeerChannel;
 use evenkeel_rate_limit::Quota;
 use evenkeel_state::{
     AutomaticEntry, AutomaticStatus, CertificateStore, RateLimiter, Registry, Snapshot, unix_time,
@@ -17,6 +18,7 @@ use tracing::{info, warn};
 
 use crate::ask::{Questions, limiter};
 use crate::client::account::IssuerClient;
+use crate::peers::{Exchange, Peers};
 use crate::renewal::{Assignment, RenewalTask};
 use crate::storage::files::{self, StateDirs, blocking};
 use crate::storage::records::{Records, stored_names};
@@ -31,6 +33,9 @@ pub struct Manager {
     registry: Arc<Registry>,
     dirs: StateDirs,
     resolver: NameResolver,
+    peers: Arc<Peers>,
+    /// Held until it runs.
+    exchange: Option<Exchange>,
     root: Arc<Path>,
     /// What the names were last derived from.
     inputs: Option<Inputs>,
@@ -56,8 +61,11 @@ struct TaskHandle {
 
 impl Manager {
     /// Loads the stored certificates. Contacts no CA.
-    pub async fn load(registry: Arc<Registry>, dirs: StateDirs) -> Self {
+    pub async fn load(registry: Arc<Registry>, dirs: StateDirs, channel: Arc<PeerChannel>) -> Self {
+        let (exchange, peers) = Exchange::new(channel);
         let mut manager = Self {
+            peers,
+            exchange: Some(exchange),
             resolver: NameResolver::standalone(Arc::clone(&registry)),
             root: dirs.certificates(&registry.snapshot().config).into(),
             registry,
@@ -85,12 +93,19 @@ impl Manager {
         };
         let mut snapshots = self.registry.subscribe();
         snapshots.mark_changed();
+        let shared = Arc::clone(self.registry.automatic_certificates());
+        let exchange = self
+            .exchange
+            .take()
+            .map(|exchange| async move { exchange.run(&shared.challenges).await });
+        let _exchange: JoinSet<()> = exchange.into_iter().collect();
         let mut questions = Questions::new(Arc::clone(&self.registry));
         let mut tasks = JoinSet::new();
         loop {
             for (name, mut task, assignments) in std::mem::take(&mut self.unstarted) {
                 tasks.spawn(async move {
                     task.run(assignments).await;
+                    drop(task);
                     name
                 });
             }
@@ -175,6 +190,7 @@ impl Manager {
 
     /// The name may have a new task by now.
     fn handle_finished(&mut self, name: &CertificateName) {
+        self.peers.forget(name);
         if self.names.get(name).is_some_and(|task| task.assignment.is_closed()) {
             self.names.remove(name);
             self.registry.automatic_certificates().remove(name);
@@ -232,7 +248,10 @@ impl Manager {
                 Arc::clone(&assignment),
                 requested_at,
             );
-            if !task.is_finished(unix_time()) {
+            if task.is_finished(unix_time()) {
+                drop(task);
+                self.peers.forget(&name);
+            } else {
                 let status = task.status.subscribe();
                 let listeners = assignment.wanted.listeners.clone();
                 shared.insert(name.clone(), AutomaticEntry { listeners, status: status.clone() });
@@ -266,8 +285,12 @@ impl Manager {
             .orders()
             .entry(choice.name().to_owned())
             .or_default();
-        let new =
-            Arc::new(IssuerClient::new(choice.clone(), Arc::clone(&self.root), &self.resolver));
+        let new = Arc::new(IssuerClient::new(
+            choice.clone(),
+            Arc::clone(&self.root),
+            &self.resolver,
+            Arc::clone(&self.peers),
+        ));
         self.issuers.push(Arc::clone(&new));
         new
     }

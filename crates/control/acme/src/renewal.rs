@@ -16,13 +16,19 @@ use crate::client::account::IssuerClient;
 use crate::client::order::identifier;
 use crate::client::transport::DEFAULT_POLL_INTERVAL;
 use crate::error::OrderError;
+use crate::peers::{Claim, SharedRecords, share};
 use crate::schedule::{self, Failure, FailureKind, HOUR, Lifetime, MINUTE, NextAttempt, Renewal};
-use crate::storage::records::{Issued, Records};
+use crate::storage::records::{Issued, Record, Records, merge_replica};
 use crate::wanted::{Demand, Wanted};
 
 /// Timers stand still during a suspend, and the wall clock may be set.
 const MAX_SLEEP: i64 = MINUTE;
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(60);
+const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Longer than any other node waits for its rank.
+const FAILURE_DELAY: Duration = Duration::from_millis(1_200);
+/// The CA may have asked for the renewal because it has revoked the certificate.
+const MAX_MINORITY_WAIT: i64 = 24 * HOUR;
 const SAVE_RETRY_INTERVAL: i64 = 2;
 /// How long a name that a handshake has requested is tried, before it must be requested again.
 const REQUEST_TTL: i64 = 10 * MINUTE;
@@ -47,7 +53,7 @@ enum Step {
     FetchRenewalInfo,
 }
 
-/// Why `on_demand` delays the next attempt.
+/// Why the next attempt is delayed.
 struct Postponement {
     until: i64,
     /// `None` if the `ask` service has refused the name.
@@ -57,6 +63,11 @@ struct Postponement {
 pub(crate) struct RenewalTask {
     registry: Arc<Registry>,
     records: Records,
+    shared: SharedRecords,
+    /// Notified when a peer has sent a newer record.
+    replicas: watch::Receiver<Vec<Record>>,
+    /// The last attempt of this node has failed, so others should go first.
+    has_failed: bool,
     assignment: Arc<Assignment>,
     pub(crate) status: watch::Sender<AutomaticStatus>,
     /// When the `ask` service has allowed a handshake's request.
@@ -85,9 +96,14 @@ impl RenewalTask {
         requested_at: Option<i64>,
     ) -> Self {
         let status = watch::Sender::default();
+        let (shared, replicas) = assignment.issuers[0].peers.register(&records.name);
+        share(&shared, &records);
         let task = Self {
             registry,
             records,
+            shared,
+            replicas,
+            has_failed: false,
             assignment,
             status,
             requested_at,
@@ -114,6 +130,7 @@ impl RenewalTask {
     pub(crate) async fn run(&mut self, mut assignments: watch::Receiver<Arc<Assignment>>) {
         while assignments.has_changed().is_ok() {
             self.assign(Arc::clone(&assignments.borrow_and_update()));
+            self.merge_replicas();
             let now = unix_time();
             self.publish(now);
             if self.is_finished(now) {
@@ -128,10 +145,34 @@ impl RenewalTask {
                     let until = next.map_or(i64::MAX, |(next, _)| next.at).min(now + MAX_SLEEP);
                     let until = UNIX_EPOCH + Duration::from_secs(until.cast_unsigned());
                     let wait = until.duration_since(SystemTime::now()).unwrap_or_default();
-                    let _ = timeout(wait, assignments.changed()).await;
+                    let changed = async {
+                        tokio::select! {
+                            _ = assignments.changed() => {}
+                            _ = self.replicas.changed() => {}
+                        }
+                    };
+                    let _ = timeout(wait, changed).await;
                 }
             }
         }
+    }
+
+    /// Takes what peers have sent for the configured CAs, and offers them the rest.
+    fn merge_replicas(&mut self) {
+        for replica in self.replicas.borrow_and_update().iter() {
+            let is_configured = self
+                .assignment
+                .issuers
+                .iter()
+                .any(|one| one.transport.is_some() && one.folder == replica.folder);
+            if is_configured
+                && merge_replica(&mut self.records.all, replica)
+                && replica.order.is_none()
+            {
+                self.postponed = None;
+            }
+        }
+        share(&self.shared, &self.records);
     }
 
     fn assign(&mut self, new: Arc<Assignment>) {
@@ -223,27 +264,59 @@ impl RenewalTask {
         let permits =
             if step == Step::Order { &issuer.permits } else { &issuer.background_permits };
         // A silent CA and a long queue for renewal information must not delay the renewal itself.
-        let Ok(_permit) = timeout(MAX_QUEUE_TIME, permits.acquire()).await else { return };
+        let Ok(permit) = timeout(MAX_QUEUE_TIME, permits.acquire()).await else { return };
         if assignments.has_changed().unwrap_or(true) {
             return;
         }
         if step == Step::FetchRenewalInfo {
             return self.fetch_renewal_info(&issuer).await;
         }
+        let mut claim = None;
+        if step == Step::Order && issuer.transport.is_some() {
+            claim = self.claim(&issuer).await;
+            if claim.is_none() {
+                drop(permit);
+                // The owner sends the certificate; if it dies instead, the claim is free.
+                let _ =
+                    timeout(CLAIM_RETRY_DELAY + jitter(CLAIM_RETRY_DELAY), self.replicas.changed())
+                        .await;
+                return;
+            }
+        }
         // If the lock cannot be created, saving fails too, and reports that.
         let _lock = self.records.lock().await;
         self.records.merge().await;
+        self.merge_replicas();
         if step == Step::Order && self.next_attempt() == Some(next) {
-            self.postponed = self.admit().await.err();
+            self.postponed = self.admit(&issuer).await.err();
             if self.postponed.is_none() {
-                self.order(&issuer).await;
+                self.order(&issuer, claim.as_ref()).await;
             }
         }
         self.save_certificates().await;
     }
 
-    /// Applies `on_demand` to an attempt.
-    async fn admit(&self) -> Result<(), Postponement> {
+    async fn claim(&self, issuer: &IssuerClient) -> Option<Claim> {
+        if self.has_failed && issuer.peers.own_name().is_some() {
+            tokio::time::sleep(FAILURE_DELAY + jitter(FAILURE_DELAY)).await;
+        }
+        issuer.peers.claim_name(&self.records.name).await
+    }
+
+    /// Applies `on_demand` to an attempt, and leaves a renewal to the larger side of a partition.
+    async fn admit(&self, issuer: &IssuerClient) -> Result<(), Postponement> {
+        if let Some(renewal) =
+            self.renewal().filter(|_| issuer.transport.is_some() && !issuer.peers.has_majority())
+        {
+            let latest = renewal.overdue_at().min(renewal.renew_at + MAX_MINORITY_WAIT);
+            if unix_time() < latest {
+                let error = Some("the renewal waits for a majority of the nodes".to_owned());
+                return Err(Postponement {
+                    until: latest.min(unix_time() + renewal.lifetime.at_most(MINUTE)),
+                    error,
+                });
+            }
+        }
         let wanted = &self.assignment.wanted;
         let after = |wait, error| Postponement {
             until: unix_time() + self.lifetime().map_or(MINUTE, |one| one.at_most(wait)),
@@ -277,7 +350,7 @@ impl RenewalTask {
         })
     }
 
-    async fn order(&mut self, issuer: &IssuerClient) {
+    async fn order(&mut self, issuer: &IssuerClient, claim: Option<&Claim>) {
         let shared = Arc::clone(self.registry.automatic_certificates());
         let attempt = Attempt {
             issuer,
@@ -285,8 +358,11 @@ impl RenewalTask {
             has_plain_http: self.assignment.has_plain_http,
             records: &mut self.records,
             challenges: &shared.challenges,
+            claim,
+            shared: &self.shared,
         };
         let result = attempt.run().await;
+        self.has_failed = result.is_err();
         let name = self.records.name.clone();
         let by = issuer.choice.name();
         let (reason, error) = match result {
@@ -310,6 +386,10 @@ impl RenewalTask {
         // For a certificate, `save_certificates` repeats this and reports the error.
         let _ = self.records.save(&issuer.folder).await;
         self.publish(unix_time());
+        share(&self.shared, &self.records);
+        if let Some(claim) = claim {
+            claim.replicate_records(&name, vec![self.records.entry(&issuer.folder).clone()]).await;
+        }
         self.registry
             .events()
             .emit(EventKind::Certificate { file: format!("automatic:{name}"), error }, reason);
@@ -417,6 +497,7 @@ impl RenewalTask {
         self.status.send_replace(AutomaticStatus {
             certificate: served.map(|issued| Arc::clone(&issued.certificate)),
             issuer: issuers[issuer].choice.name().to_owned(),
+            owner: served.and_then(|issued| issued.owner.clone()),
             is_on_demand: self.assignment.wanted.demand != Demand::Configured,
             is_ordering: next.is_some_and(|next| next.at <= now),
             next_attempt: next.map(|next| next.at.max(now)),
@@ -426,6 +507,10 @@ impl RenewalTask {
             is_unsaved: self.is_unsaved(),
         });
     }
+}
+
+fn jitter(max: Duration) -> Duration {
+    max * (random() % 1_000) as u32 / 1_000
 }
 
 fn random() -> u64 {

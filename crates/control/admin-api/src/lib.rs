@@ -6,6 +6,7 @@
 //!
 //! Does not know: HTTP, how state is kept, or the form of a configuration file.
 
+mod ban;
 mod change;
 mod cluster;
 mod connections;
@@ -23,6 +24,7 @@ mod slow_requests;
 mod status;
 mod target;
 
+pub use ban::{Ban, NewBan};
 pub use change::{Duty, EditPool, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
 pub use cluster::{Agent, Endpoint, Link, Moved, NODE_HEADER, Node, NodeState, Uplinks};
 pub use connections::{Client, Closed, Connection};

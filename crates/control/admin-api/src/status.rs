@@ -248,6 +248,9 @@ pub struct CertificateRenewal {
     pub issuer: String,
     /// `ordering`, `valid`, `failing`, `overdue`, `missing`, or `unused` if it is not renewed.
     pub state: String,
+    /// The node that has ordered the certificate; null if it had no peers.
+    #[serde(default)]
+    pub owner: Option<String>,
     /// Whether the name comes from an agent or an `ask` service.
     pub on_demand: bool,
     /// When the next order begins (RFC 3339, UTC); null if it is not renewed.

@@ -18,7 +18,7 @@ use crate::audit::AuditLog;
 use crate::control::{ApiRejection, ProcessControl};
 use crate::extract::EmptyQuery;
 use crate::handlers::{
-    cluster, configuration, events, explain, health, history, listing, log, pool_changes,
+    bans, cluster, configuration, events, explain, health, history, listing, log, pool_changes,
     revisions, routes, slow_requests, target_changes, targets, traffic, vrrp,
 };
 use crate::middleware::authorize;
@@ -122,6 +122,7 @@ api_routes! {
     "/api/v1/clients" => get(traffic::clients);
     "/api/v1/connections" => get(traffic::connections), delete(traffic::close_served);
     "/api/v1/connections/{id}" => delete(traffic::close);
+    "/api/v1/bans" => get(bans::list), post(bans::add), delete(bans::remove);
     "/api/v1/slow" => get(slow_requests::slow);
     "/api/v1/explain" => post(explain::explain);
     "/api/v1/vrrp" => get(vrrp::list);

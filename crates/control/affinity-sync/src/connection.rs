@@ -1,4 +1,6 @@
-//! A connection between two machines that know the same secret.
+//! A connection between two machines that know the same secret. If both identities end with
+//! [`HAS_CHANNEL`], it continues as the peer channel. Otherwise, which is the case with version 0.2
+//! and older, it carries rounds in one direction.
 //!
 //! ```text
 //! both:      MAGIC · 16 random bytes        these and the secret yield a key for each direction
@@ -18,6 +20,7 @@ use tokio::net::TcpStream;
 const MAGIC: &[u8; 16] = b"evenkeel sync 1\n";
 /// How long any step may take. A peer that works sends something four times a second.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HAS_CHANNEL: u8 = 1;
 pub(crate) const WANT_UPDATES: &[u8] = b"news";
 pub(crate) const WANT_ALL: &[u8] = b"all";
 
@@ -28,13 +31,13 @@ pub(crate) enum Side {
     Receiver,
 }
 
-pub(crate) struct PeerConnection {
+pub(crate) struct SyncConnection {
     stream: TcpStream,
     ours: MessageCipher,
     theirs: MessageCipher,
 }
 
-impl PeerConnection {
+impl SyncConnection {
     /// Returns it with the identity of the other end, once that has proved to know the key.
     pub(crate) async fn open(
         mut stream: TcpStream,
@@ -64,6 +67,10 @@ impl PeerConnection {
         connection.send(identity.to_vec()).await?;
         let other = connection.receive().await?;
         Ok((connection, other))
+    }
+
+    pub(crate) fn into_socket(self) -> TcpStream {
+        self.stream
     }
 
     pub(crate) async fn send(&mut self, message: Vec<u8>) -> io::Result<()> {

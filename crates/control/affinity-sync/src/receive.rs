@@ -1,20 +1,19 @@
-//! Receives entries from the peers.
+//! Accepts the connections of peers.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::limits::MAX_SYNC_PEERS;
+use evenkeel_mux::Role;
 use evenkeel_net::PreAuthLimiter;
-use evenkeel_state::uptime;
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::connection::{PeerConnection, Side, WANT_ALL, WANT_UPDATES};
-use crate::node::LocalNode;
-use crate::tables::SyncTables;
+use crate::connection::{Side, SyncConnection};
+use crate::node::{LocalNode, channel_id};
+use crate::rounds::RoundReceiver;
 
 /// Maximum number of peer connections; each peer has two processes during an upgrade. The same
 /// limit applies to unauthenticated connections, separately for listed and unlisted addresses,
@@ -36,7 +35,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                     continue;
                 };
                 let key = node.config.key.clone();
-                let identity = node.identity;
+                let identity = node.identity();
                 // A peer may connect from another of its addresses, so unlisted addresses may
                 // authenticate too, but in a queue of their own.
                 let is_listed = node.config.peers.iter().any(|peer| peer.ip() == from.ip().to_canonical());
@@ -44,7 +43,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                     node.registry.process_stats().unauthenticated_connections.add(1);
                     continue;
                 };
-                let proof = async move { PeerConnection::open(stream, Side::Receiver, &key, &identity).await };
+                let proof = async move { SyncConnection::open(stream, Side::Receiver, &key, &identity).await };
                 let latest = &mut latest[usize::from(is_listed)];
                 latest.push_back(opening.spawn(permit.authenticate(proof)));
                 if latest.len() > MAX_CONNECTIONS {
@@ -52,7 +51,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                 }
             }
             Some(opened) = opening.join_next() => match opened {
-                Ok(Ok((connection, _))) if connections.len() < MAX_CONNECTIONS => drop(connections.spawn(receive_batches(Arc::clone(node), connection))),
+                Ok(Ok((connection, identity))) if connections.len() < MAX_CONNECTIONS => drop(connections.spawn(serve(Arc::clone(node), connection, identity))),
                 _ => node.registry.process_stats().unauthenticated_connections.add(1),
             },
             // The sender reports why, and connects again.
@@ -61,32 +60,20 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
     }
 }
 
-async fn receive_batches(
+async fn serve(
     node: Arc<LocalNode>,
-    mut connection: PeerConnection,
-) -> io::Result<Infallible> {
-    let mut tables = SyncTables::default();
-    let stats = node.registry.process_stats();
-    // Machines learn of a new target at different times. Once it is known here, request all entries
-    // again.
-    let mut has_missed = false;
-    let mut wants_all = false;
+    mut connection: SyncConnection,
+    identity: Vec<u8>,
+) -> io::Result<()> {
+    if channel_id(&identity).is_some() {
+        return node.run_channel(connection, Role::Server).await;
+    }
+    let mut rounds = RoundReceiver::default();
     loop {
         let batch = connection.receive().await?;
-        if tables.refresh(&node.registry.snapshot()) {
-            wants_all |= std::mem::take(&mut has_missed);
+        if let Some(acknowledgement) = rounds.handle_batch(&node.registry, &batch)? {
+            connection.send(acknowledgement.to_vec()).await?;
         }
-        if batch.is_empty() {
-            connection
-                .send(if std::mem::take(&mut wants_all) { WANT_ALL } else { WANT_UPDATES }.to_vec())
-                .await?;
-            continue;
-        }
-        let (entries, unmatched) =
-            tables.merge(&batch, uptime()).ok_or(io::ErrorKind::InvalidData)?;
-        stats.learned.add(entries);
-        stats.unmatched.add(unmatched);
-        has_missed |= unmatched > 0;
         tokio::task::yield_now().await;
     }
 }

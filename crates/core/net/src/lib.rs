@@ -17,6 +17,7 @@ mod fd_reserve;
 mod files;
 #[cfg(target_os = "linux")]
 pub mod netlink;
+pub mod peers;
 pub mod process;
 pub mod quic;
 mod relay;

@@ -27,6 +27,7 @@ mod tests;
 mod upgrade_state;
 mod worker;
 
+pub use admission::bans::{BanRequest, Bans};
 pub use admission::connection::{
     AcceptedConnection, AdmittedConnection, ClientInfo, ListenerPermit, TlsInfo,
 };
@@ -34,6 +35,7 @@ pub use admission::jwt::{KeySet, TokenVerifier, VerifiedToken};
 pub use admission::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
 pub use admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
+pub use admission::sharing::{SharedSeed, Sharing};
 pub use certificates::automatic::{
     AutomaticCertificates, AutomaticEntry, AutomaticStatus, CertificateRequest, OrderCounts,
 };

@@ -19,7 +19,9 @@ use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, PoolName, Reason, TargetAddr, TargetId};
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::admission::bans::Bans;
 use crate::admission::jwt::KeySet;
+use crate::admission::sharing::Sharing;
 use crate::certificates::CertificateRenewal;
 use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::uptime;
@@ -59,6 +61,8 @@ pub struct Registry {
     metric_history: std::sync::Mutex<MetricHistory>,
     recorder: Arc<FlightRecorder>,
     automatic_certificates: Arc<AutomaticCertificates>,
+    bans: Arc<Bans>,
+    sharing: Arc<Sharing>,
     changes: watch::Sender<u64>,
     signals: Mutex<Option<mpsc::Receiver<TargetReport>>>,
     nodes: ClusterState,
@@ -102,6 +106,8 @@ impl Registry {
             metric_history: std::sync::Mutex::default(),
             recorder: Arc::new(FlightRecorder::new()),
             automatic_certificates: Arc::default(),
+            bans: Arc::default(),
+            sharing: Arc::new(Sharing::new(workers)),
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),
             nodes: ClusterState::default(),
@@ -119,6 +125,16 @@ impl Registry {
     /// What cookies are signed with if no secret is configured.
     pub fn own_key(&self) -> &TokenKey {
         &self.own_key
+    }
+
+    /// Who is banned.
+    pub fn bans(&self) -> &Arc<Bans> {
+        &self.bans
+    }
+
+    /// What shared rate limits have admitted.
+    pub fn sharing(&self) -> &Arc<Sharing> {
+        &self.sharing
     }
 
     /// Stats about stalled workers and affinity table sync.

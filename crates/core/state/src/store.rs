@@ -178,6 +178,7 @@ struct CompiledListener {
     table: Arc<RouteTable>,
     identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     zones: Option<Arc<crate::select::dns_selection::DnsListenerState>>,
+    offences: Option<crate::admission::limits::RateLimiter>,
     /// The filters of each route.
     filters: Arc<[Option<Arc<RouteFilters>>]>,
     /// Those of requests that match no route.

@@ -2,6 +2,7 @@
 //! and counters, as records with one field per line. Records about objects that the new
 //! configuration lacks are skipped.
 
+mod bans;
 mod budgets;
 mod lookups;
 mod members;
@@ -107,6 +108,7 @@ impl Registry {
             records.push(format!("adaptive\n{}\n{}", pool.name(), pool.live.adaptive_limit()));
         }
         records.extend(budgets::export(&snapshot, uptime()));
+        records.extend(bans::export(self.bans(), uptime()));
         records
     }
 
@@ -171,6 +173,7 @@ impl Registry {
         // After the replay of health states, which it corrects.
         self.resume_members(&members::parse(&records));
         budgets::inherit(&snapshot, &records, uptime());
+        bans::inherit(self.bans(), &records, uptime());
         totals::inherit(self, &records);
         self.expect_agents(&endpoints);
         // Only now do the pools of endpoints exist.

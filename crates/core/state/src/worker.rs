@@ -3,16 +3,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use evenkeel_config::Config;
+use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, WorkerId};
 
+use crate::admission::bans::{BanRequest, Bans};
 use crate::admission::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
+use crate::admission::limits::RateLimiter;
+use crate::admission::sharing::Sharing;
 use crate::certificates::automatic::AutomaticCertificates;
-use crate::clock::uptime_at;
+use crate::clock::{uptime, uptime_at};
 use crate::connections::Connections;
 use crate::counters::ListenerCounters;
 use crate::registry::Registry;
@@ -88,6 +93,9 @@ pub struct Worker {
     pub recorder: Arc<FlightRecorder>,
     /// The certificates that are obtained from CAs, and their challenges.
     pub automatic_certificates: Arc<AutomaticCertificates>,
+    /// Who is banned.
+    pub bans: Arc<Bans>,
+    sharing: Arc<Sharing>,
     published: Arc<SnapshotHolder>,
     random: RefCell<SplitMix64>,
     generation: Cell<u64>,
@@ -131,6 +139,8 @@ impl Worker {
             spans: SpanBatch::new(Arc::clone(registry.spans())),
             recorder: Arc::clone(registry.recorder()),
             automatic_certificates: Arc::clone(registry.automatic_certificates()),
+            bans: Arc::clone(registry.bans()),
+            sharing: Arc::clone(registry.sharing()),
             published: Arc::clone(registry.published()),
             random: RefCell::new(SplitMix64::new(seed ^ (u64::from(id.0) << 48))),
             generation: Cell::new(0),
@@ -138,6 +148,69 @@ impl Worker {
             listeners: RefCell::default(),
             token_cache: RefCell::default(),
             pools: RefCell::default(),
+        }
+    }
+
+    /// Like [`RateLimiter::take`]; for a shared limit, the other nodes learn of the request.
+    ///
+    /// # Errors
+    /// The time until the next request is allowed.
+    #[inline]
+    pub fn take_from(
+        &self,
+        limiter: &RateLimiter,
+        client: RateLimitKey,
+        now: Duration,
+    ) -> Result<(), Duration> {
+        limiter.take(client, now)?;
+        if limiter.is_shared() {
+            self.sharing.record(self.id, limiter.number(), client);
+        }
+        Ok(())
+    }
+
+    /// Counts the end of a request or a connection towards the listener's `ban`. `forwarded` is
+    /// the client that a trusted proxy reports.
+    #[inline]
+    pub fn count_offence(
+        &self,
+        view: &ListenerView,
+        reason: Reason,
+        peer: ClientAddr,
+        forwarded: Option<ClientAddr>,
+    ) {
+        if view.offences.is_some() && reason != Reason::Finished {
+            let own = || {
+                peer.ip().filter(|ip| !view.http.settings.trust_forwarded.trusts_peer(Some(*ip)))
+            };
+            self.check_offence(view, reason, forwarded.map_or_else(own, ClientAddr::ip));
+        }
+    }
+
+    #[inline(never)]
+    fn check_offence(&self, view: &ListenerView, reason: Reason, client: Option<IpAddr>) {
+        let listener = &view.config;
+        let (Some(rule), Some(offences), Some(client)) = (&listener.ban, &view.offences, client)
+        else {
+            return;
+        };
+        let client = client.to_canonical();
+        let proxies = listener.proxies.iter().flat_map(|proxies| &proxies.trusted);
+        let is_exempt = || {
+            rule.except.iter().chain(proxies).any(|network| network.contains(&client))
+                || view.http.settings.trust_forwarded.is_proxy(client)
+        };
+        if !rule.on.contains(&reason) || is_exempt() {
+            return;
+        }
+        let (key, now) = (offences.keys().of_address(client), uptime());
+        if self.take_from(offences, key, now).is_err() || offences.left(key, now).is_err() {
+            self.bans.request(BanRequest {
+                listener: listener.name.clone(),
+                rule: Arc::clone(rule),
+                client,
+                reason,
+            });
         }
     }
 

@@ -173,6 +173,8 @@ impl SocketHandler {
             Err(Reason::BadSource)
         } else if !view.config.access.admits(Some(client.ip())) {
             Err(Reason::AddressDenied)
+        } else if self.worker.bans.contains(&view.config.name, Some(client.ip())) {
+            Err(Reason::ClientBanned)
         } else {
             Ok(())
         }

@@ -157,6 +157,9 @@ impl ExplainContext<'_> {
         }
         if !is_met {
             self.reject(Reason::AddressDenied, explanation);
+        } else if self.worker.bans.contains(&self.view.config.name, ip) {
+            self.reject(Reason::ClientBanned, explanation);
+            return false;
         }
         is_met
     }

@@ -25,7 +25,8 @@ impl Acme {
     pub(super) async fn load(balancer: &Balancer) -> Self {
         let registry = Arc::clone(&balancer.registry);
         let dirs = state_dirs(&registry.snapshot().config, balancer.file.as_deref());
-        let manager = Some(Manager::load(Arc::clone(&registry), dirs).await);
+        let manager =
+            Some(Manager::load(Arc::clone(&registry), dirs, Arc::clone(&balancer.peers)).await);
         Self { registry, manager, task: None, reloaded: Arc::default() }
     }
 }

@@ -89,8 +89,14 @@ impl AffinitySync {
         self.close();
         let registry = Arc::clone(&self.balancer.registry);
         registry.process_stats().peers.send_modify(std::collections::BTreeMap::clear);
+        self.balancer.peers.set_expected(evenkeel_net::peers::Route::Sync, Some(0));
         let Some((sync, socket, listener)) = prepared else { return };
-        let syncing = evenkeel_affinity_sync::run(registry, Arc::clone(&sync), listener);
+        let syncing = evenkeel_affinity_sync::run(
+            registry,
+            Arc::clone(&sync),
+            listener,
+            Arc::clone(&self.balancer.peers),
+        );
         self.socket = Some((sync.bind.clone(), socket));
         self.running = Some((sync, self.balancer.tasks.spawn("affinity sync", syncing)));
     }

@@ -35,6 +35,7 @@ pub(super) async fn join(
     let deps = ClusterDeps {
         accept_link: Arc::new(move |socket, permit| router.accept_link(socket, permit)),
         agents_listener: Box::new(move || agents_listener(&own)),
+        channel: Arc::clone(&balancer.peers),
         takes_over,
     };
     if settings.require_join {
@@ -56,7 +57,7 @@ pub(super) async fn join(
 impl Subsystem for ClusterNode {
     fn run<'f>(&'f mut self, _: &'f Tasks) -> BoxFuture<'f, ()> {
         Box::pin(async move {
-            self.cluster.iter().for_each(Cluster::serve);
+            self.cluster.iter_mut().for_each(Cluster::serve);
         })
     }
 

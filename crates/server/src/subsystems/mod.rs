@@ -76,6 +76,8 @@ pub(crate) async fn create(
     let sources = kubernetes.into_iter().chain(docker);
     contributions::wait_for(&balancer.registry, sources, handover.is_some()).await?;
     let acme = acme::Acme::load(balancer).await;
+    // Like the certificates, it subscribes to the peer channel before any peer connects.
+    let sharing = evenkeel_shared_limits::run(registry(), Arc::clone(&balancer.peers));
     // These three learn the targets, so that the first client finds them.
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;
     let cluster =
@@ -96,6 +98,7 @@ pub(crate) async fn create(
         task("dropped log lines", dropped::watch(own())),
         task("memory trimming", with.trimmer.watch()),
         Box::new(cluster),
+        task("shared limits and bans", sharing),
         task("health checks", evenkeel_health_check::run(registry(), seed(), dialer)),
         Box::new(discovery),
         // Drains before the listeners, so that new clients go to another machine.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use evenkeel_config::Cluster as ClusterConfig;
+use evenkeel_net::peers::{PeerChannel, Route};
 use evenkeel_net::{AcceptQueue, BoundSocket};
 use evenkeel_state::{Registry, uptime};
 use evenkeel_types::{BindAddr, NodeId};
@@ -20,6 +21,7 @@ use crate::gossip::engine::{Gossip, GossipIncident, Packet};
 use crate::membership::{NodeIdentity, NodePhase};
 use crate::migration::scheduler::ClusterView;
 use crate::node::{LocalNode, NodeInputs, POLL_INTERVAL};
+use crate::peers;
 use crate::seeds::SeedResolver;
 use crate::transport::{AcceptLink, ClusterTransport, MessageKind, QUEUE_CAPACITY};
 
@@ -38,6 +40,8 @@ pub struct ClusterDeps {
     pub accept_link: AcceptLink,
     /// Where agents can connect at the moment.
     pub agents_listener: Box<dyn Fn() -> Option<BindAddr> + Send + Sync>,
+    /// Gets a connection to each node.
+    pub channel: Arc<PeerChannel>,
     /// This process replaces another one, which still listens on the cluster's port.
     pub takes_over: bool,
 }
@@ -53,8 +57,10 @@ impl fmt::Debug for ClusterDeps {
 pub struct Cluster {
     registry: Arc<Registry>,
     phase: watch::Sender<NodePhase>,
+    channel: Arc<PeerChannel>,
     port: AbortHandle,
-    _tasks: JoinSet<()>,
+    dialer: Option<AbortHandle>,
+    tasks: JoinSet<()>,
 }
 
 impl Cluster {
@@ -85,7 +91,11 @@ impl Cluster {
 
         let [(to_gossip, for_gossip), (to_mover, messages)] =
             [(); 2].map(|()| mpsc::channel(QUEUE_CAPACITY));
-        let transport = ClusterTransport::new(Arc::clone(&registry), [to_gossip, to_mover]);
+        let transport = ClusterTransport::new(
+            Arc::clone(&registry),
+            Arc::clone(&deps.channel),
+            [to_gossip, to_mover],
+        );
         let sender = Arc::clone(&transport);
         let send = move |(to, message): Packet| sender.send(to, MessageKind::Gossip, &message);
         let reporter = Arc::clone(&transport);
@@ -123,11 +133,14 @@ impl Cluster {
         let port = tasks.spawn(transport.listen(listener, deps.accept_link));
         let view = find_others(&mut local, settings, None).await?;
         tasks.spawn(local.run(view));
-        Ok(Self { registry, phase, port, _tasks: tasks })
+        deps.channel.set_expected(Route::Cluster, None);
+        Ok(Self { registry, channel: deps.channel, phase, port, dialer: None, tasks })
     }
 
     /// Marks this node as active, once the listeners are open.
-    pub fn serve(&self) {
+    pub fn serve(&mut self) {
+        let dialing = peers::dial_all(Arc::clone(&self.registry), Arc::clone(&self.channel));
+        self.dialer = Some(self.tasks.spawn(dialing));
         self.phase.send_replace(NodePhase::Active);
     }
 
@@ -137,6 +150,7 @@ impl Cluster {
         self.phase.send_replace(NodePhase::Draining);
         if is_replaced {
             self.port.abort();
+            self.dialer.iter().for_each(AbortHandle::abort);
         }
     }
 
@@ -273,6 +287,10 @@ mod tests {
         let deps = ClusterDeps {
             accept_link: Arc::new(|_: std::net::TcpStream, _: Box<dyn Send>| {}),
             agents_listener: Box::new(|| None),
+            channel: PeerChannel::new(
+                evenkeel_net::peers::Peer { id: 1, name: String::new() },
+                true,
+            ),
             takes_over: false,
         };
         let registry = Arc::new(Registry::new(1, config, 1));

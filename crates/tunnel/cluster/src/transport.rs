@@ -11,6 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use evenkeel_mux::Role;
+use evenkeel_net::peers::{PEER_PREFACE, PeerChannel, PeerConnection, Route};
 use evenkeel_net::{GOSSIP_PREFACE, LINK_PREFACE, PreAuthLimiter, PreAuthPermit, RPC_PREFACE};
 use evenkeel_state::{ApiCall, EventKind, Registry, uptime};
 use evenkeel_tls::ClusterKeys;
@@ -25,6 +27,7 @@ use tracing::debug;
 
 use crate::admission::{HandshakeAdmission, HandshakePermit};
 use crate::gossip::engine::{GossipIncident, Packet};
+use crate::peers::current_keys;
 use crate::reachability::Reachability;
 use crate::rpc;
 
@@ -59,6 +62,7 @@ pub(crate) type AcceptLink = Arc<dyn Fn(std::net::TcpStream, Box<dyn Send>) + Se
 #[derive(Debug)]
 pub(crate) struct ClusterTransport {
     registry: Arc<Registry>,
+    channel: Arc<PeerChannel>,
     /// By [`MessageKind`].
     readers: [mpsc::Sender<Packet>; 2],
     peers: Mutex<PeerTable>,
@@ -72,6 +76,7 @@ type TlsConnection = (TlsStream<TcpStream>, ClusterKeys);
 enum AcceptedConnection {
     Gossip(TlsConnection),
     Call(TlsConnection),
+    Peer(PeerConnection),
     /// A worker has it now.
     Link,
 }
@@ -84,9 +89,14 @@ struct PeerTable {
 }
 
 impl ClusterTransport {
-    pub(crate) fn new(registry: Arc<Registry>, readers: [mpsc::Sender<Packet>; 2]) -> Arc<Self> {
+    pub(crate) fn new(
+        registry: Arc<Registry>,
+        channel: Arc<PeerChannel>,
+        readers: [mpsc::Sender<Packet>; 2],
+    ) -> Arc<Self> {
         Arc::new(Self {
             registry,
+            channel,
             readers,
             peers: Mutex::default(),
             reachability: Mutex::default(),
@@ -198,6 +208,9 @@ impl ClusterTransport {
                     Ok(Ok(AcceptedConnection::Call((stream, _)))) => {
                         rpc::serve_call(&transport.registry, stream, from).await;
                     }
+                    Ok(Ok(AcceptedConnection::Peer(connection))) => {
+                        drop(connection.run(&transport.channel, || transport.keys().ok()).await);
+                    }
                     Ok(Ok(AcceptedConnection::Link)) => {}
                     _ => drop(
                         transport
@@ -244,6 +257,16 @@ impl ClusterTransport {
                 } else {
                     AcceptedConnection::Gossip(secured)
                 })
+            }
+            PEER_PREFACE => {
+                let opening = PeerConnection::open(
+                    &self.channel,
+                    socket,
+                    Role::Server,
+                    Route::Cluster,
+                    self.keys()?,
+                );
+                opening.await.map(AcceptedConnection::Peer)
             }
             LINK_PREFACE => {
                 accept_link(socket.into_std()?, Box::new(permit));
@@ -370,15 +393,7 @@ impl ClusterTransport {
     }
 
     fn keys(&self) -> io::Result<ClusterKeys> {
-        Ok(self
-            .registry
-            .snapshot()
-            .config
-            .cluster
-            .as_ref()
-            .ok_or(ErrorKind::NotFound)?
-            .keys
-            .clone())
+        Ok(current_keys(&self.registry).ok_or(ErrorKind::NotFound)?)
     }
 
     fn peers(&self) -> MutexGuard<'_, PeerTable> {

@@ -21,6 +21,9 @@ impl KeySuite {
         } else if key.starts_with("cluster.") {
             // A process that was started as a node.
             Some(suite!("agents/cluster/keys.rs"))
+        } else if key.contains(".ban.") || key.ends_with(".rate_limit.shared") {
+            // Several clients and machines.
+            Some(suite!("pair/bans_and_limits.rs"))
         } else if key.starts_with("docker.") {
             // A daemon.
             Some(suite!("targets/discovery/docker/labels.rs"))

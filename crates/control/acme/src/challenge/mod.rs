@@ -18,6 +18,7 @@ use tracing::warn;
 use self::dns_lookup::TxtRecord;
 use self::dns_update::Action;
 use crate::error::OrderError;
+use crate::peers::Claim;
 
 /// What the CA expects for one challenge.
 pub(crate) struct Proof<'p> {
@@ -32,6 +33,7 @@ pub(crate) struct Solver<'s> {
     issuer: &'s Issuer,
     names: &'s NameResolver,
     challenges: &'s Challenges,
+    claim: Option<&'s Claim>,
     published: Vec<ChallengeGuard<'s>>,
     /// A record to remove from another name server.
     record: Option<TxtRecord>,
@@ -42,8 +44,9 @@ impl<'s> Solver<'s> {
         issuer: &'s Issuer,
         names: &'s NameResolver,
         challenges: &'s Challenges,
+        claim: Option<&'s Claim>,
     ) -> Self {
-        Self { issuer, names, challenges, published: Vec::new(), record: None }
+        Self { issuer, names, challenges, claim, published: Vec::new(), record: None }
     }
 
     /// Returns once the CA should be able to see the response.
@@ -66,7 +69,10 @@ impl<'s> Solver<'s> {
                 ChallengeResponse::Dns { record, value: proof.key.dns_value() }
             }
         };
-        self.published.push(self.challenges.publish(response));
+        self.published.push(self.challenges.publish(response.clone()));
+        if let Some(claim) = self.claim {
+            claim.replicate_challenge(response).await;
+        }
         Ok(())
     }
 

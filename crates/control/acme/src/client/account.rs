@@ -3,23 +3,24 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
 use evenkeel_config::{ChallengeKind, IssuerChoice};
 use evenkeel_discovery::NameResolver;
 use instant_acme::{Account, ExternalAccountKey, Key, NewAccount};
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use super::transport::Transport;
 use crate::error::OrderError;
+use crate::peers::{Claim, Peers};
 use crate::schedule::{FailureKind, MINUTE};
 use crate::storage::files::{self, blocking};
-use crate::storage::records::folder_of;
+use crate::storage::records::{StoredAccount, account_path, folder_of};
 
 const MAX_CONCURRENT_ORDERS: usize = 8;
+const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_BACKGROUND_STEPS: usize = 2;
 /// A rate limit may concern only one name, so the others wait no longer than this.
 const MAX_SHARED_PAUSE: i64 = MINUTE;
@@ -31,6 +32,7 @@ pub(crate) struct IssuerClient {
     pub(crate) folder: String,
     /// `None` for `local`.
     pub(crate) transport: Option<Transport>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) permits: Semaphore,
     /// For all other work, so that orders never queue behind it.
     pub(crate) background_permits: Semaphore,
@@ -42,30 +44,35 @@ pub(crate) struct IssuerClient {
 #[derive(Default)]
 struct AccountState {
     open: Option<Account>,
-    /// The key thumbprint of a stored account that the CA does not know.
-    unknown: Option<String>,
+    /// The key of the account that was last opened.
+    key: String,
+    /// The keys of accounts that the CA does not know.
+    unknown: Vec<String>,
     /// The last failure to open it, and when that has ended.
     failed: Option<(Instant, OrderError)>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct StoredAccount {
-    url: String,
-    /// PKCS#8, in Base64.
-    key: String,
-    email: Option<String>,
-}
-
 impl IssuerClient {
-    pub(crate) fn new(choice: IssuerChoice, root: Arc<Path>, names: &NameResolver) -> Self {
+    pub(crate) fn new(
+        choice: IssuerChoice,
+        root: Arc<Path>,
+        names: &NameResolver,
+        peers: Arc<Peers>,
+    ) -> Self {
         let transport = match &choice {
             IssuerChoice::Local => None,
             IssuerChoice::Acme(issuer) => {
                 Some(Transport { issuer: Arc::clone(issuer), names: names.clone() })
             }
         };
+        let folder = folder_of(&choice);
+        if transport.is_some() {
+            // One small file, when the settings of an issuer change.
+            peers.set_account(&folder, files::peek(&account_path(&root, &folder)).ok());
+        }
         Self {
-            folder: folder_of(&choice),
+            folder,
+            peers,
             choice,
             root,
             transport,
@@ -88,7 +95,10 @@ impl IssuerClient {
         if let Some((_, error)) = state.failed.as_ref().filter(|(at, _)| requested < *at) {
             return Err(error.clone());
         }
-        let opened = self.open_account(transport, state.unknown.as_deref()).await;
+        let opened = self.open_account(transport, &state.unknown).await.map(|(account, key)| {
+            state.key = key;
+            account
+        });
         state.open = opened.as_ref().ok().cloned();
         state.failed = opened.as_ref().err().map(|error| (Instant::now(), error.clone()));
         opened
@@ -113,9 +123,11 @@ impl IssuerClient {
     /// Makes the next attempt fetch the directory again, whose URLs may have changed.
     pub(crate) async fn close_account(&self, account: &Account, error: &OrderError) {
         let mut state = self.account.lock().await;
-        state.open = None;
-        if error.is_account_unknown {
-            state.unknown = Some(account.key_thumbprint().to_owned());
+        let was_last =
+            state.open.take().is_none_or(|open| open.key_thumbprint() == account.key_thumbprint());
+        if error.is_account_unknown && was_last && !state.unknown.contains(&state.key) {
+            let key = state.key.clone();
+            state.unknown.push(key);
         }
     }
 
@@ -127,52 +139,106 @@ impl IssuerClient {
     async fn open_account(
         &self,
         transport: &Transport,
-        unknown: Option<&str>,
-    ) -> Result<Account, OrderError> {
-        let issuer = &transport.issuer;
-        let directory = transport.directory_uri()?.to_string();
-        let path = self.root.join(&self.folder).join("_account.json");
+        unknown: &[String],
+    ) -> Result<(Account, String), OrderError> {
+        let path = account_path(&self.root, &self.folder);
+        let read = || {
+            let path = path.clone();
+            blocking(move || files::read::<StoredAccount>(&path))
+        };
+        let is_usable = |stored: &StoredAccount| {
+            let der = BASE64.decode(stored.key.as_bytes()).unwrap_or_default();
+            Key::from_pkcs8_der(der.as_slice().into()).is_ok() && !unknown.contains(&stored.key)
+        };
+        // Before the lock, which another node with the same folder may need to finish.
+        let claim = if read().await?.as_ref().is_some_and(is_usable) {
+            None
+        } else {
+            Some(self.claim_account().await)
+        };
         // A stored account is usable even if nothing can be written.
         let lock = files::lock(&self.root, format!("_account.{}", self.folder)).await;
-        let file = path.clone();
-        let stored: Option<StoredAccount> = blocking(move || files::read(&file)).await?;
-        let contact = issuer.email.as_ref().map(|email| format!("mailto:{email}"));
-        let contact: Vec<&str> = contact.as_deref().into_iter().collect();
-        let builder = || Account::builder_with_http(Box::new(transport.clone()));
-        if let Some(mut stored) = stored
-            && let Ok(der) = BASE64.decode(stored.key.as_bytes())
-            && Key::from_pkcs8_der(der.as_slice().into()).is_ok()
-        {
-            let account =
-                builder().from_parts(stored.url.clone(), der.into(), directory.clone()).await?;
-            if Some(account.key_thumbprint()) != unknown {
-                if stored.email != issuer.email {
-                    stored.email.clone_from(&issuer.email);
-                    match account.update_contacts(&contact).await.map_err(OrderError::from) {
-                        Ok(()) => drop(blocking(move || files::write(&path, &stored)).await),
-                        Err(error) => {
-                            warn!("issuer {}: `email` was not updated: {error}", issuer.name);
-                        }
-                    }
+        let own = read().await?.filter(is_usable);
+        let known =
+            own.clone().or_else(|| self.peers.accounts(&self.folder).into_iter().find(is_usable));
+        let (account, stored) = if let Some(stored) = known {
+            self.resume_account(transport, stored).await?
+        } else {
+            if let Err(error) = lock {
+                return Err(error.into());
+            }
+            create_account(transport).await?
+        };
+        if own.as_ref() != Some(&stored) {
+            let copy = stored.clone();
+            blocking(move || files::write(&path, &copy))
+                .await
+                .or_else(|error| if own.is_some() { Ok(()) } else { Err(error) })?;
+        }
+        self.peers.set_account(&self.folder, Some(stored.clone()));
+        if let Some(claim) = claim {
+            claim.replicate_account(stored.clone()).await;
+        }
+        Ok((account, stored.key))
+    }
+
+    async fn claim_account(&self) -> Claim {
+        loop {
+            if let Some(claim) = self.peers.claim_account(&self.folder).await {
+                return claim;
+            }
+            tokio::time::sleep(CLAIM_RETRY_DELAY).await;
+        }
+    }
+
+    async fn resume_account(
+        &self,
+        transport: &Transport,
+        mut stored: StoredAccount,
+    ) -> Result<(Account, StoredAccount), OrderError> {
+        let issuer = &transport.issuer;
+        let der = BASE64.decode(stored.key.as_bytes()).unwrap_or_default();
+        let builder = Account::builder_with_http(Box::new(transport.clone()));
+        let account = builder
+            .from_parts(stored.url.clone(), der.into(), transport.directory_uri()?.to_string())
+            .await?;
+        if stored.email != issuer.email {
+            let contact = contact(transport);
+            match account
+                .update_contacts(contact.as_deref().as_slice())
+                .await
+                .map_err(OrderError::from)
+            {
+                Ok(()) => stored.email.clone_from(&issuer.email),
+                Err(error) => {
+                    warn!("issuer {}: `email` was not updated: {error}", self.choice.name());
                 }
-                return Ok(account);
             }
         }
-        let _lock = lock?;
-        let binding = issuer.eab.as_ref().map(|eab| {
-            ExternalAccountKey::new(eab.id.clone(), &eab.key.decode_base64().unwrap_or_default())
-        });
-        let new = NewAccount {
-            contact: &contact,
-            terms_of_service_agreed: issuer.accept_terms,
-            only_return_existing: false,
-        };
-        let (account, credentials) = builder().create(&new, directory, binding.as_ref()).await?;
-        let key = BASE64.encode(credentials.private_key().secret_pkcs8_der());
-        let stored =
-            StoredAccount { url: account.id().to_owned(), key, email: issuer.email.clone() };
-        blocking(move || files::write(&path, &stored)).await?;
-        info!("issuer {}: registered the account {}", issuer.name, account.id());
-        Ok(account)
+        Ok((account, stored))
     }
+}
+
+fn contact(transport: &Transport) -> Option<String> {
+    transport.issuer.email.as_ref().map(|email| format!("mailto:{email}"))
+}
+
+async fn create_account(transport: &Transport) -> Result<(Account, StoredAccount), OrderError> {
+    let (issuer, contact) = (&transport.issuer, contact(transport));
+    let binding = issuer.eab.as_ref().map(|eab| {
+        ExternalAccountKey::new(eab.id.clone(), &eab.key.decode_base64().unwrap_or_default())
+    });
+    let contact = contact.as_deref();
+    let new = NewAccount {
+        contact: contact.as_slice(),
+        terms_of_service_agreed: issuer.accept_terms,
+        only_return_existing: false,
+    };
+    let builder = Account::builder_with_http(Box::new(transport.clone()));
+    let (account, credentials) =
+        builder.create(&new, transport.directory_uri()?.to_string(), binding.as_ref()).await?;
+    info!("issuer {}: registered the account {}", issuer.name, account.id());
+    let key = BASE64.encode(credentials.private_key().secret_pkcs8_der());
+    let stored = StoredAccount { url: account.id().to_owned(), key, email: issuer.email.clone() };
+    Ok((account, stored))
 }

@@ -15,6 +15,7 @@ use tracing::debug;
 use super::transport::Transport;
 use crate::challenge::{Proof, Solver};
 use crate::error::OrderError;
+use crate::peers::Claim;
 use crate::schedule::FailureKind;
 
 const POLLING: RetryPolicy = RetryPolicy::new()
@@ -28,6 +29,7 @@ pub(crate) struct OrderContext<'c> {
     pub(crate) transport: &'c Transport,
     pub(crate) name: &'c CertificateName,
     pub(crate) challenges: &'c Challenges,
+    pub(crate) claim: Option<&'c Claim>,
 }
 
 /// How a CA identifies a certificate (RFC 9773 §4.1).
@@ -72,8 +74,12 @@ impl OrderContext<'_> {
     ) -> Result<Certificate, OrderError> {
         if order.state().status == OrderStatus::Pending || is_resumed && kind == ChallengeKind::Dns
         {
-            let mut solver =
-                Solver::new(&self.transport.issuer, &self.transport.names, self.challenges);
+            let mut solver = Solver::new(
+                &self.transport.issuer,
+                &self.transport.names,
+                self.challenges,
+                self.claim,
+            );
             let validated = self.validate(&mut order, kind, &mut solver, is_resumed).await;
             solver.clean_up().await;
             validated?;

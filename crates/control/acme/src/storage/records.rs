@@ -41,6 +41,9 @@ pub(crate) struct Issued {
     pub(crate) certificate: Arc<Certificate>,
     /// The URL of the account that has ordered it.
     pub(crate) account: Option<String>,
+    /// The node that has ordered it, if that had peers.
+    #[serde(default)]
+    pub(crate) owner: Option<String>,
     pub(crate) obtained_at: i64,
     pub(crate) renew_at: i64,
     /// The CA's renewal window, from which `renew_at` was drawn.
@@ -57,11 +60,57 @@ pub(crate) struct PendingOrder {
     pub(crate) created_at: i64,
 }
 
+/// An account at one CA: `CA/_account.json`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredAccount {
+    pub(crate) url: String,
+    /// PKCS#8, in Base64.
+    pub(crate) key: String,
+    pub(crate) email: Option<String>,
+}
+
 /// The records of one name at all CAs, including those that are no longer configured.
 pub(crate) struct Records {
     pub(crate) name: CertificateName,
     pub(crate) root: Arc<Path>,
     pub(crate) all: Vec<Record>,
+}
+
+impl Record {
+    /// When its certificate was obtained, and when an attempt has last failed.
+    fn progress(&self) -> (Option<i64>, Option<i64>) {
+        (
+            self.issued.as_ref().map(|one| one.obtained_at),
+            self.failure.as_ref().map(|one| one.failed_at),
+        )
+    }
+
+    fn order_time(&self) -> Option<i64> {
+        self.order.as_ref().map(|order| order.created_at)
+    }
+}
+
+/// Takes a copy from another node or task, if it is newer. Returns whether it was.
+pub(crate) fn merge_replica(all: &mut Vec<Record>, replica: &Record) -> bool {
+    let at = all.iter().position(|own| own.folder == replica.folder);
+    let own = at.map(|at| &all[at]);
+    let is_newer = own.is_none_or(|own| {
+        (replica.progress(), replica.order_time()) > (own.progress(), own.order_time())
+    });
+    if is_newer {
+        let is_unsaved = own.is_some_and(|own| own.is_unsaved)
+            || replica.progress().0 > own.and_then(|own| own.progress().0);
+        let new = Record { is_unsaved, ..replica.clone() };
+        match at {
+            Some(at) => all[at] = new,
+            None => all.push(new),
+        }
+    }
+    is_newer
+}
+
+pub(crate) fn account_path(root: &Path, folder: &str) -> PathBuf {
+    root.join(folder).join("_account.json")
 }
 
 impl Issued {
@@ -70,6 +119,7 @@ impl Issued {
         Self {
             certificate: Arc::new(certificate),
             account,
+            owner: None,
             obtained_at: now,
             renew_at,
             window: None,
@@ -125,11 +175,11 @@ impl Records {
             blocking(move || Self::load(Arc::clone(&root), &files::list(&root), name)).await;
         for stored in stored.all {
             let own = self.entry(&stored.folder);
-            let obtained_at = |record: &Record| record.issued.as_ref().map(|one| one.obtained_at);
-            let failed_at = |record: &Record| record.failure.as_ref().map(|one| one.failed_at);
-            if (obtained_at(&stored), failed_at(&stored)) > (obtained_at(own), failed_at(own)) {
+            if stored.progress() > own.progress() {
                 *own = stored;
-            } else if obtained_at(&stored) == obtained_at(own) && stored.order.is_some() {
+            } else if stored.progress().0 == own.progress().0
+                && stored.order_time() > own.order_time()
+            {
                 own.order = stored.order;
             }
         }
@@ -172,7 +222,7 @@ fn file_stem(name: &str) -> String {
 }
 
 /// A chain and its key, with a checksum, since PEM with a changed letter may still be well-formed.
-mod pem {
+pub(crate) mod pem {
     use serde::de::Error as _;
     use serde::{Deserializer, Serializer};
 
@@ -184,7 +234,7 @@ mod pem {
         sha256: String,
     }
 
-    pub(super) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         certificate: &Certificate,
         out: S,
     ) -> Result<S::Ok, S::Error> {
@@ -192,7 +242,7 @@ mod pem {
         Checked { sha256: sha256(pem.as_bytes()), pem }.serialize(out)
     }
 
-    pub(super) fn deserialize<'d, D: Deserializer<'d>>(
+    pub(crate) fn deserialize<'d, D: Deserializer<'d>>(
         input: D,
     ) -> Result<Arc<Certificate>, D::Error> {
         let stored = Checked::deserialize(input)?;

@@ -1,5 +1,6 @@
 //! One function per path and method.
 
+pub(crate) mod bans;
 pub(crate) mod cluster;
 pub(crate) mod configuration;
 pub(crate) mod events;

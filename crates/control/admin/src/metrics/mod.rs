@@ -7,6 +7,7 @@ mod pools;
 mod problems;
 mod process_stats;
 mod routes;
+mod sharing;
 mod targets;
 mod totals;
 mod transitions;
@@ -94,6 +95,7 @@ pub(crate) fn collect(app: &AppState, snapshot: &Snapshot, sink: &mut dyn Metric
     pools::collect(sink, snapshot);
     problems::collect(sink, app, snapshot);
     cluster::collect(sink, &app.registry);
+    sharing::collect(sink, &app.registry, snapshot);
     vrrp::collect(sink, app.registry.routers());
     targets::collect(sink, snapshot);
     app.transitions.catch_up(app.registry.events());

@@ -39,7 +39,7 @@ fn description_matches_the_committed_file() {
 fn documented_and_served_operations_match() {
     let test_api = TestApi::new();
     let described = operations();
-    assert_eq!(described.len(), 57, "{described:?}");
+    assert_eq!(described.len(), 60, "{described:?}");
     for (method, path) in &described {
         let path =
             if path.ends_with("/events") { format!("{path}?follow=0") } else { path.clone() };

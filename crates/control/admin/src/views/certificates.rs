@@ -103,6 +103,7 @@ pub(crate) fn list_all(registry: &Registry) -> Vec<api::Certificate> {
         };
         let renewal = api::CertificateRenewal {
             issuer: status.issuer,
+            owner: status.owner,
             state: state.to_owned(),
             on_demand: status.is_on_demand,
             next_attempt: status.next_attempt.map(time),

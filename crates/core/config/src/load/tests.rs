@@ -337,6 +337,10 @@ fn around(path: &str, line: &str) -> String {
                 "{whole}{pool}[pool.app.affinity]\nby = \"cookie\"\n[pool.app.affinity.secret]\n{line}"
             )
         }
+        "listener.NAME.ban" => {
+            let after = field("after", "after = \"1/s\"\n");
+            format!("{whole}{pool}[listener.web.ban]\n{after}{line}")
+        }
         "listener.NAME.rate_limit" => {
             let rate = field("rate", "rate = \"1/s\"\n");
             format!("{whole}{pool}[listener.web.rate_limit]\n{rate}{line}")

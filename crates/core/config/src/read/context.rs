@@ -21,6 +21,8 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) is_incomplete: Cell<bool>,
     /// Routes and certificates may be contributed later, so a listener needs none yet.
     pub(crate) has_sources: Cell<bool>,
+    /// The file has neither `[cluster]` nor `[sync]`.
+    pub(crate) is_alone: Cell<bool>,
     /// The content of the files of the TLS listeners so far.
     pub(crate) tls_files: RefCell<Vec<Arc<TlsFiles>>>,
     pub(crate) parsed: ParsedFiles,
@@ -79,6 +81,7 @@ impl<'s> ReadContext<'s> {
             source,
             is_incomplete,
             has_sources: Cell::new(false),
+            is_alone: Cell::default(),
             tls_files,
             parsed: ParsedFiles::default(),
             authorities,
@@ -86,6 +89,14 @@ impl<'s> ReadContext<'s> {
             binds,
             problems,
             hints,
+        }
+    }
+
+    /// Reports a key `shared` if there is no node to share with.
+    pub(crate) fn check_peers(&self, position: &Position) {
+        if self.is_alone.get() {
+            let advice = "add one of them, or remove `shared`".to_owned();
+            self.problem(position, "`shared` needs [cluster] or [sync]".to_owned(), Some(advice));
         }
     }
 

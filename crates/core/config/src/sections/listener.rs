@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod agent;
 pub(crate) mod automatic;
+pub(crate) mod ban;
 pub(crate) mod bind_conflicts;
 pub(crate) mod certificate_files;
 pub(crate) mod dns;
@@ -164,6 +165,10 @@ section! {
     jwt: Option<Arc<Jwt>> = one().inline();
     pub tls?: Option<Arc<Tls>> = one(),
         read reader.if_set(LISTENER.tls, || tls::read(named, protocol));
+    pub ban: Option<Arc<ban::BanRule>> = one();
+    let () = if ban.is_some() && !matches!(protocol, None | Some(Protocol::Http | Protocol::Tcp | Protocol::Tunnel)) {
+        reader.conflict(LISTENER.ban, "`ban` needs connections, since the sender of a datagram may be forged", "remove it");
+    };
     pub http3: Option<http3::Http3> = switch(false);
     http: SubTable<HttpKeys> = one(),
         print service::print_tables;

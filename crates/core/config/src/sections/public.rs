@@ -15,6 +15,7 @@ pub use super::listener::Listener;
 pub use super::listener::access::{AccessList, TrustedProxies};
 pub use super::listener::agent::Agent;
 pub use super::listener::automatic::{AskService, AutomaticTls, OnDemand};
+pub use super::listener::ban::BanRule;
 pub use super::listener::certificate_files::{
     CertificateEntry, CertificateFiles, CertificateLocation,
 };

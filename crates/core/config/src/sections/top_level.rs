@@ -81,6 +81,7 @@ section! {
         };
     workers: SubTable<WorkersKeys> = one(),
         print |config, out| out.put_table(TOP.workers.definition, false, |out| config.workers.print(out));
+    let () = cx.is_alone.set(!tops.iter().any(|top| top.has(TOP.cluster) || top.has(TOP.sync)));
     let () = cx.has_sources.set(tops.iter().any(|top| top.has(TOP.docker) || top.has(TOP.kubernetes)));
     let pools = reader.named(TOP.pool, |named| Pool::read(&named.reader, named.name(PoolName::new)));
     let mut redirects = Vec::new();

@@ -275,6 +275,10 @@ impl AcceptedConnection {
             self.permit.reason = Reason::AddressDenied;
             return Err(Reason::AddressDenied);
         }
+        if self.worker.bans.contains(&self.view.config.name, client.ip()) {
+            self.permit.reason = Reason::ClientBanned;
+            return Err(Reason::ClientBanned);
+        }
         let Self { worker, view, permit } = self;
         let live = worker.connections.register(
             worker.id,
@@ -299,6 +303,13 @@ impl Drop for AdmittedConnection {
             &self.accounting
         {
             debug!(connection = %self.live.id(), reason = %permit.reason(), "connection closed");
+            // Other offences were counted with their requests.
+            if self.view.config.http().is_none()
+                || permit.reason().status() >= 500
+                || permit.reason() == Reason::PlainHttpOnTls
+            {
+                self.worker.count_offence(&self.view, permit.reason(), self.live.client, None);
+            }
         }
     }
 }

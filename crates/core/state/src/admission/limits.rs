@@ -9,6 +9,7 @@ use std::time::Duration;
 use evenkeel_config::{ClientKey, RateLimit};
 use evenkeel_rate_limit::{BudgetTable, GcraClock, KeyHasher, Quota, RateLimitKey, UsedBudget};
 
+use crate::admission::sharing::SharedSeed;
 use crate::atomic::AtomicU32;
 use crate::counters::CachePadded;
 use crate::snapshot::pool::take_below;
@@ -26,6 +27,7 @@ pub fn rate_limit_seed(inherited: Option<u64>) -> u64 {
 #[derive(Debug, Clone)]
 pub struct RateLimiter {
     by: ClientKey,
+    is_shared: bool,
     pace: GcraClock,
     budgets: Arc<ClientBudgets>,
 }
@@ -33,25 +35,36 @@ pub struct RateLimiter {
 #[derive(Debug)]
 struct ClientBudgets {
     keys: KeyHasher,
+    number: u64,
     table: BudgetTable,
 }
 
 impl RateLimiter {
     /// Builds the limiter. `old` is the same limiter before a reload; if it uses the same client
-    /// key, the budgets are kept.
+    /// key and is shared alike, the budgets are kept.
     pub fn new(config: &RateLimit, old: Option<&Self>, now: Duration) -> Self {
-        let by = config.key.clone();
-        match old.filter(|old| old.by == by) {
+        static NUMBERS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+        let (by, is_shared) = (config.key.clone(), config.shared);
+        let adapt = |pace: GcraClock| if is_shared { pace.shared() } else { pace };
+        match old.filter(|old| old.by == by && old.is_shared == is_shared) {
             Some(old) if old.quota() == config.quota => old.clone(),
             Some(old) => {
                 let pace = old.budgets.table.set_quota(&old.pace, config.quota, now);
-                Self { by, pace, budgets: Arc::clone(&old.budgets) }
+                Self { by, is_shared, pace: adapt(pace), budgets: Arc::clone(&old.budgets) }
             }
             None => {
                 let seed = rate_limit_seed(None);
-                let budgets =
-                    ClientBudgets { keys: KeyHasher::new(seed), table: BudgetTable::default() };
-                Self { by, pace: GcraClock::new(config.quota, now), budgets: Arc::new(budgets) }
+                let budgets = ClientBudgets {
+                    keys: KeyHasher::new(seed),
+                    number: NUMBERS.fetch_add(1, Relaxed),
+                    table: BudgetTable::default(),
+                };
+                Self {
+                    by,
+                    is_shared,
+                    pace: adapt(GcraClock::new(config.quota, now)),
+                    budgets: Arc::new(budgets),
+                }
             }
         }
     }
@@ -62,8 +75,26 @@ impl RateLimiter {
     }
 
     /// Makes the keys for [`RateLimiter::take`].
-    pub fn keys(&self) -> &KeyHasher {
-        &self.budgets.keys
+    #[inline]
+    pub fn keys(&self) -> KeyHasher {
+        if self.is_shared { KeyHasher::new(SharedSeed::current().value) } else { self.budgets.keys }
+    }
+
+    /// Whether other nodes count towards it.
+    #[inline]
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    /// Identifies its budgets in this process.
+    #[inline]
+    pub fn number(&self) -> u64 {
+        self.budgets.number
+    }
+
+    /// Takes requests that another node has admitted.
+    pub fn charge(&self, client: RateLimitKey, count: u32, now: Duration) {
+        self.budgets.table.charge(&self.pace, client, count, now);
     }
 
     /// How much each client may do.
@@ -89,12 +120,12 @@ impl RateLimiter {
     }
 
     /// The clients that have used some of their budgets.
-    pub(crate) fn used(&self, now: Duration) -> Vec<UsedBudget> {
+    pub fn used(&self, now: Duration) -> Vec<UsedBudget> {
         self.budgets.table.used(&self.pace, now)
     }
 
-    /// Enters a budget from the old process of an upgrade.
-    pub(crate) fn restore(&self, used: UsedBudget, now: Duration) {
+    /// Enters a budget from the old process of an upgrade, or from a peer.
+    pub fn restore(&self, used: UsedBudget, now: Duration) {
         self.budgets.table.restore(&self.pace, used, now);
     }
 
@@ -150,7 +181,11 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn config(key: &str, rate: &str, burst: u32) -> RateLimit {
-        RateLimit { key: key.parse().unwrap(), quota: Quota { rate: rate.parse().unwrap(), burst } }
+        RateLimit {
+            shared: false,
+            key: key.parse().unwrap(),
+            quota: Quota { rate: rate.parse().unwrap(), burst },
+        }
     }
 
     fn allowed(limiter: &RateLimiter, client: &[u8], now: Duration) -> usize {

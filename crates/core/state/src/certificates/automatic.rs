@@ -49,6 +49,8 @@ pub struct AutomaticStatus {
     pub certificate: Option<Arc<Certificate>>,
     /// The issuer of the certificate or, without one, of the next attempt.
     pub issuer: String,
+    /// The node that has ordered the certificate, if there are several.
+    pub owner: Option<String>,
     /// The name comes from an agent or an `ask` service.
     pub is_on_demand: bool,
     /// An attempt is due or in progress.

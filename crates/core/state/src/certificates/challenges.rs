@@ -6,7 +6,7 @@ use arc_swap::ArcSwap;
 use evenkeel_tls::Certificate;
 
 /// What proves control of a name.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum ChallengeResponse {
     /// HTTP-01.
     Http {
@@ -65,7 +65,8 @@ impl Challenges {
 
     /// The certificate for a server name.
     pub fn tls(&self, requested: &str) -> Option<Arc<Certificate>> {
-        self.0.load().iter().find_map(|response| match &**response {
+        // The newest, since a node that has failed may have left one.
+        self.0.load().iter().rev().find_map(|response| match &**response {
             ChallengeResponse::Tls { server_name, certificate } if server_name == requested => {
                 Some(Arc::clone(certificate))
             }

@@ -120,6 +120,8 @@ pub struct ListenerView {
     pub identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     /// The pools behind the names of a DNS listener.
     pub zones: Option<DnsPools>,
+    /// Counts the offences of each client for `ban`.
+    pub offences: Option<crate::admission::limits::RateLimiter>,
     /// How many of the traces that begin here are reported; `None`: requests are not traced.
     pub tracing: Option<Percentage>,
     /// In the order of the configuration.

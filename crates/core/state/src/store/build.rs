@@ -193,6 +193,7 @@ fn build_listener(
         table: compiled.table,
         identity_headers: compiled.identity_headers,
         zones: None,
+        offences: compiled.offences,
         certificates: None,
         tokens: compiled.tokens,
         filters: compiled.default.clone(),

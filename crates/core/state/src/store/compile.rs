@@ -6,10 +6,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{IdentityHeaders, Listener, Policies, Route};
+use evenkeel_config::{ClientKey, IdentityHeaders, Listener, Policies, RateLimit, Route};
+use evenkeel_rate_limit::Quota;
 
 use super::reuse::{UnchangedRoutes, route_table};
 use super::{CompiledListener, RoutingState};
+use crate::admission::limits::RateLimiter;
 use crate::select::dns_selection::DnsListenerState;
 use crate::snapshot::route_filters::{FilterInput, FilterScope, RouteFilters};
 use crate::stats::route_stats::RouteStats;
@@ -77,6 +79,11 @@ impl RoutingState {
             config: Arc::clone(config),
             zones: config.dns().map(|dns| {
                 Arc::new(DnsListenerState::new(dns, old.and_then(|old| old.zones.as_deref()), now))
+            }),
+            offences: config.ban.as_ref().map(|ban| {
+                let quota = Quota { rate: ban.rate, burst: ban.rate.count() };
+                let limit = RateLimit { key: ClientKey::Address, shared: ban.shared, quota };
+                RateLimiter::new(&limit, old.and_then(|old| old.offences.as_ref()), now)
             }),
             table: route_table(config, old),
             identity_headers: Arc::new(identity_headers),

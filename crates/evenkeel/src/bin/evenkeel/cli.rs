@@ -1,6 +1,7 @@
 //! The command line: the single definition of every subcommand and option, used for the parser, the
 //! help, the man pages and the shell completions.
 
+mod ban;
 mod certificate;
 mod cluster;
 mod config_changes;
@@ -32,6 +33,7 @@ use evenkeel_types::{
 
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::output::CliError;
+pub(crate) use ban::BanCommand;
 pub(crate) use certificate::{AcmeArgs, CertificateCommand, LocalCaArgs};
 pub(crate) use cluster::{AgentArgs, AgentCommand, ConnectArgs, ForwardArgs, NodeCommand};
 pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
@@ -195,6 +197,9 @@ pub(crate) enum CliCommand {
     /// Close a pool for maintenance, or open it again
     #[command(subcommand, after_help = pool::MAINTENANCE_EXAMPLES)]
     Maintenance(MaintenanceCommand),
+    /// Ban an address or network, or lift a ban
+    #[command(subcommand, after_help = ban::EXAMPLES)]
+    Ban(BanCommand),
     /// Show or change the routes of a listener at run time
     #[command(subcommand, after_help = examples::ROUTE)]
     Route(Route),
@@ -233,6 +238,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "target",
     "pool",
     "maintenance",
+    "ban",
     "route",
     "connection",
     "log",
@@ -259,6 +265,7 @@ impl CliCommand {
                 | Self::Target(_)
                 | Self::Pool(_)
                 | Self::Maintenance(_)
+                | Self::Ban(_)
                 | Self::Route(_)
                 | Self::Connection(_)
                 | Self::Log(_)
@@ -461,6 +468,8 @@ pub(crate) enum StatusView {
     Clients,
     /// Open client connections
     Connections,
+    /// Addresses and networks that are banned
+    Bans,
     /// Nodes of the cluster
     Nodes,
     /// Agents, on all nodes

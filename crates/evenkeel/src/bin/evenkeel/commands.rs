@@ -1,16 +1,16 @@
 //! One file per subcommand. The serving subcommands use `serve`.
 
 pub(crate) mod agent;
+pub(crate) mod ban;
 pub(crate) mod certificate;
-pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod connection;
 mod drain;
 pub(crate) mod forward;
 pub(crate) mod health;
+pub(crate) mod help;
 mod last_target;
 pub(crate) mod log;
-pub(crate) mod man;
 pub(crate) mod node;
 pub(crate) mod one_line;
 pub(crate) mod origin;

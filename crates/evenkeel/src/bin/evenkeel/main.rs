@@ -77,12 +77,13 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Top => commands::top::run(&global),
         CliCommand::Target(target) => commands::target::run(&global, &target),
         CliCommand::Pool(command) => commands::pool::run(&global, &command),
+        CliCommand::Ban(command) => commands::ban::run(&global, &command),
         CliCommand::Maintenance(command) => commands::pool::maintenance(&global, &command),
         CliCommand::Route(route) => commands::route::run(&global, &route),
         CliCommand::Connection(connection) => commands::connection::run(&global, &connection),
         CliCommand::Log(args) => commands::log::run(&global, &args),
         CliCommand::Vrrp(args) => commands::vrrp::run(&global, &args),
-        CliCommand::Completions(completions) => commands::completions::run(&completions),
-        CliCommand::Man(man) => commands::man::run(&man),
+        CliCommand::Completions(completions) => commands::help::completions::run(&completions),
+        CliCommand::Man(man) => commands::help::man::run(&man),
     }
 }

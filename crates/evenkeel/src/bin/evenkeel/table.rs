@@ -15,7 +15,7 @@ use std::io;
 
 use clap::builder::styling::{AnsiColor, Style};
 use evenkeel_admin_api::{
-    Certificate, Client, Connection, Listener, ListenerTls, Pool, Problem, Severity, Target,
+    Ban, Certificate, Client, Connection, Listener, ListenerTls, Pool, Problem, Severity, Target,
     TargetState, VirtualRouter,
 };
 use evenkeel_config::EXPIRY_WARNING_DAYS;
@@ -280,6 +280,9 @@ fn automatic_certificates(all: &[Certificate], table_style: TableStyle) -> Strin
             }
         }),
         (text("USED-BY").drop_order(1), |one| summarize_names(&one.listeners)),
+        (text("OWNER").drop_order(2), |one| {
+            or_dash(one.automatic.as_ref().and_then(|own| own.owner.as_ref()))
+        }),
     ];
     let mut table = render(table_style, columns, all, urgency);
     for one in all {
@@ -289,6 +292,18 @@ fn automatic_certificates(all: &[Certificate], table_style: TableStyle) -> Strin
         }
     }
     table
+}
+
+/// Bans.
+pub(crate) fn bans(bans: &[Ban], table_style: TableStyle) -> String {
+    let columns: Columns<Ban, _> = [
+        (text("NETWORK"), |ban| ban.network.clone()),
+        (text("LISTENER"), |ban| ban.listener.as_deref().unwrap_or("*").to_owned()),
+        (number("ENDS-IN"), |ban| age(ban.expires_in_s)),
+        (text("REASON"), |ban| ban.reason.as_deref().unwrap_or("operator").to_owned()),
+        (text("SHARED").drop_order(1), |ban| if ban.shared { "yes" } else { "no" }.to_owned()),
+    ];
+    render(table_style, columns, bans, |_| PLAIN)
 }
 
 /// Virtual routers.

@@ -388,6 +388,12 @@ impl Connection {
         let cell = self.admitted.counters();
         cell.request_ends.count(reason);
         cell.rejected_requests.count(reason);
+        self.admitted.worker.count_offence(
+            &self.admitted.view,
+            reason,
+            self.admitted.live.client,
+            None,
+        );
         if self.pending_rejection != Some(Reason::Internal) {
             // A request that caused a panic was counted when it began.
             cell.requests.add(1);

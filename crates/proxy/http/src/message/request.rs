@@ -177,6 +177,8 @@ impl ParseContext<'_> {
         let client_ip = client.addr(self.client).ip();
         let route_match = if routing::challenge_response(self.worker, &target).is_some() {
             RouteMatch::Challenge
+        } else if self.worker.bans.contains(&self.view.config.name, client_ip) {
+            RouteMatch::Reject(Reason::ClientBanned)
         } else {
             let random =
                 if self.view.table.has_random() { random_number(self.worker.random()) } else { 0 };

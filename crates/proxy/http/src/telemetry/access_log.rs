@@ -28,6 +28,11 @@ impl Drop for Exchange<'_> {
                 self.with_log_line(|line| line.write(&self.admitted.client_info(), reason));
             }
             self.admitted.counters().request_ends.count(reason);
+            if self.view.offences.is_some() && reason.status() < 500 {
+                let (peer, forwarded) =
+                    (self.admitted.live.client, self.request.client.forwarded());
+                self.admitted.worker.count_offence(self.view, reason, peer, forwarded);
+            }
         }
         span::report(self, reason);
         self.admitted.counters().count_response(self.stats.status);

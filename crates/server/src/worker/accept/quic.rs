@@ -155,6 +155,8 @@ impl WorkerContext {
         let client = incoming.address();
         let rejection = if !view.config.access.admits(Some(client.ip())) {
             Some(Reason::AddressDenied)
+        } else if self.worker.bans.contains(&view.config.name, Some(client.ip())) {
+            Some(Reason::ClientBanned)
         } else if self.worker.is_short_of_memory() {
             Some(Reason::Overloaded)
         } else {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use evenkeel_tls::TokenKey;
+use evenkeel_tls::{ClusterKeys, TokenKey};
 use evenkeel_types::BindAddr;
 
 use crate::schema::prelude::*;
@@ -16,6 +16,8 @@ const MIN_SECRET_BYTES: usize = 32;
 section! {
     /// Machines share which client was sent to which target, so that clients keep their targets if
     /// another machine takes over. This applies to pools with `affinity`, and to UDP flows.
+    /// Outside a cluster, they also [share](../operations/shared-state.md) certificates, limits and
+    /// bans.
     SYNC: SyncKeys = "sync";
     pub struct AffinitySyncConfig, read(reader);
 
@@ -32,8 +34,11 @@ section! {
     /// machines.
     pub secret as secret_from?: SecretSource = one().required(), read from;
 
+    let (key, channel_keys) = key.unzip();
     /// Derived from the secret.
     pub key: TokenKey => key?;
+    /// Likewise, for the peer channel.
+    pub channel_keys: ClusterKeys => channel_keys?;
 }
 
 fn reserve(item: &Item<'_>) -> Option<BindAddr> {
@@ -52,12 +57,13 @@ fn peers(reader: &Reader<'_, SyncKeys>) -> Vec<SocketAddr> {
     BTreeSet::from_iter(listed).into_iter().collect()
 }
 
-fn key(item: &Item<'_>, secret: &str) -> Option<TokenKey> {
+fn key(item: &Item<'_>, secret: &str) -> Option<(TokenKey, ClusterKeys)> {
     if secret.trim().len() < MIN_SECRET_BYTES {
         let message = format!("the secret has fewer than {MIN_SECRET_BYTES} characters");
         item.problem(message, Some("make one with `openssl rand -hex 32`".into()));
     }
-    Some(TokenKey::of(secret.trim().as_bytes()))
+    let secret = secret.trim();
+    Some((TokenKey::of(secret.as_bytes()), ClusterKeys::new(&format!("sync\n{secret}"), None)?))
 }
 
 fn bind(text: &str) -> Result<BindAddr, ValueError> {

@@ -20,6 +20,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "target",
             "pool",
             "maintenance",
+            "ban",
             "route",
             "connection",
             "upgrade",

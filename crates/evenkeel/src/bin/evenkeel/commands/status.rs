@@ -104,6 +104,9 @@ fn subject(args: &cli::Status) -> Result<Option<StatusView>, CliError> {
                 "{what} belong to a listener, not to a pool; remove --pool"
             )))
         }
+        Some(StatusView::Bans) if args.pool.is_some() => {
+            Err(CliError::usage("bans belong to no pool; remove --pool"))
+        }
         Some(StatusView::Vrrp) if args.pool.is_some() => {
             Err(CliError::usage("virtual routers belong to no pool; remove --pool"))
         }
@@ -197,6 +200,7 @@ fn page(
             clients.retain(|remembered| matches_pool_filter(args, Some(&remembered.pool)));
             Ok(render(args, &clients, table_style, table::clients))
         }
+        StatusView::Bans => Ok(render(args, &list(client, "bans")?, table_style, table::bans)),
         StatusView::Vrrp => Ok(render(args, &list(client, "vrrp")?, table_style, table::routers)),
         StatusView::Connections => {
             Ok(render(args, &list(client, "connections")?, table_style, table::connections))

@@ -29,7 +29,7 @@ pub(super) fn charge(
     let taken = if ctx.parse_ctx.is_dry_run {
         limiter.left(client, now).map(drop)
     } else {
-        limiter.take(client, now)
+        ctx.parse_ctx.worker.take_from(limiter, client, now)
     };
     taken.map_err(|wait| {
         let fields = state.response_fields(ctx.parse_ctx.buffers);

@@ -211,7 +211,7 @@ impl LimitsAfterWaiting {
                 _ => None,
             };
             let key = budget::key_of(limiter, value, request.client.ip());
-            if let Err(wait) = limiter.take(key, uptime()) {
+            if let Err(wait) = request.worker.take_from(limiter, key, uptime()) {
                 let is_grpc = matches!(request.state.get(), Some(IsGrpc(true)));
                 let fields = request.state.response_fields(&request.shared.buffers);
                 budget::add_retry_headers(fields, scope, limiter.quota(), wait, is_grpc);

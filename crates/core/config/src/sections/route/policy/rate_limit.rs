@@ -30,7 +30,14 @@ section! {
     /// Why this default: `20/m` then allows 20 requests at any moment of a minute.
     burst: Option<u32> = count(1, 1_000_000),
         print |limit, out| out.put(RATE_LIMIT.burst, &Some(limit.quota.burst).filter(|burst| *burst != limit.quota.rate.count()));
+    /// Counts a client's requests on all nodes of `[cluster]` or `[sync]` together, within an
+    /// [error bound](../operations/shared-state.md#rate-limits).
+    /// Why this default: A limit of one node is exact.
+    pub shared: bool = flag(false);
 
+    let () = if shared {
+        reader.cx.check_peers(&reader.key_position(RATE_LIMIT.shared));
+    };
     let () = if matches!(key, Some(ClientKey::Claim(_))) && !has_token {
         reader.conflict(RATE_LIMIT.key, "this key needs a verified token", "add `jwt`, or use another key");
     };

@@ -43,7 +43,7 @@ struct VerifyJob {
 
 impl PasswordVerifier {
     pub(super) fn new(config: &BasicAuth, now: Duration) -> Self {
-        let attempts = RateLimit { key: ClientKey::Address, quota: ATTEMPT_QUOTA };
+        let attempts = RateLimit { shared: false, key: ClientKey::Address, quota: ATTEMPT_QUOTA };
         let shared = SharedUsers::of(config);
         Self {
             config: BasicAuth { users: Arc::clone(&shared.users), ..config.clone() },

@@ -1,0 +1,187 @@
+//! Bans, and how those of several nodes merge.
+//!
+//! Each change has a logical version, and the higher one wins. Times travel as what remains, so clocks
+//! need not agree. A ban that was lifted or shortened stays until it would have expired, so that a
+//! node that has missed the change cannot bring it back. As text, an entry is:
+//!
+//! ```text
+//! LISTENER|* NETWORK COUNTER NODE REMAINING_MS KEPT_MS shared|local CAUSE
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::network::Network;
+
+/// The most entries, including lifted ones.
+pub const MAX_BANS: usize = 100_000;
+/// Of these, automatic bans leave some for operators.
+const MAX_AUTOMATIC_BANS: usize = MAX_BANS - 10_000;
+
+/// A network, on one listener or on all.
+pub type BanKey = (Network, Option<String>);
+
+/// One entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ban {
+    /// When it ends.
+    pub until: Duration,
+    /// The reason of the last offence; `None` for an operator's ban.
+    pub cause: Option<String>,
+    /// Whether other nodes get it.
+    pub is_shared: bool,
+    version: (u64, u64),
+    kept_until: Duration,
+    /// The value of [`BanTable::changes`] after it was entered.
+    change: u64,
+}
+
+/// The bans that one node knows.
+#[derive(Debug, Default)]
+pub struct BanTable {
+    /// Breaks ties between versions.
+    node: u64,
+    entries: BTreeMap<BanKey, Ban>,
+    counter: u64,
+    changes: u64,
+}
+
+impl BanTable {
+    /// `node` must be unique.
+    pub fn new(node: u64) -> Self {
+        Self { node, ..Self::default() }
+    }
+
+    /// Grows with each change.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// The bans in force.
+    pub fn active(&self, now: Duration) -> impl Iterator<Item = (&BanKey, &Ban)> {
+        self.entries.iter().filter(move |(_, ban)| now < ban.until)
+    }
+
+    /// Whether exactly this ban is in force.
+    pub fn is_active(&self, key: &BanKey, now: Duration) -> bool {
+        self.entries.get(key).is_some_and(|ban| now < ban.until)
+    }
+
+    /// Bans, or with an `until` that has passed, lifts a ban. Returns `false` if the table is full.
+    pub fn set(
+        &mut self,
+        key: BanKey,
+        until: Duration,
+        cause: Option<String>,
+        is_shared: bool,
+    ) -> bool {
+        let version = (self.counter.saturating_add(1), self.node);
+        self.enter(key, Ban { until, cause, is_shared, version, kept_until: until, change: 0 })
+    }
+
+    fn enter(&mut self, key: BanKey, mut ban: Ban) -> bool {
+        self.counter = self.counter.max(ban.version.0);
+        let limit = if ban.cause.is_some() { MAX_AUTOMATIC_BANS } else { MAX_BANS };
+        match self.entries.get(&key) {
+            Some(old) if old.version >= ban.version => return false,
+            Some(old) => ban.kept_until = ban.kept_until.max(old.kept_until),
+            None if self.entries.len() >= limit => return false,
+            None => {}
+        }
+        self.changes += 1;
+        self.entries.insert(key, Ban { change: self.changes, ..ban });
+        true
+    }
+
+    /// Forgets what no node can have any more. Returns whether there was any.
+    pub fn expire(&mut self, now: Duration) -> bool {
+        self.entries.extract_if(.., |_, ban| ban.kept_until <= now).count() > 0
+    }
+
+    /// Whether there is nothing to [expire](Self::expire).
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The entries that have changed since that value of [`changes`](Self::changes).
+    pub fn lines(&self, since: u64, with_local: bool, now: Duration) -> Vec<String> {
+        let changed = self.entries.iter().filter(|(_, ban)| {
+            ban.change > since && now < ban.kept_until && (ban.is_shared || with_local)
+        });
+        let line = |((network, listener), ban): (&BanKey, &Ban)| {
+            let [remaining, kept] =
+                [ban.until, ban.kept_until].map(|time| time.saturating_sub(now).as_millis());
+            let (counter, node) = ban.version;
+            let [listener, cause] =
+                [listener, &ban.cause].map(|text| text.as_deref().unwrap_or("*"));
+            format!(
+                "{listener} {network} {counter} {node} {remaining} {kept} {} {cause}",
+                if ban.is_shared { "shared" } else { "local" }
+            )
+        };
+        changed.map(line).collect()
+    }
+
+    /// Takes an entry of another process, unless it is malformed or a newer one is known.
+    pub fn merge(&mut self, line: &str, now: Duration) -> bool {
+        parse(line, now).is_some_and(|(key, ban)| self.enter(key, ban))
+    }
+}
+
+fn parse(line: &str, now: Duration) -> Option<(BanKey, Ban)> {
+    let [listener, network, counter, node, remaining, kept, scope, cause, ..] =
+        line.split(' ').collect::<Vec<_>>()[..]
+    else {
+        return None;
+    };
+    let [listener, cause] = [listener, cause].map(|text| (text != "*").then(|| text.to_owned()));
+    let time = |millis: &str| Some(now.saturating_add(Duration::from_millis(millis.parse().ok()?)));
+    let version = (counter.parse().ok()?, node.parse().ok()?);
+    let ban = Ban {
+        until: time(remaining)?,
+        cause,
+        is_shared: scope == "shared",
+        version,
+        kept_until: time(kept)?,
+        change: 0,
+    };
+    Some(((network.parse().ok()?, listener), ban))
+}
+
+/// The bans in force, for fast lookups.
+#[derive(Debug, Default)]
+pub struct BanSet {
+    prefixes: Vec<u8>,
+    networks: HashMap<Network, Vec<(Option<String>, Duration)>>,
+}
+
+impl BanSet {
+    /// A copy of the table's present state.
+    pub fn of(table: &BanTable, now: Duration) -> Self {
+        let mut networks: HashMap<_, Vec<_>> = HashMap::new();
+        for ((network, listener), ban) in table.active(now) {
+            networks.entry(*network).or_default().push((listener.clone(), ban.until));
+        }
+        let prefixes: BTreeSet<u8> = networks.keys().map(|network| network.prefix).collect();
+        Self { prefixes: prefixes.into_iter().collect(), networks }
+    }
+
+    /// Whether nobody is banned.
+    pub fn is_empty(&self) -> bool {
+        self.networks.is_empty()
+    }
+
+    /// Whether an address is banned on a listener. The clock is read only for a listed one.
+    pub fn contains(&self, listener: &str, ip: IpAddr, now: impl Fn() -> Duration) -> bool {
+        let listed = self
+            .prefixes
+            .iter()
+            .filter_map(|prefix| self.networks.get_key_value(&Network::containing(ip, *prefix)));
+        let mut bans =
+            listed.filter(|(network, _)| network.contains(ip)).flat_map(|(_, bans)| bans);
+        bans.any(|(scope, until)| {
+            scope.as_deref().is_none_or(|name| name == listener) && now() < *until
+        })
+    }
+}

@@ -1,0 +1,68 @@
+//! `[listener.NAME.ban]`.
+
+use std::time::Duration;
+
+use evenkeel_rate_limit::Rate;
+use evenkeel_types::Reason;
+use ipnet::IpNet;
+
+use crate::schema::prelude::*;
+use crate::sections::networks::NETWORK;
+use crate::sections::route::policy::rate_limit::rate;
+
+section! {
+    /// [Bans](../guides/access-control.md#bans) clients that cause too many rejections. A banned
+    /// client's connections are closed at once, and its requests get `client-banned` (403). Only
+    /// with `protocol = "http"`, `"tcp"` or `"tunnel"`.
+    BAN: BanKeys = "listener.NAME.ban";
+    pub struct BanRule, read(reader);
+
+    /// How many offences of one address, or IPv6 /64, lead to a ban, such as `20/m`.
+    after: Text = text("a rate such as \"20/m\"", 32).required(),
+        print |ban, out| out.text(BAN.after, &ban.rate);
+    /// The [reasons](reasons.md) that count as offences: those with a status from 400 to 499,
+    /// floods, `bad-frame`, and failed TLS handshakes.
+    /// Why this default: Well-behaved clients cause neither repeatedly.
+    pub on: Vec<Reason> = one_or_list(&ValueKind::CustomSyntax { what: "a reason such as \"rate-limited\"" }, MAX_ENTRIES)
+        .or_texts(&["rate-limited", "credentials-refused"]);
+    /// How long a ban lasts.
+    /// Why this default: It stops guessing, and others behind the same NAT do not wait long.
+    pub duration: Duration = time(seconds(1), seconds(365 * 86_400), seconds(600));
+    /// Networks that are never banned automatically. Trusted proxies never are.
+    pub except: Vec<IpNet> = one_or_list(&NETWORK, MAX_NETWORKS);
+    /// Counts offences on all nodes of `[cluster]` or `[sync]` together, and bans on all of them.
+    /// Why this default: Nodes may have different clients.
+    pub shared: bool = flag(false);
+
+    let () = if shared {
+        reader.cx.check_peers(&reader.key_position(BAN.shared));
+    };
+    let rate = reader.required(BAN.after).and_then(|item| item.read(rate));
+    /// The offences that lead to a ban.
+    pub rate: Rate => rate?;
+}
+
+text_value!(Reason, offence);
+
+fn offence(text: &str) -> Result<Reason, ValueError> {
+    let is_offence = |reason: &Reason| {
+        let is_rejection = (400..500).contains(&reason.status()) && *reason != Reason::ClientBanned;
+        is_rejection
+            || reason.as_str().ends_with("-flood") && *reason != Reason::HandshakeFlood
+            || matches!(
+                reason,
+                Reason::BadFrame
+                    | Reason::TlsFailed
+                    | Reason::TlsTimeout
+                    | Reason::UnknownServerName
+                    | Reason::ClientCertificateMissing
+                    | Reason::ClientCertificateRefused
+            )
+    };
+    text.parse().ok().filter(is_offence).ok_or_else(|| {
+        ValueError::new(
+            format!("{text:?} is not a reason that a client causes"),
+            "write one such as \"credentials-refused\" or \"file-missing\"",
+        )
+    })
+}

@@ -1,0 +1,190 @@
+//! The subscribers, and the connection that is in use for each peer.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// How many messages may wait in each direction of a stream.
+const QUEUE_CAPACITY: usize = 16;
+
+/// Identifies a process.
+pub type PeerId = u64;
+
+/// What a stream is about. The numbers are part of the format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    /// Affinity tables.
+    Affinity = 0,
+    /// Automatic certificates.
+    Certificates = 1,
+    /// Shared rate limits.
+    Limits = 2,
+    /// Bans.
+    Bans = 3,
+}
+
+/// How two nodes have found each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Route {
+    /// By gossip. It carries all topics but affinity.
+    Cluster,
+    /// By `[sync]`. In a cluster it carries only affinity, and otherwise all topics.
+    Sync,
+}
+
+/// Another process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Peer {
+    /// Its ID, which changes with each start.
+    pub id: PeerId,
+    /// The name of its node.
+    pub name: String,
+}
+
+/// One topic of one connection. Once either side has dropped its sender, the other's receiver ends.
+#[derive(Debug)]
+pub struct PeerStream {
+    /// The other side.
+    pub peer: Peer,
+    /// For messages of one byte up to [`MAX_MESSAGE_BYTES`](super::MAX_MESSAGE_BYTES).
+    pub sender: mpsc::Sender<Vec<u8>>,
+    /// All topics wait while it is full, so reading must never wait for sending.
+    pub receiver: mpsc::Receiver<Vec<u8>>,
+}
+
+/// This process's end of all connections.
+#[derive(Debug)]
+pub struct PeerChannel {
+    pub(super) own: Peer,
+    is_in_cluster: bool,
+    subscribers: Mutex<BTreeMap<Topic, mpsc::UnboundedSender<PeerStream>>>,
+    links: watch::Sender<BTreeMap<(Route, PeerId), Link>>,
+    /// The nodes that should be connected; `None` until a first attempt has been made for each.
+    expected: watch::Sender<BTreeMap<Route, Option<usize>>>,
+}
+
+/// A connection in use, which closes when this is dropped.
+#[derive(Debug)]
+struct Link {
+    dialer: PeerId,
+    guard: oneshot::Sender<()>,
+}
+
+/// The connection's ends of its streams, by the numbers of their topics.
+pub(super) type StreamEnds = HashMap<u8, (mpsc::Sender<Vec<u8>>, mpsc::Receiver<Vec<u8>>)>;
+
+/// Removes a link when its connection ends.
+pub(super) struct Registration<'c> {
+    channel: &'c PeerChannel,
+    /// Ready if the connection is to be closed.
+    pub(super) closed: oneshot::Receiver<()>,
+}
+
+impl PeerChannel {
+    /// The channel of the process `own`.
+    pub fn new(own: Peer, is_in_cluster: bool) -> Arc<Self> {
+        let (subscribers, links, expected) = Default::default();
+        Arc::new(Self { own, is_in_cluster, subscribers, links, expected })
+    }
+
+    /// This process.
+    pub fn own(&self) -> &Peer {
+        &self.own
+    }
+
+    /// Replaces the subscriber of a topic. Connections that lack the topic are made anew.
+    pub fn subscribe(&self, topic: Topic) -> mpsc::UnboundedReceiver<PeerStream> {
+        let (sender, streams) = mpsc::unbounded_channel();
+        self.subscribers().insert(topic, sender);
+        self.links.send_modify(|links| links.retain(|(route, _), _| !self.carries(*route, topic)));
+        streams
+    }
+
+    /// Sets how many other nodes there are on a route; `None` while some have not been tried.
+    pub fn set_expected(&self, route: Route, count: Option<usize>) {
+        self.expected.send_if_modified(|all| all.insert(route, count) != Some(count));
+    }
+
+    /// Waits until each known node has been tried. Returns whether any is configured.
+    pub async fn first_attempts(&self) -> bool {
+        let route = self.main_route();
+        let mut expected = self.expected.subscribe();
+        let _ = expected.wait_for(|all| all.get(&route) != Some(&None)).await;
+        self.is_in_cluster || self.counts() != (0, 0)
+    }
+
+    /// How many other nodes are connected, and how many should be.
+    pub fn counts(&self) -> (usize, usize) {
+        let route = self.main_route();
+        let connected = self.links.borrow().keys().filter(|key| key.0 == route).count();
+        (connected, self.expected.borrow().get(&route).copied().flatten().unwrap_or(0))
+    }
+
+    /// Whether this process has a connection to that one.
+    pub fn is_connected(&self, route: Route, peer: PeerId) -> bool {
+        self.links.borrow().contains_key(&(route, peer))
+    }
+
+    /// Waits until it has none.
+    pub async fn disconnected(&self, route: Route, peer: PeerId) {
+        let _ = self.links.subscribe().wait_for(|links| !links.contains_key(&(route, peer))).await;
+    }
+
+    fn main_route(&self) -> Route {
+        if self.is_in_cluster { Route::Cluster } else { Route::Sync }
+    }
+
+    fn carries(&self, route: Route, topic: Topic) -> bool {
+        route == if topic == Topic::Affinity { Route::Sync } else { self.main_route() }
+    }
+
+    /// The topics to offer, as bits.
+    pub(super) fn topics(&self, route: Route) -> u8 {
+        let subscribers = self.subscribers();
+        let offered = subscribers
+            .iter()
+            .filter(|(topic, to)| self.carries(route, **topic) && !to.is_closed());
+        offered.map(|(topic, _)| 1 << *topic as u8).sum()
+    }
+
+    /// Takes a connection into use. If both sides have dialed, both keep the connection of the lower
+    /// ID, and the result is `None` for the other.
+    pub(super) fn register(
+        &self,
+        route: Route,
+        peer: &Peer,
+        dialer: PeerId,
+        topics: u8,
+    ) -> Option<(Registration<'_>, StreamEnds)> {
+        let key = (route, peer.id);
+        if peer.id == self.own.id
+            || self.links.borrow().get(&key).is_some_and(|link| link.dialer < dialer)
+        {
+            return None;
+        }
+        let (guard, closed) = oneshot::channel();
+        self.links.send_modify(|links| drop(links.insert(key, Link { dialer, guard })));
+        let mut ends = StreamEnds::new();
+        for (topic, subscriber) in
+            self.subscribers().iter().filter(|(topic, _)| topics & (1 << **topic as u8) != 0)
+        {
+            let [(sender, outgoing), (incoming, receiver)] =
+                [(); 2].map(|()| mpsc::channel(QUEUE_CAPACITY));
+            let _ = subscriber.send(PeerStream { peer: peer.clone(), sender, receiver });
+            ends.insert(*topic as u8, (incoming, outgoing));
+        }
+        Some((Registration { channel: self, closed }, ends))
+    }
+
+    fn subscribers(&self) -> MutexGuard<'_, BTreeMap<Topic, mpsc::UnboundedSender<PeerStream>>> {
+        self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.closed.close();
+        self.channel.links.send_modify(|links| links.retain(|_, link| !link.guard.is_closed()));
+    }
+}
