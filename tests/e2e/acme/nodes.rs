@@ -7,7 +7,7 @@ use evenkeel_testkit::{
 };
 
 use super::helpers::{ORDER_TIMEOUT, certificates, site, visit, wait_renewed, wait_state};
-use super::scripted_ca::ScriptedCa;
+use super::scripted_ca::{Reply, ScriptedCa};
 use crate::support::launch;
 
 /// How many orders a node has in progress at most.
@@ -148,4 +148,29 @@ fn a_pair_renews_once_and_a_lone_node_renews_late() {
     let waiting = wait_state(&nodes[0].process, &names[0], "failing");
     assert_eq!(waiting.fault.as_deref(), Some("the renewal waits for a majority of the nodes"));
     wait_renewed(&nodes[0].process, &ca.client(), &names[0], &second);
+}
+
+#[test]
+fn a_node_in_back_off_or_with_a_new_peer_fetches_what_that_has() {
+    let ca = ScriptedCa::start();
+    let ports = [(); 2].map(|()| reserve_port());
+    let names = ["a.example.com", "b.example.com"].map(str::to_owned);
+    let first = Node::start(&names, &ca, |config| config.append(sync_table(&ports, 0)));
+    names.iter().for_each(|name| drop(wait_state(&first.process, name, "valid")));
+    let orders = ca.calls("new-order").len();
+    ca.script(|call| {
+        (call.step == "new-order")
+            .then(|| Reply::error(429, "rateLimited").with("retry-after", 3_600))
+    });
+    let second = Node::start(&names[..1], &ca, |config| config);
+    wait_state(&second.process, &names[0], "missing");
+    // Another issuer table ends the pause for other names, but not this name's back-off.
+    let issuer = format!("{}email = 'a@example.com'\n", ca.issuer("ca"));
+    second.process.reload(
+        site(&second.state, &format!("names = {names:?}"))
+            .workers(1)
+            .append(issuer + &sync_table(&ports, 1)),
+    );
+    names.iter().for_each(|name| drop(wait_state(&second.process, name, "valid")));
+    assert_eq!(ca.calls("new-order").len(), orders + 1);
 }

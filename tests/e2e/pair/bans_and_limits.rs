@@ -224,6 +224,10 @@ fn bans_reach_all_machines_and_survive_a_partition() {
     machines.set_partitioned(&nodes, false);
     wait_banned(&nodes, 2, false);
     wait_banned(&nodes, 3, true);
+    // Its earlier offences are forgotten.
+    assert_eq!(get(&nodes[0], 2, "/secret"), Some(403));
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(get(&nodes[0], 2, "/"), Some(200));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Bans, and how those of several nodes merge.
 //!
-//! Each change has a logical version, and the higher one wins. Times travel as what remains, so clocks
-//! need not agree. A ban that was lifted or shortened stays until it would have expired, so that a
+//! Each change has a version from a hybrid logical clock, and the higher one wins. Times travel as
+//! what remains. A ban that was lifted or shortened stays until it would have expired, so that a
 //! node that has missed the change cannot bring it back. As text, an entry is:
 //!
 //! ```text
@@ -19,8 +19,16 @@ pub const MAX_BANS: usize = 100_000;
 /// Of these, automatic bans leave some for operators.
 const MAX_AUTOMATIC_BANS: usize = MAX_BANS - 10_000;
 
-/// A network, on one listener or on all.
-pub type BanKey = (Network, Option<String>);
+/// What a ban applies to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BanKey {
+    /// The clients.
+    pub network: Network,
+    /// `None` for all.
+    pub listener: Option<String>,
+    /// Whether other nodes get it. They never see the versions of local bans, so these are apart.
+    pub is_shared: bool,
+}
 
 /// One entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,8 +37,6 @@ pub struct Ban {
     pub until: Duration,
     /// The reason of the last offence; `None` for an operator's ban.
     pub cause: Option<String>,
-    /// Whether other nodes get it.
-    pub is_shared: bool,
     version: (u64, u64),
     kept_until: Duration,
     /// The value of [`BanTable::changes`] after it was entered.
@@ -53,6 +59,17 @@ impl BanTable {
         Self { node, ..Self::default() }
     }
 
+    /// Makes later versions exceed the time of day, so that a change on a restarted node is not taken
+    /// for an old one.
+    pub fn advance(&mut self, unix_millis: u64) {
+        self.counter = self.counter.max(unix_millis);
+    }
+
+    /// The keys that have changed since that value of [`changes`](Self::changes).
+    pub fn changed(&self, since: u64) -> impl Iterator<Item = &BanKey> {
+        self.entries.iter().filter(move |(_, ban)| ban.change > since).map(|(key, _)| key)
+    }
+
     /// Grows with each change.
     pub fn changes(&self) -> u64 {
         self.changes
@@ -69,15 +86,9 @@ impl BanTable {
     }
 
     /// Bans, or with an `until` that has passed, lifts a ban. Returns `false` if the table is full.
-    pub fn set(
-        &mut self,
-        key: BanKey,
-        until: Duration,
-        cause: Option<String>,
-        is_shared: bool,
-    ) -> bool {
+    pub fn set(&mut self, key: BanKey, until: Duration, cause: Option<String>) -> bool {
         let version = (self.counter.saturating_add(1), self.node);
-        self.enter(key, Ban { until, cause, is_shared, version, kept_until: until, change: 0 })
+        self.enter(key, Ban { until, cause, version, kept_until: until, change: 0 })
     }
 
     fn enter(&mut self, key: BanKey, mut ban: Ban) -> bool {
@@ -106,10 +117,10 @@ impl BanTable {
 
     /// The entries that have changed since that value of [`changes`](Self::changes).
     pub fn lines(&self, since: u64, with_local: bool, now: Duration) -> Vec<String> {
-        let changed = self.entries.iter().filter(|(_, ban)| {
-            ban.change > since && now < ban.kept_until && (ban.is_shared || with_local)
+        let changed = self.entries.iter().filter(|(key, ban)| {
+            ban.change > since && now < ban.kept_until && (key.is_shared || with_local)
         });
-        let line = |((network, listener), ban): (&BanKey, &Ban)| {
+        let line = |(BanKey { network, listener, is_shared }, ban): (&BanKey, &Ban)| {
             let [remaining, kept] =
                 [ban.until, ban.kept_until].map(|time| time.saturating_sub(now).as_millis());
             let (counter, node) = ban.version;
@@ -117,7 +128,7 @@ impl BanTable {
                 [listener, &ban.cause].map(|text| text.as_deref().unwrap_or("*"));
             format!(
                 "{listener} {network} {counter} {node} {remaining} {kept} {} {cause}",
-                if ban.is_shared { "shared" } else { "local" }
+                if *is_shared { "shared" } else { "local" }
             )
         };
         changed.map(line).collect()
@@ -138,15 +149,8 @@ fn parse(line: &str, now: Duration) -> Option<(BanKey, Ban)> {
     let [listener, cause] = [listener, cause].map(|text| (text != "*").then(|| text.to_owned()));
     let time = |millis: &str| Some(now.saturating_add(Duration::from_millis(millis.parse().ok()?)));
     let version = (counter.parse().ok()?, node.parse().ok()?);
-    let ban = Ban {
-        until: time(remaining)?,
-        cause,
-        is_shared: scope == "shared",
-        version,
-        kept_until: time(kept)?,
-        change: 0,
-    };
-    Some(((network.parse().ok()?, listener), ban))
+    let ban = Ban { until: time(remaining)?, cause, version, kept_until: time(kept)?, change: 0 };
+    Some((BanKey { network: network.parse().ok()?, listener, is_shared: scope == "shared" }, ban))
 }
 
 /// The bans in force, for fast lookups.
@@ -160,7 +164,7 @@ impl BanSet {
     /// A copy of the table's present state.
     pub fn of(table: &BanTable, now: Duration) -> Self {
         let mut networks: HashMap<_, Vec<_>> = HashMap::new();
-        for ((network, listener), ban) in table.active(now) {
+        for (BanKey { network, listener, .. }, ban) in table.active(now) {
             networks.entry(*network).or_default().push((listener.clone(), ban.until));
         }
         let prefixes: BTreeSet<u8> = networks.keys().map(|network| network.prefix).collect();

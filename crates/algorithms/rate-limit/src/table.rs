@@ -130,6 +130,14 @@ impl BudgetTable {
         }
     }
 
+    /// Gives a client its whole budget back.
+    pub fn reset(&self, pace: &GcraClock, client: RateLimitKey, now: Duration) {
+        let slot = self.find(pace, client, pace.tick(now));
+        if slot.is_own {
+            slot.entry.store(0, Relaxed);
+        }
+    }
+
     /// How many requests a client may make now. Takes none of them.
     ///
     /// # Errors

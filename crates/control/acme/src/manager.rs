@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-use evenkeel_config::{CertificateName, Config, IssuerChoice};
+use evenkeel_config::{AffinitySyncConfig, CertificateName, Config, IssuerChoice};
 use evenkeel_discovery::NameResolver;
 use evenkeel_net::peers::PeerChannel;
 use evenkeel_rate_limit::Quota;
@@ -34,6 +34,7 @@ pub struct Manager {
     dirs: StateDirs,
     resolver: NameResolver,
     peers: Arc<Peers>,
+    sync: Option<Arc<AffinitySyncConfig>>,
     /// Held until it runs.
     exchange: Option<Exchange>,
     root: Arc<Path>,
@@ -65,6 +66,7 @@ impl Manager {
         let (exchange, peers) = Exchange::new(channel);
         let mut manager = Self {
             peers,
+            sync: None,
             exchange: Some(exchange),
             resolver: NameResolver::standalone(Arc::clone(&registry)),
             root: dirs.certificates(&registry.snapshot().config).into(),
@@ -137,6 +139,10 @@ impl Manager {
         });
         let shared = Arc::clone(self.registry.automatic_certificates());
         if !is_same {
+            if self.exchange.is_none() && self.sync != snapshot.config.sync {
+                self.peers.expect_changes();
+            }
+            self.sync.clone_from(&snapshot.config.sync);
             self.follow_settings(&snapshot);
             let mut known: Vec<_> = self.names.keys().cloned().collect();
             if last.is_none() && !self.limiters.is_empty() {

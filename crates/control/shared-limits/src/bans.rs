@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_net::peers::PeerStream;
-use evenkeel_rate_limit::Network;
-use evenkeel_state::{BanRequest, Bans, uptime};
+use evenkeel_rate_limit::{BanKey, Network};
+use evenkeel_state::{BanRequest, Bans, Registry, uptime};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -19,7 +19,8 @@ const LINES_PER_MESSAGE: usize = 2_000;
 /// Further bans of one batch are only counted.
 const MAX_LOG_LINES: usize = 10;
 
-pub(crate) async fn run(bans: &Arc<Bans>, mut streams: mpsc::UnboundedReceiver<PeerStream>) {
+pub(crate) async fn run(registry: &Registry, mut streams: mpsc::UnboundedReceiver<PeerStream>) {
+    let bans = registry.bans();
     let Some(mut requests) = bans.take_requests() else { return };
     let merged = Arc::new(Notify::new());
     let serving = async {
@@ -48,7 +49,21 @@ pub(crate) async fn run(bans: &Arc<Bans>, mut streams: mpsc::UnboundedReceiver<P
             sleep(PUBLISH_INTERVAL).await;
         }
     };
-    tokio::join!(serving, publishing);
+    tokio::join!(serving, publishing, forget_offences(registry));
+}
+
+/// A client whose ban has begun or was lifted starts anew, on every node.
+async fn forget_offences(registry: &Registry) {
+    let (mut published, mut seen) = (registry.bans().subscribe(), 0);
+    while published.changed().await.is_ok() {
+        let (table, snapshot) = (registry.bans().table(), registry.snapshot());
+        for key in table.changed(std::mem::replace(&mut seen, table.changes())) {
+            let view = key.listener.as_deref().and_then(|name| snapshot.listeners.get(name));
+            if let Some(offences) = view.and_then(|view| view.offences.as_ref()) {
+                offences.reset(offences.keys().of_address(key.network.address()), uptime());
+            }
+        }
+    }
 }
 
 /// Returns `false` if the table is full.
@@ -56,11 +71,11 @@ fn ban_offenders(bans: &Bans, requests: impl Iterator<Item = BanRequest>) -> boo
     let (mut table, now, mut count) = (bans.table(), uptime(), 0);
     for BanRequest { listener, rule, client, reason } in requests {
         let network = Network::of_client(client);
-        let key = (network, Some(listener.to_string()));
+        let key = BanKey { network, listener: Some(listener.to_string()), is_shared: rule.shared };
         if table.is_active(&key, now) {
             continue;
         }
-        if !table.set(key, now + rule.duration, Some(reason.to_string()), rule.shared) {
+        if !table.set(key, now + rule.duration, Some(reason.to_string())) {
             return false;
         }
         bans.automatic.add(1);

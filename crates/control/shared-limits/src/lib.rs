@@ -22,9 +22,6 @@ use evenkeel_state::Registry;
 pub fn run(registry: Arc<Registry>, channel: Arc<PeerChannel>) -> impl Future<Output = ()> {
     let [for_limits, for_bans] = [Topic::Limits, Topic::Bans].map(|topic| channel.subscribe(topic));
     async move {
-        tokio::join!(
-            limits::run(&registry, &channel, for_limits),
-            bans::run(registry.bans(), for_bans)
-        );
+        tokio::join!(limits::run(&registry, &channel, for_limits), bans::run(&registry, for_bans));
     }
 }

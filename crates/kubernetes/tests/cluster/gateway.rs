@@ -88,6 +88,9 @@ fn every_kind_of_route_is_served() {
             "{ingress: {enabled: false}, gateway: {enabled: true}, namespaces: [default, edge]}",
         );
         let replica = cluster.replica(0).start();
+        // The name of the Gateway's CA, which must never be read from the disk.
+        std::fs::write(replica.dir().join("ca.crt"), evenkeel_testkit::TestCa::new("Other").pem())
+            .unwrap();
         let _occupied = TcpListener::bind("0.0.0.0:9001").unwrap();
         let [a, b] = ["a", "b"].map(|name| cluster.backend("default", name));
         let authority = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "ca" }, "data": { "ca.crt": cluster.authority.pem() } });

@@ -55,7 +55,9 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
     let beside = balancer.file.clone().unwrap_or_else(|| PathBuf::from("config"));
     let mut watching: Option<FileWatcher> = None;
     loop {
-        let listeners = balancer.registry.snapshot().certificates.files();
+        let snapshot = balancer.registry.snapshot();
+        let (listeners, config) = (snapshot.certificates.files(), Arc::clone(&snapshot.config));
+        drop(snapshot);
         let mut watcher = match watching.take() {
             _ if listeners.is_empty() => {
                 if !wait_for(&balancer, &mut changes, has_other_files(&listeners)).await {
@@ -69,7 +71,7 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
         let path = beside.clone();
         let read_at = unix_time();
         let loaded = run_when_possible(move || {
-            let renewals = watcher.scan(|| read_certificates(&listeners, &path));
+            let renewals = watcher.scan(|| read_certificates(&listeners, &config, &path));
             (watcher, renewals)
         });
         let Some((mut watcher, renewals)) = loaded.await else { return };
@@ -126,12 +128,17 @@ fn has_other_files(known: &[Arc<TlsFiles>]) -> impl Fn(&Snapshot) -> bool {
 /// Reads each listener's files. Returns their content, and the paths to watch.
 fn read_certificates(
     listeners: &[Arc<TlsFiles>],
+    config: &evenkeel_config::Config,
     beside: &Path,
 ) -> (Vec<CertificateRenewal>, WatchedPaths) {
     let files = FileSource::beside(beside);
     let renewal = |old: &Arc<TlsFiles>| {
-        let new = old.renewed(&files);
-        let new = if new == **old { Arc::clone(old) } else { Arc::new(new) };
+        // The files of a contributed listener exist only in memory, whatever the disk has.
+        let is_on_disk = config
+            .listener(old.listener.as_str())
+            .is_some_and(|listener| listener.origin.is_none());
+        let new = is_on_disk.then(|| old.renewed(&files)).filter(|new| *new != **old);
+        let new = new.map_or_else(|| Arc::clone(old), Arc::new);
         CertificateRenewal { old: Arc::clone(old), new }
     };
     let renewed = listeners.iter().map(renewal).collect();

@@ -15,6 +15,19 @@ pub(crate) struct ListenAddr {
 }
 
 impl ListenAddr {
+    /// Whether the two differ, and one is a wildcard that includes the other.
+    pub(crate) fn competes_with(&self, other: &Self) -> bool {
+        let includes = match (&self.address, &other.address) {
+            (BindAddr::Ip(a), BindAddr::Ip(b)) => {
+                a.is_ipv4() == b.is_ipv4() && (a.ip().is_unspecified() || b.ip().is_unspecified())
+            }
+            _ => true,
+        };
+        includes
+            && self != other
+            && (self.transport, self.port()) == (other.transport, other.port())
+    }
+
     /// All addresses that this listener is configured to listen on.
     pub(crate) fn all(listener: &Listener) -> impl Iterator<Item = Self> + '_ {
         let transports: &[Transport] = match listener.protocol() {

@@ -516,6 +516,7 @@ impl ListenerManager {
                 is_new: false,
             }));
         }
+        self.check_quic_overlap(listen_addr)?;
         // As in an upgrade, they are served in another bank.
         if let Some(group) = self.draining_group(listen_addr) {
             let copies = group
@@ -536,6 +537,28 @@ impl ListenerManager {
             sockets,
             is_new: true,
         }))
+    }
+
+    /// The kernel gives a datagram to the more specific of two sockets, whichever has its connection.
+    fn check_quic_overlap(&self, new: &ListenAddr) -> Result<(), BindError> {
+        let served =
+            self.held.values().flat_map(|held| held.sockets.values()).map(|served| &served.at);
+        let draining = self
+            .draining_quic
+            .iter()
+            .filter(|(_, group)| group.strong_count() > 0)
+            .map(|(at, _)| at);
+        let Some(old) = served
+            .chain(draining)
+            .find(|old| new.transport == Transport::Quic && new.competes_with(old))
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "HTTP/3 is in use on {}; reload without `http3` first and let its connections end, or restart",
+            old.address
+        );
+        Err(BindError { address: new.address.clone(), source: std::io::Error::other(message) })
     }
 
     fn draining_group(&self, address: &ListenAddr) -> Option<Arc<QuicSockets>> {

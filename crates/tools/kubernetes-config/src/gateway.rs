@@ -35,7 +35,12 @@ pub(crate) fn translate<'o>(
     objects: &'o Objects,
     output: &mut Output<'o>,
 ) -> Outcome {
-    let mut outcome = Outcome::default();
+    let is_https_fixed = config.listeners.iter().any(|listener| {
+        listener.origin.is_none()
+            && listener.tls.is_some()
+            && listener.bind.iter().any(|address| address.port() == Some(443))
+    });
+    let mut outcome = Outcome { is_https_fixed, ..Outcome::default() };
     let of_gateway = settings.gateway.as_ref().and_then(|name| objects.gateways.get(name));
     let class = settings
         .gateway_class

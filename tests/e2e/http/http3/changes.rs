@@ -152,6 +152,9 @@ fn a_reload_turns_it_on_and_off_and_replaces_the_certificate() {
         proxy.reload(site.https());
         let _control = client.goaway().await.unwrap();
         // The old sockets are still in use.
+        proxy.write_config(site.config().bind([format!(":{}", site.address().port())]));
+        let rejection = proxy.admin.request("POST", "/api/v1/reload", "").text();
+        assert!(rejection.contains("HTTP/3 is in use on 127.0.0.1"), "{rejection}");
         proxy.reload(site.config());
         assert_eq!(status(&H3Client::connect(site.address(), &other).await.unwrap()).await, 200);
         upload.finish();

@@ -111,7 +111,11 @@ fn guards_files_and_compression_apply() {
 #[test]
 fn client_certificates_are_verified() {
     let site = Site::new();
-    let proxy = start(site.config().listener(site.files.expand("tls.client_ca = '{dir}/ca.pem'")));
+    let proxy = start(
+        site.config()
+            .listener(site.files.expand("tls.client_ca = '{dir}/ca.pem'"))
+            .listener("ban = { after = '1/h', on = 'client-certificate-refused' }"),
+    );
     run(async {
         let anna = site.tls().with_certificate(&site.authority.issue(&["anna.test"]));
         let client = H3Client::connect(site.address(), &anna).await.unwrap();
@@ -136,6 +140,7 @@ fn client_certificates_are_verified() {
             }
             wait_until(reason, WAIT_TIMEOUT, || proxy.admin.connections_ended(reason) == 1);
         }
+        wait_until("a ban", WAIT_TIMEOUT, || proxy.admin.metric("evenkeel_bans", &[]) == 1.0);
     });
 }
 

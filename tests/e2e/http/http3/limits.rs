@@ -86,8 +86,8 @@ fn random_datagrams_get_no_larger_response_and_harm_nobody() {
             }
         }
         assert!(received < sent / 4, "{received} of {sent}");
+        assert_eq!(proxy.admin.listener("web").open, 1);
     });
-    assert_eq!(proxy.admin.listener("web").open, 1);
 }
 
 #[test]
@@ -128,5 +128,29 @@ fn a_malformed_or_stalled_head_fails_alone_and_idle_connections_close() {
         assert_eq!(stalled.aborted().await, Failure::Stream(0x10d));
         assert_eq!(proxy.admin.requests_ended("header-timeout"), 1);
         assert_eq!(client.close_code().await, NO_ERROR);
+    });
+}
+
+#[test]
+fn waiting_uploads_delay_no_other_request() {
+    let site = Site::new();
+    site.origin.set(|origin| origin.delay_head = 6 * WAIT_TIMEOUT);
+    let config = site.config().pool("limits = { connections = 1, queue_timeout = '1m' }");
+    let _proxy = start(config.route("path = '/local'", "respond = { status = 200 }"));
+    run(async {
+        let client = site.connect().await;
+        let mut waiting = vec![client.request("GET", "/", &[]).await.unwrap()];
+        waiting[0].finish();
+        site.origin.wait_requests(1);
+        for _ in 0..3 {
+            let mut upload =
+                client.request("POST", "/", &[("content-length", "2000000")]).await.unwrap();
+            tokio::time::timeout(WAIT_TIMEOUT, upload.send_data(&vec![0; 900_000]))
+                .await
+                .unwrap()
+                .unwrap();
+            waiting.push(upload);
+        }
+        assert_eq!(client.get("/local", &[]).await.unwrap().0, 200);
     });
 }

@@ -103,7 +103,7 @@ health.key = "key.pem" # [pool.NAME.health]: key
 "#;
 
 /// Keys that name something that is written, or that only a running process reads.
-const OTHER_KEYS: [&str; 10] = [
+const OTHER_KEYS: [&str; 11] = [
     // These are sent as they are.
     "files = { … } in [[listener.NAME.route]]: index",
     "files = { … } in [[listener.NAME.route]]: root",
@@ -114,6 +114,8 @@ const OTHER_KEYS: [&str; 10] = [
     "[privileges]: chroot",
     "[access_log]: path",
     "[listener.NAME.dsr]: pin_directory",
+    // The Kubernetes client reads it, as kubectl does.
+    "[kubernetes]: kubeconfig",
     // See `a_running_process_reads_every_encoding`.
     "[pool.NAME.discover]: file",
 ];

@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::CertificateName;
 use evenkeel_net::peers::{PeerChannel, PeerStream, Topic};
 use evenkeel_state::{ChallengeGuard, Challenges};
 use tokio::sync::{mpsc, oneshot};
@@ -35,8 +34,8 @@ pub(crate) struct Exchange {
 #[derive(Default)]
 struct OwnKey {
     reply: Option<oneshot::Sender<Option<Claim>>>,
-    /// The peers that may get its secrets.
-    wanted_by: BTreeSet<LinkId>,
+    /// The names that each peer may get secrets for.
+    wanted_by: HashMap<LinkId, Vec<String>>,
     /// For peers that connect later.
     challenge: Option<Body>,
     /// The number of a barrier, the peers that have yet to acknowledge it, and who waits for that.
@@ -100,6 +99,7 @@ impl Exchange {
                     state.claims.handle_connected(state.serial, stream.peer.id);
                     let task = tasks.spawn(relay(state.serial, stream, outgoing, inbox.clone()));
                     state.links.insert(state.serial, (queue, task));
+                    state.fetch_missing(state.serial);
                 }
                 Some((link, message)) = received.recv() => match message {
                     Some(message) => state.handle_message(link, message),
@@ -111,7 +111,7 @@ impl Exchange {
                     state.answered.retain(|_, (_, since)| since.elapsed() < CHALLENGE_TTL);
                 }
             }
-            state.flush();
+            state.flush(&[]);
         }
     }
 }
@@ -146,7 +146,11 @@ impl Running<'_> {
     fn handle_command(&mut self, command: Command) {
         match command {
             Command::Position(key, reply) => drop(reply.send(self.claims.position(&key))),
+            Command::Unsettle => self.settled_at = Instant::now() + SETTLE_TIME,
             Command::Claim(key, reply) => {
+                if !self.peers.channel.has_tried_all() {
+                    self.settled_at = Instant::now() + SETTLE_TIME;
+                }
                 if self.settled_at <= Instant::now() && self.claims.claim(&key) {
                     self.own.insert(key, OwnKey { reply: Some(reply), ..OwnKey::default() });
                 }
@@ -154,12 +158,12 @@ impl Running<'_> {
             Command::Replicate(key, body, reply) => {
                 let Some(own) = self.own.get_mut(&key) else { return };
                 let is_challenge = matches!(body, Body::Challenge(_));
-                let links: BTreeSet<_> = self
-                    .links
-                    .keys()
-                    .copied()
-                    .filter(|link| is_challenge || own.wanted_by.contains(link))
-                    .collect();
+                let name = if let Body::Records { name, .. } = &body { name } else { &key };
+                let may_get = |link: &LinkId| {
+                    is_challenge
+                        || own.wanted_by.get(link).is_some_and(|names| names.contains(name))
+                };
+                let links: BTreeSet<_> = self.links.keys().copied().filter(may_get).collect();
                 self.serial += 1;
                 own.barrier = (!links.is_empty()).then(|| (self.serial, links.clone(), reply));
                 if is_challenge {
@@ -184,28 +188,27 @@ impl Running<'_> {
         }
     }
 
-    fn handle_message(&mut self, link: LinkId, Message { key, body }: Message) {
+    fn handle_message(&mut self, link: LinkId, Message { key, names, body }: Message) {
         match body {
             Body::Signal(signal) => {
-                if let (Signal::Grant { .. }, Some(challenge)) =
-                    (&signal, self.own.get(&key).and_then(|own| own.challenge.clone()))
+                if matches!(signal, Signal::Grant { .. })
+                    && let Some(own) = self.own.get_mut(&key)
                 {
-                    self.send(link, &key, challenge);
+                    own.wanted_by.insert(link, names.clone());
+                    // A peer that connects during an order has missed its first steps.
+                    if own.reply.is_none() {
+                        let challenge = own.challenge.clone();
+                        self.known(&names)
+                            .into_iter()
+                            .chain(challenge)
+                            .for_each(|body| self.send(link, &key, body));
+                    }
                 }
                 self.claims.handle(link, &key, &signal);
+                self.flush(&names);
             }
-            Body::Wanted => {
-                // A peer that connects during an order has missed its first steps.
-                if self
-                    .own
-                    .get_mut(&key)
-                    .is_some_and(|own| own.wanted_by.insert(link) && own.reply.is_none())
-                {
-                    self.known(&key)
-                        .into_iter()
-                        .flatten()
-                        .for_each(|body| self.send(link, &key, body));
-                }
+            Body::Fetch => {
+                self.known(&names).into_iter().for_each(|body| self.send(link, &key, body));
             }
             Body::Records { name, records } => {
                 if let Some(shared) = lock(&self.peers.names).get(name.as_str()) {
@@ -245,31 +248,43 @@ impl Running<'_> {
         self.own.values_mut().for_each(|own| own.acknowledge(link, None));
     }
 
-    /// What this node knows of a key; `None` if it has no use for it.
-    fn known(&self, key: &str) -> Option<Vec<Body>> {
-        if let Some(accounts) = lock(&self.peers.accounts).get(key) {
-            return Some(accounts.iter().cloned().map(Body::Account).collect());
-        }
-        let names = lock(&self.peers.names);
-        let entries = [key.to_owned(), format!("*.{key}")]
-            .into_iter()
-            .filter_map(|name| names.get_key_value(&CertificateName::new(&name)?));
-        let bodies: Vec<_> =
-            entries.map(|(name, records)| records_body(name, &records.borrow())).collect();
-        (!bodies.is_empty()).then_some(bodies)
+    /// A name in back-off makes no claim, and so would not learn that a peer has its certificate.
+    fn fetch_missing(&self, link: LinkId) {
+        let has_failed = |records: &[Record]| records.iter().any(|record| record.failure.is_some());
+        let keys: BTreeSet<String> = lock(&self.peers.names)
+            .iter()
+            .filter(|(_, records)| has_failed(&records.borrow()))
+            .map(|(name, _)| name.base().to_owned())
+            .collect();
+        keys.iter().for_each(|key| self.send(link, key, Body::Fetch));
     }
 
-    fn flush(&mut self) {
+    /// What this node manages under a key: an account, or a name and its wildcard.
+    fn managed(&self, key: &str) -> Vec<String> {
+        let (names, accounts) = (lock(&self.peers.names), lock(&self.peers.accounts));
+        let is_managed =
+            |name: &String| names.contains_key(name.as_str()) || accounts.contains_key(name);
+        [key.to_owned(), format!("*.{key}")].into_iter().filter(is_managed).collect()
+    }
+
+    /// What this node knows of these.
+    fn known(&self, wanted: &[String]) -> Vec<Body> {
+        let (names, accounts) = (lock(&self.peers.names), lock(&self.peers.accounts));
+        let records = wanted.iter().filter_map(|name| names.get_key_value(name.as_str()));
+        let accounts = wanted.iter().filter_map(|key| accounts.get(key)).flatten().cloned();
+        records
+            .map(|(name, records)| records_body(name, &records.borrow()))
+            .chain(accounts.map(Body::Account))
+            .collect()
+    }
+
+    /// `asked`: the names in the claim that has just been handled.
+    fn flush(&mut self, asked: &[String]) {
         for output in std::mem::take(&mut self.claims.outputs) {
             match output {
                 Output::Send(link, key, signal) => {
-                    if let Some(known) =
-                        matches!(signal, Signal::Grant { .. }).then(|| self.known(&key)).flatten()
-                    {
-                        known
-                            .into_iter()
-                            .chain([Body::Wanted])
-                            .for_each(|body| self.send(link, &key, body));
+                    if matches!(signal, Signal::Grant { .. }) {
+                        self.known(asked).into_iter().for_each(|body| self.send(link, &key, body));
                     }
                     self.send(link, &key, Body::Signal(signal));
                 }
@@ -285,10 +300,15 @@ impl Running<'_> {
     }
 
     fn send(&self, link: LinkId, key: &str, body: Body) {
+        let names = if matches!(body, Body::Signal(_) | Body::Fetch) {
+            self.managed(key)
+        } else {
+            Vec::new()
+        };
         if let Some(((queue, _), bytes)) = self
             .links
             .get(&link)
-            .zip(serde_json::to_vec(&Message { key: key.to_owned(), body }).ok())
+            .zip(serde_json::to_vec(&Message { key: key.to_owned(), names, body }).ok())
         {
             let _ = queue.send(bytes);
         }

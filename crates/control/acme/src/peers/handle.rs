@@ -24,6 +24,8 @@ pub(super) enum Command {
     /// Responds once all peers have applied it.
     Replicate(String, Body, oneshot::Sender<()>),
     Release(String),
+    /// Peers are about to connect.
+    Unsettle,
 }
 
 /// The records of a name that may go to other nodes, and those that came from them.
@@ -76,6 +78,11 @@ impl Peers {
     pub(crate) fn has_majority(&self) -> bool {
         let (connected, expected) = self.channel.counts();
         2 * (connected + 1) > expected + 1
+    }
+
+    /// Delays claims, because the list of peers has changed.
+    pub(crate) fn expect_changes(&self) {
+        let _ = self.commands.send(Command::Unsettle);
     }
 
     /// Marks a name as wanted here, for as long as the result lives.

@@ -13,6 +13,8 @@ use crate::storage::records::{Record, StoredAccount, pem};
 pub(super) struct Message {
     /// A host name without `*.`, or the key of an account.
     pub(super) key: String,
+    /// With a signal or a fetch: what the sender manages under the key, and so may get secrets for.
+    pub(super) names: Vec<String>,
     pub(super) body: Body,
 }
 
@@ -20,8 +22,8 @@ pub(super) struct Message {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Body {
     Signal(Signal),
-    /// The sender has a use for the key, and so may get its secrets.
-    Wanted,
+    /// Requests the records of the names, without a claim.
+    Fetch,
     /// Each with the folder of its CA.
     Records {
         name: String,

@@ -52,10 +52,9 @@ pub(crate) async fn add(
     }
     let bans = app.registry.bans();
     let has_room = bans.table().set(
-        (network, listener.clone()),
+        BanKey { network, listener: listener.clone(), is_shared: true },
         uptime() + Duration::from_secs(expires_in_s),
         None,
-        true,
     );
     bans.publish();
     let full = || {
@@ -98,15 +97,19 @@ pub(crate) async fn remove(
 ) -> ApiResult<Json<Vec<Ban>>> {
     let network = parse(&query.network)?;
     let lifted = active(&app, |key| {
-        key.0 == network && (query.listener.is_none() || key.1 == query.listener)
+        key.network == network && (query.listener.is_none() || key.listener == query.listener)
     });
     let bans = app.registry.bans();
     for ban in &lifted {
-        bans.table().set((network, ban.listener.clone()), Duration::ZERO, None, ban.shared);
+        bans.table().set(
+            BanKey { network, listener: ban.listener.clone(), is_shared: ban.shared },
+            Duration::ZERO,
+            None,
+        );
     }
     bans.publish();
     let result = if lifted.is_empty() {
-        let other = active(&app, |key| key.0.contains(network.address())).pop();
+        let other = active(&app, |key| key.network.contains(network.address())).pop();
         let hint = other.map(|ban| {
             format!(
                 "; there is one of {} on {}",
@@ -132,12 +135,12 @@ fn parse(network: &str) -> ApiResult<Network> {
 fn active(app: &AppState, is_wanted: impl Fn(&BanKey) -> bool) -> Vec<Ban> {
     let (table, now) = (app.registry.bans().table(), uptime());
     let wanted = table.active(now).filter(|(key, _)| is_wanted(key));
-    let views = wanted.map(|((network, listener), ban)| Ban {
+    let views = wanted.map(|(BanKey { network, listener, is_shared }, ban)| Ban {
         network: network.to_string(),
         listener: listener.clone(),
         expires_in_s: ban.until.saturating_sub(now).as_secs() + 1,
         reason: ban.cause.clone(),
-        shared: ban.is_shared,
+        shared: *is_shared,
     });
     views.collect()
 }

@@ -95,7 +95,7 @@ pub(crate) fn collect(app: &AppState, snapshot: &Snapshot, sink: &mut dyn Metric
     pools::collect(sink, snapshot);
     problems::collect(sink, app, snapshot);
     cluster::collect(sink, &app.registry);
-    sharing::collect(sink, &app.registry, snapshot);
+    sharing::collect(sink, &app.registry);
     vrrp::collect(sink, app.registry.routers());
     targets::collect(sink, snapshot);
     app.transitions.catch_up(app.registry.events());

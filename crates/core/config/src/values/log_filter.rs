@@ -68,6 +68,7 @@ impl LogFilter {
         "evenkeel_http",
         "evenkeel_kubernetes",
         "evenkeel_server",
+        "evenkeel_shared_limits",
         "evenkeel_state",
         "evenkeel_telemetry",
         "evenkeel_tunnel_server",

@@ -114,6 +114,11 @@ impl PeerChannel {
         self.is_in_cluster || self.counts() != (0, 0)
     }
 
+    /// Whether each known node has been tried.
+    pub fn has_tried_all(&self) -> bool {
+        self.expected.borrow().get(&self.main_route()) != Some(&None)
+    }
+
     /// How many other nodes are connected, and how many should be.
     pub fn counts(&self) -> (usize, usize) {
         let route = self.main_route();

@@ -357,6 +357,11 @@ impl QuicConnection {
         self.state.quic.borrow_mut().set_receive_window(bytes.into());
     }
 
+    /// How often the client has reported that this window is full.
+    pub fn times_blocked(&self) -> u64 {
+        self.state.quic.borrow().stats().frame_rx.data_blocked
+    }
+
     /// Keeps both sides from regarding the connection as idle.
     pub fn ping(&self) {
         self.state.quic.borrow_mut().ping();

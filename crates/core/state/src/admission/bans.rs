@@ -11,7 +11,7 @@ use evenkeel_rate_limit::{BanSet, BanTable};
 use evenkeel_types::{ListenerName, Reason};
 use tokio::sync::{mpsc, watch};
 
-use crate::clock::uptime;
+use crate::clock::{unix_time, uptime};
 use crate::counters::Counter;
 
 /// If the queue is full, the client's next offence reports it again.
@@ -75,7 +75,9 @@ impl Bans {
 
     /// For the control plane. Changes take effect with [`publish`](Self::publish).
     pub fn table(&self) -> MutexGuard<'_, BanTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        table.advance(unix_time().cast_unsigned().saturating_mul(1_000));
+        table
     }
 
     /// Passes the table to workers and subscribers.

@@ -92,6 +92,11 @@ impl RateLimiter {
         self.budgets.number
     }
 
+    /// Gives a client its whole budget back.
+    pub fn reset(&self, client: RateLimitKey, now: Duration) {
+        self.budgets.table.reset(&self.pace, client, now);
+    }
+
     /// Takes requests that another node has admitted.
     pub fn charge(&self, client: RateLimitKey, count: u32, now: Duration) {
         self.budgets.table.charge(&self.pace, client, count, now);

@@ -95,9 +95,9 @@ impl RequestReader {
         Ok(Some(request))
     }
 
-    /// Whether its head has declared the length of its body.
-    pub fn has_declared_length(&self) -> bool {
-        self.declared.is_some()
+    /// The length of its body, if its head has declared one.
+    pub fn declared_length(&self) -> Option<u64> {
+        self.declared
     }
 
     /// Whether anything but the end may follow.

@@ -152,7 +152,7 @@ impl WorkerContext {
         let (Some(tls), Some(http3)) = (view.config.tls.clone(), &view.config.http3) else {
             return endpoint.refuse(incoming);
         };
-        let client = incoming.address();
+        let (client, is_validated) = (incoming.address(), incoming.is_validated());
         let rejection = if !view.config.access.admits(Some(client.ip())) {
             Some(Reason::AddressDenied)
         } else if self.worker.bans.contains(&view.config.name, Some(client.ip())) {
@@ -165,7 +165,7 @@ impl WorkerContext {
         let needs_proof = rejection.is_some()
             || http3.retry == QuicRetry::Always
             || endpoint.handshakes() >= tls.max_handshakes / 2;
-        if needs_proof && !incoming.is_validated() {
+        if needs_proof && !is_validated {
             view.live.counters(self.worker.id).quic_retries.add(1);
             return endpoint.retry(incoming);
         }
@@ -178,15 +178,22 @@ impl WorkerContext {
         };
         match accepted {
             Ok(connection) => {
-                drop(self.track(Rc::clone(self).quic_handshake(connection, tls, view, drains)));
+                drop(self.track(Rc::clone(self).quic_handshake(
+                    connection,
+                    is_validated,
+                    tls,
+                    view,
+                    drains,
+                )));
             }
-            Err(reason) => self.count_failure(&view, ClientAddr::Ip(client), reason),
+            Err(reason) => self.count_failure(&view, ClientAddr::Ip(client), is_validated, reason),
         }
     }
 
     async fn quic_handshake(
         self: Rc<Self>,
         connection: QuicConnection,
+        is_validated: bool,
         tls: Arc<Tls>,
         view: CachedView,
         drains: [DrainSignal; 2],
@@ -197,7 +204,7 @@ impl WorkerContext {
             .unwrap_or(Err(Reason::TlsTimeout))
         {
             Ok(negotiated) => negotiated,
-            Err(reason) => return self.count_failure(&view, client, reason),
+            Err(reason) => return self.count_failure(&view, client, is_validated, reason),
         };
         let Ok(mut admitted) =
             self.worker.accept(&view.config.name).and_then(|accepted| accepted.identify(client))
@@ -221,7 +228,19 @@ impl WorkerContext {
         state.on_close(move || abort.abort());
     }
 
-    fn count_failure(&self, view: &CachedView, client: ClientAddr, reason: Reason) {
+    fn count_failure(
+        &self,
+        view: &CachedView,
+        client: ClientAddr,
+        is_validated: bool,
+        reason: Reason,
+    ) {
+        // A client that gets as far as its certificate has received our packets, too.
+        if is_validated
+            || matches!(reason, Reason::ClientCertificateMissing | Reason::ClientCertificateRefused)
+        {
+            self.worker.count_offence(view, reason, client, None);
+        }
         debug!(listener = %view.config.name, %client, %reason, "QUIC handshake failed");
         let counters = view.live.counters(self.worker.id);
         counters.accepted.add(1);

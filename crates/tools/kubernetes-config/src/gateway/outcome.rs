@@ -21,6 +21,8 @@ impl Problem {
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) class: Option<ParentOutcome>,
+    /// Port 443 belongs to a listener of the file, whose settings no Gateway can change.
+    pub(crate) is_https_fixed: bool,
     /// Gateways and ListenerSets.
     pub(crate) parents: Vec<ParentOutcome>,
     pub(crate) routes: Vec<RouteOutcome>,

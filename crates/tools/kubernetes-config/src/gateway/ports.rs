@@ -25,9 +25,11 @@ pub(super) struct Port {
 
 /// Rejects the listeners that conflict with older ones.
 pub(super) fn assign(config: &Config, listeners: &mut [Listener<'_>]) -> Ports {
-    reject_conflicts_within_owners(listeners);
     let mut ports = Ports::new();
     for index in 0..listeners.len() {
+        if index == 0 || listeners[index - 1].outcome != listeners[index].outcome {
+            reject_conflicts_of_owner(listeners, index, &ports);
+        }
         let listener = &listeners[index];
         // One without a certificate keeps its hostname from less specific listeners.
         let is_of_rejected_gateway =
@@ -80,29 +82,28 @@ pub(super) fn assign(config: &Config, listeners: &mut [Listener<'_>]) -> Ports {
 
 type Conflict = (&'static str, String);
 
-/// Within one object, no listener is older than another, so none wins.
-fn reject_conflicts_within_owners(listeners: &mut [Listener<'_>]) {
-    for siblings in listeners.chunk_by_mut(|one, other| one.outcome == other.outcome) {
-        for index in 0..siblings.len() {
-            let own = &siblings[index];
-            let shares_port = |(at, other): &(usize, &Listener<'_>)| {
-                *at != index
-                    && other.spec.port == own.spec.port
-                    && other
-                        .mode
-                        .zip(own.mode)
-                        .is_some_and(|(a, b)| (a == Mode::Udp) == (b == Mode::Udp))
-            };
-            let found = siblings
-                .iter()
-                .enumerate()
-                .filter(shares_port)
-                .find_map(|(_, other)| conflict(other, own));
-            if let Some((reason, message)) = found {
-                siblings[index].reject(reason, message);
-                siblings[index].state.kinds.clear();
-            }
-        }
+/// For the object whose listeners begin at `first`. A listener that loses to an older object harms no
+/// sibling. Within one object, no listener is older than another, so none wins.
+fn reject_conflicts_of_owner(listeners: &mut [Listener<'_>], first: usize, ports: &Ports) {
+    let key =
+        |index: usize| Some((listeners[index].spec.port, listeners[index].mode? == Mode::Udp));
+    let owned = (first..listeners.len())
+        .take_while(|index| listeners[*index].outcome == listeners[first].outcome);
+    let has_lost = |index: usize| {
+        let older =
+            key(index).and_then(|key| ports.get(&key)).into_iter().flat_map(|port| &port.members);
+        older.into_iter().any(|older| conflict(&listeners[*older], &listeners[index]).is_some())
+    };
+    let siblings: Vec<usize> =
+        owned.filter(|index| key(*index).is_some() && !has_lost(*index)).collect();
+    let conflicts = siblings.iter().filter_map(|&index| {
+        let mut others =
+            siblings.iter().filter(|other| **other != index && key(**other) == key(index));
+        Some((index, others.find_map(|other| conflict(&listeners[*other], &listeners[index]))?))
+    });
+    for (index, (reason, message)) in conflicts.collect::<Vec<_>>() {
+        listeners[index].reject(reason, message);
+        listeners[index].state.kinds.clear();
     }
 }
 

@@ -20,6 +20,9 @@ const FEATURES: &str = "BackendTLSPolicy GRPCRoute GRPCRouteNamedRouteRule Gatew
     HTTPRouteRequestTimeout HTTPRouteResponseHeaderModification HTTPRouteSchemeRedirect ListenerSet ReferenceGrant \
     TCPRoute TLSRoute TLSRouteModeTerminate UDPRoute";
 
+const NEED_OWN_HTTPS: [&str; 2] =
+    ["GatewayFrontendClientCertificateValidation", "GatewayHTTPSListenerDetectMisdirectedRequests"];
+
 impl Updates<'_> {
     pub(super) fn gateways(&mut self, outcome: &Outcome) {
         let now = self.cx.now;
@@ -28,8 +31,11 @@ impl Updates<'_> {
                 status["conditions"] = Conditions::new(status, class.generation, now)
                     .unless("Accepted", class.rejected.as_ref())
                     .finish();
-                status["supportedFeatures"] =
-                    FEATURES.split(' ').map(|name| json!({ "name": name })).collect();
+                status["supportedFeatures"] = FEATURES
+                    .split(' ')
+                    .filter(|name| !(outcome.is_https_fixed && NEED_OWN_HTTPS.contains(name)))
+                    .map(|name| json!({ "name": name }))
+                    .collect();
             });
         }
         for parent in &outcome.parents {

@@ -141,3 +141,17 @@ fn only_allowed_listener_sets_and_our_gateways_get_listeners() {
         features.as_array().unwrap().iter().map(|feature| feature["name"].as_str()).is_sorted()
     );
 }
+
+#[test]
+fn a_listener_that_loses_to_an_older_one_harms_no_sibling() {
+    let mut cluster = Cluster::new();
+    let listeners = "{name: m, port: 80, protocol: HTTP, hostname: other.test}";
+    cluster.gateway("a/old", HOST).add(
+        "ListenerSet a/new",
+        &format!("spec: {{parentRef: {{name: old}}, listeners: [{TCP}, {listeners}]}}"),
+    );
+    let status = cluster.status("ListenerSet a/new");
+    assert!(problems(&status["listeners"][0]).contains("Conflicted:ProtocolConflict"));
+    assert_eq!(problems(&status["listeners"][1]), "");
+    assert_eq!(cluster.status("Gateway a/old")["attachedListenerSets"], 1);
+}

@@ -28,7 +28,8 @@ section! {
     /// How long a ban lasts.
     /// Why this default: It stops guessing, and others behind the same NAT do not wait long.
     pub duration: Duration = time(seconds(1), seconds(365 * 86_400), seconds(600));
-    /// Networks that are never banned automatically. Trusted proxies never are.
+    /// Networks that are never banned automatically. Trusted proxies never are. Bans in force stay
+    /// until `evenkeel ban remove`.
     pub except: Vec<IpNet> = one_or_list(&NETWORK, MAX_NETWORKS);
     /// Counts offences on all nodes of `[cluster]` or `[sync]` together, and bans on all of them.
     /// Why this default: Nodes may have different clients.

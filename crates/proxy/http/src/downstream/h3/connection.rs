@@ -24,9 +24,10 @@ use crate::worker_context::WorkerContext;
 
 /// How many requests are polled in a row before other connections get their turn.
 const MAX_POLLS_PER_TURN: u32 = 32;
-/// What an upload adds to the receive window, from the worker's budget. It exceeds the window of a
-/// stream, so one stalled upload does not stop the others.
-const UPLOAD_WINDOW: u32 = 2 << 20;
+/// What an upload adds to the receive window, from the worker's budget: the window of its stream, so
+/// that it does not stop other requests if it stalls.
+const UPLOAD_WINDOW: u32 = 1 << 20;
+const MAX_UPLOADS: u32 = 6;
 /// The highest ID of a request stream.
 const LAST_STREAM: u64 = (1 << 62) - 4;
 /// The distance between the IDs of request streams, which are its multiples.
@@ -61,6 +62,7 @@ pub(crate) struct H3Connection<F> {
     begun: Instant,
     /// Its part of the worker's budget for windows. Credit cannot be taken back, so it stays.
     window: u32,
+    times_blocked: u64,
 }
 
 impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
@@ -94,13 +96,14 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             deadline: Deadline::after(settings.keep_alive_timeout),
             begun,
             window: 0,
+            times_blocked: 0,
             transport: Rc::new(H3Transport {
                 shared,
                 quic,
                 session: RefCell::new(session),
                 error: Cell::new(None),
                 requests: RefCell::default(),
-                is_uploading: Cell::new(false),
+                uploads: Cell::new(0),
             }),
             admitted,
         }
@@ -249,7 +252,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         // The end of the stream may come in a later packet. These methods should not reach a target
         // with a chunked body just because of that.
         let is_bodiless = matches!(request.method, b"GET" | b"HEAD" | b"DELETE" | b"OPTIONS")
-            && !reader.has_declared_length();
+            && reader.declared_length().is_none();
         if reader.poll_next_frame(input, session)?.is_pending() && is_bodiless {
             return Ok(None);
         }
@@ -295,8 +298,13 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
 
     fn update_window(&mut self) {
         let budget = &self.transport.shared.window_budget;
-        if self.transport.is_uploading.take() && self.window < UPLOAD_WINDOW {
-            self.window += budget.reserve(UPLOAD_WINDOW - self.window);
+        // A body of unknown length that nobody reads yet shows only in the client's complaint.
+        let blocked = self.transport.quic.times_blocked();
+        let is_blocked = std::mem::replace(&mut self.times_blocked, blocked) != blocked;
+        let uploads = self.transport.uploads.get() + u32::from(is_blocked);
+        let wanted = UPLOAD_WINDOW * uploads.min(MAX_UPLOADS);
+        if self.window < wanted {
+            self.window += budget.reserve(wanted - self.window);
             self.transport.quic.set_receive_window(INITIAL_RECEIVE_WINDOW + self.window);
         }
         if self.window > 0 && self.tasks.is_empty() && !budget.is_half_free() {

@@ -25,14 +25,20 @@ const MAX_FRAME_BYTES: usize = 32 << 10;
 /// A body up to this size is copied behind its frame's header, since each write allocates.
 const MAX_JOINED_BYTES: usize = 2 << 10;
 /// From here on, a body justifies a larger receive window.
-const LARGE_BODY_BYTES: usize = 64 << 10;
+const LARGE_BODY_BYTES: u64 = 64 << 10;
 
 /// The receiving side of a request stream.
 #[derive(Debug, Default)]
 pub(super) struct Receiver {
     pub(super) reader: RequestReader,
     pub(super) end: Option<StreamEnd>,
-    body_bytes: usize,
+    body_bytes: u64,
+}
+
+impl Receiver {
+    fn is_upload(&self) -> bool {
+        self.body_bytes.max(self.reader.declared_length().unwrap_or(0)) > LARGE_BODY_BYTES
+    }
 }
 
 pub(crate) struct H3Stream {
@@ -67,6 +73,7 @@ impl H3Stream {
         incoming: IncomingRequest<usize>,
         receiver: Receiver,
     ) -> Self {
+        transport.uploads.update(|count| count + u32::from(receiver.is_upload()));
         Self {
             transport,
             handle: incoming.handle,
@@ -108,16 +115,18 @@ impl H3Stream {
     }
 
     fn poll_part(&self, space: &mut [u8], trailers: &mut Head) -> Poll<Result<BodyPart, Error>> {
-        let Receiver { reader, end, body_bytes } = &mut *self.receiver.borrow_mut();
+        let receiver = &mut *self.receiver.borrow_mut();
+        let was_upload = receiver.is_upload();
+        let Receiver { reader, end, body_bytes } = &mut *receiver;
         let session = &mut self.transport.session.borrow_mut();
         let input = &mut self.transport.input(self.id, end);
         let part = ready!(reader.poll_body(input, session, space))?;
         match part {
             BodyPart::Data(read) => {
-                *body_bytes += read;
-                self.transport
-                    .is_uploading
-                    .set(self.transport.is_uploading.get() || *body_bytes > LARGE_BODY_BYTES);
+                *body_bytes += read as u64;
+                self.transport.uploads.update(|count| {
+                    count + u32::from(!was_upload && *body_bytes > LARGE_BODY_BYTES)
+                });
                 self.counts.add_received(read);
             }
             BodyPart::Trailers => {
@@ -295,6 +304,7 @@ impl Drop for H3Stream {
         if self.receiver.get_mut().end.is_none() {
             transport.quic.stop(self.id, Code::NoError as u32);
         }
+        transport.uploads.update(|count| count - u32::from(self.receiver.get_mut().is_upload()));
         transport.requests.borrow_mut()[self.handle] = None;
     }
 }

@@ -17,8 +17,8 @@ pub(super) struct H3Transport {
     pub(super) error: Cell<Option<Error>>,
     /// The IDs of the streams that have a request in progress, by its handle.
     pub(super) requests: RefCell<Vec<Option<u64>>>,
-    /// A request has read a large body since this was last cleared.
-    pub(super) is_uploading: Cell<bool>,
+    /// How many requests in progress have a large body.
+    pub(super) uploads: Cell<u32>,
 }
 
 impl H3Transport {
