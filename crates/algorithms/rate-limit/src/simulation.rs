@@ -139,7 +139,7 @@ fn bans_converge_in_any_order_and_a_lifted_one_stays_lifted() {
     // Local bans stay, and never hide a shared one.
     tables[0].set(BanKey { listener: None, is_shared: false, ..key.clone() }, 2 * second, None);
     (0..3).for_each(|_| {
-        assert!(tables[1].set(BanKey { is_shared: false, ..key.clone() }, second, None))
+        assert!(tables[1].set(BanKey { is_shared: false, ..key.clone() }, second, None));
     });
     exchange(&mut tables, 0, 1, second);
     assert_eq!(
