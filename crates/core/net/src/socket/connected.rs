@@ -211,6 +211,11 @@ impl Socket {
         sys::socket::tcp_unsent_bytes(self.fd.get_ref().as_fd()).is_ok_and(|bytes| bytes > 0)
     }
 
+    /// Written bytes that are known not to have arrived, on systems that do not count those that have.
+    pub(crate) fn queued_bytes(&self) -> u32 {
+        sys::socket::tcp_queued_bytes(self.fd.as_fd())
+    }
+
     /// Whether a reset would discard written bytes that can still be delivered.
     pub(crate) fn is_sending(&self) -> bool {
         sys::socket::is_sending(self.fd.as_fd()) && !self.has_hung_up()

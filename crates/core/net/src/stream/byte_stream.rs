@@ -358,7 +358,13 @@ impl Stream {
     /// is unknown.
     pub fn delivered(&self) -> u64 {
         let written = self.mark();
-        self.transport().delivered().map_or(written, |arrived| arrived.min(written))
+        match (self.transport().delivered(), self.transport()) {
+            (Some(arrived), _) => arrived.min(written),
+            (None, StreamTransport::Socket(socket)) => {
+                written.saturating_sub(socket.queued_bytes().into())
+            }
+            (None, StreamTransport::Virtual(_)) => written,
+        }
     }
 
     /// Whether the peer cannot have read any byte written since this [`Stream::mark`]. Only valid

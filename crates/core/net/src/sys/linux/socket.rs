@@ -83,6 +83,11 @@ pub(crate) fn tcp_bytes_acked(socket: BorrowedFd<'_>) -> io::Result<u64> {
     tcp_info(socket, 120)
 }
 
+/// Always 0, for unknown: it is only a substitute for [`tcp_bytes_acked`].
+pub(crate) fn tcp_queued_bytes(_: BorrowedFd<'_>) -> u32 {
+    0
+}
+
 /// Bytes written to this TCP connection that the kernel has not sent yet.
 pub(crate) fn tcp_unsent_bytes(socket: BorrowedFd<'_>) -> io::Result<u32> {
     // `tcpi_notsent_bytes` is the first of two 32-bit fields.

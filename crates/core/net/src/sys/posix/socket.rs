@@ -63,6 +63,11 @@ pub(crate) fn tcp_unsent_bytes(_: BorrowedFd<'_>) -> io::Result<u32> {
 
 /// Also true while sent bytes await their acknowledgement.
 pub(crate) fn is_sending(socket: BorrowedFd<'_>) -> bool {
+    tcp_queued_bytes(socket) > 0
+}
+
+/// The bytes in the send buffer, which the peer has not acknowledged; 0 if that is unknown.
+pub(crate) fn tcp_queued_bytes(socket: BorrowedFd<'_>) -> u32 {
     let fd = socket.as_raw_fd();
     let mut queued: libc::c_int = 0;
     // SAFETY: each call writes at most one `int` to `queued`, which outlives it.
@@ -77,7 +82,7 @@ pub(crate) fn is_sending(socket: BorrowedFd<'_>) -> bool {
             _ => { libc::ioctl(fd, libc::TIOCOUTQ, &raw mut queued) }
         }
     };
-    done == 0 && queued > 0 && !is_unix(socket)
+    if done == 0 && !is_unix(socket) { u32::try_from(queued).unwrap_or(0) } else { 0 }
 }
 
 /// Nothing shows whether a FIN has arrived. Assume not, so that truncated data never looks complete.
