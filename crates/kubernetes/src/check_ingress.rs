@@ -16,6 +16,9 @@ use crate::report::{FAILED, Failure, print};
 
 const KINDS: [Kind; 3] = [Kind::Ingress, Kind::Service, Kind::Secret];
 
+/// The parser's default is too small for the objects of a whole cluster.
+const MAX_NODES: usize = 20_000_000;
+
 /// Like the Helm chart's.
 const CONFIG: &str = r#"
     kubernetes.ingress.class = "evenkeel"
@@ -109,20 +112,31 @@ fn from_file(path: &Path) -> Result<Vec<(Kind, Json)>, String> {
     };
     read.map_err(|error| error.to_string())?;
     let text = evenkeel_types::decode_text(&bytes).map_err(|error| error.to_string())?;
-    let documents: Vec<Json> =
-        serde_saphyr::from_multiple(&text).map_err(|error| error.to_string())?;
+    let options = serde_saphyr::options! {
+        // Helm installs charts with repeated keys, which are common among labels.
+        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
+        budget: serde_saphyr::budget! {
+            max_documents: MAX_NODES,
+            max_nodes: MAX_NODES,
+            max_events: 2 * MAX_NODES,
+        },
+    };
+    let documents: Vec<Json> = serde_saphyr::from_multiple_with_options(&text, options)
+        .map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
     for document in &documents {
-        for object in
-            document["items"].as_array().map_or(std::slice::from_ref(document), Vec::as_slice)
-        {
-            let Some(kind) = KINDS.into_iter().find(|kind| object["kind"] == kind.name()) else {
+        let items = document.as_array().or(document["items"].as_array());
+        for object in items.map_or(std::slice::from_ref(document), Vec::as_slice) {
+            // In a list from the API server, only the list has a kind and a version.
+            let typed = if object["kind"].is_null() { document } else { object };
+            let name = typed["kind"].as_str().unwrap_or_default().trim_end_matches("List");
+            let Some(kind) = KINDS.into_iter().find(|kind| name == kind.name()) else {
                 continue;
             };
-            if kind == Kind::Ingress && object["apiVersion"] != "networking.k8s.io/v1" {
+            if kind == Kind::Ingress && typed["apiVersion"] != "networking.k8s.io/v1" {
                 return Err(format!(
                     "the Ingress {} has the apiVersion {}; only networking.k8s.io/v1 is read",
-                    object["metadata"]["name"], object["apiVersion"]
+                    object["metadata"]["name"], typed["apiVersion"]
                 ));
             }
             objects.push((kind, object.clone()));

@@ -4,16 +4,27 @@ use std::borrow::Cow;
 
 /// The whole segments with which every match of a regular expression begins. Returning too few is
 /// harmless.
-pub(crate) fn literal_prefix_segments(regex: &str) -> impl Iterator<Item = &str> {
-    let text = regex.strip_prefix('^').unwrap_or(regex);
+pub(crate) fn literal_prefix_segments(regex: &str) -> Vec<String> {
+    let mut rest = regex.strip_prefix('^').unwrap_or(regex);
     let is_one = !regex.contains('|') || has_only_inner_alternatives(regex);
-    let is_literal = |c: char| c.is_ascii_alphanumeric() || "/-_~".contains(c);
-    let mut literal = &text[..text.find(|c| !is_literal(c)).unwrap_or(text.len())];
-    if text[literal.len()..].starts_with(['*', '?', '+', '{']) {
-        literal = &literal[..literal.len().saturating_sub(1)];
+    let mut literal = String::new();
+    loop {
+        let (byte, length) = match *rest.as_bytes() {
+            // `\<` and `\>` are word boundaries.
+            [b'\\', byte, ..] if byte.is_ascii_punctuation() && !b"<>".contains(&byte) => (byte, 2),
+            [byte, ..] if byte.is_ascii_graphic() && !br"\.+*?()|[]{}^$".contains(&byte) => {
+                (byte, 1)
+            }
+            _ => break,
+        };
+        literal.push(byte.into());
+        rest = &rest[length..];
+    }
+    if rest.starts_with(['*', '?', '+', '{']) {
+        literal.pop();
     }
     let whole = literal.rsplit_once('/').filter(|_| is_one).map_or("", |(whole, _)| whole);
-    whole.split('/').filter(|segment| !segment.is_empty())
+    whole.split('/').filter(|segment| !segment.is_empty()).map(str::to_owned).collect()
 }
 
 /// Whether each `|` is in parentheses. Returns `false` if unsure, such as with an escape or a
@@ -57,6 +68,12 @@ mod tests {
             ("^/a/b/.*$", &["a", "b"]),
             ("/a/b", &["a"]),
             ("/a/b/?", &["a"]),
+            ("/v1\\.0/a.*", &["v1.0"]),
+            ("/a/v1\\.?0/b", &["a"]),
+            ("/a/v1.0/b", &["a"]),
+            (r"/@a:b/c\+d\/e", &["@a:b", "c+d"]),
+            (r"/a/b\d/c", &["a"]),
+            (r"/a/b\>/c", &["a"]),
             ("/a/?b", &[]),
             ("/a/(b|c)", &["a"]),
             ("/a/b|/c/d", &[]),
@@ -65,7 +82,7 @@ mod tests {
             ("(?i)/a/b", &[]),
             (".*/a/", &[]),
         ] {
-            assert_eq!(literal_prefix_segments(regex).collect::<Vec<_>>(), beginning, "{regex}");
+            assert_eq!(literal_prefix_segments(regex), beginning, "{regex}");
         }
     }
 

@@ -398,6 +398,7 @@ fn path_regex(text: &str) -> Result<PathPattern, PatternError> {
         return Err(PatternError::RegexStart(text.to_owned()));
     }
     let segments = literal_prefix_segments(text)
+        .into_iter()
         .take(MAX_PATTERN_SEGMENTS)
         .map(|part| Some(part.into()))
         .collect();

@@ -50,12 +50,33 @@ fn differences_are_listed_by_ingress() {
 }
 
 #[test]
+fn untranslated_variables_are_listed() {
+    for annotation in ["upstream-vhost: $service_name.$namespace.svc", "x-forwarded-prefix: /$1"] {
+        let (code, text) = check(ingress("a/b", "a.test", "Prefix / web", annotation).as_bytes());
+        assert!(code == Some(1) && text.contains("a variable that is not translated"), "{text}");
+    }
+}
+
+#[test]
 fn files_are_read_as_editors_save_them() {
     let text = ingress("default/fine", "fine.test", "Prefix / web", "").replace('\n', "\r\n");
     let utf16: Vec<u8> =
         format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [format!("\u{feff}{text}---\n# nothing\n").as_bytes(), &utf16] {
         assert_eq!(check(content).0, Some(0));
+    }
+    let item =
+        "metadata: {name: a}, spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}";
+    let version = "apiVersion: networking.k8s.io/v1";
+    for list in [
+        format!("[{{{version}, kind: Ingress, {item}}}]"),
+        format!("{{{version}, kind: IngressList, items: [{{{item}}}]}}"),
+    ] {
+        assert_eq!(check(list.as_bytes()).0, Some(0), "{list}");
+    }
+    let many = "---\nkind: ConfigMap\n".repeat(1_100);
+    for others in ["kind: Pod\nlabels: {app: a, app: a}\n", many.as_str()] {
+        assert_eq!(check(format!("{others}{text}").as_bytes()).0, Some(0));
     }
     for (content, expected) in [
         ("", "there is no Ingress"),

@@ -40,6 +40,7 @@ pub(crate) fn steps(cluster: &Cluster, replica: &Evenkeel) {
     guards(cluster, &a, &b);
     canaries_and_limits(cluster, replica);
     certificates(cluster);
+    spellings(cluster);
     status_and_events(cluster);
     assert_permitted(replica);
 }
@@ -51,6 +52,12 @@ fn paths_and_hosts(cluster: &Cluster, replica: &Evenkeel) {
                 "default/paths",
                 "shop.test",
                 "Prefix /app/ a, Exact /app b, Other /old a, Prefix /gone nothing",
+                "",
+            ),
+            ingress(
+                "default/short",
+                "o.test",
+                "Other /api a, Other /api-docs b, Other /app/ a, Other /app/admin b",
                 "",
             ),
             ingress("default/wild", "*.shop.test", "Prefix / b", ""),
@@ -66,6 +73,9 @@ fn paths_and_hosts(cluster: &Cluster, replica: &Evenkeel) {
             ("shop.test/app/login", "a"),
             ("shop.test/apple", "404 no-route"),
             ("shop.test/older", "a"),
+            ("o.test/api/x", "a"),
+            ("o.test/api-docs", "b"),
+            ("o.test/app/admin", "b"),
             ("shop.test/gone", "503 no-target"),
             ("shop.test/any", "404 no-route"),
             ("other.test/any", "a"),
@@ -98,6 +108,12 @@ fn rewrites_and_redirects(cluster: &Cluster, a: &Origin) {
                 "Prefix /ap b, Prefix /api/much/longer/path b",
                 "app-root: /start",
             ),
+            ingress(
+                "default/root",
+                "root.test",
+                "Other /(.*) a",
+                "rewrite-target: /$1, app-root: /start",
+            ),
             ingress("default/broken", "r.test", "Other /(?!x) a", "use-regex: 'true'"),
             ingress(
                 "default/moved",
@@ -118,6 +134,8 @@ fn rewrites_and_redirects(cluster: &Cluster, a: &Origin) {
         80,
         &[
             ("r.test/", "302 /start"),
+            ("root.test/", "302 /start"),
+            ("root.test/start", "a"),
             ("r.test/apple", "b"),
             ("r.test/api/much/longer/path", "b"),
             ("r.test/API/users?x=1", "a"),
@@ -251,6 +269,15 @@ fn certificates(cluster: &Cluster) {
         });
     }
     expect(80, &[("secure.test/x", "308 https://secure.test/x")]);
+}
+
+fn spellings(cluster: &Cluster) {
+    cluster.apply(&[
+        ingress("default/plain", "secure-plain.test", "Prefix / a", "ssl-redirect: 'False', ssl-passthrough: 'False'"),
+        ingress("default/stable", "e.test", "Prefix / a", "upstream-vhost: ''"),
+        ingress("default/next", "e.test", "Prefix / b", "canary: 'true', canary-by-header: x-new, canary-by-header-value: '', canary-by-cookie: ''"),
+    ].concat());
+    expect(80, &[("secure-plain.test/", "a"), ("e.test/", "a"), ("e.test/ | x-new: always", "b")]);
 }
 
 fn status_and_events(cluster: &Cluster) {

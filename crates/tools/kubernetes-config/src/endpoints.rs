@@ -81,7 +81,10 @@ impl<'o> Services<'o> {
     pub(crate) fn targets(&self, backend: Backend<'_>) -> Vec<Target> {
         let Service { kind, external_name, ip_families, .. } = &backend.service.spec;
         if kind == "ExternalName" {
-            let address = target_address(&format!("{external_name}:{}", backend.number));
+            // As in ingress-nginx. There are no pods that could resolve a named `targetPort`.
+            let port = backend.port.and_then(|port| port.target_port.as_u64());
+            let port = port.filter(|port| *port > 0).unwrap_or(u64::from(backend.number));
+            let address = target_address(&format!("{external_name}:{port}"));
             return address
                 .ok()
                 .filter(|_| !external_name.contains(':') && external_name != "unix")

@@ -12,7 +12,7 @@ use evenkeel_config::contribution::{ContributedPool, ContributedRoute, object_na
 use evenkeel_config::{Config, IngressAnnotations, Listener, ObjectName};
 
 use crate::objects::{Object, Objects, oldest_first};
-use crate::output::{Host, Output, Path, Text, When, blank_route};
+use crate::output::{Host, Output, Text, When, blank_route};
 use crate::spec::ingress::{Backend, Ingress, Rule};
 use annotations::Annotations;
 
@@ -174,11 +174,8 @@ impl<'o> Translator<'_, 'o> {
             if let Some(root) =
                 annotations.get("app-root").filter(|root| root.starts_with('/') && *root != "/")
             {
-                let when = When {
-                    host: host.clone(),
-                    path: Path::Exact("/".to_owned()),
-                    ..When::default()
-                };
+                let (path, rank) = paths::root(self.regex_hosts.contains(rule.host.as_str()));
+                let when = When { host: host.clone(), path, ..When::default() };
                 let routes = vec![(when, blank_route().redirect(302, root))];
                 self.add(
                     annotations,
@@ -186,7 +183,7 @@ impl<'o> Translator<'_, 'o> {
                         host: &rule.host,
                         part: "app-root".to_owned(),
                         routes,
-                        rank: 1,
+                        rank,
                         is_for_acme: false,
                     },
                 );
@@ -327,8 +324,7 @@ impl<'o> Translator<'_, 'o> {
         let has_tls = self.tls_hosts.contains(entry.host)
             && self.listeners.iter().any(|one| one.tls.is_some());
         let is_forced = annotations.is_true("force-ssl-redirect");
-        let is_default =
-            has_tls && annotations.is_nginx && annotations.get("ssl-redirect") != Some("false");
+        let is_default = has_tls && annotations.is_nginx && !annotations.is_false("ssl-redirect");
         for listener in &self.listeners {
             let mut routes = entry.routes.clone();
             routes[0].1 = routes[0].1.clone().set("rank", entry.rank);

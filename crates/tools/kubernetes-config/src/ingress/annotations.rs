@@ -65,12 +65,18 @@ impl<'o> Annotations<'o> {
             let may_be_guard = match key.strip_prefix(NGINX_PREFIX) {
                 Some(name)
                     if value.is_empty() && name.ends_with("snippet")
-                        || DEFAULTS.contains(&(name, value)) =>
+                        || DEFAULTS.iter().any(|(key, default)| {
+                            *key == name && default.eq_ignore_ascii_case(value)
+                        }) =>
                 {
                     continue;
                 }
                 Some(name) if is_nginx && TRANSLATED.split(' ').any(|known| known == name) => {
-                    read.values.insert(name, value);
+                    // Charts render unset values as empty text. An empty `auth-secret` must still
+                    // reject requests.
+                    if !value.is_empty() || name.starts_with("auth-") {
+                        read.values.insert(name, value);
+                    }
                     continue;
                 }
                 Some(name) => !HARMLESS.split(' ').any(|start| name.starts_with(start)),
@@ -99,6 +105,10 @@ impl<'o> Annotations<'o> {
 
     pub(super) fn is_true(&self, name: &str) -> bool {
         self.get(name).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+    }
+
+    pub(super) fn is_false(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| value == "0" || value.eq_ignore_ascii_case("false"))
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u32> {

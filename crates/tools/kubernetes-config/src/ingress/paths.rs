@@ -20,6 +20,16 @@ pub(super) fn host(host: &str) -> Host {
     }
 }
 
+/// The condition and the rank for `app-root`.
+pub(super) fn root(is_regex: bool) -> (Path, u16) {
+    if is_regex {
+        // A regular expression such as `/(.*)` would take precedence over an exact path.
+        (Path::Regex("/".to_owned()), (MAX_RANKED_BYTES + 1) * RANKS_PER_PATH)
+    } else {
+        (Path::Exact("/".to_owned()), 1)
+    }
+}
+
 /// Whether this path makes all paths of its host regular expressions.
 pub(super) fn needs_regex(annotations: &Annotations<'_>, path: &ingress::Path) -> bool {
     annotations.is_true("use-regex") || rewrite_target(annotations, path).is_some()
@@ -33,6 +43,7 @@ pub(super) fn translate(
     route: ContributedRoute,
 ) -> (Path, u16, ContributedRoute) {
     let text = if path.path.is_empty() { "/" } else { &path.path };
+    let length = u16::try_from(text.len()).unwrap_or(u16::MAX).min(MAX_RANKED_BYTES);
     if !is_regex {
         let condition = match path.path_type.as_str() {
             "Exact" => Path::Exact(text.to_owned()),
@@ -41,10 +52,11 @@ pub(super) fn translate(
             // Like a location of nginx, it may end within a segment.
             _ => Path::Regex(format!("{}.*", escape_regex(text))),
         };
-        return (condition, 1, route);
+        // Precedence counts only whole segments, so `/api` and `/api-docs` need a rank.
+        let rank = if matches!(condition, Path::Regex(_)) { length * RANKS_PER_PATH } else { 1 };
+        return (condition, rank, route);
     }
     // As in ingress-nginx: case-insensitive, open at the end, and the longest first.
-    let length = u16::try_from(text.len()).unwrap_or(u16::MAX).min(MAX_RANKED_BYTES);
     let regex = |pattern: &str| format!("(?i)(?:{pattern}).*");
     let pattern = text.trim_start_matches('^');
     let Ok(parsed) = regex_syntax::parse(pattern) else {

@@ -39,10 +39,17 @@ pub(super) fn route(
     }
     match annotations.get("upstream-vhost") {
         None | Some("$host" | "$http_host") => {}
+        Some(host) if host.contains('$') => {
+            route = route.invalid("upstream-vhost", "it has a variable that is not translated");
+        }
         Some(host) => route = route.set("rewrite.host", escape_template(host)),
     }
     if let Some(prefix) = annotations.get("x-forwarded-prefix") {
-        route = route.set_request_header("x-forwarded-prefix", prefix);
+        route = if prefix.contains('$') {
+            route.invalid("x-forwarded-prefix", "it has a variable that is not translated")
+        } else {
+            route.set_request_header("x-forwarded-prefix", prefix)
+        };
     }
     let limit = |name, unit| Some((annotations.number(name).filter(|rate| *rate > 0)?, unit));
     if let Some((rate, unit)) = limit("limit-rps", "s").or(limit("limit-rpm", "m")) {
@@ -74,10 +81,7 @@ fn cors(annotations: &Annotations<'_>, mut route: ContributedRoute) -> Contribut
         route = route.set(key, list);
         // Browsers send no credentials to an origin of `*`.
         if key == "cors.origins" {
-            route = route.set(
-                "cors.credentials",
-                annotations.get("cors-allow-credentials") != Some("false"),
-            );
+            route = route.set("cors.credentials", !annotations.is_false("cors-allow-credentials"));
         }
     }
     route

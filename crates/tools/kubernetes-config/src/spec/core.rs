@@ -37,6 +37,8 @@ pub(crate) struct Address {
 pub(crate) struct ServicePort {
     pub(crate) name: String,
     pub(crate) port: u16,
+    /// A number or a name.
+    pub(crate) target_port: Json,
     pub(crate) protocol: Option<String>,
     pub(crate) app_protocol: Option<String>,
 }

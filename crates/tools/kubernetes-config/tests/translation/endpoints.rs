@@ -1,6 +1,8 @@
 //! EndpointSlices.
 
-use crate::Cluster;
+use evenkeel_config::{EmptySource, load};
+
+use crate::{CONFIG, Cluster};
 
 fn targets(slices: &[(&str, &str)]) -> String {
     let mut cluster = Cluster::new();
@@ -31,6 +33,22 @@ fn conditions_and_hints_give_priorities() {
             expected,
             "{members}"
         );
+    }
+}
+
+#[test]
+fn external_names_use_a_numeric_target_port() {
+    for (target_port, expected) in
+        [("443", "a.test:443"), ("https", "a.test:80"), ("null", "a.test:80")]
+    {
+        let mut cluster = Cluster::new();
+        let config = format!("kubernetes.external_names = true\n{CONFIG}");
+        cluster.config = load(&config, "test", &EmptySource).unwrap();
+        let ports = format!("ports: [{{name: main, port: 80, targetPort: {target_port}}}]");
+        let spec = format!("spec: {{type: ExternalName, externalName: a.test, {ports}}}");
+        cluster.add("Service a/web", &spec);
+        let found = cluster.evaluate("").0.service_targets.into_values().next().unwrap().unwrap();
+        assert_eq!(found[0].address.to_string(), expected);
     }
 }
 

@@ -144,6 +144,27 @@ fn traefik_routers_are_read_and_their_middlewares_reject() {
 }
 
 #[test]
+fn longest_traefik_prefix_wins() {
+    let [api, docs] = ["api", "docs"].map(Origin::start);
+    let daemon = Daemon::start(
+        Engine::Docker,
+        &[
+            labelled(
+                &api,
+                &["traefik.enable=true", "traefik.http.routers.a.rule=PathPrefix(`/api`)"],
+            ),
+            labelled(
+                &docs,
+                &["traefik.enable=true", "traefik.http.routers.d.rule=PathPrefix(`/api-docs`)"],
+            ),
+        ],
+    );
+    let proxy = start(config(&daemon, "traefik_labels = true"));
+    assert_eq!(outcome(proxy.web(), "a.test/api/x"), "api");
+    assert_eq!(outcome(proxy.web(), "a.test/api-docs"), "docs");
+}
+
+#[test]
 fn every_key_takes_effect_in_a_reload() {
     let web = Origin::start("web");
     let mut own = labelled(&web, &[SHOP]);
@@ -176,6 +197,24 @@ fn every_key_takes_effect_in_a_reload() {
 }
 
 #[test]
+fn port_and_network_default_as_in_traefik() {
+    let web = Origin::start("web");
+    let mut container = labelled(
+        &web,
+        &[
+            "traefik.Enable=1",
+            "traefik.docker.network=unknown",
+            "traefik.http.routers.t.rule=Host(`t.test`)",
+        ],
+    );
+    let higher = json!({ "PrivatePort": 65_535, "Type": "tcp" });
+    container["Ports"].as_array_mut().unwrap().insert(0, higher);
+    let daemon = Daemon::start(Engine::Docker, &[container]);
+    let proxy = start(config(&daemon, "traefik_labels = true"));
+    assert_eq!(outcome(proxy.web(), "t.test/"), "web");
+}
+
+#[test]
 fn routes_survive_an_absent_daemon_and_an_upgrade() {
     let web = Origin::start("web");
     let daemon = Daemon::start(Engine::Docker, &[labelled(&web, &[SHOP])]);
@@ -198,6 +237,21 @@ fn routes_survive_an_absent_daemon_and_an_upgrade() {
     let _new = NewProcess::wait(&proxy.admin, proxy.pid());
     load.wait_responses(50);
     reconcile(&load.stop(), &[web.journal()]).assert_all_succeeded("an upgrade");
+}
+
+#[test]
+fn alternatives_do_not_take_the_name_of_another_router() {
+    let web = Origin::start("web");
+    let labels = [
+        "traefik.enable=true",
+        "traefik.http.routers.app.rule=Host(`a.test`) || Host(`b.test`)",
+        "traefik.http.routers.app-1.rule=Host(`c.test`)",
+    ];
+    let daemon = Daemon::start(Engine::Docker, &[labelled(&web, &labels)]);
+    let proxy = start(config(&daemon, "traefik_labels = true"));
+    for url in ["a.test/", "b.test/", "c.test/"] {
+        assert_eq!(outcome(proxy.web(), url), "web", "{url}");
+    }
 }
 
 #[test]

@@ -96,17 +96,28 @@ impl ContainerReader<'_> {
         Ok(Target { name: name(container).parse().ok(), weight, ..Target::new(address) })
     }
 
+    /// Whether it is in this network, directly or through `--network container:…`.
+    pub(super) fn is_attached(&self, container: &Json, network: &str) -> bool {
+        self.owner(container)
+            .is_some_and(|owner| owner["NetworkSettings"]["Networks"][network].is_object())
+    }
+
+    /// The container whose networks it uses; `None` if that is not running.
+    fn owner<'c>(&'c self, container: &'c Json) -> Option<&'c Json> {
+        match network_owner(container) {
+            Some(owner) => self.all.iter().find(|other| is_named(other, owner)),
+            None => Some(container),
+        }
+    }
+
     fn address(
         &self,
         container: &Json,
         port: Option<&str>,
         chosen: Option<&str>,
     ) -> Result<TargetAddr, String> {
-        let owner = match network_owner(container) {
-            Some(owner) => (self.all.iter().find(|other| is_named(other, owner)))
-                .ok_or("shares the network of a container that is not running")?,
-            None => container,
-        };
+        let owner =
+            self.owner(container).ok_or("shares the network of a container that is not running")?;
         let mut port = match port {
             Some(text) => text
                 .parse()
@@ -286,6 +297,15 @@ mod tests {
             let why = read(&members, false);
             assert!(why.starts_with("the container \"web\"") && why.contains(expected), "{why}");
         }
+    }
+
+    #[test]
+    fn a_shared_network_counts_as_attached() {
+        let all = [json!({ "Id": "77aa", "NetworkSettings": { "Networks": { "proxy": {} } } })];
+        let reader = ContainerReader { is_udp: false, daemon_host: "", unhealthy: &[], all: &all };
+        let sidecar = json!({ "HostConfig": { "NetworkMode": "container:77aa" } });
+        assert!(reader.is_attached(&sidecar, "proxy"));
+        assert!(!reader.is_attached(&sidecar, "other"));
     }
 
     #[test]

@@ -44,19 +44,25 @@ pub(super) fn translate(
         }
         let mut definitions = definitions(container, &listeners);
         let mut network = label(container, "network");
+        let mut default_port = None;
         if definitions.is_empty() && docker.traefik_labels {
             definitions = traefik::definitions(container, &listeners);
-            network = network.or(container["Labels"]["traefik.docker.network"].as_str());
+            // Traefik ignores an unknown network, such as one without the prefix of its project.
+            let own = traefik::label(container, "traefik.docker.network");
+            network = network.or(own.filter(|own| reader.is_attached(container, own)));
+            default_port = label(container, "port")
+                .map(str::to_owned)
+                .or_else(|| traefik::lowest_port(container));
         }
-        let is_attached =
-            |network: &&str| container["NetworkSettings"]["Networks"][network].is_object();
+        let is_attached = |network: &&str| reader.is_attached(container, network);
         let network = network.or(docker.network.as_deref().filter(is_attached));
         let pool = label(container, "pool");
         for definition in definitions {
             let serves = !definition.has_action
                 && container["State"] == "running"
                 && reader.is_healthy(container);
-            let target = serves.then(|| reader.target(container, definition.port, network));
+            let port = definition.port.or(default_port.as_deref());
+            let target = serves.then(|| reader.target(container, port, network));
             let known =
                 services.iter().position(|one| one.definition == definition && one.pool == pool);
             let index = known.unwrap_or_else(|| {
@@ -104,8 +110,9 @@ fn contribution(config: &Config, services: &[Service<'_>]) -> Contribution {
             contribution.add_pool(own);
         }
         for (index, route) in definition.routes.iter().enumerate() {
+            // A name from a label has no dot, so `app.1` cannot take the name of another router.
             let name =
-                if index == 0 { name.clone() } else { object_name(&format!("{name}-{index}")) };
+                if index == 0 { name.clone() } else { object_name(&format!("{name}.{index}")) };
             let mut route = route.clone().set("name", name).object(&object);
             if !definition.has_action {
                 route = route.pool(&pool);

@@ -18,9 +18,8 @@ pub(super) fn definitions<'c>(
     container: &'c Json,
     listeners: &[&'c Listener],
 ) -> Vec<Definition<'c>> {
-    let is_enabled = container["Labels"]["traefik.enable"]
-        .as_str()
-        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_enabled = label(container, "traefik.enable")
+        .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
     if !is_enabled {
         return Vec::new();
     }
@@ -28,11 +27,28 @@ pub(super) fn definitions<'c>(
     let routers = objects(container, "traefik.http.routers.");
     let mut all: Vec<_> =
         routers.iter().map(|(name, keys)| router(name, keys, &services, listeners)).collect();
+    for (definition, keys) in all.iter_mut().zip(routers.values()) {
+        if has_tls_twin(keys, &routers) {
+            definition.listeners.retain(|listener| listener.tls.is_none());
+        }
+    }
     // A router that only redirects to HTTPS has no listener if `tls.redirect_from` does that.
     if all.iter().any(|one| !one.listeners.is_empty()) {
         all.retain(|one| !one.listeners.is_empty());
     }
     all
+}
+
+/// Traefik's labels are case-insensitive.
+pub(super) fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
+    let mut labels = container["Labels"].as_object()?.iter();
+    labels.find(|(key, _)| key.eq_ignore_ascii_case(name))?.1.as_str()
+}
+
+/// The port that Traefik uses if no label names one.
+pub(super) fn lowest_port(container: &Json) -> Option<String> {
+    let tcp = container["Ports"].as_array()?.iter().filter(|port| port["Type"] == "tcp");
+    tcp.filter_map(|port| port["PrivatePort"].as_u64()).min().map(|port| port.to_string())
 }
 
 /// Keys are case-insensitive, but names are not.
@@ -86,7 +102,7 @@ fn router<'c>(
             ContributedRoute::new("", "").invalid("when.rule", "the rule is missing or invalid"),
         ],
     };
-    let needs_tls = keys.iter().any(|(key, value)| key.starts_with("tls") && *value != "false");
+    let needs_tls = is_tls_router(keys);
     let is_chosen = |listener: &&Listener| {
         let has_tls = listener.tls.is_some();
         let is_named = |entry: &str| match entry.trim() {
@@ -116,18 +132,38 @@ fn router<'c>(
     }
 }
 
+fn is_tls_router(keys: &BTreeMap<String, &str>) -> bool {
+    keys.iter().any(|(key, value)| key.starts_with("tls") && !value.eq_ignore_ascii_case("false"))
+}
+
+/// Whether this is the plain router of a pair with one rule. Traefik gives it no TLS requests.
+fn has_tls_twin(keys: &BTreeMap<String, &str>, routers: &Objects<'_>) -> bool {
+    !is_tls_router(keys)
+        && !keys.contains_key("entrypoints")
+        && routers
+            .values()
+            .any(|other| is_tls_router(other) && other.get("rule") == keys.get("rule"))
+}
+
 /// A route for the matchers that can be translated, and the name of one that cannot.
 fn conditions<'r>(terms: &[Matcher<'r>]) -> (ContributedRoute, Option<&'r str>) {
     let mut route = ContributedRoute::new("", "");
     let (mut has_host, mut has_path, mut unsupported) = (false, false, None);
     for Matcher { name, argument } in terms {
         route = match name.to_ascii_lowercase().as_str() {
+            // Version 2 has regular expressions in braces.
+            _ if argument.contains('{') => {
+                unsupported = Some("a pattern in braces");
+                route
+            }
             "host" if !std::mem::replace(&mut has_host, true) => route.host(argument),
             "path" if !std::mem::replace(&mut has_path, true) => route.path(argument),
             "pathprefix" if *argument == "/" => route,
             // It ends anywhere, not only between segments.
             "pathprefix" if !std::mem::replace(&mut has_path, true) => {
-                route.path_pattern(&format!("~{}.*", escape_regex(argument)))
+                // Precedence counts only whole segments, so `/api` and `/api-docs` need a rank.
+                let rank = u16::try_from(argument.len()).unwrap_or(u16::MAX);
+                route.path_pattern(&format!("~{}.*", escape_regex(argument))).set("rank", rank)
             }
             _ => {
                 unsupported = Some(*name);
@@ -240,6 +276,28 @@ mod tests {
         ] {
             assert_eq!(expanded(rule).as_deref(), Some(expected));
         }
+    }
+
+    #[test]
+    fn a_plain_router_leaves_tls_to_its_twin() {
+        for (key, value, expected) in [
+            ("middlewares", "to-https", true),
+            ("tls", "False", true),
+            ("entrypoints", "websecure", false),
+            ("rule", "Host(`b`)", false),
+        ] {
+            let mut container = serde_json::json!({ "Labels": { "a.rule": "Host(`a`)", "b.rule": "Host(`a`)", "b.tls": "true" } });
+            container["Labels"][format!("a.{key}")] = value.into();
+            let routers = objects(&container, "");
+            assert_eq!(has_tls_twin(&routers["a"], &routers), expected, "{key}");
+            assert!(!has_tls_twin(&routers["b"], &routers));
+        }
+    }
+
+    #[test]
+    fn patterns_of_version_2_are_not_taken_literally() {
+        let rule = parse("PathPrefix(`/u/{id:[0-9]+}`)").unwrap();
+        assert_eq!(conditions(&rule[0]).1, Some("a pattern in braces"));
     }
 
     #[test]
