@@ -72,7 +72,7 @@ fn main() -> ExitCode {
 fn run_bench(root: &Path) -> Command {
     let mut cargo = process::cargo(Path::new("."));
     cargo
-        .args(["run", "--quiet", "--manifest-path"])
+        .args(["run", "--quiet", "--release", "--manifest-path"])
         .arg(root.join("bench/load/Cargo.toml"))
         .arg("--");
     cargo

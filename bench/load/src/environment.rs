@@ -105,26 +105,27 @@ impl BenchEnv {
         path.display().to_string()
     }
 
-    /// Stores a certificate as if the issuer `local` had issued it, so that clients trust it.
-    pub(crate) fn store_automatic_certificate(&self) -> Result<()> {
-        let issued = self.authority.issue(&[HOST, &TUNNEL_IP.to_string()]);
+    /// Stores a certificate as if the issuer `local` had issued it, so that clients trust it. Other
+    /// proxies find it in the folder `sites`.
+    pub(crate) fn store_automatic_certificate(&self, name: &str) -> Result<()> {
+        let issued = self.authority.issue(&[name, &TUNNEL_IP.to_string()]);
         let pem = issued.cert + &issued.key;
+        fs::create_dir_all(self.dir.path().join("sites"))?;
+        self.write(&format!("sites/{name}.pem"), &pem)?;
         let sha256: String =
             Sha256::digest(&pem).iter().map(|byte| format!("{byte:02x}")).collect();
         let certificate = json!({ "pem": pem, "sha256": sha256 });
         let record = json!({ "version": 1, "issued": { "certificate": certificate, "obtained_at": 0, "renew_at": u32::MAX } });
         std::fs::create_dir_all(self.dir.path().join("certificates/local"))?;
-        self.write(&format!("certificates/local/{HOST}.json"), &record.to_string()).map(drop)
+        self.write(&format!("certificates/local/{name}.json"), &record.to_string()).map(drop)
     }
 
     /// The TLS configuration of the clients, if they use TLS.
     pub(crate) fn tls_client(&self, work: &Workload) -> Option<TlsClient> {
         let client = || {
-            TlsClient::trusting(&self.authority).with_alpn(if work.http2 {
-                "h2"
-            } else {
-                "http/1.1"
-            })
+            let over_tcp = if work.http2 { "h2" } else { "http/1.1" };
+            let protocol = if work.uses_http3() { "h3" } else { over_tcp };
+            TlsClient::trusting(&self.authority).with_alpn(protocol)
         };
         work.tls.then(|| if work.resumes { client() } else { client().without_tickets() })
     }

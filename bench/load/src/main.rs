@@ -10,6 +10,7 @@
 mod check_client;
 mod environment;
 mod generator;
+mod h3_client;
 mod load;
 mod machine;
 mod options;

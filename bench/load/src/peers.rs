@@ -25,6 +25,8 @@ pub(crate) struct Peer {
     pub(crate) program: PathBuf,
     /// The directive that loads nginx's stream module, if there is one.
     stream_module: Option<String>,
+    /// Whether this build of nginx or HAProxy has HTTP/3.
+    has_quic: bool,
 }
 
 /// Where Debian installs nginx's stream module.
@@ -33,7 +35,8 @@ const NGINX_STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 const BULK_BODY_BYTES: usize = 256 * 1024;
 /// The peers that are measured by default; the names of other programs begin with one of these. The
 /// templates of a kind are `peers/KIND.*`, and `KIND.args` is its command line.
-const PEER_KINDS: [&str; 5] = ["evenkeel", "haproxy", "nginx", "pen", "rathole"];
+const PEER_KINDS: [&str; 7] =
+    ["caddy", "evenkeel", "haproxy", "nginx", "pen", "rathole", "traefik"];
 const OTHER_ALGORITHMS: [&str; 3] = ["round-robin", "least-connections", "peak-ewma"];
 
 /// `NAME=PATH` of another peer.
@@ -59,7 +62,8 @@ pub(crate) fn find(only: &[String], extra: &[(String, PathBuf)]) -> Result<Vec<P
             Err(reason) => println!("{name} is left out: {reason}"),
         }
     }
-    found.sort_by_key(|peer| peer.kind);
+    // Paired runs compare with the first.
+    found.sort_by_key(|peer| (peer.kind != "evenkeel", peer.kind));
     if let Some(name) = only.iter().find(|name| !found.iter().any(|peer| peer.name == **name)) {
         bail!("there is no peer {name}");
     }
@@ -86,6 +90,10 @@ impl Peer {
         let run = |option: &str| output(Command::new(&program).arg(option));
         let version = match kind {
             "evenkeel" => run("--version")?,
+            "caddy" => format!("Caddy {}", run("version")?.split(' ').next().unwrap_or_default()),
+            "traefik" => {
+                format!("Traefik {}", run("version")?.split_whitespace().nth(1).unwrap_or_default())
+            }
             "rathole" => run("--version")?
                 .lines()
                 .find_map(|line| line.strip_prefix("Build Version:"))
@@ -96,7 +104,12 @@ impl Peer {
             _ => version_line(&run("-v")?),
         };
         let stream_module = if kind == "nginx" { stream_module(&run("-V")?) } else { None };
-        Ok(Self { name: name.to_owned(), kind, version, program, stream_module })
+        let has_quic = match kind {
+            "nginx" => run("-V")?.contains("--with-http_v3_module"),
+            "haproxy" => run("-vv")?.contains("+QUIC "),
+            _ => false,
+        };
+        Ok(Self { name: name.to_owned(), kind, version, program, stream_module, has_quic })
     }
 
     pub(crate) fn is_ours(&self) -> bool {
@@ -132,6 +145,9 @@ impl Peer {
                 || (work.common_policy.is_some() && matches!(self.kind, "haproxy" | "nginx"));
         }
         match self.kind {
+            "caddy" => work.http3.is_some() || work.sites > 0,
+            "traefik" => work.http3.is_some(),
+            _ if work.http3.is_some() => self.is_ours() || self.has_quic,
             // The others need a socket for each flow.
             _ if work.flows > 0 => self.is_ours(),
             _ if work.dsr.is_some() || work.automatic.is_some() => self.is_ours(),
@@ -169,7 +185,9 @@ impl Peer {
         let usual = if work.scenario.is_some() { "auto" } else { "round-robin" };
         let algorithm = if self.is_other_algorithm() { &self.name } else { usual };
         if work.automatic == Some(true) {
-            bench_env.store_automatic_certificate()?;
+            for name in site_names(work).iter().map(String::as_str).chain([HOST]) {
+                bench_env.store_automatic_certificate(name)?;
+            }
         }
         let values = context! {
             dir => bench_env.dir(),
@@ -178,6 +196,8 @@ impl Peer {
             generation,
             algorithm,
             host => HOST,
+            site_names => site_names(work),
+            second_node => second_node(listen).to_string(),
             // With large bodies, larger buffers and splicing pay off.
             bulk => work.body.max(work.upload) >= BULK_BODY_BYTES || work.origin == OriginKind::Iperf,
             modules => self.stream_module.as_deref().filter(|_| work.tcp || work.udp).unwrap_or_default(),
@@ -218,6 +238,16 @@ pub(crate) fn tunnels(proxy: SocketAddr) -> SocketAddr {
     SocketAddr::new(TUNNEL_IP.into(), proxy.port())
 }
 
+/// Where the `[sync]` peer of a proxy listens. The proxy itself uses the address for agents.
+pub(crate) fn second_node(proxy: SocketAddr) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 3], proxy.port()))
+}
+
+/// The host names that have a certificate, besides that of the requests.
+pub(crate) fn site_names(work: &Workload) -> Vec<String> {
+    (1..work.sites).map(|number| format!("site{number}.{HOST}")).collect()
+}
+
 /// This many addresses of the loopback network, all with the origin's port.
 pub(crate) fn targets(origin: SocketAddr, count: usize) -> Vec<String> {
     if count == 1 {
@@ -253,7 +283,7 @@ pub(crate) mod tests {
         let name = kind.to_owned();
         let version = "v1".to_owned();
         let stream_module = Some(String::new());
-        Peer { name, kind, version, program: PathBuf::new(), stream_module }
+        Peer { name, kind, version, program: PathBuf::new(), stream_module, has_quic: true }
     }
 
     #[test]
@@ -264,6 +294,7 @@ pub(crate) mod tests {
         let limits = Some(rows::Limits { connections: 600, at_once: 64, pending: 32 });
         let stress = Workload { stress: true, reloads: true, limits, ..Workload::default() };
         for work in rows::all().unwrap().into_iter().flat_map(|row| row.variants).chain([stress]) {
+            let work = Workload { sites: work.sites.min(2), ..work };
             for peer in PEER_KINDS.map(peer).iter().filter(|peer| peer.supports(&work)) {
                 peer.configure(&bench_env, &work, &targets(origin, work.targets), listen, 7)
                     .unwrap();

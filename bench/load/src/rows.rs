@@ -40,6 +40,7 @@ pub(crate) enum RunKind {
     Latency,
     Idle,
     Start,
+    Sites,
     Packets,
     Reload,
     Bulk,
@@ -97,12 +98,16 @@ pub(crate) struct Workload {
     pub(crate) paused: u32,
     /// It is a node of a cluster, whose streams can be resumed.
     pub(crate) cluster: bool,
+    /// It has a `[sync]` peer, whose CPU time is added to its own.
+    pub(crate) sync: bool,
     /// Clients speak TLS.
     pub(crate) tls: bool,
     /// The certificate has an RSA-2048 key instead of a P-256 one.
     pub(crate) rsa: bool,
     /// The certificate is an automatic one; only Evenkeel takes part.
     pub(crate) automatic: Option<bool>,
+    /// The number of host names with a certificate each; only Evenkeel and Caddy take part.
+    pub(crate) sites: usize,
     /// Requests and responses have the headers of a browser and a web application.
     pub(crate) browser: bool,
     /// The proxy uses HTTP/2 to the origin, which nginx cannot.
@@ -118,7 +123,9 @@ pub(crate) struct Workload {
     pub(crate) dsr: Option<bool>,
     /// Clients use HTTP/2.
     pub(crate) http2: bool,
-    /// The number of concurrent requests on an HTTP/2 connection.
+    /// Only in the rows about HTTP/3, which include Caddy and Traefik: whether clients use it.
+    pub(crate) http3: Option<bool>,
+    /// The number of concurrent requests on an HTTP/2 or HTTP/3 connection.
     pub(crate) streams: u32,
     /// One log line per request.
     pub(crate) access_log: bool,
@@ -206,9 +213,11 @@ impl Default for Workload {
             round_trip_ms: 0,
             paused: 0,
             cluster: false,
+            sync: false,
             tls: false,
             rsa: false,
             automatic: None,
+            sites: 0,
             browser: false,
             http2_targets: false,
             compress: None,
@@ -216,6 +225,7 @@ impl Default for Workload {
             resumes: false,
             dsr: None,
             http2: false,
+            http3: None,
             streams: 1,
             access_log: false,
             files: false,
@@ -249,6 +259,10 @@ impl Workload {
     pub(crate) fn headers(&self) -> impl Iterator<Item = &'static str> {
         let of_browser = if self.browser { include_str!("../browser-headers.txt") } else { "" };
         of_browser.lines().chain(self.compress.as_ref().map(|_| "Accept-Encoding: gzip"))
+    }
+
+    pub(crate) fn uses_http3(&self) -> bool {
+        self.http3 == Some(true)
     }
 
     /// The proxy's URL for load generators.

@@ -7,10 +7,11 @@ use anyhow::{Result, anyhow, ensure};
 use evenkeel_testkit::{Addr, ReservedPort, Response, raw_exchange, read_response, reserve_port};
 
 use crate::check_client::CheckClient;
-use crate::environment::{BenchEnv, Process};
+use crate::environment::{BenchEnv, Process, wait_until};
 use crate::generator::OpenLoopPlan;
+use crate::h3_client::{H3Client, block_on, endpoint};
 use crate::origin::Origin;
-use crate::peers::{Peer, targets, tunnels};
+use crate::peers::{Peer, second_node, targets, tunnels};
 use crate::rows::{OriginKind, Workload};
 use crate::stats::usage::{ResourceUsage, measure_usage};
 
@@ -37,6 +38,7 @@ pub(crate) struct RunSetup<'a> {
 #[derive(Debug)]
 pub(crate) struct Proxy {
     pub(crate) process: Process,
+    /// Its agent, or its `[sync]` peer.
     pub(crate) agent: Option<Process>,
     pub(crate) address: SocketAddr,
     /// Keeps the port reserved.
@@ -109,12 +111,20 @@ pub(crate) fn start(
             .wait_accepting(tunnels(port.addr()))
             .and_then(|()| peer.launch_part(bench_env, "-agent"))
     };
-    let agent = (work.tunnel == Some(true)).then(connect).transpose()?;
+    let mut agent = (work.tunnel == Some(true)).then(connect).transpose()?;
     process.wait_accepting(port.addr())?;
     if agent.is_some() {
         let is_served =
             || request(port.addr(), "GET", "/", "").is_ok_and(|response| response.status != 503);
         evenkeel_testkit::wait_until("the agent to connect", RESPONSE_TIMEOUT, is_served);
+    }
+    if work.sync {
+        let node = agent.insert(peer.launch_part(bench_env, "-node")?);
+        node.wait_accepting(second_node(port.addr()))?;
+    }
+    if peer.kind == "traefik" {
+        // It accepts connections before it has read its routes.
+        wait_until(RESPONSE_TIMEOUT, || check_response(bench_env, work, port.addr()).is_ok());
     }
     if work.origin != OriginKind::Iperf {
         check_response(bench_env, work, port.addr())?;
@@ -148,8 +158,12 @@ pub(crate) fn check_response(
     work: &Workload,
     address: SocketAddr,
 ) -> Result<()> {
-    let (status, length) =
-        CheckClient::new(address, bench_env.tls_client(work).as_ref(), work.http2)?.request()?;
+    let (status, length) = match bench_env.tls_client(work) {
+        Some(tls) if work.uses_http3() => {
+            block_on(async { H3Client::connect(&endpoint(&tls)?, address).await?.request().await })?
+        }
+        tls => CheckClient::new(address, tls.as_ref(), work.http2)?.request()?,
+    };
     let is_right = (status, length) == (200, work.body);
     ensure!(
         is_right,

@@ -1,6 +1,7 @@
 //! Closed-loop load: every client sends its next request when the previous one has completed.
 
 mod h2load;
+mod h3;
 mod wrk;
 
 use std::time::Duration;
@@ -53,6 +54,9 @@ impl LoadReport {
 /// Loads the proxy with the run's workload for this many seconds, as fast as it responds.
 pub(crate) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<LoadReport> {
     let work = setup.work;
+    if work.uses_http3() {
+        return h3::load(setup, proxy, seconds);
+    }
     if work.http2 {
         return h2load::load(setup, proxy, seconds);
     }

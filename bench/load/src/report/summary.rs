@@ -105,8 +105,10 @@ fn notes(entries: &[&PeerResults]) -> String {
 
 pub(super) fn display_name(peer: &str) -> &str {
     match peer {
+        "caddy" => "Caddy",
         "evenkeel" => "Evenkeel",
         "haproxy" => "HAProxy",
+        "traefik" => "Traefik",
         other => other,
     }
 }

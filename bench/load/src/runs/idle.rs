@@ -4,10 +4,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use evenkeel_testkit::TlsClient;
 
 use crate::check_client::CheckClient;
+use crate::h3_client::{H3Client, block_on, endpoint};
 use crate::rows::Workload;
-use crate::run_setup::RunSetup;
+use crate::run_setup::{Proxy, RunSetup};
 use crate::stats::usage::{ProcessGroupUsage, Sample};
 
 /// The connection limit of the proxy that serves as the baseline, without clients.
@@ -37,6 +39,9 @@ pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
 fn resident(setup: &RunSetup<'_>, clients: u32) -> Result<(ProcessGroupUsage, u64)> {
     let proxy = setup.start()?;
     let tls = setup.bench_env.tls_client(setup.work);
+    if let Some(tls) = tls.as_ref().filter(|_| setup.work.uses_http3()) {
+        return block_on(resident_with_http3(&proxy, tls, clients));
+    }
     let mut held = Vec::new();
     for number in 0..clients {
         let mut client = CheckClient::new(proxy.address, tls.as_ref(), setup.work.http2)?;
@@ -48,4 +53,26 @@ fn resident(setup: &RunSetup<'_>, clients: u32) -> Result<(ProcessGroupUsage, u6
     let group = ProcessGroupUsage::of(proxy.process.pid())?;
     let lost = held.iter_mut().filter_map(|client| client.request().err());
     Ok((group, lost.count() as u64))
+}
+
+async fn resident_with_http3(
+    proxy: &Proxy,
+    tls: &TlsClient,
+    clients: u32,
+) -> Result<(ProcessGroupUsage, u64)> {
+    let endpoint = endpoint(tls)?;
+    let mut held = Vec::new();
+    for number in 0..clients {
+        let client = H3Client::connect(&endpoint, proxy.address).await?;
+        let (status, _) = client.request().await?;
+        ensure!(status == 200, "connection {number}: {status}");
+        held.push(client);
+    }
+    tokio::time::sleep(SETTLE_TIME).await;
+    let group = ProcessGroupUsage::of(proxy.process.pid())?;
+    let mut lost = 0;
+    for client in &held {
+        lost += u64::from(client.request().await.is_err());
+    }
+    Ok((group, lost))
 }

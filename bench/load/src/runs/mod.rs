@@ -12,6 +12,7 @@ mod latency;
 mod packets;
 mod paired;
 mod reload;
+mod sites;
 mod start;
 mod tunnel;
 
@@ -29,6 +30,7 @@ pub(crate) fn measure(run: RunKind, setup: &RunSetup<'_>) -> Result<Sample> {
         RunKind::Latency => latency::measure(setup),
         RunKind::Idle => idle::measure(setup),
         RunKind::Start => start::measure(setup),
+        RunKind::Sites => sites::measure(setup),
         RunKind::Packets => packets::measure(setup),
         RunKind::Reload => reload::measure(setup),
         RunKind::Balancing => balancing::measure(setup),
