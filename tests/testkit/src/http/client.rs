@@ -28,15 +28,17 @@ impl Client {
     #[track_caller]
     pub fn connect(addr: impl Into<Addr>) -> Self {
         let addr = addr.into();
-        Stream::connect(&addr, WAIT_TIMEOUT)
-            .unwrap_or_else(|error| panic!("{addr}: {error}"))
-            .into()
+        let stream = match addr {
+            Addr::Tcp(to) => Stream::connect_despite_reset(None, to, WAIT_TIMEOUT),
+            Addr::Unix(_) => Stream::connect(&addr, WAIT_TIMEOUT),
+        };
+        stream.unwrap_or_else(|error| panic!("{addr}: {error}")).into()
     }
 
     /// Connects from one of this machine's addresses, which include all of 127.0.0.0/8.
     #[track_caller]
     pub fn connect_from(source: IpAddr, addr: SocketAddr) -> Self {
-        let stream = Stream::connect_from(source, addr, WAIT_TIMEOUT);
+        let stream = Stream::connect_despite_reset(Some(source), addr, WAIT_TIMEOUT);
         stream.unwrap_or_else(|error| panic!("{source} to {addr}: {error}")).into()
     }
 

@@ -84,6 +84,23 @@ impl Stream {
         Ok(TcpStream::from(socket).into())
     }
 
+    /// Connects to a server that may reset the connection as soon as it has accepted it. That reset
+    /// can arrive before `connect` returns, and then shows as the end of the stream.
+    pub(crate) fn connect_despite_reset(
+        source: Option<IpAddr>,
+        to: SocketAddr,
+        timeout: Duration,
+    ) -> io::Result<Self> {
+        let socket = RawSocket::new(Domain::for_address(to), Type::STREAM, None)?;
+        if let Some(source) = source {
+            socket.bind(&SocketAddr::new(source, 0).into())?;
+        }
+        match socket.connect_timeout(&to.into(), timeout) {
+            Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
+            _ => Ok(TcpStream::from(socket).into()),
+        }
+    }
+
     /// A second handle of the same connection.
     pub fn try_clone(&self) -> io::Result<Self> {
         let socket = match &self.socket {
