@@ -78,8 +78,7 @@ impl Stream {
     /// Connects over TCP from one of this machine's addresses, which include all of 127.0.0.0/8,
     /// within `timeout`.
     pub fn connect_from(source: IpAddr, to: SocketAddr, timeout: Duration) -> io::Result<Self> {
-        let socket = RawSocket::new(Domain::for_address(to), Type::STREAM, None)?;
-        socket.bind(&SocketAddr::new(source, 0).into())?;
+        let socket = tcp_socket(Some(source), to)?;
         socket.connect_timeout(&to.into(), timeout)?;
         Ok(TcpStream::from(socket).into())
     }
@@ -91,10 +90,7 @@ impl Stream {
         to: SocketAddr,
         timeout: Duration,
     ) -> io::Result<Self> {
-        let socket = RawSocket::new(Domain::for_address(to), Type::STREAM, None)?;
-        if let Some(source) = source {
-            socket.bind(&SocketAddr::new(source, 0).into())?;
-        }
+        let socket = tcp_socket(source, to)?;
         match socket.connect_timeout(&to.into(), timeout) {
             Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
             _ => Ok(TcpStream::from(socket).into()),
@@ -174,6 +170,15 @@ impl Stream {
 /// The socket option treats zero, and anything below a microsecond, as "forever".
 fn nonzero_timeout(timeout: Duration) -> Duration {
     timeout.max(Duration::from_millis(1))
+}
+
+/// A socket that can connect to `to`, bound to `source` if that is given.
+fn tcp_socket(source: Option<IpAddr>, to: SocketAddr) -> io::Result<RawSocket> {
+    let socket = RawSocket::new(Domain::for_address(to), Type::STREAM, None)?;
+    if let Some(source) = source {
+        socket.bind(&SocketAddr::new(source, 0).into())?;
+    }
+    Ok(socket)
 }
 
 impl From<TcpStream> for Stream {

@@ -43,18 +43,18 @@ pub(super) fn translate(
             continue;
         }
         let mut definitions = definitions(container, &listeners);
+        let is_attached = |network: &&str| reader.is_attached(container, network);
         let mut network = label(container, "network");
         let mut default_port = None;
         if definitions.is_empty() && docker.traefik_labels {
             definitions = traefik::definitions(container, &listeners);
             // Traefik ignores an unknown network, such as one without the prefix of its project.
             let own = traefik::label(container, "traefik.docker.network");
-            network = network.or(own.filter(|own| reader.is_attached(container, own)));
+            network = network.or(own.filter(is_attached));
             default_port = label(container, "port")
                 .map(str::to_owned)
                 .or_else(|| traefik::lowest_port(container));
         }
-        let is_attached = |network: &&str| reader.is_attached(container, network);
         let network = network.or(docker.network.as_deref().filter(is_attached));
         let pool = label(container, "pool");
         for definition in definitions {
