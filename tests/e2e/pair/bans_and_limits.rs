@@ -120,7 +120,7 @@ fn offences_lead_to_a_ban_and_a_reload_applies_each_key() {
         wait_banned(&proxy, client, true);
         assert_eq!(open.get("/").status_and_reason(), (403, "client-banned"));
         // The last attempt of `wait_banned` may have connected just before the ban began.
-        assert_eq!(get(node, client, "/"), None, "{key}");
+        assert_eq!(get(node, client, "/"), Some(403), "{key}");
     }
     assert_eq!((get(node, 4, "/"), bans(node).len()), (Some(200), 3));
     let table = run_cli_on(node, &["status", "bans"]).expect_success();
@@ -135,7 +135,7 @@ fn offences_lead_to_a_ban_and_a_reload_applies_each_key() {
         ],
         [3.0; 2]
     );
-    wait_until("the count", WAIT_TIMEOUT, || node.admin.connections_ended("client-banned") >= 3);
+    assert!(node.admin.connections_ended("client-banned") >= 3);
 
     let key = "listener.NAME.ban.duration";
     node.reload(rule("after = '1/h', on = 'address-denied', duration = '1s'"));
