@@ -4,11 +4,12 @@ use std::error::Error;
 use std::time::Duration;
 
 use evenkeel_kubernetes_config::Kind;
-use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::api::{ApiResource, GroupVersionKind};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
-use serde_json::Value as Json;
 use tokio::runtime::{Builder, Runtime};
+
+use crate::object_text::ObjectText;
 
 /// For all requests but watches.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ pub(crate) fn objects(
     kind: Kind,
     version: &str,
     namespace: Option<&str>,
-) -> Api<DynamicObject> {
+) -> Api<ObjectText> {
     let resource = ApiResource::from_gvk_with_plural(
         &GroupVersionKind::gvk(kind.group(), version, kind.name()),
         kind.plural(),
@@ -46,13 +47,6 @@ pub(crate) fn objects(
         Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
         None => Api::all_with(client.clone(), &resource),
     }
-}
-
-pub(crate) fn to_json(object: DynamicObject) -> Json {
-    let DynamicObject { mut metadata, mut data, .. } = object;
-    metadata.managed_fields = None;
-    data["metadata"] = serde_json::to_value(metadata).unwrap_or_default();
-    data
 }
 
 /// Why a request has failed.

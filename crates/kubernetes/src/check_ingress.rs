@@ -154,7 +154,7 @@ async fn from_cluster() -> Result<Vec<(Kind, Json)>, String> {
             let list = api::request(api::objects(&client, kind, "v1", None).list(&page)).await;
             let list =
                 list.map_err(|error| format!("cannot list {}: {}", kind.plural(), error.message))?;
-            objects.extend(list.items.into_iter().map(|object| (kind, api::to_json(object))));
+            objects.extend(list.items.into_iter().map(|object| (kind, object.to_json())));
             let Some(token) = list.metadata.continue_.filter(|token| !token.is_empty()) else {
                 break;
             };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, Kubernetes, ObjectName};
-use evenkeel_kubernetes_config::{Kind, Notice, Objects, StatusContext, Translation, translate};
+use evenkeel_kubernetes_config::{Kind, Notice, Objects, StatusContext, Translation};
 use evenkeel_server::ContributionSource;
 use kube::Client;
 use tokio::sync::mpsc;
@@ -153,17 +153,16 @@ impl<'s> Controller<'s> {
     }
 
     async fn contribute(&mut self) {
-        let new = translate(&self.config, &self.objects, self.zone.as_deref());
+        let is_first = self.translation.is_none();
+        let mut old = self.translation.take().unwrap_or_default();
+        let new = old.next(&self.config, &self.objects, self.zone.as_deref());
         self.source.set_service_targets(new.service_targets.clone());
-        let old = self.translation.take();
-        if old.as_ref().is_none_or(|old| old.contribution != new.contribution) {
+        if is_first || old.contribution != new.contribution {
             self.source.replace(Some(new.contribution.clone())).await;
         }
-        match old {
-            Some(old) => {
-                self.former_ingresses.extend(old.ingresses.difference(&new.ingresses).cloned());
-            }
-            None => evenkeel_net::release_heap(),
+        self.former_ingresses.extend(old.ingresses.difference(&new.ingresses).cloned());
+        if is_first {
+            evenkeel_net::release_heap();
         }
         (self.translation, self.needs_translation, self.needs_status) = (Some(new), false, true);
     }

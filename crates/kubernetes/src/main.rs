@@ -13,6 +13,7 @@ mod api;
 mod check_ingress;
 mod controller;
 mod lease;
+mod object_text;
 mod report;
 mod serve;
 mod watches;

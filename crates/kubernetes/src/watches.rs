@@ -1,7 +1,6 @@
 //! Watches the objects that a configuration needs.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::time::Duration;
 
 use evenkeel_config::{Config, DiscoverySource, ObjectName};
@@ -109,27 +108,29 @@ impl Watch {
     async fn until_not_found(&mut self, version: &'static str) {
         let kind = self.scope.kind;
         let objects = api::objects(&self.client, kind, version, self.scope.namespace.as_deref());
-        let config = watcher::Config::default().timeout(WATCH_SECONDS);
-        let mut events = pin!(watcher::watcher(
-            objects,
-            if kind == Kind::Secret { config.fields(SECRET_FIELDS) } else { config }
-        ));
+        let start = |is_cached| watcher::watcher(objects.clone(), settings(kind, is_cached)).boxed();
+        let mut is_cached = !self.has_listed && is_listed_from_cache(kind);
+        let mut events = start(is_cached);
         let mut listed = Vec::new();
         let mut delay = FIRST_RETRY_DELAY;
         while let Some(event) = events.next().await {
             let change = match event {
                 Ok(Event::Init) => {
                     listed.clear();
+                    // A cache may be older than what is known already.
+                    if is_cached && self.has_listed {
+                        (is_cached, events) = (false, start(false));
+                    }
                     continue;
                 }
                 Ok(Event::InitApply(object)) => {
-                    listed.push(api::to_json(object).to_string());
+                    listed.push(object.text);
                     continue;
                 }
                 Ok(Event::InitDone) => {
                     Change::Listed(self.scope.clone(), version, std::mem::take(&mut listed))
                 }
-                Ok(Event::Apply(object)) => Change::Applied(kind, api::to_json(object)),
+                Ok(Event::Apply(object)) => Change::Applied(kind, object.to_json()),
                 Ok(Event::Delete(object)) => {
                     let (namespace, name) = (
                         object.metadata.namespace.unwrap_or_default(),
@@ -163,6 +164,21 @@ impl Watch {
             self.error = Some(error);
         }
     }
+}
+
+/// The API server's cache delivers a list five times as fast as etcd, but in one piece, and perhaps
+/// a moment late. Secrets and ConfigMaps can be too large for that, and a Gateway that is missing from
+/// a list loses its address.
+fn is_listed_from_cache(kind: Kind) -> bool {
+    !matches!(kind, Kind::Secret | Kind::ConfigMap | Kind::Gateway)
+}
+
+fn settings(kind: Kind, is_cached: bool) -> watcher::Config {
+    let mut settings = watcher::Config::default().timeout(WATCH_SECONDS);
+    if is_cached {
+        settings = watcher::Config { page_size: None, ..settings.any_semantic() };
+    }
+    if kind == Kind::Secret { settings.fields(SECRET_FIELDS) } else { settings }
 }
 
 fn describe(error: &Error) -> (Option<u16>, String) {

@@ -6,19 +6,19 @@
 
 mod mismatch;
 mod preflight;
+mod update;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use evenkeel_types::Reason;
 
 use crate::canonical::lenient_variant;
 use crate::conditions::{Alternative, Combination, Request, RouteConditions};
 use crate::path_variants::{is_ambiguous, path_variants};
-use crate::pattern::{
-    HostMatcher, HostPattern, MAX_HOST_BYTES, PathEnd, PathPattern, PathRank, next_segment,
-};
+use crate::pattern::{MAX_HOST_BYTES, PathPattern, PathRank, next_segment};
 pub use mismatch::RouteMismatches;
 pub use preflight::AnnouncedRequest;
 
@@ -29,8 +29,8 @@ pub use preflight::AnnouncedRequest;
 /// ([`RouteConditions::order`]) come before all others.
 #[derive(Debug, Default)]
 pub struct RouteTable {
-    routes: Vec<RouteConditions>,
-    /// In the order of the routes. The trees hold indices into this.
+    routes: Vec<Arc<RouteConditions>>,
+    /// The trees hold indices into this, which stay the same when other routes come and go.
     entries: Vec<Entry>,
     /// By order; at the end those without one.
     levels: Vec<OrderLevel>,
@@ -57,17 +57,21 @@ pub struct PathBypass {
 }
 
 /// One combination of a route's hosts and paths.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct Entry {
+    /// [`REMOVED`] if no tree has it any more.
     route: usize,
     combination: Combination,
 }
 
+const REMOVED: usize = usize::MAX;
+
 /// The routes with the same `order`.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct OrderLevel {
-    exact: HashMap<Box<[u8]>, PathTree>,
-    below: HashMap<Box<[u8]>, PathTree>,
+    order: u32,
+    exact: HashMap<Arc<[u8]>, PathTree>,
+    below: HashMap<Arc<[u8]>, PathTree>,
     /// The most labels of any key in `below`; longer parents need not be looked up, however many
     /// dots a host has.
     below_labels: usize,
@@ -76,11 +80,12 @@ struct OrderLevel {
     any: PathTree,
 }
 
-/// The routes of one host, by path segment. Node 0 is the root.
-#[derive(Debug)]
-struct PathTree(Vec<PathNode>);
+/// The routes of one host, by path segment. Node 0 is the root. Tables share the trees in which
+/// they do not differ.
+#[derive(Debug, Clone)]
+struct PathTree(Arc<Vec<PathNode>>);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct PathNode {
     literal: HashMap<Box<[u8]>, usize>,
     /// Longer segments cannot match, so they need not be hashed.
@@ -94,38 +99,6 @@ struct PathNode {
 }
 
 impl RouteTable {
-    /// Compiles routes. [`find`](Self::find) returns indices into them.
-    pub fn build<'r>(routes: impl IntoIterator<Item = &'r RouteConditions>) -> Self {
-        let routes: Vec<RouteConditions> = routes.into_iter().cloned().collect();
-        let mut levels: BTreeMap<u32, OrderLevel> = BTreeMap::new();
-        let mut entries = Vec::with_capacity(routes.len());
-        for (index, route) in routes.iter().enumerate() {
-            let order = route.order.map_or(u32::MAX, u32::from);
-            for combination in route.combinations() {
-                levels
-                    .entry(order)
-                    .or_default()
-                    .insert(entries.len(), route.alternative(combination));
-                entries.push(Entry { route: index, combination });
-            }
-        }
-        let is_reserved = |byte: u8| !byte.is_ascii_alphanumeric() && !b"-._~".contains(&byte);
-        let paths = routes.iter().filter_map(|route| route.path.as_ref());
-        let has_reserved = paths.flat_map(PathPattern::entries).any(|path| {
-            path.regex().is_some()
-                || path.segments().iter().flatten().any(|text| text.bytes().any(is_reserved))
-        });
-        for node in levels.values_mut().flat_map(OrderLevel::trees).flat_map(|tree| &mut tree.0) {
-            for list in [&mut node.regex, &mut node.here, &mut node.slash, &mut node.below] {
-                list.sort_by_key(|index| {
-                    (Reverse(routes[entries[*index].route].further_conditions()), *index)
-                });
-            }
-        }
-        let has_random = routes.iter().any(|route| route.random_below.is_some());
-        Self { routes, entries, levels: levels.into_values().collect(), has_reserved, has_random }
-    }
-
     /// Whether a route depends on [`Request::random`].
     #[inline]
     pub fn has_random(&self) -> bool {
@@ -216,6 +189,11 @@ impl RouteTable {
         Some(self.entries[entry?].route)
     }
 
+    /// Where an entry stands in the list of routes.
+    fn position(&self, entry: usize) -> Position {
+        (self.entries[entry].route, entry)
+    }
+
     #[inline]
     fn alternative(&self, entry: usize) -> Alternative<'_> {
         let Entry { route, combination } = self.entries[entry];
@@ -233,29 +211,6 @@ impl RouteTable {
     /// Whether there are no routes.
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty()
-    }
-}
-
-impl OrderLevel {
-    fn insert(&mut self, index: usize, route: Alternative<'_>) {
-        let tree = match route.host.map(HostPattern::host) {
-            Some(HostMatcher::Exact(name)) => self.exact.entry(name.as_bytes().into()).or_default(),
-            Some(HostMatcher::Below(parent)) => {
-                self.below_labels = self.below_labels.max(parent.split('.').count());
-                self.below.entry(parent.as_bytes().into()).or_default()
-            }
-            Some(HostMatcher::Regex(_)) => self.regex.get_or_insert_default(),
-            None => &mut self.any,
-        };
-        tree.insert(index, route);
-    }
-
-    fn trees(&mut self) -> impl Iterator<Item = &mut PathTree> {
-        self.exact
-            .values_mut()
-            .chain(self.below.values_mut())
-            .chain(&mut self.regex)
-            .chain([&mut self.any])
     }
 }
 
@@ -351,43 +306,6 @@ fn folded<'b>(host: &str, buffer: &'b mut [u8; MAX_HOST_BYTES]) -> &'b [u8] {
     buffer
 }
 
-impl Default for PathTree {
-    fn default() -> Self {
-        Self(vec![PathNode::default()])
-    }
-}
-
-impl PathTree {
-    fn insert(&mut self, index: usize, route: Alternative<'_>) {
-        let mut at = 0;
-        let (segments, end) =
-            route.path.map_or((&[][..], PathEnd::Below), |path| (path.segments(), path.end()));
-        for segment in segments {
-            let fresh = self.0.len();
-            let node = &mut self.0[at];
-            at = match segment {
-                None => *node.star.get_or_insert(fresh),
-                Some(text) => {
-                    node.longest_literal = node.longest_literal.max(text.len());
-                    *node.literal.entry(text.as_bytes().into()).or_insert(fresh)
-                }
-            };
-            if at == fresh {
-                self.0.push(PathNode::default());
-            }
-        }
-        let node = &mut self.0[at];
-        if route.path.is_some_and(|path| path.regex().is_some()) {
-            return node.regex.push(index);
-        }
-        match end {
-            PathEnd::Here => node.here.push(index),
-            PathEnd::Slash => node.slash.push(index),
-            PathEnd::Below => node.below.push(index),
-        }
-    }
-}
-
 struct PathLookup<'s, R> {
     table: &'s RouteTable,
     nodes: &'s [PathNode],
@@ -434,7 +352,8 @@ impl<R: Request> PathLookup<'_, R> {
     fn keep(&self, list: &[usize], best: &mut Option<(Rank, usize)>) {
         if let Some(index) = self.first(list) {
             let route = self.table.alternative(index);
-            let rank = (route.path_rank(), route.when.further_conditions(), Reverse(index));
+            let position = Reverse(self.table.position(index));
+            let rank = (route.path_rank(), route.when.further_conditions(), position);
             if best.as_ref().is_none_or(|(known, _)| *known < rank) {
                 *best = Some((rank, index));
             }
@@ -449,7 +368,9 @@ impl<R: Request> PathLookup<'_, R> {
     }
 }
 
-type Rank = (PathRank, usize, Reverse<usize>);
+/// The index of a route, and that of one of its entries.
+type Position = (usize, usize);
+type Rank = (PathRank, usize, Reverse<Position>);
 
 impl PathNode {
     fn child(&self, segment: &[u8]) -> Option<usize> {

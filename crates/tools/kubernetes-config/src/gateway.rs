@@ -6,6 +6,7 @@
 
 mod attach;
 mod backends;
+mod cache;
 mod filters;
 mod http;
 mod listeners;
@@ -25,6 +26,7 @@ use crate::spec::gateway::Gateway;
 /// The `controllerName` of our GatewayClasses.
 pub const GATEWAY_CONTROLLER: &str = "evenkeel/gateway-controller";
 pub(crate) use attach::parent_id;
+pub(crate) use cache::RuleCache;
 use listeners::Listener;
 pub(crate) use outcome::{ListenerOutcome, Outcome, ParentOutcome, Problem, RouteOutcome};
 use references::References;
@@ -34,6 +36,7 @@ pub(crate) fn translate<'o>(
     settings: &Kubernetes,
     objects: &'o Objects,
     output: &mut Output<'o>,
+    cache: &mut RuleCache,
 ) -> Outcome {
     let is_https_fixed = config.listeners.iter().any(|listener| {
         listener.origin.is_none()
@@ -71,7 +74,7 @@ pub(crate) fn translate<'o>(
     for attachment in attachments {
         let listener = &listeners[attachment.listener];
         let count = match attachment.route.id.kind {
-            Kind::HttpRoute | Kind::GrpcRoute => http::add(&attachment, listener, &mut backends),
+            Kind::HttpRoute | Kind::GrpcRoute => http::add(&attachment, listener, &mut backends, cache),
             Kind::UdpRoute => streams::add_udp(&attachment, listener, &mut ports, &mut backends),
             _ => streams::add_tcp(&attachment, listener, &mut backends),
         };

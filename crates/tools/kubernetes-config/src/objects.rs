@@ -1,5 +1,6 @@
 //! The known objects, reduced to the fields that are read.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use evenkeel_config::ObjectName;
@@ -34,6 +35,7 @@ pub struct Objects {
     pub(crate) tls_policies: Store<BackendTlsPolicy>,
     versions: HashMap<ObjectId, Version>,
     unreadable: BTreeMap<ObjectId, String>,
+    last_revision: u64,
 }
 
 pub(crate) type Store<T> = BTreeMap<ObjectName, Object<T>>;
@@ -46,6 +48,8 @@ pub(crate) struct Object<T> {
     /// In RFC 3339, which sorts by time.
     created: String,
     pub(crate) generation: i64,
+    /// Changes with any other field, and no other object has the same.
+    pub(crate) revision: u64,
     pub(crate) labels: Labels,
     pub(crate) annotations: Labels,
     pub(crate) spec: T,
@@ -60,6 +64,8 @@ pub struct Version {
     pub resource_version: String,
     /// As JSON text, which takes a fraction of the memory of a tree.
     status: Box<str>,
+    /// A hash of the inputs for which this status was found to be right.
+    pub(crate) verified_for: Cell<Option<u64>>,
 }
 
 impl Version {
@@ -101,7 +107,7 @@ impl Objects {
         let status = json["status"].to_string().into();
         self.versions.insert(
             id.clone(),
-            Version { uid: text("uid"), resource_version: text("resourceVersion"), status },
+            Version { uid: text("uid"), resource_version: text("resourceVersion"), status, verified_for: Cell::new(None) },
         );
         let has_changed = match self.store(&id, Some(&json)) {
             Ok(has_changed) => self.unreadable.remove(&id).is_some() || has_changed,
@@ -153,6 +159,8 @@ impl Objects {
     }
 
     fn store(&mut self, id: &ObjectId, json: Option<&Json>) -> serde_json::Result<bool> {
+        self.last_revision += 1;
+        let json = json.map(|json| (json, self.last_revision));
         match id.kind {
             Kind::Service => update(&mut self.services, id, json, service),
             Kind::EndpointSlice => {
@@ -181,13 +189,14 @@ impl Objects {
     }
 }
 
+/// `json` comes with the revision that the object gets if it has changed.
 fn update<T: PartialEq>(
     store: &mut Store<T>,
     id: &ObjectId,
-    json: Option<&Json>,
+    json: Option<(&Json, u64)>,
     read: impl Fn(&Json) -> serde_json::Result<T>,
 ) -> serde_json::Result<bool> {
-    let Some(json) = json else { return Ok(store.remove(&id.name).is_some()) };
+    let Some((json, revision)) = json else { return Ok(store.remove(&id.name).is_some()) };
     let metadata = &json["metadata"];
     let map = |key: &str, kinds: &[Kind]| -> Labels {
         let members =
@@ -198,17 +207,21 @@ fn update<T: PartialEq>(
             .map(|(key, value)| (key.clone(), text(value)))
             .collect()
     };
+    let old = store.get(&id.name);
     let object = Object {
         id: id.clone(),
         uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
         created: metadata["creationTimestamp"].as_str().unwrap_or_default().to_owned(),
         generation: metadata["generation"].as_i64().unwrap_or_default(),
+        revision: old.map_or(revision, |old| old.revision),
         labels: map("labels", &[Kind::Namespace, Kind::EndpointSlice]),
         annotations: map("annotations", &[Kind::Service, Kind::Ingress, Kind::IngressClass]),
         spec: read(json)?,
     };
-    let has_changed = store.get(&id.name) != Some(&object);
-    store.insert(id.name.clone(), object);
+    let has_changed = old != Some(&object);
+    if has_changed {
+        store.insert(id.name.clone(), Object { revision, ..object });
+    }
     Ok(has_changed)
 }
 

@@ -1,11 +1,14 @@
 //! Collects the contribution, and resolves conflicts in favour of what was added first.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use evenkeel_config::contribution::{
     ContributedCertificate, ContributedListener, ContributedPool, ContributedRoute, Contribution,
-    RejectWith, Rejection, object_name,
+    RejectWith, Rejection, SharedRoute, object_name,
 };
+use foldhash::fast::RandomState;
 
 use crate::endpoints::Services;
 use crate::kind::ObjectId;
@@ -92,15 +95,64 @@ impl When {
     }
 }
 
+/// The routes that share their conditions. A later translation can add them again as they are.
+#[derive(Debug)]
+pub(crate) struct RouteGroup {
+    /// The listener and the conditions.
+    conditions: Arc<(String, When)>,
+    /// The listener, and the name that the routes get, with a number if it is taken.
+    name: Arc<(String, String)>,
+    unnamed: Vec<ContributedRoute>,
+    named: Vec<SharedRoute>,
+    /// How often the name had been used when they got it.
+    earlier_uses: Option<usize>,
+}
+
+impl RouteGroup {
+    /// `part` names their part of the object.
+    pub(crate) fn new(
+        listener: &str,
+        (object, part): (&ObjectId, &str),
+        when: &When,
+        routes: impl IntoIterator<Item = ContributedRoute>,
+    ) -> Self {
+        let name = format!("{}_{}_{part}", object.name.namespace, object.name.name);
+        let complete = |route: ContributedRoute| {
+            when.apply(route.listener(listener).object(&object.to_string()).fail_closed())
+        };
+        Self {
+            conditions: Arc::new((listener.to_owned(), when.clone())),
+            name: Arc::new((listener.to_owned(), name)),
+            unnamed: routes.into_iter().map(complete).collect(),
+            named: Vec::new(),
+            earlier_uses: None,
+        }
+    }
+
+    fn named(&mut self, earlier_uses: usize) -> &[SharedRoute] {
+        if self.earlier_uses.replace(earlier_uses) != Some(earlier_uses) {
+            let base = &self.name.1;
+            let name = |(route, uses): (ContributedRoute, usize)| {
+                let name = if uses == 1 { object_name(base) } else { object_name(&format!("{base}_{uses}")) };
+                SharedRoute::from(route.set("name", name))
+            };
+            let renamed = std::mem::take(&mut self.named).into_iter().map(ContributedRoute::from);
+            let all = std::mem::take(&mut self.unnamed).into_iter().chain(renamed);
+            self.named = all.zip(earlier_uses + 1..).map(name).collect();
+        }
+        &self.named
+    }
+}
+
 pub(crate) struct Output<'o> {
     pub(crate) services: Services<'o>,
     contribution: Contribution,
     notices: BTreeSet<Notice>,
-    pools: HashSet<String>,
+    pools: HashSet<String, RandomState>,
     /// The object that has each set of conditions, by listener.
-    taken: HashMap<(String, When), &'o ObjectId>,
+    taken: HashMap<Arc<(String, When)>, &'o ObjectId, RandomState>,
     /// How often each route name was used, by listener.
-    names: HashMap<(String, String), usize>,
+    names: HashMap<Arc<(String, String)>, usize, RandomState>,
     /// Hosts that no less specific route may serve, with their listeners.
     closed_hosts: Vec<(String, Host, &'o ObjectId)>,
     /// The hosts of each certificate, by listener and Secret.
@@ -115,9 +167,9 @@ impl<'o> Output<'o> {
             services,
             contribution: Contribution::new(),
             notices: BTreeSet::new(),
-            pools: HashSet::new(),
-            taken: HashMap::new(),
-            names: HashMap::new(),
+            pools: HashSet::default(),
+            taken: HashMap::default(),
+            names: HashMap::default(),
             closed_hosts: Vec::new(),
             certificates: BTreeMap::new(),
             certified_hosts: HashMap::new(),
@@ -151,28 +203,22 @@ impl<'o> Output<'o> {
         when: &When,
         routes: impl IntoIterator<Item = ContributedRoute>,
     ) -> Result<(), &'o ObjectId> {
-        let key = (listener.to_owned(), when.clone());
-        if let Some(owner) = self.taken.get(&key) {
-            return Err(owner);
-        }
-        self.taken.insert(key, object);
-        let base = format!("{}_{}_{part}", object.name.namespace, object.name.name);
+        self.add_group(object, &mut RouteGroup::new(listener, (object, part), when, routes)).map(drop)
+    }
+
+    /// Like [`add_routes`](Self::add_routes), and returns their number.
+    pub(crate) fn add_group(&mut self, object: &'o ObjectId, group: &mut RouteGroup) -> Result<usize, &'o ObjectId> {
+        match self.taken.entry(Arc::clone(&group.conditions)) {
+            Entry::Occupied(owner) => return Err(owner.get()),
+            Entry::Vacant(free) => free.insert(object),
+        };
+        let uses = self.names.entry(Arc::clone(&group.name)).or_default();
+        let routes = group.named(*uses);
+        *uses += routes.len();
         for route in routes {
-            let uses = self.names.entry((listener.to_owned(), base.clone())).or_default();
-            *uses += 1;
-            let name = if *uses == 1 {
-                object_name(&base)
-            } else {
-                object_name(&format!("{base}_{uses}"))
-            };
-            let route = route
-                .listener(listener)
-                .set("name", name)
-                .object(&object.to_string())
-                .fail_closed();
-            self.contribution.add_route(when.apply(route));
+            self.contribution.add_shared_route(route.clone());
         }
-        Ok(())
+        Ok(routes.len())
     }
 
     /// Requests for this host get 404 if none of its own routes matches.

@@ -20,32 +20,41 @@ pub struct Translation {
     pub ingresses: BTreeSet<ObjectName>,
     notices: BTreeSet<Notice>,
     pub(crate) gateways: gateway::Outcome,
+    cache: gateway::RuleCache,
 }
 
 /// Translates all objects. `zone` is that of this process.
 pub fn translate(config: &Config, objects: &Objects, zone: Option<&str>) -> Translation {
-    let settings = config.kubernetes.as_ref();
-    let external_names = settings.is_some_and(|settings| settings.external_names);
-    let services = endpoints::Services::new(objects, zone, external_names);
-    let mut translation = Translation::default();
-    for discover in config.pools.iter().filter_map(|pool| pool.discover.as_ref()) {
-        if let DiscoverySource::Kubernetes(port) = &discover.discovery_source {
-            translation.service_targets.insert(port.clone(), services.discover(port));
-        }
-    }
-    let mut output = output::Output::new(services);
-    if let Some(settings) = settings {
-        translation.gateways = gateway::translate(config, settings, objects, &mut output);
-        if let Some(ingress) = &settings.ingress {
-            translation.ingresses = ingress::translate(config, ingress, objects, &mut output);
-        }
-    }
-    (translation.contribution, translation.notices) = output.finish();
-    translation.notices.extend(objects.unreadable());
-    translation
+    Translation::default().next(config, objects, zone)
 }
 
 impl Translation {
+    /// Like [`translate`], but takes unchanged routes from `self`, which must be the result for an
+    /// earlier state of the same `objects`.
+    #[must_use]
+    pub fn next(&mut self, config: &Config, objects: &Objects, zone: Option<&str>) -> Self {
+        let settings = config.kubernetes.as_ref();
+        let external_names = settings.is_some_and(|settings| settings.external_names);
+        let services = endpoints::Services::new(objects, zone, external_names);
+        let mut new = Self { cache: std::mem::take(&mut self.cache), ..Self::default() };
+        for discover in config.pools.iter().filter_map(|pool| pool.discover.as_ref()) {
+            if let DiscoverySource::Kubernetes(port) = &discover.discovery_source {
+                new.service_targets.insert(port.clone(), services.discover(port));
+            }
+        }
+        let mut output = output::Output::new(services);
+        if let Some(settings) = settings {
+            new.gateways = gateway::translate(config, settings, objects, &mut output, &mut new.cache);
+            if let Some(ingress) = &settings.ingress {
+                new.ingresses = ingress::translate(config, ingress, objects, &mut output);
+            }
+        }
+        new.cache.remove_unused();
+        (new.contribution, new.notices) = output.finish();
+        new.notices.extend(objects.unreadable());
+        new
+    }
+
     /// All problems, including the objects that the balancer has rejected.
     pub fn notices(&self, rejections: &[Rejection]) -> BTreeSet<Notice> {
         let rejected = rejections.iter().filter_map(|rejection| {

@@ -4,6 +4,7 @@ use evenkeel_types::SplitMix64;
 use proptest::prelude::*;
 
 use super::*;
+use crate::pattern::HostPattern;
 
 #[derive(Debug, Clone)]
 struct TestRequest {
@@ -180,6 +181,55 @@ proptest! {
     #[test]
     fn table_and_definition_agree(seed: u64, size in 0_u64..40) {
         compare_with_spec(seed, size, 40);
+    }
+
+    #[test]
+    fn an_updated_table_agrees_with_a_new_one(seed: u64, size in 0_u64..30) {
+        let mut draw = Generator(SplitMix64::new(seed));
+        let mut routes: Vec<_> = (0..size).map(|_| draw.when(2)).collect();
+        let mut table = RouteTable::build(&routes);
+        for _ in 0..8 {
+            let start = draw.0.below(routes.len() as u64 + 1) as usize;
+            let end = routes.len().min(start + draw.0.below(3) as usize);
+            let added: Vec<_> = (0..draw.0.below(3)).map(|_| draw.when(2)).collect();
+            routes.splice(start..end, added);
+            table = table.updated(&routes);
+            let new = RouteTable::build(&routes);
+            for _ in 0..5 {
+                let request = draw.request(2);
+                let found = table.find(&request);
+                prop_assert_eq!(found, spec(&routes, &request));
+                prop_assert_eq!(table.route(&request, |_| true), new.route(&request, |_| true));
+                let [one, other] = [&table, &new].map(|table| table.mismatches(&request, found, 9));
+                prop_assert_eq!(one, other);
+            }
+        }
+    }
+}
+
+#[test]
+fn an_added_route_changes_only_the_tree_of_its_host() {
+    let mut routes: Vec<_> = (0..100).map(|site| when(&format!("s{site}.test"), "/**")).collect();
+    let old = RouteTable::build(&routes);
+    routes.insert(40, when("s7.test", "/new"));
+    let new = old.updated(&routes);
+    let trees = new.levels[0].exact.iter();
+    let copied = trees.filter(|(host, tree)| !Arc::ptr_eq(&tree.0, &old.levels[0].exact[*host].0));
+    assert_eq!(copied.map(|(host, _)| &**host).collect::<Vec<_>>(), [b"s7.test"]);
+    let found = |table: &RouteTable| {
+        ["s7.test", "s99.test"].map(|host| table.find(&make_request(host, "/new")).unwrap())
+    };
+    assert_eq!([found(&old), found(&new)], [[7, 99], [40, 100]]);
+}
+
+#[test]
+fn removed_routes_do_not_accumulate() {
+    let mut routes: Vec<_> = (0..10).map(|site| when(&format!("s{site}.test"), "")).collect();
+    let mut table = RouteTable::build(&routes);
+    for site in 10..1_000 {
+        routes[5] = when(&format!("s{site}.test"), "");
+        table = table.updated(&routes);
+        assert!(table.entries.len() <= 20 && table.levels[0].exact.len() <= 20);
     }
 }
 

@@ -1,9 +1,8 @@
 //! Keeps the objects of all sources with the results of their checks, and merges them into a
 //! configuration.
 
-use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
-use std::hash::Hash;
+use std::collections::HashSet;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use evenkeel_route::RouteConditions;
@@ -20,6 +19,9 @@ use crate::origin::{ObjectKind, Origin};
 use crate::read::ReadContext;
 use crate::sections::top_level::{check_listener_pool, check_route_pool};
 use crate::{Action, Config, Extensions, Listener, Pool, Protocol, Route, Service, TlsFiles};
+
+/// Each merge hashes the names and conditions of all routes, which SipHash would dominate.
+type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// The contributions of all sources.
 ///
@@ -157,17 +159,23 @@ fn origin(source: &Arc<str>, kind: ObjectKind, name: &Arc<str>) -> Origin {
     Origin { source: Arc::clone(source), kind, name: Arc::clone(name) }
 }
 
-/// The objects, each with the result of an equal one in `old`.
+/// The objects, each with the result of an equal one in `entries`.
 fn with_known_results<O: Eq + Hash, R: Clone>(
     objects: Vec<Arc<O>>,
-    old: Vec<Entry<O, R>>,
+    mut entries: Vec<Entry<O, R>>,
 ) -> Vec<Entry<O, R>> {
-    let known: HashMap<_, _> = old.into_iter().collect();
-    let entry = |object| {
-        let result = known.get(&object).cloned().flatten();
-        (object, result)
-    };
-    objects.into_iter().map(entry).collect()
+    // Mostly, one object differs, and the others need not be hashed.
+    let is_same = |((old, _), new): &(&Entry<O, R>, &Arc<O>)| old == *new;
+    let before = entries.iter().zip(&objects).take_while(is_same).count();
+    let from_end = entries[before..].iter().rev().zip(objects[before..].iter().rev());
+    let after = from_end.take_while(is_same).count();
+    let known: HashMap<_, _> = entries.drain(before..entries.len() - after).collect();
+    let changed = &objects[before..objects.len() - after];
+    let entry = |object| (Arc::clone(object), known.get(object).cloned().flatten());
+    entries.splice(before..before, changed.iter().map(entry));
+    // Equal objects are not kept twice.
+    entries.iter_mut().zip(objects).for_each(|((old, _), new)| *old = new);
+    entries
 }
 
 /// One merge in progress.
@@ -191,7 +199,7 @@ struct Merge<'m> {
 #[derive(Default)]
 struct ListenerRoutes<'m> {
     by_label: HashMap<&'m str, &'m Route>,
-    by_conditions: HashMap<Cow<'m, RouteConditions>, &'m Route>,
+    by_conditions: HashMap<Unordered<'m>, &'m Route>,
     added: Vec<Arc<Route>>,
 }
 
@@ -203,7 +211,7 @@ impl<'m> Merge<'m> {
             added_listeners: Vec::new(),
             base,
             listeners: base.listeners.iter().map(|one| (one.name.as_str(), &**one)).collect(),
-            routes: HashMap::new(),
+            routes: HashMap::default(),
             route_count: base.listeners.iter().map(|listener| listener.routes().len()).sum(),
             pools: base.pools.iter().map(|pool| (pool.name.as_str(), &**pool)).collect(),
             added_pools: Vec::new(),
@@ -391,7 +399,7 @@ impl<'m> ListenerRoutes<'m> {
         let routes = || listener.routes().iter().map(|route| &**route);
         Self {
             by_label: routes().map(|route| (&*route.label, route)).collect(),
-            by_conditions: routes().map(|route| (without_order(&route.when), route)).collect(),
+            by_conditions: routes().map(|route| (Unordered(&route.when), route)).collect(),
             added: Vec::new(),
         }
     }
@@ -402,7 +410,7 @@ impl<'m> ListenerRoutes<'m> {
             let owner = owner(other.origin.as_ref());
             return Err(("name", format!("the name {:?} is taken by {owner}", route.label)));
         }
-        let conditions = without_order(&route.when);
+        let conditions = Unordered(&route.when);
         if let Some(other) = self.by_conditions.get(&conditions) {
             let owner = owner(other.origin.as_ref());
             let message = format!("the route {:?} of {owner} has the same conditions", other.label);
@@ -416,12 +424,28 @@ impl<'m> ListenerRoutes<'m> {
 }
 
 /// Routes that differ only in `order` or `rank` conflict too, as in the file.
-fn without_order(when: &RouteConditions) -> Cow<'_, RouteConditions> {
-    match when.order.or(when.rank) {
-        None => Cow::Borrowed(when),
-        Some(_) => Cow::Owned(RouteConditions { order: None, rank: None, ..when.clone() }),
+struct Unordered<'m>(&'m RouteConditions);
+
+impl<'m> Unordered<'m> {
+    fn key(&self) -> impl Hash + Eq + use<'m> {
+        let RouteConditions { order: _, rank: _, host, path, methods, headers, query, cookies, from, alpn, random_below } = self.0;
+        (host, path, methods, headers, query, cookies, from, alpn, random_below)
     }
 }
+
+impl Hash for Unordered<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
+    }
+}
+
+impl PartialEq for Unordered<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Unordered<'_> {}
 
 fn owner(origin: Option<&Origin>) -> String {
     origin.map_or_else(|| "the configuration file".to_owned(), ToString::to_string)

@@ -37,9 +37,13 @@ impl Contribution {
     }
 
     /// Adds a route. Its pools may come from this source, another source or the file.
-    pub fn add_route(&mut self, mut route: ContributedRoute) -> &mut Self {
-        route.keys.number();
-        self.routes.push(Arc::new(route));
+    pub fn add_route(&mut self, route: ContributedRoute) -> &mut Self {
+        self.add_shared_route(route.into())
+    }
+
+    /// Adds a route that the source keeps for its next contributions.
+    pub fn add_shared_route(&mut self, route: SharedRoute) -> &mut Self {
+        self.routes.push(route.0);
         self
     }
 
@@ -74,6 +78,23 @@ pub struct ContributedRoute {
     pub(super) files: MemoryFiles,
     pub(super) rejects: Option<Reason>,
     pub(super) fails_closed: bool,
+}
+
+/// A finished route. Its clones are recognised as unchanged without comparing their keys.
+#[derive(Debug, Clone)]
+pub struct SharedRoute(Arc<ContributedRoute>);
+
+impl From<ContributedRoute> for SharedRoute {
+    fn from(mut route: ContributedRoute) -> Self {
+        route.keys.number();
+        Self(Arc::new(route))
+    }
+}
+
+impl From<SharedRoute> for ContributedRoute {
+    fn from(route: SharedRoute) -> Self {
+        Arc::unwrap_or_clone(route.0)
+    }
 }
 
 /// Why a [`ContributedRoute`] rejects its requests.

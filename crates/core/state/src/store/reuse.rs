@@ -29,15 +29,21 @@ impl<'o> UnchangedRoutes<'o> {
     /// The index that a route had, if its policies are the same.
     pub(super) fn index_of(&self, route: &Route) -> Option<usize> {
         let index = *self.indices.get(&*route.label)?;
-        (self.old.config.routes()[index].policies == route.policies).then_some(index)
+        let old = &*self.old.config.routes()[index];
+(std::ptr::eq(old, route) || old.policies == route.policies).then_some(index)
     }
 }
 
-/// The table for a listener's routes: the old one, unless their conditions or their order differ.
+/// The table for a listener's routes: the old one, with the conditions that differ replaced.
 pub(super) fn route_table(config: &Listener, old: Option<&CompiledListener>) -> Arc<RouteTable> {
     let conditions = || config.routes().iter().map(|route| &route.when);
-    old.filter(|old| old.config.routes().iter().map(|route| &route.when).eq(conditions()))
-        .map_or_else(|| Arc::new(RouteTable::build(conditions())), |old| Arc::clone(&old.table))
+    match old {
+        None => Arc::new(RouteTable::build(conditions())),
+        Some(old) if old.config.routes().iter().map(|route| &route.when).eq(conditions()) => {
+            Arc::clone(&old.table)
+        }
+        Some(old) => Arc::new(old.table.updated(conditions())),
+    }
 }
 
 /// Everything outside a route that its filters are compiled from.

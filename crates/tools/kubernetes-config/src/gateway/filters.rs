@@ -21,6 +21,8 @@ pub(super) struct Filters<'f, 'b, 'o> {
     pub(super) listener: &'f Listener<'o>,
     pub(super) path: &'f Path,
     pub(super) backends: &'f mut Backends<'b, 'o>,
+    /// Collects what is not supported.
+    pub(super) notices: &'f mut Vec<String>,
 }
 
 impl Filters<'_, '_, '_> {
@@ -140,7 +142,7 @@ impl Filters<'_, '_, '_> {
                     "the mirrors of a rule must have the same percentage, so {:?} gets no requests",
                     mirror.backend_ref.name
                 );
-                self.backends.output.notice(self.route, "UnsupportedValue", message);
+                self.notices.push(message);
             } else if !pools.contains(&pool) {
                 pools.push(pool);
             }

@@ -6,9 +6,12 @@ use evenkeel_config::contribution::{ContributedRoute, escape_regex};
 
 use super::attach::{Attachment, host};
 use super::backends::{Backends, divide, forward, weighted};
+use super::cache::{RuleCache, Rules};
 use super::filters::Filters;
 use super::listeners::Listener;
-use crate::output::{Path, Text, When, blank_route};
+use crate::objects::Object;
+use crate::spec::gateway::Reference;
+use crate::output::{Path, RouteGroup, Text, When, blank_route};
 use crate::spec::routes::{Match, Method, Pattern, Rule, Timeouts};
 
 const REGEX: &str = "RegularExpression";
@@ -21,10 +24,39 @@ pub(super) fn add<'o>(
     attachment: &Attachment<'o>,
     listener: &Listener<'o>,
     backends: &mut Backends<'_, 'o>,
+    cache: &mut RuleCache,
 ) -> usize {
     let Some(name) = listener.serving() else { return 0 };
+    let Object { id, revision, spec, .. } = attachment.route;
+    // This also contributes the pools, with their present endpoints.
+    let references = spec.rules.iter().flat_map(used_backends);
+    let pools: Vec<_> = references.map(|to| backends.pool(id, to, listener)).collect();
+    let inputs = (name, listener.mode, listener.spec.port, attachment.hostname, pools);
+    let rules = cache.get(*revision, inputs, || translate(attachment, name, listener, backends));
+    for message in &rules.notices {
+        backends.output.notice(id, "UnsupportedValue", message.clone());
+    }
+    rules.groups.iter_mut().filter_map(|group| backends.output.add_group(id, group).ok()).sum()
+}
+
+/// The backends and mirrors that may get requests.
+fn used_backends(rule: &Rule) -> impl Iterator<Item = &Reference> {
+    let backends = || weighted(&rule.backend_refs).map(|(backend, _)| backend);
+    let filters = rule.filters.iter().chain(backends().flat_map(|backend| &backend.filters));
+    let mirrors = filters.filter(|filter| filter.kind == "RequestMirror");
+    let mirrors = mirrors.map(|filter| &filter.request_mirror.backend_ref);
+    backends().map(|backend| &backend.reference).chain(mirrors)
+}
+
+/// `name` is that of the balancer's listener.
+fn translate<'o>(
+    attachment: &Attachment<'o>,
+    name: &str,
+    listener: &Listener<'o>,
+    backends: &mut Backends<'_, 'o>,
+) -> Rules {
     let id = &attachment.route.id;
-    let mut count = 0;
+    let mut rules = Rules::default();
     for (index, rule) in
         or_default(&attachment.route.spec.rules, &[Rule::default()]).iter().enumerate()
     {
@@ -32,17 +64,14 @@ pub(super) fn add<'o>(
         for one in or_default(&rule.matches, &[Match::default()]) {
             let when = When { host: host(attachment.hostname), ..conditions(one) };
             let base = timeouts(blank_route().set("rank", rank(&when)), &rule.timeouts);
-            let routes = routes(
-                rule,
-                &base,
-                &mut Filters { route: id, listener, path: &when.path, backends },
-            );
-            let added = routes.len();
-            count +=
-                backends.output.add_routes(name, (id, &part), &when, routes).map_or(0, |()| added);
+            let notices = &mut rules.notices;
+            let mut filters = Filters { route: id, listener, path: &when.path, backends, notices };
+            let routes = routes(rule, &base, &mut filters);
+            rules.groups.push(RouteGroup::new(name, (id, &part), &when, routes));
         }
     }
-    count
+    rules.groups.shrink_to_fit();
+    rules
 }
 
 fn or_default<'l, T>(list: &'l [T], default: &'l [T]) -> &'l [T] {

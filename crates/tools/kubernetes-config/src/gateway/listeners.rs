@@ -7,7 +7,7 @@ use crate::objects::Object;
 use crate::spec::core::Credentials;
 use crate::spec::gateway::{self, Gateway};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Mode {
     Http,
     Https,

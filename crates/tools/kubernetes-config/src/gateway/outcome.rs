@@ -6,7 +6,7 @@ use crate::kind::{Kind, ObjectId};
 use crate::objects::Object;
 
 /// The reason and the message of a condition that is not as it should be.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Problem {
     pub(crate) reason: &'static str,
     pub(crate) message: String,
@@ -69,7 +69,7 @@ pub(crate) struct ListenerOutcome {
     pub(crate) served_by: Option<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Hash)]
 pub(crate) struct RouteOutcome {
     pub(crate) id: ObjectId,
     pub(crate) generation: i64,

@@ -1,6 +1,7 @@
 //! The status of routes and policies, which has an entry for each parent and controller.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use evenkeel_config::ObjectName;
 use serde::Deserialize;
@@ -22,16 +23,25 @@ impl Updates<'_> {
         let objects = self.cx.objects;
         let now = self.cx.now;
         let by_id: HashMap<_, _> = outcome.routes.iter().map(|route| (&route.id, route)).collect();
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let parents = objects.gateways.values().chain(objects.listener_sets.values());
+        let classes = objects.gateway_classes.values().map(|class| class.revision);
+        let revisions = parents.map(|parent| parent.revision).chain(classes);
+        let of_parents = hasher.hash_one(Vec::from_iter(revisions));
         // The other routes too, since they may have a stale entry.
         for object in objects.routes.values().flat_map(|store| store.values()) {
             let route = by_id.get(&object.id).copied();
+            let invalid = route.and_then(|route| self.invalid_rules(route));
+            let inputs = Some(hasher.hash_one((of_parents, route, &invalid)));
+            let version = objects.version(&object.id);
+            let Some(version) = version.filter(|one| one.verified_for.get() != inputs) else { continue };
             let parents = route.into_iter().flat_map(|route| &route.parents);
             let own: Vec<_> = parents
                 .filter_map(|(index, rejected)| {
                     Some((reference(object.spec.parent_refs.get(*index)?), rejected))
                 })
                 .collect();
-            let invalid = route.and_then(|route| self.invalid_rules(route));
+            let earlier_updates = self.list.len();
             self.merge_entries(
                 &object.id,
                 ["parents", "parentRef"],
@@ -59,6 +69,7 @@ impl Updates<'_> {
                     }
                 },
             );
+            version.verified_for.set(inputs.filter(|_| self.list.len() == earlier_updates));
         }
         for policy in &outcome.policies {
             let ancestor = |name: &ObjectName| {
