@@ -205,6 +205,7 @@ impl<'s> Controller<'s> {
             .retain(|name| updates.iter().any(|update| update.object.name == *name));
         writer.write(
             updates,
+            translation.service_changes(),
             translation.notices(&self.rejections),
             &self.objects,
             &self.api_versions,

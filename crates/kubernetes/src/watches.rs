@@ -108,7 +108,8 @@ impl Watch {
     async fn until_not_found(&mut self, version: &'static str) {
         let kind = self.scope.kind;
         let objects = api::objects(&self.client, kind, version, self.scope.namespace.as_deref());
-        let start = |is_cached| watcher::watcher(objects.clone(), settings(kind, is_cached)).boxed();
+        let start =
+            |is_cached| watcher::watcher(objects.clone(), settings(kind, is_cached)).boxed();
         let mut is_cached = !self.has_listed && is_listed_from_cache(kind);
         let mut events = start(is_cached);
         let mut listed = Vec::new();

@@ -1,14 +1,14 @@
-//! Writes status and Events, beside the controller, so that a slow API server delays no route.
+//! Writes status, Events and the Services of Gateways, beside the controller, so that a slow API server delays no route.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use evenkeel_kubernetes_config::{Kind, Notice, Objects, StatusUpdate};
+use evenkeel_kubernetes_config::{Kind, Notice, Objects, ServiceChange, StatusUpdate};
 use futures_util::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -37,6 +37,8 @@ pub(crate) struct Writer {
 enum Write {
     Status(StatusUpdate, &'static str),
     Event(Box<Event>),
+    /// With the UID of the Gateway, which gets an Event if it fails.
+    Service(ServiceChange, Option<String>),
 }
 
 impl Writer {
@@ -72,28 +74,30 @@ impl Writer {
     pub(crate) fn write(
         &mut self,
         updates: Vec<StatusUpdate>,
+        services: &[ServiceChange],
         notices: BTreeSet<Notice>,
         objects: &Objects,
         versions: &HashMap<Kind, &'static str>,
     ) {
         let version = |kind| versions.get(&kind).copied().unwrap_or("v1");
-        let mut writes: Vec<_> = updates
+        let services = services.iter().map(|change| {
+            let uid = objects.version(&change.gateway).map(|version| version.uid.clone());
+            Write::Service(change.clone(), uid)
+        });
+        let updates = updates
             .into_iter()
             .map(|update| (version(update.object.kind), update))
-            .map(|(version, update)| Write::Status(update, version))
-            .collect();
+            .map(|(version, update)| Write::Status(update, version));
+        let mut writes: Vec<_> = services.chain(updates).collect();
         let created = std::mem::take(&mut self.events.0);
         for notice in notices {
             let Some(uid) = objects.version(&notice.object).map(|version| &version.uid) else {
                 continue;
             };
-            // The same in every replica, so that a new holder repeats no Event.
-            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((uid, &notice));
+            let hash = event_hash(&notice, uid);
             self.events.0.insert(hash);
             if !created.contains(&hash) {
-                writes.push(Write::Event(
-                    event(&notice, uid, version(notice.object.kind), hash).into(),
-                ));
+                writes.push(Write::Event(event(&notice, uid, version(notice.object.kind)).into()));
             }
         }
         self.running = Some(tokio::spawn(write_all(
@@ -121,7 +125,7 @@ async fn write_all(client: Client, leadership: Leadership, writes: Vec<Write>) -
     });
     let errors: Vec<_> = errors.collect().await;
     let Some(first) = errors.first() else { return true };
-    tracing::warn!("{} writes of status or Events have failed: {}", errors.len(), first.message);
+    tracing::warn!("{} writes to the API server have failed: {}", errors.len(), first.message);
     sleep(RETRY_DELAY).await;
     false
 }
@@ -137,17 +141,46 @@ async fn write(client: Client, write: Write) -> Result<(), RequestError> {
                 .await
                 .map(drop)
         }
-        Write::Event(event) => {
-            let events = Api::<Event>::namespaced(
-                client,
-                event.involved_object.namespace.as_deref().unwrap_or("default"),
-            );
-            request(events.create(&PostParams::default(), &event)).await.map(drop)
-        }
+        Write::Event(event) => create(client, &event).await,
+        Write::Service(change, uid) => write_service(client, change, uid).await,
     }
 }
 
-fn event(notice: &Notice, uid: &str, version: &str, hash: u64) -> Event {
+async fn write_service(
+    client: Client,
+    ServiceChange { gateway, service, manifest }: ServiceChange,
+    uid: Option<String>,
+) -> Result<(), RequestError> {
+    let services = api::objects(&client, Kind::Service, "v1", Some(&service.namespace));
+    let Some(manifest) = manifest else {
+        return request(services.delete(&service.name, &DeleteParams::default())).await.map(drop);
+    };
+    let parameters = PatchParams::apply("evenkeel").force();
+    let Err(error) =
+        request(services.patch(&service.name, &parameters, &Patch::Apply(manifest))).await
+    else {
+        return Ok(());
+    };
+    let message = format!("the Service {service} cannot be written: {}", error.message);
+    let notice = Notice { object: gateway, reason: "ServiceFailed", message };
+    let reported = create(client, &event(&notice, &uid.unwrap_or_default(), "v1")).await;
+    // An invalid one stays so until its Gateway changes, and must not delay other writes.
+    if error.status == Some(422) { reported } else { Err(error) }
+}
+
+async fn create(client: Client, event: &Event) -> Result<(), RequestError> {
+    let namespace = event.involved_object.namespace.as_deref().unwrap_or("default");
+    let events = Api::<Event>::namespaced(client, namespace);
+    request(events.create(&PostParams::default(), event)).await.map(drop)
+}
+
+/// The same in every replica, so that a new holder repeats no Event.
+fn event_hash(notice: &Notice, uid: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((uid, notice))
+}
+
+fn event(notice: &Notice, uid: &str, version: &str) -> Event {
+    let hash = event_hash(notice, uid);
     let (kind, name) = (notice.object.kind, &notice.object.name);
     let now = Some(Time(jiff::Timestamp::now()));
     Event {

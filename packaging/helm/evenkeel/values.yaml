@@ -28,6 +28,9 @@ gateway:
   createClass: true
   # Serve only this Gateway, given as NAMESPACE/NAME.
   only: ""
+  # Create a Service for each Gateway, with the type, annotations and traffic policy of `service`.
+  # Otherwise, all Gateways have the address of that Service.
+  separateAddresses: false
 
 # The namespaces to watch; empty: all. Evenkeel then gets a Role in each of them.
 namespaces: []
@@ -40,7 +43,8 @@ service:
   annotations: {}
   # Local keeps the addresses of clients.
   externalTrafficPolicy: Local
-  # Ports of Gateways other than 80 and 443, such as {name: dns, port: 53, protocol: UDP}.
+  # Ports of Gateways other than 80 and 443, such as {name: dns, port: 53, protocol: UDP}. Not
+  # needed with gateway.separateAddresses.
   extraPorts: []
 
 # Runs the replicas as a StatefulSet that forms a cluster and accepts agents.

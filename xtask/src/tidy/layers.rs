@@ -28,10 +28,10 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("tls", "aws-lc-rs data-encoding rustls rustls-webpki x509-parser"),
     (
         "config admin-api",
-        "annotate-snippets aws-lc-rs data-encoding ipnet serde serde_json strsim toml toml_edit utoipa",
+        "annotate-snippets aws-lc-rs data-encoding foldhash ipnet serde serde_json strsim toml toml_edit utoipa",
     ),
     ("config-tools", "serde_json toml_edit"),
-    ("kubernetes-config", "data-encoding regex-syntax serde serde_json"),
+    ("kubernetes-config", "aws-lc-rs data-encoding foldhash regex-syntax serde serde_json"),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
     (

@@ -17,7 +17,8 @@ pub use listener::ContributedListener;
 pub use literal::{escape_regex, escape_template, object_name};
 pub use merge::{Contributions, Merged};
 pub use objects::{
-    ContributedCertificate, ContributedPool, ContributedRoute, Contribution, RejectWith, SharedRoute,
+    ContributedCertificate, ContributedPool, ContributedRoute, Contribution, RejectWith,
+    SharedRoute,
 };
 pub use rejection::Rejection;
 

@@ -37,6 +37,10 @@ fn every_mode_has_a_valid_configuration() {
             "{namespaces: [a, b], ingress: {sharedHosts: ['*'], defaultCertificate: c/tls}, serviceMonitor: {enabled: true}}",
             "Deployment",
         ),
+        (
+            "{gateway: {enabled: true, separateAddresses: true}, service: {annotations: {a.test/b: c}}}",
+            "Deployment",
+        ),
         (&cluster, "StatefulSet"),
     ] {
         let objects = render(values).unwrap();

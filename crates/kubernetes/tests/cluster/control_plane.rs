@@ -149,11 +149,16 @@ impl Cluster {
         self.apply("{apiVersion: v1, kind: Namespace, metadata: {name: edge, labels: {pod-security.kubernetes.io/enforce: restricted}}}");
         let file = self.dir.write("values.yaml", values).display().to_string();
         self.try_run("helm", &["install", "evenkeel", CHART, "-n", "edge", "-f", &file]).unwrap();
-        self.patch_status(
-            "-n edge service/evenkeel",
-            &json!({ "loadBalancer": { "ingress": [{ "ip": ADDRESS }] } }),
-        );
+        self.assign_address("evenkeel", ADDRESS);
         self.write_kubeconfig("pod", self.kubectl("-n edge create token evenkeel").trim());
+    }
+
+    /// As the cloud does for a Service of type `LoadBalancer` in the namespace `edge`.
+    pub(crate) fn assign_address(&self, service: &str, address: &str) {
+        self.patch_status(
+            &format!("-n edge service/{service}"),
+            &json!({ "loadBalancer": { "ingress": [{ "ip": address }] } }),
+        );
     }
 
     /// Replica 0 has the ports of the chart, and replica 1 the following ones.

@@ -29,7 +29,7 @@ const LISTENERS: &str = "
 {name: taken, port: 9001, protocol: TCP}";
 
 /// `spec` is the inside of a YAML map.
-fn object(kind: &str, name: &str, spec: &str) -> String {
+pub(crate) fn object(kind: &str, name: &str, spec: &str) -> String {
     format!(
         "---\n{{apiVersion: {GROUP}/v1, kind: {kind}, metadata: {{name: {name}}}, spec: {{{spec}}}}}\n"
     )
@@ -40,7 +40,7 @@ fn route(kind: &str, name: &str, listener: &str, rest: &str) -> String {
 }
 
 /// The official ones if `GATEWAY_API_CRDS` names their folder, and else ones without a schema.
-fn install_definitions(cluster: &Cluster) {
+pub(crate) fn install_definitions(cluster: &Cluster) {
     if let Ok(folder) = std::env::var("GATEWAY_API_CRDS") {
         cluster.kubectl(&format!("apply --server-side -f {folder}"));
     } else {
@@ -70,7 +70,7 @@ fn install_definitions(cluster: &Cluster) {
     });
 }
 
-fn condition(parent: &Json, kind: &str) -> String {
+pub(crate) fn condition(parent: &Json, kind: &str) -> String {
     let found =
         parent["conditions"].as_array().into_iter().flatten().find(|one| one["type"] == kind);
     found

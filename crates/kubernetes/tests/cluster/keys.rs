@@ -4,6 +4,7 @@ use evenkeel_testkit::{Evenkeel, TlsClient, wait_until};
 use serde_json::{Value as Json, json};
 
 use crate::control_plane::{Cluster, TIMEOUT, tls_secret};
+use crate::gateway_services::service_of;
 use crate::ingress::ingress;
 use crate::requests::{expect, https};
 
@@ -96,4 +97,29 @@ pub(crate) fn reload_each(cluster: &Cluster, replica: &Evenkeel) {
     }
     replica.wait_stderr("the previous credentials for Kubernetes stay in use", TIMEOUT).unwrap();
     replica.reload(&base);
+}
+
+/// For replica 0, with the Gateway `one`. Its Service ends up with the type `ClusterIP`.
+pub(crate) fn reload_gateway_services(cluster: &Cluster, replica: &Evenkeel) {
+    let mut config = cluster.config(0);
+    for (key, pointer, old, new) in [
+        (
+            "kubernetes.gateway_services.annotations",
+            "/metadata/annotations/a.test~1scheme",
+            "internal",
+            "private",
+        ),
+        (
+            "kubernetes.gateway_services.external_traffic_policy",
+            "/spec/externalTrafficPolicy",
+            "Local",
+            "Cluster",
+        ),
+        ("kubernetes.gateway_services.service_type", "/spec/type", "LoadBalancer", "ClusterIP"),
+    ] {
+        service_of(cluster, "one", |service| service.pointer(pointer) == Some(&json!(old)));
+        config = config.replace(&format!("\"{old}\""), &format!("\"{new}\""));
+        assert!(!replica.reload(&config).changes.is_empty(), "{key}");
+        service_of(cluster, "one", |service| service.pointer(pointer) == Some(&json!(new)));
+    }
 }

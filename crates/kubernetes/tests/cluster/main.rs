@@ -9,6 +9,7 @@ mod chart;
 mod check_ingress;
 mod control_plane;
 mod gateway;
+mod gateway_services;
 mod ingress;
 mod keys;
 mod operation;

@@ -1,7 +1,7 @@
 //! Translates Gateway API.
 //!
 //! ```text
-//! Gateways, ListenerSets ──▶ listeners ──▶ ports ──▶ attach ──▶ http, streams ──▶ backends
+//! Gateways, ListenerSets ──▶ listeners ──▶ services ──▶ ports ──▶ attach ──▶ http, streams ──▶ backends
 //! ```
 
 mod attach;
@@ -13,6 +13,7 @@ mod listeners;
 mod outcome;
 mod ports;
 mod references;
+mod services;
 mod streams;
 mod tls_policy;
 
@@ -28,8 +29,12 @@ pub const GATEWAY_CONTROLLER: &str = "evenkeel/gateway-controller";
 pub(crate) use attach::parent_id;
 pub(crate) use cache::RuleCache;
 use listeners::Listener;
-pub(crate) use outcome::{ListenerOutcome, Outcome, ParentOutcome, Problem, RouteOutcome};
+pub use outcome::ServiceChange;
+pub(crate) use outcome::{
+    ListenerOutcome, Outcome, ParentOutcome, Problem, RouteOutcome, ServiceOutcome,
+};
 use references::References;
+use services::OwnServices;
 
 pub(crate) fn translate<'o>(
     config: &Config,
@@ -38,17 +43,24 @@ pub(crate) fn translate<'o>(
     output: &mut Output<'o>,
     cache: &mut RuleCache,
 ) -> Outcome {
-    let is_https_fixed = config.listeners.iter().any(|listener| {
-        listener.origin.is_none()
-            && listener.tls.is_some()
-            && listener.bind.iter().any(|address| address.port() == Some(443))
-    });
+    let services = OwnServices::new(config, objects);
+    let is_https_fixed = services.is_none()
+        && config.listeners.iter().any(|listener| {
+            listener.origin.is_none()
+                && listener.tls.is_some()
+                && listener.bind.iter().any(|address| address.port() == Some(443))
+        });
     let mut outcome = Outcome { is_https_fixed, ..Outcome::default() };
     let of_gateway = settings.gateway.as_ref().and_then(|name| objects.gateways.get(name));
     let class = settings
         .gateway_class
         .as_ref()
         .or(of_gateway.map(|gateway| &gateway.spec.gateway_class_name));
+    let is_served = |gateway: &Object<Gateway>| {
+        Some(&gateway.spec.gateway_class_name) == class
+            && settings.gateway.as_ref().is_none_or(|name| *name == gateway.id.name)
+    };
+    outcome.service_changes.extend(services.iter().flat_map(|own| own.deletions(is_served)));
     let class = class.and_then(|name| objects.gateway_classes.get(&ObjectName::new("", name)));
     let Some(class) = class.filter(|class| class.spec.controller_name == GATEWAY_CONTROLLER) else {
         return outcome;
@@ -59,22 +71,24 @@ pub(crate) fn translate<'o>(
     if !is_accepted {
         return outcome;
     }
-    let is_served = |gateway: &&Object<Gateway>| {
-        gateway.spec.gateway_class_name == class.id.name.name
-            && settings.gateway.as_ref().is_none_or(|name| *name == gateway.id.name)
-    };
     let references = References::new(objects);
     let mut listeners = Vec::new();
-    for gateway in oldest_first(objects.gateways.values().filter(is_served)) {
+    for gateway in oldest_first(objects.gateways.values().filter(|one| is_served(one))) {
         add_gateway(gateway, &references, &mut listeners, &mut outcome);
+    }
+    if let Some(services) = &services {
+        services.assign(config, &mut listeners, &mut outcome);
     }
     let mut ports = ports::assign(config, &mut listeners);
     let mut backends = backends::Backends::new(&references, output);
     let attachments = attach::all(&references, &mut listeners, &mut backends, &mut outcome);
+    backends.output.reserve(attachments.len());
     for attachment in attachments {
         let listener = &listeners[attachment.listener];
         let count = match attachment.route.id.kind {
-            Kind::HttpRoute | Kind::GrpcRoute => http::add(&attachment, listener, &mut backends, cache),
+            Kind::HttpRoute | Kind::GrpcRoute => {
+                http::add(&attachment, listener, &mut backends, cache)
+            }
             Kind::UdpRoute => streams::add_udp(&attachment, listener, &mut ports, &mut backends),
             _ => streams::add_tcp(&attachment, listener, &mut backends),
         };

@@ -22,7 +22,7 @@ mod spec;
 mod status;
 mod translation;
 
-pub use gateway::GATEWAY_CONTROLLER;
+pub use gateway::{GATEWAY_CONTROLLER, ServiceChange};
 pub use kind::{Kind, ObjectId};
 pub use notice::Notice;
 pub use objects::{Objects, Version};

@@ -33,7 +33,7 @@ pub struct Objects {
     pub(crate) routes: BTreeMap<Kind, Store<Route>>,
     pub(crate) grants: Store<ReferenceGrant>,
     pub(crate) tls_policies: Store<BackendTlsPolicy>,
-    versions: HashMap<ObjectId, Version>,
+    versions: HashMap<ObjectId, Version, foldhash::fast::RandomState>,
     unreadable: BTreeMap<ObjectId, String>,
     last_revision: u64,
 }
@@ -45,8 +45,8 @@ pub(crate) type Store<T> = BTreeMap<ObjectName, Object<T>>;
 pub(crate) struct Object<T> {
     pub(crate) id: ObjectId,
     pub(crate) uid: String,
-    /// In RFC 3339, which sorts by time.
-    created: String,
+    /// The digits of the time in RFC 3339, which sort by time.
+    created: u64,
     pub(crate) generation: i64,
     /// Changes with any other field, and no other object has the same.
     pub(crate) revision: u64,
@@ -78,18 +78,16 @@ impl<T> Object<T> {
     pub(crate) fn namespace(&self) -> &str {
         &self.id.name.namespace
     }
-
-    /// The order in which objects win conflicts: by age, and then by name.
-    pub(crate) fn seniority(&self) -> (&str, &ObjectName) {
-        (&self.created, &self.id.name)
-    }
 }
 
+/// In the order in which objects win conflicts: by age, and then by name.
 pub(crate) fn oldest_first<'o, T: 'o>(
     objects: impl IntoIterator<Item = &'o Object<T>>,
 ) -> Vec<&'o Object<T>> {
     let mut sorted = Vec::from_iter(objects);
-    sorted.sort_by(|one, other| one.seniority().cmp(&other.seniority()));
+    // Stores are sorted by name already, so few names are compared.
+    sorted.sort_by_key(|object| &object.id.name);
+    sorted.sort_by_cached_key(|object| object.created);
     sorted
 }
 
@@ -107,7 +105,12 @@ impl Objects {
         let status = json["status"].to_string().into();
         self.versions.insert(
             id.clone(),
-            Version { uid: text("uid"), resource_version: text("resourceVersion"), status, verified_for: Cell::new(None) },
+            Version {
+                uid: text("uid"),
+                resource_version: text("resourceVersion"),
+                status,
+                verified_for: Cell::new(None),
+            },
         );
         let has_changed = match self.store(&id, Some(&json)) {
             Ok(has_changed) => self.unreadable.remove(&id).is_some() || has_changed,
@@ -211,7 +214,7 @@ fn update<T: PartialEq>(
     let object = Object {
         id: id.clone(),
         uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
-        created: metadata["creationTimestamp"].as_str().unwrap_or_default().to_owned(),
+        created: digits(metadata["creationTimestamp"].as_str().unwrap_or_default()),
         generation: metadata["generation"].as_i64().unwrap_or_default(),
         revision: old.map_or(revision, |old| old.revision),
         labels: map("labels", &[Kind::Namespace, Kind::EndpointSlice]),
@@ -225,6 +228,12 @@ fn update<T: PartialEq>(
     Ok(has_changed)
 }
 
+/// From the year to the second.
+fn digits(time: &str) -> u64 {
+    let digits = time.chars().filter_map(|one| one.to_digit(10)).take(14);
+    digits.fold(0, |number, digit| 10 * number + u64::from(digit))
+}
+
 fn spec<T: for<'j> Deserialize<'j> + Default>(json: &Json) -> serde_json::Result<T> {
     json.get("spec").map_or_else(|| Ok(T::default()), T::deserialize)
 }
@@ -236,7 +245,7 @@ fn service(json: &Json) -> serde_json::Result<Service> {
 }
 
 /// Go writes an empty list as `null`.
-fn remove_nulls(json: &mut Json) {
+pub(crate) fn remove_nulls(json: &mut Json) {
     match json {
         Json::Object(members) => {
             members.retain(|_, value| !value.is_null());

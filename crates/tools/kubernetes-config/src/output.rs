@@ -133,7 +133,11 @@ impl RouteGroup {
         if self.earlier_uses.replace(earlier_uses) != Some(earlier_uses) {
             let base = &self.name.1;
             let name = |(route, uses): (ContributedRoute, usize)| {
-                let name = if uses == 1 { object_name(base) } else { object_name(&format!("{base}_{uses}")) };
+                let name = if uses == 1 {
+                    object_name(base)
+                } else {
+                    object_name(&format!("{base}_{uses}"))
+                };
                 SharedRoute::from(route.set("name", name))
             };
             let renamed = std::mem::take(&mut self.named).into_iter().map(ContributedRoute::from);
@@ -176,6 +180,12 @@ impl<'o> Output<'o> {
         }
     }
 
+    /// Makes room for this many calls of [`add_group`](Self::add_group).
+    pub(crate) fn reserve(&mut self, groups: usize) {
+        self.taken.reserve(groups);
+        self.names.reserve(groups);
+    }
+
     pub(crate) fn notice(&mut self, object: &ObjectId, reason: &'static str, message: String) {
         self.notices.insert(Notice { object: object.clone(), reason, message });
     }
@@ -203,11 +213,16 @@ impl<'o> Output<'o> {
         when: &When,
         routes: impl IntoIterator<Item = ContributedRoute>,
     ) -> Result<(), &'o ObjectId> {
-        self.add_group(object, &mut RouteGroup::new(listener, (object, part), when, routes)).map(drop)
+        self.add_group(object, &mut RouteGroup::new(listener, (object, part), when, routes))
+            .map(drop)
     }
 
     /// Like [`add_routes`](Self::add_routes), and returns their number.
-    pub(crate) fn add_group(&mut self, object: &'o ObjectId, group: &mut RouteGroup) -> Result<usize, &'o ObjectId> {
+    pub(crate) fn add_group(
+        &mut self,
+        object: &'o ObjectId,
+        group: &mut RouteGroup,
+    ) -> Result<usize, &'o ObjectId> {
         match self.taken.entry(Arc::clone(&group.conditions)) {
             Entry::Occupied(owner) => return Err(owner.get()),
             Entry::Vacant(free) => free.insert(object),

@@ -44,7 +44,8 @@ impl Translation {
         }
         let mut output = output::Output::new(services);
         if let Some(settings) = settings {
-            new.gateways = gateway::translate(config, settings, objects, &mut output, &mut new.cache);
+            new.gateways =
+                gateway::translate(config, settings, objects, &mut output, &mut new.cache);
             if let Some(ingress) = &settings.ingress {
                 new.ingresses = ingress::translate(config, ingress, objects, &mut output);
             }
@@ -53,6 +54,11 @@ impl Translation {
         (new.contribution, new.notices) = output.finish();
         new.notices.extend(objects.unreadable());
         new
+    }
+
+    /// The writes that give each Gateway its Service, with `kubernetes.gateway_services`.
+    pub fn service_changes(&self) -> &[gateway::ServiceChange] {
+        &self.gateways.service_changes
     }
 
     /// All problems, including the objects that the balancer has rejected.

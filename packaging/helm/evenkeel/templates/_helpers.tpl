@@ -17,6 +17,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ .Values.existingSecret | default (include "evenkeel.name" .) }}
 {{- end }}
 
+{{/* Not empty if each Gateway gets a Service. */}}
+{{- define "evenkeel.gatewayServices" -}}
+{{ if and .Values.gateway.enabled .Values.gateway.separateAddresses }}true{{ end }}
+{{- end }}
+
 {{/* What it needs in each watched namespace. */}}
 {{- define "evenkeel.namespacedRules" -}}
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}

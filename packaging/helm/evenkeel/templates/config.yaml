@@ -26,6 +26,15 @@ data:
     gateway = {{ toJson . }}
     {{- end }}
     {{- end }}
+    {{- if include "evenkeel.gatewayServices" . }}
+
+    [kubernetes.gateway_services]
+    service_type = {{ toJson .Values.service.type }}
+    external_traffic_policy = {{ toJson .Values.service.externalTrafficPolicy }}
+    {{- range $key, $value := .Values.service.annotations }}
+    annotations.{{ toJson $key }} = {{ toString $value | toJson }}
+    {{- end }}
+    {{- end }}
     {{- if .Values.ingress.enabled }}
 
     [kubernetes.ingress]

@@ -20,7 +20,7 @@ rules:
   {{- if .Values.gateway.enabled }}
   - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [list, watch]}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status], resourceNames: [{{ .Values.gateway.className | quote }}], verbs: [patch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status], verbs: [patch]}
   {{- end }}
   {{- if not .Values.namespaces }}
   {{- include "evenkeel.namespacedRules" . | nindent 2 }}
@@ -54,6 +54,9 @@ rules:
   {{- end }}
   {{- if eq . $.Release.Namespace }}
   - {apiGroups: [""], resources: [services], verbs: [list, watch]}
+  {{- if include "evenkeel.gatewayServices" $ }}
+  - {apiGroups: [""], resources: [services], verbs: [create, patch, delete]}
+  {{- end }}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
   {{- end }}

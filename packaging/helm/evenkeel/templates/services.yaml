@@ -1,4 +1,7 @@
 {{- $name := include "evenkeel.name" . }}
+{{- /* If only Gateways with Services of their own get traffic, it needs no external address. */}}
+{{- $isUnused := and (include "evenkeel.gatewayServices" .) (not (or .Values.ingress.enabled .Values.cluster.enabled .Values.service.extraPorts)) }}
+{{- $type := empty $isUnused | ternary .Values.service.type "ClusterIP" }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,8 +9,8 @@ metadata:
   labels: {{- include "evenkeel.labels" . | nindent 4 }}
   annotations: {{ toJson .Values.service.annotations }}
 spec:
-  type: {{ .Values.service.type }}
-  {{- if ne .Values.service.type "ClusterIP" }}
+  type: {{ $type }}
+  {{- if ne $type "ClusterIP" }}
   externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy }}
   {{- end }}
   selector: {{- include "evenkeel.selector" . | nindent 4 }}

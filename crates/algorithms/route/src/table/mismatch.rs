@@ -25,8 +25,9 @@ impl RouteTable {
         found: Option<usize>,
         max: usize,
     ) -> RouteMismatches {
-        let rank_of = |entry: usize| (self.alternative(entry).precedence(), Reverse(self.position(entry)));
- let entries = (0..self.entries.len()).filter(|entry| self.entries[*entry].route != REMOVED);
+        let rank_of =
+            |entry: usize| (self.alternative(entry).precedence(), Reverse(self.position(entry)));
+        let entries = (0..self.entries.len()).filter(|entry| self.entries[*entry].route != REMOVED);
         let (own, others): (Vec<_>, Vec<_>) =
             entries.partition(|entry| Some(self.entries[*entry].route) == found);
         let matches = |entry: usize| self.alternative(entry).to_conditions().matches(request);

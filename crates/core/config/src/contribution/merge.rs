@@ -143,6 +143,8 @@ impl Contributions {
             let added = merge.add_listener(object, &origin, result);
             merge.rejected.extend(added.err());
         }
+        let routes: usize = sources.iter().map(|(_, routes, _)| routes.len()).sum();
+        merge.expected_routes = routes / merge.listeners.len().max(1);
         for (name, routes, rejected_pools) in sources {
             for (object, result) in routes {
                 let origin = origin(name, ObjectKind::Route, &object.object);
@@ -188,6 +190,8 @@ struct Merge<'m> {
     /// Only for listeners that contributed routes name.
     routes: HashMap<&'m str, ListenerRoutes<'m>>,
     route_count: usize,
+    /// How many routes a listener gets on average.
+    expected_routes: usize,
     pools: HashMap<&'m str, &'m Pool>,
     added_pools: Vec<Arc<Pool>>,
     certificates: Vec<(Origin, ContributedCertificate)>,
@@ -213,6 +217,7 @@ impl<'m> Merge<'m> {
             listeners: base.listeners.iter().map(|one| (one.name.as_str(), &**one)).collect(),
             routes: HashMap::default(),
             route_count: base.listeners.iter().map(|listener| listener.routes().len()).sum(),
+            expected_routes: 0,
             pools: base.pools.iter().map(|pool| (pool.name.as_str(), &**pool)).collect(),
             added_pools: Vec::new(),
             certificates: Vec::new(),
@@ -346,7 +351,7 @@ impl<'m> Merge<'m> {
             return Err(reject("name", message));
         }
         let routes = self.routes.entry(listener.name.as_str());
-        let routes = routes.or_insert_with(|| ListenerRoutes::of(listener));
+        let routes = routes.or_insert_with(|| ListenerRoutes::of(listener, self.expected_routes));
         routes.add(route).map_err(|(key, message)| reject(key, message))?;
         self.route_count += 1;
         Ok(())
@@ -395,13 +400,16 @@ impl<'m> Merge<'m> {
 }
 
 impl<'m> ListenerRoutes<'m> {
-    fn of(listener: &'m Listener) -> Self {
+    fn of(listener: &'m Listener, expected: usize) -> Self {
         let routes = || listener.routes().iter().map(|route| &**route);
-        Self {
+        let mut own = Self {
             by_label: routes().map(|route| (&*route.label, route)).collect(),
             by_conditions: routes().map(|route| (Unordered(&route.when), route)).collect(),
-            added: Vec::new(),
-        }
+            added: Vec::with_capacity(expected),
+        };
+        own.by_label.reserve(expected);
+        own.by_conditions.reserve(expected);
+        own
     }
 
     /// Adds a route, or returns the key that conflicts with an earlier route, and a message.
@@ -411,13 +419,13 @@ impl<'m> ListenerRoutes<'m> {
             return Err(("name", format!("the name {:?} is taken by {owner}", route.label)));
         }
         let conditions = Unordered(&route.when);
-        if let Some(other) = self.by_conditions.get(&conditions) {
+        let other = *self.by_conditions.entry(conditions).or_insert(route);
+        if !std::ptr::eq(other, &**route) {
             let owner = owner(other.origin.as_ref());
             let message = format!("the route {:?} of {owner} has the same conditions", other.label);
             return Err(("when", message));
         }
         self.by_label.insert(&route.label, route);
-        self.by_conditions.insert(conditions, route);
         self.added.push(Arc::clone(route));
         Ok(())
     }
@@ -428,7 +436,19 @@ struct Unordered<'m>(&'m RouteConditions);
 
 impl<'m> Unordered<'m> {
     fn key(&self) -> impl Hash + Eq + use<'m> {
-        let RouteConditions { order: _, rank: _, host, path, methods, headers, query, cookies, from, alpn, random_below } = self.0;
+        let RouteConditions {
+            order: _,
+            rank: _,
+            host,
+            path,
+            methods,
+            headers,
+            query,
+            cookies,
+            from,
+            alpn,
+            random_below,
+        } = self.0;
         (host, path, methods, headers, query, cookies, from, alpn, random_below)
     }
 }

@@ -229,6 +229,9 @@ fn around(path: &str, line: &str) -> String {
             format!("[listener.web]\nbind = \":80\"\nprotocol = \"http\"\n{line}{pool}")
         }
         "listener.NAME" => format!("[listener.web]\n{listener}{line}{pool}"),
+        "kubernetes.gateway_services" => {
+            format!("{whole}{pool}[kubernetes]\naddress_from = \"a/b\"\n[{path}]\n{line}")
+        }
         "listener.NAME.http3" => {
             format!("{whole}tls.automatic.names = \"localhost\"\nhttp3 = {{ {inline} }}\n{pool}")
         }

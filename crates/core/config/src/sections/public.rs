@@ -78,6 +78,7 @@ pub use super::route::request_timeouts::RequestTimeouts;
 pub use super::route::routes::Route;
 pub use super::secret::{Secret, SecretSource};
 pub use super::sources::{
-    Docker, Ingress, IngressAnnotations, Kubernetes, ObjectName, ServicePort,
+    Docker, GatewayServices, Ingress, IngressAnnotations, Kubernetes, ObjectName, ServicePort,
+    ServiceType, TrafficPolicy,
 };
 pub use super::top_level::Config;

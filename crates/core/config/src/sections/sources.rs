@@ -41,9 +41,10 @@ section! {
     /// Serves Ingresses and Gateways. Only the program `evenkeel-kubernetes` runs a configuration
     /// with this table. See [Kubernetes](../operations/kubernetes.md).
     KUBERNETES: KubernetesKeys = "kubernetes";
-    pub struct Kubernetes;
+    pub struct Kubernetes, validate;
 
     pub ingress: Option<Ingress> = one();
+    pub gateway_services: Option<GatewayServices> = one();
     /// Serve the Gateways of this GatewayClass.
     pub gateway_class: Option<String> = text("the name of a GatewayClass", MAX_NAME_BYTES);
     /// Serve only this Gateway, so that it has a process and an address of its own.
@@ -90,6 +91,47 @@ section! {
     pub default_certificate: Option<ObjectName> = form(OBJECT);
 }
 
+section! {
+    /// Gives each Gateway an address of its own. Evenkeel creates a Service for it, with the namespace
+    /// and the selector of `address_from`. Enabled by this table. See
+    /// [Gateway API](../operations/gateway-api.md#an-address-for-each-gateway).
+    GATEWAY_SERVICES: GatewayServicesKeys = "kubernetes.gateway_services";
+    pub struct GatewayServices, read(reader);
+
+    /// The `type` of these Services.
+    /// Why this default: Clients outside the cluster can reach it.
+    pub service_type: ServiceType = word().or_text("LoadBalancer");
+    /// Their `externalTrafficPolicy`.
+    /// Why this default: It keeps the addresses of clients.
+    pub external_traffic_policy: TrafficPolicy = word().or_text("Local");
+    /// Their annotations. These take precedence over a Gateway's `infrastructure.annotations`.
+    pub annotations: Vec<(String, String)> = map(),
+        read reader.texts(GATEWAY_SERVICES.annotations, |name, _, value| Some((name.to_owned(), value.to_owned()))),
+        print |services, out| out.pairs(GATEWAY_SERVICES.annotations, &services.annotations);
+}
+
+keyword_enum! {
+    /// How a Service is exposed.
+    pub enum ServiceType {
+        /// By a load balancer outside the cluster.
+        LoadBalancer = "LoadBalancer",
+        /// On a port of each node.
+        NodePort = "NodePort",
+        /// Only inside the cluster.
+        ClusterIp = "ClusterIP",
+    }
+}
+
+keyword_enum! {
+    /// Which pods get the external traffic that arrives at a node.
+    pub enum TrafficPolicy {
+        /// Those on that node.
+        Local = "Local",
+        /// All.
+        Cluster = "Cluster",
+    }
+}
+
 keyword_enum! {
     /// Whose annotations an Ingress may have.
     pub enum IngressAnnotations {
@@ -97,6 +139,19 @@ keyword_enum! {
         Nginx = "nginx",
         /// None.
         None = "none",
+    }
+}
+
+impl Kubernetes {
+    fn validate(&self, reader: &Reader<'_, KubernetesKeys>) {
+        if self.gateway_services.is_some() && !reader.has(KUBERNETES.address_from) {
+            let message = "`gateway_services` needs `address_from`";
+            reader.conflict(
+                KUBERNETES.gateway_services,
+                message,
+                "name the Service that selects Evenkeel's pods",
+            );
+        }
     }
 }
 

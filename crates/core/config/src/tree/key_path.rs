@@ -59,6 +59,8 @@ impl Table {
     }
 
     fn number_from(&mut self, next: &mut usize) {
+        // A numbered table is complete, and thousands of them are kept.
+        self.members.shrink_to_fit();
         let mut members: Vec<_> = self.members.iter_mut().collect();
         members.sort_by_key(|member| member.span.start);
         for member in members {

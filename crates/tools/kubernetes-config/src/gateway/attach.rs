@@ -32,7 +32,7 @@ pub(super) fn all<'o>(
     backends: &mut Backends<'_, 'o>,
     outcome: &mut Outcome,
 ) -> Vec<Attachment<'o>> {
-    let mut by_parent: HashMap<ObjectId, Vec<usize>> =
+    let mut by_parent: HashMap<ObjectId, Vec<usize>, foldhash::fast::RandomState> =
         outcome.parents.iter().map(|parent| (parent.id.clone(), Vec::new())).collect();
     for (index, listener) in listeners.iter().enumerate() {
         by_parent.entry(listener.owner.id.clone()).or_default().push(index);

@@ -23,7 +23,12 @@ pub(crate) struct RuleCache {
 
 impl RuleCache {
     /// `inputs` must have all that `translate` depends on, besides the route.
-    pub(super) fn get(&mut self, revision: u64, inputs: impl Hash, translate: impl FnOnce() -> Rules) -> &mut Rules {
+    pub(super) fn get(
+        &mut self,
+        revision: u64,
+        inputs: impl Hash,
+        translate: impl FnOnce() -> Rules,
+    ) -> &mut Rules {
         let key = (revision, self.hasher.hash_one(inputs));
         let (rules, is_used) = self.known.entry(key).or_insert_with(|| (translate(), true));
         *is_used = true;

@@ -10,8 +10,8 @@ use super::cache::{RuleCache, Rules};
 use super::filters::Filters;
 use super::listeners::Listener;
 use crate::objects::Object;
-use crate::spec::gateway::Reference;
 use crate::output::{Path, RouteGroup, Text, When, blank_route};
+use crate::spec::gateway::Reference;
 use crate::spec::routes::{Match, Method, Pattern, Rule, Timeouts};
 
 const REGEX: &str = "RegularExpression";

@@ -54,6 +54,8 @@ pub(super) struct Listener<'o> {
     pub(super) outcome: usize,
     /// `None` if its protocol is not supported.
     pub(super) mode: Option<Mode>,
+    /// The port of the pods, if its Gateway has a Service of its own.
+    pub(super) own_port: Option<u16>,
     pub(super) certificates: Vec<&'o Object<Credentials>>,
     pub(super) client_authorities: Option<Vec<u8>>,
     /// The more specific hostnames of other listeners on its port, whose requests it must not get.
@@ -89,6 +91,7 @@ impl<'o> Listener<'o> {
             gateway,
             outcome,
             mode,
+            own_port: None,
             certificates: Vec::new(),
             client_authorities: None,
             excluded: Vec::new(),
@@ -120,6 +123,11 @@ impl<'o> Listener<'o> {
     /// Empty for any.
     pub(super) fn hostname(&self) -> &'o str {
         if self.mode.is_some_and(Mode::has_hosts) { &self.spec.hostname } else { "" }
+    }
+
+    /// The port that the balancer listens on.
+    pub(super) fn bound_port(&self) -> u16 {
+        self.own_port.unwrap_or(self.spec.port)
     }
 
     pub(super) fn reject(&mut self, reason: &'static str, message: String) {

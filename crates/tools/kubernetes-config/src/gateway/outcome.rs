@@ -1,6 +1,7 @@
 //! What the translation has found out about each object of Gateway API, for its status.
 
 use evenkeel_config::ObjectName;
+use serde_json::Value as Json;
 
 use crate::kind::{Kind, ObjectId};
 use crate::objects::Object;
@@ -27,6 +28,7 @@ pub(crate) struct Outcome {
     pub(crate) parents: Vec<ParentOutcome>,
     pub(crate) routes: Vec<RouteOutcome>,
     pub(crate) policies: Vec<PolicyOutcome>,
+    pub(crate) service_changes: Vec<ServiceChange>,
 }
 
 #[derive(Debug)]
@@ -39,7 +41,29 @@ pub(crate) struct ParentOutcome {
     pub(crate) unresolved: Option<Problem>,
     /// Those that it requests.
     pub(crate) addresses: Vec<String>,
+    /// `None` if it has the address of `address_from`.
+    pub(crate) service: Option<ServiceOutcome>,
     pub(crate) listeners: Vec<ListenerOutcome>,
+}
+
+/// A write to the Service of a Gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceChange {
+    /// The Gateway, which may not exist any more.
+    pub gateway: ObjectId,
+    /// The Service.
+    pub service: ObjectName,
+    /// What to apply; `None` deletes it.
+    pub manifest: Option<Json>,
+}
+
+/// The Service of one Gateway.
+#[derive(Debug)]
+pub(crate) struct ServiceOutcome {
+    pub(crate) name: ObjectName,
+    pub(crate) addresses: Vec<String>,
+    /// Why it is not as it should be yet.
+    pub(crate) pending: Option<Problem>,
 }
 
 impl ParentOutcome {
@@ -51,6 +75,7 @@ impl ParentOutcome {
             rejected: None,
             unresolved: None,
             addresses: Vec::new(),
+            service: None,
             listeners: Vec::new(),
         }
     }

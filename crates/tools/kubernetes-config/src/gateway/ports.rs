@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_config::contribution::{ContributedListener, ContributedPool};
-use evenkeel_config::{Config, Protocol, Table};
+use evenkeel_config::contribution::{ContributedListener, ContributedPool, object_name};
+use evenkeel_config::{Config, ObjectName, Protocol, Table};
 
 use super::attach::host;
 use super::listeners::{Listener, Mode, covers};
@@ -39,7 +39,7 @@ pub(super) fn assign(config: &Config, listeners: &mut [Listener<'_>]) -> Ports {
         else {
             continue;
         };
-        let key = (listener.spec.port, mode == Mode::Udp);
+        let key = (listener.bound_port(), mode == Mode::Udp);
         let joined = match ports.remove(&key) {
             None => open(config, listener, mode),
             Some(port) => {
@@ -86,7 +86,7 @@ type Conflict = (&'static str, String);
 /// sibling. Within one object, no listener is older than another, so none wins.
 fn reject_conflicts_of_owner(listeners: &mut [Listener<'_>], first: usize, ports: &Ports) {
     let key =
-        |index: usize| Some((listeners[index].spec.port, listeners[index].mode? == Mode::Udp));
+        |index: usize| Some((listeners[index].bound_port(), listeners[index].mode? == Mode::Udp));
     let owned = (first..listeners.len())
         .take_while(|index| listeners[*index].outcome == listeners[first].outcome);
     let has_lost = |index: usize| {
@@ -136,17 +136,19 @@ fn conflict(older: &Listener<'_>, newer: &Listener<'_>) -> Option<Conflict> {
 }
 
 fn open(config: &Config, listener: &Listener<'_>, mode: Mode) -> Result<Port, Conflict> {
-    let number = listener.spec.port;
+    let number = listener.bound_port();
     let in_file = config.listeners.iter().find(|one| {
         (one.protocol() == Protocol::Udp) == (mode == Mode::Udp)
             && one.bind.iter().any(|address| address.port() == Some(number))
     });
     let port = |name, is_in_file| Port { name, mode, is_in_file, members: Vec::new(), pool: None };
     let Some(file) = in_file else {
-        return Ok(port(
-            format!("gateway-{number}{}", if mode == Mode::Udp { "-udp" } else { "" }),
-            false,
-        ));
+        let ObjectName { namespace, name } = &listener.gateway.id.name;
+        let name = match listener.own_port {
+            None => format!("gateway-{number}"),
+            Some(_) => format!("{namespace}_{name}_{}", listener.spec.port),
+        };
+        return Ok(port(object_name(&(name + if mode == Mode::Udp { "-udp" } else { "" })), false));
     };
     let fits = mode != Mode::Udp
         && file.protocol().as_str() == mode.protocol()

@@ -42,7 +42,7 @@ pub(super) fn add_udp<'o>(
     ports: &mut Ports,
     backends: &mut Backends<'_, 'o>,
 ) -> usize {
-    let port = ports.get_mut(&(listener.spec.port, true));
+    let port = ports.get_mut(&(listener.bound_port(), true));
     let Some(port) = port.filter(|port| port.pool.is_none() && listener.serving().is_some()) else {
         return 0;
     };

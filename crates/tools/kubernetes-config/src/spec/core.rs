@@ -17,7 +17,11 @@ pub(crate) struct Service {
     pub(crate) kind: String,
     pub(crate) external_name: String,
     pub(crate) ports: Vec<ServicePort>,
+    pub(crate) selector: Labels,
     pub(crate) ip_families: Vec<String>,
+    pub(crate) ip_family_policy: Option<String>,
+    pub(crate) load_balancer_class: Option<String>,
+    pub(crate) load_balancer_source_ranges: Vec<String>,
     #[serde(rename = "clusterIP")]
     pub(crate) cluster_ip: String,
     #[serde(rename = "externalIPs")]

@@ -3,7 +3,7 @@
 use evenkeel_config::ObjectName;
 use serde::Deserialize;
 
-use super::core::Selector;
+use super::core::{Labels, Selector};
 use crate::kind::Kind;
 
 /// A reference to a parent, a backend, a certificate or the target of a policy.
@@ -49,6 +49,8 @@ pub(crate) struct GatewayAddress {
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Infrastructure {
+    pub(crate) labels: Labels,
+    pub(crate) annotations: Labels,
     pub(crate) parameters_ref: Option<Reference>,
 }
 

@@ -31,8 +31,17 @@ impl<'c> Conditions<'c> {
         }
     }
 
-    pub(super) fn with(mut self, kind: &str, is_true: bool, reason: &str, message: &str) -> Self {
-        let status = if is_true { "True" } else { "False" };
+    pub(super) fn with(self, kind: &str, is_true: bool, reason: &str, message: &str) -> Self {
+        self.with_status(kind, if is_true { "True" } else { "False" }, reason, message)
+    }
+
+    pub(super) fn with_status(
+        mut self,
+        kind: &str,
+        status: &str,
+        reason: &str,
+        message: &str,
+    ) -> Self {
         let unchanged = self.old.iter().find(|old| old["type"] == kind && old["status"] == status);
         let since =
             unchanged.and_then(|old| old["lastTransitionTime"].as_str()).unwrap_or(self.now);

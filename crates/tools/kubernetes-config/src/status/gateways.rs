@@ -3,7 +3,8 @@
 use serde_json::{Value as Json, json};
 
 use super::conditions::Conditions;
-use super::{Updates, is_ip, list};
+use super::{StatusContext, Updates, is_ip, list};
+use crate::GATEWAY_CONTROLLER;
 use crate::gateway::{ListenerOutcome, Outcome, ParentOutcome, Problem};
 use crate::kind::GATEWAY_GROUP;
 use crate::output::describe;
@@ -38,6 +39,7 @@ impl Updates<'_> {
                     .collect();
             });
         }
+        self.other_classes(outcome);
         for parent in &outcome.parents {
             let Some(version) = self.cx.objects.version(&parent.id) else { continue };
             let old = version.status();
@@ -58,7 +60,8 @@ impl Updates<'_> {
                     && (parent.addresses.is_empty() || parent.addresses.contains(address))
             };
             let entry = |address: &String| json!({ "type": if is_ip(address) { "IPAddress" } else { "Hostname" }, "value": address });
-            let addresses: Vec<_> = self.cx.addresses.iter().filter(is_shown).map(entry).collect();
+            let addresses: Vec<_> =
+                self.addresses_of(parent).iter().filter(is_shown).map(entry).collect();
             self.change(&parent.id, |status| {
                 status["conditions"] = conditions;
                 set_list(status, "listeners", listeners);
@@ -70,6 +73,28 @@ impl Updates<'_> {
                 }
             });
         }
+    }
+
+    /// Classes with our controller name stay pending until the installation that serves them decides.
+    fn other_classes(&mut self, outcome: &Outcome) {
+        let StatusContext { objects, now, .. } = self.cx;
+        for class in objects.gateway_classes.values() {
+            let is_served = outcome.class.as_ref().is_some_and(|own| own.id == class.id);
+            if is_served || class.spec.controller_name != GATEWAY_CONTROLLER {
+                continue;
+            }
+            self.change(&class.id, |status| {
+                let is_decided = |one: &Json| one["type"] == "Accepted" && one["status"] != "Unknown";
+                if !list(&status["conditions"]).iter().any(is_decided) {
+                    let message = "no installation of Evenkeel has this class as its kubernetes.gateway_class";
+                    status["conditions"] = Conditions::new(status, class.generation, now).with_status("Accepted", "Unknown", "Pending", message).finish();
+                }
+            });
+        }
+    }
+
+    fn addresses_of<'a>(&'a self, parent: &'a ParentOutcome) -> &'a [String] {
+        parent.service.as_ref().map_or(self.cx.addresses, |service| &service.addresses)
     }
 
     fn conditions(&self, parent: &ParentOutcome, old: &Json) -> Json {
@@ -96,21 +121,26 @@ impl Updates<'_> {
                 .or_else(|| (serving == 0).then(|| Problem::new("ListenersNotValid", message)));
             return conditions.unless("Programmed", not_programmed.as_ref()).finish();
         }
+        let (own, addresses) = (parent.service.as_ref(), self.addresses_of(parent));
         let not_programmed = if let Some(problem) = &parent.rejected {
             Some(Problem::new("Invalid", &problem.message))
         } else if serving == 0 {
             Some(Problem::new("Invalid", message))
+        } else if let Some(pending) = own.and_then(|service| service.pending.clone()) {
+            Some(pending)
         } else if let Some(address) =
-            parent.addresses.iter().find(|address| !self.cx.addresses.contains(address))
+            parent.addresses.iter().find(|address| !addresses.contains(address))
         {
             Some(Problem::new(
                 "AddressNotUsable",
-                format!("{address} is not an address of this deployment of Evenkeel"),
+                own.map_or_else(
+                    || format!("{address} is not an address of this deployment of Evenkeel"),
+                    |own| format!("{address} is not an address of the Service {}", own.name),
+                ),
             ))
         } else {
-            let service =
-                self.cx.settings.address_from.as_ref().filter(|_| self.cx.addresses.is_empty());
-            service.map(|service| {
+            let service = own.map(|own| &own.name).or(self.cx.settings.address_from.as_ref());
+            service.filter(|_| addresses.is_empty()).map(|service| {
                 Problem::new(
                     "AddressNotAssigned",
                     format!("the Service {service} has no address yet"),

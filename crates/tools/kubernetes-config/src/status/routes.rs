@@ -34,7 +34,9 @@ impl Updates<'_> {
             let invalid = route.and_then(|route| self.invalid_rules(route));
             let inputs = Some(hasher.hash_one((of_parents, route, &invalid)));
             let version = objects.version(&object.id);
-            let Some(version) = version.filter(|one| one.verified_for.get() != inputs) else { continue };
+            let Some(version) = version.filter(|one| one.verified_for.get() != inputs) else {
+                continue;
+            };
             let parents = route.into_iter().flat_map(|route| &route.parents);
             let own: Vec<_> = parents
                 .filter_map(|(index, rejected)| {

@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "test code")]
 
+mod changes;
 mod endpoints;
 mod listeners;
 mod routes;
+mod services;
 
 use std::collections::BTreeSet;
 
@@ -60,25 +62,40 @@ impl Cluster {
         self.add(&format!("Gateway {name}"), &format!("spec: {{gatewayClassName: ours, allowedListeners: {{namespaces: {{from: Same}}}}, listeners: [{listeners}]}}"))
     }
 
-    fn evaluate(&self, now: &str) -> (Translation, Merged, Vec<StatusUpdate>) {
+    fn objects(&self) -> Objects {
         let mut objects = Objects::default();
         for object in &self.all {
             objects.insert(Kind::named(object["kind"].as_str().unwrap()).unwrap(), object.clone());
         }
+        objects
+    }
+
+    fn evaluate(&self, now: &str) -> (Translation, Merged, Vec<StatusUpdate>) {
+        let objects = self.objects();
         let translation = translate(&self.config, &objects, Some("here"));
         let mut contributions = Contributions::new(|| Err("none".to_owned()));
         contributions.set("kubernetes", translation.contribution.clone());
         let merged = contributions.merge(&self.config);
-        let updates = translation.status_updates(StatusContext {
-            objects: &objects,
+        let updates = self.updates(&translation, &objects, &merged, now);
+        (translation, merged, updates)
+    }
+
+    fn updates(
+        &self,
+        translation: &Translation,
+        objects: &Objects,
+        merged: &Merged,
+        now: &str,
+    ) -> Vec<StatusUpdate> {
+        translation.status_updates(StatusContext {
+            objects,
             settings: self.config.kubernetes.as_ref().unwrap(),
             rejections: &merged.rejected,
             addresses: &["192.0.2.1".to_owned()],
             former_addresses: &[],
             former_ingresses: &BTreeSet::new(),
             now,
-        });
-        (translation, merged, updates)
+        })
     }
 
     /// Writes every status, checks that no further write follows, and returns that of one object.
