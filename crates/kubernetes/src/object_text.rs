@@ -1,4 +1,4 @@
-//! Receives objects as JSON text, which takes a tenth of the memory of a tree.
+//! Receives objects as JSON text, which takes far less memory than a tree.
 
 use std::borrow::Cow;
 
