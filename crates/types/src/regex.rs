@@ -70,6 +70,19 @@ impl Regex {
         Ok(Self { pattern: text.into(), matcher: compile(text, false)? })
     }
 
+    /// A case-sensitive expression that prints like this one, but matches what `translate` makes of
+    /// its text.
+    ///
+    /// # Errors
+    /// If the result is invalid or too large.
+    pub fn translated(self, translate: impl FnOnce(&str) -> String) -> Result<Self, RegexError> {
+        let text = translate(self.matcher.as_str());
+        if text == self.matcher.as_str() {
+            return Ok(self);
+        }
+        Ok(Self { pattern: self.pattern, matcher: build(&text, false)? })
+    }
+
     /// The original pattern.
     pub fn as_str(&self) -> &str {
         &self.pattern

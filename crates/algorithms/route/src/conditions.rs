@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use evenkeel_types::{Regex, RegexError};
 
-use crate::canonical::hex;
+use crate::path::canonical::hex;
 use crate::pattern::{HostMatcher, HostPattern, PathPattern, PathRank};
 
 /// A route's conditions. All of them must be met; an empty set matches every request.
@@ -118,6 +118,10 @@ pub trait Request {
     fn random(&self) -> u32 {
         0
     }
+    /// Whether regular expressions are also tried on the decoded path.
+    fn is_decoded(&self) -> bool {
+        false
+    }
     /// Whether the table passes over the route with this index, even if it matches.
     fn skips(&self, _route: usize) -> bool {
         false
@@ -134,7 +138,7 @@ impl RouteConditions {
     }
 
     /// Whether the request would match with some path.
-    pub fn matches_apart_from_path(&self, request: &impl Request) -> bool {
+    pub(crate) fn matches_apart_from_path(&self, request: &impl Request) -> bool {
         self.host.as_ref().is_none_or(|host| host.matches(request.host()))
             && self.further_match(request)
     }
@@ -154,7 +158,18 @@ impl RouteConditions {
     pub(crate) fn combinations(&self) -> impl Iterator<Item = Combination> {
         let hosts = self.host.as_ref().map_or(1, |host| host.entries().len());
         let paths = self.path.as_ref().map_or(1, |path| path.entries().len());
-        (0..hosts).flat_map(move |host| (0..paths).map(move |path| Combination { host, path }))
+        (0..hosts).flat_map(move |host| {
+            (0..paths).map(move |path| Combination { host, path, is_unescaped: false })
+        })
+    }
+
+    /// The [combinations](Self::combinations), and those with the unescaped spelling of a path.
+    pub(crate) fn spellings(&self) -> impl Iterator<Item = Combination> {
+        self.combinations().flat_map(|written| {
+            let unescaped = self.alternative(written).path.and_then(PathPattern::unescaped);
+            let unescaped = unescaped.map(|_| Combination { is_unescaped: true, ..written });
+            std::iter::once(written).chain(unescaped)
+        })
     }
 
     #[inline]
@@ -258,6 +273,8 @@ impl RouteConditions {
 pub(crate) struct Combination {
     host: usize,
     path: usize,
+    /// It stands for [`PathPattern::unescaped`], which differs only in its place in the table.
+    pub(crate) is_unescaped: bool,
 }
 
 /// A route's conditions with one of its hosts and one of its paths.
@@ -272,8 +289,10 @@ impl Alternative<'_> {
     /// Whether all conditions are met, except those that the table has looked up: the host's name
     /// and the path's segments.
     pub(crate) fn rest_matches(self, request: &impl Request) -> bool {
-        self.path.is_none_or(|path| path.matches_regex(request.path()))
-            && self.host.is_none_or(|host| !host.is_regex() || host.matches(request.host()))
+        self.path.is_none_or(|path| {
+            path.matches_regex(request.path())
+                || request.is_decoded() && path.matches_decoded(request.path())
+        }) && self.host.is_none_or(|host| !host.is_regex() || host.matches(request.host()))
             && self.when.further_match(request)
     }
 

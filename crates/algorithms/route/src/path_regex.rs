@@ -1,30 +1,35 @@
 //! Analyses path regexes for route lookup.
 
-use std::borrow::Cow;
+use crate::path::spellings::canonical_segment;
 
 /// The whole segments with which every match of a regular expression begins. Returning too few is
 /// harmless.
 pub(crate) fn literal_prefix_segments(regex: &str) -> Vec<String> {
-    let mut rest = regex.strip_prefix('^').unwrap_or(regex);
+    let mut rest = regex.strip_prefix('^').unwrap_or(regex).as_bytes();
     let is_one = !regex.contains('|') || has_only_inner_alternatives(regex);
-    let mut literal = String::new();
+    let mut literal = Vec::new();
     loop {
-        let (byte, length) = match *rest.as_bytes() {
+        let (byte, length) = match *rest {
             // `\<` and `\>` are word boundaries.
             [b'\\', byte, ..] if byte.is_ascii_punctuation() && !b"<>".contains(&byte) => (byte, 2),
             [byte, ..] if byte.is_ascii_graphic() && !br"\.+*?()|[]{}^$".contains(&byte) => {
                 (byte, 1)
             }
+            [byte @ (b' ' | 0x80..), ..] => (byte, 1),
             _ => break,
         };
-        literal.push(byte.into());
+        literal.push(byte);
         rest = &rest[length..];
     }
-    if rest.starts_with(['*', '?', '+', '{']) {
+    if let [b'*' | b'?' | b'+' | b'{', ..] = rest {
         literal.pop();
     }
+
+    let literal = String::from_utf8_lossy(&literal);
     let whole = literal.rsplit_once('/').filter(|_| is_one).map_or("", |(whole, _)| whole);
-    whole.split('/').filter(|segment| !segment.is_empty()).map(str::to_owned).collect()
+    let segments = whole.split('/').filter(|segment| !segment.is_empty());
+    // A segment without a canonical form ends the prefix.
+    segments.map_while(canonical_segment).collect()
 }
 
 /// Whether each `|` is in parentheses. Returns `false` if unsure, such as with an escape or a
@@ -41,20 +46,6 @@ fn has_only_inner_alternatives(regex: &str) -> bool {
             }
             true
         })
-}
-
-/// The path with repeated slashes as one.
-pub(crate) fn with_single_slashes(path: &str) -> Cow<'_, str> {
-    if !path.contains("//") {
-        return Cow::Borrowed(path);
-    }
-    let mut single = String::with_capacity(path.len());
-    for c in path.chars() {
-        if c != '/' || !single.ends_with('/') {
-            single.push(c);
-        }
-    }
-    Cow::Owned(single)
 }
 
 #[cfg(test)]
@@ -74,6 +65,7 @@ mod tests {
             (r"/@a:b/c\+d\/e", &["@a:b", "c+d"]),
             (r"/a/b\d/c", &["a"]),
             (r"/a/b\>/c", &["a"]),
+            ("/privé/a b/%c3%a9/é?", &["priv%C3%A9", "a%20b", "%C3%A9"]),
             ("/a/?b", &[]),
             ("/a/(b|c)", &["a"]),
             ("/a/b|/c/d", &[]),
@@ -83,13 +75,6 @@ mod tests {
             (".*/a/", &[]),
         ] {
             assert_eq!(literal_prefix_segments(regex), beginning, "{regex}");
-        }
-    }
-
-    #[test]
-    fn repeated_slashes_are_one() {
-        for (path, single) in [("/a/b", "/a/b"), ("//a///b//", "/a/b/"), ("*", "*"), ("", "")] {
-            assert_eq!(with_single_slashes(path), single);
         }
     }
 }

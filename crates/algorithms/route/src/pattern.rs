@@ -5,8 +5,9 @@ use std::str::FromStr;
 
 use evenkeel_types::{CaptureGroups, Regex, RegexError};
 
-use crate::canonical::canonical_path;
-use crate::path_regex::{literal_prefix_segments, with_single_slashes};
+use crate::path::spellings::{canonical_segment, unescaped_segment, with_path_spellings};
+use crate::path::variants::{decoded_text, with_single_slashes};
+use crate::path_regex::literal_prefix_segments;
 
 /// The most segments in a path pattern, which limits how deep the table's search goes.
 pub const MAX_PATTERN_SEGMENTS: usize = 64;
@@ -231,7 +232,8 @@ impl fmt::Display for HostPattern {
 
 /// Matches paths: `/v1/x` exactly; `/v1/**` for `/v1` and everything below it; `*` for any single
 /// segment. `~` and a regular expression for the whole path. Compares the canonical form
-/// ([`canonical_path`]), and treats repeated slashes as one.
+/// ([`canonical_path`](crate::canonical_path)), and treats repeated slashes as one. An escape in
+/// a pattern, such as `%40`, also matches its character.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PathPattern {
     /// `None` for `*`.
@@ -239,6 +241,8 @@ pub struct PathPattern {
     end: PathEnd,
     /// With a regex, `segments` are those with which every match begins.
     regex: Option<Regex>,
+    /// The same without the escapes that a client may omit, if `segments` have any.
+    unescaped: Option<Box<Self>>,
     /// The entries, if there are several. The other fields are then those of the first.
     list: Box<[Self]>,
 }
@@ -269,7 +273,40 @@ impl PathPattern {
 
     /// Whether it matches this canonical path.
     pub fn matches(&self, path: &str) -> bool {
-        self.entries().iter().any(|entry| entry.matches_regex(path) && entry.matches_segments(path))
+        self.entries().iter().any(|entry| {
+            let mut spellings = std::iter::once(entry).chain(entry.unescaped());
+            entry.matches_regex(path) && spellings.any(|spelling| spelling.matches_segments(path))
+        })
+    }
+
+    fn single(segments: Vec<Option<Box<str>>>, end: PathEnd, regex: Option<Regex>) -> Self {
+        let written = Self { segments, end, regex, unescaped: None, list: Box::default() };
+        if !written.segments.iter().flatten().any(|segment| segment.contains('%')) {
+            return written;
+        }
+
+        let mut unescaped = written.clone();
+        for segment in unescaped.segments.iter_mut().flatten() {
+            *segment = unescaped_segment(segment).into();
+        }
+        Self { unescaped: (unescaped != written).then(|| Box::new(unescaped)), ..written }
+    }
+
+    pub(crate) fn unescaped(&self) -> Option<&Self> {
+        self.unescaped.as_deref()
+    }
+
+    /// Whether it is `/**`, or a list with that.
+    pub(crate) fn matches_any_path(&self) -> bool {
+        self.entries().iter().any(|entry| {
+            entry.segments.is_empty() && entry.end == PathEnd::Below && entry.regex.is_none()
+        })
+    }
+
+    /// Whether its regular expression matches the decoded path, as `\s` matches a space.
+    pub(crate) fn matches_decoded(&self, path: &str) -> bool {
+        let decoded = decoded_text(&with_single_slashes(path));
+        self.regex.as_ref().is_some_and(|regex| regex.matches(&decoded))
     }
 
     fn matches_segments(&self, path: &str) -> bool {
@@ -388,12 +425,12 @@ impl FromStr for PathPattern {
             return Err(PatternError::TooLong);
         }
         let segments = parts.into_iter().map(segment).collect::<Result<_, _>>()?;
-        Ok(Self { segments, end, regex: None, list: Box::default() })
+        Ok(Self::single(segments, end, None))
     }
 }
 
 fn path_regex(text: &str) -> Result<PathPattern, PatternError> {
-    let regex = Regex::whole(text).map_err(PatternError::Regex)?;
+    let regex = Regex::whole(text).and_then(with_path_spellings).map_err(PatternError::Regex)?;
     if text.starts_with(|c: char| c.is_ascii_alphanumeric()) || text.starts_with("\\.") {
         return Err(PatternError::RegexStart(text.to_owned()));
     }
@@ -402,7 +439,7 @@ fn path_regex(text: &str) -> Result<PathPattern, PatternError> {
         .take(MAX_PATTERN_SEGMENTS)
         .map(|part| Some(part.into()))
         .collect();
-    Ok(PathPattern { segments, end: PathEnd::Below, regex: Some(regex), list: Box::default() })
+    Ok(PathPattern::single(segments, PathEnd::Below, Some(regex)))
 }
 
 fn segment(text: &str) -> Result<Option<Box<str>>, PatternError> {
@@ -411,14 +448,7 @@ fn segment(text: &str) -> Result<Option<Box<str>>, PatternError> {
         "*" => Ok(None),
         "**" => Err(PatternError::DoubleStar),
         part if part.contains('*') => Err(PatternError::Star(part.to_owned())),
-        part => {
-            let path = format!("/{part}");
-            let canonical = canonical_path(&path).map_err(|_| PatternError::PathCharacter)?;
-            match canonical.strip_prefix('/') {
-                Some(part) if !part.is_empty() => Ok(Some(part.into())),
-                _ => Err(PatternError::PathCharacter),
-            }
-        }
+        part => Ok(Some(canonical_segment(part).ok_or(PatternError::PathCharacter)?.into())),
     }
 }
 

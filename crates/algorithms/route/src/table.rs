@@ -4,21 +4,18 @@
 //! of path segments, whose literal children are also found by hash. Only routes with the same host
 //! and path, which differ just in method, header, query or network, are tried one after the other.
 
+mod bypass;
 mod mismatch;
 mod preflight;
 mod update;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use evenkeel_types::Reason;
-
-use crate::canonical::lenient_variant;
 use crate::conditions::{Alternative, Combination, Request, RouteConditions};
-use crate::path_variants::{is_ambiguous, path_variants};
-use crate::pattern::{MAX_HOST_BYTES, PathPattern, PathRank, next_segment};
+use crate::pattern::{MAX_HOST_BYTES, PathRank, next_segment};
+pub use bypass::PathBypass;
 pub use mismatch::RouteMismatches;
 pub use preflight::AnnouncedRequest;
 
@@ -37,23 +34,8 @@ pub struct RouteTable {
     /// Whether some pattern distinguishes a reserved character from its escape, such as `@` from
     /// `%40`.
     has_reserved: bool,
+    has_regex: bool,
     has_random: bool,
-}
-
-/// A request that takes one route, while some targets read its path as that of another. `None`
-/// stands for no route.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PathBypass {
-    /// The route of the path as it is written.
-    pub taken: Option<usize>,
-    /// The route of the path variant.
-    pub other: Option<usize>,
-    /// The variant drops nothing, and only falls back to a less specific route, as
-    /// `/projects/a%2Fb` does beside `/projects/*`. Legitimate clients send such paths.
-    pub is_fallback: bool,
-    /// The fully decoded path has a more specific route, as `/cart;jsessionid=1` has with `/cart`.
-    /// The request may then be meant for that route's destination.
-    pub is_more_specific: bool,
 }
 
 /// One combination of a route's hosts and paths.
@@ -105,80 +87,6 @@ impl RouteTable {
         self.has_random
     }
 
-    /// The route for this request, as an index into the routes given to [`build`](Self::build).
-    /// Does not allocate, unless the path has variants.
-    ///
-    /// # Errors
-    /// [`Reason::BadTarget`] if some targets would read the path as another one (`/admin%2Fx`,
-    /// `/admin;a=b`, `/%2561dmin`) whose route is bypassed according to `is_bypass`.
-    pub fn route(
-        &self,
-        request: &impl Request,
-        is_bypass: impl Fn(PathBypass) -> bool,
-    ) -> Result<Option<usize>, Reason> {
-        let found = self.find_entry(request);
-        if is_ambiguous(request.path(), self.has_reserved) {
-            self.check_variants(request, found, &is_bypass)?;
-        }
-        Ok(self.route_of(found))
-    }
-
-    #[cold]
-    fn check_variants(
-        &self,
-        request: &impl Request,
-        taken: Option<usize>,
-        is_bypass: &dyn Fn(PathBypass) -> bool,
-    ) -> Result<(), Reason> {
-        let last = lenient_variant(request.path())?;
-        if let Some(path) = &last {
-            let other = self.find_entry(&VariantRequest { request, path });
-            let bypass = PathBypass {
-                taken: self.route_of(taken),
-                other: self.route_of(other),
-                is_fallback: false,
-                is_more_specific: true,
-            };
-            if self.rank(other) > self.rank(taken) && is_bypass(bypass) {
-                return Err(Reason::BadTarget);
-            }
-        }
-        for variant in path_variants(request.path(), last.as_deref()) {
-            let other = self.find_entry(&VariantRequest { request, path: &variant.path });
-            let is_lower = self.rank(other) < self.rank(taken);
-            let is_fallback = is_lower && !variant.is_shortened;
-            let bypass = PathBypass {
-                taken: self.route_of(taken),
-                other: self.route_of(other),
-                is_fallback,
-                is_more_specific: false,
-            };
-            if bypass.other != bypass.taken
-                && is_bypass(bypass)
-                && !(is_lower && self.pattern_variant_matches(taken, &variant.path))
-            {
-                return Err(Reason::BadTarget);
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether a variant of the route's own pattern matches: the pattern `/a%3Ab/**` is meant to
-    /// cover `/a:b/x`, too.
-    fn pattern_variant_matches(&self, entry: Option<usize>, path: &str) -> bool {
-        let pattern = entry.and_then(|entry| self.alternative(entry).path);
-        pattern.filter(|pattern| pattern.regex().is_none()).is_some_and(|pattern| {
-            let read = path_variants(&pattern.to_string(), None);
-            read.iter()
-                .any(|read| read.path.parse::<PathPattern>().is_ok_and(|read| read.matches(path)))
-        })
-    }
-
-    fn rank(&self, entry: Option<usize>) -> Option<(Reverse<u32>, PathRank)> {
-        let route = self.alternative(entry?);
-        Some((Reverse(route.when.order.map_or(u32::MAX, u32::from)), route.path_rank()))
-    }
-
     /// The route for this request, taking its path literally.
     pub fn find(&self, request: &impl Request) -> Option<usize> {
         self.route_of(self.find_entry(request))
@@ -211,42 +119,6 @@ impl RouteTable {
     /// Whether there are no routes.
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty()
-    }
-}
-
-/// The same request with its path read in another way.
-struct VariantRequest<'r, R> {
-    request: &'r R,
-    path: &'r str,
-}
-
-impl<R: Request> Request for VariantRequest<'_, R> {
-    fn host(&self) -> &str {
-        self.request.host()
-    }
-
-    fn path(&self) -> &str {
-        self.path
-    }
-
-    fn query(&self) -> &str {
-        self.request.query()
-    }
-
-    fn method(&self) -> &str {
-        self.request.method()
-    }
-
-    fn has_header(&self, name: &str, fits: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.request.has_header(name, fits)
-    }
-
-    fn client(&self) -> Option<IpAddr> {
-        self.request.client()
-    }
-
-    fn random(&self) -> u32 {
-        self.request.random()
     }
 }
 

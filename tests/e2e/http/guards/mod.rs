@@ -5,4 +5,5 @@ mod credentials;
 mod helpers;
 mod identity_headers;
 mod inheritance;
+mod paths;
 mod services;

@@ -55,6 +55,11 @@ impl Backends {
                     world.backends.c.journal().entries().iter().any(|copy| copy.path == path)
                 })
             }
+            (_, "path_variants") => from(other("path_variants = false"), plain, |world| {
+                let before = world.backends.c.journal().len();
+                world.get("//r");
+                world.backends.c.journal().len() == before + 2
+            }),
             ("mirror", "also") => {
                 from(with("pool = 'nobody'"), with("pool = 'nobody', also = 'other'"), |world| {
                     world.get("/r?also");

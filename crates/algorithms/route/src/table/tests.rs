@@ -1,10 +1,10 @@
 use std::net::IpAddr;
 
-use evenkeel_types::SplitMix64;
+use evenkeel_types::{Reason, SplitMix64};
 use proptest::prelude::*;
 
 use super::*;
-use crate::pattern::HostPattern;
+use crate::pattern::{HostPattern, PathPattern};
 
 #[derive(Debug, Clone)]
 struct TestRequest {
@@ -415,6 +415,50 @@ fn an_open_route_does_not_expose_protected_paths() {
         ("/**", "/a%3Ab/**", "/a%3Ab/%252e%252e/admin"),
     ] {
         assert_eq!(route_of(protected, open, path), Err(Reason::BadTarget), "{path}");
+    }
+}
+
+#[test]
+fn a_pattern_matches_however_its_characters_are_written() {
+    for (pattern, path) in [
+        ("/büro/a b/**", "/b%c3%bcro/a%20b/x"),
+        ("~/privé/.*", "/priv%C3%A9/x"),
+        ("~(?i)/PRIVé+/.*", "/priv%C3%A9%C3%A9/x"),
+        (r"~/priv\xC3\xA9/.*", "/priv%C3%A9/x"),
+        ("~/priv%c3%a9/.*", "/priv%C3%A9/x"),
+        (r"~/a\|b/\{c\} d", "/a|b/{c}%20d"),
+        ("~/%7Eanna/.*", "/~anna/x"),
+        ("/a%5B1%5D/**", "/a[1]/x"),
+        ("~/a%5B1%5D/.*", "/a[1]/x"),
+    ] {
+        assert_eq!(route_of(pattern, "/**", path), Ok(Some(0)), "{pattern}");
+    }
+    for pattern in [r"~/a\sb/.*", "~/a[ _]b/.*", "~/a.b/.*"] {
+        assert_eq!(route_of(pattern, "/**", "/a%20b/x%0A"), Err(Reason::BadTarget), "{pattern}");
+    }
+    assert_eq!(route_of("~.*(%2e|%2f).*", "/**", "/a/b.c"), Ok(Some(1)));
+    assert_eq!(route_of("/a%3Ab", "/a:b", "/a:b"), Ok(Some(1)));
+}
+
+/// The pattern and the request each spell the same file name in a random way.
+#[test]
+fn no_spelling_of_a_file_avoids_its_guard() {
+    let mut generator = Generator(SplitMix64::new(66));
+    let characters = ["a", "é", " ", "[", "@", ":", "+", "|", "~", ";", "=", "'", "中"];
+    let escape = |text: &str| text.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();
+    for round in 0..1_000 {
+        let name = [(); 4].map(|()| generator.one(&characters));
+        let [written, sent] = [(); 2].map(|()| {
+            let parts = name.map(|one| generator.one(&[one, &escape(one)]).to_owned());
+            format!("{}/{}", parts[..2].concat(), parts[2..].concat())
+        });
+        let pattern = match round % 2 {
+            0 => format!("/{written}/**"),
+            _ => format!("~/{}/.*", regex_syntax::escape(&written)),
+        };
+        let path = crate::canonical_text(&format!("/{sent}/x")).unwrap();
+
+        assert_ne!(route_of(&pattern, "/**", &path), Ok(Some(1)), "{pattern} {path}");
     }
 }
 

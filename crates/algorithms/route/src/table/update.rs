@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Entry, OrderLevel, PathNode, PathTree, REMOVED, RouteTable};
-use crate::conditions::{Alternative, RouteConditions};
+use crate::conditions::{Combination, RouteConditions};
 use crate::pattern::{HostMatcher, HostPattern, PathEnd, PathPattern};
 
 impl RouteTable {
@@ -37,6 +37,8 @@ impl RouteTable {
         };
         table.replace(removed, &routes[before..routes.len() - after]);
         table.has_reserved = routes.iter().any(|route| has_reserved(route));
+        let mut paths = routes.iter().flat_map(|route| &route.path).flat_map(PathPattern::entries);
+        table.has_regex = paths.any(|path| path.regex().is_some());
         table.has_random = routes.iter().any(|route| route.random_below.is_some());
         table
     }
@@ -45,22 +47,24 @@ impl RouteTable {
         let Self { routes, entries, levels, .. } = self;
         for (index, entry) in entries.iter_mut().enumerate() {
             if removed.contains(&entry.route) {
-                let route = routes[entry.route].alternative(entry.combination);
-                list_of(levels, route).retain(|other| *other != index);
+                list_of(levels, &routes[entry.route], entry.combination)
+                    .retain(|other| *other != index);
                 entry.route = REMOVED;
             } else if entry.route != REMOVED && entry.route >= removed.end {
                 entry.route = entry.route - removed.len() + added.len();
             }
         }
         routes.splice(removed.clone(), added.iter().map(|route| Arc::new((*route).clone())));
+
+        // Of `/a:b` and `/a%3Ab`, a request takes the one that is written as it is.
+        let sort_key = |Entry { route, combination }| {
+            (Reverse(routes[route].further_conditions()), combination.is_unescaped, route)
+        };
         for (route, conditions) in (removed.start..).zip(added) {
-            let own = (Reverse(conditions.further_conditions()), route);
-            for combination in conditions.combinations() {
-                let list = list_of(levels, conditions.alternative(combination));
-                let at = list.partition_point(|other| {
-                    let other = entries[*other].route;
-                    (Reverse(routes[other].further_conditions()), other) <= own
-                });
+            for combination in conditions.spellings() {
+                let own = sort_key(Entry { route, combination });
+                let list = list_of(levels, conditions, combination);
+                let at = list.partition_point(|other| sort_key(entries[*other]) <= own);
                 list.insert(at, entries.len());
                 entries.push(Entry { route, combination });
             }
@@ -77,13 +81,21 @@ fn has_reserved(route: &RouteConditions) -> bool {
 }
 
 /// The entries with the same order, host and path, in the order in which they are tried.
-fn list_of<'l>(levels: &'l mut Vec<OrderLevel>, route: Alternative<'_>) -> &'l mut Vec<usize> {
+fn list_of<'l>(
+    levels: &'l mut Vec<OrderLevel>,
+    conditions: &RouteConditions,
+    combination: Combination,
+) -> &'l mut Vec<usize> {
+    let route = conditions.alternative(combination);
+    let unescaped = route.path.and_then(PathPattern::unescaped);
+    let path = if combination.is_unescaped { unescaped } else { route.path };
+
     let order = route.when.order.map_or(u32::MAX, u32::from);
     let at = levels.binary_search_by_key(&order, |level| level.order).unwrap_or_else(|at| {
         levels.insert(at, OrderLevel { order, ..OrderLevel::default() });
         at
     });
-    levels[at].tree_of(route.host).list_of(route.path)
+    levels[at].tree_of(route.host).list_of(path)
 }
 
 impl OrderLevel {

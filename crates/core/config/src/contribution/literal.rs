@@ -2,7 +2,7 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
-use evenkeel_route::canonical_path;
+use evenkeel_route::canonical_text;
 use evenkeel_types::{MAX_NAME_BYTES, PoolName};
 
 /// A valid name for a pool, route or listener. Text that is too long or has other characters ends in
@@ -38,7 +38,7 @@ pub(super) fn path(path: &str) -> Option<String> {
     }
     // Patterns have no escape for `*`. A regular expression sees the canonical path, with single
     // slashes.
-    let canonical = canonical_path(path).ok().filter(|path| !path.contains("//"))?;
+    let canonical = canonical_text(path).filter(|path| !path.contains("//"))?;
     Some(regex(&canonical))
 }
 

@@ -32,11 +32,14 @@ impl Exchange<'_> {
         let head = &self.request.outgoing;
         Some(match (found.role, &request.folder_url) {
             (Role::Fallback, _) if is_subresource(head) => return None,
-            (Role::Index, Some(url)) => {
+            (Role::Index(_), Some(url)) => {
                 self.send_local_response(301, |out, options| {
                     write_folder_redirect(out, url, options);
                 })
                 .await
+            }
+            (role, _) if request.guarded.contains(&role) => {
+                self.reject(Reason::FileForbidden).await
             }
             _ => {
                 let variant @ (file, _) = found.negotiate(head);

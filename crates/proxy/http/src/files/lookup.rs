@@ -35,7 +35,8 @@ pub(crate) struct FoundFile<C> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Named,
-    Index,
+    /// With its position in `files.index`.
+    Index(usize),
     Fallback,
 }
 
@@ -68,14 +69,15 @@ impl<C> FoundFile<C> {
     }
 }
 
-/// `path` is from [`write_file_path`](super::path::write_file_path). The root is opened each time,
+/// `path` is from [`write_file_path`](evenkeel_route::write_file_path). The root is opened each time,
 /// so that a deployment can replace it.
 pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<FoundFile<Opened>> {
     let root = Folder::open(&config.folder)?;
     let is_folder = matches!(path, [] | [.., b'/']);
     let path = Path::new(OsStr::from_bytes(path));
     let named = (!is_folder).then(|| (Role::Named, path.to_owned()));
-    let indexes = config.index.iter().map(|name| (Role::Index, path.join(&**name)));
+    let indexes =
+        config.index.iter().enumerate().map(|(at, name)| (Role::Index(at), path.join(&**name)));
     let fallback =
         config.fallback.iter().map(|file| (Role::Fallback, file.trim_start_matches('/').into()));
     for (role, path) in named.into_iter().chain(indexes).chain(fallback) {

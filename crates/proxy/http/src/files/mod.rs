@@ -8,4 +8,3 @@ pub(crate) mod body;
 pub(crate) mod cache;
 pub(crate) mod conditions;
 pub(crate) mod lookup;
-pub(crate) mod path;

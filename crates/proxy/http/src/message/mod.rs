@@ -6,4 +6,5 @@ pub(crate) mod malformed;
 pub(crate) mod request;
 pub(crate) mod request_context;
 pub(crate) mod response;
+pub(crate) mod route_input;
 pub(crate) mod target;

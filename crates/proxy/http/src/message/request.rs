@@ -204,7 +204,8 @@ impl ParseContext<'_> {
         let whole_body = whole_body(&request, buffer.filled());
         let framing = if whole_body.is_some() { Framing::None } else { request.framing };
         let taken = request.head_len + whole_body.map_or(0, <[u8]>::len);
-        let is_malformed = target.is_unresolved && matches!(route_match, RouteMatch::Reject(_));
+        let is_malformed =
+            target.path.is_unresolved() && matches!(route_match, RouteMatch::Reject(_));
         *slot = Some(Request {
             method: request.method,
             version: request.version,

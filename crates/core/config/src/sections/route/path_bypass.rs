@@ -1,11 +1,46 @@
 //! Decides whether the spelling of a path bypasses another route's access control or destination.
 
-use evenkeel_route::PathBypass;
+use evenkeel_route::{PathBypass, Request, RequestPath, RouteTable};
 use evenkeel_types::Reason;
 
 use crate::{AccessList, Action, Listener, Policies, Route};
 
 impl Listener {
+    /// The index of a request's route in `table`, which has this listener's routes.
+    ///
+    /// # Errors
+    /// [`Reason::BadTarget`] if a server may read `path` as another one, and that would bypass a
+    /// rule.
+    #[inline]
+    pub fn find_route(
+        &self,
+        table: &RouteTable,
+        request: &impl Request,
+        path: &RequestPath<'_>,
+    ) -> Result<Option<usize>, Reason> {
+        let is_bypass = |bypass| self.is_bypassed_by(bypass);
+        if !path.is_unresolved()
+            && let Ok(found) = table.route(request, is_bypass)
+        {
+            return Ok(found);
+        }
+
+        let found = table.route_unresolved(request, path, is_bypass)?;
+        if self.http().is_some_and(|http| reads_path(&http.policies))
+            || found.is_some_and(|index| reads_path(&self.routes()[index].policies))
+        {
+            return Err(Reason::BadTarget);
+        }
+        Ok(found)
+    }
+
+    /// Whether the route `other` denies access that `taken` grants. Limits do not count, and neither
+    /// does a 404, which only says that a file is not offered under that URL.
+    pub fn is_stricter(&self, other: &Route, taken: &Route) -> bool {
+        matches!(other.action, Action::Respond { status: 401 | 403, .. })
+            || self.requires_more(&other.policies, &taken.policies)
+    }
+
     /// Whether the request reaches a target without a check that the other route would have
     /// applied, or misses the destination of a more specific route.
     pub fn is_bypassed_by(&self, bypass: PathBypass) -> bool {
@@ -16,6 +51,12 @@ impl Listener {
         }
         if !taken.map_or(self.pool().is_some(), |route| route.action.serves_path()) {
             return false;
+        }
+        if bypass.is_more_specific
+            && other.is_none()
+            && taken.is_some_and(|taken| !self.forwards_like(taken))
+        {
+            return true;
         }
         let is_rejected = match other.map(|route| &route.action) {
             None => self.pool().is_none() && !bypass.is_fallback,
@@ -32,6 +73,11 @@ impl Listener {
         is_rejected
             || self.requires_more(other, taken)
             || (!bypass.is_fallback && limits_more(other, taken))
+    }
+
+    /// Whether a route leads where requests without a route go.
+    fn forwards_like(&self, route: &Route) -> bool {
+        matches!(&route.action, Action::Pool(pool) if self.pool() == Some(pool))
     }
 
     /// Whether `other` would send the request to another pool or URL, or with header rules that
@@ -67,6 +113,15 @@ impl Listener {
             || adds(other.subrequests.external.as_ref(), taken.subrequests.external.as_ref())
             || other.filters.iter().any(|filter| !taken.filters.contains(filter))
     }
+}
+
+/// Whether these decide by the path, or build on it.
+fn reads_path(policies: &Policies) -> bool {
+    let services = &policies.subrequests;
+    !policies.rewrite.keeps_path()
+        || services.forward_auth.is_some()
+        || services.external.is_some()
+        || !policies.filters.is_empty()
 }
 
 fn limits_more(other: &Policies, taken: &Policies) -> bool {

@@ -33,7 +33,7 @@ impl Filter for RewriteFilter {
         let mut text = ctx.parse_ctx.buffers.byte_vec();
         match &*ctx.target.path {
             path if path == "*" || rules.keeps_path() => {
-                text.extend_from_slice(ctx.target.forwarded().as_bytes());
+                text.extend_from_slice(ctx.target.path.forwarded().as_bytes());
             }
             path => {
                 rules.write_path(path, &ctx.with_head(head), &mut text);

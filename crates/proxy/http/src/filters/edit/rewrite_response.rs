@@ -82,7 +82,7 @@ impl Filter for ResponseRewriteFilter {
             });
             return Err(Stop::Respond(308));
         }
-        let is_stripped = without_prefix(&ctx.target.path, &self.stripped) != ctx.target.path;
+        let is_stripped = without_prefix(&ctx.target.path, &self.stripped) != &*ctx.target.path;
         let mut announced = copy(head.get(FORWARDED_PREFIX).unwrap_or_default());
         // A trusted proxy's prefix comes before ours, while that of a header rule replaces it.
         let is_from_rule = !announced.is_empty()

@@ -12,6 +12,7 @@ use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
     Resumed, Stop, SuspendedRequest,
 };
+use crate::upstream::subrequest::SubrequestResponse;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let config = ctx.policies()?.subrequests.external.as_ref()?;
@@ -19,6 +20,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         service: Service::new(&config.pool, &config.path, config.timeout, &config.credentials, ctx),
         body_bytes: config.body_bytes as usize,
         on_error: config.on_error,
+        path_variants: config.path_variants,
     }))
 }
 
@@ -28,22 +30,46 @@ struct External {
     /// How much of the request's body the service gets.
     body_bytes: usize,
     on_error: OnFilterError,
+    path_variants: bool,
 }
 
 /// The head of the subrequest for one request, without the fields about the body.
-struct SubrequestHead(Pooled<Head>);
+struct SubrequestHead {
+    head: Pooled<Head>,
+    /// The same for the other readings of its path.
+    variants: Vec<Head>,
+}
 
 impl External {
     async fn call(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Interrupt> {
-        let SubrequestHead(mut head) =
+        let SubrequestHead { mut head, variants } =
             request.state.take().ok_or(Interrupt::Reject(Reason::Internal))?;
+
+        let allowed = self.ask(&mut head, request).await?;
+        for mut variant in variants {
+            self.ask(&mut variant, request).await?;
+        }
+
+        if let Some((edits, received)) = allowed {
+            forward_cookies(&received.response.head, request);
+            HeaderEdits { removed: edits.removed.into(), added: edits.added }.apply(request.head);
+        }
+        Ok(())
+    }
+
+    /// Sends one subrequest. Returns `None` if it has failed, and the request passes nevertheless.
+    async fn ask(
+        &self,
+        head: &mut Head,
+        request: &mut SuspendedRequest<'_>,
+    ) -> Result<Option<(RequestEdits, SubrequestResponse)>, Interrupt> {
         if let Some(edits) = request.state.get::<HeaderEdits>() {
-            edits.apply(&mut head);
+            edits.apply(head);
         }
         let (body, is_complete) = request.body.peek(self.body_bytes).await?;
         head.add(BODY_HEADER, if is_complete { "whole" } else { "part" });
         head.add_number("content-length", body.len() as u64);
-        let message = Message { head: &head, body: &body };
+        let message = Message { head, body: &body };
         let received = self.service.send(Method::Post, message, request).await?;
         let read = received.and_then(|received| {
             Some((RequestEdits::read(&received.response.head).ok()?, received))
@@ -52,16 +78,14 @@ impl External {
             .filter(|(edits, received)| edits.is_local_response || received.response.status < 500)
         else {
             return match self.on_error {
-                OnFilterError::Pass => Ok(()),
+                OnFilterError::Pass => Ok(None),
                 OnFilterError::Reject => Err(Interrupt::Reject(Reason::FilterFailed)),
             };
         };
         if edits.is_local_response || received.response.status >= 300 {
             return Err(Interrupt::Forward(Reason::FilterAnswered, Box::new(received)));
         }
-        forward_cookies(&received.response.head, request);
-        HeaderEdits { removed: edits.removed.into(), added: edits.added }.apply(request.head);
-        Ok(())
+        Ok(Some((edits, received)))
     }
 }
 
@@ -76,10 +100,10 @@ impl Filter for External {
         head: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        state.insert(
-            ctx.parse_ctx.worker_state,
-            SubrequestHead(self.service.head("POST", ctx.request.host, ctx, head)),
-        );
+        let head = self.service.head("POST", ctx.request.host, ctx, head);
+        let variants =
+            if self.path_variants { self.service.variant_heads(ctx, &head)? } else { Vec::new() };
+        state.insert(ctx.parse_ctx.worker_state, SubrequestHead { head, variants });
         Ok(Flow::Suspend)
     }
 

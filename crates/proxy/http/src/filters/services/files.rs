@@ -7,17 +7,29 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use evenkeel_config::StaticFiles;
 use evenkeel_http1::{Head, Method};
 use evenkeel_net::Pooled;
+use evenkeel_route::{canonical_text, write_file_path};
 
-use crate::files::path::write_file_path;
+use crate::files::lookup::Role;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
+use crate::message::route_input::RouteInput;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
     let policies = ctx.policies()?;
+    let config = policies.files.as_ref()?;
+    let url = |name: &str| {
+        canonical_text(&format!("/{}", name.trim_start_matches('/').replace('%', "%25")))
+    };
+    let indexes = config.index.iter().enumerate().map(|(at, name)| (Role::Index(at), name));
+    // After a rewrite, the URL of the fallback is unknown.
+    let fallback = config.fallback.iter().filter(|_| policies.rewrite.keeps_path());
+    let substitutes = indexes.chain(fallback.map(|file| (Role::Fallback, file)));
+
     Some(Box::new(Files {
-        config: Arc::clone(policies.files.as_ref()?),
+        config: Arc::clone(config),
+        substitutes: substitutes.filter_map(|(role, name)| Some((role, url(name)?))).collect(),
         number: NEXT_NUMBER.fetch_add(1, Relaxed),
         replaces_path: policies.rewrite.regex.is_some(),
     }))
@@ -30,6 +42,8 @@ pub(crate) struct FileRequest {
     pub(crate) key: Pooled<Vec<u8>>,
     /// Where to redirect the client if the path is a folder, so that relative links work.
     pub(crate) folder_url: Option<Pooled<Vec<u8>>>,
+    /// The files that must not be served in its place, because their own URLs have further guards.
+    pub(crate) guarded: Vec<Role>,
 }
 
 impl FileRequest {
@@ -45,6 +59,36 @@ struct Files {
     /// Unique, so that a cached file is not served for another route or after a reload.
     number: u64,
     replaces_path: bool,
+    /// The index files and the fallback, each with a slash and its escaped name.
+    substitutes: Vec<(Role, String)>,
+}
+
+impl Files {
+    /// See [`FileRequest::guarded`].
+    fn guarded_substitutes(&self, ctx: &RequestContext<'_>) -> Vec<Role> {
+        let RequestContext { parse_ctx, request, target, .. } = *ctx;
+        let view = parse_ctx.view;
+        let input = RouteInput { view, request, target, client: ctx.client_ip(), random: 0 };
+
+        let mut guarded = Vec::new();
+        for (role, name) in &self.substitutes {
+            let folder =
+                if *role == Role::Fallback { Some("") } else { target.path.strip_suffix('/') };
+            let Some(folder) = folder else { continue };
+            let mut url = parse_ctx.buffers.byte_vec();
+            url.extend_from_slice(folder.as_bytes());
+            url.extend_from_slice(name.as_bytes());
+
+            if let Some(other) =
+                view.table.find_for_other_path(&input, &String::from_utf8_lossy(&url))
+                && let Some(taken) = ctx.route_match.route(view)
+                && view.config.is_stricter(&view.config.routes()[other], taken)
+            {
+                guarded.push(*role);
+            }
+        }
+        guarded
+    }
 }
 
 impl Filter for Files {
@@ -74,7 +118,8 @@ impl Filter for Files {
                     .for_each(|part| url.extend_from_slice(part.as_bytes()));
                 url
             });
-            state.insert(parse_ctx.worker_state, FileRequest { key, folder_url });
+            let guarded = self.guarded_substitutes(ctx);
+            state.insert(parse_ctx.worker_state, FileRequest { key, folder_url, guarded });
         }
         Ok(Flow::Continue)
     }

@@ -19,6 +19,7 @@ use crate::filters::{
     Resumed, Stop, SuspendedRequest,
 };
 use crate::type_map::PerWorker;
+use crate::upstream::subrequest::SubrequestResponse;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let config = ctx.policies()?.subrequests.forward_auth.clone()?;
@@ -48,6 +49,8 @@ struct ForwardAuthFilter {
 /// The subrequest for one request.
 struct AuthSubrequest {
     head: Pooled<Head>,
+    /// The same for the other readings of its path.
+    variants: Vec<Head>,
     /// Everything that the decision may depend on, if it may be cached.
     cache_key: Option<Pooled<Vec<u8>>>,
     /// Where to redirect the client instead of a 401.
@@ -72,7 +75,7 @@ impl PerWorker for Decisions {
 impl ForwardAuthFilter {
     /// Returns the fields that identify the user to the target.
     async fn authenticate(&self, request: &mut SuspendedRequest<'_>) -> Result<Head, Interrupt> {
-        let AuthSubrequest { head, cache_key, login } =
+        let AuthSubrequest { head, variants, cache_key, login } =
             request.state.take().ok_or(Interrupt::Reject(Reason::Internal))?;
         let decisions = request.shared.state.get::<Decisions>();
         let mut fields = Head::default();
@@ -82,8 +85,31 @@ impl ForwardAuthFilter {
             fields.add_lines(lines);
             return Ok(fields);
         }
-        let received =
-            self.service.send(Method::Get, Message { head: &head, body: &[] }, request).await?;
+
+        let received = self.ask(&head, login.as_deref(), request).await?;
+        for variant in &variants {
+            self.ask(variant, login.as_deref(), request).await?;
+        }
+
+        let response = &received.response.head;
+        forward_cookies(response, request);
+        fields.append_if(response, |own| {
+            self.copied.iter().any(|name| HeaderRules::matches(name, own))
+        });
+        if let (Some(key), Some(cache)) = (cache_key, &self.config.cache) {
+            decisions.0.borrow_mut().add(&key, fields.field_text(), uptime() + cache.ttl);
+        }
+        Ok(fields)
+    }
+
+    /// Sends one subrequest, and returns its response if that allows the request.
+    async fn ask(
+        &self,
+        head: &Head,
+        login: Option<&str>,
+        request: &mut SuspendedRequest<'_>,
+    ) -> Result<SubrequestResponse, Interrupt> {
+        let received = self.service.send(Method::Get, Message { head, body: &[] }, request).await?;
         let mut received = received.ok_or(Interrupt::Reject(Reason::AuthFailed))?;
         if let (401, Some(login)) = (received.response.status, login) {
             let response = &mut received.response;
@@ -97,15 +123,7 @@ impl ForwardAuthFilter {
         if !(200..300).contains(&received.response.status) {
             return Err(Interrupt::Forward(Reason::AuthRefused, Box::new(received)));
         }
-        let response = &received.response.head;
-        forward_cookies(response, request);
-        fields.append_if(response, |own| {
-            self.copied.iter().any(|name| HeaderRules::matches(name, own))
-        });
-        if let (Some(key), Some(cache)) = (cache_key, &self.config.cache) {
-            decisions.0.borrow_mut().add(&key, fields.field_text(), uptime() + cache.ttl);
-        }
-        Ok(fields)
+        Ok(received)
     }
 }
 
@@ -122,10 +140,18 @@ impl Filter for ForwardAuthFilter {
     ) -> Result<Flow, Stop> {
         let host = self.config.host.as_deref().unwrap_or(ctx.request.host);
         let head = self.service.head("GET", host, ctx, edited);
+        let variants = if self.config.path_variants {
+            self.service.variant_heads(ctx, &head)?
+        } else {
+            Vec::new()
+        };
         let cache = self.config.cache.as_ref();
         let cache_key = cache.and_then(|cache| cache_key(self, cache, ctx, &head));
         let login = self.config.login.as_ref().filter(|_| can_log_in(ctx)).map(|to| to.of(ctx));
-        state.insert(ctx.parse_ctx.worker_state, AuthSubrequest { head, cache_key, login });
+        state.insert(
+            ctx.parse_ctx.worker_state,
+            AuthSubrequest { head, variants, cache_key, login },
+        );
         Ok(Flow::Suspend)
     }
 
@@ -180,6 +206,7 @@ fn cache_key(
     add(&mut out, identity.map(String::as_bytes).unwrap_or_default());
     // A cached decision must not outlive the settings that it was cached under.
     add(&mut out, &cache.ttl.as_nanos().to_le_bytes());
+    add(&mut out, &[auth.path_variants.into()]);
     add(&mut out, &cache.by.len().to_le_bytes());
     cache.by.iter().for_each(|name| add(&mut out, name.as_bytes()));
     let mut has_identity = false;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::HeaderPatterns;
-use evenkeel_http_filters::HeaderRules;
+use evenkeel_http_filters::{HeaderRules, Variable};
 use evenkeel_http1::{FieldName, ForwardingInfo, Head, Method, add_forwarded, write_ip};
 use evenkeel_net::Pooled;
-use evenkeel_types::PoolName;
+use evenkeel_types::{PoolName, Reason};
 
 use crate::body::endpoints::Message;
 use crate::filters::{CompileContext, Interrupt, RequestContext, SuspendedRequest};
@@ -69,6 +69,8 @@ pub(super) struct Service {
     credentials: HeaderPatterns,
     /// It does not get these from the target's head.
     omitted: Vec<&'static str>,
+    /// The headers into which rules write the request's path, such as `x-original-url`.
+    path_headers: Vec<Box<str>>,
 }
 
 impl Service {
@@ -79,12 +81,18 @@ impl Service {
         credentials: &[Box<str>],
         ctx: &CompileContext<'_>,
     ) -> Self {
-        let set = &ctx.policies_or_listeners().request.set;
+        let HeaderRules { set, add, .. } = &ctx.policies_or_listeners().request;
         let foreign =
             FOREIGN_HEADERS.into_iter().filter(|name| set.iter().all(|rule| *rule.0 != **name));
         let omitted = foreign.chain(CONTENT_HEADERS).chain(OWN_HEADERS).collect();
         let credentials = credentials.iter().collect();
-        Self { pool: pool.clone(), path: path.into(), timeout, credentials, omitted }
+
+        let with_path = set
+            .iter()
+            .chain(add)
+            .filter(|(_, value)| value.variables().any(|variable| *variable == Variable::Path));
+        let path_headers = with_path.map(|(name, _)| name.clone()).collect();
+        Self { pool: pool.clone(), path: path.into(), timeout, credentials, omitted, path_headers }
     }
 
     /// A subrequest head that describes a request: the URL and the client by which it was routed,
@@ -123,6 +131,32 @@ impl Service {
         // The path by which the route was chosen, however it was written.
         head.add(URI_HEADER, format!("{}{query}", ctx.target.path));
         head
+    }
+
+    /// A copy of `head` for each other path for which a server may take that of the request. The
+    /// service's rules are unknown, so it has to decide about each.
+    pub(super) fn variant_heads(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &Head,
+    ) -> Result<Vec<Head>, Reason> {
+        let mut heads = Vec::new();
+        for variant in ctx.target.path.variants()? {
+            let query = ctx.target.query.map(|query| format!("?{query}")).unwrap_or_default();
+            let mut head = head.clone();
+            for name in &self.path_headers {
+                head.map_values(name, |value| {
+                    // The query may repeat the path, and so may the `//host` of a URL.
+                    let value = String::from_utf8_lossy(value);
+                    let (url, rest) = value.split_at(value.find('?').unwrap_or(value.len()));
+                    let (before, after) = url.rsplit_once(&*ctx.target.path)?;
+                    Some([before, &variant, after, rest].concat().into_bytes())
+                });
+            }
+            head.set(URI_HEADER, format!("{variant}{query}"));
+            heads.push(head);
+        }
+        Ok(heads)
     }
 
     /// Returns `Ok(None)` if there is no valid response.

@@ -9,10 +9,10 @@ use evenkeel_route::RouteMismatches;
 use evenkeel_state::{AffinityKey, ListenerView, Pool, TlsInfo, Worker};
 use evenkeel_types::{ClientAddr, Reason};
 
-use super::routing::RouteInput;
 use super::{Action, request_limits};
 use crate::filters::{Explanation, FilterChain, RequestContext, ResponseInfo, RouteRequirement};
 use crate::message::request_context::{ParseContext, RequestTarget, Reread};
+use crate::message::route_input::RouteInput;
 use crate::sources::local::ErrorFormat;
 use crate::type_map::WorkerState;
 

@@ -2,15 +2,15 @@
 
 use std::net::IpAddr;
 
-use evenkeel_config::{ClientKey, Policies};
+use evenkeel_config::ClientKey;
 use evenkeel_http_filters::{TemplateValues as _, Variable};
 use evenkeel_http1::{FieldKind, Head, Method, RequestHead, cookie, is_loop};
-use evenkeel_route::PathBypass;
 use evenkeel_state::{ListenerView, RouteAction, SplitDraw, TlsInfo, Worker};
 use evenkeel_types::Reason;
 
 use crate::filters::{self, RequestContext};
 use crate::message::request_context::{RequestTarget, RouteMatch};
+use crate::message::route_input::RouteInput;
 use crate::piko;
 
 pub(super) fn match_route(
@@ -30,62 +30,19 @@ pub(super) fn match_route(
     if request.method == Method::Options && forwards_left(request) == Some(0) {
         return RouteMatch::Options;
     }
-    if view.table.is_empty() && !target.is_unresolved {
+    if view.table.is_empty() && !target.path.is_unresolved() {
         return RouteMatch::of(None, view);
     }
     let input = RouteInput { view, request, target, client, random };
-    let own = match view.table.route(&input, |bypass| view.config.is_bypassed_by(bypass)) {
-        Ok(found) if !target.is_unresolved => RouteMatch::of(found, view),
-        _ => match_ambiguous(&input),
+    let own = match view.config.find_route(&view.table, &input, &target.path) {
+        Ok(found) => RouteMatch::of(found, view),
+        Err(reason) => RouteMatch::Reject(reason),
     };
     if request.method == Method::Options {
         filters::route_options_request(view, request, &input, own)
     } else {
         own
     }
-}
-
-/// Routes a path that its server may read as another one, unless that would bypass a rule.
-#[cold]
-fn match_ambiguous(input: &RouteInput<'_>) -> RouteMatch {
-    let RouteInput { view, target, .. } = *input;
-    let routes = view.config.routes();
-    let taken = view.table.find(input);
-    let is_bypassed = |other| {
-        let bypass = PathBypass { taken, other, is_fallback: false, is_more_specific: true };
-        other != taken && view.config.is_bypassed_by(bypass)
-    };
-    let bypasses_route = if let Some(literal) = &target.literal() {
-        [target, literal].into_iter().any(|target| {
-            let other = view.table.route(&RouteInput { target, ..*input }, |bypass| {
-                view.config.is_bypassed_by(bypass)
-            });
-            other.map_or(true, is_bypassed)
-        })
-    } else {
-        // It may stand for any path.
-        let mut possible =
-            (0..routes.len()).filter(|at| routes[*at].when.matches_apart_from_path(input));
-        let takes_any_path =
-            |at: usize| routes[at].when.path.as_ref().is_none_or(|path| path.to_string() == "/**");
-        !possible.clone().any(takes_any_path) && is_bypassed(None)
-            || possible.any(|at| is_bypassed(Some(at)))
-    };
-    // These decide by the path, or build on it.
-    let reads_path = |own: &Policies| {
-        let services = &own.subrequests;
-        !own.rewrite.keeps_path()
-            || services.forward_auth.is_some()
-            || services.external.is_some()
-            || !own.filters.is_empty()
-    };
-    if bypasses_route
-        || reads_path(&view.http.policies)
-        || taken.is_some_and(|at| reads_path(&routes[at].policies))
-    {
-        return RouteMatch::Reject(Reason::BadTarget);
-    }
-    RouteMatch::of(taken, view)
 }
 
 /// The index of the pool for a request, if its route has several. `draw` is set to its place in a
@@ -155,43 +112,4 @@ fn is_misdirected(view: &ListenerView, request: &RequestHead<'_>, secured: &TlsI
 /// `Max-Forwards`, if it is present and valid.
 pub(super) fn forwards_left(request: &RequestHead<'_>) -> Option<u32> {
     std::str::from_utf8(request.fields.get(FieldKind::MaxForwards)?).ok()?.parse().ok()
-}
-
-/// Adapts a request to the interface of the route table.
-pub(super) struct RouteInput<'r> {
-    pub(super) view: &'r ListenerView,
-    pub(super) request: &'r RequestHead<'r>,
-    pub(super) target: &'r RequestTarget<'r>,
-    pub(super) client: Option<IpAddr>,
-    pub(super) random: u32,
-}
-
-impl evenkeel_route::Request for RouteInput<'_> {
-    fn random(&self) -> u32 {
-        self.random
-    }
-
-    fn host(&self) -> &str {
-        self.request.host_name()
-    }
-
-    fn path(&self) -> &str {
-        &self.target.path
-    }
-
-    fn query(&self) -> &str {
-        self.target.query.unwrap_or("")
-    }
-
-    fn method(&self) -> &str {
-        self.request.method_text
-    }
-
-    fn has_header(&self, name: &str, fits: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.request.fields.find_all(name).any(fits) && !self.view.identity_headers.all.has(name)
-    }
-
-    fn client(&self) -> Option<IpAddr> {
-        self.client
-    }
 }

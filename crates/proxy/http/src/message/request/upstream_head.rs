@@ -82,7 +82,7 @@ fn write_max_forwards(out: &mut Head, request: &RequestHead<'_>) {
 }
 
 fn write_target_line(out: &mut Head, request: &RequestHead<'_>, target: &RequestTarget<'_>) {
-    let path = target.forwarded();
+    let path = target.path.forwarded();
     let query_len = target.query.map_or(0, |query| query.len() + 1);
     let is_unchanged = request.target.len() == path.len() + query_len
         && request.target.as_bytes()[..path.len()] == *path.as_bytes();

@@ -83,14 +83,17 @@ pub(crate) fn print(rewrite: &Rewrite, out: &mut TableEntries) {
 /// A path without variables, which must be canonical as it is.
 pub(crate) fn prefix<T: Table>(reader: &Reader<'_, T>, key: Key<T, Text>) -> Option<Box<str>> {
     let text = reader.plain(key)?;
+    // Spaces and letters that are not ASCII have only one escaped form.
+    let ascii = text.replace(|character: char| character == ' ' || !character.is_ascii(), "_");
     let is_canonical = text.starts_with('/')
-        && evenkeel_route::canonical_path(text).is_ok_and(|path| path == text);
+        && evenkeel_route::canonical_path(&ascii).is_ok_and(|path| path == ascii);
     if !is_canonical {
         let advice =
             "write it as targets should see it, such as \"/v1\", with special characters as %XX";
         reader.conflict(key, format!("{text:?} is not a path"), advice);
+        return None;
     }
-    is_canonical.then(|| text.into())
+    evenkeel_route::canonical_text(text).map(Into::into)
 }
 
 fn replacement(reader: &Reader<'_, RewriteRegexKeys>) -> Option<(Regex, Template)> {
@@ -103,7 +106,10 @@ fn replacement(reader: &Reader<'_, RewriteRegexKeys>) -> Option<(Regex, Template
     };
     let rejected =
         |error: RegexError| from.as_ref().map(|item| item.problem(error.to_string(), None));
-    let regex = Regex::anywhere(text).map_err(rejected).ok()?;
+    let regex = Regex::anywhere(text)
+        .and_then(evenkeel_route::with_path_spellings)
+        .map_err(rejected)
+        .ok()?;
     let to = template(&to?, Some(&regex))?;
     Some((regex, to))
 }

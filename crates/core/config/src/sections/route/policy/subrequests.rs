@@ -52,6 +52,11 @@ section! {
     pub login: Option<RedirectLocation> = text("a URL or a path such as \"/login?next={encoded_url}\"", MAX_URL_BYTES),
         read reader.item(FORWARD_AUTH.login).and_then(|item| item.read(|text| location(text, None))),
         print |auth, out| out.maybe_text(FORWARD_AUTH.login, auth.login.as_ref());
+    /// Also ask about each [other path](../guides/routing.md#ambiguous-paths) for which a server may
+    /// take that of the request, such as `/private/x` for `//private/x`. All must be allowed. Turn
+    /// it off for a service that verifies signed URLs or single-use tokens.
+    /// Why this default: Otherwise such spellings avoid the service's rules for paths.
+    pub path_variants: bool = flag(true);
     pub cache: Option<AuthCache> = switch(false);
 }
 
@@ -120,6 +125,11 @@ section! {
     /// `filter-failed` (503). `pass`: forward it unchanged.
     /// Why this default: Overloading a filter must not bypass it.
     pub on_error: OnFilterError = word().or_text("refuse");
+    /// Also ask about each [other path](../guides/routing.md#ambiguous-paths) for which a server may
+    /// take that of the request, such as `/private/x` for `//private/x`. All must be allowed. Turn
+    /// it off for a service that verifies signed URLs or single-use tokens.
+    /// Why this default: Otherwise such spellings avoid the service's rules for paths.
+    pub path_variants: bool = flag(true);
 }
 
 keyword_enum! {

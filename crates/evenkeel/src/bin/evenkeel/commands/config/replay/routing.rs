@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use evenkeel_config::{
     AccessList, Action, Config, InheritedSetting, Listener, LogHeader, Route, route_texts,
 };
-use evenkeel_route::{Request, RouteConditions, RouteTable};
+use evenkeel_route::{Request, RequestPath, RouteConditions, RouteTable};
 use evenkeel_types::{Reason, decode_text};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -112,7 +112,9 @@ impl<'c> RouteTables<'c> {
             }
             Some((listener, table)) => {
                 let request = ReplayedRequest { logged, listener, unknown: RefCell::default() };
-                let found = table.route(&request, |detour| listener.is_bypassed_by(detour));
+                // The log has the path that routes saw, even if it has no canonical form.
+                let found = RequestPath::parse(request.path(), true)
+                    .and_then(|path| listener.find_route(table, &request, &path));
                 let found = found.map(|index| index.map(|index| &*listener.routes()[index]));
                 let to =
                     found.map_or_else(rejection_label, |route| request.destination(route, &from));

@@ -4,7 +4,7 @@ use percent_encoding::percent_decode_str;
 
 /// Appends the decoded path of `target`, relative to the root. For a folder, it is empty or ends
 /// with a slash. Returns `false` if no file is served under such a name.
-pub(crate) fn write_file_path(target: &str, out: &mut Vec<u8>) -> bool {
+pub fn write_file_path(target: &str, out: &mut Vec<u8>) -> bool {
     let path = target.split('?').next().unwrap_or_default();
     let Some(path) = path.strip_prefix('/') else { return false };
     for segment in path.split_inclusive('/').filter(|segment| *segment != "/") {

@@ -2,7 +2,9 @@
 //! often, and whether they drop `;parameters` before or after that, so no single variant covers all
 //! of them.
 
-use crate::canonical::hex;
+use std::borrow::Cow;
+
+use super::canonical::hex;
 
 /// Whether some target may find a `..` segment in this path, which need not be canonical.
 pub fn may_traverse(path: &str) -> bool {
@@ -59,6 +61,38 @@ pub(crate) fn path_variants(path: &str, last: Option<&str>) -> Vec<PathVariant> 
     }
     all.remove(0);
     all
+}
+
+/// The path with repeated slashes as one.
+pub(crate) fn with_single_slashes(path: &str) -> Cow<'_, str> {
+    if !path.contains("//") {
+        return Cow::Borrowed(path);
+    }
+    let mut single = String::with_capacity(path.len());
+    for c in path.chars() {
+        if c != '/' || !single.ends_with('/') {
+            single.push(c);
+        }
+    }
+    Cow::Owned(single)
+}
+
+/// The path as an application sees it, with spaces and UTF-8 decoded. Line breaks stay escaped,
+/// because `.` in a regular expression does not match them.
+pub(crate) fn decoded_text(path: &str) -> Vec<u8> {
+    decode_if(path, |value| !matches!(value, b'/' | b'\n'))
+}
+
+/// The text with those escapes decoded whose value `is_wanted`.
+pub(crate) fn decode_if(text: &str, is_wanted: impl Fn(u8) -> bool) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
+    while let [byte, ..] = rest {
+        let value = escaped(rest).filter(|value| is_wanted(*value));
+        out.push(value.unwrap_or(*byte));
+        rest = &rest[if value.is_some() { 3 } else { 1 }..];
+    }
+    out
 }
 
 /// Each step may triple the number of variants, and each variant costs a route lookup.
@@ -121,13 +155,13 @@ fn decoded(path: &str, with_slashes: bool) -> String {
 }
 
 /// The value of the escape with which this text begins.
-fn escaped(text: &[u8]) -> Option<u8> {
+pub(super) fn escaped(text: &[u8]) -> Option<u8> {
     let [b'%', high, low, ..] = text else { return None };
     Some((hex(*high)? << 4) | hex(*low)?)
 }
 
 /// Whether a segment can have this character as it is.
-fn is_plain(byte: u8) -> bool {
+pub(super) fn is_plain(byte: u8) -> bool {
     byte.is_ascii_graphic() && !b"/\\\"<>^`{|}#?".contains(&byte)
 }
 
@@ -156,5 +190,12 @@ mod tests {
             [false, true].map(|with_reserved| is_ambiguous("/a%40b", with_reserved)),
             [false, true]
         );
+    }
+
+    #[test]
+    fn repeated_slashes_are_one() {
+        for (path, single) in [("/a/b", "/a/b"), ("//a///b//", "/a/b/"), ("*", "*"), ("", "")] {
+            assert_eq!(with_single_slashes(path), single);
+        }
     }
 }
