@@ -157,7 +157,7 @@ reasons! {
     EndpointMissing "endpoint-missing" [400] "The request names no endpoint, either in x-piko-endpoint or in its host.";
     RouteResponse "route-response" [500] "A route responded directly, without a target.";
     FileMissing "file-missing" [404] "There is no such file.";
-    FileForbidden "file-forbidden" [403] "The process has no permission to read the file.";
+    FileForbidden "file-forbidden" [403] "The process has no permission to read the file, or it is an index file or fallback whose own URL has stricter access rules.";
     FileMethodRefused "file-method-refused" [405] "Files can only be read, with GET or HEAD.";
     NoRoute "no-route" [404] "No route matches, and the listener has no default pool.";
     RouteInvalid "route-invalid" [503] "The route was contributed with an error. It rejects its requests, so that no other route serves them without its access rules.";
@@ -296,7 +296,7 @@ reasons! {
     AlreadyExists "already-exists" [409, api = 409] "There is already something with this name.";
     BadInput "bad-input" [400, api = 400] "The request's body or parameters are malformed.";
     Unauthorized "unauthorized" [401, api = 401] "The admin token is missing or wrong.";
-    Forbidden "forbidden" [403, api = 403] "The request comes from another web origin.";
+    Forbidden "forbidden" [403, api = 403] "The request comes from another web origin, or from a user who may not make this change.";
     Conflict "conflict" [409, api = 412] "The configuration has changed since it was read.";
     UpgradeFailed "upgrade-failed" [500] "The new process failed to start serving, so this one keeps serving.";
     SaveFailed "save-failed" [500] "The change is in effect, but could not be written to the file.";

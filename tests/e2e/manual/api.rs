@@ -31,6 +31,23 @@ curl -H "Authorization: Bearer $(cat token)" http://127.0.0.1:9900/api/v1/status
 
 The API does not use TLS, so expose it only to a trusted network. Its
 [OpenAPI document](../openapi.json) is also served at `/api/v1/openapi.json`.
+
+## Who may change what
+
+A token allows everything. Without one, the local user who has opened the connection counts:
+
+| Request | Who may send it |
+|---|---|
+| Status, metrics, `explain` | Every user |
+| A change | Every user; with `admin.group`, only root, the user of the process and that group |
+| A change that adds a file, folder, unix socket or variable, or edits `[admin]`, `[docker]`, `[kubernetes]` or the keys beside a secret | Root and the user of the process |
+| A change that adds a program | Nobody: write it in the file |
+
+Dry runs and rollbacks count as changes. Any change can remove a guard or redirect traffic, so set
+`admin.group` on a shared machine. The Debian package sets it to `evenkeel-admin`.
+
+A request through an HTTP proxy or one of Evenkeel's listeners has no user. Over TCP, the user is
+found in `/proc`; on macOS, on FreeBSD and in a chroot, use a unix socket or a token.
 "#;
 
 /// An error response that at least this many operations share is described only once.

@@ -39,6 +39,14 @@ exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc 
     old=$(systemctl show)
     [ "$(stat -c %U /proc/$old)" = evenkeel ]
 
+    as_nobody() { setpriv --reuid nobody --regid nogroup --clear-groups evenkeel "$@" 2>&1; }
+    as_nobody status
+    as_nobody target add app 127.0.0.1:1 | grep "group evenkeel-admin"
+    gpasswd --add nobody evenkeel-admin
+    as_nobody target add app 127.0.0.1:1
+    as_nobody route add web state files.root=/var/lib/evenkeel | grep "rights of the process"
+    evenkeel route add web docs files.root=/usr/share/doc
+
     echo "# mine" >>/etc/evenkeel/evenkeel.toml
     install 2
     new=$(systemctl show)

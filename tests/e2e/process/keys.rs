@@ -209,6 +209,7 @@ impl Backends {
             "admin.bind" => {
                 self.restart(self.base().append("[admin]\nbind = 'unix:{dir}/other.sock'"))
             }
+            "admin.group" => self.reported(self.admin("group = 'root'")),
             "admin.mode" => self.restart(self.admin("mode = '0660'")),
             "admin.token.env" => self.observable(self.admin(token), |world| {
                 world.status_without_token("/api/v1/status") == 401

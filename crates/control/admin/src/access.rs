@@ -38,6 +38,15 @@ impl AdminAccess {
             AccessRules { token, open_metrics };
     }
 
+    /// Whether there is a token, and the request has it.
+    pub(crate) fn has_token(&self, headers: &HeaderMap) -> bool {
+        let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
+        let given = headers.get(header::AUTHORIZATION).and_then(|value| bearer(value.as_bytes()));
+        given
+            .zip(rules.token.as_ref())
+            .is_some_and(|(given, token)| constant_time_eq(given, token.0.as_bytes()))
+    }
+
     /// Whether a request to this path is allowed.
     pub(crate) fn admits(&self, path: &str, headers: &HeaderMap) -> Result<(), ApiRejection> {
         let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);

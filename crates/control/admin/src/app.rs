@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex};
 
 use axum::body::Bytes;
 use axum::extract::State;
+use evenkeel_config::privileged::key_in_config;
 use evenkeel_state::{ListenerView, Pool, Registry};
-use evenkeel_types::ClientAddr;
+use evenkeel_types::{ClientAddr, Reason};
 use tokio::sync::{Semaphore, watch};
 
 use crate::access::AdminAccess;
 use crate::audit::{AuditEntry, AuditLog};
+use crate::caller::Caller;
 use crate::control::{ApiRejection, ProcessControl};
 use crate::server::work_limiter::WorkLimiter;
 use crate::stats::history::TrafficHistory;
@@ -58,6 +60,7 @@ pub(crate) type ApiResult<T> = Result<T, ApiRejection>;
 #[derive(Debug, Clone)]
 pub(crate) struct PeerInfo {
     pub(crate) client: ClientAddr,
+    pub(crate) caller: Caller,
     /// The address listened on, if it is a loopback one.
     pub(crate) loopback: Option<SocketAddr>,
     /// Becomes true when the server stops.
@@ -117,6 +120,21 @@ impl AppState {
             Some(name) => Ok(vec![self.pool(name)?]),
             None => Ok(ordered_pools(&self.registry.snapshot()).cloned().collect()),
         }
+    }
+
+    /// Rejects a configuration that names files or the like, unless the caller may do that.
+    pub(crate) async fn check_config_rights(&self, peer: &PeerInfo, text: &str) -> ApiResult<()> {
+        if peer.caller == Caller::Token {
+            return Ok(());
+        }
+
+        let running = Arc::clone(&self.registry.snapshot().base);
+        let text = text.to_owned();
+        // Parsing megabytes would delay probes.
+        let key = tokio::task::spawn_blocking(move || key_in_config(&text, &running)).await;
+        let key =
+            key.map_err(|_| ApiRejection::new(Reason::Internal, "an internal error; see the log"))?;
+        peer.caller.check_privileged(key, &*self.control).await
     }
 
     /// Writes the result of a change to the audit log, and returns it.

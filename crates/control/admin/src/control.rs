@@ -39,6 +39,9 @@ pub trait ProcessControl: Send + Sync + 'static {
     /// then.
     fn revisions(&self) -> Vec<(SystemTime, Vec<String>)>;
 
+    /// The configuration from `steps` revisions ago, as TOML.
+    fn revision_text(&self, steps: usize) -> Option<String>;
+
     /// Applies the configuration from `steps` revisions ago, or with `dry_run` only returns what
     /// that would change. The caller must hold the change lock.
     fn rollback(&self, steps: usize, dry_run: bool) -> ControlFuture<'_, Plan>;

@@ -11,6 +11,7 @@
 mod access;
 mod app;
 mod audit;
+mod caller;
 mod control;
 mod dashboard;
 mod error;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::access::{check_content_type, check_origin};
 use crate::app::{ApiResult, AppState, PeerInfo};
+use crate::caller::Caller;
 use crate::node_forwarding;
 
 /// Forwards allowed requests, and adds headers to every response that forbid caching and content
@@ -23,11 +24,23 @@ pub(crate) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if request.extensions().get::<PeerInfo>().is_none() {
-        request.extensions_mut().insert(default_peer());
+    let mut peer = request.extensions_mut().remove().unwrap_or_else(default_peer);
+    let caller = if app.access.has_token(request.headers()) {
+        Caller::Token
+    } else {
+        peer.caller.unless_proxied(request.headers())
+    };
+    peer.caller = caller;
+    request.extensions_mut().insert(peer);
+
+    let mut admitted = admit(&app, &request);
+    if admitted.is_ok()
+        && let Some(group) = required_group(&app, &request)
+    {
+        admitted = caller.check_group(&group, &*app.control).await;
     }
-    let mut response = match admit(&app, &request)
-        .and_then(|()| node_forwarding::requested_node(&app, &request))
+
+    let mut response = match admitted.and_then(|()| node_forwarding::requested_node(&app, &request))
     {
         Ok(Some(node)) => {
             let (head, _) = request.into_parts();
@@ -75,12 +88,21 @@ fn admit(app: &AppState, request: &Request) -> ApiResult<()> {
     check_content_type(request.method(), request.uri().path(), request.headers(), is_empty)
 }
 
+/// `admin.group`, if the request is a change.
+fn required_group(app: &AppState, request: &Request) -> Option<String> {
+    if request.method().is_safe() || request.uri().path() == "/api/v1/explain" {
+        return None;
+    }
+    app.registry.snapshot().config.admin.as_ref()?.group.clone()
+}
+
 /// For a router that is served by other code: applies the rules for loopback, which are the
 /// strictest.
 fn default_peer() -> PeerInfo {
     let (_, closing) = watch::channel(false);
     PeerInfo {
         client: ClientAddr::Unix,
+        caller: Caller::Unknown,
         loopback: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         closing,
     }

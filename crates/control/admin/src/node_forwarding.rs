@@ -16,6 +16,7 @@ use hyper_util::service::TowerToHyperService;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::app::{ApiResult, AppState, PeerInfo};
+use crate::caller::Caller;
 use crate::control::ApiRejection;
 use crate::error::REASON_HEADER;
 
@@ -119,6 +120,7 @@ async fn handle_call(app: Arc<AppState>, handlers: Router, call: ApiCall) -> Opt
     let (method, uri) = call.line.split_once(' ')?;
     let peer = PeerInfo {
         client: ClientAddr::from_socket(call.peer),
+        caller: Caller::Unknown,
         loopback: None,
         closing: watch::channel(false).1,
     };

@@ -116,7 +116,7 @@ fn meaning(status: &str) -> &'static str {
         "400" => "The request is malformed, or has an unknown field or parameter.",
         "401" => "The admin token is missing or wrong.",
         "403" => {
-            "The request was sent by a web page of another origin, or its Host is not this machine."
+            "The request was sent by a web page of another origin, its Host is not this machine, or its user may not make this change."
         }
         "404" => "There is nothing with this name.",
         "408" => "The body did not arrive in time.",

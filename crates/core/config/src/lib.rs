@@ -22,6 +22,7 @@ pub mod limits;
 mod load;
 mod origin;
 mod print;
+pub mod privileged;
 mod read;
 mod restart;
 mod schema;

@@ -25,9 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// names. `[admin]` is not rolled back, because that could restore API access that has been
 /// revoked.
 pub(crate) async fn earlier(balancer: &Balancer, steps: usize) -> Result<Config, ApiRejection> {
-    let text =
-        balancer.revisions().earlier.get(steps.saturating_sub(1)).map(|kept| kept.text.clone());
-    let text = text.ok_or_else(|| {
+    let text = earlier_text(balancer, steps).ok_or_else(|| {
         let kept = plural(balancer.revisions().earlier.len(), "earlier configuration");
         ApiRejection::new(Reason::NotFound, format!("this process has {kept}")).at("steps")
     })?;
@@ -44,6 +42,11 @@ pub(crate) async fn earlier(balancer: &Balancer, steps: usize) -> Result<Config,
     let loaded = loaded
         .ok_or_else(|| ApiRejection::new(Reason::Overloaded, "no thread could be started"))?;
     Ok(Config { admin, ..loaded.map_err(ReloadError::from)?.0 })
+}
+
+/// The text that [`earlier`] loads.
+pub(crate) fn earlier_text(balancer: &Balancer, steps: usize) -> Option<String> {
+    balancer.revisions().earlier.get(steps.saturating_sub(1)).map(|kept| kept.text.clone())
 }
 
 /// Reloads the file, and rolls back after `time` unless the reload is confirmed. A second such

@@ -1,5 +1,6 @@
 //! Guards in combination: with each other, with their listener's, and with other filters.
 
+mod admin_rights;
 mod combinations;
 mod credentials;
 mod helpers;

@@ -62,7 +62,10 @@ pub(crate) async fn replace(
 ) -> ApiResult<(Headers<1>, Json<Plan>)> {
     let _alone = if query.dry_run { None } else { Some(app.registry.lock_changes().await) };
     let if_match = if_match(&headers, app.control.config().1)?;
-    let result = app.control.replace(text, if_match, query.dry_run).await;
+    let result = match app.check_config_rights(&peer, &text).await {
+        Ok(()) => app.control.replace(text, if_match, query.dry_run).await,
+        Err(rejection) => Err(rejection),
+    };
     if !query.dry_run {
         app.record_plan(&peer, "replace-config", &result);
     }

@@ -59,13 +59,18 @@ pub(crate) async fn rollback(
 ) -> ApiResult<(Headers<1>, Json<Plan>)> {
     let _alone = app.registry.lock_changes().await;
     let current = app.control.config().1;
+    let steps = query.steps.map_or(1, NonZeroUsize::get);
     let result = if if_match(&headers, current.clone())?.is_some_and(|etag| etag != current) {
         Err(ApiRejection::new(
             Reason::Conflict,
             "the configuration has changed in the meantime; list the revisions again",
         ))
+    } else if let Some(text) = app.control.revision_text(steps)
+        && let Err(rejection) = app.check_config_rights(&peer, &text).await
+    {
+        Err(rejection)
     } else {
-        app.control.rollback(query.steps.map_or(1, NonZeroUsize::get), query.dry_run).await
+        app.control.rollback(steps, query.dry_run).await
     };
     if !query.dry_run {
         app.record_plan(&peer, "rollback", &result);

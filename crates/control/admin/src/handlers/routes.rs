@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
 use evenkeel_admin_api::{Plan, Route, RouteFigures, RouteKeys};
 use evenkeel_config::edit::{self, RouteChange};
+use evenkeel_config::privileged::key_in_route;
 use evenkeel_types::Reason;
 
 use super::configuration::{Headers, etag_header, if_match};
@@ -210,7 +211,7 @@ impl AppState {
     ) -> ApiResult<(bool, Plan)> {
         let subject = format!("{} {}", locator.listener, locator.route);
         let _alone = self.registry.lock_changes().await;
-        let result = self.apply_route_change(locator, change, save, headers).await;
+        let result = self.apply_route_change(peer, locator, change, save, headers).await;
         let (was_there, result) = match result {
             Ok((was_there, plan)) => (was_there, Ok(plan)),
             Err(rejection) => (false, Err(rejection)),
@@ -222,6 +223,7 @@ impl AppState {
 
     async fn apply_route_change(
         &self,
+        peer: &PeerInfo,
         locator: RouteLocator,
         change: RouteChange,
         save: bool,
@@ -237,9 +239,23 @@ impl AppState {
                 "the route has changed since it was read; read it again",
             ));
         }
+        peer.caller
+            .check_privileged(self.privileged_key(&locator, &change), &*self.control)
+            .await?;
+
         let (plan, keys) = self.control.change_route(locator.clone(), change).await?;
         self.save(save, SavedEdit::Route { place: locator, keys }).await?;
         Ok((before.is_some(), plan))
+    }
+
+    /// Where the change would use the rights of the process; `None` also if it cannot be made.
+    fn privileged_key(&self, locator: &RouteLocator, change: &RouteChange) -> Option<String> {
+        let RouteLocator { listener, route } = locator;
+        let running = self.registry.snapshot().running_config();
+        let before = edit::find_route(&running, listener, route).ok()?;
+        let before = before.map(|(_, route)| edit::RouteKeys::of(route)).unwrap_or_default();
+        let after = change.clone().result(&running, listener, route).ok()??;
+        key_in_route(&after, &before)
     }
 
     fn reject_if_contributed(&self, locator: &RouteLocator) -> ApiResult<()> {

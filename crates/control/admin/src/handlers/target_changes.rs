@@ -40,7 +40,7 @@ pub(crate) async fn add(
     let save = new.save;
     let target = validate_new_target(new)?;
     let address = target.address.clone();
-    let result = app.add(&pool, target, save).await;
+    let result = app.add(&peer, &pool, target, save).await;
     app.record(&peer, "add-target", &format!("{pool} {address}"), result)?;
     Ok((StatusCode::CREATED, app.target_view(&pool, &address)?))
 }
@@ -136,7 +136,16 @@ pub(crate) async fn remove(
 }
 
 impl AppState {
-    async fn add(&self, pool: &str, target: evenkeel_config::Target, save: bool) -> ApiResult<()> {
+    async fn add(
+        &self,
+        peer: &PeerInfo,
+        pool: &str,
+        target: evenkeel_config::Target,
+        save: bool,
+    ) -> ApiResult<()> {
+        let socket = matches!(target.address, TargetAddr::Unix(_)).then(|| "address".to_owned());
+        peer.caller.check_privileged(socket, &*self.control).await?;
+
         let _alone = self.registry.lock_changes().await;
         let name = self.editable_pool_name(pool, save)?;
         let emergency = self.pool(pool)?.config.emergency.clone();

@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::app::PeerInfo;
+use crate::caller::Caller;
 use crate::control::ApiRejection;
 use crate::server::connection_limit::{ConnectionLimiter, ConnectionPermit, RequestGuard};
 use crate::server::parse_errors::ParseErrorRewriter;
@@ -161,12 +162,18 @@ async fn next(
             // data.
             let _ = stream.set_nodelay(true);
             let loopback = bound.ip().to_canonical().is_loopback().then_some(*bound);
-            let peer = PeerInfo { client: ClientAddr::from_socket(peer), loopback, closing };
+            let caller = Caller::Tcp { from: peer, to: *bound };
+            let peer =
+                PeerInfo { client: ClientAddr::from_socket(peer), caller, loopback, closing };
             Box::pin(connection(stream, router, peer, permits.acquire()))
         }
         AsyncListener::Unix(listener) => {
             let (stream, _) = listener.accept().await?;
-            let peer = PeerInfo { client: ClientAddr::Unix, loopback: None, closing };
+            let caller = stream.peer_cred().map_or(Caller::Unknown, |peer| Caller::Unix {
+                user: peer.uid(),
+                pid: peer.pid().map(i32::cast_unsigned),
+            });
+            let peer = PeerInfo { client: ClientAddr::Unix, caller, loopback: None, closing };
             Box::pin(connection(stream, router, peer, permits.acquire()))
         }
     })

@@ -110,6 +110,10 @@ impl ProcessControl for FakeProcess {
         vec![(SystemTime::UNIX_EPOCH, vec!["pool old: removed".to_owned()])]
     }
 
+    fn revision_text(&self, _steps: usize) -> Option<String> {
+        Some(CONFIG.to_owned())
+    }
+
     fn rollback(&self, _steps: usize, dry_run: bool) -> ControlFuture<'_, Plan> {
         Box::pin(async move { self.apply(CONFIG, dry_run) })
     }

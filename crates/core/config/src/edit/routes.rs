@@ -64,6 +64,10 @@ impl RouteKeys {
         &self.0
     }
 
+    pub(crate) fn to_tree(&self) -> tree::Table {
+        tree::Table::from_iter(pairs(&self.0, Some(policies::RouteKeys::SECTION)))
+    }
+
     /// Whether the key `name` has the value that a file has for it.
     pub fn has_value(&self, name: &str, written: &Item) -> bool {
         self.0.get(name) == Some(&json_of(written))
@@ -161,8 +165,7 @@ pub fn tree_with_route(
         Some(Data::Array(routes)) => routes,
         _ => Vec::new(),
     };
-    let route =
-        keys.map(|keys| tree::Table::from_iter(pairs(&keys.0, Some(policies::RouteKeys::SECTION))));
+    let route = keys.map(RouteKeys::to_tree);
     let replaced = at.min(routes.len())..routes.len().min(at + 1);
     routes.splice(replaced, route.map(Into::into));
     if !routes.is_empty() {

@@ -34,6 +34,8 @@ pub struct KeyDefinition {
     pub(crate) needs_restart: bool,
     /// A table is printed as `key = { … }`, without a header of its own.
     pub(crate) is_inline: bool,
+    /// It names a file, folder, variable or program, or otherwise uses the rights of the process.
+    pub(crate) is_privileged: bool,
     /// The manual's text; empty for a table, which has its own.
     pub doc: &'static str,
 }
@@ -196,6 +198,7 @@ impl KeyDefinition {
             default_value: DefaultValue::Absent,
             needs_restart: false,
             is_inline: false,
+            is_privileged: false,
             doc,
         }
     }

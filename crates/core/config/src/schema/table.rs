@@ -81,6 +81,7 @@ macro_rules! table {
                     default_value: SPEC.default_value,
                     needs_restart: SPEC.needs_restart,
                     is_inline: SPEC.is_inline,
+                    is_privileged: SPEC.is_privileged,
                     doc: concat!($($meaning),*).trim_ascii_start(),
                 })
             }, )*

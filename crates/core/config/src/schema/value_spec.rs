@@ -14,6 +14,7 @@ pub(crate) struct ValueSpec<V> {
     pub(crate) default_value: DefaultValue,
     pub(crate) needs_restart: bool,
     pub(crate) is_inline: bool,
+    pub(crate) is_privileged: bool,
     read_as: PhantomData<fn() -> V>,
 }
 
@@ -74,7 +75,14 @@ impl UnsignedInt for u64 {
 
 impl<V> ValueSpec<V> {
     const fn new(kind: ValueKind, default_value: DefaultValue) -> Self {
-        Self { kind, default_value, needs_restart: false, is_inline: false, read_as: PhantomData }
+        Self {
+            kind,
+            default_value,
+            needs_restart: false,
+            is_inline: false,
+            is_privileged: false,
+            read_as: PhantomData,
+        }
     }
 
     pub(crate) const fn required(self) -> Self {
@@ -99,6 +107,11 @@ impl<V> ValueSpec<V> {
     /// The table is printed as `key = { … }`, without a header of its own.
     pub(crate) const fn inline(self) -> Self {
         Self { is_inline: true, ..self }
+    }
+
+    /// Only some callers of the admin API may set it; see [`privileged`](crate::privileged).
+    pub(crate) const fn privileged(self) -> Self {
+        Self { is_privileged: true, ..self }
     }
 }
 

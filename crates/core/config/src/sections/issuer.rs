@@ -35,7 +35,7 @@ section! {
         print |issuer, out| out.text(ISSUER.directory, issuer.public_name().unwrap_or(&issuer.directory.url));
     /// The authorities that sign the certificate of the directory's server. Without this key, those
     /// of the system.
-    ca: Vec<String> = one_or_list(&ValueKind::Text { what: "a file name", max: MAX_PATH_BYTES }, MAX_ENTRIES),
+    ca: Vec<String> = one_or_list(&ValueKind::Text { what: "a file name", max: MAX_PATH_BYTES }, MAX_ENTRIES).privileged(),
         print |issuer, out| issuer.directory.tls.iter().for_each(|tls| out.put(ISSUER.ca, &tls.ca));
     /// Agree to the CA's terms of service. Must be `true`.
     pub accept_terms: bool = inherited_flag().required(),
@@ -92,7 +92,7 @@ section! {
     /// A program and its arguments, run without a shell. `{action}` stands for `present` or
     /// `cleanup`, `{record}` for the record's name with a final dot, and `{value}` for its text.
     /// Without `{value}`, all three are appended.
-    pub command: Vec<String> = one_or_list(&ValueKind::Text { what: "a program or an argument", max: MAX_PATH_BYTES }, MAX_ENTRIES);
+    pub command: Vec<String> = one_or_list(&ValueKind::Text { what: "a program or an argument", max: MAX_PATH_BYTES }, MAX_ENTRIES).privileged();
     /// How long to wait until the zone's name servers have the record. After that, the CA is asked
     /// to validate anyway.
     /// Why this default: Most DNS providers publish a change within a minute.

@@ -15,10 +15,10 @@ table! {
     SECRET: SecretKeys = "admin.token";
 
     /// The environment variable that contains it.
-    env: Text = text("the name of an environment variable", 256);
+    env: Text = text("the name of an environment variable", 256).privileged();
     /// The file that contains it; surrounding white space is ignored. It may be wrapped over
     /// several lines, as `openssl rand -base64` and `base64` do.
-    file: Text = text("a file name", MAX_PATH_BYTES);
+    file: Text = text("a file name", MAX_PATH_BYTES).privileged();
 }
 
 /// A value that is never printed.

@@ -66,7 +66,7 @@ section! {
     pub external_names: bool = flag(false);
     /// A kubeconfig file. Without this key, that of `KUBECONFIG` or the user, and otherwise the
     /// pod's service account, whose token is read again when it changes.
-    pub kubeconfig: Option<String> = text("a file name", MAX_PATH_BYTES);
+    pub kubeconfig: Option<String> = text("a file name", MAX_PATH_BYTES).privileged();
 }
 
 section! {

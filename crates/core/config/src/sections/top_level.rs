@@ -46,11 +46,11 @@ section! {
     /// name. The names of listeners and pools must be unique across all files. An included file
     /// cannot include others, and must not be empty, so that a half-written file never removes
     /// routes.
-    include: List = one_or_list(&ValueKind::Text { what: "a file name pattern", max: MAX_PATH_BYTES }, MAX_ENTRIES);
+    include: List = one_or_list(&ValueKind::Text { what: "a file name pattern", max: MAX_PATH_BYTES }, MAX_ENTRIES).privileged();
     /// Expand [environment variables](../guides/environment-variables.md) also in values that are
     /// valid as they are written, such as `respond.body` and `access_log.path`.
     /// Why this default: `${NAME}` may be meant literally there, as in a script.
-    expand_env: bool = flag(false);
+    expand_env: bool = flag(false).privileged();
     /// Reload when this file or an included one changes, or a symbolic link on the path to one of
     /// them.
     /// Why this default: A file that is being edited may be incomplete. `evenkeel reload` and
@@ -68,13 +68,13 @@ section! {
     pub upgrade_grace: Duration = keep(seconds(3600)).zero_is("as long as `grace`");
     /// A file that contains the process id while the process runs. A relative path starts at the
     /// working directory.
-    pub pid_file: Option<PathBuf> = text("a file name", MAX_PATH_BYTES);
+    pub pid_file: Option<PathBuf> = text("a file name", MAX_PATH_BYTES).privileged();
     /// A folder for what should survive a restart: automatic certificates, and the last known
     /// targets of pools with `discover`. Without this key, the folder that systemd provides
     /// (`StateDirectory=`). If there is none, no targets are stored, and certificates go to a
     /// [default folder](../guides/automatic-https.md#storage).
-    pub state_dir: Option<PathBuf> = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES);
-    pub admin: Option<Admin> = one(),
+    pub state_dir: Option<PathBuf> = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES).privileged();
+    pub admin: Option<Admin> = one().privileged(),
         read Admin::read(&reader.table_or_defaults(TOP.admin)),
         print |config, out| {
             out.put_table(TOP.admin.definition, false, |out| admin::print(config.admin.as_ref(), out));
@@ -96,15 +96,15 @@ section! {
     let routers = reader.named(TOP.vrrp, |named| {
         VirtualRouter::read(&named.reader, named.name(RouterName::new))
     });
-    pub privileges: Option<Privileges> = one();
+    pub privileges: Option<Privileges> = one().privileged();
     pub sync: Option<Arc<AffinitySyncConfig>> = one();
     pub resolver: Resolver = one();
     pub access_log: Option<AccessLog> = switch(false);
     pub log: Log = one();
     pub tracing: Option<Arc<Tracing>> = one();
     pub metrics: Option<Arc<MetricsExport>> = one();
-    pub docker: Option<Arc<Docker>> = one();
-    pub kubernetes: Option<Arc<Kubernetes>> = one();
+    pub docker: Option<Arc<Docker>> = one().privileged();
+    pub kubernetes: Option<Arc<Kubernetes>> = one().privileged();
     listener: NamedTables<ListenerKeys> = named().required();
     pool: NamedTables<PoolKeys> = named();
     issuer: NamedTables<IssuerKeys> = named();

@@ -3,6 +3,7 @@
 #![allow(unsafe_code)]
 
 mod children;
+mod socket_owner;
 mod users;
 
 use std::os::fd::{FromRawFd, OwnedFd};
@@ -12,7 +13,8 @@ pub use children::{
     DetachableChild, EndedChild, has_children_in, reap_any, reap_orphan, signal_group,
     signal_process,
 };
-pub use users::{find_group, find_user};
+pub use socket_owner::{SocketOwner, has_socket, tcp_socket_owner};
+pub use users::{find_group, find_user, is_in_group};
 
 pub use crate::sys::privileges::{
     drop_privileges, raise_ambient_capabilities, restrict_system_calls,
@@ -20,6 +22,11 @@ pub use crate::sys::privileges::{
 pub use crate::sys::process::{adopt_orphans, executed_path, own_program};
 pub use crate::sys::stack::Thread;
 pub use crate::sys::usage::{anonymous_bytes, open_descriptors, resident_bytes, worker_busy_ns};
+
+/// The effective user ID of the process.
+pub fn own_user() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
 
 /// Whether the process runs as root.
 pub fn is_root() -> bool {

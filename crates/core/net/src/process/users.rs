@@ -1,6 +1,6 @@
 //! Looks up users and groups.
 
-use std::ffi::{CString, c_char, c_int};
+use std::ffi::{CStr, CString, c_char, c_int};
 use std::mem::MaybeUninit;
 
 /// Room for an entry of the user database, such as a group with thousands of members.
@@ -24,6 +24,29 @@ pub fn find_group(name: &str) -> Option<u32> {
     // SAFETY: the name is terminated, and outlives the call.
     number(name)
         .or_else(|| unsafe { lookup(libc::getgrnam_r, text.as_ptr(), |group| group.gr_gid) })
+}
+
+/// Whether the user database lists a user in the group with this name or number.
+pub fn is_in_group(user: u32, group: &str) -> bool {
+    let Some(group) = find_group(group) else { return false };
+    // SAFETY: an entry's name is terminated.
+    let read =
+        |user: &libc::passwd| (unsafe { CStr::from_ptr(user.pw_name) }.to_owned(), user.pw_gid);
+    // SAFETY: any number may be looked up.
+    let Some((name, primary)) = (unsafe { lookup(libc::getpwuid_r, user, read) }) else {
+        return false;
+    };
+
+    // SAFETY: the members are terminated names, in a list that ends with a null pointer. On macOS,
+    // the list may be unaligned.
+    let has_member = |group: &libc::group| unsafe {
+        let members = (0..).map(|index| group.gr_mem.add(index).read_unaligned());
+        members
+            .take_while(|member| !member.is_null())
+            .any(|member| CStr::from_ptr(member) == &*name)
+    };
+    // SAFETY: any number may be looked up.
+    primary == group || unsafe { lookup(libc::getgrgid_r, group, has_member) } == Some(true)
 }
 
 /// Parses an id. `u32::MAX` is excluded, because the kernel reads it as "do not change".

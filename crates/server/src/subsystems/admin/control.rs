@@ -97,6 +97,10 @@ impl ProcessControl for BalancerControl {
             .collect()
     }
 
+    fn revision_text(&self, steps: usize) -> Option<String> {
+        rollback::earlier_text(&self.balancer, steps)
+    }
+
     fn rollback(&self, steps: usize, dry_run: bool) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
             let config = rollback::earlier(&self.balancer, steps).await?;

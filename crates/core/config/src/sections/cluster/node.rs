@@ -129,14 +129,14 @@ table! {
     CLUSTER_TLS: ClusterTlsKeys = "cluster.tls";
 
     /// Files with the authorities that issue the certificates of nodes.
-    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).required();
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).required().privileged();
     /// A name that all node certificates have, and that no other certificate from these authorities
     /// has.
     server_name: Text = text("a name such as \"nodes.example.com\"", 253).required();
     /// The file with the certificate of this node, which must be valid for server authentication.
-    certificate: Text = text("a file name", MAX_PATH_BYTES).required();
+    certificate: Text = text("a file name", MAX_PATH_BYTES).required().privileged();
     /// The file with its private key, if that is not in the same one.
-    key: Text = text("a file name", MAX_PATH_BYTES);
+    key: Text = text("a file name", MAX_PATH_BYTES).privileged();
 }
 
 /// The source of a cluster's keys.

@@ -63,7 +63,7 @@ section! {
     pub min_available_percent: u8 = count(0, 100).or(0);
     /// A program with its arguments. The addresses are left to another machine once it has failed
     /// twice in a row, until it has succeeded twice.
-    pub check: Vec<String> = one_or_list(&WORD, MAX_ENTRIES);
+    pub check: Vec<String> = one_or_list(&WORD, MAX_ENTRIES).privileged();
     /// How often `check` is run, and how long it may take.
     /// Why this default: It equals the interval of probes. Two consecutive results decide, so one
     /// slow run causes no failover.
@@ -72,7 +72,7 @@ section! {
     /// machine was active at the same time: for example to move an address through the API of a
     /// cloud. `{role}` stands for `active`, `backup` or `faulty`, and `{name}` for the virtual
     /// router.
-    pub on_change: Vec<String> = one_or_list(&WORD, MAX_ENTRIES);
+    pub on_change: Vec<String> = one_or_list(&WORD, MAX_ENTRIES).privileged();
     /// Use the Ethernet address of the virtual router, which moves with the addresses, instead of
     /// that of the interface. For neighbours that ignore gratuitous ARP.
     /// Why this default: Hypervisors and switches with port security drop frames from a second

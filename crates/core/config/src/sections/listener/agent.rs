@@ -38,16 +38,16 @@ section! {
         print |agent, out| out.put(AGENT.token, &agent.to.token_from);
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that
     /// the system trusts.
-    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES),
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged(),
         print |agent, out| out.texts(AGENT.ca, agent.to.tls.iter().flat_map(|tls| &tls.ca));
     /// `https://`: a file with a client certificate, for a balancer that requests one.
-    certificate: Text = text("a file name", MAX_PATH_BYTES),
+    certificate: Text = text("a file name", MAX_PATH_BYTES).privileged(),
         print |agent, out| if let Some(files) = &agent.certificate {
             out.text(AGENT.certificate, &files.cert);
             out.maybe_text(AGENT.key, files.key.as_ref());
         };
     /// The file with its private key, if that is not in the same one.
-    key: Text = text("a file name", MAX_PATH_BYTES);
+    key: Text = text("a file name", MAX_PATH_BYTES).privileged();
     /// The tenant whose keys signed the token, if the balancer has tenants.
     pub tenant: Option<String> = text("a name such as \"acme\"", 64),
         parse tenant_name;

@@ -15,15 +15,15 @@ table! {
     CERTIFICATE: CertificateKeys = "listener.NAME.tls.certificates";
 
     /// The server's certificate and its intermediate certificates, in any order.
-    cert: String = text("a file name", MAX_PATH_BYTES);
+    cert: String = text("a file name", MAX_PATH_BYTES).privileged();
     /// The private key, without a passphrase.
-    key: String = text("a file name", MAX_PATH_BYTES);
+    key: String = text("a file name", MAX_PATH_BYTES).privileged();
     /// Uses every `NAME.pem` and `NAME.crt` in it, with the key in the same file or in `NAME.key`,
     /// `NAME.pem.key`, `NAME.crt.key`, `NAME-key.pem` or `NAME.key.pem`. Also uses `fullchain.pem`
     /// with `privkey.pem`, there and in subfolders, as ACME clients store them. Files with only the
     /// certificates of authorities, such as `NAME.issuer.crt`, are ignored. Broken ones are skipped
     /// and reported.
-    directory: String = text("a folder", MAX_PATH_BYTES);
+    directory: String = text("a folder", MAX_PATH_BYTES).privileged();
 }
 
 /// Where certificates are stored.

@@ -49,7 +49,7 @@ section! {
     /// A folder in a BPF file system, where the next process finds the program and its flows. Each
     /// network namespace needs its own. A reload that changes it is rejected.
     /// Why this default: Most systems mount a BPF file system at `/sys/fs/bpf`.
-    pub pin_directory?: String = text("a folder", MAX_PATH_BYTES).or_text("/sys/fs/bpf/evenkeel"),
+    pub pin_directory?: String = text("a folder", MAX_PATH_BYTES).or_text("/sys/fs/bpf/evenkeel").privileged(),
         read pin_directory(reader);
 
     /// From `bind`. They do not overlap.

@@ -86,7 +86,7 @@ section! {
     /// makes version 1, unless it gets an extension, for example with `-extfile` and a file that
     /// contains `extendedKeyUsage=clientAuth`. The access log shows which clients were rejected,
     /// and why.
-    client_ca: Option<String> = text("a file name", MAX_PATH_BYTES),
+    client_ca: Option<String> = text("a file name", MAX_PATH_BYTES).privileged(),
         print |tls, out| tls.clients.iter().for_each(|clients| clients.print(out));
     /// `required`, the default with `client_ca`: clients without a certificate are rejected.
     /// `optional`: they are accepted. Invalid certificates are rejected in either case.
@@ -94,7 +94,7 @@ section! {
     /// Certificate revocation lists, in PEM or DER format. There must be one from every authority
     /// in a client's certificate chain, including its issuers in `client_ca`. Of several lists from
     /// one authority, the newest counts.
-    client_crl: Vec<String> = one_or_list(&ValueKind::Text { what: "a file name", max: MAX_PATH_BYTES }, MAX_ENTRIES);
+    client_crl: Vec<String> = one_or_list(&ValueKind::Text { what: "a file name", max: MAX_PATH_BYTES }, MAX_ENTRIES).privileged();
     /// Also send the whole client certificate to HTTP targets, as `Client-Cert` (RFC 9440).
     /// Why this default: The certificate adds a kilobyte or more to every request, and most targets
     /// need only the client's identity.

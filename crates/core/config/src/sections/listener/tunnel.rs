@@ -92,9 +92,9 @@ section! {
             Some(from) => from.print(out),
         };
     /// The environment variable that contains it.
-    env: Text = text("the name of an environment variable", 256);
+    env: Text = text("the name of an environment variable", 256).privileged();
     /// The file that contains it; surrounding white space is ignored.
-    file: Text = text("a file name", MAX_PATH_BYTES);
+    file: Text = text("a file name", MAX_PATH_BYTES).privileged();
     /// The endpoints that the token is valid for. A trailing `*` matches any suffix. Without this
     /// key, all.
     pub endpoints: Option<Vec<String>> = one_or_list(&ValueKind::CustomSyntax { what: "a name such as \"shop\" or \"acme-*\"" }, MAX_ENTRIES),

@@ -58,9 +58,9 @@ table! {
     AFFINITY_SECRET: AffinitySecretKeys = "pool.NAME.affinity.secret";
 
     /// The environment variable that contains it.
-    env: Text = text("the name of an environment variable", 256);
+    env: Text = text("the name of an environment variable", 256).privileged();
     /// The file that contains it.
-    file: Text = text("a file name", MAX_PATH_BYTES);
+    file: Text = text("a file name", MAX_PATH_BYTES).privileged();
 }
 
 /// What identifies a client for affinity.

@@ -30,7 +30,7 @@ section! {
         print |discovery, out| discovery.discovery_source.print(out);
     /// A file in TOML, or in JSON if its name ends in `.json`: `targets = […]` as in a pool. It
     /// must be a single list, so that a half-written file is never read as a whole one.
-    file: Text = text("a file name such as \"targets.toml\"", MAX_PATH_BYTES);
+    file: Text = text("a file name such as \"targets.toml\"", MAX_PATH_BYTES).privileged();
     /// A URL that returns the same JSON. ETags and long polls (`Prefer: wait`) are used if the
     /// server supports them.
     http: Text = text("a URL such as \"https://registry.internal/app.json\"", MAX_URL_BYTES);
@@ -54,7 +54,7 @@ section! {
     agents: Text = text("the name of an endpoint, or \"*\"", MAX_ENDPOINT_BYTES);
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that
     /// the system trusts.
-    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged();
     /// `http` and `consul`: a secret to send as `Authorization: Bearer …`, stored in `env` or
     /// `file` as for `[admin]`.
     token: SubTable<SecretKeys> = one();

@@ -25,7 +25,7 @@ section! {
     pub verify: bool = flag(true);
     /// Files with the certificates of trusted authorities, or of the targets themselves, in PEM
     /// format. Without this key, the authorities that the system trusts.
-    pub ca: Vec<String> = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    pub ca: Vec<String> = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged();
     /// The host name to request (SNI) and to expect in the certificate. Without this key, each
     /// target's own name or address; `localhost` for a unix socket.
     pub server_name: Option<String> = text("a host name", 255),
@@ -36,10 +36,10 @@ section! {
     /// Why this default: Most targets have one certificate, and all hosts can share connections.
     pub server_name_from_host: bool = flag(false);
     /// A file with the certificate for targets that request one (mutual TLS), in PEM format.
-    certificate: CustomSyntax = form("a file with a certificate"),
+    certificate: CustomSyntax = form("a file with a certificate").privileged(),
         print |tls, out| out.maybe_text(POOL_TLS.certificate, tls.certificate.as_ref().map(|files| &files.cert));
     /// The file with its private key, if it is not in the same file.
-    key: CustomSyntax = form("a file with a private key"),
+    key: CustomSyntax = form("a file with a private key").privileged(),
         print |tls, out| out.maybe_text(POOL_TLS.key, tls.certificate.as_ref().and_then(|files| files.key.as_ref()));
     /// The oldest TLS version to use.
     /// Why this default: Older versions are deprecated (RFC 8996), and not every server supports

@@ -13,7 +13,7 @@ section! {
 
     /// The log file. Without it, the lines go to standard output. A relative path starts at the
     /// working directory.
-    pub path: Option<PathBuf> = text("a file name", MAX_PATH_BYTES);
+    pub path: Option<PathBuf> = text("a file name", MAX_PATH_BYTES).privileged();
     /// The format of each line. `common` and `combined` are those of Apache and nginx, which many
     /// programs read; they have no room for most of the fields.
     /// Why this default: Access logs are mostly read by programs.

@@ -26,19 +26,23 @@ section! {
         .needs_restart(),
         read bind(reader)?;
     /// Permissions of the unix socket in `bind`, as for `chmod`; the umask does not apply.
-    /// Why this default: Any user who can open the socket can change everything without a token. To
+    /// Why this default: Any user who can open the socket can make changes without a token. To
     /// admit others, use a group and `0660`.
     pub mode: FileMode = form("permissions in octal such as \"0600\" or \"0660\"").or_text("0600").needs_restart();
     /// If set, all requests except `/health` and `/ready` must send it as
     /// `Authorization: Bearer …`. It is never printed.
     pub token as token_from: Option<SecretSource> = one(),
         read from;
+    /// Without a `token`, only root, the user of the process and the members of this group, given
+    /// by name or number, may [change anything](api.md#who-may-change-what). Without this key, every
+    /// local user may.
+    pub group: Option<String> = text("the name of a group", 256);
     /// Serve `/metrics` without a token.
     /// Why this default: Metrics reveal the names of pools and targets.
     pub open_metrics: bool = flag(false);
     /// A file for one JSON line per change made through the API. Without it, the process log gets a
     /// summary of each change as text. A relative path starts at the working directory.
-    pub audit_log: Option<PathBuf> = text("a file name", MAX_PATH_BYTES);
+    pub audit_log: Option<PathBuf> = text("a file name", MAX_PATH_BYTES).privileged();
 
     /// If set, every call must carry it, except `/health` and `/ready` (and `/metrics` with
     /// `open_metrics`).

@@ -36,7 +36,7 @@ section! {
     headers: Option<SecretSource> = one();
     /// `https://`: files with the certificates of trusted authorities. Without this key, those that
     /// the system trusts.
-    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged();
 
     /// The collector that receives spans.
     pub collector: Collector => OF_TRACING.read(reader)?;
@@ -61,7 +61,7 @@ section! {
     /// Further headers for the collector, as in `[tracing]`.
     headers: Option<SecretSource> = one();
     /// `https://`: files with the certificates of trusted authorities, as in `[tracing]`.
-    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged();
 
     /// The collector that receives metrics.
     pub collector: Collector => OF_METRICS.read(reader)?;

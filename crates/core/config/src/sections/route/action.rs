@@ -22,7 +22,7 @@ table! {
     body: Text = prose(MAX_TEXT_BYTES).or_text("");
     /// A file with the body, of at most 1 MiB, which is read at a reload. Its extension gives the
     /// media type.
-    file: Text = text("a file name", MAX_PATH_BYTES);
+    file: Text = text("a file name", MAX_PATH_BYTES).privileged();
 }
 
 table! {

@@ -50,12 +50,12 @@ section! {
     /// the authorities in these files. Without this key, those that the system trusts; `postgres`
     /// and `mysql` verify the certificate only with `ca` or `host`.
     /// Why this default: Clients usually trust the same authorities.
-    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged();
     /// In a pool without TLS: require TLS, and
     /// present the client certificate in this file, in PEM format.
-    certificate: CustomSyntax = form("a file with a certificate");
+    certificate: CustomSyntax = form("a file with a certificate").privileged();
     /// The file with its private key, if it is not in the same file.
-    key: CustomSyntax = form("a file with a private key");
+    key: CustomSyntax = form("a file with a private key").privileged();
     /// In a pool without TLS: require TLS, and with `false`, accept any certificate. Not for
     /// `postgres` and `mysql`.
     /// Why this default: Clients would reject an invalid certificate, too.
@@ -65,7 +65,7 @@ section! {
     /// `exec`: the program and its arguments, in which `{host}` and `{port}` stand for the target.
     /// No shell is involved, unless it is the program. It is killed after `timeout`. The probe
     /// fails if it would put a socket path with shell syntax into a script.
-    command: List = one_or_list(&ValueKind::Text { what: "a program or an argument", max: MAX_PATH_BYTES }, MAX_ENTRIES);
+    command: List = one_or_list(&ValueKind::Text { what: "a program or an argument", max: MAX_PATH_BYTES }, MAX_ENTRIES).privileged();
     /// `redis`, `postgres` and `mysql`: the user to log in as. Without this key, `redis` uses the
     /// default user; the others use `evenkeel`, who need not exist unless the probe must log in.
     user: Text = text("the name of a user", 255);

@@ -20,7 +20,7 @@ section! {
     /// A file with a line `NAME:HASH` or `NAME:HASH:COMMENT` for each user, as `htpasswd -B` writes
     /// it. Hashes may be bcrypt, Argon2 or SHA-crypt; apr1, MD5-crypt and SHA-1 are accepted with a
     /// hint. Changes take effect with a reload.
-    pub users as file?: String = text("a file name", MAX_PATH_BYTES).required();
+    pub users as file?: String = text("a file name", MAX_PATH_BYTES).required().privileged();
     /// The realm that browsers show in the password prompt.
     /// Why this default: Browsers rarely show it.
     pub realm: String = text("a string such as \"Staff only\"", 128).or_text("restricted"),

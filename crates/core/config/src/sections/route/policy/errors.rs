@@ -16,7 +16,7 @@ section! {
     /// An HTML file for a reason, a status or a class of them, tried in this order, such as
     /// `{ no-target = "down.html", 404 = "404.html", 5xx = "error.html" }`. Those of a route come
     /// before the listener's. Files are read at a reload, and may have 1 MiB.
-    pub pages: Vec<(String, Page)> = map(),
+    pub pages: Vec<(String, Page)> = map().privileged(),
         read reader.texts(ERRORS.pages, |key, item, _| error_page(key, item)),
         print |errors, out| out.pairs(ERRORS.pages, &errors.pages);
     /// Also replace the body of a target's response if there is a page for its status. Without this

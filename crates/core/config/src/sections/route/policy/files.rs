@@ -16,16 +16,16 @@ section! {
     /// The folder, relative to the configuration file. The request's whole path, after `rewrite`,
     /// is looked up in it. No symbolic link leads out of it, and names that begin with a dot are not
     /// served, except `.well-known`.
-    pub root?: String = text("a folder such as \"public\"", MAX_PATH_BYTES).required();
+    pub root?: String = text("a folder such as \"public\"", MAX_PATH_BYTES).required().privileged();
     /// The files that stand for their folder; the first that exists is served. Folders are never
     /// listed.
     /// Why this default: Site generators and bundlers write this file.
-    pub index: Vec<Box<str>> = one_or_list(&FILE_NAME, 8).or_texts(&["index.html"]),
+    pub index: Vec<Box<str>> = one_or_list(&FILE_NAME, 8).or_texts(&["index.html"]).privileged(),
         parse file_name,
         print |files, out| out.put_value(FILES.index.definition, Value::texts(&files.index));
     /// The file in `root` that is served, with status 200, instead of a missing one. A single-page
     /// app needs `/index.html`.
-    pub fallback: Option<Box<str>> = text("a path such as \"/index.html\"", MAX_PATH_BYTES),
+    pub fallback: Option<Box<str>> = text("a path such as \"/index.html\"", MAX_PATH_BYTES).privileged(),
         parse file_path;
     /// Serve `NAME.br`, `NAME.zst` or `NAME.gz` instead of `NAME` if the client accepts it, unless
     /// it is older.

@@ -45,12 +45,12 @@ section! {
     /// A file with the public keys of the issuer, in PEM format: RSA, P-256, P-384, P-521 or
     /// Ed25519. Each is a `PUBLIC KEY`, an `RSA PUBLIC KEY` or a `CERTIFICATE`; of a certificate,
     /// only the key counts. The file is read again when it changes.
-    public_key: Text = text("a file name", MAX_PATH_BYTES);
+    public_key: Text = text("a file name", MAX_PATH_BYTES).privileged();
     /// The issuer's key set (JWKS): a URL such as `https://id.example.com/.well-known/jwks.json`,
     /// or a file, which is read again when it changes. If it cannot be read, the last one stays in
     /// use, and `evenkeel status listeners` reports it. Redirects are followed, except from
     /// `https://` to `http://`.
-    jwks: Text = text("a URL such as \"https://id.example.com/jwks.json\", or a file name", MAX_URL_BYTES);
+    jwks: Text = text("a URL such as \"https://id.example.com/jwks.json\", or a file name", MAX_URL_BYTES).privileged();
     /// The URL of an OpenID provider, or of its `/.well-known/openid-configuration`. The key set is
     /// found there at each fetch. Without `issuer`, the provider and its tokens must name this URL
     /// as their issuer.
@@ -61,7 +61,7 @@ section! {
     token: SubTable<SecretKeys> = one();
     /// For an `https://` URL: files with the certificates of trusted authorities. Without this key,
     /// those that the system trusts.
-    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES);
+    ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged();
     /// How often to fetch the key set from a URL. It is also fetched when a token names an unknown key,
     /// with a backoff while that finds no new keys. The token waits up to 3 s for the result.
     /// Why this default: Issuers publish a key long before they use it, and an unknown key triggers

@@ -1,0 +1,123 @@
+//! Which local user sends a request, and what that user may change without the token.
+
+use std::net::SocketAddr;
+
+use axum::http::HeaderMap;
+use evenkeel_net::process::{has_socket, is_in_group, own_user, tcp_socket_owner};
+use evenkeel_types::Reason;
+
+use crate::control::{ApiRejection, ProcessControl};
+
+const ROOT: u32 = 0;
+
+/// The sender of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// It has sent the admin token.
+    Token,
+    /// The peer credentials of a unix socket.
+    Unix {
+        user: u32,
+        pid: Option<u32>,
+    },
+    /// A TCP connection, whose owner is looked up only if that matters.
+    Tcp {
+        from: SocketAddr,
+        to: SocketAddr,
+    },
+    Unknown,
+}
+
+impl Caller {
+    /// A proxy's connection says nothing about its client.
+    pub(crate) fn unless_proxied(self, headers: &HeaderMap) -> Self {
+        let names = ["forwarded", "x-forwarded-for", "via"];
+        if names.iter().any(|name| headers.contains_key(*name)) { Self::Unknown } else { self }
+    }
+
+    /// Rejects a change that uses the rights of the process, unless the caller has them anyway.
+    /// `key` is where it uses them.
+    pub(crate) async fn check_privileged(
+        self,
+        key: Option<String>,
+        control: &dyn ProcessControl,
+    ) -> Result<(), ApiRejection> {
+        let Some(key) = key else { return Ok(()) };
+        self.check(None, control).await.map_err(|denial| {
+            let message = format!(
+                "`{key}` uses the rights of the process, so this change needs the admin token, root \
+                 or the user of the process; {denial}"
+            );
+            ApiRejection::new(Reason::Forbidden, message).at(key)
+        })
+    }
+
+    /// Rejects a caller that `admin.group` does not admit to changes.
+    pub(crate) async fn check_group(
+        self,
+        group: &str,
+        control: &dyn ProcessControl,
+    ) -> Result<(), ApiRejection> {
+        self.check(Some(group.to_owned()), control).await.map_err(|denial| {
+            let message =
+                format!("changes need root or the group {group} (`admin.group`); {denial}");
+            ApiRejection::new(Reason::Forbidden, message)
+        })
+    }
+
+    async fn check(
+        self,
+        group: Option<String>,
+        control: &dyn ProcessControl,
+    ) -> Result<(), Denial> {
+        if self == Self::Token {
+            return Ok(());
+        }
+
+        // Old processes come first, since connections move from them to this one.
+        let mut balancer: Vec<u32> = control.old_processes().iter().map(|old| old.pid).collect();
+        balancer.push(std::process::id());
+
+        let decide = move || {
+            let user = self.user(&balancer).ok_or(Denial::Unknown)?;
+            let is_admitted = [ROOT, own_user()].contains(&user)
+                || group.is_some_and(|group| is_in_group(user, &group));
+            if is_admitted { Ok(()) } else { Err(Denial::User(user)) }
+        };
+        tokio::task::spawn_blocking(decide).await.unwrap_or(Err(Denial::Unknown))
+    }
+
+    /// A connection from one of the `balancer`'s processes has no user: any caller can make the API
+    /// a target, and then reach it through a listener.
+    fn user(self, balancer: &[u32]) -> Option<u32> {
+        match self {
+            Self::Token | Self::Unknown => None,
+            Self::Unix { user, pid } => {
+                pid.is_none_or(|pid| !balancer.contains(&pid)).then_some(user)
+            }
+            Self::Tcp { from, to } => {
+                let owner = tcp_socket_owner(from, to)?;
+                if owner.user != own_user() {
+                    return Some(owner.user);
+                }
+
+                let is_ours =
+                    balancer.iter().any(|pid| has_socket(*pid, owner.inode).unwrap_or(true));
+                // If it was closed meanwhile, it may have been ours.
+                (!is_ours && tcp_socket_owner(from, to) == Some(owner)).then_some(owner.user)
+            }
+        }
+    }
+}
+
+/// Why a caller is not admitted.
+#[derive(Debug, thiserror::Error)]
+enum Denial {
+    #[error("the caller is the user {0}")]
+    User(u32),
+    #[error(
+        "the caller is unknown, as behind a proxy or without /proc: set `admin.token`, or bind the \
+         API to a unix socket"
+    )]
+    Unknown,
+}

@@ -1,0 +1,185 @@
+//! Finds where a change would use the rights of the process: where it names a file, a folder, a unix
+//! socket, a variable or a program that the configuration does not have in that place.
+//!
+//! This looks at values before they are checked, because checking opens the files, and its problems
+//! would tell what is in them.
+
+use std::collections::HashSet;
+
+use crate::edit::RouteKeys;
+use crate::schema::definition::{Section, Table as _, ValueKind};
+use crate::sections::route::policies;
+use crate::sections::top_level::{TOP, TopKeys};
+use crate::tree::{Data, Table};
+use crate::values::variables::references;
+use crate::{Config, parse_tree, to_tree};
+
+/// The first such key of a configuration that would replace `running`. Text that is not TOML has
+/// none, since loading it opens nothing.
+pub fn key_in_config(text: &str, running: &Config) -> Option<String> {
+    let new = parse_tree(text, "").ok()?;
+    let running = to_tree(running);
+    let [new, known] = [&new, &running].map(|table| settings(table, TopKeys::SECTION));
+
+    // Without one of its keys, the API may admit further callers.
+    let removed = known.iter().find(|old| old.path[0] == TOP.admin.name() && !new.contains(old));
+    removed.map(Setting::key).or_else(|| first_new(&new, &known))
+}
+
+/// The first such key of a route that has had the keys `before`.
+pub fn key_in_route(keys: &RouteKeys, before: &RouteKeys) -> Option<String> {
+    let tables = [keys, before].map(RouteKeys::to_tree);
+    let [new, known] = tables.each_ref().map(|table| settings(table, policies::RouteKeys::SECTION));
+    first_new(&new, &known)
+}
+
+/// A single value, or with `None`, the presence of a table.
+#[derive(PartialEq, Eq, Hash)]
+struct Setting<'t> {
+    /// Without positions in lists, which change when entries come and go.
+    path: Vec<&'t str>,
+    value: Option<&'t Data>,
+    is_privileged: bool,
+    /// It says where a secret is stored.
+    is_secret: bool,
+}
+
+impl Setting<'_> {
+    fn key(&self) -> String {
+        self.path.join(".")
+    }
+
+    /// The table that uses this secret: `pool.a.discover` for `pool.a.discover.token.file`.
+    fn user(&self) -> &[&str] {
+        &self.path[..self.path.len().saturating_sub(2)]
+    }
+}
+
+fn first_new(new: &[Setting<'_>], known: &[Setting<'_>]) -> Option<String> {
+    let known: HashSet<_> = known.iter().collect();
+    // The keys beside a secret decide where it is sent.
+    let with_secret: HashSet<_> =
+        new.iter().filter(|one| one.is_secret).map(Setting::user).collect();
+    let is_beside_secret =
+        |one: &Setting<'_>| with_secret.contains(&one.path[..one.path.len() - 1]);
+
+    let mut changed = new.iter().filter(|one| !known.contains(one));
+    changed.find(|one| one.is_privileged || is_beside_secret(one)).map(Setting::key)
+}
+
+fn settings<'t>(table: &'t Table, section: &'static Section) -> Vec<Setting<'t>> {
+    let mut walk = Walk::default();
+    walk.table(table, &ValueKind::Table(section), false);
+    walk.settings
+}
+
+#[derive(Default)]
+struct Walk<'t> {
+    path: Vec<&'t str>,
+    settings: Vec<Setting<'t>>,
+}
+
+impl<'t> Walk<'t> {
+    fn table(&mut self, table: &'t Table, kind: &ValueKind, is_privileged: bool) {
+        for member in table.members() {
+            self.path.push(&member.name);
+            let value = &member.value.data;
+            match (kind, kind.section()) {
+                (ValueKind::Named(section), _) => {
+                    self.value(value, &ValueKind::Table(section), is_privileged, false);
+                }
+                (_, Some(section)) if let Some(key) = section.key(&member.name) => {
+                    let is_url = key.name == "jwks"
+                        && value.as_str().is_some_and(|text| text.contains("://"));
+                    let is_secret = key.is_privileged && section.key("env").is_some();
+                    self.value(
+                        value,
+                        &key.kind,
+                        is_privileged || key.is_privileged && !is_url,
+                        is_secret,
+                    );
+                }
+                // An entry of a map, or an unknown key, which loading rejects.
+                _ => self.value(value, &ValueKind::Map, is_privileged, false),
+            }
+            self.path.pop();
+        }
+    }
+
+    fn value(&mut self, data: &'t Data, kind: &ValueKind, is_privileged: bool, is_secret: bool) {
+        let value = match data {
+            Data::Array(entries) => {
+                for entry in entries {
+                    self.value(&entry.data, kind, is_privileged, is_secret);
+                }
+                return;
+            }
+            Data::Table(table) => {
+                self.table(table, kind, is_privileged);
+                None
+            }
+            single => Some(single),
+        };
+
+        let text = data.as_str().unwrap_or_default();
+        let is_privileged =
+            is_privileged || text.contains("unix:") || references(text).next().is_some();
+        self.settings.push(Setting { path: self.path.clone(), value, is_privileged, is_secret });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{EmptySource, all_sections, load};
+
+    #[test]
+    fn every_key_that_takes_a_file_a_variable_or_a_program_is_privileged() {
+        let mut unmarked = Vec::new();
+        for section in all_sections() {
+            for key in section.keys.iter().filter(|key| !key.is_privileged) {
+                let kind = if let ValueKind::List { of, .. } = key.kind { *of } else { key.kind };
+                let words = ["file", "folder", "variable", "program"];
+                if words.iter().any(|word| kind.expects().contains(word)) {
+                    unmarked.push(format!("{}.{}", section.path, key.name));
+                }
+            }
+        }
+        assert_eq!(unmarked, [""; 0], "declare them as `.privileged()`");
+    }
+
+    #[test]
+    fn only_what_a_configuration_adds_counts() {
+        let text = "admin.group = 'ops'\nlistener.a = { bind = ':1', protocol = 'tcp', pool = 'a' }\n\
+                    pool.a.targets = ['unix:/a']\n";
+        let running = load(text, "", &EmptySource).unwrap();
+        for (added, expected) in [
+            ("grace = '1s'\npool.b.targets = ['10.0.0.1:80']", None),
+            ("include = '/etc/*'", Some("include")),
+            ("access_log.path = '/etc/x'", Some("access_log.path")),
+            ("pool.b.targets = [{ address = 'unix:/a' }]", Some("pool.b.targets.address")),
+            ("pool.b.targets = ['${SECRET}']", Some("pool.b.targets")),
+            ("pool.a.health = [{ ca = 'x' }]", Some("pool.a.health.ca")),
+            ("listener.b.tls.certificates = 'x'", Some("listener.b.tls.certificates")),
+            ("[docker]", Some("docker")),
+        ] {
+            assert_eq!(key_in_config(&format!("{text}{added}"), &running).as_deref(), expected);
+        }
+        let without_group = text.replace("admin.group = 'ops'", "");
+        assert_eq!(key_in_config(&without_group, &running).as_deref(), Some("admin.group"));
+    }
+
+    #[test]
+    fn a_secret_cannot_be_sent_elsewhere() {
+        let keys = |words: &str| RouteKeys::of_words(words.split(' ')).unwrap();
+        let before = keys("jwt.jwks=https://a/ jwt.token.file=t");
+        for (words, expected) in [
+            ("jwt.jwks=https://a/ jwt.token.file=t order=1", None),
+            ("jwt.jwks=https://b/", None),
+            ("jwt.jwks=https://b/ jwt.token.file=t", Some("jwt.jwks")),
+            ("jwt.jwks=/etc/x", Some("jwt.jwks")),
+        ] {
+            assert_eq!(key_in_route(&keys(words), &before).as_deref(), expected, "{words}");
+        }
+    }
+}

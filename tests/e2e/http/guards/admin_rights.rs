@@ -1,0 +1,89 @@
+//! The admin API does not lend the rights of the process to other users.
+
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+
+use evenkeel_testkit::{AdminClient, Config, Evenkeel, command, need, reserve_port, skip};
+
+use crate::support::{launch, start};
+
+const NOBODY: u32 = 65_534;
+const ROUTE: &str = "listeners/web/routes/new";
+const FILES: &str = r#"{"files": {"root": "/usr/share"}}"#;
+
+/// The status of a request by the user `nobody`. It has the token `secret`.
+fn as_nobody(proxy: &Evenkeel, method: &str, path: &str, body: &str) -> u16 {
+    let mut curl = command("curl");
+    let address = proxy.admin.addr().to_string();
+    match address.find('/') {
+        Some(at) => {
+            curl.args(["--unix-socket", &address[at..], &format!("http://localhost/api/v1/{path}")])
+        }
+        None => curl.arg(format!("http://{address}/api/v1/{path}")),
+    };
+    let format = if path.starts_with("config") { "toml" } else { "json" };
+    curl.args(["-s", "-o/dev/null", "-w%{http_code}", "-X", method, "--data-raw", body]);
+    curl.args(["-H", &format!("content-type: application/{format}"), "--oauth2-bearer", "secret"]);
+
+    let output = curl.env_clear().uid(NOBODY).gid(NOBODY).current_dir("/").output().unwrap();
+    String::from_utf8_lossy(&output.stdout).parse().unwrap()
+}
+
+fn config(bind: &str, keys: &str) -> Config {
+    Config::http().access_log().append(format!("[admin]\nbind = '{bind}'\nmode = '0666'\n{keys}"))
+}
+
+#[test]
+fn another_user_cannot_name_files_sockets_or_variables() {
+    need!("curl");
+    if !evenkeel_net::process::is_root() {
+        skip!("it needs root");
+    }
+    let port = reserve_port();
+    for bind in [&*port.to_string(), "unix:{dir}/admin.sock"] {
+        let proxy = launch(config(bind, "")).env("TOKEN", "secret").admin_token("secret").start();
+        std::fs::set_permissions(proxy.dir(), PermissionsExt::from_mode(0o755)).unwrap();
+        let running = proxy.admin.config();
+
+        for (method, path, body) in [
+            ("PUT", ROUTE, FILES),
+            ("PUT", ROUTE, r#"{"respond": {"status": 200, "file": "evenkeel.toml"}}"#),
+            ("PUT", ROUTE, r#"{"pool": "app", "errors": {"pages": {"5xx": "evenkeel.toml"}}}"#),
+            ("PUT", ROUTE, r#"{"pool": "app", "basic_auth": {"users": "missing"}}"#),
+            ("POST", "pools/app/targets", r#"{"address": "unix:/missing.sock"}"#),
+            ("PUT", "config", &running.replace("access.log", "other.log")),
+            ("PUT", "config?dry_run=1", &format!("include = 'missing'\n{running}")),
+            ("PUT", "config?dry_run=1", &format!("grace = '${{TOKEN}}'\n{running}")),
+        ] {
+            assert_eq!(as_nobody(&proxy, method, path, body), 403, "{bind} {body}");
+        }
+        assert_eq!(proxy.admin.config(), running);
+
+        // Files that are named already do not prevent other changes.
+        assert_eq!(as_nobody(&proxy, "PUT", "config", &format!("grace = '1s'\n{running}")), 200);
+        proxy.admin.change("PUT", &format!("/api/v1/{ROUTE}"), FILES);
+        assert_eq!(as_nobody(&proxy, "PATCH", ROUTE, r#"{"order": 1}"#), 200);
+        assert_eq!(as_nobody(&proxy, "DELETE", ROUTE, ""), 200);
+        assert_eq!(as_nobody(&proxy, "POST", "rollback", ""), 403);
+
+        proxy.reload(config(bind, "group = 'root'"));
+        assert_eq!(as_nobody(&proxy, "GET", "status", ""), 200);
+        assert_eq!(as_nobody(&proxy, "POST", "reload", ""), 403);
+        proxy.reload(config(bind, "group = 'root'\ntoken.env = 'TOKEN'"));
+        assert_eq!(as_nobody(&proxy, "PUT", ROUTE, FILES), 201);
+    }
+}
+
+#[test]
+fn a_request_through_a_listener_is_not_taken_for_the_user_of_the_process() {
+    let port = reserve_port();
+    for bind in [&*port.to_string(), "unix:{dir}/admin.sock"] {
+        let config = config(bind, "").add_pool("api", [bind], "");
+        let proxy = start(config.add_listener("relay", "tcp", "api", ""));
+        let relayed = AdminClient::new(proxy.listener_addr("relay"), None);
+
+        let path = format!("/api/v1/{ROUTE}");
+        assert_eq!(relayed.request("PUT", &path, FILES).status_and_reason(), (403, "forbidden"));
+        assert_eq!(proxy.admin.request("PUT", &path, FILES).status, 201);
+    }
+}
