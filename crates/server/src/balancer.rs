@@ -23,6 +23,7 @@ use crate::config::file_state::FileState;
 use crate::config::loader::reload_file;
 use crate::config::reload_error::ReloadError;
 use crate::config::revisions::Revisions;
+use crate::config::served_files::hide_own_files;
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::upgrade::control::client::OldProcesses;
 use crate::upgrade::progress::UpgradeProgress;
@@ -187,6 +188,7 @@ impl Balancer {
         config: Config,
         is_from_file: bool,
     ) -> Result<Vec<Change>, ReloadError> {
+        hide_own_files(&config, self.file.as_deref());
         let logs =
             OpenedLogs::of(&effective_config(&self.registry.snapshot().config, &config)).await;
         debug!("reload: opening new sockets");

@@ -1,7 +1,7 @@
 //! Access to what a configuration refers to, provided by the caller.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::inherited_files::InheritedFiles;
 use crate::{Config, Extensions};
@@ -102,6 +102,11 @@ pub trait Source {
     /// Why it cannot be served, in an operator's terms.
     fn served_folder(&self, _path: &str) -> Result<ServedFolder, String> {
         Err("files cannot be served here".into())
+    }
+
+    /// One of the PHP scripts in a [served folder](Source::served_folder), if it has any.
+    fn php_script(&self, _folder: &Path) -> Option<PathBuf> {
+        None
     }
 
     /// The configuration in use, which the new one replaces; `None` at a start. Certificate files

@@ -19,9 +19,12 @@ use evenkeel_config::{
     Config, Extensions, Hints, InheritedFiles, Problems, ServedFolder, Source, Table, load_tree,
     load_with_hints,
 };
+use evenkeel_net::disk::{PrivatePath, mark_private};
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;
+
+use super::served_files::{find_php_script, hide_if_secret};
 
 /// Why a configuration file could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -201,6 +204,9 @@ impl FileSource {
     pub(crate) fn beside(path: &Path) -> Self {
         let mut names_by_path = HashMap::new();
         if let Ok(real) = path.canonicalize() {
+            if real.is_file() {
+                mark_private(path, PrivatePath::All);
+            }
             names_by_path.insert(real, path.to_string_lossy().into_owned());
         }
         let folder = path.parent().map(Path::to_owned).unwrap_or_default();
@@ -238,6 +244,17 @@ impl FileSource {
         Self { is_lossy: true, ..self }
     }
 
+    /// The path of a file with a secret, which is watched and never served.
+    fn secret_path(&self, path: &str) -> PathBuf {
+        let path = self.folder.join(path);
+        // A folder is a mistake, which must not hide a site.
+        if !path.is_dir() {
+            mark_private(&path, PrivatePath::All);
+        }
+        self.included.borrow_mut().others.push(path.clone());
+        path
+    }
+
     fn read_included(&self, path: PathBuf) -> Result<(String, String), String> {
         let named = |cause| format!("{}: {cause}", path.display());
         let text = if self.is_lossy {
@@ -247,6 +264,7 @@ impl FileSource {
             read_regular(&path, MAX_FILE_BYTES).map_err(named)?
         };
         let real = path.canonicalize().map_err(|error| named(cause(&error)))?;
+        mark_private(&path, PrivatePath::All);
         let mut names_by_path = self.names_by_path.borrow_mut();
         let name = names_by_path
             .entry(real)
@@ -302,6 +320,10 @@ impl Source for FileSource {
         }
     }
 
+    fn php_script(&self, folder: &Path) -> Option<PathBuf> {
+        find_php_script(folder)
+    }
+
     fn now(&self) -> Option<i64> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()?;
         i64::try_from(now.as_secs()).ok()
@@ -314,6 +336,7 @@ impl Source for FileSource {
         };
         self.included.borrow_mut().others.push(path.clone());
         let text = read_bytes(&path, MAX_AUTHORITIES_BYTES).and_then(|bytes| {
+            hide_if_secret(&path, &bytes);
             pem_text(&bytes).map(Cow::into_owned).map_err(|error| error.to_string())
         });
         text.map_err(|cause| format!("{}: {cause}", path.display()))
@@ -340,8 +363,7 @@ impl Source for FileSource {
     }
 
     fn secret_file(&self, path: &str) -> Result<String, String> {
-        let path = self.folder.join(path);
-        self.included.borrow_mut().others.push(path.clone());
+        let path = self.secret_path(path);
         let mut text = read_regular(&path, MAX_SECRET_BYTES)?;
         if text.ends_with('\n') {
             text.pop();
@@ -353,14 +375,12 @@ impl Source for FileSource {
     }
 
     fn key_file(&self, path: &str) -> Result<Vec<u8>, String> {
-        let path = self.folder.join(path);
-        self.included.borrow_mut().others.push(path.clone());
+        let path = self.secret_path(path);
         read_bytes(&path, MAX_SECRET_BYTES)
     }
 
     fn users_file(&self, path: &str) -> Result<String, String> {
-        let path = self.folder.join(path);
-        self.included.borrow_mut().others.push(path.clone());
+        let path = self.secret_path(path);
         read_regular(&path, MAX_USERS_BYTES)
     }
 
@@ -369,13 +389,20 @@ impl Source for FileSource {
         // Record the path first, so that an inaccessible file is watched too.
         self.included.borrow_mut().certificates.push(path.clone());
         let is_there = path.try_exists().map_err(|error| cause(&error))?;
-        if is_there { read_bytes(&path, MAX_CERTIFICATE_BYTES).map(Some) } else { Ok(None) }
+        if !is_there {
+            return Ok(None);
+        }
+
+        let content = read_bytes(&path, MAX_CERTIFICATE_BYTES)?;
+        hide_if_secret(&path, &content);
+        Ok(Some(content))
     }
 
     fn certificate_folder(&self, path: &str) -> Result<Vec<String>, String> {
         let folder = self.folder.join(path);
         let mut names = Vec::new();
         self.list(&folder, "", &mut names)?;
+        mark_private(&folder, PrivatePath::Keys);
         names.sort();
         Ok(names)
     }

@@ -13,4 +13,5 @@ pub(crate) mod relative_paths;
 pub(crate) mod reload_error;
 pub(crate) mod revisions;
 pub(crate) mod rollback;
+pub(crate) mod served_files;
 pub(crate) mod watch;

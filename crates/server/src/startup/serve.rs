@@ -153,6 +153,7 @@ async fn assemble(
     let seed = seed();
     let logs = Logs::start(&config, std::mem::take(&mut inherited.logs)).await;
     let logs = Arc::new(logs.map_err(StartError::Log)?);
+    crate::config::served_files::hide_own_files(&config, options.file.as_deref());
     let key = inherited.cookie_key.take();
     let registry =
         Arc::new(Registry::with_filters(count, config, seed, key, evenkeel_http::compile_filters));

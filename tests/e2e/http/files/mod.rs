@@ -5,3 +5,4 @@ mod helpers;
 mod paths;
 mod responses;
 mod routes;
+mod secrets;

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use evenkeel_config::StaticFiles;
 use evenkeel_http_filters::AcceptedEncoding;
 use evenkeel_http1::Head;
-use evenkeel_net::disk::Folder;
+use evenkeel_net::disk::{Folder, is_private};
 use evenkeel_types::ContentCoding;
 
 use super::conditions::Validators;
@@ -81,7 +81,7 @@ pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<FoundFile<Op
     let fallback =
         config.fallback.iter().map(|file| (Role::Fallback, file.trim_start_matches('/').into()));
     for (role, path) in named.into_iter().chain(indexes).chain(fallback) {
-        match open_variants(&root, &path, config.precompressed) {
+        match open_variants(&root, &path, config) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             variants => return Ok(FoundFile { role, variants: variants? }),
         }
@@ -92,13 +92,14 @@ pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<FoundFile<Op
 fn open_variants(
     root: &Folder,
     path: &Path,
-    precompressed: bool,
+    config: &StaticFiles,
 ) -> io::Result<Vec<(Representation, Opened)>> {
-    let (file, metadata) = open_regular(root, path)?;
+    let (file, metadata) = open_public(root, path, config)?;
     let modified = metadata.mtime();
     let mut files = vec![(None, file, metadata)];
-    for (coding, extension) in SIBLINGS.into_iter().filter(|_| precompressed) {
-        if let Ok((file, metadata)) = open_regular(root, &path.with_added_extension(extension))
+    for (coding, extension) in SIBLINGS.into_iter().filter(|_| config.precompressed) {
+        if let Ok((file, metadata)) =
+            open_public(root, &path.with_added_extension(extension), config)
             && metadata.mtime() >= modified
         {
             files.push((Some(coding), file, metadata));
@@ -114,10 +115,14 @@ fn open_variants(
         .collect()
 }
 
-fn open_regular(root: &Folder, path: &Path) -> io::Result<(File, Metadata)> {
+/// Opens a regular file that is not one of our own secrets.
+fn open_public(root: &Folder, path: &Path, config: &StaticFiles) -> io::Result<(File, Metadata)> {
     let file = root.open_beneath(path)?;
     let metadata = file.metadata()?;
-    if metadata.is_file() { Ok((file, metadata)) } else { Err(ErrorKind::NotFound.into()) }
+    if !metadata.is_file() || is_private(&config.folder, path, &file, &metadata)? {
+        return Err(ErrorKind::NotFound.into());
+    }
+    Ok((file, metadata))
 }
 
 /// The `Content-Type` of a file with this name.

@@ -15,7 +15,7 @@ section! {
 
     /// The folder, relative to the configuration file. The request's whole path, after `rewrite`,
     /// is looked up in it. No symbolic link leads out of it, and names that begin with a dot are not
-    /// served, except `.well-known`.
+    /// served, except `.well-known`. Neither are Evenkeel's own configuration, secrets and state.
     pub root?: String = text("a folder such as \"public\"", MAX_PATH_BYTES).required().privileged();
     /// The files that stand for their folder; the first that exists is served. Folders are never
     /// listed.
@@ -45,6 +45,12 @@ fn folder(reader: &Reader<'_, FilesKeys>, root: &str) -> Option<PathBuf> {
     if let Some(cause) = folder.problem {
         let message = format!("the folder {:?} cannot be opened: {cause}", folder.path);
         reader.cx.hint(&item.position, message, "no file is served until it can");
+    } else if let Some(script) = reader.cx.source.php_script(&folder.path) {
+        let message = format!(
+            "PHP scripts such as {script:?} are sent as source, with any passwords in them"
+        );
+        let advice = r"serve a folder without them, or give '~(?i).*\.php' a route of its own";
+        reader.cx.hint(&item.position, message, advice);
     }
     Some(folder.path)
 }

@@ -1,0 +1,110 @@
+//! The files of this process that are never served: its configuration, secrets, logs and state.
+//!
+//! A path is marked when it is used, and stays marked, because a secret that a reload no longer
+//! names is still a secret. A request costs one look-up for each name in its file's real path. Only
+//! if a name is marked, the disk is asked whether it is the same file. So a file that was replaced
+//! or created since is recognised, too. Everything here blocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{PoisonError, RwLock};
+
+/// Only disk threads and the control plane lock it, and never across I/O.
+static MARKED: RwLock<Marked> =
+    RwLock::new(Marked { by_name: BTreeMap::new(), versions: BTreeSet::new() });
+
+/// What is private at a path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PrivatePath {
+    /// The file, or everything below the folder.
+    All,
+    /// Everything below the folder, except for a subfolder that is itself served as a root.
+    ExceptRoots,
+    /// The files below the folder that are named like keys.
+    Keys,
+}
+
+/// Marks a path, which need not exist yet.
+pub fn mark_private(path: &Path, what: PrivatePath) {
+    let file = path.metadata().ok().filter(Metadata::is_file);
+    let spellings = [std::path::absolute(path), path.canonicalize()];
+
+    let mut marked = MARKED.write().unwrap_or_else(PoisonError::into_inner);
+    marked.versions.extend(file.as_ref().map(FileVersion::of));
+    for path in spellings.into_iter().flatten() {
+        marked.by_name.entry(folded_name(&path)).or_default().insert((path, what));
+    }
+}
+
+/// Whether a file that was opened as `path` in `root` is marked.
+///
+/// # Errors
+/// If its real path cannot be found.
+pub fn is_private(root: &Path, path: &Path, file: &File, metadata: &Metadata) -> io::Result<bool> {
+    let requested = root.join(path);
+    let real = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
+        .or_else(|_| requested.canonicalize())?;
+
+    let mut candidates = Vec::new();
+    {
+        let marked = MARKED.read().unwrap_or_else(PoisonError::into_inner);
+        if marked.versions.contains(&FileVersion::of(metadata)) {
+            return Ok(true);
+        }
+        for own in real.ancestors().chain([&*requested]) {
+            let named_alike = marked.by_name.get(&folded_name(own)).into_iter().flatten();
+            candidates.extend(named_alike.map(|(path, what)| (own, path.clone(), *what)));
+        }
+    }
+
+    let mut marks = candidates.into_iter().filter(|(own, marked, _)| is_same(own, marked));
+    Ok(marks.any(|(own, _, what)| match what {
+        PrivatePath::All => true,
+        PrivatePath::ExceptRoots => {
+            !root.canonicalize().is_ok_and(|root| root != own && root.starts_with(own))
+        }
+        PrivatePath::Keys => real.extension().is_some_and(|end| end == "key" || end == "pem"),
+    }))
+}
+
+struct Marked {
+    by_name: BTreeMap<OsString, BTreeSet<(PathBuf, PrivatePath)>>,
+    /// Recognises a file under another name: a hard link, a second mount, or an editor's backup.
+    versions: BTreeSet<FileVersion>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FileVersion {
+    device: u64,
+    inode: u64,
+    /// With the length, this tells it from a later file that has got its inode.
+    modified: [i64; 2],
+    length: u64,
+}
+
+impl FileVersion {
+    fn of(file: &Metadata) -> Self {
+        Self {
+            device: file.dev(),
+            inode: file.ino(),
+            modified: [file.mtime(), file.mtime_nsec()],
+            length: file.len(),
+        }
+    }
+}
+
+/// The last name of a path, for a file system that may ignore case.
+fn folded_name(path: &Path) -> OsString {
+    path.file_name().unwrap_or_default().to_ascii_lowercase()
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    // Equal paths need no system calls, between which the file could be replaced.
+    one == other || identity(one).is_some_and(|one| Some(one) == identity(other))
+}

@@ -1,0 +1,69 @@
+//! What `files` should not serve. The [loader](super::loader) marks the secrets that it reads; this
+//! has the rest.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+
+use evenkeel_config::Config;
+use evenkeel_net::disk::{PrivatePath, mark_private};
+
+use crate::process::state_dir::certificate_folder;
+
+/// The systemd unit reads the admin token and other variables from it.
+const ENVIRONMENT_FILE: &str = "/etc/evenkeel/environment";
+/// An application has scripts near its top, and a large site must not slow down a reload.
+const MAX_SEARCHED_ENTRIES: usize = 1_000;
+
+/// Marks the state and the logs of a configuration, which is in `file`.
+pub(crate) fn hide_own_files(config: &Config, file: Option<&Path>) {
+    let certificates = certificate_folder(config, file);
+    if let Some(state) = certificates.parent() {
+        mark_private(state, PrivatePath::ExceptRoots);
+    }
+
+    let folder = file.and_then(Path::parent).unwrap_or(Path::new(""));
+    let kubeconfig = config.kubernetes.as_ref().and_then(|own| own.kubeconfig.as_ref());
+    let paths = [
+        Some(certificates),
+        Some(ENVIRONMENT_FILE.into()),
+        kubeconfig.map(|path| folder.join(path)),
+        config.access_log.as_ref().and_then(|log| log.path.clone()),
+        config.admin.as_ref().and_then(|admin| admin.audit_log.clone()),
+    ];
+    for path in paths.into_iter().flatten() {
+        mark_private(&path, PrivatePath::All);
+    }
+}
+
+/// Marks a PEM file or a JWK set if it has a secret key. Certificates and public keys may be meant
+/// for download.
+pub(super) fn hide_if_secret(path: &Path, content: &[u8]) {
+    let text = evenkeel_types::decode_text_lossy(content);
+    // These members of a JWK hold a symmetric and a private key (RFC 7518 §6).
+    if ["PRIVATE KEY", "\"k\"", "\"d\""].iter().any(|sign| text.contains(sign)) {
+        mark_private(path, PrivatePath::All);
+    }
+}
+
+/// A PHP script in a folder, relative to it.
+pub(super) fn find_php_script(root: &Path) -> Option<PathBuf> {
+    let mut folders = VecDeque::from([PathBuf::new()]);
+    let mut budget = MAX_SEARCHED_ENTRIES;
+    while let Some(folder) = folders.pop_front() {
+        for entry in root.join(&folder).read_dir().into_iter().flatten().flatten() {
+            budget = budget.checked_sub(1)?;
+            let name = entry.file_name();
+            if name.as_encoded_bytes().starts_with(b".") {
+                continue;
+            }
+
+            let path = folder.join(name);
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                folders.push_back(path);
+            } else if path.extension().is_some_and(|end| end.eq_ignore_ascii_case("php")) {
+                return Some(path);
+            }
+        }
+    }
+    None
+}
