@@ -8,8 +8,7 @@
 //! LISTENER|* NETWORK COUNTER NODE REMAINING_MS KEPT_MS shared|local CAUSE
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::network::Network;
@@ -49,8 +48,12 @@ pub struct BanTable {
     /// Breaks ties between versions.
     node: u64,
     entries: BTreeMap<BanKey, Ban>,
+    /// The key of each entry by its [`Ban::change`], to find recent changes without a scan.
+    by_change: BTreeMap<u64, BanKey>,
     counter: u64,
     changes: u64,
+    /// How many entries have expired so far.
+    pub(crate) expired: u64,
 }
 
 impl BanTable {
@@ -67,7 +70,7 @@ impl BanTable {
 
     /// The keys that have changed since that value of [`changes`](Self::changes).
     pub fn changed(&self, since: u64) -> impl Iterator<Item = &BanKey> {
-        self.entries.iter().filter(move |(_, ban)| ban.change > since).map(|(key, _)| key)
+        self.by_change.range(since + 1..).map(|(_, key)| key)
     }
 
     /// Grows with each change.
@@ -78,6 +81,17 @@ impl BanTable {
     /// The bans in force.
     pub fn active(&self, now: Duration) -> impl Iterator<Item = (&BanKey, &Ban)> {
         self.entries.iter().filter(move |(_, ban)| now < ban.until)
+    }
+
+    /// The bans of exactly this network that are in force.
+    pub fn active_of(
+        &self,
+        network: Network,
+        now: Duration,
+    ) -> impl Iterator<Item = (&BanKey, &Ban)> {
+        let first = BanKey { network, listener: None, is_shared: false };
+        let own = self.entries.range(first..).take_while(move |(key, _)| key.network == network);
+        own.filter(move |(_, ban)| now < ban.until)
     }
 
     /// Whether exactly this ban is in force.
@@ -101,13 +115,21 @@ impl BanTable {
             None => {}
         }
         self.changes += 1;
-        self.entries.insert(key, Ban { change: self.changes, ..ban });
+        self.by_change.insert(self.changes, key.clone());
+        if let Some(old) = self.entries.insert(key, Ban { change: self.changes, ..ban }) {
+            self.by_change.remove(&old.change);
+        }
         true
     }
 
     /// Forgets what no node can have any more. Returns whether there was any.
     pub fn expire(&mut self, now: Duration) -> bool {
-        self.entries.extract_if(.., |_, ban| ban.kept_until <= now).count() > 0
+        let before = self.expired;
+        for (_, ban) in self.entries.extract_if(.., |_, ban| ban.kept_until <= now) {
+            self.by_change.remove(&ban.change);
+            self.expired += 1;
+        }
+        self.expired > before
     }
 
     /// Whether there is nothing to [expire](Self::expire).
@@ -117,9 +139,9 @@ impl BanTable {
 
     /// The entries that have changed since that value of [`changes`](Self::changes).
     pub fn lines(&self, since: u64, with_local: bool, now: Duration) -> Vec<String> {
-        let changed = self.entries.iter().filter(|(key, ban)| {
-            ban.change > since && now < ban.kept_until && (key.is_shared || with_local)
-        });
+        let changed = self.changed(since).filter_map(|key| self.entries.get_key_value(key));
+        let changed =
+            changed.filter(|(key, ban)| now < ban.kept_until && (key.is_shared || with_local));
         let line = |(BanKey { network, listener, is_shared }, ban): (&BanKey, &Ban)| {
             let [remaining, kept] =
                 [ban.until, ban.kept_until].map(|time| time.saturating_sub(now).as_millis());
@@ -151,41 +173,4 @@ fn parse(line: &str, now: Duration) -> Option<(BanKey, Ban)> {
     let version = (counter.parse().ok()?, node.parse().ok()?);
     let ban = Ban { until: time(remaining)?, cause, version, kept_until: time(kept)?, change: 0 };
     Some((BanKey { network: network.parse().ok()?, listener, is_shared: scope == "shared" }, ban))
-}
-
-/// The bans in force, for fast lookups.
-#[derive(Debug, Default)]
-pub struct BanSet {
-    prefixes: Vec<u8>,
-    networks: HashMap<Network, Vec<(Option<String>, Duration)>>,
-}
-
-impl BanSet {
-    /// A copy of the table's present state.
-    pub fn of(table: &BanTable, now: Duration) -> Self {
-        let mut networks: HashMap<_, Vec<_>> = HashMap::new();
-        for (BanKey { network, listener, .. }, ban) in table.active(now) {
-            networks.entry(*network).or_default().push((listener.clone(), ban.until));
-        }
-        let prefixes: BTreeSet<u8> = networks.keys().map(|network| network.prefix).collect();
-        Self { prefixes: prefixes.into_iter().collect(), networks }
-    }
-
-    /// Whether nobody is banned.
-    pub fn is_empty(&self) -> bool {
-        self.networks.is_empty()
-    }
-
-    /// Whether an address is banned on a listener. The clock is read only for a listed one.
-    pub fn contains(&self, listener: &str, ip: IpAddr, now: impl Fn() -> Duration) -> bool {
-        let listed = self
-            .prefixes
-            .iter()
-            .filter_map(|prefix| self.networks.get_key_value(&Network::containing(ip, *prefix)));
-        let mut bans =
-            listed.filter(|(network, _)| network.contains(ip)).flat_map(|(_, bans)| bans);
-        bans.any(|(scope, until)| {
-            scope.as_deref().is_none_or(|name| name == listener) && now() < *until
-        })
-    }
 }

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::network::{is_locally_translated, untranslated};
+
 /// A keyed hash that identifies a client. Only this process can compute it, and for a shared
 /// limit, its peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -26,8 +28,9 @@ impl KeyHasher {
     /// new address for each request, so a /64 counts as one client.
     #[inline]
     pub fn of_address(&self, ip: IpAddr) -> RateLimitKey {
-        match ip.to_canonical() {
+        match untranslated(ip) {
             IpAddr::V4(v4) => self.of(ADDRESS_DOMAIN, &v4.octets()),
+            IpAddr::V6(v6) if is_locally_translated(v6) => self.of(ADDRESS_DOMAIN, &v6.octets()),
             IpAddr::V6(v6) => self.of(ADDRESS_DOMAIN, &v6.octets()[..8]),
         }
     }
@@ -67,6 +70,13 @@ mod tests {
         assert_ne!(key("192.0.2.1"), key("192.0.2.2"));
         assert_eq!(key("2001:db8:1:2::1"), key("2001:db8:1:2:ffff:ffff:ffff:ffff"));
         assert_ne!(key("2001:db8:1:2::1"), key("2001:db8:1:3::1"));
+    }
+
+    #[test]
+    fn clients_behind_a_translator_count_one_by_one() {
+        assert_eq!(key("64:ff9b::192.0.2.1"), key("192.0.2.1"));
+        assert_eq!(key("2001:0:4136:e378:8000:63bf:3fff:fdd2"), key("192.0.2.45"));
+        assert_ne!(key("64:ff9b:1::192.0.2.1"), key("64:ff9b:1::192.0.2.2"));
     }
 
     #[test]

@@ -25,6 +25,7 @@
 //! ```
 
 mod atomic;
+mod ban_set;
 mod bans;
 mod gcra;
 mod key;
@@ -35,10 +36,11 @@ mod rounds;
 mod simulation;
 mod table;
 
-pub use bans::{Ban, BanKey, BanSet, BanTable, MAX_BANS};
+pub use ban_set::BanSet;
+pub use bans::{Ban, BanKey, BanTable, MAX_BANS};
 pub use gcra::GcraClock;
 pub use key::{KeyHasher, RateLimitKey};
-pub use network::Network;
+pub use network::{Network, untranslated};
 pub use rate::{ParseRateError, Quota, Rate};
 pub use rounds::{Charge, Round, RoundAge};
 pub use table::{BudgetTable, UsedBudget};

@@ -1,7 +1,7 @@
 //! An IP network that can be banned.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
 /// What an IPv4 prefix is longer by once it is mapped to IPv6.
@@ -10,14 +10,38 @@ const MAPPED_PREFIX: u8 = 96;
 /// An address with a prefix length, such as `192.0.2.0/24`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Network {
-    bits: u128,
+    pub(crate) bits: u128,
     pub(crate) prefix: u8,
 }
 
+/// The IPv4 address for which an IPv6 address stands, or else the address itself. All clients of a
+/// translator are in one /64.
+#[inline]
+pub fn untranslated(ip: IpAddr) -> IpAddr {
+    let IpAddr::V6(v6) = ip else { return ip };
+    let last_bits = v6.to_bits() as u32;
+    match v6.segments() {
+        // NAT64 (RFC 6052 §2.1).
+        [0x64, 0xff9b, 0, 0, 0, 0, ..] => Ipv4Addr::from_bits(last_bits).into(),
+        // Teredo (RFC 4380 §4).
+        [0x2001, 0, ..] => Ipv4Addr::from_bits(!last_bits).into(),
+        _ => v6.to_canonical(),
+    }
+}
+
+/// Whether it is in `64:ff9b:1::/48`, where the place of the IPv4 address varies (RFC 8215).
+#[inline]
+pub(crate) fn is_locally_translated(ip: Ipv6Addr) -> bool {
+    matches!(ip.segments(), [0x64, 0xff9b, 1, ..])
+}
+
 impl Network {
-    /// One client: an IPv4 address, or an IPv6 /64.
+    /// One client: an IPv4 address, also [behind a translator](untranslated), or an IPv6 /64.
     pub fn of_client(ip: IpAddr) -> Self {
-        Self::containing(ip, if ip.to_canonical().is_ipv4() { 128 } else { 64 })
+        match untranslated(ip) {
+            IpAddr::V6(v6) if !is_locally_translated(v6) => Self::containing(ip, 64),
+            single => Self::containing(single, 128),
+        }
     }
 
     /// `prefix` counts as for IPv6.

@@ -133,7 +133,7 @@ fn bans_converge_in_any_order_and_a_lifted_one_stays_lifted() {
         is_shared: true,
     };
     let is_banned = |table: &BanTable, listener, now| {
-        BanSet::of(table, second).contains(listener, [192, 0, 2, 9].into(), || now)
+        BanSet::of(table, second).contains(listener, [192, 0, 2, 9].into(), || now, || false)
     };
     tables[0].set(key.clone(), 60 * second, Some("rate-limited".into()));
     // Local bans stay, and never hide a shared one.

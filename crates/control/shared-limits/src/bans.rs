@@ -9,11 +9,12 @@ use evenkeel_rate_limit::{BanKey, Network};
 use evenkeel_state::{BanRequest, Bans, Registry, uptime};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-/// Publishing copies the whole table.
+/// Offenders are banned in batches, which limits log lines and messages to peers.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
+/// Expiry visits the whole table.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 const LINES_PER_MESSAGE: usize = 2_000;
 /// Further bans of one batch are only counted.
@@ -32,6 +33,7 @@ pub(crate) async fn run(registry: &Registry, mut streams: mpsc::UnboundedReceive
     };
     let publishing = async {
         let (mut batch, mut published, mut was_full) = (Vec::new(), bans.subscribe(), false);
+        let mut expired_at = Instant::now();
         loop {
             let has_entries = !bans.table().is_empty();
             tokio::select! {
@@ -40,7 +42,10 @@ pub(crate) async fn run(registry: &Registry, mut streams: mpsc::UnboundedReceive
                 () = sleep(EXPIRY_INTERVAL), if has_entries => {}
                 _ = published.changed(), if !has_entries => continue,
             }
-            bans.table().expire(uptime());
+            if expired_at.elapsed() >= EXPIRY_INTERVAL {
+                bans.table().expire(uptime());
+                expired_at = Instant::now();
+            }
             let is_full = !ban_offenders(bans, batch.drain(..));
             if is_full && !std::mem::replace(&mut was_full, true) {
                 warn!("the table of bans is full, so further offenders are not banned");

@@ -195,12 +195,7 @@ impl Worker {
             return;
         };
         let client = client.to_canonical();
-        let proxies = listener.proxies.iter().flat_map(|proxies| &proxies.trusted);
-        let is_exempt = || {
-            rule.except.iter().chain(proxies).any(|network| network.contains(&client))
-                || view.http.settings.trust_forwarded.is_proxy(client)
-        };
-        if !rule.on.contains(&reason) || is_exempt() {
+        if !rule.on.contains(&reason) || listener.is_exempt_from_bans(client) {
             return;
         }
         let (key, now) = (offences.keys().of_address(client), uptime());

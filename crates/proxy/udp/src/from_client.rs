@@ -173,7 +173,7 @@ impl SocketHandler {
             Err(Reason::BadSource)
         } else if !view.config.access.admits(Some(client.ip())) {
             Err(Reason::AddressDenied)
-        } else if self.worker.bans.contains(&view.config.name, Some(client.ip())) {
+        } else if self.worker.bans.contains(&view.config, Some(client.ip())) {
             Err(Reason::ClientBanned)
         } else {
             Ok(())

@@ -157,7 +157,7 @@ impl ExplainContext<'_> {
         }
         if !is_met {
             self.reject(Reason::AddressDenied, explanation);
-        } else if self.worker.bans.contains(&self.view.config.name, ip) {
+        } else if self.worker.bans.contains(&self.view.config, ip) {
             self.reject(Reason::ClientBanned, explanation);
             return false;
         }

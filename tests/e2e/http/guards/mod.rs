@@ -6,5 +6,6 @@ mod credentials;
 mod helpers;
 mod identity_headers;
 mod inheritance;
+mod offenders;
 mod paths;
 mod services;

@@ -96,10 +96,9 @@ pub(crate) async fn remove(
     _: EmptyBody,
 ) -> ApiResult<Json<Vec<Ban>>> {
     let network = parse(&query.network)?;
-    let lifted = active(&app, |key| {
-        key.network == network && (query.listener.is_none() || key.listener == query.listener)
-    });
     let bans = app.registry.bans();
+    let mut lifted: Vec<Ban> = bans.table().active_of(network, uptime()).map(view).collect();
+    lifted.retain(|ban| query.listener.is_none() || ban.listener == query.listener);
     for ban in &lifted {
         bans.table().set(
             BanKey { network, listener: ban.listener.clone(), is_shared: ban.shared },
@@ -133,14 +132,16 @@ fn parse(network: &str) -> ApiResult<Network> {
 }
 
 fn active(app: &AppState, is_wanted: impl Fn(&BanKey) -> bool) -> Vec<Ban> {
-    let (table, now) = (app.registry.bans().table(), uptime());
-    let wanted = table.active(now).filter(|(key, _)| is_wanted(key));
-    let views = wanted.map(|(BanKey { network, listener, is_shared }, ban)| Ban {
-        network: network.to_string(),
-        listener: listener.clone(),
-        expires_in_s: ban.until.saturating_sub(now).as_secs() + 1,
+    let table = app.registry.bans().table();
+    table.active(uptime()).filter(|(key, _)| is_wanted(key)).map(view).collect()
+}
+
+fn view((key, ban): (&BanKey, &evenkeel_rate_limit::Ban)) -> Ban {
+    Ban {
+        network: key.network.to_string(),
+        listener: key.listener.clone(),
+        expires_in_s: ban.until.saturating_sub(uptime()).as_secs() + 1,
         reason: ban.cause.clone(),
-        shared: *is_shared,
-    });
-    views.collect()
+        shared: key.is_shared,
+    }
 }

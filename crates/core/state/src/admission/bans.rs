@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
-use evenkeel_config::BanRule;
+use evenkeel_config::{BanRule, Listener};
 use evenkeel_rate_limit::{BanSet, BanTable};
 use evenkeel_types::{ListenerName, Reason};
 use tokio::sync::{mpsc, watch};
@@ -64,13 +64,17 @@ impl Default for Bans {
 impl Bans {
     /// Whether a client is banned on a listener.
     #[inline]
-    pub fn contains(&self, listener: &ListenerName, client: Option<IpAddr>) -> bool {
+    pub fn contains(&self, listener: &Listener, client: Option<IpAddr>) -> bool {
         self.has_any.load(Relaxed) && self.look_up(listener, client)
     }
 
     #[inline(never)]
-    fn look_up(&self, listener: &ListenerName, client: Option<IpAddr>) -> bool {
-        client.is_some_and(|ip| self.published.load().contains(listener.as_str(), ip, uptime))
+    fn look_up(&self, listener: &Listener, client: Option<IpAddr>) -> bool {
+        client.is_some_and(|ip| {
+            self.published
+                .load()
+                .contains(listener.name.as_str(), ip, uptime, || listener.is_exempt_from_bans(ip))
+        })
     }
 
     /// For the control plane. Changes take effect with [`publish`](Self::publish).
@@ -82,7 +86,9 @@ impl Bans {
 
     /// Passes the table to workers and subscribers.
     pub fn publish(&self) {
-        let set = BanSet::of(&self.table(), uptime());
+        // The lock keeps an older set from replacing a newer one.
+        let table = self.table();
+        let set = self.published.load().updated(&table, uptime());
         self.has_any.store(!set.is_empty(), Relaxed);
         self.published.store(Arc::new(set));
         self.changed.send_replace(());

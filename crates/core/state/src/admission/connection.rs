@@ -275,7 +275,7 @@ impl AcceptedConnection {
             self.permit.reason = Reason::AddressDenied;
             return Err(Reason::AddressDenied);
         }
-        if self.worker.bans.contains(&self.view.config.name, client.ip()) {
+        if self.worker.bans.contains(&self.view.config, client.ip()) {
             self.permit.reason = Reason::ClientBanned;
             return Err(Reason::ClientBanned);
         }

@@ -177,7 +177,7 @@ impl ParseContext<'_> {
         let client_ip = client.addr(self.client).ip();
         let route_match = if routing::challenge_response(self.worker, &target).is_some() {
             RouteMatch::Challenge
-        } else if self.worker.bans.contains(&self.view.config.name, client_ip) {
+        } else if self.worker.bans.contains(&self.view.config, client_ip) {
             RouteMatch::Reject(Reason::ClientBanned)
         } else {
             let random =

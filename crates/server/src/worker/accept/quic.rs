@@ -155,7 +155,7 @@ impl WorkerContext {
         let (client, is_validated) = (incoming.address(), incoming.is_validated());
         let rejection = if !view.config.access.admits(Some(client.ip())) {
             Some(Reason::AddressDenied)
-        } else if self.worker.bans.contains(&view.config.name, Some(client.ip())) {
+        } else if self.worker.bans.contains(&view.config, Some(client.ip())) {
             Some(Reason::ClientBanned)
         } else if self.worker.is_short_of_memory() {
             Some(Reason::Overloaded)

@@ -1,11 +1,13 @@
 //! `[listener.NAME.ban]`.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use evenkeel_rate_limit::Rate;
+use evenkeel_rate_limit::{Rate, untranslated};
 use evenkeel_types::Reason;
 use ipnet::IpNet;
 
+use crate::Listener;
 use crate::schema::prelude::*;
 use crate::sections::networks::NETWORK;
 use crate::sections::route::policy::rate_limit::rate;
@@ -28,8 +30,8 @@ section! {
     /// How long a ban lasts.
     /// Why this default: It stops guessing, and others behind the same NAT do not wait long.
     pub duration: Duration = time(seconds(1), seconds(365 * 86_400), seconds(600));
-    /// Networks that are never banned automatically. Trusted proxies never are. Bans in force stay
-    /// until `evenkeel ban remove`.
+    /// Networks that are never banned automatically. Trusted proxies never are. The ban of an IPv4
+    /// address that is in force stays until `evenkeel ban remove`.
     pub except: Vec<IpNet> = one_or_list(&NETWORK, MAX_NETWORKS);
     /// Counts offences on all nodes of `[cluster]` or `[sync]` together, and bans on all of them.
     /// Why this default: Nodes may have different clients.
@@ -41,6 +43,20 @@ section! {
     let rate = reader.required(BAN.after).and_then(|item| item.read(rate));
     /// The offences that lead to a ban.
     pub rate: Rate => rate?;
+}
+
+impl Listener {
+    /// Whether an address is in `ban.except`, or that of a trusted proxy.
+    pub fn is_exempt_from_bans(&self, client: IpAddr) -> bool {
+        let client = client.to_canonical();
+        let excepted = self.ban.iter().flat_map(|rule| &rule.except);
+        let proxies = self.proxies.iter().flat_map(|proxies| &proxies.trusted);
+        let has_client =
+            |network: &IpNet| network.contains(&client) || network.contains(&untranslated(client));
+
+        excepted.chain(proxies).any(has_client)
+            || self.http().is_some_and(|http| http.settings.trust_forwarded.is_proxy(client))
+    }
 }
 
 text_value!(Reason, offence);

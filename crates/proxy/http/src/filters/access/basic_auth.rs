@@ -1,16 +1,18 @@
 //! `basic_auth`: user names and passwords (RFC 7617).
 
+mod fair_queue;
 mod passwords;
 mod shared_users;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use data_encoding::BASE64;
 use evenkeel_http1::Head;
-use evenkeel_state::ExportedRateLimit;
+use evenkeel_state::{ExportedRateLimit, uptime};
 use evenkeel_types::Reason;
 
-use self::passwords::{PasswordCheck, PasswordVerifier};
+use self::passwords::{CheckError, PasswordCheck, PasswordVerifier};
 use super::budget;
 use super::credentials::{self, Credentials, Schemes};
 use crate::filters::{
@@ -18,7 +20,7 @@ use crate::filters::{
     Resumed, Stop, SuspendedRequest,
 };
 
-/// The name of the limit on verifications, in response headers and in an upgrade.
+/// The name of the limit on wrong passwords, in response headers and in an upgrade.
 const ATTEMPTS: &str = "passwords";
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
@@ -40,6 +42,12 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
 struct BasicAuth {
     passwords: Arc<PasswordVerifier>,
     schemes: Schemes,
+}
+
+/// The state of a request whose password is being verified.
+struct PendingCheck {
+    check: PasswordCheck,
+    is_grpc: bool,
 }
 
 impl BasicAuth {
@@ -64,11 +72,33 @@ impl BasicAuth {
         if passwords.is_cached(name, password) {
             return Ok(Flow::Continue);
         }
-        budget::charge(passwords.attempts(), ATTEMPTS, ctx, head, state)?;
+
+        let client = budget::key_of(passwords.attempts(), None, ctx.client_ip());
+        let is_grpc = ctx.is_grpc();
+        if let Err(wait) = passwords.attempts().left(client, uptime()) {
+            return Err(self.rate_limited(
+                wait,
+                is_grpc,
+                state.response_fields(ctx.parse_ctx.buffers),
+            ));
+        }
         if !ctx.parse_ctx.is_dry_run {
-            state.insert(ctx.parse_ctx.worker_state, passwords.check(name, password)?);
+            let check = passwords.check(client, name, password)?;
+            state.insert(ctx.parse_ctx.worker_state, PendingCheck { check, is_grpc });
         }
         Ok(Flow::Suspend)
+    }
+
+    /// Adds the fields that say when to retry.
+    fn rate_limited(&self, wait: Duration, is_grpc: bool, fields: &mut Head) -> Reason {
+        budget::add_retry_headers(
+            fields,
+            ATTEMPTS,
+            self.passwords.attempts().quota(),
+            wait,
+            is_grpc,
+        );
+        Reason::RateLimited
     }
 }
 
@@ -89,9 +119,18 @@ impl Filter for BasicAuth {
     /// If the client leaves, a check that has not begun is skipped.
     fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
         Box::pin(async {
-            let check = request.state.take::<PasswordCheck>();
-            let check = check.ok_or(Interrupt::Reject(Reason::Internal))?;
-            request.wait(check.result()).await?.map_err(Interrupt::Reject)
+            let PendingCheck { check, is_grpc } =
+                request.state.take().ok_or(Interrupt::Reject(Reason::Internal))?;
+            let reason = match request.wait(check.result()).await? {
+                Ok(()) => return Ok(()),
+                Err(CheckError::Rejected(reason)) => reason,
+                Err(CheckError::Exhausted(wait)) => self.rate_limited(
+                    wait,
+                    is_grpc,
+                    request.state.response_fields(&request.shared.buffers),
+                ),
+            };
+            Err(Interrupt::Reject(reason))
         })
     }
 

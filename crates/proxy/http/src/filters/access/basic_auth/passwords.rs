@@ -2,23 +2,23 @@
 //! worker.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use evenkeel_config::{BasicAuth, ClientKey, RateLimit};
 use evenkeel_net::rt::oneshot;
-use evenkeel_rate_limit::{Quota, Rate};
-use evenkeel_state::RateLimiter;
+use evenkeel_rate_limit::{Quota, Rate, RateLimitKey};
+use evenkeel_state::{RateLimiter, uptime};
 use evenkeel_types::Reason;
 
+use super::fair_queue::FairQueue;
 use super::shared_users::SharedUsers;
 
-/// How many passwords may wait: three seconds' worth.
-const MAX_PENDING_CHECKS: usize = 64;
-/// The rate at which each client may have passwords verified. The thread manages about twenty per
-/// second, and a whole office may reconnect at the same moment.
+/// A password that has waited this long is not hashed any more.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The rate at which each client may send wrong passwords. The thread verifies about twenty per
+/// second.
 const ATTEMPT_QUOTA: Quota = Quota { rate: Rate::per_second(5), burst: 50 };
 
 /// The users of a route.
@@ -32,13 +32,29 @@ pub(super) struct PasswordVerifier {
 
 /// A password that is being verified.
 #[derive(Debug)]
-pub(super) struct PasswordCheck(oneshot::Receiver<bool>);
+pub(super) struct PasswordCheck(oneshot::Receiver<Result<(), CheckError>>);
+
+/// Why a password was not accepted.
+#[derive(Debug)]
+pub(super) enum CheckError {
+    /// The client has sent too many wrong ones, and may try again after this time.
+    Exhausted(Duration),
+    Rejected(Reason),
+}
 
 struct VerifyJob {
     passwords: Arc<PasswordVerifier>,
     name: String,
     password: Vec<u8>,
-    result: oneshot::Sender<bool>,
+    client: RateLimitKey,
+    queued_at: Duration,
+    result: oneshot::Sender<Result<(), CheckError>>,
+}
+
+/// What workers share with the thread.
+struct Jobs {
+    queue: Mutex<FairQueue<VerifyJob>>,
+    added: Condvar,
 }
 
 impl PasswordVerifier {
@@ -57,7 +73,7 @@ impl PasswordVerifier {
         self.shared.cache.has(name, password)
     }
 
-    /// The per-client limit on verifications. Check it before calling [`PasswordVerifier::check`].
+    /// The per-client limit on wrong passwords.
     pub(super) fn attempts(&self) -> &RateLimiter {
         &self.attempts
     }
@@ -68,6 +84,7 @@ impl PasswordVerifier {
     /// If too many are waiting.
     pub(super) fn check(
         self: &Arc<Self>,
+        client: RateLimitKey,
         name: &str,
         password: &[u8],
     ) -> Result<PasswordCheck, Reason> {
@@ -76,10 +93,16 @@ impl PasswordVerifier {
             passwords: Arc::clone(self),
             name: name.to_owned(),
             password: password.to_vec(),
+            client,
+            queued_at: uptime(),
             result,
         };
-        let queue = queue().ok_or(Reason::Overloaded)?;
-        queue.try_send(job).map_err(|_| Reason::Overloaded)?;
+
+        let jobs = jobs().ok_or(Reason::Overloaded)?;
+        if !jobs.queue.lock().unwrap_or_else(PoisonError::into_inner).push(client, job) {
+            return Err(Reason::Overloaded);
+        }
+        jobs.added.notify_one();
         Ok(PasswordCheck(check))
     }
 }
@@ -89,45 +112,69 @@ impl PasswordCheck {
     ///
     /// # Errors
     /// If the user does not exist or has another password.
-    pub(super) async fn result(self) -> Result<(), Reason> {
-        match self.0.await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(Reason::CredentialsRefused),
-            Err(_) => Err(Reason::Internal),
-        }
+    pub(super) async fn result(self) -> Result<(), CheckError> {
+        self.0.await.unwrap_or(Err(CheckError::Rejected(Reason::Internal)))
     }
 }
 
 impl VerifyJob {
     fn run(self) {
-        let Self { passwords, name, password, result } = self;
-        if result.is_closed() {
-            // The client has left.
-            return;
+        // Nothing is verified for a client that has left.
+        if !self.result.is_closed() {
+            let result = self.verify();
+            let _ = self.result.send(result);
         }
+    }
+
+    fn verify(&self) -> Result<(), CheckError> {
+        let Self { passwords, name, password, client, .. } = self;
         // A browser sends several requests before it has the first response, so an earlier job may
         // have verified this password.
-        let is_right = passwords.is_cached(&name, &password)
-            || passwords.config.users.verify(&name, &password);
-        if is_right {
-            passwords.shared.cache.add(&name, &password);
+        if passwords.is_cached(name, password) {
+            return Ok(());
         }
-        let _ = result.send(is_right);
+
+        // Earlier jobs may also have used up the budget.
+        let now = uptime();
+        passwords.attempts.left(*client, now).map_err(CheckError::Exhausted)?;
+        if now > self.queued_at + QUEUE_TIMEOUT {
+            return Err(CheckError::Rejected(Reason::Overloaded));
+        }
+
+        if !passwords.config.users.verify(name, password) {
+            let _ = passwords.attempts.take(*client, uptime());
+            return Err(CheckError::Rejected(Reason::CredentialsRefused));
+        }
+        passwords.shared.cache.add(name, password);
+        Ok(())
     }
 }
 
-/// The thread's queue; `None` if the system has no thread left.
-fn queue() -> Option<&'static SyncSender<VerifyJob>> {
-    static QUEUE: OnceLock<Option<SyncSender<VerifyJob>>> = OnceLock::new();
+impl Jobs {
+    fn next(&self) -> VerifyJob {
+        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        loop {
+            match queue.pop() {
+                Some(job) => return job,
+                None => queue = self.added.wait(queue).unwrap_or_else(PoisonError::into_inner),
+            }
+        }
+    }
+}
+
+/// Starts the thread on first use; `None` if the system has no thread left.
+fn jobs() -> Option<&'static Jobs> {
+    static JOBS: OnceLock<Option<Arc<Jobs>>> = OnceLock::new();
     let begin = || {
-        let (queue, jobs) = sync_channel::<VerifyJob>(MAX_PENDING_CHECKS);
+        let jobs = Arc::new(Jobs { queue: Mutex::new(FairQueue::new()), added: Condvar::new() });
+        let own = Arc::clone(&jobs);
         let work = move || {
-            for job in jobs {
+            loop {
                 // A panic fails only this job.
-                let _ = catch_unwind(AssertUnwindSafe(|| job.run()));
+                let _ = catch_unwind(AssertUnwindSafe(|| own.next().run()));
             }
         };
-        thread::Builder::new().name("passwords".into()).spawn(work).ok().map(|_| queue)
+        thread::Builder::new().name("passwords".into()).spawn(work).ok().map(|_| jobs)
     };
-    QUEUE.get_or_init(begin).as_ref()
+    JOBS.get_or_init(begin).as_deref()
 }

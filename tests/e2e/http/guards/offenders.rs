@@ -1,0 +1,54 @@
+//! Bans and limits hit only offenders.
+
+use data_encoding::BASE64;
+use evenkeel_testkit::{Client, Config, TempDir, WAIT_TIMEOUT, wait_until};
+
+use super::helpers::get;
+use crate::support::start;
+
+/// The bcrypt hash of `secret`.
+const HASH: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+
+#[test]
+fn right_passwords_are_never_rate_limited() {
+    let files = TempDir::new();
+    let users: String = (0..100).map(|user| format!("{user}:{HASH}\n")).collect();
+    let keys =
+        format!("respond.status = 200\nbasic_auth.users = {:?}", files.write("users", &users));
+
+    for users in [1, 100] {
+        let proxy = start(Config::http().route("path = '/'", &keys));
+        let mut clients: Vec<_> = (0..100).map(|_| Client::connect(proxy.web())).collect();
+        for (number, client) in clients.iter_mut().enumerate() {
+            let credentials = BASE64.encode(format!("{}:secret", number % users).as_bytes());
+            client.send(format!(
+                "GET / HTTP/1.1\r\nhost: a\r\nauthorization: Basic {credentials}\r\n\r\n"
+            ));
+        }
+
+        let statuses: Vec<_> =
+            clients.iter_mut().map(|client| client.response("GET").status).collect();
+        assert_eq!(statuses, [200; 100], "{users} users");
+    }
+}
+
+#[test]
+fn a_ban_spares_exceptions_and_other_clients_of_a_translator() {
+    let config = Config::http()
+        .listener("http.trust_forwarded = ['127.0.0.0/8']")
+        .listener("ban = { after = '1/h', on = 'address-denied', except = '2001:db8::7' }")
+        .route("path = '/'", "respond.status = 200")
+        .route("path = '/secret'", "pool = 'app'\nallow = []");
+    let proxy = start(config);
+    let status = |client, path| get(&proxy, path, &[&format!("x-forwarded-for: {client}")]).status;
+
+    for (offender, same, other) in [
+        ("2001:db8::1", "2001:db8::2", "2001:db8::7"),
+        ("64:ff9b::192.0.2.1", "192.0.2.1", "64:ff9b::192.0.2.2"),
+        ("64:ff9b:1::192.0.2.3", "64:ff9b:1::192.0.2.3", "64:ff9b:1::192.0.2.4"),
+    ] {
+        assert_eq!(status(offender, "/secret"), 403);
+        wait_until("the ban", WAIT_TIMEOUT, || status(offender, "/") == 403);
+        assert_eq!([status(same, "/"), status(other, "/")], [403, 200], "{offender}");
+    }
+}
