@@ -158,6 +158,39 @@ fn static_token_is_revoked_even_while_jwt_keys_are_unavailable() {
 }
 
 #[test]
+fn a_revoked_token_ends_its_connections_in_an_old_process() {
+    let origin = Origin::start("a");
+    let with = |tokens: &str| {
+        let mut config = evenkeel_testkit::Config::http()
+            .append(super::helpers::listener(&format!("tunnel.tokens = [{tokens}]")));
+        for name in ["kept", "revoked"] {
+            config = config.add_listener(name, "tcp", name, "");
+            config = config.append(format!("[pool.{name}]\ndiscover.agents = '{name}'"));
+        }
+        config
+    };
+    let both = with("{ env = 'kept' }, { env = 'revoked' }");
+    let balancer = launch(both).env("kept", "kept-secret").env("revoked", "revoked-secret").start();
+    let [(_first, mut kept), (_second, revoked)] = ["kept", "revoked"].map(|name| {
+        let config = agent(port(&balancer), "tcp", &origin).replace("shop", name);
+        let config = config.replace("agent = {", "agent = { token.env = 'TOKEN',");
+        let agent = launch(config).env("TOKEN", &format!("{name}-secret")).start();
+        wait_until("the agent is a target", WAIT_TIMEOUT, || agent_count(&balancer, name) == 1);
+
+        let mut client = Client::connect(balancer.listener_addr(name));
+        assert_eq!(client.get("/").status, 200);
+        (agent, client)
+    });
+
+    balancer.admin.change("POST", "/api/v1/upgrade", "");
+    let _new = evenkeel_testkit::NewProcess::wait(&balancer.admin, balancer.pid());
+    balancer.reload(with("{ env = 'kept' }"));
+
+    revoked.with_timeout(5 * WAIT_TIMEOUT).assert_closed();
+    assert_eq!(kept.get("/").status, 200);
+}
+
+#[test]
 fn a_static_token_is_replaced_in_an_open_tunnel_only_by_one_for_the_same_endpoint() {
     let origin = Origin::start("a");
     let files = TempDir::new();

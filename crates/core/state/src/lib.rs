@@ -46,6 +46,7 @@ pub use cluster::nodes::{
     ApiCall, ClusterState, MoveRequest, Node, NodeAgents, NodeDirectory, NodeState, Registration,
     RemoteAgent,
 };
+pub use cluster::old_agents::OldAgents;
 pub use cluster::tunnels::{
     LinkLive, ResumeCounters, RetiredStreams, TunnelCommand, TunnelLive, TunnelRegistry,
 };

@@ -42,6 +42,25 @@ impl Credentials {
         }
     }
 
+    /// One line each for the tenant, the token and every name, for another process.
+    pub(crate) fn to_lines(&self) -> String {
+        let secrets =
+            [self.tenant.as_deref(), self.token.as_deref().ok()].map(Option::unwrap_or_default);
+        let fields = secrets.into_iter().chain(self.names.iter().map(String::as_bytes));
+        // An agent must not be able to add fields or records.
+        let lines = fields.map(|field| String::from_utf8_lossy(field).replace(['\n', '\0'], " "));
+        lines.collect::<Vec<_>>().join("\n")
+    }
+
+    /// Reads [`Credentials::to_lines`].
+    pub(crate) fn from_lines<'l>(mut lines: impl Iterator<Item = &'l str>) -> Self {
+        let mut field =
+            || lines.next().filter(|line| !line.is_empty()).map(|line| line.as_bytes().into());
+        let tenant = field();
+        let token = field().ok_or("missing authorization");
+        Self { tenant, token, names: lines.map(str::to_owned).collect() }
+    }
+
     fn token(&self) -> Result<&[u8], Rejection> {
         self.token.as_deref().map_err(|message| Rejection::new(Reason::AgentRefused, *message))
     }
@@ -93,7 +112,7 @@ impl VerificationInputs {
 /// the signature is only verified again if the result could differ.
 pub(crate) fn authorize(
     credentials: &Credentials,
-    worker: &Worker,
+    worker: Option<&Worker>,
     view: &ListenerView,
     service: &TunnelService,
     endpoint: &str,
@@ -201,21 +220,23 @@ fn not_permitted() -> Rejection {
 /// Verifies a signed token for the endpoint, and returns its expiry.
 fn verify(
     token: &[u8],
-    worker: &Worker,
+    worker: Option<&Worker>,
     inputs: &VerificationInputs,
     endpoint: &str,
 ) -> Result<Duration, Rejection> {
-    let bearer =
-        worker.verify(&inputs.tokens, &String::from_utf8_lossy(token)).map_err(|reason| {
-            match reason {
-                // After 401, agents of Piko would give up.
-                Reason::KeysMissing => {
-                    Rejection::new(reason, "the keys for tokens are not known yet")
-                }
-                Reason::TokenExpired => Rejection::new(reason, "expired token"),
-                _ => Rejection::new(reason, "invalid token"),
-            }
-        })?;
+    let token = String::from_utf8_lossy(token);
+    let verified = match worker {
+        Some(worker) => worker.verify(&inputs.tokens, &token),
+        None => inputs.tokens.verify_uncached(&token),
+    };
+    let bearer = verified.map_err(|reason| {
+        match reason {
+            // After 401, agents of Piko would give up.
+            Reason::KeysMissing => Rejection::new(reason, "the keys for tokens are not known yet"),
+            Reason::TokenExpired => Rejection::new(reason, "expired token"),
+            _ => Rejection::new(reason, "invalid token"),
+        }
+    })?;
     let lacks_endpoints = inputs.requires_endpoints && bearer.endpoints.is_none();
     if !bearer.is_entitled || lacks_endpoints || !bearer.permits(endpoint.as_bytes()) {
         return Err(not_permitted());

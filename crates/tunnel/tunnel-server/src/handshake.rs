@@ -174,7 +174,8 @@ fn check_request(
         return Err(Rejection::new(Reason::Misdirected, "this is another node"));
     }
     let credentials = Credentials::of(request, sender);
-    let permission = authorize(&credentials, &open.worker, &open.view, service, endpoint, None)?;
+    let permission =
+        authorize(&credentials, Some(&open.worker), &open.view, service, endpoint, None)?;
     let accept = match (request.upgrade, request.fields.find("sec-websocket-key")) {
         (Some(RAW_UPGRADE_PROTOCOL), _) => None,
         (Some(_), Some(key)) => Some(websocket::accept_key(key)),

@@ -23,6 +23,7 @@ mod dial;
 mod handshake;
 mod link;
 mod local_agents;
+mod old_agents;
 mod path_finder;
 mod reauthorize;
 mod registration;
@@ -36,6 +37,7 @@ mod worker_router;
 
 pub use dial::TunnelDialer;
 pub use handshake::agent_ids;
+pub use old_agents::OldAgentChecker;
 pub use registration::{AgentRegistry, publish_registrations};
 pub use serve::ForwardedClient;
 pub use server::TunnelServer;

@@ -32,6 +32,11 @@ impl Reauthorizer {
         }
     }
 
+    /// The credentials that are in force.
+    pub(crate) fn credentials<'c>(&'c self, handshake: &'c AcceptedHandshake) -> &'c Credentials {
+        self.renewed.as_ref().unwrap_or(&handshake.credentials)
+    }
+
     /// Whether the last token that was accepted has run out.
     pub(crate) fn has_expired(&self) -> bool {
         self.permission.valid_for().is_zero()
@@ -52,7 +57,7 @@ impl Reauthorizer {
         let credentials = handshake.credentials.with_token(token);
         self.permission = authorize(
             &credentials,
-            &open.worker,
+            Some(&open.worker),
             &view,
             service,
             handshake.endpoint.as_str(),
@@ -102,11 +107,11 @@ impl Reauthorizer {
         else {
             return Some(Reason::NoRoute);
         };
-        let credentials = self.renewed.as_ref().unwrap_or(&handshake.credentials);
+        let credentials = self.credentials(handshake);
         let endpoint = handshake.endpoint.as_str();
         match authorize(
             credentials,
-            &open.worker,
+            Some(&open.worker),
             &self.view,
             service,
             endpoint,

@@ -26,6 +26,7 @@ use crate::admission::TunnelPermit;
 use crate::connection::AgentConnection;
 use crate::handshake::{AcceptedHandshake, read_handshake};
 use crate::local_agents::LocalAgents;
+use crate::old_agents::OldAgentListing;
 use crate::reauthorize::Reauthorizer;
 use crate::rejection::Rejection;
 use crate::rejection_log::describe_agent;
@@ -197,7 +198,7 @@ impl AgentSession {
                     // Evenkeel agents open their next connection at once, and keep serving this
                     // one.
                     connection.tunnel.go_away(GoAwayCode::Normal);
-                    rt::sleep(UPGRADE_OVERLAP).await;
+                    rt::timeout(UPGRADE_OVERLAP, revocation.notified()).await;
                 }
                 Reason::Draining
             };
@@ -217,7 +218,7 @@ impl AgentSession {
             reauthorizer.borrow().refresh_keys(&self.open, handshake, token, reason)
         };
         let watching = rt::either(
-            self.monitor(local_agents, &connection, handshake, &reauthorizer, revoke),
+            self.monitor(local_agents, &connection, handshake, &reauthorizer, &drain, revoke),
             renewals.serve(local_agents, renew, refresh_keys),
         );
         let driving =
@@ -227,7 +228,7 @@ impl AgentSession {
             rt::Either::Left(rt::Either::Right(())) => Reason::TunnelLost,
             rt::Either::Right(_) => Reason::Draining,
         };
-        drain_reason.or(revoked.get()).unwrap_or(ended)
+        revoked.get().or(drain_reason).unwrap_or(ended)
     }
 
     /// Updates the stats of a tunnel. Calls `revoke` if its agent is no longer authorized, and then
@@ -238,9 +239,11 @@ impl AgentSession {
         connection: &AgentConnection,
         handshake: &AcceptedHandshake,
         reauthorizer: &RefCell<Reauthorizer>,
+        drain: &DrainSignal,
         revoke: impl Fn(Reason),
     ) {
         let mut counted = 0;
+        let mut listing = None;
         let mut revoked: Option<rt::Instant> = None;
         let mut stall_detector = StallDetector::default();
         let log_rejection = |reason, detail| {
@@ -277,6 +280,12 @@ impl AgentSession {
             let is_due = reauthorizer.borrow_mut().is_due(&self.open.worker);
             let rejection = if reauthorizer.borrow().has_expired() {
                 Some(Reason::TokenExpired)
+            } else if drain.is_handing_over() {
+                // Reloads now happen in another process.
+                let agents = &local_agents.registry().tunnels().old_agents;
+                let listing =
+                    listing.get_or_insert_with(|| OldAgentListing { agents, open: &self.open });
+                listing.report(&handshake.endpoint, reauthorizer.borrow().credentials(handshake))
             } else if is_due {
                 // Use the work limiter, since all agents are due at once. Boxed, since this is
                 // rare.

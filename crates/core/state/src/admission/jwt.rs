@@ -87,6 +87,14 @@ impl TokenVerifier {
         }
     }
 
+    /// Verifies a token outside of a worker.
+    ///
+    /// # Errors
+    /// Like [`Worker::verify`](crate::Worker::verify).
+    pub fn verify_uncached(&self, token: &str) -> Result<Rc<VerifiedToken>, Reason> {
+        self.verify(&mut WorkerTokenCache::default(), token)
+    }
+
     /// Verifies a token, unless it is `known`.
     pub(crate) fn verify(
         &self,

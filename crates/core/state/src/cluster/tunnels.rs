@@ -12,6 +12,7 @@ use evenkeel_types::{
 };
 use tokio::sync::mpsc;
 
+use super::old_agents::OldAgents;
 use crate::counters::{CachePadded, Histogram, TargetTotals};
 
 /// One connection of an agent to this process.
@@ -110,6 +111,8 @@ pub struct TunnelRegistry {
     pub resumed: AtomicU64,
     /// Streams that found no other path.
     pub lost: AtomicU64,
+    /// The agents that are still connected after an upgrade has replaced this process.
+    pub old_agents: OldAgents,
     worker_counters: Box<[CachePadded<ResumeCounters>]>,
     violations: SharedReasonCounters,
     link_ends: SharedReasonCounters,

@@ -22,6 +22,10 @@ pub(super) const LIST: &str = "list";
 /// Followed by an ID, a listener, a pool and a target; empty ones match any connection. The
 /// response is the number of connections closed.
 pub(super) const CLOSE: &str = "close";
+/// Asks for the credentials of its agents.
+pub(super) const AGENTS: &str = "agents";
+/// The further records name agents that are no longer authorized.
+pub(super) const REVOKE: &str = "revoke";
 pub(super) const REOPEN_LOGS: &str = "reopen-logs";
 /// Followed by the filter of the process log.
 pub(super) const LOG_FILTER: &str = "log-filter";

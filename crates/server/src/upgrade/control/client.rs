@@ -1,5 +1,6 @@
 //! The serving process's side of the control channels.
 
+use std::collections::HashSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -11,12 +12,13 @@ use evenkeel_admin_api::{Connection, OldProcess};
 use evenkeel_net::FdChannel;
 use evenkeel_state::{Registry, SharingStage, Usage};
 use evenkeel_telemetry::log::ProcessLog;
+use evenkeel_tunnel_server::OldAgentChecker;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::channel::{
-    Batch, CLOSE, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED,
-    USAGE,
+    AGENTS, Batch, CLOSE, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR, REOPEN_LOGS,
+    REPLACED, REVOKE, USAGE,
 };
 use super::counters::InheritedCounters;
 use crate::worker::event_loop::WorkerHandles;
@@ -28,6 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long after an upgrade they may get new ones: their idle connections last five seconds.
 const BUSY_PERIOD: Duration = Duration::from_secs(6);
+const AGENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An old process has not responded in time.
 #[derive(Debug, thiserror::Error)]
@@ -129,6 +132,37 @@ impl OldProcesses {
 
     /// Polls until all have exited.
     pub(crate) async fn follow(self: Arc<Self>) {
+        tokio::select! {
+            () = self.follow_usage() => {}
+            () = self.follow_agents() => {}
+        }
+    }
+
+    /// Revokes their agents that the current configuration does not authorize, until dropped.
+    async fn follow_agents(&self) {
+        let mut checker = OldAgentChecker::default();
+        loop {
+            sleep(AGENT_CHECK_INTERVAL).await;
+            let mut connected = HashSet::new();
+            for peer in self.peers() {
+                let mut revoked = Vec::new();
+                for record in peer.request(AGENTS, Vec::new()).await.unwrap_or_default() {
+                    revoked.extend(checker.check(&record, &self.registry.snapshot()));
+                    connected.insert(record);
+                    // There may be thousands of signatures to verify.
+                    tokio::task::consume_budget().await;
+                }
+
+                if !revoked.is_empty() {
+                    // If this fails, the next round repeats it.
+                    let _ = peer.request(REVOKE, revoked).await;
+                }
+            }
+            checker.retain(&connected);
+        }
+    }
+
+    async fn follow_usage(&self) {
         let started = Instant::now();
         while !self.peers().is_empty() {
             let begun = Instant::now();

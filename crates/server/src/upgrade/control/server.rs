@@ -11,8 +11,8 @@ use evenkeel_telemetry::log::ProcessLog;
 use tokio::runtime::Handle;
 
 use super::channel::{
-    Batch, CLOSE, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED,
-    USAGE,
+    AGENTS, Batch, CLOSE, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR, REOPEN_LOGS,
+    REPLACED, REVOKE, USAGE,
 };
 use crate::balancer::Balancer;
 
@@ -57,6 +57,8 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
         [CLOSE, id, listener, pool, target, ..] => {
             return vec![close(registry, [id, listener, pool, target]).to_string()];
         }
+        [AGENTS, ..] => return registry.tunnels().old_agents.export(),
+        [REVOKE, ..] => registry.tunnels().old_agents.revoke(records),
         [REOPEN_LOGS, ..] => balancer.logs.reopen().await,
         [LOG_FILTER, filter, ..] => {
             if let Some(log) = ProcessLog::current()
