@@ -336,11 +336,32 @@ fn tables(value: &Value) -> Vec<&Value> {
 
 #[test]
 fn every_key_takes_effect_or_is_reported_to_need_a_restart() {
+    check_keys(|key| !key.starts_with("listener.") && !key.starts_with("pool."));
+}
+
+#[test]
+fn every_key_of_a_listener_takes_effect() {
+    check_keys(|key| key.starts_with("listener.") && !key.contains(".route."));
+}
+
+#[test]
+fn every_key_of_a_route_takes_effect() {
+    check_keys(|key| key.starts_with("listener.") && key.contains(".route."));
+}
+
+#[test]
+fn every_key_of_a_pool_takes_effect() {
+    check_keys(|key| key.starts_with("pool."));
+}
+
+/// The keys are divided among tests, which run side by side.
+fn check_keys(is_own: fn(&str) -> bool) {
     let schema: Value =
         serde_json::from_str(&run_cli(&["check", "--schema"]).expect_success()).unwrap();
     let mut found = BTreeMap::new();
     keys(&schema, "", &mut found);
     assert!(found.len() > 80, "{found:?}");
+    found.retain(|key, _| is_own(key));
     let world = Fixture::start();
     let mut failed = Vec::new();
     for (key, described) in &found {

@@ -1,5 +1,8 @@
 //! Mutations of samples, for properties that hold for any bytes.
 
+use std::sync::Mutex;
+use std::thread;
+
 use evenkeel_types::SplitMix64;
 
 /// Bytes with a meaning in HTTP, or for careless parsers.
@@ -36,15 +39,24 @@ pub fn mutated(samples: &[&[u8]], random: &mut SplitMix64) -> Vec<u8> {
     bytes
 }
 
-/// Runs `hold` on every sample and on `rounds` mutations; reports the first mutation that fails,
-/// with the seed.
+/// Runs `hold` on every sample and on `rounds` mutations, on all cores. Reports a mutation that
+/// fails, with the seed.
 pub fn check_mutations(samples: &[&[u8]], seed: u64, rounds: usize, hold: fn(&[u8])) {
     samples.iter().for_each(|sample| hold(sample));
     let mut random = SplitMix64::new(seed);
-    for round in 0..rounds {
-        let bytes = mutated(samples, &mut random);
-        if std::panic::catch_unwind(|| hold(&bytes)).is_err() {
-            panic!("round {round} of seed {seed}: {}", bytes.escape_ascii());
+    let inputs = Mutex::new((0..rounds).map(|round| (round, mutated(samples, &mut random))));
+    let next = || inputs.lock().unwrap().next();
+    let check = || {
+        while let Some((round, bytes)) = next() {
+            if std::panic::catch_unwind(|| hold(&bytes)).is_err() {
+                panic!("round {round} of seed {seed}: {}", bytes.escape_ascii());
+            }
         }
-    }
+    };
+
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(check);
+        }
+    });
 }

@@ -63,6 +63,7 @@ pub use origin::{
 pub use proxy::admin::AdminClient;
 pub use proxy::config::{ALGORITHMS, Config};
 pub use proxy::instance::{Evenkeel, Launcher, NewProcess, StartError};
+pub use system::admission::admit_test;
 pub use system::bpf_fs::BpfFs;
 pub use system::external::{ExternalProcess, Nginx, ReadyCheck};
 pub use system::netns::{Netns, has_network_capabilities};

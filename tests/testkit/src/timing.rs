@@ -16,6 +16,7 @@ thread_local! {
 /// Runs a scenario. If it fails and one of its steps in a [`TimedStep`] was late by the test's own
 /// clock, it is run again, three times at most. Only steps on the calling thread are tracked.
 pub fn retry_if_late(scenario: impl Fn()) {
+    crate::admit_test();
     for _ in 0..MAX_RETRIES {
         WAS_LATE.set(false);
         match catch_unwind(AssertUnwindSafe(&scenario)) {

@@ -31,6 +31,8 @@ struct Node {
     limiters: watch::Sender<Arc<Limiters>>,
     /// Notified when this node has adopted another seed.
     seed: watch::Sender<()>,
+    /// A stream has ended before its peer sent the budgets, so another one has to ask for them.
+    is_lacking: AtomicBool,
 }
 
 pub(crate) async fn run(
@@ -42,6 +44,7 @@ pub(crate) async fn run(
         registry: Arc::clone(registry),
         limiters: watch::Sender::default(),
         seed: watch::Sender::default(),
+        is_lacking: AtomicBool::new(false),
     });
     let mut snapshots = registry.subscribe();
     let mut config = None;
@@ -116,6 +119,8 @@ fn send_round(
 struct Requests {
     /// This node has adopted the peer's seed.
     is_lacking: AtomicBool,
+    /// It has asked for the budgets. The peer follows them with its seed.
+    is_waiting: AtomicBool,
     peer_lacks: Notify,
 }
 
@@ -134,12 +139,20 @@ impl Node {
             () = receiving => {}
             _ = self.send_state(&sender, &requests) => {}
         }
+
+        // If two nodes dial each other at once, one of their connections is closed.
+        if requests.is_lacking.load(Relaxed) || requests.is_waiting.load(Relaxed) {
+            self.is_lacking.store(true, Relaxed);
+            self.seed.send_replace(());
+        }
     }
 
     async fn send_state(&self, sender: &mpsc::Sender<Vec<u8>>, requests: &Requests) -> Option<()> {
         let mut seeds = self.seed.subscribe();
         loop {
-            let wants_budgets = requests.is_lacking.swap(false, Relaxed);
+            let wants_budgets =
+                requests.is_lacking.swap(false, Relaxed) | self.is_lacking.swap(false, Relaxed);
+            requests.is_waiting.fetch_or(wants_budgets, Relaxed);
             sender
                 .send(
                     Message::Seed { seed: SharedSeed::current(), sent: uptime(), wants_budgets }
@@ -176,6 +189,7 @@ impl Node {
         match message {
             Message::Seed { seed, sent, wants_budgets } => {
                 age.get_or_insert(RoundAge::new(sent, now));
+                requests.is_waiting.store(false, Relaxed);
                 if seed < own {
                     seed.adopt();
                     requests.is_lacking.store(true, Relaxed);

@@ -344,7 +344,7 @@ pub struct ReasonCounters([Counter; Reason::ALL.len()]);
 
 impl Default for ReasonCounters {
     fn default() -> Self {
-        Self(std::array::from_fn(|_| Counter::default()))
+        Self([const { Counter(AtomicU64::new(0)) }; _])
     }
 }
 

@@ -1,7 +1,7 @@
 //! What changed, when and why: one stream for the log, the API and the metrics.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::SystemTime;
 
 use evenkeel_types::{AgentId, PoolName, Reason, RouterName, TargetAddr};
@@ -116,7 +116,8 @@ pub enum EventKind {
 #[derive(Debug)]
 pub struct Events {
     recent: Mutex<RecentEvents>,
-    live: broadcast::Sender<Event>,
+    /// Made for the first reader, because it reserves room for all recent events.
+    live: OnceLock<broadcast::Sender<Event>>,
 }
 
 #[derive(Debug, Default)]
@@ -127,8 +128,7 @@ struct RecentEvents {
 
 impl Events {
     pub(crate) fn new() -> Self {
-        let (live, _) = broadcast::channel(MAX_RECENT_EVENTS);
-        Self { recent: Mutex::default(), live }
+        Self { recent: Mutex::default(), live: OnceLock::new() }
     }
 
     /// Records one event and passes it to every live reader. A reader that lags loses the oldest
@@ -143,7 +143,9 @@ impl Events {
         recent.events.push_back(event.clone());
         // Send under the lock, so that readers get events in order. Sending fails if there are no
         // readers, which is fine.
-        let _ = self.live.send(event);
+        if let Some(live) = self.live.get() {
+            let _ = live.send(event);
+        }
     }
 
     /// The latest events, oldest first.
@@ -153,7 +155,7 @@ impl Events {
 
     /// Events from now on.
     pub fn subscribe(&self) -> broadcast::Receiver<Event> {
-        self.live.subscribe()
+        self.live.get_or_init(|| broadcast::Sender::new(MAX_RECENT_EVENTS)).subscribe()
     }
 
     /// How many there have been in all.

@@ -497,7 +497,7 @@ impl Registry {
             for (kind, reason) in effects.events.drain(..) {
                 self.events.emit(kind, reason);
             }
-            if origin == ChangeOrigin::Observer {
+            if origin == ChangeOrigin::Observer && store.is_large() {
                 store.record_publish_time(begun.elapsed(), uptime());
             }
         }

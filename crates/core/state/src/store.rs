@@ -58,7 +58,7 @@ use crate::snapshot::route_filters::{FilterCompiler, RouteFilters};
 use crate::snapshot::target::{StaleAddresses, TargetLive};
 use crate::snapshot::view::{ListenerLive, Snapshot};
 use crate::stats::route_stats::RouteStats;
-use crate::store::publish_throttle::PublishThrottle;
+use crate::store::publish_throttle::{MAX_UNTHROTTLED_OBJECTS, PublishThrottle};
 
 /// Where a change comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -343,6 +343,14 @@ impl RoutingState {
     /// Records how long it took to publish changes from observers.
     pub(crate) fn record_publish_time(&mut self, took: Duration, now: Duration) {
         self.throttle.spent(took, now);
+    }
+
+    /// A small snapshot takes long only if the thread was preempted, which batching cannot help.
+    pub(crate) fn is_large(&self) -> bool {
+        let pools = self.last.pools.values().map(|pool| 1 + pool.targets.len());
+        let listeners =
+            self.last.config.listeners.iter().map(|listener| 1 + listener.routes().len());
+        pools.chain(listeners).sum::<usize>() > MAX_UNTHROTTLED_OBJECTS
     }
 
     /// Carries out a command, and returns what has to follow from it.

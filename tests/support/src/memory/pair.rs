@@ -203,7 +203,9 @@ fn read(mine: &mut HalfState, theirs: &mut HalfState, max: usize) -> Vec<u8> {
     theirs.wake(WaitEvent::Room);
     mine.calls = 0;
     theirs.calls = 0;
-    theirs.bytes.drain(..max).collect()
+    let mut bytes = vec![0; max];
+    io::Read::read_exact(&mut theirs.bytes, &mut bytes).unwrap();
+    bytes
 }
 
 impl VirtualStream for MemoryStream {

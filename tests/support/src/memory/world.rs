@@ -72,8 +72,8 @@ impl Simulation {
     /// A simulation with a listener `front` and the rest of this configuration.
     #[track_caller]
     pub fn new(config: &str, proxy: impl FnOnce(FakeNetwork) -> Box<dyn ProxyUnderTest>) -> Self {
-        let config = load(config, "test", &EmptySource)
-            .unwrap_or_else(|problems| panic!("{}", problems.render(false)));
+        let config =
+            load_cached(config).unwrap_or_else(|problems| panic!("{}", problems.render(false)));
         let network = FakeNetwork::default();
         let proxy = proxy(network.clone());
         let registry = Registry::with_filters(1, config, 1, None, proxy.filter_compiler());
@@ -232,4 +232,15 @@ impl Dial for FakeNetwork {
             Ok(near.stream())
         })
     }
+}
+
+/// A test may play thousands of short scenarios with one configuration.
+fn load_cached(text: &str) -> Result<evenkeel_config::Config, evenkeel_config::Problems> {
+    thread_local! {
+        static LAST: RefCell<Option<(String, evenkeel_config::Config)>> = const { RefCell::new(None) };
+    }
+    LAST.with_borrow_mut(|last| match last {
+        Some((known, config)) if known == text => Ok(config.clone()),
+        _ => Ok(last.insert((text.to_owned(), load(text, "test", &EmptySource)?)).1.clone()),
+    })
 }

@@ -81,6 +81,7 @@ pub(crate) fn any_port() -> SocketAddr {
 /// A TCP socket bound to `addr`. Others of ours can be bound there too, as long as it does not
 /// listen.
 pub(crate) fn bind_socket(addr: SocketAddr) -> io::Result<Socket> {
+    crate::admit_test();
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&addr.into())?;

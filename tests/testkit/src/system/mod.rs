@@ -1,5 +1,6 @@
 //! Operating system resources of a test: processes, directories, namespaces and mounts.
 
+pub(crate) mod admission;
 pub(crate) mod bpf_fs;
 pub(crate) mod external;
 pub(crate) mod netns;

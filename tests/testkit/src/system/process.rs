@@ -42,6 +42,7 @@ impl ChildProcess {
     /// stderr.
     pub fn spawn(mut command: Command) -> std::io::Result<Self> {
         static RUNS: AtomicU64 = AtomicU64::new(0);
+        crate::admit_test();
         let mark = format!("{}-{}", std::process::id(), RUNS.fetch_add(1, Ordering::Relaxed));
         command.env(MARKER_ENV, &mark).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

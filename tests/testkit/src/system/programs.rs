@@ -49,6 +49,7 @@ pub fn have(name: &str) -> bool {
 /// The path of a program: given as such, or found by name on the search path and in the folders
 /// where Debian keeps programs that users do not call directly.
 pub fn program(name: &str) -> Option<PathBuf> {
+    crate::admit_test();
     if name.contains('/') {
         return Some(name.into()).filter(|path: &PathBuf| is_program(path));
     }

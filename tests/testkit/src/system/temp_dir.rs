@@ -18,6 +18,7 @@ impl TempDir {
     )]
     pub fn new() -> Self {
         static DIRS: AtomicU64 = AtomicU64::new(0);
+        crate::admit_test();
         loop {
             let n = DIRS.fetch_add(1, Ordering::Relaxed);
             let path = env::temp_dir().join(format!("evenkeel-{}-{n}", std::process::id()));

@@ -10,6 +10,7 @@
 
 mod audit;
 mod client;
+mod guarantees;
 mod link;
 mod load;
 mod origin;

@@ -19,14 +19,15 @@ fn shell(script: &str) -> ChildProcess {
 
 #[test]
 fn child_process_exposes_output_signals_exit_status_and_stats() {
+    // Not SIGHUP: under `nohup`, a shell inherits it as ignored, and cannot trap it.
     let script =
-        "trap 'echo got >&2' HUP; trap 'exit 7' TERM; echo up; while :; do sleep 0.01; done";
+        "trap 'echo got >&2' USR1; trap 'exit 7' TERM; echo up; while :; do sleep 0.01; done";
     let running = shell(script);
     assert_eq!(running.wait_stdout("up", Duration::from_secs(5)).as_deref(), Some("up"));
     assert!(running.rss_bytes() > 100_000 && running.threads() == 1 && running.fd_count() >= 3);
     // Debian's shell loses a signal that arrives just when it starts a program.
     wait_until("the signal", Duration::from_secs(5), || {
-        running.signal(signal::SIGHUP);
+        running.signal(signal::SIGUSR1);
         running.stderr().contains("got")
     });
     assert!(running.exited().is_none());

@@ -124,7 +124,7 @@ struct SharedReasonCounters([AtomicU64; Reason::ALL.len()]);
 
 impl Default for SharedReasonCounters {
     fn default() -> Self {
-        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+        Self([const { AtomicU64::new(0) }; _])
     }
 }
 

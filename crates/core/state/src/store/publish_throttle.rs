@@ -15,6 +15,8 @@ pub(crate) struct PublishThrottle {
     as_of: Duration,
 }
 
+/// With up to this many listeners, routes, pools and targets, no debt accumulates.
+pub(crate) const MAX_UNTHROTTLED_OBJECTS: usize = 64;
 /// Debt up to which changes are published at once.
 const FREE_DEBT: Duration = Duration::from_millis(10);
 /// The debt is capped so that no health change waits longer than a second.

@@ -4,6 +4,7 @@
 // Clippy recognises tests only by their attribute, and not this file's other functions.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
+mod allocations;
 mod attribution;
 mod bodies;
 mod client_disconnects;

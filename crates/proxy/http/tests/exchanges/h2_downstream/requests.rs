@@ -91,7 +91,7 @@ pub(crate) async fn read(body: &mut RecvStream) -> Result<(Vec<u8>, Option<Heade
     while let Some(piece) = body.data().await {
         let piece = piece?;
         body.flow_control().release_capacity(piece.len())?;
-        all.extend(piece);
+        all.extend_from_slice(&piece);
     }
     Ok((all, body.trailers().await?))
 }

@@ -1,12 +1,6 @@
 //! Compares `docs/internals/guarantees.md` with the tests that it names: neither may have an entry that the
 //! other lacks.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "tests, helpers included, stop at the first surprise"
-)]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

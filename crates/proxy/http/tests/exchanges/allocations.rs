@@ -1,8 +1,5 @@
 //! In the steady state, a request on a keep-alive connection costs no allocation and no task.
 
-// Clippy recognises tests only by their attribute, and not this file's other functions.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout)]
-
 use evenkeel_test_support::steady_state;
 use std::future::Future;
 use std::io::{Read, Write};

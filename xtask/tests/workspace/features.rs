@@ -1,7 +1,5 @@
 //! Testing one package compiles nothing that testing the workspace has not compiled.
 
-#![allow(clippy::unwrap_used, reason = "test code")]
-
 use std::collections::BTreeSet;
 use std::process::Command;
 
@@ -42,5 +40,12 @@ fn shipped_packages_have_no_features_for_tests() {
         for word in ["evenkeel-workspace-hack", "test-util", "utoipa"] {
             assert!(!line.contains(word), "{line}");
         }
+    }
+}
+
+#[test]
+fn other_packages_are_tested_without_the_kubernetes_client() {
+    for line in tree(&["--workspace", "--exclude=evenkeel-kubernetes"]) {
+        assert!(!line.starts_with("kube") && !line.starts_with("k8s-"), "{line}");
     }
 }

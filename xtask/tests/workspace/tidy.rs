@@ -12,7 +12,7 @@ fn workspace_passes_tidy() {
 
 #[test]
 fn release_and_dist_have_no_overrides_and_dev_has_at_most_ten() {
-    let manifest = include_str!("../../Cargo.toml");
+    let manifest = include_str!("../../../Cargo.toml");
     let tables: Vec<&str> = manifest.lines().filter(|line| line.starts_with("[profile.")).collect();
     let expected =
         ["[profile.dev]", "[profile.dev.package]", "[profile.release]", "[profile.dist]"];
