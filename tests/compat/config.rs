@@ -1,11 +1,11 @@
-//! Configuration keys and the examples of each release.
+//! Configuration keys, chart values and the examples of each release.
 
+use std::collections::HashSet;
 use std::fs;
-use std::path::Path;
 
 use evenkeel_testkit::{TempDir, TestCa};
 
-use crate::release::{Release, test_each_release};
+use crate::release::Release;
 use crate::surface::{Direction, Surface};
 use crate::{command, stdout};
 
@@ -95,10 +95,26 @@ fn durations_and_sizes_keep_their_units() {
     }
 }
 
-test_each_release!(released_examples_pass_check);
-fn released_examples_pass_check(release: Release) {
+#[test]
+fn chart_values_keep_their_types() {
+    let schema = include_str!("../../packaging/helm/evenkeel/values.schema.json");
+    let mut surface = Surface::default();
+    surface.add_schema("", &serde_json::from_str(schema).unwrap(), Direction::Input);
+    surface.assert_compatible_since(Release::V0_3_0, "kubernetes/chart-values.txt");
+}
+
+#[test]
+fn released_examples_pass_check() {
+    let mut checked = HashSet::new();
+    for release in Release::ALL {
+        check_examples(release, &mut checked);
+    }
+}
+
+/// `checked` has the texts of earlier releases, since most examples do not change.
+fn check_examples(release: Release, checked: &mut HashSet<String>) {
     let dir = TempDir::new();
-    copy_dir(&release.fixture("examples"), dir.path());
+    release.copy("examples", dir.path());
     // The files that the examples refer to. Certificates are generated because frozen ones would expire.
     let tls = dir.path().join("tls");
     let authority = TestCa::new("examples");
@@ -115,22 +131,17 @@ fn released_examples_pass_check(release: Release) {
     let examples: Vec<_> = files.filter(|file| file.path().is_file()).collect();
     assert_eq!(examples.len(), 57);
     for example in examples {
+        let text = fs::read_to_string(example.path()).unwrap();
+        let includes_files = text.contains("conf.d");
+        if !checked.insert(text) && !includes_files {
+            continue;
+        }
+
         let mut check = command(&["check"]);
         check
             .arg(example.file_name())
             .current_dir(dir.path())
             .env("SSL_CERT_FILE", tls.join("ca.pem"));
         stdout(check.env("EVENKEEL_CLUSTER_KEY", &secret).env("EVENKEEL_SYNC_SECRET", &secret));
-    }
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        if entry.path().is_dir() {
-            copy_dir(&entry.path(), &to.join(entry.file_name()));
-        } else {
-            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
-        }
     }
 }

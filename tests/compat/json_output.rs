@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::release::Release;
 use crate::surface::{Surface, elements, json_type, members};
-use crate::traffic::{Traffic, start_router};
+use crate::traffic::{AUTOMATIC_HTTPS, Traffic, start_router};
 use crate::{admin_url, binary, command, stdout};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -77,13 +77,15 @@ fn output_about_a_process_is_kept() {
     let tables = format!(
         "[listener.failing]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'failing'\n\
          [pool.failing]\ntargets = [{{ address = '{closed}', name = 'closed' }}]\n\
-         [pool.file]\ndiscover.file = '{{files}}/targets.toml'\n"
+         [pool.file]\ndiscover.file = '{{files}}/targets.toml'\n{AUTOMATIC_HTTPS}"
     );
     let traffic = Traffic::run("json", &tables);
     let proxy = &traffic.proxy;
     assert!(Client::connect(proxy.listener_addr("failing")).get("/").status >= 500);
     let mut open = Client::connect(proxy.listener_addr("tcp"));
     assert_eq!(open.get("/").status, 200);
+    let ban = r#"{"network": "192.0.2.1", "listener": "web", "expires_in_s": 3600}"#;
+    proxy.admin.change("POST", "/api/v1/bans", ban);
     let config = fs::read_to_string(proxy.config_path()).unwrap();
     // A reload adds an event with `lines`. The next change is only planned.
     proxy.reload(format!("grace = '7s'\n{config}"));
@@ -96,7 +98,8 @@ fn output_about_a_process_is_kept() {
     let explain = ["explain", "--live", "--listener", "web", "GET", "http://lb.example/"];
     add_value(&mut surface, "explain --live", &query(proxy, &explain));
     for (view, awaited) in [
-        ("certificates", "/0"),
+        ("bans", "/0"),
+        ("certificates", "/1/ends"),
         ("clients", "/0"),
         ("connections", "/0"),
         ("events", "/0"),

@@ -5,11 +5,13 @@
 mod admin_api;
 mod cli;
 mod config;
+mod docker_labels;
 mod json_output;
 mod library;
 mod logs;
 mod metrics;
 mod mixed_versions;
+mod peers;
 mod release;
 mod restored;
 mod saved_files;

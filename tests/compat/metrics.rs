@@ -3,7 +3,7 @@
 use evenkeel_testkit::{Client, Evenkeel, WAIT_TIMEOUT, reserve_port, skip, wait_until};
 
 use crate::surface::Surface;
-use crate::traffic::{Traffic, start_router};
+use crate::traffic::{AUTOMATIC_HTTPS, Traffic, start_router};
 
 /// Labels whose values come from a fixed set that is always exported. Queries depend on these values, too.
 const ENUMERATED_LABELS: [&str; 7] = ["answer", "class", "end", "le", "resumed", "state", "way"];
@@ -46,14 +46,20 @@ fn metrics_keep_their_names_types_and_labels() {
          [listener.jwt]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'agents'\n\
          jwt = {{ jwks = '{{files}}/jwks.json', issuer = 'test', audience = 'test' }}\n\
          [pool.agents]\ndiscover.agents = '*'\n\
-         [pool.file]\ndiscover.file = '{{files}}/targets.toml'\n"
+         [pool.file]\ndiscover.file = '{{files}}/targets.toml'\n{AUTOMATIC_HTTPS}"
     );
     let traffic = Traffic::run("json", &tables);
     // The hedging delay is exported after 100 responses.
     let mut client = Client::connect(traffic.proxy.web());
     (0..120).for_each(|_| assert_eq!(client.get("/").status, 200));
-    for family in ["pool_hedge_after_seconds", "agents", "target_transitions_total", "sync_peer_up"]
-    {
+    for family in [
+        "pool_hedge_after_seconds",
+        "agents",
+        "target_transitions_total",
+        "sync_peer_up",
+        "automatic_certificate_expires_seconds",
+        "certificate_orders_total",
+    ] {
         let sample = format!("\nevenkeel_{family}{{");
         wait_until(&sample, WAIT_TIMEOUT, || scrape(&traffic.proxy).contains(&sample));
     }

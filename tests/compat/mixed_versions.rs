@@ -43,6 +43,7 @@ in_both_directions! {
     restart_with_stored_targets: new_reads_old_targets_file, old_reads_new_targets_file;
     vrrp_failover: vrrp_fails_over_from_old_to_new, vrrp_fails_over_from_new_to_old;
     cluster: new_node_joins_old_cluster, old_node_joins_new_cluster;
+    shared_ban: old_node_sends_ban_to_new, new_node_sends_ban_to_old;
     agent_and_node: old_agent_with_new_node, new_agent_with_old_node;
 }
 
@@ -106,6 +107,27 @@ fn restart_with_stored_targets(writer: &Path, reader: &Path) {
     fs::remove_file(source).unwrap();
     let second = Evenkeel::start(reader, &config);
     assert_eq!(Client::connect(second.web()).get("/").origin(), "a");
+}
+
+/// The peer channel on the port of `[sync]`, with keys from a secret. Releases before 0.3.0 have none.
+fn shared_ban(sender: &Path, receiver: &Path) {
+    let origin = Origin::start("a");
+    let ports = [(); 2].map(|()| reserve_port());
+    let peers = format!("peers = ['{}', '{}']", ports[0], ports[1]);
+    let nodes = [(sender, &ports[0]), (receiver, &ports[1])].map(|(binary, port)| {
+        let sync = format!("[sync]\nbind = '{port}'\n{peers}\nsecret.env = 'SECRET'");
+        let config = Config::http().target(&origin).append(sync);
+        Launcher::new(binary, config).env("SECRET", SECRET).start()
+    });
+
+    let bans = |node: &Evenkeel| node.admin.request("GET", "/api/v1/bans", "");
+    if nodes.iter().any(|node| bans(node).status == 404) {
+        skip!("the earlier binary has no bans");
+    }
+
+    let ban = r#"{"network": "192.0.2.0/24", "expires_in_s": 3600}"#;
+    nodes[0].admin.change("POST", "/api/v1/bans", ban);
+    wait_until("the ban", CONVERGENCE_TIMEOUT, || bans(&nodes[1]).text().contains("192.0.2.0/24"));
 }
 
 /// Two routers on a bridge. The clients and origins are in the namespace of the bridge.

@@ -11,8 +11,10 @@ import base64, http.client, http.server, json, os, pathlib, shutil, socket, stat
 BINARY_LABELS = (b"clients", b"preserved", b"relay-part")
 # What the admin API must still report after the upgrade.
 PRESERVED = {
+    "/api/v1/bans": ["network", "listener", "shared"],
     "/api/v1/certificates": ["names"],
     "/api/v1/listeners": ["name", "errors"],
+    "/api/v1/pools": ["name", "draining", "maintenance"],
     "/api/v1/pools/discovered/targets": ["address", "name", "weight", "priority", "max_connections"],
     "/api/v1/pools/named/targets": ["resolved", "latency"],
     "/api/v1/pools/silent/targets": ["failures", "latency"],
@@ -191,6 +193,10 @@ def main(binary, output, work):
             request(8082)
         for address, state in (("127.0.0.1:8002", "disabled"), ("127.0.0.1:8003", "draining")):
             assert request(9900, "PATCH", f"/api/v1/pools/probed/targets/{address}", json.dumps({"state": state})).status == 200
+        for pool, key in (("closed", "maintenance"), ("drained", "draining")):
+            assert request(9900, "PATCH", f"/api/v1/pools/{pool}", json.dumps({key: True})).status == 200
+        ban = {"network": "198.51.100.0/24", "listener": "web", "expires_in_s": 86400}
+        assert request(9900, "POST", "/api/v1/bans", json.dumps(ban)).status < 300
         udp_client.sendto(b"ping", ("127.0.0.1", 5353))
         _, mapping = udp_target.recvfrom(10)
         with socket.create_server(("127.0.0.1", 8005)):

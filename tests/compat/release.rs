@@ -7,15 +7,22 @@ use std::path::{Path, PathBuf};
 pub(crate) enum Release {
     V0_1_0,
     V0_2_0,
+    V0_3_0,
 }
 
 impl Release {
-    pub(crate) const ALL: [Self; 2] = [Self::V0_1_0, Self::V0_2_0];
+    pub(crate) const ALL: [Self; 3] = [Self::V0_1_0, Self::V0_2_0, Self::V0_3_0];
+
+    /// `first`, and all later releases.
+    pub(crate) fn since(first: Self) -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(move |release| *release >= first)
+    }
 
     pub(crate) fn folder(self) -> &'static str {
         match self {
             Self::V0_1_0 => "v0.1.0",
             Self::V0_2_0 => "v0.2.0",
+            Self::V0_3_0 => "v0.3.0",
         }
     }
 
@@ -28,6 +35,22 @@ impl Release {
     pub(crate) fn read(self, name: &str) -> String {
         fs::read_to_string(self.fixture(name))
             .unwrap_or_else(|error| panic!("{}/{name}: {error}", self.folder()))
+    }
+
+    /// Copies a frozen folder.
+    pub(crate) fn copy(self, name: &str, to: &Path) {
+        copy_dir(&self.fixture(name), to);
+    }
+}
+
+fn copy_dir(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        if entry.path().is_dir() {
+            copy_dir(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        }
     }
 }
 
@@ -43,6 +66,11 @@ macro_rules! test_each_release {
             #[test]
             fn v0_2_0() {
                 super::$test(crate::release::Release::V0_2_0);
+            }
+
+            #[test]
+            fn v0_3_0() {
+                super::$test(crate::release::Release::V0_3_0);
             }
         }
     )+};

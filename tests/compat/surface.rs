@@ -135,7 +135,7 @@ impl Surface {
                 fs::write(path, self.to_string()).unwrap();
             }
         }
-        for release in Release::ALL.into_iter().filter(|release| *release >= first) {
+        for release in Release::since(first) {
             let frozen = Self::parse(&release.read(file));
             let folder = release.folder();
             assert!(!frozen.0.is_empty(), "{folder}/{file} is empty");
@@ -196,6 +196,22 @@ fn types(schema: &Value) -> BTreeSet<String> {
 
 fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
     ["anyOf", "oneOf", "allOf"].into_iter().flat_map(|keyword| elements(&schema[keyword]))
+}
+
+/// Fails unless the values are equal, apart from additional keys in `actual`.
+pub(crate) fn assert_contains(actual: &Value, expected: &Value, path: &str) {
+    if expected.is_object() {
+        for (key, member) in members(expected) {
+            assert_contains(&actual[key], member, &format!("{path}.{key}"));
+        }
+    } else if let Some(expected) = expected.as_array() {
+        assert_eq!(elements(actual).count(), expected.len(), "{path}: {actual}");
+        for (index, element) in expected.iter().enumerate() {
+            assert_contains(&actual[index], element, &format!("{path}[{index}]"));
+        }
+    } else {
+        assert_eq!(actual, expected, "{path}");
+    }
 }
 
 /// The `type` attribute of a value. `null` stands for a missing value, and has none.

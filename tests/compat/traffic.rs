@@ -17,6 +17,7 @@ const DNS_QUERY: &[u8] = b"\0\x01\0\0\0\x01\0\0\0\0\0\x01\x03www\x02lb\x07exampl
     \0\0\x29\x04\xd0\0\0\0\0\0\x0b\0\x08\0\x07\0\x01\x18\0\xc0\0\x02";
 
 const CONFIG: &str = "
+state_dir = '{dir}'
 [workers]
 count = 1
 [log]
@@ -81,6 +82,10 @@ targets = ['{udp}']
 targets = ['{closed}']
 health = { check = 'tcp', interval = '50ms', timeout = '50ms' }
 ";
+
+/// A listener with a certificate from the local CA, for the tables of [`Traffic::run`].
+pub(crate) const AUTOMATIC_HTTPS: &str = "[listener.automatic]\nbind = '127.0.0.1:0'\n\
+    protocol = 'http'\npool = 'app'\ntls.automatic.names = 'a.test'\n";
 
 /// A running proxy, with the servers and files that it uses.
 pub(crate) struct Traffic {

@@ -17,7 +17,7 @@ use socket2::{Domain, MsgHdr, Socket, Type};
 
 use crate::binary;
 use crate::release::{Release, test_each_release};
-use crate::surface::{elements, members, plain};
+use crate::surface::{assert_contains, plain};
 
 test_each_release!(released_upgrade_state_is_taken_over);
 fn released_upgrade_state_is_taken_over(release: Release) {
@@ -119,7 +119,7 @@ fn relays_are_resumed() {
 
 /// Runs `check` after an upgrade from `first`, and from each later release.
 fn replay_since(first: Release, check: impl Fn(&Replay, &Value) + Sync) {
-    for release in Release::ALL.into_iter().filter(|release| *release >= first) {
+    for release in Release::since(first) {
         let Ok(netns) = Netns::new() else { skip!("no network namespaces") };
         netns.enter(|| check(&Replay::run(release), &observed(release)));
     }
@@ -127,22 +127,6 @@ fn replay_since(first: Release, check: impl Fn(&Replay, &Value) + Sync) {
 
 fn observed(release: Release) -> Value {
     serde_json::from_str(&release.read("state/upgrade-observed.json")).unwrap()
-}
-
-/// Fails unless the values are equal, apart from additional keys in `actual`.
-fn assert_contains(actual: &Value, expected: &Value, path: &str) {
-    if expected.is_object() {
-        for (key, member) in members(expected) {
-            assert_contains(&actual[key], member, &format!("{path}.{key}"));
-        }
-    } else if let Some(expected) = expected.as_array() {
-        assert_eq!(elements(actual).count(), expected.len(), "{path}: {actual}");
-        for (index, element) in expected.iter().enumerate() {
-            assert_contains(&actual[index], element, &format!("{path}[{index}]"));
-        }
-    } else {
-        assert_eq!(actual, expected, "{path}");
-    }
 }
 
 fn local(port: u16) -> SocketAddr {

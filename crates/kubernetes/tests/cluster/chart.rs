@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 
 use crate::{BINARY, CHART};
 
-fn render(values: &str) -> Result<Vec<Json>, String> {
+pub(crate) fn render(values: &str) -> Result<Vec<Json>, String> {
     let dir = TempDir::new();
     let output = command("helm")
         .args(["template", "evenkeel", CHART, "-n", "edge", "--kube-version=1.34.0", "-f"])

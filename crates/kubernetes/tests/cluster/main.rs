@@ -13,6 +13,7 @@ mod gateway_services;
 mod ingress;
 mod keys;
 mod operation;
+mod released;
 mod requests;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_evenkeel-kubernetes");

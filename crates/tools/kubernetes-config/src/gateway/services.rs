@@ -22,6 +22,9 @@ const POD_PORTS: Range<u16> = 20_000..30_000;
 const GATEWAY: &str = "gateway.evenkeel/name";
 /// The annotation with a hash of what was written to a Service.
 const CONTENT: &str = "gateway.evenkeel/hash";
+/// The annotation with the format version of the other two. Release 0.3.0 wrote version 1 without it.
+const FORMAT: &str = "gateway.evenkeel/format";
+const FORMAT_VERSION: &str = "1";
 const MAX_NAME_BYTES: usize = 63;
 
 /// A port of a Gateway, and whether it is for UDP.
@@ -67,7 +70,7 @@ impl<'s> OwnServices<'s> {
                 .gateways
                 .get(name)
                 .map_or_else(|| self.objects.version(&gateway).is_some(), &is_served);
-            (!is_needed).then(|| ServiceChange {
+            (!is_needed && has_known_format(service)).then(|| ServiceChange {
                 gateway,
                 service: service.id.name.clone(),
                 manifest: None,
@@ -90,6 +93,9 @@ impl<'s> OwnServices<'s> {
             let ports = ports.remove(&gateway.id.name).filter(|_| parent.rejected.is_none());
             let existing = self.objects.services.get(&name);
             let pending = match ports.zip(self.objects.services.get(self.owner)) {
+                _ if existing.is_some_and(|service| !has_known_format(service)) => Some(format!(
+                    "the Service {name} is left as it is, since its {FORMAT} is not {FORMAT_VERSION}; upgrade Evenkeel, or delete the Service"
+                )),
                 None => Some(format!("the Service {} does not exist", self.owner)),
                 Some((ports, owner)) => {
                     let manifest = self.manifest(&name, gateway, owner, &ports);
@@ -127,6 +133,14 @@ impl<'s> OwnServices<'s> {
             let own = ports.filter(|(_, port)| POD_PORTS.contains(port) && used.insert(*port));
             recorded.extend(own.map(|(key, port)| ((gateway, key), port)));
         }
+
+        // Another format may name its Gateway differently, but its ports still get traffic.
+        for service in self.objects.services.values() {
+            if service.namespace() == self.owner.namespace && !has_known_format(service) {
+                used.extend(service.spec.ports.iter().filter_map(pod_port).map(|(_, port)| port));
+            }
+        }
+
         let mut assigned: HashMap<ObjectName, PodPorts> = HashMap::new();
         for listener in listeners.iter_mut().filter(|one| one.mode.is_some() && one.spec.port != 0)
         {
@@ -169,6 +183,8 @@ impl<'s> OwnServices<'s> {
         });
         manifest["metadata"]["annotations"][CONTENT] =
             format!("{:016x}", hash(&manifest.to_string())).into();
+        // It is not hashed, so that the Services of release 0.3.0 need no write.
+        manifest["metadata"]["annotations"][FORMAT] = FORMAT_VERSION.into();
         manifest
     }
 
@@ -197,6 +213,10 @@ impl<'s> OwnServices<'s> {
         remove_nulls(&mut spec);
         spec
     }
+}
+
+fn has_known_format(service: &Object<Service>) -> bool {
+    service.annotations.get(FORMAT).is_none_or(|version| version == FORMAT_VERSION)
 }
 
 /// `None` if an annotation requests it already, since MetalLB rejects a Service that has both.

@@ -186,3 +186,49 @@ fn a_service_is_exposed_like_that_of_the_installation() {
     }
     assert_eq!(spec.get("loadBalancerIP"), None, "the annotation requests it");
 }
+
+/// The Gateway `a/g`, and as the last object the Service that release 0.3.0 has written for it.
+fn released_cluster() -> Cluster {
+    let objects =
+        include_str!("../../../../../tests/compat/v0.3.0/kubernetes/gateway-service.json");
+    Cluster { all: serde_json::from_str(objects).unwrap(), ..cluster() }
+}
+
+#[test]
+fn a_released_service_is_used_without_a_write() {
+    let mut cluster = released_cluster();
+    let ports = &cluster.all.last().unwrap()["spec"]["ports"];
+    let bound: Json = listeners(&cluster).into_iter().map(|(_, port)| port).collect();
+    assert_eq!(bound, json!([ports[0]["targetPort"], ports[1]["targetPort"]]));
+    assert_eq!(changes(&cluster), []);
+
+    cluster.all.retain(|object| object["kind"] != "Gateway");
+    assert_eq!(changes(&cluster)[0].manifest, None);
+
+    // A Gateway cannot choose the version.
+    let annotated = "infrastructure: {annotations: {gateway.evenkeel/format: '2'}}";
+    let spec = format!("spec: {{gatewayClassName: ours, listeners: [{HTTP}], {annotated}}}");
+    let written = apply(cluster.add("Gateway a/g", &spec)).remove(0);
+    assert_eq!(written["metadata"]["annotations"]["gateway.evenkeel/format"], "1");
+}
+
+#[test]
+fn a_service_of_an_unknown_format_is_left_alone() {
+    let mut cluster = released_cluster();
+    let before = listeners(&cluster);
+    let annotations = &mut cluster.all.last_mut().unwrap()["metadata"]["annotations"];
+    annotations["gateway.evenkeel/format"] = "2".into();
+    annotations["gateway.evenkeel/hash"] = "other".into();
+
+    assert_eq!(changes(&cluster), []);
+    assert_eq!(listeners(&cluster), before);
+    cluster.all[0]["metadata"]["namespace"] = "".into();
+    assert!(cluster.status("Gateway a/g").to_string().contains("gateway.evenkeel/format is not 1"));
+
+    cluster.all.retain(|object| object["kind"] != "Gateway");
+    assert_eq!(changes(&cluster), []);
+
+    // Its ports stay reserved even if its Gateway is not known.
+    cluster.all.last_mut().unwrap()["metadata"]["annotations"]["gateway.evenkeel/name"].take();
+    assert_ne!(listeners(cluster.gateway("a/g", HTTP))[0], before[1]);
+}
