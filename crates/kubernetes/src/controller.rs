@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, Kubernetes, ObjectName};
-use evenkeel_kubernetes_config::{Kind, Notice, Objects, StatusContext, Translation};
+use evenkeel_kubernetes_config::{Kind, Notice, Objects, Owners, StatusContext, Translation};
 use evenkeel_server::ContributionSource;
 use kube::Client;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::api;
 use crate::lease::Lease;
+use crate::owner_store::{OwnerStore, Proposal};
 use crate::watches::{self, Change, Scope};
 use crate::writer::Writer;
 
@@ -27,10 +28,12 @@ pub(crate) async fn run(mut client: Client, source: ContributionSource) {
     let kubeconfig = |config: &Config| {
         config.kubernetes.as_ref().and_then(|settings| settings.kubeconfig.clone())
     };
+    let mut owners = Arc::default();
     while !source.is_stopping() {
         let config = source.config();
-        let mut controller = Controller::new(&client, &source, Arc::clone(&config));
+        let mut controller = Controller::new(&client, &source, Arc::clone(&config), owners);
         controller.run(&client).await;
+        owners = controller.owners;
         if let Some(writer) = controller.writer {
             writer.lease.release().await;
         }
@@ -52,6 +55,11 @@ struct Controller<'s> {
     objects: Objects,
     /// Nothing is contributed before all lists are complete.
     unlisted: BTreeSet<Scope>,
+    /// Nor before the stored owners are read.
+    awaits_owners: bool,
+    /// Those of the last translation, which outlast a reload.
+    owners: Arc<Owners>,
+    proposals: watch::Sender<Option<Proposal>>,
     api_versions: HashMap<Kind, &'static str>,
     zone: Option<String>,
     /// What the balancer has adopted.
@@ -66,7 +74,12 @@ struct Controller<'s> {
 }
 
 impl<'s> Controller<'s> {
-    fn new(client: &Client, source: &'s ContributionSource, config: Arc<Config>) -> Self {
+    fn new(
+        client: &Client,
+        source: &'s ContributionSource,
+        config: Arc<Config>,
+        owners: Arc<Owners>,
+    ) -> Self {
         let settings = config.kubernetes.as_deref();
         let has_status = |settings: &&Kubernetes| {
             settings.ingress.is_some()
@@ -84,6 +97,9 @@ impl<'s> Controller<'s> {
             source,
             objects: Objects::default(),
             unlisted: watches::scopes(&config),
+            awaits_owners: writer.is_some(),
+            owners,
+            proposals: watch::Sender::default(),
             api_versions: HashMap::new(),
             zone: settings.and_then(|settings| settings.zone.clone()),
             translation: None,
@@ -107,11 +123,16 @@ impl<'s> Controller<'s> {
         if self.zone.is_none() {
             tasks.spawn(watches::find_zone(client.clone(), sender.clone()));
         }
+        if let Some(Writer { lease, .. }) = &self.writer {
+            let store =
+                OwnerStore::new(client, &lease.name, lease.leadership.clone(), sender.clone());
+            tasks.spawn(store.run(self.proposals.subscribe()));
+        }
         let mut ticks = interval(STATUS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
         while !self.source.is_stopping() {
-            if self.needs_translation && self.unlisted.is_empty() {
+            if self.needs_translation && self.unlisted.is_empty() && !self.awaits_owners {
                 self.contribute().await;
             }
             tokio::select! {
@@ -148,6 +169,14 @@ impl<'s> Controller<'s> {
             }
             Change::Deleted(id) => self.objects.remove(&id),
             Change::Zone(zone) => self.zone = Some(zone),
+            Change::Owners(stored) => {
+                self.awaits_owners = false;
+                self.objects.owners = stored;
+                // Usually it is what this replica has decided too.
+                if self.objects.owners.as_ref() == Some(&self.owners) {
+                    return;
+                }
+            }
         }
         self.needs_translation = true;
     }
@@ -155,7 +184,13 @@ impl<'s> Controller<'s> {
     async fn contribute(&mut self) {
         let is_first = self.translation.is_none();
         let mut old = self.translation.take().unwrap_or_default();
+        old.owners = Arc::clone(&self.owners);
         let new = old.next(&self.config, &self.objects, self.zone.as_deref());
+
+        self.owners = Arc::clone(&new.owners);
+        let based_on = self.objects.owners.clone();
+        self.proposals.send_replace(Some(Proposal { owners: Arc::clone(&new.owners), based_on }));
+
         self.source.set_service_targets(new.service_targets.clone());
         if is_first || old.contribution != new.contribution {
             self.source.replace(Some(new.contribution.clone())).await;

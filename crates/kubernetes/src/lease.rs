@@ -43,6 +43,7 @@ impl Leadership {
 }
 
 pub(crate) struct Lease {
+    pub(crate) name: ObjectName,
     pub(crate) leadership: Leadership,
     addresses: watch::Sender<Vec<String>>,
     task: JoinHandle<()>,
@@ -55,11 +56,12 @@ impl Lease {
         let host = std::env::var("HOSTNAME").unwrap_or_default();
         let candidate = Candidate {
             leases: Api::namespaced(client.clone(), &name.namespace),
-            name,
+            name: name.clone(),
             identity: format!("{host}_{}", std::process::id()),
             seen: (None, Instant::now()),
         };
         Self {
+            name,
             leadership: Leadership(leadership),
             addresses,
             task: tokio::spawn(candidate.run(term, wanted)),

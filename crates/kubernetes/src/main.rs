@@ -1,6 +1,7 @@
 //! `evenkeel-kubernetes`: the balancer together with a client of the Kubernetes API.
 //!
-//! Owns: the command line, watches, the Lease, and writes of status and Events.
+//! Owns: the command line, watches, the Lease, the stored owners of hosts, and writes of status
+//! and Events.
 //!
 //! Does not know: what objects mean, which is the task of `evenkeel-kubernetes-config`.
 //!
@@ -14,6 +15,7 @@ mod check_ingress;
 mod controller;
 mod lease;
 mod object_text;
+mod owner_store;
 mod report;
 mod serve;
 mod watches;

@@ -1,10 +1,11 @@
 //! Watches the objects that a configuration needs.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{Config, DiscoverySource, ObjectName};
-use evenkeel_kubernetes_config::{Kind, ObjectId};
+use evenkeel_kubernetes_config::{Kind, ObjectId, Owners};
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1::Node;
 use kube::runtime::watcher::{self, Error, Event};
@@ -39,6 +40,8 @@ pub(crate) enum Change {
     Applied(Kind, Json),
     Deleted(ObjectId),
     Zone(String),
+    /// The stored record, if there is one.
+    Owners(Option<Arc<Owners>>),
 }
 
 /// Without `[kubernetes]`, only the namespaces of `discover.kubernetes` are watched.

@@ -32,7 +32,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "annotate-snippets aws-lc-rs data-encoding foldhash ipnet serde serde_json strsim toml toml_edit utoipa",
     ),
     ("config-tools", "serde_json toml_edit"),
-    ("kubernetes-config", "aws-lc-rs data-encoding foldhash regex-syntax serde serde_json"),
+    ("kubernetes-config", "aws-lc-rs data-encoding foldhash regex-syntax serde serde_json strsim"),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
     (

@@ -13,6 +13,7 @@ mod gateway_services;
 mod ingress;
 mod keys;
 mod operation;
+mod owners;
 mod released;
 mod requests;
 

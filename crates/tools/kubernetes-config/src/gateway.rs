@@ -1,7 +1,7 @@
 //! Translates Gateway API.
 //!
 //! ```text
-//! Gateways, ListenerSets ──▶ listeners ──▶ services ──▶ ports ──▶ attach ──▶ http, streams ──▶ backends
+//! Gateways, ListenerSets ──▶ listeners ──▶ services ──▶ attach ──▶ tenancy ──▶ ports ──▶ http, streams ──▶ backends
 //! ```
 
 mod attach;
@@ -11,24 +11,32 @@ mod filters;
 mod http;
 mod listeners;
 mod outcome;
+mod port_owners;
 mod ports;
 mod references;
 mod services;
 mod streams;
+mod tenancy;
 mod tls_policy;
+
+use std::collections::BTreeMap;
 
 use evenkeel_config::{Config, Kubernetes, ObjectName};
 
+use crate::hosts::{Claim, Hosts};
+use crate::isolation::CatchAlls;
 use crate::kind::Kind;
 use crate::objects::{Object, Objects, oldest_first};
 use crate::output::Output;
+use crate::owners::{History, PortOwner};
 use crate::spec::gateway::Gateway;
 
 /// The `controllerName` of our GatewayClasses.
 pub const GATEWAY_CONTROLLER: &str = "evenkeel/gateway-controller";
+use attach::Attachment;
 pub(crate) use attach::parent_id;
 pub(crate) use cache::RuleCache;
-use listeners::Listener;
+use listeners::{Listener, Mode};
 pub use outcome::ServiceChange;
 pub(crate) use outcome::{
     ListenerOutcome, Outcome, ParentOutcome, Problem, RouteOutcome, ServiceOutcome,
@@ -36,13 +44,114 @@ pub(crate) use outcome::{
 use references::References;
 use services::OwnServices;
 
-pub(crate) fn translate<'o>(
+/// The listeners of our Gateways, and the routes that they admit.
+pub(crate) struct Gateways<'o> {
+    config: &'o Config,
+    references: References<'o>,
+    listeners: Vec<Listener<'o>>,
+    attachments: Vec<Attachment<'o>>,
+    /// Only then do they compete for hosts and ports.
+    share_address: bool,
+    outcome: Outcome,
+}
+
+impl<'o> Gateways<'o> {
+    pub(crate) fn read(config: &'o Config, objects: &'o Objects, output: &mut Output<'o>) -> Self {
+        let settings = config.kubernetes.as_deref();
+        let references = References::new(objects);
+        let mut listeners = Vec::new();
+        let outcome = settings.map(|one| read_listeners(config, one, &references, &mut listeners));
+        let mut outcome = outcome.unwrap_or_default();
+
+        let backends = backends::Backends::new(&references, output);
+        let attachments = attach::all(&references, &mut listeners, &backends, &mut outcome);
+
+        let share_address = settings.is_none_or(|settings| settings.gateway_services.is_none());
+        Self { config, references, listeners, attachments, share_address, outcome }
+    }
+
+    pub(crate) fn claims(&self) -> Vec<Claim<'o>> {
+        if self.share_address {
+            tenancy::claims(&self.listeners, &self.attachments)
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Rejects what would use the hosts or ports of others, and returns the owners of the ports.
+    pub(crate) fn reject_foreign(
+        &mut self,
+        hosts: &Hosts<'o>,
+        history: History<'_>,
+        output: &mut Output<'o>,
+    ) -> BTreeMap<String, PortOwner> {
+        if !self.share_address {
+            return BTreeMap::new();
+        }
+
+        let Self { listeners, attachments, outcome, .. } = self;
+        tenancy::reject_listeners(hosts, listeners);
+        tenancy::reject_routes(hosts, listeners, attachments, outcome, output);
+        port_owners::decide(self.config, history, listeners)
+    }
+
+    /// `catch_alls` has those of the Ingresses.
+    pub(crate) fn translate(
+        self,
+        hosts: &Hosts<'o>,
+        mut catch_alls: CatchAlls<'o>,
+        output: &mut Output<'o>,
+        cache: &mut RuleCache,
+    ) -> Outcome {
+        let Self { mut listeners, mut attachments, mut outcome, .. } = self;
+        let mut ports = ports::assign(self.config, hosts, &mut listeners);
+        attachments.retain(|one| !listeners[one.listener].excludes(one.hostname));
+
+        for attachment in &attachments {
+            let listener = &listeners[attachment.listener];
+            let has_owned_hosts = self.share_address && listener.mode.is_some_and(Mode::has_hosts);
+            if let Some(name) = listener.serving().filter(|_| has_owned_hosts) {
+                catch_alls.add(name, attachment.hostname, attachment.tenant(&listeners));
+            }
+        }
+        let isolated = catch_alls.isolate(hosts, output);
+        attachments.extend(tenancy::fallbacks(&isolated, &listeners, &attachments));
+
+        output.reserve(attachments.len());
+        let mut backends = backends::Backends::new(&self.references, output);
+        for attachment in attachments {
+            let listener = &listeners[attachment.listener];
+            let count = match attachment.route.id.kind {
+                Kind::HttpRoute | Kind::GrpcRoute => {
+                    http::add(&attachment, listener, &mut backends, cache)
+                }
+                Kind::UdpRoute => {
+                    streams::add_udp(&attachment, listener, &mut ports, &mut backends)
+                }
+                _ => streams::add_tcp(&attachment, listener, &mut backends),
+            };
+            outcome.routes[attachment.outcome].contributed += count;
+        }
+        // Without an accepted class, the status of policies is not ours to write.
+        if outcome.class.as_ref().is_some_and(|class| class.rejected.is_none()) {
+            outcome.policies = backends.into_policies();
+        }
+
+        ports::contribute(&ports, &listeners, output);
+        for listener in listeners {
+            outcome.parents[listener.outcome].listeners.push(listener.state);
+        }
+        outcome
+    }
+}
+
+fn read_listeners<'o>(
     config: &Config,
     settings: &Kubernetes,
-    objects: &'o Objects,
-    output: &mut Output<'o>,
-    cache: &mut RuleCache,
+    references: &References<'o>,
+    listeners: &mut Vec<Listener<'o>>,
 ) -> Outcome {
+    let objects = references.objects;
     let services = OwnServices::new(config, objects);
     let is_https_fixed = services.is_none()
         && config.listeners.iter().any(|listener| {
@@ -71,33 +180,11 @@ pub(crate) fn translate<'o>(
     if !is_accepted {
         return outcome;
     }
-    let references = References::new(objects);
-    let mut listeners = Vec::new();
     for gateway in oldest_first(objects.gateways.values().filter(|one| is_served(one))) {
-        add_gateway(gateway, &references, &mut listeners, &mut outcome);
+        add_gateway(gateway, references, listeners, &mut outcome);
     }
     if let Some(services) = &services {
-        services.assign(config, &mut listeners, &mut outcome);
-    }
-    let mut ports = ports::assign(config, &mut listeners);
-    let mut backends = backends::Backends::new(&references, output);
-    let attachments = attach::all(&references, &mut listeners, &mut backends, &mut outcome);
-    backends.output.reserve(attachments.len());
-    for attachment in attachments {
-        let listener = &listeners[attachment.listener];
-        let count = match attachment.route.id.kind {
-            Kind::HttpRoute | Kind::GrpcRoute => {
-                http::add(&attachment, listener, &mut backends, cache)
-            }
-            Kind::UdpRoute => streams::add_udp(&attachment, listener, &mut ports, &mut backends),
-            _ => streams::add_tcp(&attachment, listener, &mut backends),
-        };
-        outcome.routes[attachment.outcome].contributed += count;
-    }
-    outcome.policies = backends.into_policies();
-    ports::contribute(&ports, &listeners, output);
-    for listener in listeners {
-        outcome.parents[listener.outcome].listeners.push(listener.state);
+        services.assign(config, listeners, &mut outcome);
     }
     outcome
 }

@@ -5,74 +5,59 @@ mod auth;
 mod canary;
 mod paths;
 mod policies;
+mod served;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
+use evenkeel_config::ObjectName;
 use evenkeel_config::contribution::{ContributedPool, ContributedRoute, object_name};
-use evenkeel_config::{Config, IngressAnnotations, Listener, ObjectName};
 
-use crate::objects::{Object, Objects, oldest_first};
+use crate::certificates::Offer;
+use crate::hosts::{Hosts, Tenant, covers_one_label, taken_message};
+use crate::objects::{Object, Objects};
 use crate::output::{Host, Output, Text, When, blank_route};
 use crate::spec::ingress::{Backend, Ingress, Rule};
 use annotations::Annotations;
+use paths::Syntax;
+pub(crate) use served::Ingresses;
 
-const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
-const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 /// It must stay reachable without TLS.
 const ACME_PATH: &str = "/.well-known/acme-challenge";
 
-/// Returns the names of those that are served.
 pub(crate) fn translate<'o>(
-    config: &Config,
-    settings: &evenkeel_config::Ingress,
+    ingresses: &Ingresses<'o>,
+    hosts: &Hosts<'o>,
     objects: &'o Objects,
     output: &mut Output<'o>,
-) -> BTreeSet<ObjectName> {
-    let class = objects.ingress_classes.get(&ObjectName::new("", &settings.class));
-    let is_default = class.is_some_and(|class| {
-        class.annotations.get(DEFAULT_CLASS_ANNOTATION).is_some_and(|value| value == "true")
-    });
-    let is_served = |ingress: &&Object<Ingress>| {
-        let class =
-            ingress.spec.ingress_class_name.as_ref().or(ingress.annotations.get(CLASS_ANNOTATION));
-        class.map_or(is_default, |class| *class == settings.class)
-    };
-    let is_nginx = settings.annotations == IngressAnnotations::Nginx;
-    let served = oldest_first(objects.ingresses.values().filter(is_served));
-    let all: Vec<_> =
-        served.iter().map(|ingress| Annotations::read(ingress, is_nginx, output)).collect();
-    let (canaries, mains): (Vec<_>, Vec<_>) = all.iter().partition(|one| one.is_true("canary"));
-    let listeners = config.listeners.iter().filter(|one| one.is_selected_by(&settings.listeners));
+) {
     let mut translator = Translator {
         objects,
-        settings,
+        ingresses,
+        hosts,
         output,
-        listeners: listeners.map(AsRef::as_ref).collect(),
-        owners: HashMap::new(),
         tls_hosts: HashSet::new(),
-        regex_hosts: HashSet::new(),
-        canaries: canary::Canaries::new(&canaries),
+        syntaxes: BTreeMap::new(),
+        canaries: canary::Canaries::new(&ingresses.canaries),
     };
-    translator.claim_hosts(&mains);
-    translator.add_certificates(&mains);
-    for ingress in &mains {
+
+    let mains = &ingresses.mains;
+    translator.read_hosts(mains);
+    translator.add_certificates(mains);
+    for ingress in mains {
         translator.add_rules(ingress);
     }
-    translator.add_default_backends(&mains);
+    translator.add_default_backends(mains);
     translator.canaries.report_unused(translator.output);
-    served.iter().map(|ingress| ingress.id.name.clone()).collect()
 }
 
 struct Translator<'t, 'o> {
     objects: &'o Objects,
-    settings: &'t evenkeel_config::Ingress,
+    ingresses: &'t Ingresses<'o>,
+    hosts: &'t Hosts<'o>,
     output: &'t mut Output<'o>,
-    listeners: Vec<&'t Listener>,
-    /// The oldest Ingress of each host.
-    owners: HashMap<&'o str, &'o Object<Ingress>>,
     tls_hosts: HashSet<&'o str>,
-    /// Hosts whose paths are all regular expressions.
-    regex_hosts: HashSet<&'o str>,
+    /// How the paths of each host are read.
+    syntaxes: BTreeMap<&'o str, Syntax>,
     canaries: canary::Canaries<'t, 'o>,
 }
 
@@ -87,62 +72,58 @@ struct Entry<'e> {
 }
 
 impl<'o> Translator<'_, 'o> {
-    fn claim_hosts(&mut self, all: &[&Annotations<'o>]) {
-        for ingress in all.iter().map(|one| one.ingress) {
-            for rule in &ingress.spec.rules {
-                self.owners.entry(&rule.host).or_insert(ingress);
-            }
-        }
+    fn read_hosts(&mut self, all: &[Annotations<'o>]) {
+        let mut guarded = HashSet::new();
         for one in all {
-            for host in one.ingress.spec.tls.iter().flat_map(|tls| &tls.hosts) {
-                self.owners.entry(host).or_insert(one.ingress);
-            }
             for rule in &one.ingress.spec.rules {
                 if !self.may_use(one.ingress, &rule.host) {
-                    let message = format!(
-                        "the host {} belongs to another namespace, and is not in kubernetes.ingress.shared_hosts",
-                        rule.host
-                    );
-                    self.output.notice(&one.ingress.id, "HostTaken", message);
-                } else if rule.http.paths.iter().any(|path| paths::needs_regex(one, path)) {
-                    self.regex_hosts.insert(&rule.host);
+                    self.output.notice(&one.ingress.id, "HostTaken", taken_message(&rule.host));
+                    continue;
                 }
+
+                let syntax = self.syntaxes.entry(&rule.host).or_default();
+                *syntax = paths::syntax(one, rule).max(*syntax);
+                guarded.extend(auth::is_guarded(one).then_some(rule.host.as_str()));
             }
         }
+
+        // Without a guard, it is safe to ignore the annotation.
+        self.syntaxes.retain(|host, syntax| *syntax != Syntax::Unknown || guarded.contains(host));
     }
 
     fn may_use(&self, ingress: &Object<Ingress>, host: &str) -> bool {
-        host.is_empty()
-            || self.owners.get(host).is_none_or(|owner| owner.namespace() == ingress.namespace())
-            || self.settings.shared_hosts.iter().any(|shared| shared == "*" || covers(shared, host))
+        self.hosts.permits(Tenant::of(ingress), host)
     }
 
     fn rules(&self, ingress: &'o Object<Ingress>) -> Vec<&'o Rule> {
         ingress.spec.rules.iter().filter(|rule| self.may_use(ingress, &rule.host)).collect()
     }
 
-    fn add_certificates(&mut self, all: &[&Annotations<'o>]) {
+    fn add_certificates(&mut self, all: &[Annotations<'o>]) {
         let mut certificates = Vec::new();
         for ingress in all.iter().map(|one| one.ingress) {
             for tls in &ingress.spec.tls {
                 let is_covered = |host: &&String| {
-                    tls.hosts.is_empty() || tls.hosts.iter().any(|listed| covers(listed, host))
+                    tls.hosts.is_empty()
+                        || tls.hosts.iter().any(|listed| covers_one_label(listed, host))
                 };
                 let of_rules = ingress.spec.rules.iter().map(|rule| &rule.host).filter(is_covered);
-                let is_usable =
-                    |host: &&str| !["", "*"].contains(host) && self.may_use(ingress, host);
-                let hosts: Vec<&str> = tls
-                    .hosts
-                    .iter()
-                    .chain(of_rules)
-                    .map(String::as_str)
-                    .filter(is_usable)
-                    .collect();
-                self.tls_hosts.extend(&hosts);
+                let named = tls.hosts.iter().chain(of_rules).map(String::as_str);
+                let hosts: Vec<&str> = named.filter(|host| !["", "*"].contains(host)).collect();
+                for host in &hosts {
+                    if self.may_use(ingress, host) {
+                        self.tls_hosts.insert(host);
+                    } else if !host.starts_with('*') {
+                        self.output.notice(&ingress.id, "HostTaken", taken_message(host));
+                    }
+                }
+
+                let tenant = Some(Tenant::of(ingress));
                 let name = ObjectName::new(ingress.namespace(), &tls.secret_name);
                 match self.objects.secrets.get(&name) {
                     Some(secret) => {
-                        certificates.extend(hosts.into_iter().map(|host| (host, secret)));
+                        let offer = |host| Offer { host, secret, group: &secret.id, tenant };
+                        certificates.extend(hosts.into_iter().map(offer));
                     }
                     None if tls.secret_name.is_empty() => {}
                     None => self.output.notice(
@@ -153,15 +134,14 @@ impl<'o> Translator<'_, 'o> {
                 }
             }
         }
-        let default = self
-            .settings
-            .default_certificate
-            .as_ref()
-            .and_then(|name| self.objects.secrets.get(name));
-        certificates.extend(default.map(|secret| ("*", secret)));
-        for listener in self.listeners.iter().filter(|listener| listener.tls.is_some()) {
-            for (host, secret) in &certificates {
-                self.output.add_certificate(listener.name.as_str(), host, secret, &secret.id);
+
+        let default = self.ingresses.default_certificate;
+        if let Some(secret) = default.and_then(|name| self.objects.secrets.get(name)) {
+            certificates.push(Offer { host: "*", secret, group: &secret.id, tenant: None });
+        }
+        for listener in self.ingresses.listeners.iter().filter(|listener| listener.tls.is_some()) {
+            for offer in &certificates {
+                self.output.offer_certificate(listener.name.as_str(), *offer);
             }
         }
     }
@@ -169,12 +149,13 @@ impl<'o> Translator<'_, 'o> {
     fn add_rules(&mut self, annotations: &Annotations<'o>) {
         let mut index = 0;
         for rule in self.rules(annotations.ingress) {
-            let host = paths::host(&rule.host);
+            let host = Host::of(&rule.host, self.hosts);
+            let syntax = self.syntaxes.get(rule.host.as_str()).copied().unwrap_or_default();
             let base = self.base_route(annotations, &rule.host);
             if let Some(root) =
                 annotations.get("app-root").filter(|root| root.starts_with('/') && *root != "/")
             {
-                let (path, rank) = paths::root(self.regex_hosts.contains(rule.host.as_str()));
+                let (path, rank) = paths::root(syntax);
                 let when = When { host: host.clone(), path, ..When::default() };
                 let routes = vec![(when, blank_route().redirect(302, root))];
                 self.add(
@@ -189,9 +170,8 @@ impl<'o> Translator<'_, 'o> {
                 );
             }
             for path in &rule.http.paths {
-                let is_regex = self.regex_hosts.contains(rule.host.as_str());
                 let (condition, rank, route) =
-                    paths::translate(annotations, path, is_regex, base.clone());
+                    paths::translate(annotations, path, syntax, base.clone());
                 let when = When { host: host.clone(), path: condition, ..When::default() };
                 let routes = match policies::redirect(annotations) {
                     Some((status, Some(to))) => {
@@ -226,17 +206,21 @@ impl<'o> Translator<'_, 'o> {
     }
 
     /// Every host gets a route for its other paths, so that they do not reach a less specific host.
-    fn add_default_backends(&mut self, all: &[&Annotations<'o>]) {
+    fn add_default_backends(&mut self, all: &[Annotations<'o>]) {
         let with_default = all.iter().filter(|one| one.ingress.spec.default_backend.is_some());
-        let global = with_default.clone().find(|one| one.ingress.spec.rules.is_empty());
-        let mut defaults: BTreeMap<&str, Option<&&Annotations<'o>>> = BTreeMap::from([("", None)]);
+        let globals: Vec<_> =
+            with_default.clone().filter(|one| one.ingress.spec.rules.is_empty()).collect();
+        let mut defaults: BTreeMap<&str, Option<&Annotations<'o>>> = BTreeMap::from([("", None)]);
         for one in with_default.chain(all) {
             for rule in self.rules(one.ingress) {
                 defaults.entry(&rule.host).or_default().get_or_insert(one);
             }
         }
         for (host, owner) in defaults {
-            let when = When { host: paths::host(host), ..When::default() };
+            let when = When { host: Host::of(host, self.hosts), ..When::default() };
+            let global = globals.iter().copied().find(|one| {
+                self.may_use(one.ingress, host) || self.ingresses.is_of_installation(one.ingress)
+            });
             let with_backend = owner
                 .into_iter()
                 .chain(global)
@@ -255,7 +239,7 @@ impl<'o> Translator<'_, 'o> {
                     },
                 );
             } else if let Some(owner) = owner.filter(|_| when.host != Host::Any) {
-                for listener in &self.listeners {
+                for listener in &self.ingresses.listeners {
                     self.output.close_host(
                         listener.name.as_str(),
                         when.host.clone(),
@@ -322,10 +306,10 @@ impl<'o> Translator<'_, 'o> {
     fn add(&mut self, annotations: &Annotations<'o>, entry: &Entry<'_>) {
         let id = &annotations.ingress.id;
         let has_tls = self.tls_hosts.contains(entry.host)
-            && self.listeners.iter().any(|one| one.tls.is_some());
+            && self.ingresses.listeners.iter().any(|one| one.tls.is_some());
         let is_forced = annotations.is_true("force-ssl-redirect");
         let is_default = has_tls && annotations.is_nginx && !annotations.is_false("ssl-redirect");
-        for listener in &self.listeners {
+        for listener in &self.ingresses.listeners {
             let mut routes = entry.routes.clone();
             routes[0].1 = routes[0].1.clone().set("rank", entry.rank);
             if listener.tls.is_none() && (is_forced || is_default) && !entry.is_for_acme {
@@ -366,12 +350,4 @@ impl<'o> Translator<'_, 'o> {
             }
         }
     }
-}
-
-/// A wildcard stands for one label.
-fn covers(listed: &str, host: &str) -> bool {
-    listed == host
-        || listed
-            .strip_prefix("*.")
-            .is_some_and(|parent| host.split_once('.').is_some_and(|(_, own)| own == parent))
 }

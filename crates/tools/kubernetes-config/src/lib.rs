@@ -10,13 +10,18 @@
 //!                                         └──▶ notices, status_updates ◀── rejections ─┘
 //! ```
 
+mod certificates;
 mod endpoints;
+mod fail_closed;
 mod gateway;
+mod hosts;
 mod ingress;
+mod isolation;
 mod kind;
 mod notice;
 mod objects;
 mod output;
+mod owners;
 mod pools;
 mod spec;
 mod status;
@@ -26,5 +31,6 @@ pub use gateway::{GATEWAY_CONTROLLER, ServiceChange};
 pub use kind::{Kind, ObjectId};
 pub use notice::Notice;
 pub use objects::{Objects, Version};
+pub use owners::{Owners, OwnersError};
 pub use status::{StatusContext, StatusUpdate};
 pub use translation::{Translation, translate};

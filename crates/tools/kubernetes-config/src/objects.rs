@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 
 use evenkeel_config::ObjectName;
 use serde::Deserialize;
@@ -9,6 +10,7 @@ use serde_json::Value as Json;
 
 use crate::kind::{Kind, ObjectId};
 use crate::notice::Notice;
+use crate::owners::Owners;
 use crate::spec::core::{Credentials, EndpointSlice, Labels, Service};
 use crate::spec::gateway::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant};
 use crate::spec::ingress::Ingress;
@@ -20,6 +22,8 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The known objects of a cluster.
 #[derive(Debug, Default)]
 pub struct Objects {
+    /// The stored record of owners, if there is one.
+    pub owners: Option<Arc<Owners>>,
     pub(crate) services: Store<Service>,
     pub(crate) slices: Store<EndpointSlice>,
     pub(crate) secrets: Store<Credentials>,
@@ -46,7 +50,7 @@ pub(crate) struct Object<T> {
     pub(crate) id: ObjectId,
     pub(crate) uid: String,
     /// The digits of the time in RFC 3339, which sort by time.
-    created: u64,
+    pub(crate) created: u64,
     pub(crate) generation: i64,
     /// Changes with any other field, and no other object has the same.
     pub(crate) revision: u64,

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use evenkeel_config::contribution::{
-    ContributedCertificate, ContributedListener, ContributedPool, ContributedRoute, Contribution,
-    RejectWith, Rejection, SharedRoute, object_name,
+    ContributedListener, ContributedPool, ContributedRoute, Contribution, RejectWith, Rejection,
+    SharedRoute, escape_regex, object_name,
 };
 use foldhash::fast::RandomState;
 
+use crate::certificates::{Offer, Offers};
 use crate::endpoints::Services;
+use crate::hosts::Hosts;
 use crate::kind::ObjectId;
 use crate::notice::Notice;
-use crate::objects::Object;
-use crate::spec::core::Credentials;
 
 /// The conditions of a route.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -51,7 +51,33 @@ pub(crate) enum Text {
     Regex(String),
 }
 
+impl Host {
+    /// The condition for a host on the shared address.
+    pub(crate) fn of(host: &str, hosts: &Hosts<'_>) -> Self {
+        match host.strip_prefix("*.") {
+            // Any wildcard of a Gateway would take precedence over a regular expression.
+            Some(_) if hosts.is_in_gateway_wildcard(host) => Self::Pattern(host.to_owned()),
+            // Unlike ours, the wildcard of an Ingress stands for one label.
+            Some(parent) => Self::Pattern(format!(r"~[^.]+\.{}", escape_regex(parent))),
+            None if host.is_empty() => Self::Any,
+            None => Self::Exact(host.to_owned()),
+        }
+    }
+}
+
 impl Path {
+    /// Whether all its requests are known to be below a prefix, which is empty for `/`.
+    pub(crate) fn is_within(&self, prefix: &str) -> bool {
+        match self {
+            Self::Any => prefix.is_empty(),
+            Self::Exact(path) | Self::Prefix(path) if path == prefix => true,
+            Self::Exact(path) | Self::Prefix(path) | Self::Regex(path) => {
+                let rest = path.trim_start_matches('^').strip_prefix(prefix);
+                prefix.is_empty() || rest.is_some_and(|rest| rest.starts_with('/'))
+            }
+        }
+    }
+
     pub(crate) fn prefix(path: &str) -> Self {
         match path.trim_end_matches('/') {
             "" => Self::Any,
@@ -159,10 +185,10 @@ pub(crate) struct Output<'o> {
     names: HashMap<Arc<(String, String)>, usize, RandomState>,
     /// Hosts that no less specific route may serve, with their listeners.
     closed_hosts: Vec<(String, Host, &'o ObjectId)>,
-    /// The hosts of each certificate, by listener and Secret.
-    certificates: BTreeMap<(String, &'o ObjectId), (&'o Credentials, Vec<String>)>,
-    /// The object that chooses the certificates of each host, by listener.
-    certified_hosts: HashMap<(String, String), &'o ObjectId>,
+    /// By listener.
+    certificates: BTreeMap<String, Offers<'o>>,
+    /// The listeners of Gateways that have their own addresses, where hosts have no owners.
+    pub(crate) separate_listeners: HashSet<String>,
 }
 
 impl<'o> Output<'o> {
@@ -176,7 +202,7 @@ impl<'o> Output<'o> {
             names: HashMap::default(),
             closed_hosts: Vec::new(),
             certificates: BTreeMap::new(),
-            certified_hosts: HashMap::new(),
+            separate_listeners: HashSet::new(),
         }
     }
 
@@ -241,28 +267,11 @@ impl<'o> Output<'o> {
         self.closed_hosts.push((listener.to_owned(), host, object));
     }
 
-    /// Presents a certificate for a host, unless another object than `owner` has chosen one.
-    pub(crate) fn add_certificate(
-        &mut self,
-        listener: &str,
-        host: &str,
-        secret: &'o Object<Credentials>,
-        owner: &'o ObjectId,
-    ) {
-        if *self.certified_hosts.entry((listener.to_owned(), host.to_owned())).or_insert(owner)
-            == owner
-        {
-            let (_, hosts) = self
-                .certificates
-                .entry((listener.to_owned(), &secret.id))
-                .or_insert((&secret.spec, Vec::new()));
-            if !hosts.iter().any(|known| known == host) {
-                hosts.push(host.to_owned());
-            }
-        }
+    pub(crate) fn offer_certificate(&mut self, listener: &str, offer: Offer<'o>) {
+        self.certificates.entry(listener.to_owned()).or_default().add(offer);
     }
 
-    pub(crate) fn finish(mut self) -> (Contribution, BTreeSet<Notice>) {
+    pub(crate) fn finish(mut self, hosts: &Hosts<'o>) -> (Contribution, BTreeSet<Notice>) {
         for (listener, host, object) in std::mem::take(&mut self.closed_hosts) {
             let route = blank_route().set("rank", 0).reject(RejectWith::NoRoute);
             // It is not needed if a route takes all requests of the host.
@@ -273,14 +282,11 @@ impl<'o> Output<'o> {
                 [route],
             );
         }
-        for ((listener, secret), (content, hosts)) in self.certificates {
-            let certificate = ContributedCertificate::new(
-                &secret.to_string(),
-                &listener,
-                &content.chain,
-                &content.key,
-            );
-            self.contribution.add_certificate(certificate.hosts(hosts));
+
+        let unowned = Hosts::default();
+        for (listener, offers) in &self.certificates {
+            let hosts = if self.separate_listeners.contains(listener) { &unowned } else { hosts };
+            offers.contribute(listener, hosts, &mut self.contribution);
         }
         (self.contribution, self.notices)
     }

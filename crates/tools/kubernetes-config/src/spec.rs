@@ -3,5 +3,6 @@
 
 pub(crate) mod core;
 pub(crate) mod gateway;
+pub(crate) mod hostname;
 pub(crate) mod ingress;
 pub(crate) mod routes;

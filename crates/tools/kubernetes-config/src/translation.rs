@@ -1,12 +1,15 @@
 //! The result for all objects together.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use evenkeel_config::contribution::{Contribution, Rejection};
 use evenkeel_config::{Config, DiscoverySource, ObjectName, ServicePort, Target};
 
+use crate::hosts::Hosts;
 use crate::notice::Notice;
 use crate::objects::Objects;
+use crate::owners::{History, Owners};
 use crate::{endpoints, gateway, ingress, output};
 
 /// What the objects mean for a configuration.
@@ -18,6 +21,8 @@ pub struct Translation {
     pub service_targets: HashMap<ServicePort, Result<Vec<Target>, String>>,
     /// The Ingresses that are served.
     pub ingresses: BTreeSet<ObjectName>,
+    /// Who has each host and port. To outlast the process, it must return as [`Objects::owners`].
+    pub owners: Arc<Owners>,
     notices: BTreeSet<Notice>,
     pub(crate) gateways: gateway::Outcome,
     cache: gateway::RuleCache,
@@ -29,8 +34,8 @@ pub fn translate(config: &Config, objects: &Objects, zone: Option<&str>) -> Tran
 }
 
 impl Translation {
-    /// Like [`translate`], but takes unchanged routes from `self`, which must be the result for an
-    /// earlier state of the same `objects`.
+    /// Like [`translate`], but takes owners and unchanged routes from `self`, which must be the
+    /// result for an earlier state of the same `objects`.
     #[must_use]
     pub fn next(&mut self, config: &Config, objects: &Objects, zone: Option<&str>) -> Self {
         let settings = config.kubernetes.as_ref();
@@ -42,16 +47,26 @@ impl Translation {
                 new.service_targets.insert(port.clone(), services.discover(port));
             }
         }
+
         let mut output = output::Output::new(services);
-        if let Some(settings) = settings {
-            new.gateways =
-                gateway::translate(config, settings, objects, &mut output, &mut new.cache);
-            if let Some(ingress) = &settings.ingress {
-                new.ingresses = ingress::translate(config, ingress, objects, &mut output);
-            }
-        }
+        let ingresses = ingress::Ingresses::read(config, objects, &mut output);
+        let mut gateways = gateway::Gateways::read(config, objects, &mut output);
+
+        let history = History { stored: objects.owners.as_deref(), previous: &self.owners };
+        let shared = settings.and_then(|one| one.ingress.as_ref()).map(|one| &one.shared_hosts[..]);
+        let mut claims = ingresses.claims();
+        claims.extend(gateways.claims());
+        let hosts = Hosts::decide(claims, shared.unwrap_or_default(), history);
+        let ports = gateways.reject_foreign(&hosts, history, &mut output);
+        new.owners = Arc::new(Owners { hosts: hosts.record().collect(), ports });
+
+        let catch_alls = ingresses.catch_alls(&hosts);
+        new.gateways = gateways.translate(&hosts, catch_alls, &mut output, &mut new.cache);
+        ingress::translate(&ingresses, &hosts, objects, &mut output);
+        new.ingresses = ingresses.names();
+
         new.cache.remove_unused();
-        (new.contribution, new.notices) = output.finish();
+        (new.contribution, new.notices) = output.finish(&hosts);
         new.notices.extend(objects.unreadable());
         new
     }

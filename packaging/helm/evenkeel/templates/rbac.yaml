@@ -59,6 +59,9 @@ rules:
   {{- end }}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
+  # For the record of which namespace has each host.
+  - {apiGroups: [""], resources: [configmaps], verbs: [create]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-owners], verbs: [get, update]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -7,6 +7,7 @@ use super::backends::Backends;
 use super::listeners::{Listener, covers};
 use super::references::References;
 use super::{Outcome, Problem, RouteOutcome};
+use crate::hosts::Tenant;
 use crate::kind::{Kind, ObjectId};
 use crate::objects::{Object, oldest_first};
 use crate::output::Host;
@@ -22,14 +23,22 @@ pub(super) struct Attachment<'o> {
     /// Empty for any.
     pub(super) hostname: &'o str,
     /// The hostname as the route has it.
-    written: &'o str,
+    pub(super) written: &'o str,
+    /// The path prefixes whose requests go to routes with a more specific hostname.
+    pub(super) shadowed: Vec<String>,
+}
+
+impl<'o> Attachment<'o> {
+    pub(super) fn tenant(&self, listeners: &[Listener<'o>]) -> Tenant<'o> {
+        Tenant { namespace: self.route.namespace(), ..listeners[self.listener].tenant() }
+    }
 }
 
 /// In the order in which they win ties: by the route's own hostname, and then by age.
 pub(super) fn all<'o>(
     references: &References<'o>,
     listeners: &mut [Listener<'o>],
-    backends: &mut Backends<'_, 'o>,
+    backends: &Backends<'_, 'o>,
     outcome: &mut Outcome,
 ) -> Vec<Attachment<'o>> {
     let mut by_parent: HashMap<ObjectId, Vec<usize>, foldhash::fast::RandomState> =
@@ -62,15 +71,14 @@ pub(super) fn all<'o>(
             let listener = &mut listeners[index];
             listener.state.attached_routes += 1;
             for (hostname, written) in hostnames(route, listener) {
-                if !listener.excluded.iter().any(|other| covers(other, hostname)) {
-                    attachments.push(Attachment {
-                        route,
-                        outcome: outcome.routes.len(),
-                        listener: index,
-                        hostname,
-                        written,
-                    });
-                }
+                attachments.push(Attachment {
+                    route,
+                    outcome: outcome.routes.len(),
+                    listener: index,
+                    hostname,
+                    written,
+                    shadowed: Vec::new(),
+                });
             }
         }
         let unresolved = backends.first_problem(route);

@@ -9,11 +9,16 @@ use super::backends::{Backends, divide, forward, weighted};
 use super::cache::{RuleCache, Rules};
 use super::filters::Filters;
 use super::listeners::Listener;
+use crate::fail_closed::{is_supported, widen};
 use crate::objects::Object;
 use crate::output::{Path, RouteGroup, Text, When, blank_route};
 use crate::spec::gateway::Reference;
-use crate::spec::routes::{Match, Method, Pattern, Rule, Timeouts};
+use crate::spec::routes::{Match, Method, Pattern, Route, Rule, Timeouts};
 
+/// The types of filters that restrict no access.
+const OPEN_FILTERS: &str =
+    "CORS RequestHeaderModifier RequestMirror RequestRedirect ResponseHeaderModifier URLRewrite";
+const UNSUPPORTED_MATCH: &str = "a match is not supported and its rule may restrict access, so all requests that it might cover are rejected";
 const REGEX: &str = "RegularExpression";
 /// A match has at most 16 headers and 16 query parameters.
 const RANK_BASE: usize = 32;
@@ -31,12 +36,38 @@ pub(super) fn add<'o>(
     // This also contributes the pools, with their present endpoints.
     let references = spec.rules.iter().flat_map(used_backends);
     let pools: Vec<_> = references.map(|to| backends.pool(id, to, listener)).collect();
-    let inputs = (name, listener.mode, listener.spec.port, attachment.hostname, pools);
+    let Attachment { hostname, shadowed, .. } = attachment;
+    let inputs = (name, listener.mode, listener.spec.port, hostname, shadowed, pools);
     let rules = cache.get(*revision, inputs, || translate(attachment, name, listener, backends));
     for message in &rules.notices {
         backends.output.notice(id, "UnsupportedValue", message.clone());
     }
     rules.groups.iter_mut().filter_map(|group| backends.output.add_group(id, group).ok()).sum()
+}
+
+/// The path prefixes for which a route takes every request; empty for `/`.
+pub(super) fn unconditional_prefixes(route: &Route) -> Vec<String> {
+    let mut prefixes = Vec::new();
+    for rule in or_default(&route.rules, &[Rule::default()]) {
+        for one in or_default(&rule.matches, &[Match::default()]) {
+            let mut when = conditions(one);
+            match std::mem::take(&mut when.path) {
+                _ if when != When::default() => {}
+                Path::Any => prefixes.push(String::new()),
+                Path::Prefix(prefix) => prefixes.push(prefix),
+                Path::Exact(_) | Path::Regex(_) => {}
+            }
+        }
+    }
+    prefixes
+}
+
+/// A rule without backends counts too, since that is how a path is blocked.
+fn may_be_guard(rule: &Rule) -> bool {
+    let of_backends = rule.backend_refs.iter().flat_map(|backend| &backend.filters);
+    let mut filters = rule.filters.iter().chain(of_backends);
+    weighted(&rule.backend_refs).next().is_none()
+        || filters.any(|filter| !OPEN_FILTERS.split(' ').any(|open| open == filter.kind))
 }
 
 /// The backends and mirrors that may get requests.
@@ -63,7 +94,21 @@ fn translate<'o>(
         let part = rule.name.clone().unwrap_or_else(|| index.to_string());
         for one in or_default(&rule.matches, &[Match::default()]) {
             let when = When { host: host(attachment.hostname), ..conditions(one) };
-            let base = timeouts(blank_route().set("rank", rank(&when)), &rule.timeouts);
+            if attachment.shadowed.iter().any(|prefix| when.path.is_within(prefix)) {
+                continue;
+            }
+
+            let mut base = timeouts(blank_route().set("rank", rank(&when)), &rule.timeouts);
+            if let Some(error) = &rule.error {
+                base = base.invalid("rules", error);
+            }
+            if may_be_guard(rule) && !is_supported(&when) {
+                let wider = widen(&when, rank(&when));
+                let route = base.invalid("matches", UNSUPPORTED_MATCH);
+                rules.groups.push(RouteGroup::new(name, (id, &part), &wider, [route]));
+                continue;
+            }
+
             let notices = &mut rules.notices;
             let mut filters = Filters { route: id, listener, path: &when.path, backends, notices };
             let routes = routes(rule, &base, &mut filters);

@@ -2,6 +2,7 @@
 
 use super::references::References;
 use super::{ListenerOutcome, Problem};
+use crate::hosts::Tenant;
 use crate::kind::{GATEWAY_GROUP, Kind};
 use crate::objects::Object;
 use crate::spec::core::Credentials;
@@ -123,6 +124,21 @@ impl<'o> Listener<'o> {
     /// Empty for any.
     pub(super) fn hostname(&self) -> &'o str {
         if self.mode.is_some_and(Mode::has_hosts) { &self.spec.hostname } else { "" }
+    }
+
+    pub(super) fn tenant(&self) -> Tenant<'o> {
+        Tenant { namespace: self.owner.namespace(), admitted_by: self.gateway.namespace() }
+    }
+
+    pub(super) fn excludes(&self, hostname: &str) -> bool {
+        self.excluded.iter().any(|other| covers(other, hostname))
+    }
+
+    /// `None` if it gets no port. One without a certificate does, to keep its hostname from less
+    /// specific listeners.
+    pub(super) fn active_mode(&self) -> Option<Mode> {
+        let is_of_rejected_gateway = !self.state.is_usable && self.state.unresolved.is_none();
+        self.mode.filter(|_| self.state.rejected.is_none() && !is_of_rejected_gateway)
     }
 
     /// The port that the balancer listens on.

@@ -8,7 +8,11 @@ use evenkeel_config::{Config, ObjectName, Protocol, Table};
 
 use super::attach::host;
 use super::listeners::{Listener, Mode, covers};
+use crate::certificates::Offer;
+use crate::hosts::Hosts;
+use crate::objects::Object;
 use crate::output::Output;
+use crate::spec::core::Credentials;
 
 /// By number, and whether it is for UDP.
 pub(super) type Ports = BTreeMap<(u16, bool), Port>;
@@ -24,21 +28,14 @@ pub(super) struct Port {
 }
 
 /// Rejects the listeners that conflict with older ones.
-pub(super) fn assign(config: &Config, listeners: &mut [Listener<'_>]) -> Ports {
+pub(super) fn assign(config: &Config, hosts: &Hosts<'_>, listeners: &mut [Listener<'_>]) -> Ports {
     let mut ports = Ports::new();
     for index in 0..listeners.len() {
         if index == 0 || listeners[index - 1].outcome != listeners[index].outcome {
             reject_conflicts_of_owner(listeners, index, &ports);
         }
         let listener = &listeners[index];
-        // One without a certificate keeps its hostname from less specific listeners.
-        let is_of_rejected_gateway =
-            !listener.state.is_usable && listener.state.unresolved.is_none();
-        let Some(mode) =
-            listener.mode.filter(|_| listener.state.rejected.is_none() && !is_of_rejected_gateway)
-        else {
-            continue;
-        };
+        let Some(mode) = listener.active_mode() else { continue };
         let key = (listener.bound_port(), mode == Mode::Udp);
         let joined = match ports.remove(&key) {
             None => open(config, listener, mode),
@@ -64,13 +61,14 @@ pub(super) fn assign(config: &Config, listeners: &mut [Listener<'_>]) -> Ports {
     for port in ports.values() {
         for &index in &port.members {
             let own = &listeners[index];
-            // Gateways of one namespace are independent, but one namespace cannot take the hosts
-            // of another.
+            // Gateways are independent, and ownership keeps their namespaces apart. A shared host
+            // has no owner, so its listener does that.
             let is_isolated = |other: &&Listener<'_>| {
                 other.hostname() != own.hostname()
                     && covers(own.hostname(), other.hostname())
                     && (other.gateway.id == own.gateway.id
-                        || other.gateway.namespace() != own.gateway.namespace())
+                        || other.gateway.namespace() != own.gateway.namespace()
+                            && hosts.is_shared(other.hostname()))
             };
             let others = port.members.iter().map(|other| &listeners[*other]);
             listeners[index].excluded =
@@ -92,7 +90,11 @@ fn reject_conflicts_of_owner(listeners: &mut [Listener<'_>], first: usize, ports
     let has_lost = |index: usize| {
         let older =
             key(index).and_then(|key| ports.get(&key)).into_iter().flat_map(|port| &port.members);
-        older.into_iter().any(|older| conflict(&listeners[*older], &listeners[index]).is_some())
+        let reason = listeners[index].state.rejected.as_ref().map(|problem| problem.reason);
+        matches!(reason, Some("HostnameConflict" | "ProtocolConflict" | "PortUnavailable"))
+            || older
+                .into_iter()
+                .any(|older| conflict(&listeners[*older], &listeners[index]).is_some())
     };
     let siblings: Vec<usize> =
         owned.filter(|index| key(*index).is_some() && !has_lost(*index)).collect();
@@ -107,7 +109,7 @@ fn reject_conflicts_of_owner(listeners: &mut [Listener<'_>], first: usize, ports
     }
 }
 
-fn conflict(older: &Listener<'_>, newer: &Listener<'_>) -> Option<Conflict> {
+pub(super) fn conflict(older: &Listener<'_>, newer: &Listener<'_>) -> Option<Conflict> {
     let port = newer.spec.port;
     let is_same_gateway = older.gateway.id == newer.gateway.id;
     if older.mode != newer.mode {
@@ -133,6 +135,11 @@ fn conflict(older: &Listener<'_>, newer: &Listener<'_>) -> Option<Conflict> {
         older.gateway.namespace() != newer.gateway.namespace() && !newer.hostname().is_empty();
     (older.hostname() == newer.hostname() && (is_same_gateway || is_foreign))
         .then(|| ("HostnameConflict", format!("another listener has this hostname on port {port}")))
+}
+
+/// Whether the file has no listener on its port, or one that can serve it.
+pub(super) fn fits_file(config: &Config, listener: &Listener<'_>, mode: Mode) -> bool {
+    open(config, listener, mode).is_ok()
 }
 
 fn open(config: &Config, listener: &Listener<'_>, mode: Mode) -> Result<Port, Conflict> {
@@ -174,6 +181,9 @@ pub(super) fn contribute<'o>(ports: &Ports, listeners: &[Listener<'o>], output: 
             let listener = balancer_listener(*number, port, &members, output);
             output.add_listener(listener);
         }
+        if members.iter().any(|member| member.own_port.is_some()) {
+            output.separate_listeners.insert(port.name.clone());
+        }
         let excluded: BTreeSet<_> = members.iter().flat_map(|member| &member.excluded).collect();
         for member in &members {
             if excluded.contains(&member.hostname()) {
@@ -181,7 +191,7 @@ pub(super) fn contribute<'o>(ports: &Ports, listeners: &[Listener<'o>], output: 
             }
             let hostname = if member.hostname().is_empty() { "*" } else { member.hostname() };
             for secret in &member.certificates {
-                output.add_certificate(&port.name, hostname, secret, &member.owner.id);
+                output.offer_certificate(&port.name, offer(member, hostname, secret));
             }
         }
         // A listener for several hosts may have one certificate for each.
@@ -190,14 +200,16 @@ pub(super) fn contribute<'o>(ports: &Ports, listeners: &[Listener<'o>], output: 
             .flat_map(|member| member.certificates.iter().map(move |secret| (member, secret)))
         {
             for name in secret.spec.hosts.iter().flatten() {
-                if covers(member.hostname(), name)
-                    && !member.excluded.iter().any(|other| covers(other, name))
-                {
-                    output.add_certificate(&port.name, name, secret, &member.owner.id);
+                if covers(member.hostname(), name) && !member.excludes(name) {
+                    output.offer_certificate(&port.name, offer(member, name, secret));
                 }
             }
         }
     }
+}
+
+fn offer<'o>(listener: &Listener<'o>, host: &'o str, secret: &'o Object<Credentials>) -> Offer<'o> {
+    Offer { host, secret, group: &listener.owner.id, tenant: Some(listener.tenant()) }
 }
 
 fn balancer_listener(

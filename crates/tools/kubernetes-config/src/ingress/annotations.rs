@@ -43,12 +43,23 @@ const HARMLESS: &str = "affinity app-root auth-always-set-cookie auth-cache- aut
 const OTHER_CONTROLLERS: &str = "ingress nginx haproxy konghq";
 const OTHER_GUARDS: &str = "allow-list allowlist auth blacklist cidrs deny jwt middlewares plugins snippet source-range whitelist";
 
+/// Names whose misspellings are recognized even in the prefix, or if they look harmless. A canary
+/// that is not recognized would lack the guards of its main Ingress.
+const GUARDS: &str = "allowlist-source-range auth-response-headers auth-secret auth-snippet auth-tls-secret auth-type auth-url canary \
+    configuration-snippet denylist-source-range enable-modsecurity force-ssl-redirect limit-burst-multiplier limit-rpm limit-rps \
+    server-snippet ssl-passthrough whitelist-source-range";
+const REGEX_SWITCHES: &str = "rewrite-target use-regex";
+const REGEX_OPERATORS: [char; 9] = ['(', '[', '{', '|', '*', '+', '?', '$', '\\'];
+const MAX_TYPOS: usize = 2;
+
 /// An Ingress with its translated annotations.
 pub(super) struct Annotations<'o> {
     pub(super) ingress: &'o Object<Ingress>,
     /// Whether the defaults of ingress-nginx apply.
     pub(super) is_nginx: bool,
     pub(super) untranslated_guard: Option<&'o str>,
+    /// Whether a `use-regex` or `rewrite-target` is misspelt, invalid or not translated.
+    pub(super) may_mean_regex: bool,
     values: BTreeMap<&'o str, &'o str>,
 }
 
@@ -58,41 +69,39 @@ impl<'o> Annotations<'o> {
         is_nginx: bool,
         output: &mut Output<'_>,
     ) -> Self {
-        let mut read =
-            Self { ingress, is_nginx, untranslated_guard: None, values: BTreeMap::new() };
+        let mut read = Self {
+            ingress,
+            is_nginx,
+            untranslated_guard: None,
+            may_mean_regex: false,
+            values: BTreeMap::new(),
+        };
         for (key, value) in &ingress.annotations {
             let value = value.trim();
-            let may_be_guard = match key.strip_prefix(NGINX_PREFIX) {
-                Some(name)
-                    if value.is_empty() && name.ends_with("snippet")
-                        || DEFAULTS.iter().any(|(key, default)| {
-                            *key == name && default.eq_ignore_ascii_case(value)
-                        }) =>
-                {
-                    continue;
-                }
-                Some(name) if is_nginx && TRANSLATED.split(' ').any(|known| known == name) => {
-                    // Charts render unset values as empty text. An empty `auth-secret` must still
-                    // reject requests.
-                    if !value.is_empty() || name.starts_with("auth-") {
-                        read.values.insert(name, value);
-                    }
-                    continue;
-                }
-                Some(name) => !HARMLESS.split(' ').any(|start| name.starts_with(start)),
-                None if key.starts_with(ANNOTATION_PREFIX) => true,
-                None => {
-                    let (prefix, name) = key.split_once('/').unwrap_or_default();
-                    if !OTHER_CONTROLLERS.split(' ').any(|part| prefix.contains(part)) {
-                        continue;
-                    }
-                    OTHER_GUARDS.split(' ').any(|part| name.contains(part))
-                }
-            };
-            if may_be_guard {
-                read.untranslated_guard.get_or_insert(key);
+            let name = key.strip_prefix(NGINX_PREFIX).unwrap_or_default();
+            if is_default(name, value) {
+                continue;
             }
-            if read.untranslated_guard != Some(key) {
+
+            let is_translated = is_nginx && TRANSLATED.split(' ').any(|known| known == name);
+            if is_translated && is_valid(name, value) {
+                // Charts render unset values as empty text. An empty guard must still reject requests.
+                if !value.is_empty() || name.starts_with("auth-") || name.ends_with("-range") {
+                    read.values.insert(name, value);
+                } else if resembles(key, REGEX_SWITCHES) {
+                    let mut paths = ingress.spec.rules.iter().flat_map(|rule| &rule.http.paths);
+                    read.may_mean_regex |= paths.any(|one| one.path.contains(REGEX_OPERATORS));
+                }
+                continue;
+            }
+
+            let may_mean_regex = resembles(key, REGEX_SWITCHES) && boolean(value) != Some(false);
+            read.may_mean_regex |= may_mean_regex;
+
+            let is_guard = if is_translated { !may_mean_regex } else { may_be_guard(key) };
+            if is_guard && read.untranslated_guard.is_none() {
+                read.untranslated_guard = Some(key);
+            } else if is_guard || may_mean_regex || is_for_controller(key) {
                 output.notice(&ingress.id, "AnnotationIgnored", format!("{key} is not translated"));
             }
         }
@@ -104,11 +113,11 @@ impl<'o> Annotations<'o> {
     }
 
     pub(super) fn is_true(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+        self.get(name).and_then(boolean) == Some(true)
     }
 
     pub(super) fn is_false(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|value| value == "0" || value.eq_ignore_ascii_case("false"))
+        self.get(name).and_then(boolean) == Some(false)
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u32> {
@@ -123,4 +132,62 @@ impl<'o> Annotations<'o> {
 
 pub(super) fn split_list(text: &str) -> Vec<&str> {
     text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect()
+}
+
+fn is_default(name: &str, value: &str) -> bool {
+    value.is_empty() && name.ends_with("snippet")
+        || DEFAULTS.iter().any(|(key, default)| *key == name && default.eq_ignore_ascii_case(value))
+}
+
+/// Checks the values that would admit more requests if they were taken as unset.
+fn is_valid(name: &str, value: &str) -> bool {
+    match name {
+        _ if value.is_empty() => true,
+        "canary" | "force-ssl-redirect" | "use-regex" => boolean(value).is_some(),
+        "limit-burst-multiplier" | "limit-rpm" | "limit-rps" => value.parse::<u32>().is_ok(),
+        _ => true,
+    }
+}
+
+/// With the words of Go's `ParseBool`.
+fn boolean(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" => Some(true),
+        "0" | "f" | "false" => Some(false),
+        _ => None,
+    }
+}
+
+fn is_for_controller(key: &str) -> bool {
+    let (prefix, _) = key.split_once('/').unwrap_or_default();
+    OTHER_CONTROLLERS.split(' ').any(|part| prefix.contains(part))
+}
+
+/// For an annotation that is not translated.
+fn may_be_guard(key: &str) -> bool {
+    if let Some(name) = key.strip_prefix(NGINX_PREFIX) {
+        let is_misspelt = !GUARDS.split(' ').any(|known| known == name) && resembles(key, GUARDS);
+        return is_misspelt || !HARMLESS.split(' ').any(|start| name.starts_with(start));
+    }
+
+    let name = key.split_once('/').unwrap_or_default().1.to_ascii_lowercase();
+    key.starts_with(ANNOTATION_PREFIX)
+        || resembles(key, GUARDS)
+        || is_for_controller(key) && OTHER_GUARDS.split(' ').any(|part| name.contains(part))
+}
+
+/// Whether a key is one of these annotations of ingress-nginx, apart from a few typing errors or a
+/// missing prefix.
+fn resembles(key: &str, names: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    // This spares most other keys the slow comparison.
+    let has_similar_prefix = ["nginx", "ingress"].iter().any(|part| key.contains(part));
+
+    names.split(' ').any(|name| {
+        let has_similar_length = key.len().abs_diff(NGINX_PREFIX.len() + name.len()) <= MAX_TYPOS;
+        let distance = || strsim::osa_distance(&key, &format!("{NGINX_PREFIX}{name}"));
+        // A single word such as `canary` may be anyone's note.
+        key == name && name.contains('-')
+            || has_similar_prefix && has_similar_length && distance() <= MAX_TYPOS
+    })
 }

@@ -44,9 +44,11 @@ pub(super) fn route(
     output: &mut Output<'_>,
 ) -> ContributedRoute {
     for (name, key) in RANGES {
-        if let Some(networks) = annotations.list(name).filter(|networks| !networks.is_empty()) {
-            route = route.set(key, networks);
-        }
+        route = match annotations.list(name) {
+            None => route,
+            Some(networks) if networks.is_empty() => route.invalid(name, "it has no address"),
+            Some(networks) => route.set(key, networks),
+        };
     }
     if annotations.get("auth-type").or(annotations.get("auth-secret")).is_some() {
         route = match users(annotations, objects) {
@@ -57,7 +59,7 @@ pub(super) fn route(
             route = route.set("basic_auth.realm", realm);
         }
     }
-    match annotations.get("auth-url").filter(|url| !url.is_empty()) {
+    match annotations.get("auth-url") {
         Some(url) => forward_auth(annotations, host, url, route.clone(), output)
             .unwrap_or_else(|why| route.invalid("auth-url", why)),
         None => route,

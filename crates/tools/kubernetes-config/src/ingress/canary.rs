@@ -16,13 +16,13 @@ pub(super) struct Canaries<'t, 'o>(
 );
 
 impl<'t, 'o> Canaries<'t, 'o> {
-    pub(super) fn new(all: &[&'t Annotations<'o>]) -> Self {
+    pub(super) fn new(all: &'t [Annotations<'o>]) -> Self {
         let mut found = BTreeMap::new();
         for canary in all {
             for rule in &canary.ingress.spec.rules {
                 for path in &rule.http.paths {
                     let key = [canary.ingress.namespace(), &rule.host, &path.path];
-                    found.entry(key).or_insert((*canary, &path.backend, false));
+                    found.entry(key).or_insert((canary, &path.backend, false));
                 }
             }
         }

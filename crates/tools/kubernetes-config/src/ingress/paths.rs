@@ -1,42 +1,90 @@
-//! Translates the hosts and paths of an Ingress, and `rewrite-target`.
+//! Translates the paths of an Ingress, and `rewrite-target`.
 
 use evenkeel_config::Table;
 use evenkeel_config::contribution::{ContributedRoute, escape_regex, escape_template};
 
 use super::annotations::Annotations;
-use crate::output::{Host, Path};
+use crate::fail_closed::{beginning_with, is_supported, plain_start, regex_start};
+use crate::output::{Path, When};
 use crate::spec::ingress;
 
 /// Each path leaves this many ranks to its canary routes.
 const RANKS_PER_PATH: u16 = 8;
 const MAX_RANKED_BYTES: u16 = 4_096;
+const TOP_RANK: u16 = (MAX_RANKED_BYTES + 1) * RANKS_PER_PATH;
 
-pub(super) fn host(host: &str) -> Host {
-    match host.strip_prefix("*.") {
-        // Unlike ours, its wildcard stands for one label.
-        Some(parent) => Host::Pattern(format!(r"~[^.]+\.{}", escape_regex(parent))),
-        None if host.is_empty() => Host::Any,
-        None => Host::Exact(host.to_owned()),
-    }
+/// How the paths of a host are read. The highest value among its Ingresses applies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Syntax {
+    #[default]
+    Literal,
+    /// An annotation that is not understood may make them regular expressions.
+    Unknown,
+    Regex,
 }
 
 /// The condition and the rank for `app-root`.
-pub(super) fn root(is_regex: bool) -> (Path, u16) {
-    if is_regex {
+pub(super) fn root(syntax: Syntax) -> (Path, u16) {
+    match syntax {
+        Syntax::Literal => (Path::Exact("/".to_owned()), 1),
         // A regular expression such as `/(.*)` would take precedence over an exact path.
-        (Path::Regex("/".to_owned()), (MAX_RANKED_BYTES + 1) * RANKS_PER_PATH)
-    } else {
-        (Path::Exact("/".to_owned()), 1)
+        Syntax::Unknown | Syntax::Regex => (Path::Regex("/".to_owned()), TOP_RANK),
     }
 }
 
-/// Whether this path makes all paths of its host regular expressions.
-pub(super) fn needs_regex(annotations: &Annotations<'_>, path: &ingress::Path) -> bool {
-    annotations.is_true("use-regex") || rewrite_target(annotations, path).is_some()
+pub(super) fn syntax(annotations: &Annotations<'_>, rule: &ingress::Rule) -> Syntax {
+    let of_path = |path: &ingress::Path| {
+        if annotations.is_true("use-regex") || rewrite_target(annotations, path).is_some() {
+            Syntax::Regex
+        } else if annotations.may_mean_regex {
+            Syntax::Unknown
+        } else {
+            Syntax::Literal
+        }
+    };
+    rule.http.paths.iter().map(of_path).max().unwrap_or_default()
 }
 
-/// The condition, the rank, and the route with its rewrite.
+/// The condition, the rank, and the route with its rewrite. If the requests of a guarded path are
+/// not known, the route rejects all that might be among them.
 pub(super) fn translate(
+    annotations: &Annotations<'_>,
+    path: &ingress::Path,
+    syntax: Syntax,
+    route: ContributedRoute,
+) -> (Path, u16, ContributedRoute) {
+    let is_regex = syntax != Syntax::Literal;
+    if !super::auth::is_guarded(annotations) {
+        return as_written(annotations, path, is_regex, route);
+    }
+
+    let text = &path.path;
+    let (condition, rank, written) = as_written(annotations, path, is_regex, route.clone());
+    // Within our own group, `a)(b` would be valid.
+    let is_valid = || {
+        (!is_regex || regex_syntax::parse(text).is_ok())
+            && is_supported(&When { path: condition.clone(), ..When::default() })
+    };
+    if syntax != Syntax::Unknown && (plain_start(text) == text || is_valid()) {
+        return (condition, rank, written);
+    }
+
+    let (rank, cause) = match syntax {
+        Syntax::Literal => (TOP_RANK, "is not a supported path"),
+        Syntax::Regex => (rank, "is not a supported regular expression"),
+        Syntax::Unknown => {
+            (TOP_RANK, "depends on a use-regex or rewrite-target that is not understood")
+        }
+    };
+    let (flags, start) =
+        if is_regex { ("(?i)", regex_start(text)) } else { ("", plain_start(text)) };
+    let condition = Path::Regex(format!("{flags}{}", beginning_with(start, rank)));
+    let message =
+        format!("{text:?} {cause} and has a guard, so paths that begin with {start} are rejected");
+    (condition, rank, route.invalid("path", &message))
+}
+
+fn as_written(
     annotations: &Annotations<'_>,
     path: &ingress::Path,
     is_regex: bool,
@@ -60,18 +108,10 @@ pub(super) fn translate(
     let regex = |pattern: &str| format!("(?i)(?:{pattern}).*");
     let pattern = text.trim_start_matches('^');
     let Ok(parsed) = regex_syntax::parse(pattern) else {
-        // Its requests are unknown, so all that might be its own are rejected. Only a guard makes
-        // that necessary.
-        let literal =
-            pattern.split(|one: char| r"\.+*?()|[]{}^$".contains(one)).next().unwrap_or_default();
-        let key = if super::auth::is_guarded(annotations) { "path" } else { "when.path" };
         let message =
             format!("{text:?} is not a supported regular expression; there is no look-around");
-        return (
-            Path::Regex(format!("{}|$^", regex(literal))),
-            length * RANKS_PER_PATH,
-            route.invalid(key, &message),
-        );
+        let route = route.invalid("when.path", &message);
+        return (Path::Regex(regex(pattern)), length * RANKS_PER_PATH, route);
     };
     let route = match rewrite_target(annotations, path) {
         Some(target) => rewrite(

@@ -58,6 +58,7 @@ pub(crate) struct Infrastructure {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Listener {
     pub(crate) name: String,
+    #[serde(deserialize_with = "super::hostname::one")]
     pub(crate) hostname: String,
     pub(crate) port: u16,
     pub(crate) protocol: String,

@@ -14,6 +14,7 @@ pub(crate) struct Ingress {
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Tls {
+    #[serde(deserialize_with = "super::hostname::list")]
     pub(crate) hosts: Vec<String>,
     pub(crate) secret_name: String,
 }
@@ -21,6 +22,7 @@ pub(crate) struct Tls {
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Rule {
+    #[serde(deserialize_with = "super::hostname::one")]
     pub(crate) host: String,
     pub(crate) http: Paths,
 }

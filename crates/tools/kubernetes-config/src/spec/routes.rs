@@ -1,6 +1,7 @@
 //! The routes of Gateway API. All five kinds have a subset of these fields.
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value as Json;
 
 use super::gateway::Reference;
 
@@ -8,7 +9,9 @@ use super::gateway::Reference;
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Route {
     pub(crate) parent_refs: Vec<Reference>,
+    #[serde(deserialize_with = "super::hostname::list")]
     pub(crate) hostnames: Vec<String>,
+    #[serde(deserialize_with = "rules")]
     pub(crate) rules: Vec<Rule>,
 }
 
@@ -20,6 +23,9 @@ pub(crate) struct Rule {
     pub(crate) filters: Vec<Filter>,
     pub(crate) backend_refs: Vec<BackendRef>,
     pub(crate) timeouts: Timeouts,
+    /// Why it cannot be read. It then has only its matches, if any.
+    #[serde(skip)]
+    pub(crate) error: Option<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
@@ -138,4 +144,21 @@ pub(crate) enum Method {
         service: Option<String>,
         method: Option<String>,
     },
+}
+
+/// An unreadable rule must not remove its route, whose requests would then go to other routes.
+fn rules<'d, D: Deserializer<'d>>(input: D) -> Result<Vec<Rule>, D::Error> {
+    let read = |rule: &Json| {
+        Rule::deserialize(rule).unwrap_or_else(|error| {
+            let matches = rule["matches"].as_array().into_iter().flatten().map(readable_part);
+            Rule { matches: matches.collect(), error: Some(error.to_string()), ..Rule::default() }
+        })
+    };
+    Ok(Vec::<Json>::deserialize(input)?.iter().map(read).collect())
+}
+
+fn readable_part(json: &Json) -> Match {
+    let only_path =
+        |_| Match { path: Pattern::deserialize(&json["path"]).ok(), ..Match::default() };
+    Match::deserialize(json).unwrap_or_else(only_path)
 }

@@ -4,7 +4,10 @@
 
 mod changes;
 mod endpoints;
+mod guards;
+mod hosts;
 mod listeners;
+mod requests;
 mod routes;
 mod services;
 

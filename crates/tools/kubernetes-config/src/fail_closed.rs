@@ -1,0 +1,116 @@
+//! Widens the conditions of a guarded rule that the balancer cannot match, so that a rejecting route
+//! can take their place. Otherwise its requests would go to a less specific, open route.
+
+use std::sync::LazyLock;
+
+use evenkeel_config::contribution::{ContributedRoute, Contribution, Contributions, RejectWith};
+use evenkeel_config::{Config, EmptySource, load};
+
+use crate::output::{Path, Text, When};
+
+/// Well within the limits for the length and the segments of a pattern.
+const MAX_PLAIN_BYTES: usize = 60;
+
+static PROBE: LazyLock<Option<Config>> = LazyLock::new(|| {
+    let text =
+        "kubernetes.ingress.class = 'probe'\nlistener.probe = { bind = ':80', protocol = 'http' }";
+    load(text, "probe", &EmptySource).ok()
+});
+
+/// Whether the balancer accepts these conditions. Its own reader decides, so the two cannot disagree.
+pub(crate) fn is_supported(when: &When) -> bool {
+    let route = ContributedRoute::new("probe", "probe").reject(RejectWith::NoRoute);
+    let mut contribution = Contribution::new();
+    contribution.add_route(when.apply(route));
+
+    let mut contributions = Contributions::default();
+    contributions.set("probe", contribution);
+    PROBE.as_ref().is_some_and(|config| contributions.merge(config).rejected.is_empty())
+}
+
+/// Supported conditions that hold for at least the same requests.
+pub(crate) fn widen(when: &When, rank: u16) -> When {
+    let mut wider = When { host: when.host.clone(), ..When::default() };
+    let mut try_change = |change: &dyn Fn(&mut When)| {
+        let mut changed = wider.clone();
+        change(&mut changed);
+        if is_supported(&changed) {
+            wider = changed;
+        }
+    };
+
+    // Each condition is first set in a weak form, and then as it is written.
+    let start = match &when.path {
+        Path::Any => "/",
+        Path::Exact(path) | Path::Prefix(path) => plain_start(path),
+        Path::Regex(regex) => regex_start(regex),
+    };
+    for path in [Path::Regex(beginning_with(start, rank)), when.path.clone()] {
+        try_change(&|wider| wider.path = path.clone());
+    }
+    try_change(&|wider| wider.method.clone_from(&when.method));
+
+    let any = Text::Regex(beginning_with("", rank));
+    for (name, written) in &when.headers {
+        for value in [&any, written] {
+            try_change(&|wider| drop(wider.headers.insert(name.clone(), value.clone())));
+        }
+    }
+    for (name, written) in &when.query {
+        for value in [&any, written] {
+            try_change(&|wider| drop(wider.query.insert(name.clone(), value.clone())));
+        }
+    }
+    wider
+}
+
+/// A regular expression for all that begins with `start`. Its last group matches nothing, and keeps
+/// it from being dropped as a duplicate of an open route, or of one with a lower rank.
+pub(crate) fn beginning_with(start: &str, rank: u16) -> String {
+    format!("{start}(?s:.*)(?:${rank})?")
+}
+
+/// The beginning of a path that has only one spelling, and needs no escapes in any pattern.
+pub(crate) fn plain_start(path: &str) -> &str {
+    if !path.starts_with('/') || path.contains("/..") {
+        return "/";
+    }
+
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/-_".contains(byte);
+    let length = path.bytes().take(MAX_PLAIN_BYTES).take_while(is_plain).count();
+    let start = &path[..length];
+    start.find("//").map_or(start, |at| &start[..=at])
+}
+
+/// What all paths begin with that a regular expression matches, even if it cannot be parsed.
+pub(crate) fn regex_start(regex: &str) -> &str {
+    if may_have_outer_alternative(regex) {
+        return "/";
+    }
+
+    let regex = regex.trim_start_matches('^');
+    let start = plain_start(regex);
+    let is_last_optional =
+        regex.strip_prefix(start).is_some_and(|rest| rest.starts_with(['?', '*', '{']));
+    if is_last_optional && start != "/" { &start[..start.len() - 1] } else { start }
+}
+
+fn may_have_outer_alternative(regex: &str) -> bool {
+    let mut depth = 0_usize;
+    let mut is_in_class = false;
+    let mut characters = regex.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => drop(characters.next()),
+            '[' => is_in_class = true,
+            ']' => is_in_class = false,
+            _ if is_in_class => {}
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            '|' if depth == 0 => return true,
+            _ => {}
+        }
+    }
+    // With an unclosed bracket, the extent of an alternative is unknown.
+    (depth > 0 || is_in_class) && regex.contains('|')
+}
