@@ -12,6 +12,7 @@
 
 mod acme;
 mod agents;
+mod differential;
 mod http;
 mod manual;
 mod pair;

@@ -87,13 +87,14 @@ impl RouteConditions {
         self.expanded().any(|when| when.covers(&Self::default()))
     }
 
-    /// Whether this matches every request that `other` matches.
-    fn covers(&self, other: &Self) -> bool {
+    /// Whether this matches every request that `other` matches. Both must be
+    /// [expanded](Self::expanded).
+    pub fn covers(&self, other: &Self) -> bool {
         self.covers_common(other, other)
     }
 
-    /// Whether this matches every request that both others match.
-    fn covers_common(&self, one: &Self, other: &Self) -> bool {
+    /// Whether this matches every request that both others match. All must be expanded.
+    pub fn covers_common(&self, one: &Self, other: &Self) -> bool {
         let either = |holds: &dyn Fn(&Self) -> bool| holds(one) || holds(other);
         let has_pairs = |pairs: fn(&Self) -> &Vec<(String, ValueMatcher)>| {
             pairs(self).iter().all(|pair| either(&|inner| implies(pairs(inner), pair)))
@@ -123,7 +124,7 @@ impl RouteConditions {
     }
 }
 
-fn host_covers(outer: Option<&HostPattern>, inner: Option<&HostPattern>) -> bool {
+pub(crate) fn host_covers(outer: Option<&HostPattern>, inner: Option<&HostPattern>) -> bool {
     let Some(outer) = outer else { return true };
     let Some(inner) = inner else { return false };
     outer == inner
@@ -136,7 +137,7 @@ fn host_covers(outer: Option<&HostPattern>, inner: Option<&HostPattern>) -> bool
         }
 }
 
-fn hosts_overlap(one: &HostPattern, other: &HostPattern) -> bool {
+pub(crate) fn hosts_overlap(one: &HostPattern, other: &HostPattern) -> bool {
     match (one.host(), other.host()) {
         (HostMatcher::Regex(_), HostMatcher::Below(_))
         | (HostMatcher::Below(_), HostMatcher::Regex(_)) => true,
@@ -151,7 +152,7 @@ fn only_path(pattern: &PathPattern) -> Option<String> {
     is_exact.then(|| pattern.to_string())
 }
 
-fn path_covers(outer: Option<&PathPattern>, inner: Option<&PathPattern>) -> bool {
+pub(crate) fn path_covers(outer: Option<&PathPattern>, inner: Option<&PathPattern>) -> bool {
     let Some(outer) = outer else { return true };
     if outer.regex().is_some() {
         return inner == Some(outer)
@@ -166,7 +167,7 @@ fn path_covers(outer: Option<&PathPattern>, inner: Option<&PathPattern>) -> bool
     has_length && outer.segments().iter().zip(segments).all(|(a, b)| a.is_none() || a == b)
 }
 
-fn paths_overlap(one: &PathPattern, other: &PathPattern) -> bool {
+pub(crate) fn paths_overlap(one: &PathPattern, other: &PathPattern) -> bool {
     let mut segments = one.segments().iter().zip(other.segments());
     if !segments.all(|(a, b)| a.is_none() || b.is_none() || a == b) {
         return false;

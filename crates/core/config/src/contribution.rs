@@ -10,7 +10,10 @@ mod listener;
 mod literal;
 mod merge;
 mod objects;
+mod outranked;
+mod precedence;
 mod rejection;
+mod substitute;
 mod words;
 
 pub use listener::ContributedListener;
@@ -20,6 +23,7 @@ pub use objects::{
     ContributedCertificate, ContributedPool, ContributedRoute, Contribution, RejectWith,
     SharedRoute,
 };
+pub use precedence::GuardPrecedence;
 pub use rejection::Rejection;
 
 pub use crate::origin::{ObjectKind, Origin};

@@ -1,5 +1,7 @@
 //! Discovery from a server that behaves like the Engine API of Docker or Podman.
 
+mod beside_traefik;
+mod guards;
 mod labels;
 
 use std::io::Write;
@@ -72,7 +74,16 @@ impl Daemon {
 fn serve(call: ServerConnection, state: &Mutex<DaemonState>) {
     let mut wire = call.into_reader();
     let Ok(head) = wire.head() else { return };
-    let (path, query) = head.word(1).split_once("?filters=").unwrap();
+    let url = head.word(1).trim_start_matches("/v1.44");
+    if let Some(body) = traefik_resource(url, &state.lock().unwrap().containers) {
+        let body = if head.word(0) == "HEAD" { String::new() } else { body.to_string() };
+        let fields =
+            format!("api-version: 1.44\r\nconnection: close\r\ncontent-length: {}", body.len());
+        let _ = write!(wire.stream(), "HTTP/1.1 200 OK\r\n{fields}\r\n\r\n{body}");
+        return;
+    }
+
+    let (path, query) = url.split_once("?filters=").unwrap();
     let mut parts = query.split('%');
     let mut filters = parts.next().unwrap().to_owned();
     for part in parts {
@@ -130,6 +141,24 @@ fn serve(call: ServerConnection, state: &Mutex<DaemonState>) {
         wire.stream(),
         "HTTP/1.1 {status}\r\n{podman}content-length: {length}\r\n\r\n{body}"
     );
+}
+
+/// The parts of the API that only Traefik reads.
+fn traefik_resource(url: &str, containers: &[Json]) -> Option<Json> {
+    match url {
+        "/_ping" | "/version" => return Some(json!({ "ApiVersion": "1.44" })),
+        "/containers/json" | "/containers/json?all=1" => return Some(containers.into()),
+        _ => {}
+    }
+
+    let id = url.strip_prefix("/containers/")?.strip_suffix("/json")?;
+    let found = containers.iter().find(|container| container["Id"] == id)?;
+    let port = format!("{}/tcp", found["Ports"][0]["PrivatePort"]);
+    Some(json!({
+        "Id": id, "Name": found["Names"][0], "State": { "Status": "running", "Running": true },
+        "Config": { "Labels": found["Labels"] },
+        "NetworkSettings": { "Ports": { port: null }, "Networks": found["NetworkSettings"]["Networks"] },
+    }))
 }
 
 impl Drop for Daemon {

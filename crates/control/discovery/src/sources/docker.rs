@@ -4,7 +4,10 @@ mod containers;
 mod daemon;
 mod definition;
 mod labels;
+mod own_labels;
 mod routes;
+#[cfg(test)]
+mod tests;
 mod traefik;
 
 use std::collections::HashSet;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_types::PoolName;
 
 use super::files::{NO_FILES, RestrictedSource};
 use super::objects::{ContributedPool, ContributedRoute};
@@ -11,29 +11,7 @@ use crate::diagnostics::problem::Position;
 use crate::origin::{ObjectKind, Origin};
 use crate::read::{NamedTable, PoolReference, ReadContext, Reader};
 use crate::sections::route::reader::{EarlierRoutes, read_route};
-use crate::tree::{Data, Table};
 use crate::{Action, Check, DiscoverySource, Extensions, Jwt, Pool, Protocol, Route};
-
-/// The keys that restrict no access. Any other one may, even if it is misspelt.
-const UNGUARDED_KEYS: [&str; 17] = [
-    "name",
-    "when",
-    "order",
-    "rank",
-    "pool",
-    "endpoint",
-    "split",
-    "split_by",
-    "redirect",
-    "rewrite",
-    "rewrite_response",
-    "headers",
-    "timeouts",
-    "compress",
-    "mirror",
-    "errors",
-    "files",
-];
 
 /// All that the meaning of a route's keys depends on in its listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,36 +55,6 @@ pub(super) fn route(
     let route = route.ok_or_else(|| Rejection::new(origin.clone(), "name", "it is not valid"))?;
     let route = Arc::new(Route { origin: Some(origin.clone()), ..route });
     Ok(CheckedRoute { route, uses: uses.into() })
-}
-
-/// What takes the place of a rejected route that may have access rules: its conditions, with which
-/// it rejects requests. `None` if they are invalid too, since no request is then known to be its own.
-pub(super) fn substitute(
-    cx: &ReadContext<'_>,
-    object: &ContributedRoute,
-    origin: &Origin,
-    listener: &ListenerContext,
-) -> Option<Arc<Route>> {
-    let members = object.keys.members();
-    let is_guarded = members.iter().any(|member| match member.name.as_str() {
-        "respond" => !responds_with_success(&member.value.data),
-        name => !UNGUARDED_KEYS.contains(&name),
-    });
-    if !(is_guarded || object.fails_closed || object.rejects.is_some()) {
-        return None;
-    }
-    let kept = members.iter().filter(|one| ["when", "order", "rank"].contains(&one.name.as_str()));
-    let mut keys = Table::from_iter(kept.map(|one| (one.name.clone(), one.value.clone())));
-    keys.number();
-    let invalid = object.invalid.clone().filter(|(key, _)| key.starts_with("when."));
-    let rejects = Some(Reason::RouteInvalid);
-    let conditions = ContributedRoute { keys, invalid, rejects, ..object.clone() };
-    route(cx, &conditions, origin, listener).ok().map(|checked| checked.route)
-}
-
-fn responds_with_success(respond: &Data) -> bool {
-    let status = respond.as_table().and_then(|table| table.get("status"));
-    status.is_some_and(|status| matches!(status.data, Data::Integer(..400)))
 }
 
 pub(super) fn missing_pool(cx: &ReadContext<'_>, using: &PoolReference) {

@@ -12,7 +12,9 @@ use super::check::{self, CheckedRoute, ListenerContext};
 use super::files::{MemoryFiles, ReadAuthorities, RestrictedSource};
 use super::listener::{self, CheckedListener, ContributedListener};
 use super::objects::{ContributedCertificate, ContributedPool, ContributedRoute, Contribution};
+use super::outranked::{self, Competitor};
 use super::rejection::Rejection;
+use super::substitute::{Substitute, substitute};
 use crate::diagnostics::problem::Position;
 use crate::limits::{MAX_LISTENERS, MAX_POOLS, MAX_ROUTES};
 use crate::origin::{ObjectKind, Origin};
@@ -48,7 +50,7 @@ pub struct Merged {
     pub certificates: Vec<(Origin, ContributedCertificate)>,
     /// The TLS settings of the accepted listeners.
     pub tls_files: Vec<Arc<TlsFiles>>,
-    /// The objects that are not in `config`.
+    /// The objects that are not in `config`, and the routes that lose requests to a guard.
     pub rejected: Vec<Rejection>,
 }
 
@@ -69,8 +71,8 @@ type Entry<O, R> = (Arc<O>, Option<R>);
 struct RouteResult {
     context: ListenerContext,
     checked: Result<CheckedRoute, Rejection>,
-    /// See [`check::substitute`]; read when it is first needed.
-    substitute: OnceLock<Option<Arc<Route>>>,
+    /// Read when it is first needed.
+    substitute: OnceLock<Option<Substitute>>,
 }
 
 impl Contributions {
@@ -189,6 +191,8 @@ struct Merge<'m> {
     added_listeners: Vec<&'m CheckedListener>,
     /// Only for listeners that contributed routes name.
     routes: HashMap<&'m str, ListenerRoutes<'m>>,
+    /// The routes with a guard precedence, by their listeners.
+    competitors: HashMap<&'m str, Vec<Competitor<'m>>>,
     route_count: usize,
     /// How many routes a listener gets on average.
     expected_routes: usize,
@@ -216,6 +220,7 @@ impl<'m> Merge<'m> {
             base,
             listeners: base.listeners.iter().map(|one| (one.name.as_str(), &**one)).collect(),
             routes: HashMap::default(),
+            competitors: HashMap::default(),
             route_count: base.listeners.iter().map(|listener| listener.routes().len()).sum(),
             expected_routes: 0,
             pools: base.pools.iter().map(|pool| (pool.name.as_str(), &**pool)).collect(),
@@ -301,7 +306,7 @@ impl<'m> Merge<'m> {
     /// `rejected_pools` are those of the route's source.
     fn add_route(
         &mut self,
-        object: &ContributedRoute,
+        object: &'m ContributedRoute,
         origin: &Origin,
         result: &'m mut Option<RouteResult>,
         rejected_pools: &HashSet<&str>,
@@ -322,18 +327,28 @@ impl<'m> Merge<'m> {
             let checked = self.read(&object.files, |cx| check::route(cx, object, origin, &context));
             RouteResult { context, checked, substitute: OnceLock::new() }
         });
-        let RouteResult { context, checked, substitute } = &*result.insert(known);
+        let RouteResult { context, checked, substitute: cached } = &*result.insert(known);
         let added = checked.as_ref().map_err(Clone::clone).and_then(|checked| {
             self.check_pools(checked, protocol, origin, rejected_pools);
             Rejection::take(self.cx, origin, &object.keys)?;
             self.insert_route(listener, &checked.route, origin)
         });
-        if added.is_err()
-            && let Some(route) =
-                substitute.get_or_init(|| check::substitute(self.cx, object, origin, context))
+
+        let competitor = if let (Ok(()), Ok(checked)) = (&added, checked) {
+            Competitor::new(object, &checked.route, false)
+        } else if let Some(Substitute { route, is_incomplete }) =
+            cached.get_or_init(|| substitute(self.cx, object, origin, context))
         {
-            // It is not needed if another route has its conditions.
-            let _ = self.insert_route(listener, route, origin);
+            if !object.precedence.as_ref().is_some_and(|own| own.is_overlap_only) {
+                // It is not needed if another route has its conditions.
+                let _ = self.insert_route(listener, route, origin);
+            }
+            Competitor::new(object, route, *is_incomplete)
+        } else {
+            None
+        };
+        if let Some(competitor) = competitor {
+            self.competitors.entry(listener.name.as_str()).or_default().push(competitor);
         }
         added
     }
@@ -388,7 +403,14 @@ impl<'m> Merge<'m> {
             self.added_listeners.iter().filter_map(|one| one.tls_files.clone()).collect();
         for listener in &mut config.listeners {
             let routes = self.routes.remove(listener.name.as_str());
-            let Some(routes) = routes.filter(|routes| !routes.added.is_empty()) else { continue };
+            let Some(mut routes) = routes else { continue };
+            if let Some(competitors) = self.competitors.get(listener.name.as_str()) {
+                self.rejected.extend(outranked::close(listener, competitors, &mut routes.added));
+            }
+            if routes.added.is_empty() {
+                continue;
+            }
+
             match &mut Arc::make_mut(listener).service {
                 Service::Http(http) => Arc::make_mut(http).routes.extend(routes.added),
                 Service::Tcp(tcp) => tcp.routes.extend(routes.added),

@@ -8,6 +8,7 @@ use evenkeel_types::Reason;
 use super::files::MemoryFiles;
 use super::listener::ContributedListener;
 use super::literal::{self, escape_template};
+use super::precedence::GuardPrecedence;
 use crate::Target;
 use crate::tree::{Table, Value};
 
@@ -78,6 +79,7 @@ pub struct ContributedRoute {
     pub(super) files: MemoryFiles,
     pub(super) rejects: Option<Reason>,
     pub(super) fails_closed: bool,
+    pub(super) precedence: Option<Arc<GuardPrecedence>>,
 }
 
 /// A finished route. Its clones are recognised as unchanged without comparing their keys.
@@ -122,6 +124,7 @@ impl ContributedRoute {
             files: MemoryFiles::default(),
             rejects: None,
             fails_closed: false,
+            precedence: None,
         }
     }
 
@@ -237,6 +240,13 @@ impl ContributedRoute {
     /// If the route is invalid, it rejects its requests even if it has no access rules.
     pub fn fail_closed(mut self) -> Self {
         self.fails_closed = true;
+        self
+    }
+
+    /// Keeps it from outranking guards. Only for the sources in this workspace.
+    #[doc(hidden)]
+    pub fn guard_precedence(mut self, precedence: GuardPrecedence) -> Self {
+        self.precedence = Some(Arc::new(precedence));
         self
     }
 

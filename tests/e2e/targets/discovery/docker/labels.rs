@@ -14,12 +14,12 @@ use crate::support::{launch, run_in, start};
 const SHOP: &str = "evenkeel.route.shop.when.host=shop.test";
 
 /// `labels` are `KEY=VALUE`.
-fn labelled(origin: &Origin, labels: &[&str]) -> Json {
+pub(super) fn labelled(origin: &Origin, labels: &[&str]) -> Json {
     let labels = labels.iter().map(|label| label.split_once('=').unwrap()).collect();
     with(&container(origin.name(), &origin.to_string()), "/Labels", labels)
 }
 
-fn config(daemon: &Daemon, keys: &str) -> String {
+pub(super) fn config(daemon: &Daemon, keys: &str) -> String {
     let address = if keys.contains("address") { "" } else { "address = 'unix:{dir}/docker.sock'" };
     let listener =
         |name: &str| format!("[listener.{name}]\nbind = '127.0.0.1:0'\nprotocol = 'http'\n");
@@ -31,7 +31,7 @@ fn config(daemon: &Daemon, keys: &str) -> String {
 }
 
 /// The container's name, or else the reason.
-fn outcome(listener: SocketAddr, url: &str) -> String {
+pub(super) fn outcome(listener: SocketAddr, url: &str) -> String {
     let (host, path) = url.split_at(url.find('/').unwrap());
     let mut client = Client::connect(listener);
     client.send(format!("GET {path} HTTP/1.1\r\nhost: {host}\r\n\r\n"));

@@ -3,18 +3,15 @@
 //! Containers whose labels define a route alike are replicas, and share its pool. If they define it
 //! differently, each definition becomes a route, and the oldest container wins a conflict.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
-use evenkeel_config::contribution::{ContributedPool, ContributedRoute, Contribution, object_name};
+use evenkeel_config::contribution::{ContributedPool, Contribution, object_name};
 use evenkeel_config::{Config, Docker, Listener, Target};
 use serde_json::Value as Json;
 
 use super::containers::{ContainerReader, label, name};
 use super::definition::Definition;
-use super::traefik;
-
-/// The route keys that take the place of the container's own pool.
-const ACTIONS: [&str; 4] = ["pool", "split", "respond", "redirect"];
+use super::{own_labels, traefik};
 
 struct Service<'c> {
     definition: Definition<'c>,
@@ -24,7 +21,7 @@ struct Service<'c> {
     targets: Vec<Target>,
 }
 
-/// Also returns why containers cannot be reached.
+/// Also returns why containers cannot be reached, and which labels are not understood.
 pub(super) fn translate(
     config: &Config,
     docker: &Docker,
@@ -35,19 +32,33 @@ pub(super) fn translate(
     let listeners: Vec<&Listener> = listeners.map(AsRef::as_ref).collect();
     let mut containers: Vec<&Json> = containers.iter().collect();
     containers.sort_by_key(|container| (container["Created"].as_u64(), name(container)));
+    // `docker compose run` copies the labels of the service.
+    containers.retain(|container| container["Labels"]["com.docker.compose.oneoff"] != "True");
+
+    let is_ready =
+        |container: &Json| container["State"] == "running" && reader.is_healthy(container);
+    let ready = containers.iter().copied().filter(|container| is_ready(container));
+    let traefik = docker.traefik_labels.then(|| traefik::Translator::new(ready, &listeners));
+
     let mut services: Vec<Service<'_>> = Vec::new();
     let mut problems = Vec::new();
     for container in containers {
-        // `docker compose run` copies the labels of the service.
-        if container["Labels"]["com.docker.compose.oneoff"] == "True" {
-            continue;
+        let unknown = own_labels::unknown_label(container);
+        if let Some(label) = unknown {
+            problems.push(format!(
+                "the container {:?} has the unknown label {label:?}",
+                name(container)
+            ));
         }
-        let mut definitions = definitions(container, &listeners);
+
+        let mut definitions = own_labels::definitions(container, &listeners, unknown);
         let is_attached = |network: &&str| reader.is_attached(container, network);
         let mut network = label(container, "network");
         let mut default_port = None;
-        if definitions.is_empty() && docker.traefik_labels {
-            definitions = traefik::definitions(container, &listeners);
+        if definitions.is_empty()
+            && let Some(traefik) = &traefik
+        {
+            definitions = traefik.definitions(container, unknown, &mut problems);
             // Traefik ignores an unknown network, such as one without the prefix of its project.
             let own = traefik::label(container, "traefik.docker.network");
             network = network.or(own.filter(is_attached));
@@ -58,9 +69,7 @@ pub(super) fn translate(
         let network = network.or(docker.network.as_deref().filter(is_attached));
         let pool = label(container, "pool");
         for definition in definitions {
-            let serves = !definition.has_action
-                && container["State"] == "running"
-                && reader.is_healthy(container);
+            let serves = !definition.has_action && is_ready(container);
             let port = definition.port.or(default_port.as_deref());
             let target = serves.then(|| reader.target(container, port, network));
             let known =
@@ -126,54 +135,4 @@ fn contribution(config: &Config, services: &[Service<'_>]) -> Contribution {
         }
     }
     contribution
-}
-
-/// The routes of the labels `evenkeel.route.NAME.KEY`.
-fn definitions<'c>(container: &'c Json, listeners: &[&'c Listener]) -> Vec<Definition<'c>> {
-    let mut keys_by_route: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
-    for (key, value) in labels_below(container, "evenkeel.route.") {
-        let (route, key) = key.split_once('.').unwrap_or((key, ""));
-        keys_by_route.entry(route).or_default().push((key, value));
-    }
-    let definition = |(name, keys): (&str, Vec<(&'c str, &'c str)>)| {
-        let mut route = ContributedRoute::new("", "");
-        let mut definition = Definition {
-            name: name.to_owned(),
-            listeners: listeners.to_vec(),
-            port: label(container, "port"),
-            pool_keys: labels_below(container, "evenkeel.pool.").collect(),
-            ..Definition::default()
-        };
-        let mut has_condition = false;
-        for (key, value) in keys {
-            let first = key.split('.').next().unwrap_or_default();
-            definition.has_action |= ACTIONS.contains(&first);
-            has_condition |= first == "when";
-            match key {
-                "port" => definition.port = Some(value),
-                "listener" => {
-                    definition.listeners.retain(|listener| listener.name.as_str() == value);
-                }
-                _ => route = route.set_word(key, value),
-            }
-        }
-        if !has_condition {
-            // A misspelt condition must not make it the route of all requests.
-            route = route.invalid(
-                "when.host",
-                "a route from labels needs a condition; for all requests, write when.path=/**",
-            );
-        }
-        definition.routes.push(route);
-        definition
-    };
-    keys_by_route.into_iter().map(definition).collect()
-}
-
-fn labels_below<'c>(
-    container: &'c Json,
-    prefix: &'c str,
-) -> impl Iterator<Item = (&'c str, &'c str)> {
-    let labels = container["Labels"].as_object().into_iter().flatten();
-    labels.filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str()?)))
 }

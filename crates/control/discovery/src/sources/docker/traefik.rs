@@ -1,42 +1,193 @@
 //! Translates the HTTP routers in Traefik's labels.
+//!
+//! A router is served only if all labels of its container are understood, and none may restrict its
+//! requests. Otherwise it is closed: it rejects at least the requests that Traefik would give it.
 
-use std::collections::BTreeMap;
+mod conditions;
+mod entry_points;
+mod known_keys;
+mod objects;
+mod rule;
+
+use std::collections::{HashMap, HashSet};
 
 use evenkeel_config::Listener;
-use evenkeel_config::contribution::{ContributedRoute, escape_regex};
+use evenkeel_config::contribution::{ContributedRoute, GuardPrecedence};
 use serde_json::Value as Json;
 
+use super::containers;
 use super::definition::Definition;
+use entry_points::EntryPoints;
+use objects::{ContainerLabels, Keys, Objects};
 
-/// Limits the alternatives and the nesting of a rule.
-const MAX_ALTERNATIVES: usize = 64;
+/// The keys that may restrict access, and are not translated.
+const ROUTER_GUARDS: [&str; 2] = ["middlewares", "tls.options"];
+/// A URL may lead to an authenticating proxy in front of the container.
+const SERVICE_GUARDS: [&str; 2] = ["middlewares", "loadbalancer.server.url"];
 
-/// Values by key, of the routers or services by name.
-type Objects<'c> = BTreeMap<&'c str, BTreeMap<String, &'c str>>;
+/// Knows the names that containers share: Traefik has one namespace for all of them.
+pub(super) struct Translator<'c> {
+    listeners: &'c [&'c Listener],
+    /// Containers define them differently, so Traefik drops them.
+    conflicting_routers: HashSet<&'c str>,
+    guarded_services: HashSet<&'c str>,
+}
 
-pub(super) fn definitions<'c>(
-    container: &'c Json,
-    listeners: &[&'c Listener],
-) -> Vec<Definition<'c>> {
-    let is_enabled = label(container, "traefik.enable")
-        .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
-    if !is_enabled {
-        return Vec::new();
-    }
-    let services = objects(container, "traefik.http.services.");
-    let routers = objects(container, "traefik.http.routers.");
-    let mut all: Vec<_> =
-        routers.iter().map(|(name, keys)| router(name, keys, &services, listeners)).collect();
-    for (definition, keys) in all.iter_mut().zip(routers.values()) {
-        if has_tls_twin(keys, &routers) {
-            definition.listeners.retain(|listener| listener.tls.is_none());
+/// Why a router rejects its requests.
+#[derive(Clone)]
+struct Closure {
+    key: &'static str,
+    message: String,
+}
+
+impl<'c> Translator<'c> {
+    /// `ready` are the containers that are running and healthy. Traefik reads no others.
+    pub(super) fn new(
+        ready: impl Iterator<Item = &'c Json>,
+        listeners: &'c [&'c Listener],
+    ) -> Self {
+        let mut routers = HashMap::new();
+        let mut conflicting_routers = HashSet::new();
+        let mut guarded_services = HashSet::new();
+        for labels in ready.map(ContainerLabels::read).filter(|one| one.enable == Some(true)) {
+            for (name, keys) in labels.routers {
+                if *routers.entry(name).or_insert_with(|| keys.clone()) != keys {
+                    conflicting_routers.insert(name);
+                }
+            }
+            for (name, keys) in labels.services {
+                if guard(&keys, SERVICE_GUARDS).is_some() {
+                    guarded_services.insert(name);
+                }
+            }
         }
+        Self { listeners, conflicting_routers, guarded_services }
     }
-    // A router that only redirects to HTTPS has no listener if `tls.redirect_from` does that.
-    if all.iter().any(|one| !one.listeners.is_empty()) {
-        all.retain(|one| !one.listeners.is_empty());
+
+    /// `unknown_label` is one with our own prefix.
+    pub(super) fn definitions(
+        &self,
+        container: &'c Json,
+        unknown_label: Option<&'c str>,
+        problems: &mut Vec<String>,
+    ) -> Vec<Definition<'c>> {
+        let mut labels = ContainerLabels::read(container);
+        labels.unknown = labels.unknown.or(unknown_label);
+        match labels.enable {
+            Some(false) => return Vec::new(),
+            Some(true) => problems.extend(labels.ignored.iter().map(|label| {
+                let name = containers::name(container);
+                format!("the label {label:?} of the container {name:?} is ignored, as in Traefik 3")
+            })),
+            None => {}
+        }
+
+        let damage = damage(&labels);
+        let mut all: Vec<_> = labels
+            .routers
+            .keys()
+            .flat_map(|name| self.router(name, &labels, damage.as_ref()))
+            .collect();
+
+        // A router without a listener is reported only if that leaves the container without routes.
+        if all.iter().any(|one| !one.listeners.is_empty()) {
+            all.retain(|one| !one.listeners.is_empty());
+        }
+        all
     }
-    all
+
+    fn router(
+        &self,
+        name: &str,
+        labels: &ContainerLabels<'c>,
+        damage: Option<&Closure>,
+    ) -> Vec<Definition<'c>> {
+        let keys = &labels.routers[name];
+        let rule = keys.get("rule").copied().unwrap_or_default();
+        let entry_points = EntryPoints::new(keys, &labels.routers);
+        let (mut listeners, mut others): (Vec<_>, Vec<_>) = self
+            .listeners
+            .iter()
+            .copied()
+            .partition(|one| entry_points.include(one, self.listeners));
+        let priority = keys.get("priority").and_then(|text| known_keys::integer(text));
+        let mut precedence = GuardPrecedence {
+            priority: priority.filter(|own| *own != 0).or(i64::try_from(rule.len()).ok()),
+            groups: entry_points.groups(),
+            guarded_groups: entry_points.shared_groups(),
+            ..GuardPrecedence::default()
+        };
+
+        let service = self.open_service(name, keys, &labels.services);
+        // Traefik exposes containers by default. We do not serve those, but their guards count.
+        let is_enabled = labels.enable.is_some();
+        let Some(closure) = damage.or(service.as_ref().err()) else {
+            let routes = conditions::exact(rule).into_iter();
+            let routes = routes.map(|route| route.guard_precedence(precedence.clone())).collect();
+            let open = open_definition(name, routes, listeners, service.ok().flatten());
+            return Vec::from_iter(is_enabled.then_some(open));
+        };
+
+        precedence.is_incomplete = damage.is_some() && service.is_err();
+        if !entry_points.lack_listener(self.listeners) {
+            others.clear();
+        }
+        if !is_enabled {
+            others.append(&mut listeners);
+        }
+
+        let closed = |listeners, is_overlap_only| {
+            let close = |route: ContributedRoute| {
+                let precedence = GuardPrecedence { is_overlap_only, ..precedence.clone() };
+                route
+                    .invalid(closure.key, &closure.message)
+                    .fail_closed()
+                    .guard_precedence(precedence)
+            };
+            Definition {
+                name: name.to_owned(),
+                routes: conditions::widened(rule).into_iter().map(close).collect(),
+                listeners,
+                has_action: true,
+                is_closed: true,
+                ..Definition::default()
+            }
+        };
+        vec![closed(listeners, false), closed(others, true)]
+    }
+
+    /// The keys of a router's service, if it has any, unless the router must be closed.
+    fn open_service<'s>(
+        &self,
+        router: &str,
+        keys: &Keys<'_>,
+        services: &'s Objects<'c>,
+    ) -> Result<Option<&'s Keys<'c>>, Closure> {
+        let closed = |key, message: &str| Err(Closure { key, message: message.to_owned() });
+        if let Some(key) = guard(keys, ROUTER_GUARDS) {
+            return closed(key, "Traefik's label is not supported, and may restrict access");
+        }
+        if self.conflicting_routers.contains(router) {
+            return closed("name", "another container defines this router differently");
+        }
+
+        let name = match (keys.get("service"), services.keys().next()) {
+            (Some(name), _) => name.strip_suffix("@docker").unwrap_or(name),
+            (None, None) => return Ok(None),
+            (None, Some(only)) if services.len() == 1 => only,
+            _ => return closed("service", "it must name one of the container's services"),
+        };
+        let Some(service) = services.get(name) else {
+            return closed("service", "its service is not in this container's labels");
+        };
+        if guard(service, SERVICE_GUARDS).is_some() || self.guarded_services.contains(name) {
+            return closed(
+                "service",
+                "`middlewares` and `server.url` of a service are not supported, and may restrict access",
+            );
+        }
+        Ok(Some(service))
+    }
 }
 
 /// Traefik's labels are case-insensitive.
@@ -51,268 +202,44 @@ pub(super) fn lowest_port(container: &Json) -> Option<String> {
     tcp.filter_map(|port| port["PrivatePort"].as_u64()).min().map(|port| port.to_string())
 }
 
-/// Keys are case-insensitive, but names are not.
-fn objects<'c>(container: &'c Json, prefix: &str) -> Objects<'c> {
-    let mut objects = Objects::new();
-    for (label, value) in container["Labels"].as_object().into_iter().flatten() {
-        if let Some((start, rest)) = label.split_at_checked(prefix.len())
-            && start.eq_ignore_ascii_case(prefix)
-            && let Some(((name, key), value)) = rest.split_once('.').zip(value.as_str())
-        {
-            objects.entry(name).or_default().insert(key.to_ascii_lowercase(), value);
-        }
-    }
-    objects
+fn guard(keys: &Keys<'_>, guards: [&'static str; 2]) -> Option<&'static str> {
+    guards.into_iter().find(|key| keys.contains_key(*key))
 }
 
-fn router<'c>(
+/// Why all routers of a container are closed: a guard may be meant for any of them.
+fn damage(labels: &ContainerLabels<'_>) -> Option<Closure> {
+    if let Some(label) = labels.unknown {
+        let message = format!("the label {label:?} is not understood, and may restrict access");
+        return Some(Closure { key: "labels", message });
+    }
+
+    let (name, _) = labels.routers.iter().find(|(_, keys)| {
+        guard(keys, ROUTER_GUARDS).is_some()
+            && !keys.get("rule").is_some_and(|rule| conditions::is_valid(rule))
+    })?;
+    let message = format!("the router {name:?} has no valid rule, and may restrict access");
+    Some(Closure { key: "labels", message })
+}
+
+fn open_definition<'c>(
     name: &str,
-    keys: &BTreeMap<String, &'c str>,
-    services: &Objects<'c>,
-    listeners: &[&'c Listener],
+    routes: Vec<ContributedRoute>,
+    listeners: Vec<&'c Listener>,
+    service: Option<&Keys<'c>>,
 ) -> Definition<'c> {
-    let service = match keys.get("service") {
-        Some(name) => services
-            .get(name.trim_end_matches("@docker"))
-            .map(Some)
-            .ok_or("its service is not in this container's labels"),
-        None if services.len() > 1 => Err("it must name one of the container's services"),
-        None => Ok(services.values().next()),
-    };
-    let setting = |key: &str| service.ok().flatten().and_then(|keys| keys.get(key)).copied();
-    let guard = ["middlewares", "tls.options"]
-        .into_iter()
-        .find(|key| keys.get(*key).is_some_and(|value| !value.is_empty()));
-    let to_route = |terms: Vec<Matcher<'_>>| {
-        let (route, unsupported) = conditions(&terms);
-        match (guard, unsupported, service) {
-            (Some(key), ..) => route
-                .invalid(key, "Traefik's label is not supported, and may restrict access")
-                .fail_closed(),
-            (None, Some(name), _) => {
-                route.invalid("when.rule", &format!("{name} is not supported here"))
-            }
-            (None, None, Err(why)) => route.invalid("service", why).fail_closed(),
-            (None, None, Ok(_)) => route,
-        }
-    };
-    let routes = match keys.get("rule").and_then(|rule| parse(rule)) {
-        Some(alternatives) => alternatives.into_iter().map(to_route).collect(),
-        None => vec![
-            ContributedRoute::new("", "").invalid("when.rule", "the rule is missing or invalid"),
-        ],
-    };
-    let needs_tls = is_tls_router(keys);
-    let is_chosen = |listener: &&Listener| {
-        let has_tls = listener.tls.is_some();
-        let is_named = |entry: &str| match entry.trim() {
-            name if listeners.iter().any(|one| one.name.as_str() == name) => {
-                name == listener.name.as_str()
-            }
-            "web" | "http" => !has_tls,
-            "websecure" | "https" => has_tls,
-            _ => false,
-        };
-        (has_tls || !needs_tls)
-            && keys.get("entrypoints").is_none_or(|list| list.split(',').any(is_named))
-    };
+    let setting = |key: &str| service?.get(key).copied();
     let pool_keys = match setting("loadbalancer.server.scheme") {
         Some("https") => vec![("tls", "true")],
         Some("h2c") => vec![("protocol", "http2")],
         _ => Vec::new(),
     };
+    let port = setting("loadbalancer.server.port");
     Definition {
         name: name.to_owned(),
         routes,
-        listeners: listeners.iter().copied().filter(is_chosen).collect(),
-        has_action: false,
-        is_closed: guard.is_some(),
-        port: setting("loadbalancer.server.port"),
+        listeners,
+        port,
         pool_keys,
-    }
-}
-
-fn is_tls_router(keys: &BTreeMap<String, &str>) -> bool {
-    keys.iter().any(|(key, value)| key.starts_with("tls") && !value.eq_ignore_ascii_case("false"))
-}
-
-/// Whether this is the plain router of a pair with one rule. Traefik gives it no TLS requests.
-fn has_tls_twin(keys: &BTreeMap<String, &str>, routers: &Objects<'_>) -> bool {
-    !is_tls_router(keys)
-        && !keys.contains_key("entrypoints")
-        && routers
-            .values()
-            .any(|other| is_tls_router(other) && other.get("rule") == keys.get("rule"))
-}
-
-/// A route for the matchers that can be translated, and the name of one that cannot.
-fn conditions<'r>(terms: &[Matcher<'r>]) -> (ContributedRoute, Option<&'r str>) {
-    let mut route = ContributedRoute::new("", "");
-    let (mut has_host, mut has_path, mut unsupported) = (false, false, None);
-    for Matcher { name, argument } in terms {
-        route = match name.to_ascii_lowercase().as_str() {
-            // Version 2 has regular expressions in braces.
-            _ if argument.contains('{') => {
-                unsupported = Some("a pattern in braces");
-                route
-            }
-            "host" if !std::mem::replace(&mut has_host, true) => route.host(argument),
-            "path" if !std::mem::replace(&mut has_path, true) => route.path(argument),
-            "pathprefix" if *argument == "/" => route,
-            // It ends anywhere, not only between segments.
-            "pathprefix" if !std::mem::replace(&mut has_path, true) => {
-                // Precedence counts only whole segments, so `/api` and `/api-docs` need a rank.
-                let rank = u16::try_from(argument.len()).unwrap_or(u16::MAX);
-                route.path_pattern(&format!("~{}.*", escape_regex(argument))).set("rank", rank)
-            }
-            _ => {
-                unsupported = Some(*name);
-                route
-            }
-        };
-    }
-    (route, unsupported)
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Matcher<'r> {
-    name: &'r str,
-    argument: &'r str,
-}
-
-/// A rule holds if all matchers of one alternative do.
-type Alternatives<'r> = Vec<Vec<Matcher<'r>>>;
-
-fn parse(rule: &str) -> Option<Alternatives<'_>> {
-    let mut parser = Parser { rest: rule };
-    parser.any(0).filter(|_| parser.rest.trim().is_empty())
-}
-
-struct Parser<'r> {
-    rest: &'r str,
-}
-
-impl<'r> Parser<'r> {
-    fn any(&mut self, depth: usize) -> Option<Alternatives<'r>> {
-        let mut alternatives = self.all(depth)?;
-        while self.skip("||") {
-            alternatives.extend(self.all(depth)?);
-        }
-        (alternatives.len() <= MAX_ALTERNATIVES).then_some(alternatives)
-    }
-
-    fn all(&mut self, depth: usize) -> Option<Alternatives<'r>> {
-        let mut left = self.term(depth)?;
-        while self.skip("&&") {
-            let right =
-                self.term(depth).filter(|right| left.len() * right.len() <= MAX_ALTERNATIVES)?;
-            left = left
-                .iter()
-                .flat_map(|one| right.iter().map(|other| [one.as_slice(), other].concat()))
-                .collect();
-        }
-        Some(left)
-    }
-
-    fn term(&mut self, depth: usize) -> Option<Alternatives<'r>> {
-        if depth > MAX_ALTERNATIVES {
-            return None;
-        }
-        if self.skip("!") {
-            return self
-                .term(depth + 1)
-                .map(|_| vec![vec![Matcher { name: "negation", argument: "" }]]);
-        }
-        if self.skip("(") {
-            return self.any(depth + 1).filter(|_| self.skip(")"));
-        }
-        let (name, rest) = self.rest.split_once('(')?;
-        self.rest = rest;
-        // In version 2, a matcher takes several alternatives.
-        let mut alternatives = Vec::new();
-        loop {
-            let quote = ["`", "\""].into_iter().find(|quote| self.skip(quote))?;
-            let (argument, rest) = self.rest.split_once(quote)?;
-            self.rest = rest;
-            alternatives.push(vec![Matcher { name: name.trim(), argument }]);
-            if !self.skip(",") {
-                return self.skip(")").then_some(alternatives);
-            }
-        }
-    }
-
-    fn skip(&mut self, token: &str) -> bool {
-        self.rest.trim_start().strip_prefix(token).map(|rest| self.rest = rest).is_some()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn expanded(rule: &str) -> Option<String> {
-        let all = |terms: Vec<Matcher<'_>>| {
-            terms
-                .iter()
-                .map(|one| format!("{}:{}", one.name, one.argument))
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
-        parse(rule)
-            .map(|alternatives| alternatives.into_iter().map(all).collect::<Vec<_>>().join(" | "))
-    }
-
-    #[test]
-    fn rules_expand_to_alternatives() {
-        for (rule, expected) in [
-            ("Host(`a`)", "Host:a"),
-            ("Host(`a`, \"b\")", "Host:a | Host:b"),
-            ("Host(`a`) || Host(`b`) && Path(`/)`)", "Host:a | Host:b Path:/)"),
-            (
-                " ( Host(`a`)||Host(`b`) ) && PathPrefix(`/x`) ",
-                "Host:a PathPrefix:/x | Host:b PathPrefix:/x",
-            ),
-            ("Host(`a`) && !(Path(`/x`) || Path(`/y`))", "Host:a negation:"),
-        ] {
-            assert_eq!(expanded(rule).as_deref(), Some(expected));
-        }
-    }
-
-    #[test]
-    fn a_plain_router_leaves_tls_to_its_twin() {
-        for (key, value, expected) in [
-            ("middlewares", "to-https", true),
-            ("tls", "False", true),
-            ("entrypoints", "websecure", false),
-            ("rule", "Host(`b`)", false),
-        ] {
-            let mut container = serde_json::json!({ "Labels": { "a.rule": "Host(`a`)", "b.rule": "Host(`a`)", "b.tls": "true" } });
-            container["Labels"][format!("a.{key}")] = value.into();
-            let routers = objects(&container, "");
-            assert_eq!(has_tls_twin(&routers["a"], &routers), expected, "{key}");
-            assert!(!has_tls_twin(&routers["b"], &routers));
-        }
-    }
-
-    #[test]
-    fn patterns_of_version_2_are_not_taken_literally() {
-        let rule = parse("PathPrefix(`/u/{id:[0-9]+}`)").unwrap();
-        assert_eq!(conditions(&rule[0]).1, Some("a pattern in braces"));
-    }
-
-    #[test]
-    fn broken_and_oversized_rules_are_rejected() {
-        let wide = ["(Host(`a`) || Host(`b`))"; 7].join(" && ");
-        for rule in [
-            "",
-            "Host(a)",
-            "Host(`a`",
-            "Host(`a`) &&",
-            "Host(`a`) Path(`/`)",
-            &"(".repeat(100_000),
-            &wide,
-        ] {
-            assert_eq!(expanded(rule), None);
-        }
+        ..Definition::default()
     }
 }

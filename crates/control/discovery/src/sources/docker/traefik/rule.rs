@@ -1,0 +1,164 @@
+//! Parses the rule of a router.
+
+/// Limits the alternatives and the nesting of a rule.
+const MAX_ALTERNATIVES: usize = 64;
+
+/// The matchers of versions 2 and 3.
+const MATCHERS: &str = "ClientIP Header HeaderRegexp Headers HeadersRegexp Host HostHeader \
+    HostRegexp Method Path PathPrefix PathRegexp Query QueryRegexp";
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Matcher<'r> {
+    /// One of [`MATCHERS`], or a description of syntax that is not interpreted.
+    pub(super) name: &'static str,
+    pub(super) argument: &'r str,
+}
+
+/// A rule holds if all matchers of one alternative do.
+type Alternatives<'r> = Vec<Vec<Matcher<'r>>>;
+
+pub(super) fn parse(rule: &str) -> Option<Alternatives<'_>> {
+    let mut parser = Parser { rest: rule };
+    parser.any(0).filter(|_| parser.rest.trim().is_empty())
+}
+
+/// For a rule that cannot be parsed: the hosts and paths that it mentions, each as an alternative.
+pub(super) fn mentioned(rule: &str) -> Alternatives<'_> {
+    let starts = rule.match_indices(['H', 'h', 'P', 'p']);
+    let matchers = starts.filter_map(|(at, _)| Parser { rest: &rule[at..] }.matcher());
+    let (mut hosts, mut others): (Vec<_>, Vec<_>) =
+        matchers.flatten().partition(|terms| terms[0].name.starts_with("Host"));
+
+    // Without `||`, each request has one of the hosts.
+    if hosts.is_empty() || rule.contains("||") {
+        others.retain(|terms| terms[0].name.starts_with("Path"));
+        hosts.append(&mut others);
+    }
+    hosts
+}
+
+/// Traefik accepts `PathPrefix`, `pathprefix`, `PATHPREFIX` and `Pathprefix`.
+fn known_matcher(written: &str) -> Option<&'static str> {
+    let name = MATCHERS.split(' ').find(|name| name.eq_ignore_ascii_case(written))?;
+    let is_accepted = written == name
+        || written.bytes().all(|byte| byte.is_ascii_uppercase())
+        || written.bytes().skip(1).all(|byte| byte.is_ascii_lowercase());
+    is_accepted.then_some(name)
+}
+
+struct Parser<'r> {
+    rest: &'r str,
+}
+
+impl<'r> Parser<'r> {
+    fn any(&mut self, depth: usize) -> Option<Alternatives<'r>> {
+        let mut alternatives = self.all(depth)?;
+        while self.skip("||") {
+            alternatives.extend(self.all(depth)?);
+        }
+        (alternatives.len() <= MAX_ALTERNATIVES).then_some(alternatives)
+    }
+
+    fn all(&mut self, depth: usize) -> Option<Alternatives<'r>> {
+        let mut left = self.term(depth)?;
+        while self.skip("&&") {
+            let right =
+                self.term(depth).filter(|right| left.len() * right.len() <= MAX_ALTERNATIVES)?;
+            left = left
+                .iter()
+                .flat_map(|one| right.iter().map(|other| [one.as_slice(), other].concat()))
+                .collect();
+        }
+        Some(left)
+    }
+
+    fn term(&mut self, depth: usize) -> Option<Alternatives<'r>> {
+        if depth > MAX_ALTERNATIVES {
+            return None;
+        }
+        if self.skip("!") {
+            return self
+                .term(depth + 1)
+                .map(|_| vec![vec![Matcher { name: "negation", argument: "" }]]);
+        }
+        if self.skip("(") {
+            return self.any(depth + 1).filter(|_| self.skip(")"));
+        }
+        self.matcher().filter(|_| self.skip(")"))
+    }
+
+    /// Reads a matcher up to its closing parenthesis.
+    fn matcher(&mut self) -> Option<Alternatives<'r>> {
+        let (name, rest) = self.rest.split_once('(')?;
+        let name = known_matcher(name.trim())?;
+        self.rest = rest;
+        // In version 2, a matcher takes several alternatives.
+        let mut alternatives = Vec::new();
+        loop {
+            let quote = ["`", "\""].into_iter().find(|quote| self.skip(quote))?;
+            let (argument, rest) = self.rest.split_once(quote)?;
+            self.rest = rest;
+            let has_escape = quote == "\"" && argument.contains('\\');
+            let name = if has_escape { "an escape in double quotes" } else { name };
+            alternatives.push(vec![Matcher { name, argument }]);
+            if !self.skip(",") || self.rest.trim_start().starts_with(')') {
+                return Some(alternatives);
+            }
+        }
+    }
+
+    fn skip(&mut self, token: &str) -> bool {
+        self.rest.trim_start().strip_prefix(token).map(|rest| self.rest = rest).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn expanded(rule: &str) -> Option<String> {
+        let all = |terms: Vec<Matcher<'_>>| {
+            terms
+                .iter()
+                .map(|one| format!("{}:{}", one.name, one.argument))
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        parse(rule)
+            .map(|alternatives| alternatives.into_iter().map(all).collect::<Vec<_>>().join(" | "))
+    }
+
+    #[test]
+    fn rules_expand_to_alternatives() {
+        for (rule, expected) in [
+            ("Host(`a`)", "Host:a"),
+            ("Host(`a`, \"b\")", "Host:a | Host:b"),
+            ("Host(`a`) || Host(`b`) && Path(`/)`)", "Host:a | Host:b Path:/)"),
+            (
+                " ( Host(`a`)||Host(`b`) ) && PathPrefix(`/x`) ",
+                "Host:a PathPrefix:/x | Host:b PathPrefix:/x",
+            ),
+            ("Host(`a`) && !(Path(`/x`) || Path(`/y`))", "Host:a negation:"),
+        ] {
+            assert_eq!(expanded(rule).as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn broken_and_oversized_rules_are_rejected() {
+        let wide = ["(Host(`a`) || Host(`b`))"; 7].join(" && ");
+        for rule in [
+            "",
+            "Host(a)",
+            "pathPrefix(`/`)",
+            "Host(`a`) || Hots(`b`)",
+            "Host(`a`",
+            "Host(`a`) &&",
+            "Host(`a`) Path(`/`)",
+            &"(".repeat(100_000),
+            &wide,
+        ] {
+            assert_eq!(expanded(rule), None);
+        }
+    }
+}

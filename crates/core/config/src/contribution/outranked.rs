@@ -1,0 +1,165 @@
+//! Rejects the requests that a contributed route would take from a guarded route.
+//!
+//! The most specific route wins, so a container's route for a host outranks a guard for `/admin/**`.
+//! For each such pair, this adds a route for the requests that match both. It only rejects, so it
+//! cannot admit a request, whatever else it outranks.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use evenkeel_route::RouteConditions;
+use evenkeel_types::Reason;
+
+use super::objects::ContributedRoute;
+use super::precedence::GuardPrecedence;
+use super::rejection::Rejection;
+use crate::sections::route::conditions::conditions_text;
+use crate::{Action, Listener, Policies, Route};
+
+/// These guards protect the capacity of their own route, and deny no access.
+const LIMITS: [&str; 3] = ["rate_limit", "max_requests", "max_body_bytes"];
+
+/// A route with a [`GuardPrecedence`], or its substitute.
+pub(super) struct Competitor<'m> {
+    route: &'m Route,
+    precedence: &'m GuardPrecedence,
+    is_incomplete: bool,
+    /// The pool that its keys name.
+    pool: Option<&'m str>,
+}
+
+impl<'m> Competitor<'m> {
+    pub(super) fn new(
+        object: &'m ContributedRoute,
+        route: &'m Route,
+        is_incomplete: bool,
+    ) -> Option<Self> {
+        let precedence = object.precedence.as_deref()?;
+        let pool = object.keys.get("pool").and_then(|pool| pool.data.as_str());
+        Some(Self { route, precedence, is_incomplete, pool })
+    }
+}
+
+/// Appends the rejecting routes to `added`, the contributed routes of `listener`, and reports them.
+pub(super) fn close(
+    listener: &Listener,
+    competitors: &[Competitor<'_>],
+    added: &mut Vec<Arc<Route>>,
+) -> Vec<Rejection> {
+    let by_route: HashMap<_, _> =
+        competitors.iter().map(|one| (std::ptr::from_ref(one.route), one)).collect();
+    let entries: Vec<_> = (listener.routes().iter().chain(added.iter()))
+        .flat_map(|route| Entry::all(route, by_route.get(&Arc::as_ptr(route)).copied()))
+        .collect();
+
+    let nothing = Policies::default();
+    let of_file = listener.routes().iter().flat_map(|route| Entry::all(route, None));
+    let contributed = competitors.iter().flat_map(|one| Entry::all(one.route, Some(one)));
+    let guards = of_file.chain(contributed);
+
+    let mut closed = Vec::new();
+    let mut rejections = Vec::new();
+    for guard in guards.filter(|guard| !guard.route.guards_missing_in(&nothing).is_empty()) {
+        for (position, open) in entries.iter().enumerate() {
+            let Some(when) = guard.when.intersection_above(&open.when) else { continue };
+            let skipped = guard.route.guards_skipped_by(open.route);
+            if skipped.iter().all(|key| LIMITS.contains(key))
+                || guard.yields_to(open)
+                || is_decided_earlier(&entries, position, &guard.when)
+            {
+                continue;
+            }
+
+            let Some(origin) = open.route.origin.as_ref().or(guard.route.origin.as_ref()) else {
+                continue;
+            };
+            rejections.push(Rejection::new(origin.clone(), "when", &message(&guard, open, &when)));
+            closed.push(Arc::new(Route {
+                name: None,
+                label: format!("{} (closed {})", open.route.label, closed.len() + 1).into(),
+                when,
+                action: Action::Reject(Reason::RouteInvalid),
+                policies: Policies::default(),
+                origin: Some(origin.clone()),
+            }));
+        }
+    }
+
+    added.extend(closed);
+    rejections
+}
+
+/// A route with one of its hosts and one of its paths.
+struct Entry<'e> {
+    route: &'e Route,
+    when: Cow<'e, RouteConditions>,
+    competitor: Option<&'e Competitor<'e>>,
+}
+
+impl<'e> Entry<'e> {
+    fn all(route: &'e Route, competitor: Option<&'e Competitor<'e>>) -> impl Iterator<Item = Self> {
+        route.when.expanded().map(move |when| Self { route, when, competitor })
+    }
+
+    /// Whether `open` is meant to serve the requests that also match this guard.
+    fn yields_to(&self, open: &Self) -> bool {
+        let is_exception = self.when.covers(&open.when);
+        match (self.competitor, open.competitor) {
+            (None, None) => true,
+            (None, Some(_)) => is_exception && self.is_default(),
+            // The file wins, unless it leads to the pool that a damaged guard was to protect.
+            (Some(guard), None) => {
+                let has_same_pool = matches!(&open.route.action, Action::Pool(pool) if Some(pool.as_str()) == guard.pool);
+                !(guard.is_incomplete && has_same_pool)
+            }
+            (Some(guard), Some(open)) => {
+                let groups = &guard.precedence.guarded_groups;
+                let applies = groups.is_empty()
+                    || groups.iter().any(|group| open.precedence.groups.contains(group));
+                let priorities = guard.precedence.priority.zip(open.precedence.priority);
+                let is_lower = priorities.map_or(is_exception, |(guard, open)| guard < open);
+                !applies || (is_lower && !guard.is_incomplete)
+            }
+        }
+    }
+
+    /// Whether this route of the file is only for requests that no other route serves.
+    fn is_default(&self) -> bool {
+        match self.route.action {
+            Action::Respond { status: 404, .. } => true,
+            Action::Respond { .. } => {
+                RouteConditions { host: None, ..RouteConditions::clone(&self.when) }.matches_all()
+            }
+            _ => self.when.matches_all(),
+        }
+    }
+}
+
+/// Whether another entry, such as the guard's own, takes all requests that the entry at `position`
+/// has in common with `guard`.
+fn is_decided_earlier(entries: &[Entry<'_>], position: usize, guard: &RouteConditions) -> bool {
+    let open = &entries[position].when;
+    entries.iter().enumerate().any(|(at, Entry { when, .. })| {
+        when.covers_common(guard, open)
+            && (when.outranks(open) || (at < position && !open.outranks(when)))
+    })
+}
+
+fn message(guard: &Entry<'_>, open: &Entry<'_>, common: &RouteConditions) -> String {
+    let owner = match &guard.route.origin {
+        Some(origin) => origin.to_string(),
+        None => format!("route {:?} of the configuration file", guard.route.label),
+    };
+    let advice = match guard.route.action {
+        Action::Reject(_) => "that route is invalid",
+        _ => {
+            "give that route an `order` or a host, or add a route with these conditions and its guard"
+        }
+    };
+    format!(
+        "requests for {} are rejected, since {:?} would serve them without the guard of {owner}; {advice}",
+        conditions_text(common),
+        open.route.label,
+    )
+}

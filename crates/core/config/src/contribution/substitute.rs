@@ -1,0 +1,135 @@
+//! What takes the place of a rejected route that may have access rules: a route with its
+//! conditions that rejects requests, so that they do not fall through to an open route.
+
+use std::sync::Arc;
+
+use evenkeel_types::Reason;
+
+use super::check::{self, ListenerContext};
+use super::objects::ContributedRoute;
+use crate::origin::{ObjectKind, Origin};
+use crate::read::ReadContext;
+use crate::schema::definition::Table as _;
+use crate::sections::route::policies::RouteKeys;
+use crate::tree::{Data, Table};
+use crate::{EmptySource, Protocol, Route};
+
+/// The keys that restrict no access. Any other one may, even if it is misspelt.
+const UNGUARDED_KEYS: [&str; 17] = [
+    "name",
+    "when",
+    "order",
+    "rank",
+    "pool",
+    "endpoint",
+    "split",
+    "split_by",
+    "redirect",
+    "rewrite",
+    "rewrite_response",
+    "headers",
+    "timeouts",
+    "compress",
+    "mirror",
+    "errors",
+    "files",
+];
+
+#[derive(Debug, Clone)]
+pub(super) struct Substitute {
+    pub(super) route: Arc<Route>,
+    /// The rejected route may have been meant to have other conditions, or a higher precedence.
+    pub(super) is_incomplete: bool,
+}
+
+/// `None` if the route has no access rules, or if no request is known to be its own.
+pub(super) fn substitute(
+    cx: &ReadContext<'_>,
+    object: &ContributedRoute,
+    origin: &Origin,
+    listener: &ListenerContext,
+) -> Option<Substitute> {
+    let matches_nothing = object.invalid.as_ref().is_some_and(|(key, _)| key.starts_with("when."));
+    if !object.may_restrict_access() || matches_nothing {
+        return None;
+    }
+
+    let read = |mut keys: Table| {
+        keys.number();
+        let rejects = Some(Reason::RouteInvalid);
+        let bare = ContributedRoute { keys, rejects, ..ContributedRoute::new("", "") };
+        check::route(cx, &bare, origin, listener).ok().map(|checked| checked.route)
+    };
+
+    // Without an invalid condition, the others match more requests, and never fewer.
+    let mut keys = Table::new();
+    let mut is_widened = false;
+    if let Some(when) = object.keys.get("when") {
+        is_widened = !when.data.is_table();
+        for condition in when.data.as_table().map_or(&[][..], Table::members) {
+            let mut extended = keys.clone();
+            *extended.table_mut("when").value_mut(&condition.name) = condition.value.clone();
+            match read(extended.clone()) {
+                Some(_) => keys = extended,
+                None => is_widened = true,
+            }
+        }
+    }
+    if is_widened && object.precedence.is_none() {
+        return None;
+    }
+
+    let is_incomplete = object.precedence.as_ref().is_some_and(|precedence| {
+        is_widened || precedence.is_incomplete || object.may_have_misspelt_condition()
+    });
+    for (key, highest) in [("order", 1), ("rank", u16::MAX)] {
+        // With wider conditions, they would take requests from unrelated routes of the file.
+        let Some(value) = object.keys.get(key).filter(|_| !is_widened) else { continue };
+        keys.set(key, value.clone());
+        if read(keys.clone()).is_none() {
+            keys.set(key, highest);
+        }
+    }
+
+    // One mistake must not close every site.
+    let route = read(keys).filter(|route| !(is_incomplete && route.when.matches_all()))?;
+    Some(Substitute { route, is_incomplete })
+}
+
+impl ContributedRoute {
+    /// Whether it has a guard, or a key that may be meant as one.
+    #[doc(hidden)]
+    pub fn may_restrict_access(&self) -> bool {
+        self.fails_closed || self.rejects.is_some() || self.guard_keys().next().is_some()
+    }
+
+    /// Whether it may restrict access, but its conditions do not tell for which HTTP requests.
+    #[doc(hidden)]
+    pub fn guards_unknown_requests(&self) -> bool {
+        let origin =
+            Origin { source: "".into(), kind: ObjectKind::Route, name: Arc::clone(&self.object) };
+        let listener = ListenerContext { protocol: Protocol::Http, jwt: None };
+        self.may_restrict_access()
+            && substitute(&ReadContext::new(&EmptySource), self, &origin, &listener).is_none()
+    }
+
+    fn guard_keys(&self) -> impl Iterator<Item = &str> {
+        let guards = self.keys.members().iter().filter(|member| match member.name.as_str() {
+            "respond" => !responds_with_success(&member.value.data),
+            name => !UNGUARDED_KEYS.contains(&name),
+        });
+        guards.map(|member| member.name.as_str())
+    }
+
+    /// An unknown key beside a guard may stand for `when` or `order`. Alone, it matters only if it
+    /// is the guard, and then the conditions are complete.
+    fn may_have_misspelt_condition(&self) -> bool {
+        let is_unknown = |name: &str| RouteKeys::SECTION.keys.iter().all(|key| key.name != name);
+        self.guard_keys().count() > 1 && self.guard_keys().any(is_unknown)
+    }
+}
+
+fn responds_with_success(respond: &Data) -> bool {
+    let status = respond.as_table().and_then(|table| table.get("status"));
+    status.is_some_and(|status| matches!(status.data, Data::Integer(..400)))
+}

@@ -1,0 +1,192 @@
+//! The real Traefik and Evenkeel read the same random labels from one daemon.
+
+use evenkeel_testkit::{
+    ExternalProcess, Origin, ReadyCheck, WAIT_TIMEOUT, need, reserve_port, wait_until,
+};
+use evenkeel_types::SplitMix64;
+use serde_json::Value as Json;
+
+use super::labels::config;
+use super::{Daemon, Engine, container, with};
+use crate::differential::{TestRequest, path_echo, pick, seeds};
+use crate::support::start;
+
+const HOSTS: &[&str] = &["a.test", "a.test", "b.test", "c.example"];
+const PATHS: &[&str] = &[
+    "/",
+    "/admin",
+    "/admin/x",
+    "/admin/x.php",
+    "/administrator",
+    "/api/v1/x",
+    "/api/x.php",
+    "/b%C3%BCro/x",
+    "/a%20b",
+    "/a@b",
+    "/a%7Cb",
+];
+const HOST_MATCHERS: &[&str] = &[
+    "Host(`a.test`)",
+    "Host(`a.test`)",
+    "Host(`a.test`)",
+    "host(\"B.test\")",
+    "Host(`*.test`)",
+    "(Host(`a.test`) || Host(`b.test`))",
+    r"HostRegexp(`^[ab]\.test`)",
+    "!Host(`b.test`)",
+];
+const OTHER_MATCHERS: &[&str] = &[
+    "PathPrefix(`/`)",
+    "PathPrefix(`/admin`)",
+    "PathPrefix(`/admin/`)",
+    "PathPrefix(`/a`)",
+    "PathPrefix(`/api/v1`)",
+    "PathPrefix(`/büro`)",
+    "PathPrefix(`/a b`)",
+    "PathPrefix(`/a|`)",
+    "Path(`/admin`)",
+    "Path(`/admin/x`,)",
+    "Path(`/a@b`)",
+    "Path(`/%61dmin`)",
+    "Path(`/büro/x`)",
+    r#"Path("/\x61dmin")"#,
+    "Path(`admin`)",
+    r"PathRegexp(`\.php$`)",
+    "PathRegexp(`(?i)^/ADMIN`)",
+    "PathRegexp(`^/b.ro`)",
+    r"PathRegexp(`\Qadmin\E`)",
+    "!PathPrefix(`/api`)",
+    "Method(`delete`)",
+    "ClientIP(`127.0.0.0/8`)",
+];
+/// `#` stands for the number of the router.
+const GUARDS: &[&str] = &[
+    "routers.r#.middlewares=deny",
+    "routers.r#.middlewares=deny",
+    "routers.r#.Middlewares=deny@docker",
+    "routers.R#.middlewares=deny",
+    "routers.r#.middlewares=missing",
+    "routers.r#.middleware=deny",
+    "routers.r#.middlewares[0]=deny",
+    "router.r#.middlewares=deny",
+    "services.s#.middlewares=deny",
+    "routers.r#.service=noop@internal",
+    "routers.r0.middlewares=deny",
+];
+const SETTINGS: &[&str] = &[
+    "routers.r#.priority=1",
+    "routers.r#.priority=30",
+    "routers.r#.priority=900",
+    "routers.r#.priority=-1",
+    "routers.r#.priority=0",
+    "routers.r#.priority=0x40",
+    "routers.r#.priority=high",
+    "routers.r#.entrypoints=public",
+    "routers.r#.entrypoints=inner",
+    "routers.r#.entrypoints=inner, public",
+    "routers.r#.tls=0",
+    "routers.r#.tls=yes",
+    "services.s#.loadbalancer.server.weight=0",
+    "services.s#.loadbalancer.passhostheader=true",
+];
+
+/// The labels of two containers, without `traefik.http.`. The first router is usually open.
+fn random_labels(random: &mut SplitMix64) -> Vec<Vec<String>> {
+    let mut containers = vec![Vec::new(), Vec::new()];
+    for number in 0..2 + random.below(3) {
+        let host = pick(random, HOST_MATCHERS);
+        let other = pick(random, OTHER_MATCHERS);
+        let rule = match random.below(6) {
+            0..4 if number == 0 => pick(random, &["Host(`a.test`)", "PathPrefix(`/`)"]).to_owned(),
+            0 => host.to_owned(),
+            1 | 2 => other.to_owned(),
+            3 => format!("{host} && {other} || {}", pick(random, OTHER_MATCHERS)),
+            _ => format!("{host} && {other}"),
+        };
+
+        let mut labels = vec![format!("routers.r#.rule={rule}")];
+        if number % 2 == 1 {
+            labels.push(pick(random, GUARDS).to_owned());
+        }
+        if random.below(3) == 0 {
+            labels.push(pick(random, SETTINGS).to_owned());
+        }
+        let numbered = labels.iter().map(|label| label.replace('#', &number.to_string()));
+        containers[random.below(2) as usize].extend(numbered);
+    }
+    containers
+}
+
+fn enabled(name: &str, address: &str, labels: &[String]) -> Json {
+    let pairs = labels.iter().map(|label| label.split_once('=').unwrap());
+    let mut labels: Json =
+        pairs.map(|(key, value)| (format!("traefik.http.{key}"), value)).collect();
+    labels["traefik.enable"] = "true".into();
+    with(&container(name, address), "/Labels", labels)
+}
+
+#[test]
+fn nothing_is_served_that_traefik_denies() {
+    need!("traefik");
+    let origin = path_echo();
+    let daemon = Daemon::start(Engine::Docker, &[]);
+    let proxy = start(config(&daemon, "traefik_labels = true"));
+
+    // No listener is named after the entry point `public`.
+    let [public, inner] = [(); 2].map(|()| reserve_port());
+    let settings = format!(
+        "[global]\ncheckNewVersion = false\nsendAnonymousUsage = false\n\
+         [entryPoints.public]\naddress = '{public}'\n[entryPoints.inner]\naddress = '{inner}'\n\
+         [providers]\nprovidersThrottleDuration = '1ms'\n\
+         [providers.docker]\nendpoint = 'unix://{{dir}}/docker.sock'\n"
+    );
+    let file = daemon.dir.write("traefik.toml", &settings);
+    let args = ["--configFile", file.to_str().unwrap()];
+    let _traefik =
+        ExternalProcess::start("traefik", &args, &ReadyCheck::Accepts(public.addr().into()));
+    wait_until("both to subscribe", WAIT_TIMEOUT, || {
+        daemon.state.lock().unwrap().subscribers.len() >= 2
+    });
+    let pairs = [[proxy.web(), public.addr()], [proxy.listener_addr("inner"), inner.addr()]];
+
+    let mut served = 0;
+    for seed in seeds(20) {
+        let random = &mut SplitMix64::new(seed);
+        let mut labels = random_labels(random);
+        // This router shows when a balancer has read the new labels.
+        labels.push(vec![
+            format!("routers.ready.rule=Host(`ready`) && Path(`/{seed}`)"),
+            "routers.ready.priority=1000".to_owned(),
+            "middlewares.deny.ipallowlist.sourcerange=192.0.2.1".to_owned(),
+        ]);
+        let marker = Origin::start("ready");
+        let addresses = [origin.to_string(), origin.to_string(), marker.to_string()];
+        let containers =
+            [0, 1, 2].map(|at| enabled(&format!("c{at}"), &addresses[at], &labels[at]));
+        daemon.change(&containers, "container start");
+        let ready = TestRequest::get("ready", &format!("/{seed}"));
+        wait_until(&format!("seed {seed}: {labels:#?}"), WAIT_TIMEOUT, || {
+            pairs.as_flattened().iter().all(|address| ready.send(*address).origin() == "ready")
+        });
+
+        for [ours, theirs] in pairs.into_iter().cycle().take(120) {
+            let request = TestRequest::random(random, HOSTS, PATHS);
+            let response = request.send(ours);
+            if response.status != 200 {
+                continue;
+            }
+
+            // The two resolve dot segments differently, so the target may get another path.
+            let status = request.send(theirs).status;
+            let is_admitted =
+                status == 200 || request.as_forwarded(&response).send(theirs).status == 200;
+            assert!(
+                is_admitted,
+                "seed {seed}: Traefik responds {status} to {request:?}\n{labels:#?}"
+            );
+            served += 1;
+        }
+    }
+    println!("{served} requests were served");
+    assert!(served > 200, "rejecting everything proves nothing");
+}
