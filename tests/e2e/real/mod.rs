@@ -10,6 +10,7 @@ mod dsr;
 mod examples;
 mod identity;
 mod import;
+mod import_guards;
 mod otel_collector;
 mod recipes;
 mod top;

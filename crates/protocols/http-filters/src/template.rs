@@ -43,6 +43,8 @@ pub enum Variable {
     EncodedUrl,
     /// `{request_id}`
     RequestId,
+    /// `{new_request_id}`: always generated, so that the client cannot choose it.
+    NewRequestId,
     /// `{tls_version}`: `1.2` or `1.3`.
     TlsVersion,
     /// `{tls_server_name}`: the host that the client requested in the TLS handshake (SNI).
@@ -64,6 +66,7 @@ const VARIABLES: &[(&str, Variable)] = &[
     ("query", Variable::Query),
     ("encoded_url", Variable::EncodedUrl),
     ("request_id", Variable::RequestId),
+    ("new_request_id", Variable::NewRequestId),
     ("tls_version", Variable::TlsVersion),
     ("tls_server_name", Variable::TlsServerName),
 ];

@@ -45,7 +45,8 @@ impl Error {
 pub enum LineStatus {
     /// Not translated, and it may restrict access: all requests that it may apply to are rejected.
     Closed,
-    /// Not translated, and it decides where traffic goes or which targets are healthy.
+    /// Not translated, and it decides where traffic goes, which targets are healthy, or whether
+    /// browsers run a response.
     Required,
     /// Not translated.
     Missing,

@@ -177,7 +177,8 @@ impl Table {
         if !is_added {
             self.entries.retain(|entry| entry.key != set && entry.key != add);
         } else if self.value(&add).is_some() {
-            return line.note(LineStatus::Missing, "a route can add only one value to a header");
+            return line
+                .note(lost_header_status(&name), "a route can add only one value to a header");
         }
         match change {
             HeaderChange::Set(value) | HeaderChange::Add(value) => {
@@ -185,6 +186,17 @@ impl Table {
             }
             HeaderChange::Remove => self.removed.push((side, name.into(), line.clone())),
         }
+    }
+
+    /// The names of the request headers that it sets.
+    pub(crate) fn set_request_headers(&self) -> impl Iterator<Item = &str> {
+        let names =
+            self.entries.iter().filter_map(|entry| entry.key.strip_prefix("headers.request.set."));
+        names.map(|name| name.trim_matches('"'))
+    }
+
+    pub(crate) fn removes_request_header(&self, name: &str) -> bool {
+        self.removed.iter().any(|(side, removed, _)| *side == "request" && removed == name)
     }
 
     /// Stands in for a request header whose value cannot be translated. Targets may trust it, so
@@ -277,6 +289,16 @@ pub(crate) enum HeaderChange {
     Set(String),
     Add(String),
     Remove,
+}
+
+/// The status of a rule for a response header that is not translated. Some tell browsers not to run
+/// the content.
+pub(crate) fn lost_header_status(name: &str) -> LineStatus {
+    let name = name.to_ascii_lowercase();
+    let protects = ["content-", "x-content-", "x-frame-", "cross-origin-"]
+        .iter()
+        .any(|start| name.starts_with(start));
+    if protects { LineStatus::Required } else { LineStatus::Missing }
 }
 
 fn commented(toml: &str, comment: &str) -> String {

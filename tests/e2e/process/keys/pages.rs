@@ -20,6 +20,18 @@ impl Backends {
             );
             return self.observable(after, |world| world.get("/r").status == 308);
         }
+        if key.contains("type") {
+            let types = if key.ends_with("default_type") {
+                "types = {}, default_type"
+            } else {
+                "types.crt"
+            };
+            let after = routed(&format!(
+                "files = {{ root = '{CERTIFICATES}', fallback = 'ca.crt', {types} = 'a/b' }}"
+            ));
+            return self
+                .observable(after, |world| world.get("/r").header("content-type") == Some("a/b"));
+        }
         let file = format!("{CERTIFICATES}/ca.crt");
         let errors = format!("errors = {{ pages.5xx = '{file}', replace = true }}");
         let after = match key.split('.').collect::<Vec<_>>()[..] {

@@ -105,7 +105,7 @@ fn open_variants(
             files.push((Some(coding), file, metadata));
         }
     }
-    let mut fields = type_fields(path);
+    let mut fields = type_fields(config, path);
     if files.len() > 1 {
         fields.add("vary", "accept-encoding");
     }
@@ -127,15 +127,28 @@ fn open_public(root: &Folder, path: &Path, config: &StaticFiles) -> io::Result<(
 
 /// The `Content-Type` of a file with this name.
 pub(crate) fn content_type(path: &Path) -> String {
-    let media_type = mime_guess::from_path(path).first_raw().unwrap_or("application/octet-stream");
-    let charset = if media_type.starts_with("text/") { "; charset=utf-8" } else { "" };
+    with_charset(mime_guess::from_path(path).first_raw().unwrap_or("application/octet-stream"))
+}
+
+fn with_charset(media_type: &str) -> String {
+    let is_bare_text = media_type.starts_with("text/") && !media_type.contains(';');
+    let charset = if is_bare_text { "; charset=utf-8" } else { "" };
     [media_type, charset].concat()
 }
 
 /// The fields that follow from a file's name.
-fn type_fields(path: &Path) -> Head {
+fn type_fields(config: &StaticFiles, path: &Path) -> Head {
+    let extension = path.extension().unwrap_or_default();
+    let media_type = match &config.types {
+        Some(types) => types
+            .iter()
+            .find(|(own, _)| extension.eq_ignore_ascii_case(own))
+            .map(|(_, kind)| &**kind),
+        None => mime_guess::from_path(path).first_raw(),
+    };
+    let content_type = with_charset(media_type.unwrap_or(&config.default_type));
+
     let mut fields = Head::default();
-    let content_type = content_type(path);
     fields.add("content-type", &content_type);
     if content_type.starts_with("text/html") {
         // Otherwise browsers guess a lifetime, and keep a page whose scripts have been replaced.

@@ -28,7 +28,7 @@ pub(crate) struct RequestContext<'r> {
     pub(crate) trace: Option<Trace>,
     /// What the groups of the route's regular expression match.
     groups: OnceCell<Vec<String>>,
-    /// Generated on first use, unless the request has a usable id.
+    /// Generated on first use.
     id: OnceCell<[u8; 32]>,
 }
 
@@ -122,21 +122,20 @@ impl<'r> RequestContext<'r> {
         let is_usable = |id: &&[u8]| {
             (1..=MAX_ID_BYTES).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
         };
-        let generate = || {
+        self.request
+            .fields
+            .find("x-request-id")
+            .filter(is_usable)
+            .unwrap_or_else(|| self.new_request_id())
+    }
+
+    fn new_request_id(&self) -> &[u8] {
+        self.id.get_or_init(|| {
             let [low, high] = [(); 2].map(|()| self.parse_ctx.worker.random());
             let mut id = [0; 32];
             id.copy_from_slice([low, low >> 4, high, high >> 4].map(hex_digits).as_flattened());
             id
-        };
-        match self.id.get() {
-            Some(generated) => generated,
-            None => self
-                .request
-                .fields
-                .find("x-request-id")
-                .filter(is_usable)
-                .unwrap_or_else(|| self.id.get_or_init(generate)),
-        }
+        })
     }
 }
 
@@ -194,6 +193,7 @@ impl TemplateValues for RequestContext<'_> {
                 return;
             }
             Variable::RequestId => return out.extend_from_slice(self.request_id()),
+            Variable::NewRequestId => return out.extend_from_slice(self.new_request_id()),
             Variable::TlsVersion => tls.and_then(|tls| tls.version).unwrap_or_default(),
             Variable::TlsServerName => {
                 tls.and_then(|tls| tls.server_name.as_deref()).unwrap_or_default()

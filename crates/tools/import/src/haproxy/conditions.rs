@@ -42,6 +42,8 @@ pub(super) struct RuleContext {
     pub(super) port: Option<u64>,
     /// The fields that earlier rules have changed; routes only see the original request.
     pub(super) changed: Vec<Field>,
+    /// Whether the rule rejects requests, so that its condition must miss none.
+    pub(super) is_rejection: bool,
 }
 
 /// Tests of which one must hold.
@@ -158,15 +160,17 @@ impl AclTest {
     fn holds(&self, case: &mut RequestCase, context: &RuleContext, line: &Line) -> Option<bool> {
         match self {
             Self::Request(layer, sets) => {
-                let is_changed =
+                let differs =
                     sets.iter().flat_map(|when| when.texts.keys()).any(|field| match field {
                         Field::Cookie(_) => {
                             context.changed.contains(&Field::Header("cookie".to_owned()))
                         }
+                        // HAProxy also separates parameters at `;`, and does not decode them.
+                        Field::Query(_) => context.is_rejection,
                         Field::Host => context.changed.contains(&Field::Header("host".to_owned())),
                         other => context.changed.contains(other),
                     });
-                ([Layer::Address, context.layer].contains(layer) && !is_changed)
+                ([Layer::Address, context.layer].contains(layer) && !differs)
                     .then(|| case.holds(sets, line))
             }
             Self::Env(value) => {

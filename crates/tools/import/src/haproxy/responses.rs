@@ -166,8 +166,9 @@ pub(super) fn template(view: &RuleContext, mut format: &str) -> Option<String> {
                     .strip_prefix("hdr(")?
                     .strip_suffix(')')?
                     .to_ascii_lowercase();
+                // HAProxy takes the last address, and we would take those from the client too.
                 unchanged(Field::Header(header.clone()), &format!("{{header:{header}}}"))
-                    .filter(|_| !header.contains(','))?
+                    .filter(|_| !header.contains(',') && header != "x-forwarded-for")?
             }
         });
     }

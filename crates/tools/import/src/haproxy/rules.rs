@@ -13,7 +13,7 @@ use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus, UNKNOWN_DIRECTIVE_NOTE};
-use crate::table::{HeaderChange, RuleResult, Table};
+use crate::table::{HeaderChange, RuleResult, Table, lost_header_status};
 use crate::values::{list, milliseconds, replacement, verbatim};
 
 const UNSUPPORTED_CONDITION_NOTE: &str = "routes do not support this condition";
@@ -44,7 +44,7 @@ impl<'a> RuleInterpreter<'a> {
     ) -> Self {
         Self {
             case,
-            view: RuleContext { layer, is_tls, port, changed: Vec::new() },
+            view: RuleContext { layer, is_tls, port, changed: Vec::new(), is_rejection: false },
             route: Table::default(),
             limit: Table::default(),
             exporter: None,
@@ -227,10 +227,20 @@ impl<'a> RuleInterpreter<'a> {
                 continue;
             }
             if line.is(HARMLESS_ACTIONS) {
-                line.note(LineStatus::Missing, "there is no such action");
+                let status = if line.is("* replace-*") {
+                    lost_header_status(line.word(2))
+                } else {
+                    LineStatus::Missing
+                };
+                line.note(status, "there is no such action");
                 continue;
             }
-            match (action, condition.holds(self.case, &self.view)) {
+
+            self.view.is_rejection =
+                matches!(action, ["deny" | "reject" | "silent-drop" | "tarpit" | "auth", ..]);
+            let holds = condition.holds(self.case, &self.view);
+            self.view.is_rejection = false;
+            match (action, holds) {
                 (_, Some(false)) => {}
                 (["allow" | "accept"], Some(true)) => {
                     self.case.cite(line);
@@ -343,7 +353,7 @@ impl<'a> RuleInterpreter<'a> {
                 self.route.header(side, name, HeaderChange::Add(value), line);
             }
             _ if side == "request" => self.route.withhold(name, line),
-            _ => line.note(LineStatus::Missing, "this cannot be expressed"),
+            _ => line.note(lost_header_status(name), "this cannot be expressed"),
         }
         self.view.changed.push(Field::Header(name.to_ascii_lowercase()));
     }
@@ -415,6 +425,13 @@ impl<'a> RuleInterpreter<'a> {
                 LineStatus::Changed,
                 "the client's value of this header is replaced; see `http.trust_forwarded`",
             );
+        }
+        if let Some(line) = proxy.last("option originalto") {
+            let name = line.words().into_iter().skip_while(|word| *word != "header").nth(1);
+            self.route.withhold(name.unwrap_or("x-original-to"), line);
+        }
+        if let Some(line) = proxy.last("unique-id-header") {
+            self.route.withhold(line.word(1), line);
         }
         if let Some(line) = proxy.last("compression algo") {
             self.route.set("compress.algorithms", list(["gzip"]), line);

@@ -18,13 +18,18 @@ const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server,
     enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
     option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option, \
-    option tcp-check, tcp-check, option ssl-hello-chk, errorfile, option abortonclose";
+    option tcp-check, tcp-check, option ssl-hello-chk, errorfile, option abortonclose, option originalto, unique-id-header";
 
 pub(super) const GLOBAL_NOTES: &[NoteRule] = &[
     (
         Unneeded,
         "daemon, master-worker, pidfile, ulimit-n, log, log-*",
         "this is left to the service manager",
+    ),
+    (
+        Required,
+        "setenv, presetenv, resetenv, unsetenv",
+        "rules are read with the environment of the import; set the variable there",
     ),
     (Changed, "stats", "the admin API replaces it, at 127.0.0.1:9900"),
     (
@@ -59,7 +64,11 @@ const PROXY_NOTES: &[NoteRule] = &[
     ),
     (Changed, "stats", "the dashboard replaces the page, at the address of the admin API"),
     (Missing, "errorloc*, errorfiles, http-error", "see docs/guides/error-pages.md"),
-    (Missing, "log-*, capture, unique-id-*, declare", "see `[access_log]` and `http.request_id`"),
+    (
+        Missing,
+        "log-*, capture, unique-id-format, declare",
+        "see `[access_log]` and `http.request_id`",
+    ),
     (
         Required,
         "option ldap-check, option spop-check, option external-check, external-check",
@@ -75,7 +84,10 @@ const PROXY_NOTES: &[NoteRule] = &[
     (Missing, "retry-on", "see `retry.on` of pools"),
     (
         Missing,
-        "option, timeout, compression, filter compression, filter cache, email-alert, rate-limit, hash-balance-factor",
+        "option accept-*, option checkcache, option disable-h2-upgrade, option forwarded, option h1-case-adjust-*, \
+         option http-buffer-request, option http-no-delay, option http-pretend-keepalive, option http-use-*, option httpslog, \
+         option idle-close-on-response, option independent-streams, option nolinger, option persist, option forceclose, \
+         option http-tunnel, option http-restrict-req-hdr-names preserve, timeout, compression, filter compression, filter cache, email-alert, rate-limit, hash-balance-factor",
         "there is no such setting",
     ),
 ];

@@ -1,5 +1,7 @@
 //! `auth_request`.
 
+use evenkeel_http_filters::HeaderRules;
+
 use super::locations::parts;
 use super::scope::Scope;
 use super::syntax::url;
@@ -8,11 +10,10 @@ use super::variables::Variables;
 use crate::draft::DraftConfig;
 use crate::statement::{Line, LineStatus};
 use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Table};
-use crate::values::{duration, list, text};
+use crate::values::{duration, key, list, text};
 
-/// The headers of a subrequest that we write ourselves, or that it does not need.
-const OWN_HEADERS: &str = "host connection upgrade content-length x-forwarded-for x-forwarded-host \
-    x-forwarded-method x-forwarded-proto x-forwarded-uri";
+/// The default of `forward_auth.credentials`.
+const CREDENTIALS: [&str; 2] = ["authorization", "cookie"];
 
 /// Adds `forward_auth` to a route that has its request headers.
 pub(super) fn forward_auth<'l>(
@@ -33,7 +34,7 @@ pub(super) fn forward_auth<'l>(
     service.check_known()?;
     let location = service.innermost();
     // The rules of the server run for a subrequest, too.
-    let has_rules = !location.all("return, rewrite, if, try_files").is_empty()
+    let has_rules = !location.all("return, rewrite, if, try_files, limit_except").is_empty()
         || !scope.server().all("rewrite").is_empty();
     let pass = location.all("proxy_pass").pop().filter(|_| !has_rules).ok_or_else(closed)?;
     location.all("set").into_iter().for_each(|set| variables.assign(set, None));
@@ -52,31 +53,96 @@ pub(super) fn forward_auth<'l>(
     }
     line.note(
         LineStatus::Changed,
-        "the service gets the client's `Host` and the target's headers, and clients get its rejections as they are",
+        "the service also gets `X-Forwarded-*` headers, `$host` keeps its port and case, and clients get the service's rejections as they are",
     );
-    for header in service.all("proxy_set_header") {
-        service_header(header, variables, route);
+
+    let host = to.proxy_host();
+    route.set("forward_auth.host", text(host), pass);
+    let headers = service.all("proxy_set_header");
+    keep_client_headers(&headers, line, route);
+    for header in headers {
+        service_header(header, host, variables, route)?;
     }
     copy_headers(scope, route);
     Ok(())
 }
 
-fn service_header(line: &Line, variables: &mut Variables<'_, '_>, route: &mut Table) {
-    let name = line.word(1).to_ascii_lowercase();
-    if OWN_HEADERS.split_whitespace().any(|own| own == name) {
-        return route.cite(line);
+/// The service gets the client's value of each header that its own location does not set. A value
+/// for the target, such as an API key, could satisfy it.
+fn keep_client_headers(own: &[&Line], line: &Line, route: &mut Table) {
+    let is_own = |name: &str| {
+        own.iter().any(|header| header.word(1).eq_ignore_ascii_case(name) && !is_unchanged(header))
+    };
+    let for_target = route.set_request_headers().filter(|name| {
+        !CREDENTIALS.contains(name) && *name != "x-real-ip" && !name.starts_with("x-forwarded-")
+    });
+    let names: Vec<_> =
+        CREDENTIALS.into_iter().chain(for_target).filter(|name| !is_own(name)).collect();
+    if names != CREDENTIALS {
+        route.set("forward_auth.credentials", list(names), line);
     }
-    let known = route.value(&format!("headers.request.set.{name}")).map(str::to_owned);
-    match (variables.template(line.word(2), false), known) {
-        (Some(value), Some(known)) if text(&value) == known => route.cite(line),
-        (Some(value), None) => {
+}
+
+/// Whether a `proxy_set_header` sets the value that the client has sent.
+fn is_unchanged(header: &Line) -> bool {
+    header.word(2).eq_ignore_ascii_case(&format!("$http_{}", header.word(1).replace('-', "_")))
+}
+
+/// The decision may depend on any header, so one that the service would not get closes the route.
+fn service_header(
+    line: &Line,
+    proxy_host: &str,
+    variables: &mut Variables<'_, '_>,
+    route: &mut Table,
+) -> RuleResult {
+    let closed = || Table::closed(line, "`forward_auth` cannot send this value to the service");
+    let name = line.word(1).to_ascii_lowercase();
+    let written = line.word(2).replace("$proxy_host", proxy_host);
+    if matches!(&*name, "connection" | "upgrade" | "content-length")
+        || (name == "x-forwarded-for" && written == "$proxy_add_x_forwarded_for")
+        || (CREDENTIALS.contains(&&*name) && is_unchanged(line))
+    {
+        route.cite(line);
+        return Ok(());
+    }
+
+    let value = variables.template(&written, false).ok_or_else(closed)?;
+    let scheme = if variables.connection.is_tls { "https" } else { "http" };
+    let is_host = |c: char| c.is_ascii_alphanumeric() || "-._:[]".contains(c);
+    let for_target = route.value(&format!("headers.request.set.{}", key(&name)));
+    match (&*name, &*value) {
+        ("host", "{host}" | "{header:host}") => route.unset("forward_auth.host"),
+        ("host", host) if !host.is_empty() && host.chars().all(is_host) => {
+            route.set("forward_auth.host", text(host), line);
+        }
+        // We write these ourselves, and only with these values.
+        ("x-forwarded-for", "{client_ip}")
+        | ("x-forwarded-host", "{host}" | "{header:host}")
+        | ("x-forwarded-method", "{method}")
+        | ("x-forwarded-uri", "{path}{query}")
+        | ("forwarded", "") => {}
+        ("x-forwarded-proto", _) if value == scheme => {}
+        (
+            "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-method" | "x-forwarded-proto"
+            | "x-forwarded-uri",
+            _,
+        ) => return Err(closed()),
+        _ if for_target == Some(&text(&value)) => {}
+        _ if for_target.is_some()
+            || HeaderRules::name(&name).is_err()
+            || (route.removes_request_header(&name) && !value.is_empty()) =>
+        {
+            return Err(closed());
+        }
+        _ => {
             let change =
                 if value.is_empty() { HeaderChange::Remove } else { HeaderChange::Set(value) };
             route.header("request", &name, change, line);
             line.note(LineStatus::Changed, "this applies to the target, too");
         }
-        _ => line.note(LineStatus::Required, "the service gets the same headers as the target"),
     }
+    route.cite(line);
+    Ok(())
 }
 
 /// Translates the pairs of `auth_request_set` and `proxy_set_header`.

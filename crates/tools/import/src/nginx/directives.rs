@@ -15,7 +15,7 @@ const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, 
     client_header_timeout, client_body_timeout, send_timeout, set_real_ip_from, real_ip_header, root, alias, index, try_files, proxy_redirect, \
     set, map, auth_request_set, error_page, proxy_intercept_errors, resolver, real_ip_recursive, ssl_reject_handshake, default_type, \
     large_client_header_buffers, http2 on, proxy_send_timeout, grpc_set_header, grpc_hide_header, grpc_read_timeout, grpc_send_timeout, \
-    proxy_pass_request_body";
+    proxy_pass_request_body, gzip_static";
 
 pub(super) const SCRIPTS: &str = "fastcgi_pass, uwsgi_pass, scgi_pass";
 
@@ -39,7 +39,7 @@ pub(super) const REMARKS: &[NoteRule] = &[
     ),
     (
         Unneeded,
-        "events, load_module, worker_*, pcre_jit, sendfile*, tcp_nopush, aio, types*, server_names_hash_*, variables_hash_*, map_hash_*, \
+        "events, load_module, worker_*, pcre_jit, sendfile*, tcp_nopush, aio, types_hash_*, server_names_hash_*, variables_hash_*, map_hash_*, \
          proxy_headers_hash_*, proxy_buffer*, proxy_busy_*, proxy_temp_*, proxy_max_temp_*, client_body_buffer_size, \
          client_body_temp_path, client_header_buffer_size, keepalive_requests, reset_timedout_connection, lingering_*, log_*, \
          open_file_cache*, ssl_session_*, ssl_buffer_size, gzip_*, http2_*, aio_write, slice, directio*, output_buffers, postpone_output, \
@@ -101,6 +101,9 @@ pub(super) fn note_untranslated(block: &Line, unknown: &mut BTreeMap<usize, Line
     for line in block.children() {
         if line.is("server, location, limit_except, if") {
             note_untranslated(line, unknown);
+        } else if line.is("types") {
+            // Its hundred entries need no note each.
+            line.children().iter().for_each(|entry| drop(entry.cite()));
         } else if is_unknown(line) {
             line.note(Closed, UNKNOWN_DIRECTIVE_NOTE);
             unknown.entry(Rc::as_ptr(block).addr()).or_insert_with(|| line.clone());

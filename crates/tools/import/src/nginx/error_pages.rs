@@ -65,10 +65,14 @@ fn can_occur(status: u64, route: &Table) -> bool {
 
 fn page(scope: &Scope<'_>, status: u64, target: &str, line: &Line, route: &mut Table) {
     let exists = |file: &String| scope.site.source.files(file).is_ok_and(|found| found.len() == 1);
-    let Some(file) = files::page_file(scope, target).filter(exists) else {
+    // Only these errors follow the guards. For the others, nginx denies a guarded page.
+    let follows_guards = matches!(status, 404 | 502..=504) && !route.has("respond");
+    let is_public = scope.of_path(target).is_some_and(|inner| !inner.has_guards());
+    let file = files::page_file(scope, target).filter(|_| follows_guards || is_public);
+    let Some(file) = file.filter(exists) else {
         return line.note(
             LineStatus::Missing,
-            "the page must be an HTML file that exists; see docs/guides/error-pages.md",
+            "the page must be an HTML file that exists, without access rules; see docs/guides/error-pages.md",
         );
     };
     route.set(&format!("errors.pages.{status}"), text(file), line);

@@ -3,8 +3,12 @@
 use std::rc::Rc;
 
 use super::directives::SCRIPTS;
-use super::locations::parts;
+use super::locations::{parts, returned_paths};
+use super::media_types;
 use super::scope::Scope;
+use crate::conditions::{Conditions, Field};
+use crate::pattern::Pattern;
+use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus};
 use crate::table::{RuleResult, Table};
 use crate::values::{list, replacement, text, verbatim};
@@ -18,6 +22,7 @@ const GUARDS: [&str; 5] =
 pub(super) fn serve<'l>(
     scope: &Scope<'l>,
     block: &'l Line,
+    case: &mut RequestCase,
     route: &mut Table,
 ) -> RuleResult<Option<Scope<'l>>> {
     if !block.all(SCRIPTS).is_empty() || !block.all("stub_status").is_empty() {
@@ -32,8 +37,16 @@ pub(super) fn serve<'l>(
         line.note(LineStatus::Required, "only `$uri`, `$uri/` and `$uri/index.html` can be tried");
     }
     let has_files = candidates.contains(&"$uri") && folder(scope, block, route);
-    if has_files {
+    if let Some(folder) = scope.last("root, alias").filter(|_| has_files) {
+        if route.has("rewrite.strip_prefix") && !ends_at_segment(block, case) {
+            return Err(Table::response(404, folder));
+        }
+
         index(scope, &candidates, line, route);
+        media_types::translate(scope, folder, route);
+        // `NAME.gz` may have other access rules than `NAME`.
+        let precompressed = scope.on("gzip_static").or(scope.on("brotli_static"));
+        route.set("files.precompressed", precompressed.is_some(), precompressed.unwrap_or(folder));
     }
     match last {
         "=404" => {}
@@ -45,10 +58,19 @@ pub(super) fn serve<'l>(
         }
         _ => line.note(
             LineStatus::Required,
-            "the last resort must be `=404`, a named location, or an HTML page in `root`",
+            "the last resort must be `=404`, a named location, or an HTML page in `root` without further rules",
         ),
     }
     Ok(None)
+}
+
+/// Whether the prefix of a location ends between two segments of the request's path. Otherwise
+/// `strip_prefix` keeps it, so with `/a`, `/admin` would name the file of `/a/admin`.
+fn ends_at_segment(location: &Line, case: &mut RequestCase) -> bool {
+    let prefix = parts(location).1;
+    let paths = [Pattern::exact(prefix, false), Pattern::around(&format!("{prefix}/"), "", false)];
+    prefix.ends_with('/')
+        || case.holds(&paths.map(|path| Conditions::text(Field::Path, path)), location)
 }
 
 /// Returns whether there is a folder that can be served.
@@ -85,7 +107,7 @@ fn folder(scope: &Scope<'_>, block: &Line, route: &mut Table) -> bool {
     if line.is("alias") && prefix != "/" {
         route.set("rewrite.strip_prefix", text(prefix.trim_end_matches('/')), line);
     }
-    line.note(LineStatus::Changed, "hidden files and links that leave the folder are not served; index and fallback pages follow the rules of the requested URL");
+    line.note(LineStatus::Changed, "hidden files and links that leave the folder are not served; index and fallback pages get the headers of the requested URL");
     true
 }
 
@@ -106,26 +128,53 @@ fn index(scope: &Scope<'_>, candidates: &[&str], line: &Line, route: &mut Table)
     route.set("files.index", list(pages), last);
 }
 
-/// The file that nginx serves for an internal request for an HTML page.
+/// The file that nginx serves for an internal request for an HTML page, unless the page has guards
+/// that `scope` lacks.
 pub(super) fn page_file(scope: &Scope<'_>, path: &str) -> Option<String> {
     let inner = scope.of_path(path).filter(|_| is_page(path) && path.starts_with('/'))?;
-    let location = inner.innermost();
-    let line = inner.last("root, alias")?;
-    let rest = if line.is("alias") { path.strip_prefix(parts(location).1)? } else { path };
-    let folder = if line.is("alias") { line.word(1) } else { line.word(1).trim_end_matches('/') };
-    let is_file =
-        location.all("proxy_pass, return, rewrite").is_empty() && location.all(SCRIPTS).is_empty();
-    (is_file && folder.starts_with('/') && !folder.contains(['$', '*']))
-        .then(|| format!("{folder}{rest}"))
+    file_of(&inner, path)
+        .filter(|_| only_serves_files(&inner, scope, path) && !inner.adds_guards_to(scope))
 }
 
 /// Whether nginx serves this page from the `root` in scope.
 pub(super) fn is_fallback(scope: &Scope<'_>, path: &str) -> bool {
-    let root = scope.last("root").map(|line| line.word(1).trim_end_matches('/'));
-    root.is_some_and(|root| page_file(scope, path) == Some(format!("{root}{path}")))
+    page_file(scope, path).is_some()
+        && scope.of_path(path).is_some_and(|inner| serves_same_file(scope, &inner, path))
 }
 
-fn is_page(path: &str) -> bool {
+/// Whether `inner` responds to an internal request with what `scope` would serve, apart from guards.
+pub(super) fn serves_same_file(scope: &Scope<'_>, inner: &Scope<'_>, path: &str) -> bool {
+    only_serves_files(inner, scope, path)
+        && file_of(inner, path) == file_of(scope, path)
+        && media_types::agree(scope, inner, path)
+}
+
+fn only_serves_files(inner: &Scope<'_>, from: &Scope<'_>, path: &str) -> bool {
+    let location = inner.innermost();
+    // The request has already passed the conditions of its own location, and those of the server,
+    // but with another path.
+    let is_passed = Rc::ptr_eq(location, from.innermost()) || location.is("server");
+    let limits_get = location.all("limit_except").iter().any(|line| !line.words().contains(&"GET"));
+    let conditions = inner.server().all("if").into_iter().chain(location.all("if"));
+    let is_returned = conditions
+        .filter_map(returned_paths)
+        .any(|paths| paths.covers(&Pattern::exact(path, false)));
+
+    inner.check_known().is_ok()
+        && !is_returned
+        && location.all("proxy_pass, grpc_pass, return, rewrite").is_empty()
+        && location.all(SCRIPTS).is_empty()
+        && (is_passed || (location.all("if").is_empty() && !limits_get))
+}
+
+fn file_of(scope: &Scope<'_>, path: &str) -> Option<String> {
+    let line = scope.last("root, alias")?;
+    let rest = if line.is("alias") { path.strip_prefix(parts(scope.innermost()).1)? } else { path };
+    let folder = if line.is("alias") { line.word(1) } else { line.word(1).trim_end_matches('/') };
+    (folder.starts_with('/') && !folder.contains(['$', '*'])).then(|| format!("{folder}{rest}"))
+}
+
+pub(super) fn is_page(path: &str) -> bool {
     !path.contains(['$', '?']) && matches!(path.rsplit_once('.'), Some((_, "html" | "htm")))
 }
 

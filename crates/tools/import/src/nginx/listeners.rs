@@ -217,6 +217,8 @@ impl Socket<'_> {
         }
         if let Some((proxies, line)) =
             default.proxies("x-forwarded-for").zip(default.last("real_ip_header"))
+            // We skip all trusted addresses, so if all are trusted, the client chooses its own.
+            && (default.on("real_ip_recursive").is_some() || !proxies.contains("/0\""))
             && scopes
                 .iter()
                 .all(|scope| scope.proxies("x-forwarded-for").as_ref() == Some(&proxies))

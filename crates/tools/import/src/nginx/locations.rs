@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use super::syntax::condition_words;
 use crate::conditions::{Conditions, Field};
 use crate::pattern::Pattern;
 use crate::routes::{Alternative, RequestCase};
-use crate::statement::Line;
+use crate::statement::{Line, flattened};
 use crate::table::{RuleResult, Table};
 use crate::values::text;
 
@@ -222,6 +223,49 @@ impl Locations {
     pub(super) fn of_path<'l>(&self, block: &'l Line, path: &str) -> Option<Vec<&'l Line>> {
         let mut case = RequestCase::of(Conditions::text(Field::Path, Pattern::exact(path, false)));
         Some(self.find(&mut case, block).ok()?.0)
+    }
+}
+
+/// A folder whose index page has a location or a rule that does not match the folder itself.
+#[derive(Clone)]
+pub(super) struct IndexFolder {
+    /// With a final slash.
+    pub(super) path: String,
+    /// Whether the same holds for the folders in it.
+    pub(super) has_subfolders: bool,
+    /// Whether it may hold for unrelated folders too, as with a regular expression.
+    pub(super) is_example: bool,
+}
+
+pub(super) fn index_folders(server: &Line, name: &str) -> Vec<IndexFolder> {
+    let folder = |pattern: Pattern| {
+        let matches = |path: &str| pattern.covers(&Pattern::exact(path, false));
+        let example = pattern.example();
+        let named = example
+            .find('/')
+            .zip(example.rfind('/'))
+            .map_or("/", |(first, last)| &example[first..=last]);
+        (matches(&format!("{named}{name}")) && !matches(named)).then(|| IndexFolder {
+            path: named.to_owned(),
+            is_example: matches!(pattern, Pattern::Regex(_)),
+            has_subfolders: matches(&format!("{named}a/b/{name}")),
+        })
+    };
+
+    let paths =
+        |line: &Line| if line.is("location") { pattern(line) } else { returned_paths(line) };
+    let patterns = flattened(server.children()).into_iter().filter_map(paths);
+    let mut folders: Vec<_> = patterns.filter_map(folder).collect();
+    folders.sort_by_key(|folder| Reverse(folder.path.len()));
+    folders
+}
+
+/// The paths of an `if ($uri …)` that has a `return`. nginx also applies it to internal requests.
+pub(super) fn returned_paths(line: &Line) -> Option<Pattern> {
+    match condition_words(line).filter(|_| !line.all("return").is_empty())?[..] {
+        ["$uri", "=", path] => Some(Pattern::exact(path, false)),
+        ["$uri", operator @ ("~" | "~*"), regex] => path_regex(regex, operator == "~*"),
+        _ => None,
     }
 }
 

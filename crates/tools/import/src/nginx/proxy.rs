@@ -83,8 +83,7 @@ pub(super) fn headers(
 ) {
     let pass = to.line;
     let module = pass.word(0).trim_end_matches("pass");
-    let host = url(&to.url).1;
-    let host = if host.starts_with("unix:") { "localhost" } else { host };
+    let host = to.proxy_host();
     if pass.is("proxy_pass") {
         route.set("rewrite.host", text(host), pass);
     }
@@ -95,12 +94,12 @@ pub(super) fn headers(
             // `forward_auth` copies it.
             _ if scope.on("auth_request").is_some()
                 && scope.all("auth_request_set").iter().any(|set| set.word(1) == value) => {}
-            ("connection" | "upgrade", _)
-            | ("content-length", "")
-            | ("x-forwarded-for", "$remote_addr") => {
+            ("upgrade", "") => line.note(LineStatus::Required, "upgrades reach the target; reject them with a route that has `when.header.upgrade`"),
+            ("connection" | "upgrade", _) | ("content-length", "") => {
                 line.note(LineStatus::Unneeded, "Evenkeel does this automatically");
             }
-            ("x-forwarded-proto", "$scheme") if scope.trusted_by_listener.is_none() => {
+            // From a trusted proxy, we would keep what its client has written.
+            ("x-forwarded-for", "$remote_addr") | ("x-forwarded-proto", "$scheme") if scope.trusted_by_listener.is_none() => {
                 line.note(LineStatus::Unneeded, "Evenkeel does this automatically");
             }
             ("x-forwarded-for", "$proxy_add_x_forwarded_for") => line.note(

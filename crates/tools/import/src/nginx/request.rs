@@ -4,12 +4,12 @@ use super::rewrite::RewriteInterpreter;
 use super::scope::Scope;
 use super::upstream::{self, Destination};
 use super::variables::{Connection, Variables};
-use super::{auth, error_pages, files, proxy};
+use super::{auth, error_pages, files, index_pages, proxy};
 use crate::conditions::Conditions;
 use crate::draft::DraftConfig;
 use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus};
-use crate::table::{HeaderChange, RuleResult, Table};
+use crate::table::{HeaderChange, RuleResult, Table, lost_header_status};
 use crate::values::{list, number, size, text, verbatim};
 
 /// nginx's limit without `client_max_body_size`.
@@ -58,7 +58,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 Some(value) => {
                     route.header("response", line.word(1), HeaderChange::Add(value), line);
                 }
-                None => line.note(LineStatus::Missing, "there is no such variable"),
+                None => line.note(lost_header_status(line.word(1)), "there is no such variable"),
             }
             if line.word(3) != "always" {
                 let caches = line.word(1).eq_ignore_ascii_case("cache-control")
@@ -156,7 +156,22 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
 
     /// Returns the `proxy_pass` for requests without a file, if there is one.
     fn serve_files(&mut self, block: &'l Line, route: &mut Table) -> RuleResult<Option<&'l Line>> {
-        if let Some(named) = files::serve(&self.scope, block, route)?
+        let named = files::serve(&self.scope, block, self.script.variables.case, route)?;
+        if route.has("files")
+            && let Some(page) = index_pages::guarded_scope(&self.scope, self.script.variables.case)?
+        {
+            if named.is_some() {
+                return Err(Table::closed(
+                    block,
+                    "its index page and the named location need the same access rules",
+                ));
+            }
+            route.cite(page.innermost());
+            self.scope = page;
+            self.access_control(route)?;
+        }
+
+        if let Some(named) = named
             && let Some(pass) = named.last("proxy_pass")
         {
             route.cite(named.innermost());

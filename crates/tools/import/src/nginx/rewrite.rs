@@ -1,8 +1,8 @@
 //! `return`, `rewrite`, `if` and `set`.
 
 use super::locations::{self, parts, path_regex};
-use super::syntax::url;
-use super::variables::{Variables, condition_words};
+use super::syntax::{condition_words, url};
+use super::variables::Variables;
 use crate::conditions::{Conditions, Field};
 use crate::statement::{Line, LineStatus};
 use crate::table::{RuleResult, Table};
@@ -96,7 +96,15 @@ impl<'l> RewriteInterpreter<'_, 'l> {
             line.children().iter().for_each(|set| self.variables.assign(set, Some(line)));
             return Ok(());
         }
+
+        self.variables.has_tested_pair = false;
         let holds = self.variables.condition(line);
+        if self.variables.has_tested_pair && !line.all("return 4*, return 5*").is_empty() {
+            return Err(Table::closed(
+                line,
+                "nginx tests the first parameter or cookie with this name in any case; a route tests all with exactly this name, so clients could avoid the rejection",
+            ));
+        }
         if !holds.ok_or_else(|| Table::closed(line, "routes do not support this condition"))? {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::directives::note_untranslated;
-use super::locations::Locations;
+use super::locations::{IndexFolder, Locations, index_folders};
 use crate::networks::{AccessRules, network};
 use crate::statement::{Line, LineStatus, Source, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::{RuleResult, Table};
@@ -22,6 +22,8 @@ pub(super) struct Site<'l> {
     /// The first unknown directive of each block, by the block's address.
     unknown: BTreeMap<usize, Line>,
     locations: RefCell<BTreeMap<usize, Rc<Locations>>>,
+    /// By the address of the server, and the name of the page.
+    index_folders: RefCell<BTreeMap<(usize, String), Vec<IndexFolder>>>,
 }
 
 impl<'l> Site<'l> {
@@ -39,7 +41,14 @@ impl<'l> Site<'l> {
             maps: by_word("map", 2),
             unknown,
             locations: RefCell::default(),
+            index_folders: RefCell::default(),
         }
+    }
+
+    pub(super) fn index_folders(&self, server: &Line, name: &str) -> Vec<IndexFolder> {
+        let mut known = self.index_folders.borrow_mut();
+        let key = (Rc::as_ptr(server).addr(), name.to_owned());
+        known.entry(key).or_insert_with(|| index_folders(server, name)).clone()
     }
 
     pub(super) fn locations(&self, server: &Line) -> Rc<Locations> {
@@ -113,6 +122,29 @@ impl<'l> Scope<'l> {
             line.note(LineStatus::Missing, "this time cannot be expressed; the default applies");
         }
         Some((ms?, line.clone()))
+    }
+
+    pub(super) fn has_guards(&self) -> bool {
+        self.guards().iter().any(|words| !words.is_empty())
+    }
+
+    /// Whether it may deny a request that `other` admits.
+    pub(super) fn adds_guards_to(&self, other: &Scope<'_>) -> bool {
+        self.guards()
+            .iter()
+            .zip(other.guards())
+            .any(|(own, theirs)| !own.is_empty() && *own != theirs)
+    }
+
+    /// The words of the address rules, the password file and the subrequest that are in effect.
+    fn guards(&self) -> [Vec<&'l str>; 3] {
+        let mut rules = self.all("allow, deny");
+        if !rules.iter().any(|line| line.is("deny")) {
+            rules.clear();
+        }
+        let users = self.on("auth_basic").and(self.last("auth_basic_user_file"));
+        [rules, Vec::from_iter(users), Vec::from_iter(self.on("auth_request"))]
+            .map(|lines| lines.into_iter().flat_map(|line| line.words()).collect())
     }
 
     /// Returns a rejection if any directive in scope is not understood.

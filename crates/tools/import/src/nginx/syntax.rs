@@ -27,6 +27,11 @@ pub(crate) fn read(
     Ok(lines)
 }
 
+/// Whether [`read`] has put this block around a single site. It then has no line number.
+pub(super) fn is_implied(http: &Line) -> bool {
+    http.location.rsplit_once(':').is_none_or(|(_, line)| line.parse::<usize>().is_err())
+}
+
 struct Parser<'t> {
     name: &'t str,
     chars: Peekable<Chars<'t>>,
@@ -157,6 +162,15 @@ pub(super) fn url(word: &str) -> (&str, &str, &str) {
 /// The scheme and host of a `proxy_pass`, as they are written.
 pub(super) fn without_path(word: &str) -> &str {
     word.strip_suffix(url(word).2).unwrap_or(word)
+}
+
+/// The words of an `if` without their parentheses.
+pub(super) fn condition_words(line: &Line) -> Option<Vec<&str>> {
+    let mut words = line.rest(1);
+    *words.first_mut()? = words.first()?.strip_prefix('(')?;
+    *words.last_mut()? = words.last()?.strip_suffix(')')?;
+    words.retain(|word| !word.is_empty());
+    Some(words)
 }
 
 /// Splits what follows a `$` into the name of the variable, and the rest.

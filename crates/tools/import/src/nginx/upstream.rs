@@ -38,6 +38,11 @@ impl<'l> Destination<'l> {
         Ok(Self { line, url: expanded })
     }
 
+    /// nginx's `$proxy_host`, the default `Host` of a request to it.
+    pub(super) fn proxy_host(&self) -> &str {
+        Some(url(&self.url).1).filter(|host| !host.starts_with("unix:")).unwrap_or("localhost")
+    }
+
     pub(super) fn has_variables(&self) -> bool {
         self.line.word(1).contains('$')
     }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::locations::{is_unreserved, path_regex};
 use super::scope::{Scope, Site};
-use super::syntax::variable;
+use super::syntax::{condition_words, variable};
 use crate::conditions::{Conditions, Field};
 use crate::networks::network;
 use crate::pattern::Pattern;
@@ -36,6 +36,8 @@ pub(super) struct Variables<'a, 'l> {
     pub(super) has_real_ip: bool,
     /// The expression that `$1` refers to.
     pub(super) groups: Option<Pattern>,
+    /// Whether a parameter or a cookie was tested, which routes do not read exactly like nginx.
+    pub(super) has_tested_pair: bool,
     site: &'l Site<'l>,
     server: &'l Line,
     assignments: Vec<Assignment<'l>>,
@@ -65,6 +67,7 @@ impl<'a, 'l> Variables<'a, 'l> {
             connection,
             has_real_ip: scope.real_ip().is_some(),
             groups: None,
+            has_tested_pair: false,
             site: scope.site,
             server: scope.server(),
             assignments: Vec::new(),
@@ -280,17 +283,9 @@ impl<'a, 'l> Variables<'a, 'l> {
             }
             _ => of(Field::Cookie(name.strip_prefix("cookie_")?.to_owned())),
         };
+        self.has_tested_pair |= name.starts_with("arg_") || name.starts_with("cookie_");
         Some(self.case.holds(&sets, line) != is_negated)
     }
-}
-
-/// The words of an `if` without their parentheses.
-pub(super) fn condition_words(line: &Line) -> Option<Vec<&str>> {
-    let mut words = line.rest(1);
-    *words.first_mut()? = words.first()?.strip_prefix('(')?;
-    *words.last_mut()? = words.last()?.strip_suffix(')')?;
-    words.retain(|word| !word.is_empty());
-    Some(words)
 }
 
 fn has_group(expanded: &str) -> bool {
@@ -307,7 +302,8 @@ pub(super) fn template(expanded: &str, has_groups: bool) -> Option<String> {
     for part in parts {
         let (name, plain) = variable(part)?;
         out.push_str(&match name {
-            "host" | "request_id" => format!("{{{name}}}"),
+            "host" => "{host}".to_owned(),
+            "request_id" => "{new_request_id}".to_owned(),
             "remote_addr" => "{client_ip}".to_owned(),
             "remote_port" => "{client_port}".to_owned(),
             "request_method" => "{method}".to_owned(),

@@ -84,6 +84,15 @@ fn untranslatable_lines_close_everything_they_may_apply_to() {
         (Haproxy, "http-request deny if undefined", false),
         (Haproxy, "http-request deny if { src office.example.com }", false),
         (Haproxy, "http-request deny if { path_sub // }", false),
+        (Haproxy, "option http-restrict-req-hdr-names reject", false),
+        (Haproxy, "http-request deny if { path_beg /a } { url_param(debug) 1 }", true),
+        (Nginx, &location("if ($arg_debug = 1) { return 403; }"), true),
+        (Nginx, &location("if ($cookie_role = guest) { return 403; }"), true),
+        (
+            Nginx,
+            "set_real_ip_from 0.0.0.0/0; real_ip_header X-Forwarded-For; deny 192.0.2.1;",
+            false,
+        ),
         (Haproxy, "http-request lua.check", false),
         (Haproxy, "http-response deny if { status 500 }", false),
         (Haproxy, "use_backend %[hdr(host)]", false),
@@ -134,6 +143,21 @@ fn connections_are_closed_out_and_headers_withheld() {
             Haproxy,
             &around(Haproxy, "http-request set-header X-User %[ssl_c_s_dn]"),
             "remove = [\"x-user\"]",
+        ),
+        (Haproxy, &around(Haproxy, "unique-id-header X-Id"), "remove = [\"x-id\"]"),
+        (Haproxy, &around(Haproxy, "option originalto"), "remove = [\"x-original-to\"]"),
+        (
+            Haproxy,
+            &around(Haproxy, "http-request set-header X-Ip %[hdr(x-forwarded-for)]"),
+            "remove = [\"x-ip\"]",
+        ),
+        (
+            Nginx,
+            &around(
+                Nginx,
+                "set_real_ip_from 10.0.0.1; real_ip_header X-Forwarded-For; proxy_set_header X-Forwarded-For $remote_addr;",
+            ),
+            "x-forwarded-for = \"{client_ip}\"",
         ),
         (Nginx, &around(Nginx, "proxy_set_header X-User $remote_user;"), "remove = [\"x-user\"]"),
     ] {

@@ -201,6 +201,7 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "option tcp-check\ntcp-check expect ! string no\nserver a a:1 check",
         "option tcp-check\ntcp-check send a\ntcp-check connect\nserver a a:1 check",
         "option httpchk\nhttp-check send uri /a\nhttp-check send meth GET uri /b\nserver a a:1 check",
+        "http-response set-header Content-Type text/plain if { status 200 }",
         "bind :1-9",
         "bind 10.0.0.1:81\nbind :::81",
         "option httpchk GET\nserver a a:1 check",
@@ -215,6 +216,8 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "location /a { proxy_pass http://$arg_b; }",
         "proxy_redirect /a/ /b/;",
         "add_header Cache-Control max-age=9999;",
+        "add_header Content-Disposition $disposition always;",
+        "proxy_set_header Upgrade '';",
         "error_page 418 = @other;",
     ];
     let haproxy = haproxy.map(|lines| (Haproxy, around(Haproxy, lines)));

@@ -28,8 +28,9 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let copied = config.copy_headers.iter().cloned().collect();
     let rules = &ctx.policies()?.request;
     // A value that differs for every request would make the cache useless.
-    let is_unique =
-        |variable: &Variable| matches!(variable, Variable::RequestId | Variable::ClientPort);
+    let is_unique = |variable: &Variable| {
+        matches!(variable, Variable::RequestId | Variable::NewRequestId | Variable::ClientPort)
+    };
     let stable =
         rules.set.iter().chain(&rules.add).filter(|(_, value)| !value.variables().any(is_unique));
     let added = stable.map(|(name, _)| &**name).chain(ctx.verified_headers()).collect();

@@ -31,6 +31,15 @@ section! {
     /// it is older.
     /// Why this default: Such files save compressing each response.
     pub precompressed: bool = flag(true);
+    /// The media types by extension, such as `{ png = "image/png" }`, instead of the built-in table.
+    /// With `{}`, every file has `default_type`.
+    pub types: Option<Vec<(String, String)>> = map(),
+        read reader.has(FILES.types).then(|| types(reader)),
+        print |files, out| print_types(files.types.as_deref(), out);
+    /// The media type of files with any other extension.
+    /// Why this default: Browsers save such a file, and do not run it.
+    pub default_type: String = text("a media type such as \"text/plain\"", 255).or_text("application/octet-stream"),
+        parse media_type;
 
     let folder = root.as_ref().and_then(|root| folder(reader, root));
     /// The path by which the process opens `root`.
@@ -53,6 +62,37 @@ fn folder(reader: &Reader<'_, FilesKeys>, root: &str) -> Option<PathBuf> {
         reader.cx.hint(&item.position, message, advice);
     }
     Some(folder.path)
+}
+
+fn types(reader: &Reader<'_, FilesKeys>) -> Vec<(String, String)> {
+    let mut types = Vec::new();
+    for (extension, item) in reader.map(FILES.types) {
+        if extension.is_empty() || extension.contains(['.', '/']) {
+            let advice = "write what follows the last dot, such as \"png\"";
+            item.problem(format!("{extension:?} is not an extension"), Some(advice.into()));
+        }
+        types.extend(item.read(media_type).map(|kind| (extension.to_owned(), kind)));
+    }
+    types
+}
+
+/// Unlike other maps, an empty one is printed, since it differs from none.
+fn print_types(types: Option<&[(String, String)]>, out: &mut TableEntries) {
+    if let Some(types) = types {
+        let pairs =
+            types.iter().map(|(extension, kind)| (extension.clone(), Value::Text(kind.clone())));
+        out.push(FILES.types, Value::Table(pairs.collect()), false);
+    }
+}
+
+fn media_type(text: &str) -> Result<String, ValueError> {
+    if text.contains('/') && text.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
+        return Ok(text.trim().to_owned());
+    }
+    Err(ValueError::new(
+        format!("{text:?} is not a media type"),
+        "write one such as \"text/plain\"",
+    ))
 }
 
 fn file_name(name: &str) -> Result<Box<str>, ValueError> {
