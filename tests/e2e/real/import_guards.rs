@@ -177,6 +177,17 @@ fn an_alias_gives_a_guarded_file_no_second_path() {
 }
 
 #[test]
+fn locations_may_have_spaces_and_any_letters() {
+    need!("nginx");
+    let both = Balancers::start(&[format!(
+        "location /büro/ {{ {PASSWORD} }} location '/a b/' {{ proxy_pass {{app}}/; }}"
+    )]);
+    both.assert_statuses("/b%c3%bcro/", [401, 401]);
+    assert_eq!(both.get("/a%20b/c", "").map(|response| response.text()), ["/c", "/c"]);
+    assert_eq!(both.exit_code, Some(0));
+}
+
+#[test]
 fn the_auth_service_is_asked_at_its_virtual_host() {
     need!("nginx");
     for (service, status) in [

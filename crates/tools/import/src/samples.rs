@@ -157,7 +157,10 @@ impl SampleValues {
             let text = pattern.example();
             match field {
                 Field::Host => sample.host = text,
-                Field::Path => sample.path = format!("/{}", text.trim_start_matches('/')),
+                Field::Path => {
+                    let path = format!("/{}", text.trim_start_matches('/'));
+                    sample.path = evenkeel_route::canonical_text(&path).unwrap_or(path);
+                }
                 Field::Header(name) => sample.headers.push((name.clone(), text)),
                 Field::Cookie(name) => {
                     sample.headers.push(("cookie".to_owned(), format!("{name}={text}")));

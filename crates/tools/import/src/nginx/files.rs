@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::directives::SCRIPTS;
-use super::locations::{parts, returned_paths};
+use super::locations::{canonical, parts, returned_paths};
 use super::media_types;
 use super::scope::Scope;
 use crate::conditions::{Conditions, Field};
@@ -105,7 +105,7 @@ fn folder(scope: &Scope<'_>, block: &Line, route: &mut Table) -> bool {
     }
     route.set("files.root", text(folder), line);
     if line.is("alias") && prefix != "/" {
-        route.set("rewrite.strip_prefix", text(prefix.trim_end_matches('/')), line);
+        route.set("rewrite.strip_prefix", text(canonical(prefix).trim_end_matches('/')), line);
     }
     line.note(LineStatus::Changed, "hidden files and links that leave the folder are not served; index and fallback pages get the headers of the requested URL");
     true

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use evenkeel_route::canonical_text;
+
 use super::syntax::condition_words;
 use crate::conditions::{Conditions, Field};
 use crate::pattern::Pattern;
@@ -137,7 +139,7 @@ impl Locations {
             plain.iter().filter(|(_, line)| !line.all("proxy_pass, grpc_pass").is_empty());
         let without_slash = proxied.filter_map(|(_, line)| {
             let path = parts(line).1.strip_suffix('/')?;
-            (!path.is_empty() && path.chars().all(is_unreserved) && !paths.contains(path)).then(
+            (!path.is_empty() && path.chars().all(has_one_spelling) && !paths.contains(path)).then(
                 || Alternative {
                     when: Conditions::text(Field::Path, Pattern::exact(path, false)),
                     line: Line::clone(line),
@@ -190,7 +192,7 @@ impl Locations {
         block: &'l Line,
     ) -> RuleResult<(Vec<&'l Line>, bool)> {
         if let Some(location) = case.first(&self.without_slash) {
-            let to = text(format!("{}{{query}}", parts(location).1));
+            let to = text(format!("{}{{query}}", canonical(parts(location).1)));
             let mut table = Table::default();
             table.set("redirect", format!("{{ to = {to}, status = 301 }}"), location);
             return Err(table);
@@ -269,14 +271,28 @@ pub(super) fn returned_paths(line: &Line) -> Option<Pattern> {
     }
 }
 
-pub(super) fn is_unreserved(c: char) -> bool {
-    c.is_ascii_alphanumeric() || "/-._~".contains(c)
+/// Whether all spellings of a character have one canonical form, so that a route matches it exactly
+/// where nginx does. That is not so for `@` and `%40`.
+pub(super) fn has_one_spelling(c: char) -> bool {
+    if c == '/' || c.is_ascii_alphanumeric() {
+        return true;
+    }
+
+    let escaped =
+        c.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
+    let plain = canonical_text(&format!("/a{c}"));
+    plain.is_some() && plain == canonical_text(&format!("/a{escaped}"))
+}
+
+/// A path of the original, as the keys for rewrites and redirects need it.
+pub(super) fn canonical(path: &str) -> String {
+    canonical_text(path).unwrap_or_else(|| path.to_owned())
 }
 
 pub(super) fn pattern(location: &Line) -> Option<Pattern> {
     match parts(location) {
         (kind @ ("~" | "~*"), regex) => path_regex(regex, kind == "~*"),
-        (_, path) if !path.starts_with('/') || !path.chars().all(is_unreserved) => None,
+        (_, path) if !path.starts_with('/') || !path.chars().all(has_one_spelling) => None,
         ("=", path) => Some(Pattern::exact(path, false)),
         (_, path) => Some(Pattern::around(path, "", false)),
     }
@@ -287,7 +303,7 @@ fn widened(location: &Line) -> Pattern {
     let (kind, path) = parts(location);
     if !kind.starts_with('~') {
         return Pattern::around(
-            path.split(|c| !is_unreserved(c)).next().unwrap_or_default(),
+            path.split(|c| !has_one_spelling(c)).next().unwrap_or_default(),
             "",
             false,
         );

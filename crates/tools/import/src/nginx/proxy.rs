@@ -1,6 +1,6 @@
 //! What `proxy_pass` does to a request and its response: the path, headers and redirects.
 
-use super::locations::parts;
+use super::locations::{canonical, parts};
 use super::scope::Scope;
 use super::syntax::url;
 use super::upstream::Destination;
@@ -31,7 +31,7 @@ pub(super) fn path(
         path if from.ends_with('/') && path.ends_with('/') => {
             let keys = [("rewrite.strip_prefix", from), ("rewrite.add_prefix", path)];
             for (key, prefix) in keys.into_iter().filter(|(_, prefix)| *prefix != "/") {
-                route.set(key, text(prefix.trim_end_matches('/')), pass);
+                route.set(key, text(canonical(prefix).trim_end_matches('/')), pass);
             }
         }
         path => route.set(

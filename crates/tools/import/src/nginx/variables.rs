@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::locations::{is_unreserved, path_regex};
+use super::locations::{has_one_spelling, path_regex};
 use super::scope::{Scope, Site};
 use super::syntax::{condition_words, variable};
 use crate::conditions::{Conditions, Field};
@@ -271,7 +271,7 @@ impl<'a, 'l> Variables<'a, 'l> {
                 Conditions::networks(&[network(value)?])
             }
             _ if is_host => of(Field::Host),
-            "uri" if is_equality => value.chars().all(is_unreserved).then(|| of(Field::Path))?,
+            "uri" if is_equality => value.chars().all(has_one_spelling).then(|| of(Field::Path))?,
             "uri" => path_regex(value, ignore_case).map(|_| of(Field::Path))?,
             _ if let Some(name) = name.strip_prefix("http_") => {
                 of(Field::Header(name.to_ascii_lowercase().replace('_', "-")))

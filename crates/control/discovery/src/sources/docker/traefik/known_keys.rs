@@ -11,9 +11,12 @@ const MIDDLEWARES: &str = "addprefix basicauth buffering chain circuitbreaker co
 
 pub(super) fn of_router(key: &str, value: &str) -> bool {
     match key.split('.').collect::<Vec<_>>()[..] {
-        ["rule" | "entrypoints" | "service" | "middlewares"]
+        ["rule" | "service" | "middlewares"]
         | ["tls", "options" | "certresolver"]
         | ["observability", "traceverbosity"] => true,
+        ["entrypoints"] => value
+            .split(',')
+            .all(|name| name.trim().chars().all(|c| c.is_alphanumeric() || "-_.".contains(c))),
         ["rulesyntax"] => matches!(value, "v2" | "v3" | "default"),
         ["priority"] => integer(value).is_some_and(|priority| priority <= MAX_PRIORITY),
         ["tls"] | ["observability", "accesslogs" | "metrics" | "tracing"] => flag(value).is_some(),
