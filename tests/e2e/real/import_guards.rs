@@ -14,8 +14,8 @@ use crate::differential::{TestRequest, path_echo, pick, seeds};
 use crate::real::helpers::{stderr_of, stdout_of};
 use crate::support::{binary, start};
 
-/// Each contains its own name.
-const FILES: [&str; 12] = [
+/// Each contains its own name. Every folder has an index page, so that a 403 comes from a guard.
+const FILES: [&str; 13] = [
     "index.html",
     "app.html",
     "a.txt",
@@ -24,6 +24,7 @@ const FILES: [&str; 12] = [
     "admin/a.txt",
     "admin/sub/index.html",
     "docs/index.htm",
+    "docs/index.html",
     "docs/a.svg",
     "docs/a.php",
     "docs/a.xht",
@@ -150,6 +151,15 @@ fn the_source_of_an_index_page_with_another_handler_is_not_served() {
     both.assert_statuses("/admin/", [403, 200]);
     both.assert_statuses("/", [200, 200]);
     assert_eq!(both.exit_code, Some(1));
+}
+
+#[test]
+fn a_location_for_folders_does_not_open_their_index_pages() {
+    need!("nginx");
+    let both = Balancers::start(&[format!("location ~ /$ {{}} location /admin/ {{ {PASSWORD} }}")]);
+    both.assert_statuses("/admin/", [403, 401]);
+    let exact = Balancers::start(&[format!("location = / {{}} location / {{ {PASSWORD} }}")]);
+    exact.assert_statuses("/", [401, 401]);
 }
 
 #[test]
@@ -370,7 +380,9 @@ fn nothing_is_served_that_nginx_denies() {
                 let original = request.send(theirs);
                 let has_other_type = response.text() == original.text()
                     && media_type(&response) != media_type(&original);
-                if original.status != 200 || has_other_type {
+                // nginx cannot DELETE a file, whereas we leave that to the pool of `try_files`.
+                let is_for_pool = original.status == 405 && response.header("x-path").is_some();
+                if (original.status != 200 && !is_for_pool) || has_other_type {
                     let [ours, theirs] =
                         [&response, &original].map(|one| (one.status, media_type(one)));
                     failures.push(format!(

@@ -37,6 +37,8 @@ impl<'m> Competitor<'m> {
     ) -> Option<Self> {
         let precedence = object.precedence.as_deref()?;
         let pool = object.keys.get("pool").and_then(|pool| pool.data.as_str());
+        // Without a condition, a guard that yields to no route would close every site.
+        let is_incomplete = is_incomplete && !route.when.matches_all();
         Some(Self { route, precedence, is_incomplete, pool })
     }
 }

@@ -91,8 +91,10 @@ pub(super) fn substitute(
         }
     }
 
-    // One mistake must not close every site.
-    let route = read(keys).filter(|route| !(is_incomplete && route.when.matches_all()))?;
+    // One mistake must not close every site. A priority limits what is closed.
+    let is_guessed =
+        is_widened && object.precedence.as_ref().is_none_or(|own| own.priority.is_none());
+    let route = read(keys).filter(|route| !(is_guessed && route.when.matches_all()))?;
     Some(Substitute { route, is_incomplete })
 }
 
@@ -110,7 +112,8 @@ impl ContributedRoute {
             Origin { source: "".into(), kind: ObjectKind::Route, name: Arc::clone(&self.object) };
         let listener = ListenerContext { protocol: Protocol::Http, jwt: None };
         self.may_restrict_access()
-            && substitute(&ReadContext::new(&EmptySource), self, &origin, &listener).is_none()
+            && substitute(&ReadContext::new(&EmptySource), self, &origin, &listener)
+                .is_none_or(|own| own.is_incomplete && own.route.when.matches_all())
     }
 
     fn guard_keys(&self) -> impl Iterator<Item = &str> {

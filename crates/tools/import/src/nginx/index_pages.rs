@@ -11,6 +11,7 @@ use super::scope::Scope;
 use crate::conditions::{Conditions, Field};
 use crate::pattern::Pattern;
 use crate::routes::RequestCase;
+use crate::statement::{Line, flattened};
 use crate::table::{RuleResult, Table};
 
 /// The scope of the index page, if the request is for a folder and that scope has further guards.
@@ -28,22 +29,25 @@ pub(super) fn guarded_scope<'l>(
         names.push("index.html");
     }
 
+    let is_literal = !parts(location).0.starts_with('~');
     let own_folder = format!("{}/", parts(location).1.trim_end_matches('/'));
     for name in names.into_iter().filter(|name| files::is_page(name)) {
         let mut folders = scope.site.index_folders(scope.server(), name);
-        // Unlike a prefix, these may match a folder and not the page in it.
-        let example = pattern(location)
-            .filter(|_| matches!(parts(location).0, "=" | "~" | "~*"))
-            .map(|own| own.example());
-        if let Some(path) = example.filter(|path| path.starts_with('/') && path.ends_with('/')) {
-            folders.push(IndexFolder { path, has_subfolders: false, is_example: true });
+        if parts(location).0 == "=" || folders.iter().any(|folder| folder.is_example) {
+            let own =
+                IndexFolder { path: own_folder.clone(), has_subfolders: false, is_example: true };
+            folders.extend(is_literal.then_some(own));
+        }
+
+        if let Some(page) = page_outside(scope, name)
+            && case
+                .holds(&[Conditions::text(Field::Path, Pattern::around("", "/", false))], location)
+        {
+            return Err(closed(location, &page));
         }
 
         for IndexFolder { mut path, has_subfolders, is_example } in folders {
-            if has_subfolders
-                && !parts(location).0.starts_with('~')
-                && own_folder.starts_with(&path)
-            {
+            if has_subfolders && is_literal && own_folder.starts_with(&path) {
                 path.clone_from(&own_folder);
             }
             let page = format!("{path}{name}");
@@ -66,13 +70,45 @@ pub(super) fn guarded_scope<'l>(
                 paths.into_iter().map(|path| Conditions::text(Field::Path, path)).collect();
             if case.holds(&requests, location) {
                 // A route cannot have two guards of one kind.
-                let why = format!(
-                    "nginx passes {page} to a location with other rules, so its folder is not served"
-                );
                 let inner = inner.filter(|_| !scope.has_guards());
-                return inner.map(Some).ok_or_else(|| Table::closed(location, &why));
+                return inner.map(Some).ok_or_else(|| closed(location, &page));
             }
         }
     }
     Ok(None)
+}
+
+/// A regular expression, such as `/$`, may match a folder and not its index page. Returns such a
+/// page that has other rules.
+fn page_outside(scope: &Scope<'_>, name: &str) -> Option<String> {
+    let location = scope.innermost();
+    let own = pattern(location).filter(|_| parts(location).0.starts_with('~'))?;
+    if own.intersection(&Pattern::around("", "/", false)).is_some_and(|both| both.is_empty()) {
+        return None;
+    }
+
+    let locations =
+        flattened(scope.server().children()).into_iter().filter(|line| line.is("location"));
+    let prefixes = locations.map(|line| parts(line).1).filter(|path| path.starts_with('/'));
+    let example = own.example();
+    let folders = prefixes.chain([""]).flat_map(|prefix| {
+        let prefix = prefix.trim_end_matches('/');
+        [format!("{prefix}/"), format!("{prefix}/{}", example.trim_start_matches('/'))]
+    });
+
+    let matches = |path: &str| own.covers(&Pattern::exact(path, false));
+    let has_other_rules = |page: &str| {
+        let inner = scope.of_path(page);
+        inner.is_none_or(|inner| {
+            inner.adds_guards_to(scope) || !files::serves_same_file(scope, &inner, page)
+        })
+    };
+    let own_folders = folders.filter(|folder| folder.ends_with('/') && matches(folder));
+    own_folders.map(|folder| folder + name).find(|page| !matches(page) && has_other_rules(page))
+}
+
+fn closed(location: &Line, page: &str) -> Table {
+    let why =
+        format!("nginx passes {page} to a location with other rules, so its folder is not served");
+    Table::closed(location, &why)
 }

@@ -137,6 +137,14 @@ fn a_guarded_router_wins_by_priority() {
 }
 
 #[test]
+fn a_guarded_router_for_all_requests_keeps_its_priority_in_a_closed_container() {
+    traefik_guard_with("T.admin.rule=PathPrefix(`/`); T.admin.priority=99; T.typo.middlewares=a")
+        .assert_closed("typo");
+    traefik_guard_with("T.admin.rule=PathPrefix(`/`); T.admin.priority=1; T.typo.middlewares=a")
+        .assert("/", "web");
+}
+
+#[test]
 fn a_guarded_router_wins_by_a_longer_rule() {
     for rule in ["PathPrefix(`/admin`)", "PathRegexp(`^/admin`)"] {
         let site = traefik_guard_with(&format!("T.admin.rule={rule}"));
