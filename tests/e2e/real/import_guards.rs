@@ -380,8 +380,10 @@ fn nothing_is_served_that_nginx_denies() {
                 let original = request.send(theirs);
                 let has_other_type = response.text() == original.text()
                     && media_type(&response) != media_type(&original);
-                // nginx cannot DELETE a file, whereas we leave that to the pool of `try_files`.
-                let is_for_pool = original.status == 405 && response.header("x-path").is_some();
+                // These come from no guard: nginx redirects to a folder or cannot DELETE a file,
+                // and we leave the request to the pool of `try_files`.
+                let is_for_pool =
+                    matches!(original.status, 301 | 405) && response.header("x-path").is_some();
                 if (original.status != 200 && !is_for_pool) || has_other_type {
                     let [ours, theirs] =
                         [&response, &original].map(|one| (one.status, media_type(one)));
