@@ -59,9 +59,7 @@ pub(super) fn guarded_scope<'l>(
 
             let mut paths = vec![Pattern::exact(&path, false)];
             paths.extend(has_subfolders.then(|| Pattern::around(&path, "/", false)));
-            let is_own =
-                scope.of_path(&path).is_some_and(|found| Rc::ptr_eq(found.innermost(), location));
-            if is_example && is_own && inner.is_none() {
+            if is_example && inner.is_none() && takes_folders_like(scope, &path) {
                 // `files` recognises guards, but not another handler.
                 paths = vec![Pattern::around("", "/", false)];
             }
@@ -76,6 +74,16 @@ pub(super) fn guarded_scope<'l>(
         }
     }
     Ok(None)
+}
+
+/// Whether the scope takes this folder, or loses it only to a regular expression, which may leave
+/// it similar ones.
+fn takes_folders_like(scope: &Scope<'_>, path: &str) -> bool {
+    let Some(found) = scope.of_path(path) else { return false };
+    let location = scope.innermost();
+    let matches = pattern(location).is_none_or(|own| own.covers(&Pattern::exact(path, false)));
+    Rc::ptr_eq(found.innermost(), location)
+        || (matches && parts(found.innermost()).0.starts_with('~'))
 }
 
 /// A regular expression, such as `/$`, may match a folder and not its index page. Returns such a
