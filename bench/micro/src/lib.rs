@@ -105,6 +105,7 @@ impl BusyTargets {
             let history = ResponseHistory::default();
             history.handle_outcome(
                 AttemptOutcome::Response(20_000 + u64::from(*us)),
+                0,
                 std::time::Duration::ZERO,
             );
             history
@@ -183,6 +184,7 @@ pub fn caller(client: IpAddr, random: u64) -> SelectionContext {
         random,
         now: Duration::from_secs(1),
         bound_target: None,
+        is_upgrade: false,
         affinity_addr: client.ip(),
     }
 }

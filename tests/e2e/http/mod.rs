@@ -13,6 +13,7 @@ mod http2_targets;
 pub(crate) mod http3;
 mod limits;
 mod local_responses;
+mod long_connections;
 mod messages;
 mod pinning_and_loops;
 mod prefixes;

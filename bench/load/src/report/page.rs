@@ -73,18 +73,29 @@ impl Page {
     /// # Errors
     /// If the page cannot be read or written, or lacks its markers.
     pub(crate) fn write(&self, results: &[RowResults]) -> Result<()> {
+        let run = Value::from(Serde(&self.run));
         if let Some(values) = results.iter().find_map(super::balancing::values) {
             let guide = self.path.with_file_name("guides/algorithms.md");
             let table = render("page/balancing.md", &values)?;
+            let table = format!(
+                "{}\n\n{}",
+                table.trim(),
+                render("page/run.md", &context! { run => run.clone() })?
+            );
             fs::write(&guide, replace(&fs::read_to_string(&guide)?, &table)?)?;
             fs::write(
                 guide.with_file_name("balancing.svg"),
                 render("page/balancing.svg", &values)?,
             )?;
+            // That row takes long, so it can be measured alone.
+            if results.len() == 1 {
+                return Ok(());
+            }
         }
         let Summary { peers, lines } = summary::of(results, &self.ours);
-        let run = Value::from(Serde(&self.run));
-        let generated = render("page/results.md", &context! { peers, lines, run })?;
+        let table = render("page/results.md", &context! { peers, lines })?;
+        let generated =
+            format!("{}\n\n{}", table.trim(), render("page/run.md", &context! { run })?);
         let page = replace(&fs::read_to_string(&self.path).context(PATH)?, &generated)?;
         fs::write(&self.path, page).context(PATH)
     }

@@ -47,6 +47,8 @@ mod property_tests;
 #[cfg(test)]
 mod scenario_tests;
 #[cfg(test)]
+mod search;
+#[cfg(test)]
 mod simulation;
 #[cfg(test)]
 mod testing;

@@ -13,12 +13,12 @@ use crate::{
     build, pick,
 };
 
-struct Balancer {
+pub(crate) struct Balancer {
     algorithm: Algorithm,
     table: Table,
     in_flight: Vec<u32>,
-    histories: Vec<ResponseHistory>,
-    now: Duration,
+    pub(crate) histories: Vec<ResponseHistory>,
+    pub(crate) now: Duration,
     sequence: u64,
     random: SplitMix64,
 }
@@ -98,7 +98,7 @@ impl Balancer {
         counts
     }
 
-    fn begin(&mut self) -> usize {
+    pub(crate) fn begin(&mut self) -> usize {
         self.sequence += 1;
         let context = PickContext {
             sequence: self.sequence,
@@ -111,11 +111,16 @@ impl Balancer {
         server
     }
 
-    fn end(&mut self, server: usize, status: u16, latency_us: u64) {
+    pub(crate) fn end(&mut self, server: usize, status: u16, latency_us: u64) {
         self.in_flight[server] -= 1;
-        self.histories[server].record_peak(latency_us, self.now);
-        self.histories[server]
-            .handle_outcome(AttemptOutcome::of_status(status, latency_us), self.now);
+        if status < 400 {
+            self.histories[server].record_peak(latency_us, self.now);
+        }
+        self.histories[server].handle_outcome(
+            AttemptOutcome::of_status(status, latency_us),
+            self.in_flight[server],
+            self.now,
+        );
     }
 }
 
@@ -126,9 +131,13 @@ fn run(algorithm: Algorithm, scenario: Scenario, length: f64, seed: u64) -> Outc
 }
 
 fn weighted(algorithm: Algorithm, weights: &[u16]) -> Balancer {
+    seeded(algorithm, weights, 1)
+}
+
+pub(crate) fn seeded(algorithm: Algorithm, weights: &[u16], seed: u64) -> Balancer {
     Balancer {
         table: build(algorithm, &crate::testing::pool(weights)),
-        ..Balancer::new(algorithm, weights.len(), 1)
+        ..Balancer::new(algorithm, weights.len(), seed)
     }
 }
 

@@ -106,6 +106,14 @@ impl ConnectionState {
         }
     }
 
+    /// Whether it has reached `max_age`, less up to a tenth. Connections that were opened together
+    /// must not all be opened again at the same moment.
+    pub(crate) fn is_older_than(&self, max_age: Duration, all: &Connections) -> bool {
+        let thousandths =
+            evenkeel_types::SplitMix64::new(self.since_ns.cast_unsigned()).below(100) as u32;
+        self.since(all.begun).elapsed() >= max_age - max_age / 1_000 * thousandths
+    }
+
     fn since(&self, begun: Instant) -> Instant {
         let offset = Duration::from_nanos(self.since_ns.unsigned_abs());
         if self.since_ns < 0 { begun.checked_sub(offset).unwrap_or(begun) } else { begun + offset }

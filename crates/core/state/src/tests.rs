@@ -38,6 +38,7 @@ fn selection_context(worker: u16, client: &str) -> SelectionContext {
         random: 7,
         now: crate::uptime(),
         bound_target: None,
+        is_upgrade: false,
         affinity_addr: client.ip(),
     }
 }

@@ -348,6 +348,7 @@ impl Worker {
             random,
             now: uptime_at(now),
             bound_target: None,
+            is_upgrade: false,
             affinity_addr: client.ip(),
         }
     }

@@ -178,6 +178,7 @@ impl Exchange<'_> {
             return self.reject(Reason::DowngradeRequired).await;
         }
         let mut selector = TargetSelector::new(worker.hold(pool), self.client_addr());
+        selector.set_upgrade(self.request.upgrade);
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);
         }

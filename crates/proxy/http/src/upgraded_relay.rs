@@ -40,6 +40,7 @@ impl UpgradedRelay<'_> {
         count: impl Fn(),
         describe: impl FnOnce() -> HandoverRecord,
     ) -> Reason {
+        self.lease.iter().for_each(|lease| lease.set_upgraded());
         let client = relay.client();
         let count = || {
             self.admitted.count_bytes(client.received(), client.sent());

@@ -89,6 +89,19 @@ fn a_hundred_reloads_touch_no_connection() {
 }
 
 #[test]
+fn connections_end_at_their_limits_without_losing_a_request() {
+    for limit in ["http.max_connection_requests = 5", "http.max_connection_age = '200ms'"] {
+        let site = Site::new();
+        let _proxy = start(site.config().listener(limit));
+        run(async {
+            let (load, clients) = Load::start(&site);
+            wait_until("new connections", WAIT_TIMEOUT, || load.connections.load(SeqCst) >= 9);
+            load.finish(clients, &site).await;
+        });
+    }
+}
+
+#[test]
 fn twenty_upgrades_lose_no_request() {
     need_linux!("steering by connection ID");
     let site = Site::new();

@@ -147,6 +147,14 @@ impl Backends {
                     client.reader().bytes(15).is_ok_and(|came| came[9..] == [0, 3, 0, 0, 0, 7])
                 })
             }
+            "http.max_connection_requests" | "http.max_connection_age" => {
+                let limit = if key.ends_with("age") { "'10ms'" } else { "1" };
+                self.observable(web(&format!("{key} = {limit}")), |world| {
+                    let mut client = Client::connect(world.proxy.web());
+                    std::thread::sleep(std::time::Duration::from_millis(20));
+                    client.get("/").header("connection") == Some("close")
+                })
+            }
             "http.path" => self.observable(web("http.path = 'as-received'"), |world| {
                 world.get("/../b").status == 200
             }),

@@ -2,6 +2,7 @@
 
 pub(crate) mod affinity;
 pub(crate) mod algorithms;
+pub(crate) mod auto;
 pub(crate) mod limits;
 pub(crate) mod permit_leaks;
 pub(crate) mod request_affinity;

@@ -1,9 +1,14 @@
 //! Least connections, corrected by what each target's responses have shown.
 //!
 //! As Prequal (NSDI 2024) found, requests in flight are the timely signal, and latency is the noisy
-//! one. So latency counts only as far as two targets differ by more than their noise. Beyond that it
-//! counts cubically, as queue length does in C3 (NSDI 2015): a server works on several
-//! requests at once, so one more at a fast server costs less than its count suggests.
+//! one. So a target is preferred to a less loaded one only on evidence:
+//!
+//! * Latencies and failure rates count only as far as they differ by more than chance explains.
+//! * A lead in latency holds only near the load at which it was measured, and not for a target that
+//!   is silent or fails more often.
+//! * Each correction has a bound.
+//!
+//! Without evidence, this is least connections. `search` compares the two in random scenarios.
 //!
 //! All costs are logarithms, so the factors are added.
 
@@ -11,7 +16,7 @@ use evenkeel_types::SplitMix64;
 
 use crate::candidate::TargetIndex;
 use crate::history::{ResponseHistory, millis};
-use crate::logarithm::log2;
+use crate::logarithm::{DOUBLING, log2};
 use crate::member::{Member, Selector};
 use crate::pick_context::{Loads, PickContext};
 use crate::scan::sort_by_key;
@@ -42,12 +47,14 @@ struct Entry {
     weight: i32,
 }
 
+/// A target in a comparison.
 #[derive(Clone, Copy)]
-struct Best {
+struct Contender<'h> {
     slot: TargetIndex,
-    cost: i32,
-    latency: i32,
-    tolerance: i32,
+    in_flight: u32,
+    load: i32,
+    stall: i32,
+    history: &'h ResponseHistory,
 }
 
 impl Auto {
@@ -59,6 +66,32 @@ impl Auto {
             sorted.iter().chain(sorted.iter().take(MAX_COMPARED)).map(entry).collect();
         let max_weight = ring.iter().map(|entry| entry.weight).max().unwrap_or(0);
         Self { ring, members: members.len(), max_weight, alias_table: AliasTable::new(members) }
+    }
+
+    #[inline]
+    fn best_of<'l, L: Loads>(
+        &self,
+        mut best: Contender<'l>,
+        window: &[Entry],
+        loads: &'l L,
+        now_ms: u32,
+    ) -> Contender<'l> {
+        let size = if self.members > MAX_EXACT_MEMBERS { BATCH } else { MAX_EXACT_MEMBERS };
+        for batch in window.chunks(size) {
+            let mut sum = 0_u32;
+            for entry in batch {
+                let Some(history) = loads.history(entry.slot) else { continue };
+                let other = Contender::new(*entry, loads.in_flight(entry.slot), history, now_ms);
+                sum = sum.wrapping_add(other.in_flight);
+                if other.is_better_than(&best) && loads.admits(entry.slot) {
+                    best = other;
+                }
+            }
+            if best.in_flight <= sum / (2 * BATCH as u32) {
+                break;
+            }
+        }
+        best
     }
 
     fn window(&self, random: u32) -> &[Entry] {
@@ -74,65 +107,48 @@ impl Selector for Auto {
         let Some(history) = loads.history(drawn.slot) else { return Some(drawn.slot) };
         let now_ms = millis(loads.history_time());
         let window = self.window((ticket.random >> 32) as u32);
-        if ticket.random.is_multiple_of(TEST_INTERVAL)
-            && let Some(slot) = longest_unused(window, loads, now_ms)
-        {
-            return Some(slot);
-        }
-        let in_flight = loads.in_flight(drawn.slot);
-        let is_measured = history.latency() > 0 || history.is_failing();
-        if history.age_ms(now_ms) > MAX_AGE_MS && is_measured && history.is_untried(in_flight) {
-            return Some(drawn.slot);
-        }
+
         // The draw wins ties, and among idle targets it has applied the weights already.
+        let in_flight = loads.in_flight(drawn.slot);
         let weight = if in_flight == 0 { self.max_weight } else { log2(drawn.weight.into()) };
-        let mut best = Best::of(drawn.slot, load_of(in_flight, weight), history, now_ms);
-        let mut best_in_flight = in_flight;
-        for batch in
-            window.chunks(if self.members > MAX_EXACT_MEMBERS { BATCH } else { MAX_EXACT_MEMBERS })
-        {
-            let mut sum = 0_u32;
-            for entry in batch {
-                let Some(history) = loads.history(entry.slot) else { continue };
-                let in_flight = loads.in_flight(entry.slot);
-                sum = sum.wrapping_add(in_flight);
-                let load = load_of(in_flight, entry.weight);
-                let limit = best.cost.wrapping_sub(best.slowness_of(history.latency()));
-                if load < limit {
-                    let other = Best::of(entry.slot, load, history, now_ms);
-                    if other.cost + best.slowness_of(other.latency) < best.cost
-                        && loads.admits(entry.slot)
-                    {
-                        best = other;
-                        best_in_flight = in_flight;
-                    }
-                }
-            }
-            if best_in_flight <= sum / (2 * BATCH as u32) {
-                break;
-            }
+        let first = Contender::new(Entry { slot: drawn.slot, weight }, in_flight, history, now_ms);
+        let best = self.best_of(first, window, loads, now_ms);
+
+        // An avoided target is tested only with a request that least connections might give it.
+        if ticket.random.is_multiple_of(TEST_INTERVAL) {
+            return longest_unused(window, best.in_flight, loads, now_ms).or(Some(best.slot));
         }
-        Some(best.slot)
+        let is_due = history.age_ms(now_ms) > MAX_AGE_MS && history.is_untried(in_flight);
+        Some(if is_due && first.load <= best.load { first.slot } else { best.slot })
     }
 }
 
-impl Best {
+impl<'h> Contender<'h> {
     #[inline]
-    fn of(slot: TargetIndex, load: i32, history: &ResponseHistory, now_ms: u32) -> Self {
-        let cost = load + history.failure_penalty() + history.stall_penalty(now_ms);
-        // A failed gRPC call has a fast response head with status 200.
-        let latency = if history.is_failing() { 0 } else { history.latency() };
-        Self { slot, cost, latency, tolerance: history.tolerance() }
+    fn new(entry: Entry, in_flight: u32, history: &'h ResponseHistory, now_ms: u32) -> Self {
+        let load = load_of(in_flight, entry.weight);
+        Self { slot: entry.slot, in_flight, load, stall: history.stall_penalty(now_ms), history }
     }
 
-    /// What another target's latency adds to its cost, compared with this one.
     #[inline]
-    fn slowness_of(&self, latency: i32) -> i32 {
-        let difference = latency.wrapping_sub(self.latency);
-        if difference.wrapping_abs() <= self.tolerance || latency == 0 || self.latency == 0 {
+    fn is_better_than(&self, other: &Self) -> bool {
+        let failures = self.history.failure_penalty(other.history);
+        self.load + failures - self.lead_over(other) < other.load - other.lead_over(self)
+    }
+
+    /// How much more loaded `other` counts for being slower or silent.
+    #[inline]
+    fn lead_over(&self, other: &Self) -> i32 {
+        // Speed never justifies more failures.
+        if self.history.fails_more_than(other.history) {
             return 0;
         }
-        3 * if difference > 0 { difference - self.tolerance } else { difference + self.tolerance }
+
+        let silence = (other.stall - self.stall).max(0);
+        if self.stall > DOUBLING || !self.history.seems_faster_than(other.history) {
+            return silence;
+        }
+        silence + self.history.lead_over(other.history, self.in_flight)
     }
 }
 
@@ -143,11 +159,16 @@ fn load_of(in_flight: u32, weight: i32) -> i32 {
 }
 
 #[cold]
-fn longest_unused<L: Loads>(window: &[Entry], loads: &L, now_ms: u32) -> Option<TargetIndex> {
+fn longest_unused<L: Loads>(
+    window: &[Entry],
+    max_in_flight: u32,
+    loads: &L,
+    now_ms: u32,
+) -> Option<TargetIndex> {
     let ages = window.iter().filter(|entry| loads.admits(entry.slot)).filter_map(|entry| {
         let history = loads.history(entry.slot)?;
-        history
-            .is_untried(loads.in_flight(entry.slot))
+        let in_flight = loads.in_flight(entry.slot);
+        (in_flight <= max_in_flight && history.is_untried(in_flight))
             .then(|| (history.age_ms(now_ms), entry.slot))
     });
     ages.max().map(|(_, slot)| slot)

@@ -3,12 +3,16 @@
 use std::cmp::Ordering;
 
 use crate::candidate::TargetIndex;
+use crate::history::{ResponseHistory, millis};
 use crate::load::Load;
 use crate::member::{Member, Selector};
 use crate::pick_context::{Loads, PickContext};
 use crate::strategies::p2c::better_of_two;
 use crate::strategies::random::AliasTable;
 use crate::subset::Subset;
+
+/// A target that fails most requests is tried again after this time.
+const RETRY_INTERVAL_MS: u32 = 1_000;
 
 pub(crate) struct PeakEwma {
     alias_table: AliasTable,
@@ -25,9 +29,13 @@ impl Selector for PeakEwma {
         let order = |first: &Member, second: &Member| {
             ExpectedWait::of(first, loads).compare(ExpectedWait::of(second, loads))
         };
-        // A paused target keeps its good estimate until it responds again.
-        let includes =
-            |slot| !loads.history(slot).is_some_and(|own| own.is_stalled(loads.history_time()));
+        // A paused target keeps its good estimate until it responds again, and so does one that fails.
+        let now = loads.history_time();
+        let is_avoided = |history: &ResponseHistory| {
+            history.is_stalled(now)
+                || history.is_failing() && history.age_ms(millis(now)) < RETRY_INTERVAL_MS
+        };
+        let includes = |slot| !loads.history(slot).is_some_and(is_avoided);
         better_of_two(&self.alias_table, &Subset { loads, includes }, ticket, order)
             .or_else(|| better_of_two(&self.alias_table, loads, ticket, order))
     }

@@ -19,6 +19,7 @@ fn leased(harness: &Harness, pool: &str, use_it: impl FnOnce(&Lease)) {
         random: 1,
         now: uptime(),
         bound_target: None,
+        is_upgrade: false,
         affinity_addr: client.ip(),
     };
     let snapshot = harness.registry.snapshot();

@@ -98,6 +98,8 @@ fn defaults_match_the_specification() {
         keep_alive_timeout: seconds(75),
         h2c: false,
         max_streams: 100,
+        max_connection_requests: None,
+        max_connection_age: None,
         path: crate::PathForm::Canonical,
         trust_forwarded: crate::ForwardedTrust::Off,
         request_id: false,

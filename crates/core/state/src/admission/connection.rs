@@ -315,6 +315,16 @@ impl Drop for AdmittedConnection {
 }
 
 impl AdmittedConnection {
+    /// Whether it has reached `http.max_connection_requests` or `http.max_connection_age`.
+    #[inline]
+    pub fn is_used_up(&self) -> bool {
+        let http = &self.view.http.settings;
+        http.max_connection_requests.is_some_and(|max| self.live.requests.read() >= max.into())
+            || http
+                .max_connection_age
+                .is_some_and(|max| self.live.is_older_than(max, &self.worker.connections))
+    }
+
     /// This worker's counters for the listener.
     #[inline]
     pub fn counters(&self) -> &ListenerCounters {

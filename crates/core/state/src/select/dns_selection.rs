@@ -131,7 +131,7 @@ impl DnsPools {
         // The last tier holds the targets that are down, which `on_all_down` handles.
         let (tier, table) =
             pool.tiers[..TIERS - 1].iter().enumerate().find(|(_, table)| !table.is_empty())?;
-        let loads = PoolLoads { pool, tried: &tried, now: context.now };
+        let loads = PoolLoads { pool, tried: &tried, now: context.now, is_upgrade: false };
         let mut candidates = AnswerCandidates {
             loads,
             family: AddressFamily::Any,

@@ -1,5 +1,7 @@
 //! The right to use a target once.
 
+mod history;
+
 use std::cell::{Cell, OnceCell};
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
@@ -16,6 +18,7 @@ use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, HandoverRecord, Reason, TargetAddr, TargetId, WorkerId};
 use tracing::debug;
 
+use self::history::Stage;
 use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
 use crate::counters::{ByteMeter, TargetCounters};
@@ -43,6 +46,7 @@ pub struct Lease {
     is_exempt: Cell<bool>,
     /// See [`Lease::excuse_failures`].
     excuses_failures: Cell<bool>,
+    stage: Cell<Stage>,
     server_name: OnceCell<ServerName>,
 }
 
@@ -87,6 +91,7 @@ impl Lease {
             trial,
             is_exempt: Cell::new(false),
             excuses_failures: Cell::new(false),
+            stage: Cell::new(Stage::Waiting),
             server_name: OnceCell::new(),
         }
     }
@@ -115,6 +120,7 @@ impl Lease {
             trial,
             is_exempt: Cell::new(false),
             excuses_failures: Cell::new(false),
+            stage: Cell::new(Stage::Waiting),
             server_name: OnceCell::new(),
         })
     }
@@ -257,6 +263,9 @@ impl Lease {
     #[inline]
     pub fn finished(&self) {
         reset_streak(&self.slot_state().live.broken_in_a_row);
+        if let Stage::Responding(timing) = self.stage.get() {
+            self.record_complete(timing);
+        }
     }
 
     /// The target completed a response, or began one of unknown length: it does not hang.
@@ -281,6 +290,7 @@ impl Lease {
 
     /// Like [`Lease::timed_out`], in the middle of a body of known length.
     pub fn body_timed_out(&self, since: Instant, now: Instant) {
+        self.record_unfinished(now.saturating_duration_since(since).as_micros() as u64);
         self.record_timeout(&self.slot_state().live.broken_in_a_row, since, now);
     }
 
@@ -333,15 +343,15 @@ impl Lease {
         self.counters().failures.add(1);
         // Running out of our own file descriptors or ports says nothing about the target, and
         // neither does a failed link to its node.
-        if reason.is_local_exhaustion()
-            || reason == Reason::LinkFailed
-            || self.is_due_to_request(reason)
-        {
+        if reason.is_local_exhaustion() || reason == Reason::LinkFailed {
             return;
+        }
+        if self.is_due_to_request(reason) {
+            return self.record_outcome(AttemptOutcome::ClientError);
         }
         self.counters().own_failures.add(1);
         self.slot_state().live.set_last_failure(reason);
-        self.record_outcome(AttemptOutcome::Failure, None);
+        self.record_outcome(AttemptOutcome::Failure);
         let streak = streak.fetch_add(1, Relaxed).saturating_add(1);
         self.report_trial(false);
         if streak >= self.pool.streak_limit {
@@ -462,10 +472,7 @@ impl Lease {
             counters.excused_5xx.add(1);
         } else {
             self.report_trial(status < 500);
-            self.record_outcome(
-                if status < 500 { AttemptOutcome::Success } else { AttemptOutcome::Failure },
-                None,
-            );
+            self.record_head(status, None);
         }
         self.succeeded();
     }
@@ -484,29 +491,14 @@ impl Lease {
     /// 5xx response.
     pub fn record_grpc_status(&self, status: GrpcStatus, request: &Head) {
         let passive = self.pool.config.passive.as_ref();
-        if !passive.is_some_and(|passive| passive.grpc_status.contains(&status)) {
+        let is_failure = passive.is_some_and(|passive| passive.grpc_status.contains(&status));
+        self.record_grpc_outcome(status, is_failure);
+        if !is_failure {
             return self.record_working_url(request);
         }
-        self.record_outcome(AttemptOutcome::Failure, None);
         if !self.record_url_error(request, None) {
             self.counters().failed_calls.add(1);
             self.report_trial(false);
-        }
-    }
-
-    /// The attempt was given up after this time, for example because a hedged one was faster. That
-    /// is no failure, but the algorithm learns that the target is at least this slow.
-    pub fn record_unfinished(&self, latency_us: u64) {
-        self.record_outcome(AttemptOutcome::Unfinished(latency_us), Some(latency_us));
-    }
-
-    /// Informs the algorithms that choose by latency.
-    fn record_outcome(&self, outcome: AttemptOutcome, latency_us: Option<u64>) {
-        if self.pool.config.chooses_by_latency() {
-            let history = &self.slot_state().live.history;
-            let now = uptime();
-            latency_us.into_iter().for_each(|latency_us| history.record_peak(latency_us, now));
-            history.handle_outcome(outcome, now);
         }
     }
 
@@ -546,8 +538,10 @@ impl Lease {
     fn track_latency(&self, latency_us: u64, status: Option<u16>) {
         let config = &self.pool.config;
         let is_good = status.is_none_or(|status| status < 500);
-        let of_response = status.map(|status| AttemptOutcome::of_status(status, latency_us));
-        self.record_outcome(of_response.unwrap_or(AttemptOutcome::Success), Some(latency_us));
+        match status {
+            Some(status) => self.record_head(status, Some(latency_us)),
+            None => self.record_timed(AttemptOutcome::Success, latency_us),
+        }
         let is_slow = config.breaker.as_ref().is_some_and(|breaker| breaker.is_slow(latency_us));
         let counters = self.counters();
         counters.timed.add(1);
@@ -568,6 +562,9 @@ fn reset_streak(streak: &AtomicU32) {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if !matches!(self.stage.get(), Stage::Waiting) {
+            self.leave_stage();
+        }
         self.counters().ended.add(1);
         self.pool.live.counters(self.worker).ended.add(1);
         if self.counted.0 {

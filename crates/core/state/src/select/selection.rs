@@ -14,6 +14,7 @@ use evenkeel_http1::Fields;
 use evenkeel_types::{ClientAddr, TargetId, Weight, WorkerId};
 
 use crate::snapshot::pool::Pool;
+use crate::snapshot::pool::TargetSlot;
 use crate::snapshot::target::{Target, TargetStatus};
 
 /// The inputs to target selection.
@@ -32,6 +33,8 @@ pub struct SelectionContext {
     /// The client's key in the affinity table: its address, or a synthetic address derived from
     /// something else.
     pub affinity_addr: Option<IpAddr>,
+    /// The request is for an upgraded connection, such as a WebSocket.
+    pub is_upgrade: bool,
 }
 
 /// The affinity information in a request, for pools whose affinity depends on the request.
@@ -112,6 +115,8 @@ pub(crate) struct PoolLoads<'p> {
     pub(crate) pool: &'p Pool,
     pub(crate) tried: &'p TriedTargets,
     pub(crate) now: Duration,
+    /// Upgraded connections are mostly idle, so they count as load only for further ones.
+    pub(crate) is_upgrade: bool,
 }
 
 impl PoolLoads<'_> {
@@ -127,10 +132,9 @@ impl Loads for PoolLoads<'_> {
     }
 
     fn in_flight(&self, slot: TargetIndex) -> u32 {
-        self.pool
-            .target_slots
-            .get(slot.0 as usize)
-            .map_or(0, |target_slot| target_slot.live.in_flight())
+        self.pool.target_slots.get(slot.0 as usize).map_or(0, |TargetSlot { live, .. }| {
+            if self.is_upgrade { live.in_flight() } else { live.active() }
+        })
     }
 
     fn in_flight_in_all(&self) -> u64 {
@@ -318,7 +322,11 @@ impl Pool {
         let table = self.header_hash_table.as_ref()?;
         let pick_context =
             PickContext { sequence: 0, hash: hash_ip(number), random: context.random };
-        let slot = pick(table, &PoolLoads { pool: self, tried, now: context.now }, pick_context)?;
+        let slot = pick(
+            table,
+            &PoolLoads { pool: self, tried, now: context.now, is_upgrade: context.is_upgrade },
+            pick_context,
+        )?;
         self.try_reserve::<TAKES>(slot).then_some(slot)
     }
 
@@ -360,7 +368,8 @@ impl Pool {
             if tier.is_empty() {
                 continue;
             }
-            let loads = PoolLoads { pool: self, tried, now: context.now };
+            let loads =
+                PoolLoads { pool: self, tried, now: context.now, is_upgrade: context.is_upgrade };
             // Another worker may take the last permit between our pick and our reservation, so
             // retry a few times.
             for _ in 0..4 {

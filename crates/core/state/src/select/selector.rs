@@ -41,6 +41,7 @@ pub struct TargetSelector {
     /// Targets that were already tried may be tried again if no other one is left.
     may_repeat: bool,
     is_over_budget: bool,
+    is_upgrade: bool,
 }
 
 impl TargetSelector {
@@ -59,6 +60,7 @@ impl TargetSelector {
             pauses: false,
             may_repeat: false,
             is_over_budget: false,
+            is_upgrade: false,
         }
     }
 
@@ -66,6 +68,11 @@ impl TargetSelector {
     /// may still serve known clients.
     pub fn prefer(&mut self, target: TargetId) {
         self.bound_target = Some(target);
+    }
+
+    /// See [`SelectionContext::is_upgrade`].
+    pub fn set_upgrade(&mut self, is_upgrade: bool) {
+        self.is_upgrade = is_upgrade;
     }
 
     /// Uses the affinity information from the client's request.
@@ -81,6 +88,7 @@ impl TargetSelector {
         SelectionContext {
             bound_target: self.bound_target,
             affinity_addr: self.affinity_addr,
+            is_upgrade: self.is_upgrade,
             ..worker.selection_context(self.client, now)
         }
     }

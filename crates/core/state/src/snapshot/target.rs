@@ -324,6 +324,8 @@ pub struct TargetLive {
     pub(crate) last_available: AtomicU64,
     /// Kept only for algorithms that choose by latency.
     pub history: ResponseHistory,
+    /// Its upgraded connections, if the pool chooses by latency.
+    pub(crate) upgraded: std::sync::atomic::AtomicU32,
     /// See [`UNPROVED`].
     proof: AtomicU8,
     error: ArcSwapOption<ErrorDetail>,
@@ -349,6 +351,7 @@ impl TargetLive {
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
             last_available: AtomicU64::new(0),
             history: ResponseHistory::default(),
+            upgraded: 0.into(),
             proof: AtomicU8::new(UNPROVED),
             error: ArcSwapOption::empty(),
             next_bad_response_event_s: AtomicU64::new(0),
@@ -503,6 +506,12 @@ impl TargetLive {
             .map(|counters| in_flight(&counters.started, &counters.ended))
             .sum();
         u32::try_from(sum + u64::from(self.shared.held_elsewhere())).unwrap_or(u32::MAX)
+    }
+
+    /// [`TargetLive::in_flight`] without `upgraded`.
+    #[inline]
+    pub(crate) fn active(&self) -> u32 {
+        self.in_flight().saturating_sub(self.upgraded.load(Relaxed))
     }
 
     /// The longer of the two current streaks of failures.

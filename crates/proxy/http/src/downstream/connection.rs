@@ -18,7 +18,7 @@ use crate::downstream::unix_host::replace_socket_path;
 use crate::exchange::{ConnectionNext, Exchange, PinnedUpstream, RequestStats};
 use crate::message::grpc::GrpcFormat;
 use crate::message::malformed::MalformedHead;
-use crate::message::request::Request;
+use crate::message::request::{ConnectionAuth, Request};
 use crate::message::request_context::{ParseContext, Reread};
 use crate::sources::local::{self, LocalResponse, ResponseOptions};
 use crate::telemetry::access_log;
@@ -282,6 +282,13 @@ impl Connection {
             request.grpc.and_then(|call| started.checked_add(call.timeout?).map(Box::new));
         self.admitted.counters().requests.add(1);
         self.admitted.live.requests.add(1);
+        // Closing would break a handshake that authenticates the connection.
+        if self.admitted.is_used_up()
+            && !self.is_stream()
+            && request.connection_auth != Some(ConnectionAuth::Handshake)
+        {
+            request.keep_alive = false;
+        }
         let view = self.admitted.view.clone();
         let (next, reason, ended) = {
             let mut exchange = Exchange {

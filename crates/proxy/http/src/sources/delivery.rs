@@ -147,6 +147,7 @@ impl Delivery<'_, '_> {
             self.client.set_deadline(now, timeout);
             if let ResponseSource::Pool(pool) = self.source {
                 pool.lease.set_awaits_head(false);
+                pool.lease.record_partial_response();
             }
         }
         ready!(self.client.deadline.poll_expired(cx));
@@ -167,6 +168,8 @@ impl Delivery<'_, '_> {
             _ if self.download.blocked() == BlockedOn::Filter => {
                 DeliveryError::Filter(Reason::FilterFailed)
             }
+            // The client has most likely left, so the pause does not count against the target.
+            _ if self.client.half_closed => DeliveryError::Client(Reason::RequestTimeout),
             _ if self.timeouts.stream_idle().is_some() => {
                 DeliveryError::Source(Reason::IdleTimeout)
             }

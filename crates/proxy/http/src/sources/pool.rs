@@ -93,7 +93,6 @@ impl<'s> PoolSource<'s> {
         grpc_trailers: Option<&Head>,
         now: Instant,
     ) {
-        self.lease.finished();
         self.lease.record_served(now.into_std());
         self.target.mark_response_complete();
         if let Some(status) = grpc_trailers.and_then(status_from_trailers) {
@@ -101,6 +100,8 @@ impl<'s> PoolSource<'s> {
         } else if response.status < 400 && response.grpc_status.is_none() {
             self.lease.record_working_url(request);
         }
+        // After the gRPC status, which decides whether it was a success.
+        self.lease.finished();
         self.target.reusable =
             self.is_request_sent() && self.target.can_reuse_after(response, self.recv_buffer);
     }

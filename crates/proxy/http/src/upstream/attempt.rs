@@ -322,6 +322,12 @@ impl<'a> Attempt<'a> {
     /// The error for a timeout before the response head. Records it if the time was the target's.
     #[cold]
     fn timed_out(&self, waiting: WaitPhase) -> AttemptError {
+        // In HTTP/1, a client that has left looks like one that has only half-closed, so the attempt
+        // went on. But it must neither count against the target nor be repeated.
+        if self.client.half_closed && !self.client.is_past_deadline() {
+            return AttemptError::Client(Reason::RequestTimeout);
+        }
+
         self.record_wait();
         match waiting {
             _ if self.client.is_past_deadline() => AttemptError::Client(Reason::DeadlineExceeded),

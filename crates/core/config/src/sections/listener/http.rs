@@ -47,6 +47,11 @@ section! {
     /// connections.
     /// Why this default: It is the minimum that RFC 9113 recommends, and the default of HAProxy.
     pub max_streams: u16 = count(1, MAX_HTTP2_STREAMS).or(100);
+    /// After this many requests, the client is asked to [continue on a new
+    /// connection](../guides/timeouts.md#long-client-connections). Without this key, there is no limit.
+    pub max_connection_requests: Option<u32> = count(1, u32::MAX as u64);
+    /// The same for the first request after this time, less a random part of up to a tenth.
+    pub max_connection_age: Option<Duration> = inherited_wait();
     /// The path that targets get. `canonical`: as routes see it (`/c` for `/%7Eb/../c`).
     /// `as-received`: unchanged, as signed URLs need it; a path is rejected (`bad-target`) only if
     /// a target might read it in a way that bypasses a rule.

@@ -69,6 +69,7 @@ fn selection_context(worker: u16) -> SelectionContext {
         client: ClientAddr::Unix,
         random: 7,
         bound_target: None,
+        is_upgrade: false,
         affinity_addr: None,
         now: Duration::ZERO,
     }

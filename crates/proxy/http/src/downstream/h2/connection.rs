@@ -183,6 +183,9 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
         }
         self.check_settings_timeout(cx)?;
         self.poll_requests();
+        if self.admitted.is_used_up() {
+            self.go_away(Reason::Finished);
+        }
         self.update_windows(cx);
         if self.poll_idle(cx).is_ready() {
             // After a GOAWAY, this timeout means that the client did not close by itself.

@@ -318,7 +318,9 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         if self.drains.iter().any(|drain| drain.is_draining()) || self.admitted.view.is_superseded()
         {
             self.lifetime.go_away(Reason::Draining);
-        } else if self.transport.session.borrow().is_near_flood_limit() {
+        } else if self.transport.session.borrow().is_near_flood_limit()
+            || self.admitted.is_used_up()
+        {
             // A legitimate client continues on a new connection.
             self.lifetime.go_away(Reason::Finished);
         }
