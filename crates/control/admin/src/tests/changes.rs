@@ -4,7 +4,7 @@ use evenkeel_admin_api::{self as api, TargetState};
 use evenkeel_config::edit::TargetEdit;
 use evenkeel_types::Weight;
 
-use super::harness::TestApi;
+use super::harness::{CONFIG, TestApi};
 use crate::SavedEdit;
 
 const TARGETS: &str = "/api/v1/pools/app/targets";
@@ -57,16 +57,19 @@ fn adds_edits_drains_and_removes_a_target() {
 
 #[test]
 fn every_change_appears_in_audit_log_and_events() {
-    let test_api = TestApi::new();
+    // A unix socket needs the token, since the caller is the balancer's own process.
+    let test_api = TestApi::with(CONFIG, Some("secret"));
+    let headers = [("authorization", "Bearer secret"), ("content-type", "application/json")];
+    let call = |method: &str, path: &str, body: &str| {
+        test_api.call(method, path, &headers, body.as_bytes())
+    };
+
     let path = api::target_path("app", "unix:/run/new one.sock");
-    assert_eq!(
-        test_api.json("POST", TARGETS, r#"{"address": "unix:/run/new one.sock"}"#).status,
-        201
-    );
-    assert_eq!(test_api.json("PATCH", &path, r#"{"weight": 2}"#).status, 200);
-    assert_eq!(test_api.json("POST", &format!("{path}/drain"), "{}").status, 200);
-    assert_eq!(test_api.call("DELETE", &path, &[], b"").status, 204);
-    assert_eq!(test_api.call("DELETE", &path, &[], b"").status, 404);
+    assert_eq!(call("POST", TARGETS, r#"{"address": "unix:/run/new one.sock"}"#).status, 201);
+    assert_eq!(call("PATCH", &path, r#"{"weight": 2}"#).status, 200);
+    assert_eq!(call("POST", &format!("{path}/drain"), "{}").status, 200);
+    assert_eq!(call("DELETE", &path, "").status, 204);
+    assert_eq!(call("DELETE", &path, "").status, 404);
     let audited: Vec<_> = test_api
         .audited()
         .iter()
@@ -85,7 +88,7 @@ fn every_change_appears_in_audit_log_and_events() {
         "remove-target not-found",
     ];
     assert_eq!(audited, expected);
-    let events: Vec<api::Event> = test_api.read("/api/v1/events?follow=0");
+    let events: Vec<api::Event> = call("GET", "/api/v1/events?follow=0", "").json();
     let seen: Vec<_> =
         events.iter().map(|event| (event.from, event.to, event.reason.as_str())).collect();
     let new = Some(TargetState::Unknown);

@@ -85,7 +85,7 @@ section! {
     /// Why this default: Most Ingresses were written for ingress-nginx.
     pub annotations: IngressAnnotations = word().or_text("nginx");
     /// Hosts for which all namespaces may have Ingresses; `*` stands for every host. Any other host
-    /// belongs to the namespace of its oldest Ingress.
+    /// belongs to the namespace that names it first.
     pub shared_hosts: Vec<String> = one_or_list(&ValueKind::Text { what: "a host", max: MAX_NAME_BYTES }, MAX_CERTIFICATES);
     /// The TLS Secret for hosts that have none. Without this key, the listener's own certificates.
     pub default_certificate: Option<ObjectName> = form(OBJECT);

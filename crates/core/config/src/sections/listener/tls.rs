@@ -33,7 +33,7 @@ section! {
     /// `[kubernetes]`.
     pub certificates as locations: Vec<CertificateLocation> = one_or_list(
         &ValueKind::CustomSyntaxOr { what: "a file with a certificate and its key", table: CertificateKeys::SECTION },
-        MAX_CERTIFICATES),
+        MAX_CERTIFICATES).privileged(),
         read locations(reader, &mut content.certificates),
         print |tls, out| {
             let locations = tls.locations.iter().map(CertificateLocation::to_value);
