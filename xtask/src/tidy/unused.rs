@@ -8,6 +8,8 @@ use super::violation;
 
 /// The empty crate whose dependencies only unify features.
 const WORKSPACE_HACK: &str = "evenkeel-workspace-hack";
+/// Indirect dependencies that it names for the features which the Kubernetes client adds to them.
+const INDIRECT: [&str; 4] = ["derive_more", "futures", "tokio-util", "tower"];
 
 pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
     let mut found = Vec::new();
@@ -22,7 +24,7 @@ pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
             format!("no {where_it_may_be} of it names {}", need.name),
         ));
     }
-    let needed: BTreeSet<&str> = needs.iter().map(|need| &*need.name).collect();
+    let needed: BTreeSet<&str> = needs.iter().map(|need| &*need.name).chain(INDIRECT).collect();
     for name in workspace_dependencies(files).filter(|name| !needed.contains(name)) {
         found.push(violation("unused", "Cargo.toml", format!("no crate depends on {name}")));
     }
