@@ -43,8 +43,9 @@ A token allows everything. Without one, the local user who has opened the connec
 | A change that adds a file, folder, unix socket or variable, or edits `[admin]`, `[docker]`, `[kubernetes]` or the keys beside a secret | Root and the user of the process |
 | A change that adds a program | Nobody: write it in the file |
 
-Dry runs and rollbacks count as changes. Any change can remove a guard or redirect traffic, so set
-`admin.group` on a shared machine. The Debian package sets it to `evenkeel-admin`.
+Dry runs and rollbacks count as changes. Any change can redirect traffic or remove a guard, also from
+a folder that is already served, so set `admin.group` on a shared machine. The Debian package sets it
+to `evenkeel-admin`. Its members are those in the user database, whatever groups their process has.
 
 A request through an HTTP proxy or one of Evenkeel's listeners has no user. Over TCP, the user is
 found in `/proc`; on macOS, on FreeBSD and in a chroot, use a unix socket or a token.

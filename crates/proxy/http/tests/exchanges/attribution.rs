@@ -139,7 +139,12 @@ fn every_signal_counts_the_time_and_the_errors_of_a_target() {
     for (what, request, steps, expected) in [
         ("no response", GET, &[][..], TIMEOUT),
         ("none until a long gRPC deadline", &long_call, &[], TIMEOUT),
-        ("body of known length stalls", GET, &[Target(HALF_A_BODY)], FAILURE),
+        (
+            "body of known length stalls",
+            GET,
+            &[Target(HALF_A_BODY)],
+            Signals { is_estimated_slow: true, ..FAILURE },
+        ),
         ("stream breaks", GET, &[Target(STREAM), Wait(5), TargetResets], FAILURE),
         ("upload is dropped at once", HALF_A_POST, &[TargetResets], FAILURE),
         (

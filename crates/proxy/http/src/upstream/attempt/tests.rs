@@ -135,11 +135,8 @@ fn bad_request_bodies_are_client_errors() {
         (
             Framing::Length(4),
             ClientSendsAndCloses("half"),
-            AttemptError::Target {
-                reason: Reason::RequestTimeout,
-                failure: AttemptFailure::Timeout,
-                is_unread: false,
-            },
+            // The request is complete, but its client may have left.
+            AttemptError::Client(Reason::RequestTimeout),
             30,
         ),
         (
