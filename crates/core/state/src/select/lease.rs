@@ -1,5 +1,6 @@
 //! The right to use a target once.
 
+mod flags;
 mod history;
 
 use std::cell::{Cell, OnceCell};
@@ -18,6 +19,7 @@ use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, HandoverRecord, Reason, TargetAddr, TargetId, WorkerId};
 use tracing::debug;
 
+use self::flags::{Flag, Flags};
 use self::history::Stage;
 use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
@@ -38,30 +40,13 @@ pub struct Lease {
     /// See [`Selection::returning`]. That is rare, and boxed because every UDP flow holds a lease.
     returning: Option<Box<IpAddr>>,
     worker: WorkerId,
-    /// Whether a permit was taken at the target, and at the pool. It is stored because the next
-    /// snapshot may have other limits.
-    counted: (bool, bool),
-    trial: Cell<TrialState>,
-    /// The adaptive limit does not count it.
-    is_exempt: Cell<bool>,
-    /// See [`Lease::excuse_failures`].
-    excuses_failures: Cell<bool>,
+    flags: Flags,
     stage: Cell<Stage>,
     server_name: OnceCell<ServerName>,
 }
 
 /// A host name to request by TLS (SNI), in lower case. A thin pointer keeps leases small.
 pub type ServerName = Arc<Box<str>>;
-
-/// Whether a request tests a target with a half-open breaker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TrialState {
-    No,
-    /// It has no result yet.
-    Running,
-    /// Its result has been reported to the control plane.
-    Reported,
-}
 
 impl Lease {
     pub(crate) fn begin(pool: PoolRef, choice: Selection, worker: WorkerId) -> Self {
@@ -72,9 +57,13 @@ impl Lease {
         }
         let counters = pool.live.counters(worker);
         if choice.is_retry { &counters.retries } else { &counters.first_attempts }.add(1);
-        let counted = (target_slot.is_limited(), pool.is_limited);
-        let trial =
-            Cell::new(if target_slot.is_trial() { TrialState::Running } else { TrialState::No });
+        let flags = Flags::default();
+        flags.set(Flag::TargetPermit, target_slot.is_limited());
+        flags.set(Flag::PoolPermit, pool.is_limited);
+        let is_trial = target_slot.is_trial();
+        flags.set(Flag::Trial, is_trial);
+        flags.set(Flag::TrialRunning, is_trial);
+
         debug!(
             pool = %pool.name(),
             target = %pool.targets[choice.slot.0 as usize].address,
@@ -87,10 +76,7 @@ impl Lease {
             slot: choice.slot,
             returning: choice.returning.map(Box::new),
             worker,
-            counted,
-            trial,
-            is_exempt: Cell::new(false),
-            excuses_failures: Cell::new(false),
+            flags,
             stage: Cell::new(Stage::Waiting),
             server_name: OnceCell::new(),
         }
@@ -106,20 +92,18 @@ impl Lease {
         // In flight, although its start is among the inherited counts.
         target_slot.live.counters(worker.id).ended.add(u64::MAX);
         pool.live.counters(worker.id).first_attempts.add(1);
-        let counted = (target_slot.is_limited(), pool.is_limited);
-        target_slot.live.limited.fetch_add(counted.0.into(), SeqCst);
-        pool.live.limited.fetch_add(counted.1.into(), SeqCst);
+        let flags = Flags::default();
+        flags.set(Flag::TargetPermit, target_slot.is_limited());
+        flags.set(Flag::PoolPermit, pool.is_limited);
+        target_slot.live.limited.fetch_add(flags.has(Flag::TargetPermit).into(), SeqCst);
+        pool.live.limited.fetch_add(flags.has(Flag::PoolPermit).into(), SeqCst);
         let slot = TargetIndex(index as u32);
-        let trial = Cell::new(TrialState::No);
         Some(Self {
             pool,
             slot,
             returning: None,
             worker: worker.id,
-            counted,
-            trial,
-            is_exempt: Cell::new(false),
-            excuses_failures: Cell::new(false),
+            flags,
             stage: Cell::new(Stage::Waiting),
             server_name: OnceCell::new(),
         })
@@ -194,14 +178,14 @@ impl Lease {
 
     /// A failure would be due to a client or its request, so it does not count against the target.
     pub fn excuse_failures(&self) {
-        self.excuses_failures.set(true);
+        self.flags.set(Flag::ExcusesFailures, true);
     }
 
     /// Whether the name or protocol that the client chose may be the cause. Such a failure must not
     /// count, or any client could eject targets.
     fn is_due_to_request(&self, reason: Reason) -> bool {
         use Reason::{TlsBroken, TlsHandshakeFailed, TlsVerifyFailed};
-        self.excuses_failures.get()
+        self.flags.has(Flag::ExcusesFailures)
             || self.server_name().is_some()
                 && matches!(reason, TlsVerifyFailed | TlsHandshakeFailed | TlsBroken)
     }
@@ -316,9 +300,9 @@ impl Lease {
     /// derived from that time, so it counts neither streams nor requests that wait for a client.
     #[inline]
     pub fn set_awaits_head(&self, awaits_head: bool) {
-        if !self.counted.1
+        if !self.flags.has(Flag::PoolPermit)
             || !self.pool.config.limits.adaptive
-            || self.is_exempt.replace(!awaits_head) != awaits_head
+            || self.flags.set(Flag::Exempt, !awaits_head) != awaits_head
         {
             return;
         }
@@ -367,13 +351,11 @@ impl Lease {
     /// Reports the result of a trial. A failure after an initial success counts too.
     #[inline]
     fn report_trial(&self, succeeded: bool) {
-        if self.trial.get() != TrialState::No
-            && (self.trial.get() == TrialState::Running || !succeeded)
-        {
+        if self.flags.has(Flag::Trial) && (self.flags.has(Flag::TrialRunning) || !succeeded) {
             let is_reported = self.report(Observation::Outcome(Outcome::Trial { succeeded }));
             // If the control plane's queue is full, the trial stays open, so another request may
             // take it.
-            self.trial.set(if is_reported { TrialState::Reported } else { TrialState::Running });
+            self.flags.set(Flag::TrialRunning, !is_reported);
         }
     }
 
@@ -396,7 +378,7 @@ impl Lease {
     pub fn set_response_error(&self, reason: Reason, defect: ResponseDefect) -> Arc<ErrorDetail> {
         let detail = ErrorDetail::of_response(reason, defect);
         let live = self.live();
-        if !self.excuses_failures.get()
+        if !self.flags.has(Flag::ExcusesFailures)
             && live.set_error(Some(detail.clone()))
             && live.take_bad_response_event(uptime())
         {
@@ -567,21 +549,21 @@ impl Drop for Lease {
         }
         self.counters().ended.add(1);
         self.pool.live.counters(self.worker).ended.add(1);
-        if self.counted.0 {
+        if self.flags.has(Flag::TargetPermit) {
             release_permit(&self.slot_state().live.limited);
-            if self.trial.get() == TrialState::Running {
+            if self.flags.has(Flag::TrialRunning) {
                 // The trial ended without a result, for example because the client left. Return it
                 // for the next request.
                 self.slot_state().live.trials.fetch_add(1, Relaxed);
             }
         }
-        if self.is_exempt.get() {
+        if self.flags.has(Flag::Exempt) {
             self.pool.live.exempt.fetch_sub(1, SeqCst);
         }
-        if self.counted.1 {
+        if self.flags.has(Flag::PoolPermit) {
             release_permit(&self.pool.live.limited);
         }
-        if self.counted.0 || self.counted.1 {
+        if self.flags.has(Flag::TargetPermit) || self.flags.has(Flag::PoolPermit) {
             self.wake_queue();
         }
     }

@@ -23,11 +23,11 @@ pub(super) enum Stage {
     Upgraded,
 }
 
-/// In microseconds, which wrap after 71 minutes. Every UDP flow has a lease, so it must be small.
+/// In microseconds, which wrap after 71 minutes. As bytes, so that a lease needs no padding.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HeadTiming {
-    latency_us: u32,
-    arrived_us: u32,
+    latency_us: [u8; 4],
+    arrived_us: [u8; 4],
 }
 
 impl Lease {
@@ -59,8 +59,8 @@ impl Lease {
             self.record_outcome(AttemptOutcome::of_status(status, 0));
         } else if self.pool.config.chooses_by_latency() {
             let timing = latency_us.map(|latency_us| HeadTiming {
-                latency_us: latency_us as u32,
-                arrived_us: now_us(),
+                latency_us: (latency_us as u32).to_ne_bytes(),
+                arrived_us: now_us().to_ne_bytes(),
             });
             self.stage.set(Stage::Responding(timing));
         }
@@ -69,8 +69,8 @@ impl Lease {
     #[inline(never)]
     pub(super) fn record_complete(&self, timing: Option<HeadTiming>) {
         let Some(timing) = timing else { return self.record_outcome(AttemptOutcome::Success) };
-        let head_us = u64::from(timing.latency_us);
-        let body_us = u64::from(now_us().wrapping_sub(timing.arrived_us));
+        let head_us = u64::from(u32::from_ne_bytes(timing.latency_us));
+        let body_us = u64::from(now_us().wrapping_sub(u32::from_ne_bytes(timing.arrived_us)));
         let outcome = AttemptOutcome::Response(head_us + body_us);
 
         // For `peak-ewma`, a stream's head is too early, and its end may depend on one slow client.
