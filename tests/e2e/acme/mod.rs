@@ -1,5 +1,6 @@
 //! Automatic certificates: against Pebble and Knot, and against a scripted CA for what they lack.
 
+mod continuity;
 mod helpers;
 mod local;
 mod nodes;

@@ -56,7 +56,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ),
     (
         "acme",
-        "data-encoding hickory-proto http http-body-util httpdate instant-acme rcgen serde serde_json time tokio",
+        "data-encoding hickory-proto http http-body-util httpdate instant-acme rcgen rustix serde serde_json time tokio",
     ),
     ("discovery", "hickory-resolver serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),

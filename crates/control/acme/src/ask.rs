@@ -4,14 +4,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{AskService, CertificateName, ClientKey, RateLimit};
-use evenkeel_http_client::Client;
+use evenkeel_config::{CertificateName, ClientKey, RateLimit};
 use evenkeel_rate_limit::{Quota, Rate};
-use evenkeel_state::{CertificateRequest, RateLimiter, Registry, TargetStatus, uptime};
+use evenkeel_state::{CertificateRequest, RateLimiter, Registry};
 use evenkeel_types::ListenerName;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
+
+use crate::clock::uptime;
+use crate::network::{Answer, AskError, Network};
 
 const REFUSAL_TTL: Duration = Duration::from_secs(60);
 const FAILURE_TTL: Duration = Duration::from_secs(2);
@@ -19,22 +21,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const CLIENT_QUOTA: Quota = Quota { rate: Rate::per_second(2), burst: 20 };
 /// With [`REFUSAL_TTL`], this also bounds the cache of refusals.
 const TOTAL_QUOTA: Quota = Quota { rate: Rate::per_second(20), burst: 100 };
-const MAX_TARGETS_TRIED: usize = 2;
-
-/// The service's decision.
-pub(crate) enum Answer {
-    Allowed,
-    Refused,
-    /// There is none, for this reason.
-    Failed(String),
-}
 
 type Question = (ListenerName, CertificateName);
 
 /// The questions that handshakes have caused.
 pub(crate) struct Questions {
     registry: Arc<Registry>,
-    running: JoinSet<(Question, Answer)>,
+    network: Arc<dyn Network>,
+    running: JoinSet<(Question, Result<Answer, AskError>)>,
     waiting: HashMap<Question, Vec<oneshot::Sender<()>>>,
     refused_until: HashMap<Question, Duration>,
     per_client: RateLimiter,
@@ -43,9 +37,10 @@ pub(crate) struct Questions {
 }
 
 impl Questions {
-    pub(crate) fn new(registry: Arc<Registry>) -> Self {
+    pub(crate) fn new(registry: Arc<Registry>, network: Arc<dyn Network>) -> Self {
         Self {
             registry,
+            network,
             running: JoinSet::new(),
             waiting: HashMap::new(),
             refused_until: HashMap::new(),
@@ -77,9 +72,9 @@ impl Questions {
             return debug!(name = %question.1, "refused without asking");
         }
         self.waiting.insert(question.clone(), vec![request.decided]);
-        let registry = Arc::clone(&self.registry);
+        let network = Arc::clone(&self.network);
         self.running.spawn(async move {
-            let answer = ask(&registry, &service, &question.1).await;
+            let answer = network.ask(&service, &question.1).await;
             (question, answer)
         });
     }
@@ -94,9 +89,9 @@ impl Questions {
             let waiting = self.waiting.remove(&question).unwrap_or_default();
             let now = uptime();
             let ttl = match answer {
-                Answer::Allowed => return Some((question.1, waiting)),
-                Answer::Refused => REFUSAL_TTL,
-                Answer::Failed(cause) => {
+                Ok(Answer::Allowed) => return Some((question.1, waiting)),
+                Ok(Answer::Refused) => REFUSAL_TTL,
+                Err(cause) => {
                     if self.next_warning <= now {
                         self.next_warning = now + WARNING_INTERVAL;
                         warn!("listener {}: {cause}", question.0);
@@ -108,40 +103,6 @@ impl Questions {
             self.refused_until.insert(question, now + ttl);
         }
     }
-}
-
-/// Sends `GET PATH?domain=NAME` to the service's pool.
-pub(crate) async fn ask(
-    registry: &Registry,
-    service: &AskService,
-    name: &CertificateName,
-) -> Answer {
-    let pool = registry.snapshot().pools.get(&service.pool).cloned();
-    let mut targets: Vec<_> = pool
-        .iter()
-        .flat_map(|pool| pool.targets.iter().filter(|one| pool.may_choose(one)))
-        .collect();
-    targets.sort_by_key(|target| (target.status() != TargetStatus::Available, target.priority));
-    let separator = if service.path.contains('?') { '&' } else { '?' };
-    let path = format!("{}{separator}domain={name}", service.path);
-    let mut cause = "it has no available target".to_owned();
-    for target in targets.into_iter().take(MAX_TARGETS_TRIED) {
-        let client = Client {
-            destination: target.destination.clone(),
-            tls: target.peer.as_deref().cloned(),
-            host: target.address.authority().unwrap_or_else(|| "localhost".to_owned()),
-            token: None,
-        };
-        cause = match client.get(&path, &[], Duration::ZERO).await.map(|response| response.status) {
-            Ok(status) if status.is_success() => return Answer::Allowed,
-            Ok(status) if status.is_server_error() || status == 429 => {
-                format!("it responded with status {status}")
-            }
-            Ok(_) => return Answer::Refused,
-            Err(error) => error.to_string(),
-        };
-    }
-    Answer::Failed(format!("the `ask` service in pool {} gives no decision: {cause}", service.pool))
 }
 
 /// A limiter that continues the budget of `old`.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use evenkeel_config::ChallengeKind;
-use evenkeel_state::{Challenges, unix_time};
+use evenkeel_state::Challenges;
 use evenkeel_tls::Certificate;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use tracing::debug;
 
 use crate::client::account::IssuerClient;
 use crate::client::order::OrderContext;
+use crate::clock::unix_time;
 use crate::error::OrderError;
 use crate::local;
 use crate::peers::{Claim, SharedRecords, share};

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use evenkeel_config::{CertificateName, ChallengeKind, Config, Issuer, IssuerChoice, Listener};
 use evenkeel_discovery::NameResolver;
-use evenkeel_state::{Registry, unix_time};
+use evenkeel_state::Registry;
 use evenkeel_types::BindAddr;
 
-use crate::challenge::dns_lookup;
 use crate::client::transport::Transport;
+use crate::clock::unix_time;
+use crate::network::{SystemNetwork, dns_lookup};
 use crate::storage::files;
 use crate::storage::records::{Record, folder_of, path};
 use crate::wanted::{WantedNames, on_demand_views};
@@ -22,10 +23,11 @@ const MAX_NAMES_EXAMINED: usize = 50;
 pub async fn diagnose(config: &Config, storage: &Path) -> Vec<String> {
     let registry = Arc::new(Registry::new(1, config.clone(), 0));
     let snapshot = registry.snapshot();
+    let network = SystemNetwork::shared(&registry);
     let doctor = Doctor { config, names: NameResolver::standalone(registry) };
     let mut findings = Vec::new();
     for issuer in &config.issuers {
-        let transport = Transport { issuer: Arc::clone(issuer), names: doctor.names.clone() };
+        let transport = Transport { issuer: Arc::clone(issuer), network: Arc::clone(&network) };
         let error = transport.check_directory().await.err();
         findings.extend(error.map(|error| format!("issuer {}: {error}", issuer.name)));
     }
@@ -38,6 +40,9 @@ pub async fn diagnose(config: &Config, storage: &Path) -> Vec<String> {
     wanted.add_known(&examples.collect::<Vec<_>>());
     let mut examined = 0;
     for (name, wanted) in &wanted.names {
+        if wanted.cover.wildcard.is_some() || wanted.cover.file_until > Some(now) {
+            continue;
+        }
         let choice = &wanted.issuers[0];
         let IssuerChoice::Acme(issuer) = choice else { continue };
         let record: Record =

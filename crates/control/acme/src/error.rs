@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use evenkeel_state::unix_time;
 use instant_acme::{Error, Problem};
 
+use crate::clock::unix_time;
 use crate::schedule::FailureKind;
 use crate::storage::files::StorageError;
 

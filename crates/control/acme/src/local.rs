@@ -7,7 +7,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use evenkeel_config::{CertificateName, LOCAL_DOMAINS, LOCAL_NETWORKS};
-use evenkeel_state::unix_time;
 use evenkeel_tls::{Certificate, sha256};
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType,
@@ -17,6 +16,7 @@ use rcgen::{
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
+use crate::clock::unix_time;
 use crate::error::OrderError;
 use crate::schedule::{DAY, HOUR};
 use crate::storage::files::{self, StorageError};

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_config::{AffinitySyncConfig, CertificateName, Config, IssuerChoice};
-use evenkeel_discovery::NameResolver;
 use evenkeel_net::peers::PeerChannel;
 use evenkeel_rate_limit::Quota;
 use evenkeel_state::{
-    AutomaticEntry, AutomaticStatus, CertificateStore, RateLimiter, Registry, Snapshot, unix_time,
+    AutomaticEntry, AutomaticStatus, CertificateStore, RateLimiter, Registry, Snapshot,
 };
 use evenkeel_types::ListenerName;
 use tokio::sync::{Notify, watch};
@@ -18,6 +17,8 @@ use tracing::{info, warn};
 
 use crate::ask::{Questions, limiter};
 use crate::client::account::IssuerClient;
+use crate::clock::unix_time;
+use crate::network::{Network, SystemNetwork};
 use crate::peers::{Exchange, Peers};
 use crate::renewal::{Assignment, RenewalTask};
 use crate::storage::files::{self, StateDirs, blocking};
@@ -32,7 +33,7 @@ const MAX_NAMES: usize = 100_000;
 pub struct Manager {
     registry: Arc<Registry>,
     dirs: StateDirs,
-    resolver: NameResolver,
+    network: Arc<dyn Network>,
     peers: Arc<Peers>,
     sync: Option<Arc<AffinitySyncConfig>>,
     /// Held until it runs.
@@ -40,7 +41,7 @@ pub struct Manager {
     root: Arc<Path>,
     /// What the names were last derived from.
     inputs: Option<Inputs>,
-    names: HashMap<CertificateName, TaskHandle>,
+    names: BTreeMap<CertificateName, TaskHandle>,
     issuers: Vec<Arc<IssuerClient>>,
     limiters: HashMap<ListenerName, Arc<RateLimiter>>,
     has_plain_http: bool,
@@ -58,22 +59,42 @@ struct Inputs {
 struct TaskHandle {
     assignment: watch::Sender<Arc<Assignment>>,
     status: watch::Receiver<AutomaticStatus>,
+    wake: Arc<Notify>,
+}
+
+impl TaskHandle {
+    fn entry(&self) -> AutomaticEntry {
+        AutomaticEntry {
+            listeners: self.assignment.borrow().wanted.listeners.clone(),
+            status: self.status.clone(),
+            wake: Arc::clone(&self.wake),
+        }
+    }
 }
 
 impl Manager {
     /// Loads the stored certificates. Contacts no CA.
     pub async fn load(registry: Arc<Registry>, dirs: StateDirs, channel: Arc<PeerChannel>) -> Self {
-        let (exchange, peers) = Exchange::new(channel);
+        let network = SystemNetwork::shared(&registry);
+        Self::load_with(registry, dirs, Exchange::new(channel), network).await
+    }
+
+    pub(crate) async fn load_with(
+        registry: Arc<Registry>,
+        dirs: StateDirs,
+        exchange: Exchange,
+        network: Arc<dyn Network>,
+    ) -> Self {
         let mut manager = Self {
-            peers,
+            peers: exchange.peers(),
             sync: None,
             exchange: Some(exchange),
-            resolver: NameResolver::standalone(Arc::clone(&registry)),
+            network,
             root: dirs.certificates(&registry.snapshot().config).into(),
             registry,
             dirs,
             inputs: None,
-            names: HashMap::new(),
+            names: BTreeMap::new(),
             issuers: Vec::new(),
             limiters: HashMap::new(),
             has_plain_http: false,
@@ -101,7 +122,7 @@ impl Manager {
             .take()
             .map(|exchange| async move { exchange.run(&shared.challenges).await });
         let _exchange: JoinSet<()> = exchange.into_iter().collect();
-        let mut questions = Questions::new(Arc::clone(&self.registry));
+        let mut questions = Questions::new(Arc::clone(&self.registry), Arc::clone(&self.network));
         let mut tasks = JoinSet::new();
         loop {
             for (name, mut task, assignments) in std::mem::take(&mut self.unstarted) {
@@ -119,7 +140,7 @@ impl Manager {
                     self.follow_snapshot().await;
                 }
                 // Another handshake may have added the name since.
-                Some(request) = requests.recv() => if !self.names.contains_key(&request.name) {
+                Some(request) = requests.recv() => if !self.is_running(&request.name) {
                     questions.handle_request(request);
                 },
                 Some((name, _handshakes)) = questions.next_allowed() => self.add_allowed(name).await,
@@ -144,17 +165,23 @@ impl Manager {
             }
             self.sync.clone_from(&snapshot.config.sync);
             self.follow_settings(&snapshot);
+
             let mut known: Vec<_> = self.names.keys().cloned().collect();
-            if last.is_none() && !self.limiters.is_empty() {
+            let is_used = snapshot.config.listeners.iter().any(|one| one.automatic_tls().is_some());
+            if last.is_none() && is_used {
                 let root = Arc::clone(&self.root);
                 known.extend(blocking(move || stored_names(&root)).await);
             }
+
             let mut wanted = WantedNames::new(&snapshot, unix_time());
             wanted.add_configured();
             wanted.add_agents(&agents);
+            known.extend(wanted.file_names());
             wanted.add_known(&known);
+            wanted.add_replaced(&known);
+
             let unwanted: Vec<_> =
-                self.names.extract_if(|name, _| !wanted.names.contains_key(name)).collect();
+                self.names.extract_if(.., |name, _| !wanted.names.contains_key(name)).collect();
             self.assign(wanted.names, None).await;
             shared.set_default_names(wanted.defaults);
             unwanted.iter().for_each(|(name, _)| shared.remove(name));
@@ -185,13 +212,17 @@ impl Manager {
 
     async fn add_allowed(&mut self, name: CertificateName) {
         let now = unix_time();
-        if self.names.get(&name).is_some_and(|task| !task.assignment.is_closed()) {
+        if self.is_running(&name) {
             return;
         }
         let snapshot = self.registry.snapshot();
         let mut wanted = WantedNames::new(&snapshot, now);
         wanted.add_known(&[name]);
         self.assign(wanted.names, Some(now)).await;
+    }
+
+    fn is_running(&self, name: &CertificateName) -> bool {
+        self.names.get(name).is_some_and(|task| !task.assignment.is_closed())
     }
 
     /// The name may have a new task by now.
@@ -220,9 +251,8 @@ impl Manager {
             match self.names.get(&name).filter(|task| !task.assignment.is_closed()) {
                 Some(task) if task.assignment.borrow().is_same(&assignment) => {}
                 Some(task) => {
-                    let listeners = assignment.wanted.listeners.clone();
-                    shared.insert(name, AutomaticEntry { listeners, status: task.status.clone() });
                     task.assignment.send_replace(assignment);
+                    shared.insert(name, task.entry());
                 }
                 None if assignment.wanted.demand != Demand::Configured
                     && self.names.len() + new.len() >= MAX_NAMES =>
@@ -250,6 +280,7 @@ impl Manager {
             let name = records.name.clone();
             let task = RenewalTask::new(
                 Arc::clone(&self.registry),
+                Arc::clone(&self.network),
                 records,
                 Arc::clone(&assignment),
                 requested_at,
@@ -258,11 +289,14 @@ impl Manager {
                 drop(task);
                 self.peers.forget(&name);
             } else {
-                let status = task.status.subscribe();
-                let listeners = assignment.wanted.listeners.clone();
-                shared.insert(name.clone(), AutomaticEntry { listeners, status: status.clone() });
                 let (assignment, assignments) = watch::channel(assignment);
-                self.names.insert(name.clone(), TaskHandle { assignment, status });
+                let handle = TaskHandle {
+                    assignment,
+                    status: task.status.subscribe(),
+                    wake: Arc::clone(&task.wake),
+                };
+                shared.insert(name.clone(), handle.entry());
+                self.names.insert(name.clone(), handle);
                 self.unstarted.push((name, Box::new(task), assignments));
             }
         }
@@ -294,7 +328,7 @@ impl Manager {
         let new = Arc::new(IssuerClient::new(
             choice.clone(),
             Arc::clone(&self.root),
-            &self.resolver,
+            &self.network,
             Arc::clone(&self.peers),
         ));
         self.issuers.push(Arc::clone(&new));

@@ -11,6 +11,9 @@ pub(crate) const MINUTE: i64 = 60;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
 
+/// The longest period of Let's Encrypt's rate limits.
+pub(crate) const MAX_RETRY_AFTER: i64 = 7 * DAY;
+const MAX_BACKOFF: i64 = 6 * HOUR;
 /// Shorter certificates are renewed after half of their lifetime, instead of two thirds.
 const SHORT_LIFETIME: i64 = 10 * DAY;
 
@@ -103,9 +106,22 @@ impl Renewal {
 }
 
 impl Failure {
+    /// A longer wait than we ever choose shows that the clock was ahead when it was recorded.
+    pub(crate) fn is_plausible(&self, now: i64) -> bool {
+        // The clock of the node that has recorded it may differ a little.
+        let now = now + HOUR;
+        self.retry_at <= now + MAX_BACKOFF && self.retry_after <= Some(now + MAX_RETRY_AFTER)
+    }
+
     fn next_at(&self) -> i64 {
         self.retry_at.max(self.retry_after.unwrap_or(0))
     }
+}
+
+/// When a certificate file gets an automatic replacement: with a quarter of its validity left, but
+/// at most 28 days. Other ACME clients renew at a third or 30 days, so one that still runs is first.
+pub(crate) fn file_replacement_time(validity: &Range<i64>) -> i64 {
+    validity.end - ((validity.end - validity.start) / 4).min(28 * DAY)
 }
 
 /// The wait after failure number `count`, with up to a quarter of jitter.
@@ -118,7 +134,7 @@ pub(crate) fn backoff(
     // CAs limit failed validations per hour, so those waits grow faster.
     let (first, factor, limit) = match kind {
         FailureKind::Unavailable => (2, 2_i64, HOUR),
-        FailureKind::Rejected | FailureKind::Validation => (MINUTE, 4, 6 * HOUR),
+        FailureKind::Rejected | FailureKind::Validation => (MINUTE, 4, MAX_BACKOFF),
     };
     let limit = lifetime.map_or(limit, |lifetime| lifetime.at_most(limit));
     let wait = factor.saturating_pow(count.saturating_sub(1)).saturating_mul(first).min(limit);

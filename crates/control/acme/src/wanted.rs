@@ -7,6 +7,8 @@ use evenkeel_config::{CertificateName, DiscoverySource, IssuerChoice, OnDemand};
 use evenkeel_state::{ListenerView, RouteAction, Snapshot};
 use evenkeel_types::ListenerName;
 
+use crate::schedule::file_replacement_time;
+
 /// Why a name is managed, strongest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Demand {
@@ -16,7 +18,7 @@ pub(crate) enum Demand {
     Agent,
     /// The `ask` service decides before each attempt.
     Ask,
-    /// Its agent has left. The certificate is served until it expires.
+    /// Its agent has left, or other names have replaced it. The certificate is served until it expires.
     Retained,
 }
 
@@ -29,12 +31,24 @@ pub(crate) struct Wanted {
     pub(crate) issuers: Vec<IssuerChoice>,
     /// `None` for [`Demand::Configured`].
     pub(crate) on_demand: Option<Arc<OnDemand>>,
+    pub(crate) cover: Cover,
+}
+
+/// What else serves a name on all of its listeners, and so delays its own order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Cover {
+    /// A certificate file does, and needs a replacement at this time.
+    pub(crate) file_until: Option<i64>,
+    /// This automatic wildcard does, once it has a certificate.
+    pub(crate) wildcard: Option<CertificateName>,
 }
 
 /// Collects names, which must be added in the order of [`Demand`].
 pub(crate) struct WantedNames<'s> {
     snapshot: &'s Snapshot,
     now: i64,
+    /// [`Cover::file_until`] for each name in a listener's valid files.
+    files: HashMap<(&'s str, &'s str), i64>,
     pub(crate) names: BTreeMap<CertificateName, Wanted>,
     /// Each listener's name for clients without SNI: its first address, or else its first host.
     pub(crate) defaults: HashMap<ListenerName, CertificateName>,
@@ -42,7 +56,22 @@ pub(crate) struct WantedNames<'s> {
 
 impl<'s> WantedNames<'s> {
     pub(crate) fn new(snapshot: &'s Snapshot, now: i64) -> Self {
-        Self { snapshot, now, names: BTreeMap::new(), defaults: HashMap::new() }
+        let mut files = HashMap::new();
+        for view in views(snapshot) {
+            for file in view.certificates.iter().flat_map(|own| own.resolver.all()) {
+                let validity = file.not_before()..file.chain_not_after();
+                if !validity.contains(&now) {
+                    continue;
+                }
+                for name in file.names() {
+                    let until =
+                        files.entry((view.config.name.as_str(), name.as_str())).or_insert(0);
+                    *until = file_replacement_time(&validity).max(*until);
+                }
+            }
+        }
+
+        Self { snapshot, now, files, names: BTreeMap::new(), defaults: HashMap::new() }
     }
 
     pub(crate) fn add_configured(&mut self) {
@@ -77,24 +106,127 @@ impl<'s> WantedNames<'s> {
         }
     }
 
+    /// The names in certificate files, which `on_demand` may have to take over.
+    pub(crate) fn file_names(&self) -> impl Iterator<Item = CertificateName> {
+        self.files.keys().filter_map(|(_, name)| CertificateName::new(name))
+    }
+
+    /// Retains names that were wanted earlier, if their certificates fit a host that is wanted now:
+    /// a host that a wildcard has replaced, or a wildcard that hosts have replaced.
+    pub(crate) fn add_replaced(&mut self, names: &[CertificateName]) {
+        for name in names {
+            if self.names.contains_key(name) {
+                continue;
+            }
+
+            let successors = self.successors(name);
+            let Some((_, issuers)) = successors.first() else { continue };
+            let mut listeners: Vec<_> = successors.iter().map(|(one, _)| one.clone()).collect();
+            listeners.sort();
+            listeners.dedup();
+
+            let retained = Wanted {
+                demand: Demand::Retained,
+                listeners,
+                issuers: issuers.clone(),
+                on_demand: None,
+                cover: Cover::default(),
+            };
+            self.names.insert(name.clone(), retained);
+        }
+    }
+
+    /// The listeners that still serve a host of a former name, with the issuers for that host.
+    fn successors(&self, name: &CertificateName) -> Vec<(ListenerName, Vec<IssuerChoice>)> {
+        let mut found = Vec::new();
+        let mut add = |wanted: &Wanted| {
+            if wanted.demand == Demand::Configured {
+                found.extend(
+                    wanted.listeners.iter().map(|one| (one.clone(), wanted.issuers.clone())),
+                );
+            }
+        };
+        if !name.is_wildcard() {
+            wildcard_over(name)
+                .and_then(|wildcard| self.names.get(&wildcard))
+                .into_iter()
+                .for_each(add);
+            return found;
+        }
+
+        for (host, wanted) in &self.names {
+            if host.as_str().split_once('.').is_some_and(|(_, domain)| domain == name.base()) {
+                add(wanted);
+            }
+        }
+
+        let Some(any_host) = CertificateName::new(&format!("a.{}", name.base())) else {
+            return found;
+        };
+        for (view, on_demand) in on_demand_views(self.snapshot) {
+            let Some(automatic) = view.config.automatic_tls() else { continue };
+            let issuers = automatic.issuers_for(&any_host, &self.snapshot.config.issuers);
+            if on_demand.allows(&any_host) && !issuers.is_empty() {
+                found.push((view.config.name.clone(), issuers));
+            }
+        }
+        found
+    }
+
     fn add(&mut self, view: &ListenerView, name: &CertificateName, demand: Demand) {
         let Some(automatic) = view.config.automatic_tls() else { return };
         let listener = &view.config.name;
-        let has_file =
-            view.certificates.iter().any(|own| own.resolver.covers_at(name.as_str(), self.now));
-        let is_served =
-            |name: &str| self.names.get(name).is_some_and(|one| one.listeners.contains(listener));
-        let wildcard = CertificateName::wildcard_of(name.as_str());
-        if has_file || is_served(name.as_str()) || wildcard.is_some_and(|all| is_served(&all)) {
+        let is_served = |name: &CertificateName| {
+            self.names.get(name).is_some_and(|one| one.listeners.contains(listener))
+        };
+        let issuers = automatic.issuers_for(name, &self.snapshot.config.issuers);
+        if is_served(name) || issuers.is_empty() {
             return;
         }
-        let issuers = automatic.issuers_for(name, &self.snapshot.config.issuers);
-        if !issuers.is_empty() {
-            let on_demand = automatic.on_demand.clone().filter(|_| demand != Demand::Configured);
-            let new = Wanted { demand, listeners: Vec::with_capacity(1), issuers, on_demand };
-            self.names.entry(name.clone()).or_insert(new).listeners.push(listener.clone());
-        }
+
+        let cover = Cover {
+            file_until: self.file_until(view, name),
+            wildcard: wildcard_over(name).filter(is_served),
+        };
+        let wanted = self.names.entry(name.clone()).or_insert_with(|| Wanted {
+            demand,
+            listeners: Vec::with_capacity(1),
+            issuers,
+            on_demand: if demand == Demand::Configured {
+                None
+            } else {
+                automatic.on_demand.clone()
+            },
+            cover: cover.clone(),
+        });
+        wanted.listeners.push(listener.clone());
+
+        // The listener with the least cover decides; `None` is the minimum.
+        wanted.cover.file_until = wanted.cover.file_until.min(cover.file_until);
+        wanted.cover.wildcard = wanted.cover.wildcard.take().and(cover.wildcard);
     }
+
+    fn file_until(&self, view: &ListenerView, name: &CertificateName) -> Option<i64> {
+        if !view.certificates.as_ref()?.resolver.covers_at(name.as_str(), self.now) {
+            return None;
+        }
+
+        let until = |name: &CertificateName| {
+            self.files.get(&(view.config.name.as_str(), name.as_str())).copied()
+        };
+        let latest = until(name).max(wildcard_over(name).as_ref().and_then(until));
+        // A source may assign a certificate to a host that it does not name. That holds until the
+        // snapshot changes.
+        Some(latest.unwrap_or(i64::MAX))
+    }
+}
+
+/// The wildcard that covers a host.
+fn wildcard_over(name: &CertificateName) -> Option<CertificateName> {
+    if name.is_wildcard() {
+        return None;
+    }
+    CertificateName::new(&CertificateName::wildcard_of(name.as_str())?)
 }
 
 /// The hosts under which listeners with `on_demand.agents` serve connected agents.

@@ -37,7 +37,8 @@ pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, ra
 pub use admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
 pub use admission::sharing::{SharedSeed, Sharing};
 pub use certificates::automatic::{
-    AutomaticCertificates, AutomaticEntry, AutomaticStatus, CertificateRequest, OrderCounts,
+    AutomaticCertificates, AutomaticEntry, AutomaticMatch, AutomaticStatus, CertificateRequest,
+    OrderCounts,
 };
 pub use certificates::challenges::{ChallengeGuard, ChallengeResponse, Challenges};
 pub use certificates::{CertificateRenewal, CertificateStore, ListenerCertificates};

@@ -59,13 +59,22 @@ pub(crate) fn confine(config: &Config, file: Option<&Path>) -> Result<(), String
             )
         })?;
     }
-    super::state_dir::create_for(user, config, file);
+    let storage = user.and_then(|user| super::state_dir::prepare_for(user, config, file));
     process::drop_privileges(user, group, &keep).map_err(|error| {
         format!(
             "privileges: cannot change the user or group: {}; start as root, or as that user",
             cause(&error)
         )
     })?;
+    if let Some(storage) = storage
+        && let Err(error) = storage.read_dir()
+    {
+        return Err(format!(
+            "privileges.user: cannot read the certificates in {}: {}; give the user access to that folder and those above it",
+            storage.display(),
+            cause(&error)
+        ));
+    }
     if privileges.seccomp && is_first {
         process::restrict_system_calls(keep.contains(&Capability::Bpf)).map_err(|error| {
             format!("privileges.seccomp: {}; this machine does not support it", cause(&error))

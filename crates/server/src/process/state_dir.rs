@@ -1,12 +1,13 @@
 //! Where state is stored if the configuration has no `state_dir`.
 
 use std::fs::DirBuilder;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use evenkeel_acme::StateDirs;
+use evenkeel_acme::{StateDirs, transfer_storage};
 use evenkeel_config::Config;
 use evenkeel_net::process::is_root;
+use tracing::warn;
 
 const SYSTEM_STATE_DIR: &str = "/var/lib/evenkeel";
 
@@ -38,14 +39,34 @@ pub(crate) fn provided() -> Option<PathBuf> {
     all.split(':').next().filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
-/// Creates a missing certificate folder for the user that the process is about to become. If that
-/// fails, the first order reports it.
-pub(crate) fn create_for(user: Option<u32>, config: &Config, file: Option<&Path>) {
-    let folder = certificate_folder(config, file);
-    if config.listeners.iter().any(|listener| listener.automatic_tls().is_some())
-        && folder.parent().is_some_and(|parent| std::fs::create_dir_all(parent).is_ok())
-        && DirBuilder::new().mode(0o700).create(&folder).is_ok()
-    {
-        let _ = lchown(&folder, user, None);
+/// Gives the certificate folder to the user that the process is about to become, and creates it if
+/// necessary. Returns it if it has content, which must still be readable afterwards.
+pub(crate) fn prepare_for(user: u32, config: &Config, file: Option<&Path>) -> Option<PathBuf> {
+    if config.listeners.iter().all(|listener| listener.automatic_tls().is_none()) {
+        return None;
     }
+
+    // If this fails, the first order reports it.
+    let folder = certificate_folder(config, file);
+    let _ = std::fs::create_dir_all(folder.parent()?);
+    let _ = DirBuilder::new().mode(0o700).create(&folder);
+
+    if let Err(error) = transfer_storage(&folder, user) {
+        warn!("privileges.user: cannot change the owner of {error}");
+    }
+
+    let has_content = |folder: &Path| folder.read_dir().is_ok_and(|mut all| all.next().is_some());
+    if has_content(&folder) {
+        return Some(folder);
+    }
+
+    let former = certificate_folder(&Config { privileges: None, ..config.clone() }, file);
+    if has_content(&former) {
+        warn!(
+            "privileges.user: the certificates in {} are not used; move them to {}",
+            former.display(),
+            folder.display()
+        );
+    }
+    None
 }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use evenkeel_config::{CertificateName, Tls};
 use evenkeel_net::quic::CertificateOverride;
 use evenkeel_net::{ACME_TLS_PROTOCOL, CertificateChoice, Stream, rt};
-use evenkeel_state::{AdmittedConnection, AutomaticStatus, ListenerView, Worker, unix_time};
+use evenkeel_state::{AdmittedConnection, AutomaticMatch, ListenerView, Worker, unix_time};
 use evenkeel_tls::{ClientHelloPeek, peek_hello};
 use evenkeel_types::Reason;
-use tokio::sync::watch;
 
 const MISSING: CertificateChoice = CertificateChoice::Reject(Reason::CertificateMissing);
 const UNKNOWN: CertificateChoice = CertificateChoice::Reject(Reason::UnknownServerName);
@@ -77,7 +76,7 @@ async fn find(
         return Some(wait_for_certificate(entry).await);
     }
     // Behind a NAT, the certified address is not the local one.
-    let default = shared.default_name(listener);
+    let default = shared.default_name(listener).filter(|name| !files.covers_at(name.as_str(), now));
     let is_for_address = !has_sni && default.as_ref().is_some_and(|name| name.ip().is_some());
     if !is_for_address && (tls.reject_unknown_names || !files.all().is_empty()) {
         return None;
@@ -88,7 +87,7 @@ async fn find(
     }
 }
 
-/// The choice for QUIC, whose handshake cannot wait or cause an order. Its clients have used TCP
+/// The choice for QUIC, whose handshake cannot wait or add a name. Its clients have used TCP
 /// before, which does both.
 pub(super) fn without_waiting(worker: &Worker, view: &ListenerView) -> CertificateOverride {
     let shared = Arc::clone(&worker.automatic_certificates);
@@ -101,20 +100,19 @@ pub(super) fn without_waiting(worker: &Worker, view: &ListenerView) -> Certifica
         let files = files.as_ref().filter(|files| !files.covers_at(&host, now))?;
         let entry = shared.find(&listener.name, &host, now).or_else(|| {
             let default = shared.default_name(&listener.name)?;
+            if files.covers_at(default.as_str(), now) {
+                return None;
+            }
             let is_for_address = host.is_empty() && default.ip().is_some();
             let is_used = is_for_address || !tls.reject_unknown_names && files.all().is_empty();
             shared.find(&listener.name, default.as_str(), now).filter(|_| is_used)
         })?;
-        entry.borrow().certificate.clone()
+        entry.certificate(now)
     })
 }
 
-/// Waits only while an order is in progress. An expired certificate tells a client more than an
-/// alert does.
-async fn wait_for_certificate(mut entry: watch::Receiver<AutomaticStatus>) -> CertificateChoice {
-    let _ =
-        entry.wait_for(|status| !status.is_ordering || status.valid(unix_time()).is_some()).await;
-    entry.borrow().certificate.clone().map_or(MISSING, CertificateChoice::Certificate)
+async fn wait_for_certificate(entry: AutomaticMatch) -> CertificateChoice {
+    entry.wait(unix_time).await.map_or(MISSING, CertificateChoice::Certificate)
 }
 
 /// The address that the client has connected to.

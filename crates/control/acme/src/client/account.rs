@@ -3,17 +3,18 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use data_encoding::BASE64;
 use evenkeel_config::{ChallengeKind, IssuerChoice};
-use evenkeel_discovery::NameResolver;
 use instant_acme::{Account, ExternalAccountKey, Key, NewAccount};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::transport::Transport;
 use crate::error::OrderError;
+use crate::network::Network;
 use crate::peers::{Claim, Peers};
 use crate::schedule::{FailureKind, MINUTE};
 use crate::storage::files::{self, blocking};
@@ -56,13 +57,13 @@ impl IssuerClient {
     pub(crate) fn new(
         choice: IssuerChoice,
         root: Arc<Path>,
-        names: &NameResolver,
+        network: &Arc<dyn Network>,
         peers: Arc<Peers>,
     ) -> Self {
         let transport = match &choice {
             IssuerChoice::Local => None,
             IssuerChoice::Acme(issuer) => {
-                Some(Transport { issuer: Arc::clone(issuer), names: names.clone() })
+                Some(Transport { issuer: Arc::clone(issuer), network: Arc::clone(network) })
             }
         };
         let folder = folder_of(&choice);
@@ -107,7 +108,8 @@ impl IssuerClient {
     /// Fails while the CA has asked another name's order to wait.
     pub(crate) fn check_pause(&self, now: i64) -> Result<(), OrderError> {
         let until = self.paused_until.load(Relaxed);
-        if until <= now {
+        // A longer pause was recorded before the clock was set back.
+        if until <= now || until > now + MAX_SHARED_PAUSE {
             return Ok(());
         }
         let error = OrderError::new(FailureKind::Unavailable, "the CA has asked us to wait");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evenkeel_config::{CertificateName, ChallengeKind};
-use evenkeel_state::{Challenges, unix_time};
+use evenkeel_state::Challenges;
 use evenkeel_tls::Certificate;
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType,
@@ -14,6 +14,7 @@ use tracing::debug;
 
 use super::transport::Transport;
 use crate::challenge::{Proof, Solver};
+use crate::clock::unix_time;
 use crate::error::OrderError;
 use crate::peers::Claim;
 use crate::schedule::FailureKind;
@@ -76,7 +77,7 @@ impl OrderContext<'_> {
         {
             let mut solver = Solver::new(
                 &self.transport.issuer,
-                &self.transport.names,
+                &*self.transport.network,
                 self.challenges,
                 self.claim,
             );

@@ -5,33 +5,28 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use evenkeel_config::Issuer;
-use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::Bytes;
-use evenkeel_state::unix_time;
-use http::header::{CONTENT_TYPE, DATE, RETRY_AFTER};
+use http::header::{DATE, RETRY_AFTER};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use tracing::debug;
 
+use crate::clock::{unix_time, wall_time};
 use crate::error::OrderError;
-use crate::schedule::{DAY, FailureKind, HOUR};
+use crate::network::Network;
+use crate::schedule::{FailureKind, HOUR, MAX_RETRY_AFTER};
 
-const MAX_BODY_BYTES: usize = 1 << 20;
-/// Added to the client's timeouts, since some CAs validate or sign before they respond.
-const SLOW_RESPONSE_ALLOWANCE: Duration = Duration::from_secs(30);
-/// The longest period of Let's Encrypt's rate limits.
-const MAX_RETRY_AFTER: i64 = 7 * DAY;
 /// For renewal information without `Retry-After` (RFC 9773 §4.3.3).
 pub(crate) const DEFAULT_POLL_INTERVAL: i64 = 6 * HOUR;
 
 #[derive(Clone)]
 pub(crate) struct Transport {
     pub(crate) issuer: Arc<Issuer>,
-    pub(crate) names: NameResolver,
+    pub(crate) network: Arc<dyn Network>,
 }
 
 impl Transport {
@@ -60,26 +55,14 @@ impl Transport {
                 format!("the CA refers to the unusable URL {uri}"),
             )
         })?;
-        let failed = |error| {
-            OrderError::new(FailureKind::Unavailable, format!("the CA at {}: {error}", url.address))
-        };
-        let mut client =
-            RemoteService::of(&url, self.names.clone()).client().await.map_err(failed)?;
-        // CAs compare the signed URL with `Host`, so a default port must not be added.
-        client.host = uri.authority().map(ToString::to_string).unwrap_or_default();
-        let mut request = Request::builder().method(&head.method).uri(&url.path);
-        let mut wait = Duration::ZERO;
-        if let Some(content_type) = head.headers.get(CONTENT_TYPE) {
-            request = request.header(CONTENT_TYPE, content_type);
-            wait = SLOW_RESPONSE_ALLOWANCE;
-        }
-        let mut response =
-            client.request(request, &[], body.to_bytes(), wait).await.map_err(failed)?;
+
+        let request = Request::from_parts(head.clone(), body.to_bytes());
+        let (response, body) = self.network.send(&url, request).await?.into_parts();
         let status = response.status;
+        let mut headers = response.headers;
         debug!(method = %head.method, server = %url.address, %status, "response from the CA");
-        let mut headers = std::mem::take(&mut response.headers);
-        let body = response.body(MAX_BODY_BYTES).await.map_err(failed)?;
-        let retry_after = retry_after(&headers, SystemTime::now());
+
+        let retry_after = retry_after(&headers, SystemTime::UNIX_EPOCH + wall_time());
         if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() {
             return Err(overload_error(status, &body, retry_after));
         }

@@ -56,12 +56,16 @@ struct Running<'c> {
 }
 
 impl Exchange {
-    pub(crate) fn new(channel: Arc<PeerChannel>) -> (Self, Arc<Peers>) {
+    pub(crate) fn new(channel: Arc<PeerChannel>) -> Self {
         let streams = channel.subscribe(Topic::Certificates);
         let (sender, commands) = mpsc::unbounded_channel();
         let (names, accounts) = Default::default();
         let peers = Arc::new(Peers { channel, commands: sender, names, accounts });
-        (Self { peers: Arc::clone(&peers), commands, streams }, peers)
+        Self { peers, commands, streams }
+    }
+
+    pub(crate) fn peers(&self) -> Arc<Peers> {
+        Arc::clone(&self.peers)
     }
 
     /// Runs until dropped.

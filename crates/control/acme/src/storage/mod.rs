@@ -1,4 +1,5 @@
 //! What is kept in `state_dir/certificates`.
 
 pub(crate) mod files;
+pub(crate) mod owner;
 pub(crate) mod records;

@@ -153,6 +153,10 @@ impl Records {
         self.all.iter().find(|record| record.folder == folder)
     }
 
+    pub(crate) fn issued(&self) -> impl Iterator<Item = &Issued> {
+        self.all.iter().filter_map(|record| record.issued.as_ref())
+    }
+
     pub(crate) fn entry(&mut self, folder: &str) -> &mut Record {
         let index =
             self.all.iter().position(|record| record.folder == folder).unwrap_or_else(|| {
@@ -206,10 +210,11 @@ pub(crate) fn path(root: &Path, folder: &str, name: &CertificateName) -> PathBuf
     root.join(folder).join(file_stem(name.as_str()) + ".json")
 }
 
-/// The host names that have a file.
+/// The hosts and wildcards that have a file.
 pub(crate) fn stored_names(root: &Path) -> Vec<CertificateName> {
     let all = files::list(root).into_iter().flat_map(|folder| files::list(&root.join(folder)));
-    all.filter_map(|file| CertificateName::new(file.strip_suffix(".json")?)).collect()
+    all.filter_map(|file| CertificateName::new(&file.strip_suffix(".json")?.replace("_.", "*.")))
+        .collect()
 }
 
 /// No host name has an underscore, so these cannot collide.

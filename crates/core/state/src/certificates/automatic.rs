@@ -2,13 +2,15 @@
 //! thousands rebuilds nothing.
 
 use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::task::Poll;
 
 use evenkeel_config::CertificateName;
 use evenkeel_tls::Certificate;
 use evenkeel_types::ListenerName;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::challenges::Challenges;
 
@@ -40,7 +42,13 @@ pub struct AutomaticEntry {
     pub listeners: Vec<ListenerName>,
     /// Its certificate, and the state of its renewal.
     pub status: watch::Receiver<AutomaticStatus>,
+    /// Makes its task look at the clock. Timers stand still while the machine is suspended.
+    pub wake: Arc<Notify>,
 }
+
+/// The entries that can serve one host: that of its wildcard, and its own.
+#[derive(Debug)]
+pub struct AutomaticMatch([Option<watch::Receiver<AutomaticStatus>>; 2]);
 
 /// The state of one name. Times are in seconds since 1970.
 #[derive(Debug, Clone, Default)]
@@ -65,6 +73,11 @@ pub struct AutomaticStatus {
     pub error: Option<String>,
     /// The certificate exists only in memory.
     pub is_unsaved: bool,
+    /// Another entry for the same host is preferred. Such a wildcard serves only hosts that have
+    /// an entry.
+    pub is_fallback: bool,
+    /// A file or a wildcard serves the name, and it has no valid certificate of its own.
+    pub is_dormant: bool,
 }
 
 /// A handshake for a name that an `ask` service may allow.
@@ -99,6 +112,55 @@ impl AutomaticStatus {
     pub fn is_overdue(&self, now: i64) -> bool {
         self.overdue_at.is_some_and(|overdue_at| overdue_at <= now)
     }
+
+    /// Unlike `is_ordering`, this holds even if the task has not noticed yet.
+    fn is_due(&self, now: i64) -> bool {
+        self.is_ordering || self.next_attempt.is_some_and(|at| at <= now)
+    }
+}
+
+impl AutomaticMatch {
+    /// The best certificate. It may have expired, which tells a client more than an alert does.
+    pub fn certificate(&self, now: i64) -> Option<Arc<Certificate>> {
+        let ranked = self.0.iter().flatten().filter_map(|status| {
+            let status = status.borrow();
+            let rank = (status.valid(now).is_some(), !status.is_fallback);
+            Some((rank, status.certificate.clone()?))
+        });
+        // Among equals, this takes the last: the host's own.
+        ranked.max_by_key(|(rank, _)| *rank).map(|(_, certificate)| certificate)
+    }
+
+    /// The best certificate, once one is valid or no order is due any more.
+    pub async fn wait(mut self, clock: impl Fn() -> i64) -> Option<Arc<Certificate>> {
+        loop {
+            self.0.iter_mut().flatten().for_each(watch::Receiver::mark_unchanged);
+            let now = clock();
+            // Checked first, so that an order that ends in between is not missed.
+            let is_due = self
+                .0
+                .iter()
+                .flatten()
+                .any(|status| status.has_changed().is_ok() && status.borrow().is_due(now));
+            let best = self.certificate(now);
+            if !is_due || best.as_ref().is_some_and(|best| now < best.not_after()) {
+                return best;
+            }
+
+            self.changed().await;
+        }
+    }
+
+    /// Waits until a task publishes a status, or ends.
+    async fn changed(&mut self) {
+        let running = self.0.iter_mut().flatten().filter(|status| status.has_changed().is_ok());
+        let mut changes: Vec<_> = running.map(|status| Box::pin(status.changed())).collect();
+        poll_fn(|cx| {
+            let has_changed = changes.iter_mut().any(|one| one.as_mut().poll(cx).is_ready());
+            if has_changed || changes.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
 }
 
 impl Default for AutomaticCertificates {
@@ -116,23 +178,33 @@ impl Default for AutomaticCertificates {
 }
 
 impl AutomaticCertificates {
-    /// A listener's entry for a host in lower case: its own, unless only a wildcard is valid.
-    pub fn find(
-        &self,
-        listener: &ListenerName,
-        host: &str,
-        now: i64,
-    ) -> Option<watch::Receiver<AutomaticStatus>> {
+    /// A listener's entries for a host in lower case. Starts their renewals if those are due.
+    pub fn find(&self, listener: &ListenerName, host: &str, now: i64) -> Option<AutomaticMatch> {
         let index = self.read();
-        let get =
-            |name: &str| index.entries.get(name).filter(|entry| entry.listeners.contains(listener));
-        let is_valid = |entry: &&AutomaticEntry| entry.status.borrow().valid(now).is_some();
-        let exact = get(host);
-        let found = exact.filter(is_valid).or_else(|| {
-            let wildcard = CertificateName::wildcard_of(host).and_then(|name| get(&name));
-            wildcard.filter(is_valid).or(exact).or(wildcard)
-        });
-        found.map(|entry| entry.status.clone())
+        let get = |name: &str| {
+            let entry = index.entries.get(name).filter(|one| one.listeners.contains(listener))?;
+            let status = entry.status.borrow();
+            if !status.is_ordering && status.is_due(now) {
+                entry.wake.notify_one();
+            }
+            Some(entry.status.clone())
+        };
+
+        let own = get(host);
+        let is_best = |status: &AutomaticStatus| !status.is_fallback && status.valid(now).is_some();
+        if own.as_ref().is_some_and(|own| is_best(&own.borrow())) {
+            return Some(AutomaticMatch([None, own]));
+        }
+
+        let wildcard = CertificateName::wildcard_of(host).and_then(|name| get(&name));
+        let is_served =
+            own.is_some() || wildcard.as_ref().is_some_and(|one| !one.borrow().is_fallback);
+        is_served.then_some(AutomaticMatch([wildcard, own]))
+    }
+
+    /// The state of a managed name.
+    pub fn status(&self, name: &CertificateName) -> Option<AutomaticStatus> {
+        self.read().entries.get(name).map(|entry| entry.status.borrow().clone())
     }
 
     /// The name for clients that request none, or an unknown one.
@@ -182,9 +254,11 @@ impl AutomaticCertificates {
         self.generation.send_replace(generation);
     }
 
-    /// All entries, sorted by name.
+    /// All entries that are not dormant, sorted by name.
     pub fn list(&self) -> BTreeMap<CertificateName, AutomaticEntry> {
-        self.read().entries.iter().map(|(name, entry)| (name.clone(), entry.clone())).collect()
+        let index = self.read();
+        let shown = index.entries.iter().filter(|(_, entry)| !entry.status.borrow().is_dormant);
+        shown.map(|(name, entry)| (name.clone(), entry.clone())).collect()
     }
 
     /// The counts by issuer. Workers never take this lock.

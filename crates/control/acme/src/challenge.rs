@@ -1,13 +1,9 @@
 //! Publishes the response to a challenge, and withdraws it.
 
-pub(crate) mod dns_lookup;
-mod dns_update;
-
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use evenkeel_config::{CertificateName, ChallengeKind, Issuer};
-use evenkeel_discovery::NameResolver;
 use evenkeel_state::{ChallengeGuard, ChallengeResponse, Challenges};
 use evenkeel_tls::Certificate;
 use hickory_proto::rr::Name;
@@ -15,9 +11,8 @@ use instant_acme::KeyAuthorization;
 use rcgen::{CertificateParams, CustomExtension, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tracing::warn;
 
-use self::dns_lookup::TxtRecord;
-use self::dns_update::Action;
 use crate::error::OrderError;
+use crate::network::{Action, Network, TxtRecord, dns_lookup};
 use crate::peers::Claim;
 
 /// What the CA expects for one challenge.
@@ -31,7 +26,7 @@ pub(crate) struct Proof<'p> {
 /// The response of one order.
 pub(crate) struct Solver<'s> {
     issuer: &'s Issuer,
-    names: &'s NameResolver,
+    network: &'s dyn Network,
     challenges: &'s Challenges,
     claim: Option<&'s Claim>,
     published: Vec<ChallengeGuard<'s>>,
@@ -42,19 +37,18 @@ pub(crate) struct Solver<'s> {
 impl<'s> Solver<'s> {
     pub(crate) fn new(
         issuer: &'s Issuer,
-        names: &'s NameResolver,
+        network: &'s dyn Network,
         challenges: &'s Challenges,
         claim: Option<&'s Claim>,
     ) -> Self {
-        Self { issuer, names, challenges, claim, published: Vec::new(), record: None }
+        Self { issuer, network, challenges, claim, published: Vec::new(), record: None }
     }
 
     /// Returns once the CA should be able to see the response.
     pub(crate) async fn present(&mut self, proof: &Proof<'_>) -> Result<(), OrderError> {
         self.track_record(proof).await?;
         if let Some((dns, record)) = self.issuer.dns.as_ref().zip(self.record.as_ref()) {
-            dns_update::apply(dns, self.names, Action::Present, record).await?;
-            dns_lookup::wait_for_propagation(self.names, record, dns.propagation_timeout).await;
+            self.network.update_record(dns, Action::Present, record).await?;
             return Ok(());
         }
         let response = match proof.kind {
@@ -64,8 +58,7 @@ impl<'s> Solver<'s> {
             },
             ChallengeKind::TlsAlpn => tls_response(proof)?,
             ChallengeKind::Dns => {
-                let record =
-                    dns_lookup::text(&dns_lookup::record_name(self.names, proof.name).await?);
+                let record = dns_lookup::text(&self.network.record_name(proof.name).await?);
                 ChallengeResponse::Dns { record, value: proof.key.dns_value() }
             }
         };
@@ -81,7 +74,7 @@ impl<'s> Solver<'s> {
         if proof.kind == ChallengeKind::Dns
             && self.issuer.dns.iter().any(|dns| dns.listener.is_none())
         {
-            let name = dns_lookup::record_name(self.names, proof.name).await?;
+            let name = self.network.record_name(proof.name).await?;
             self.record = Some(TxtRecord { name, value: proof.key.dns_value() });
         }
         Ok(())
@@ -89,7 +82,7 @@ impl<'s> Solver<'s> {
 
     pub(crate) async fn clean_up(self) {
         if let Some((dns, record)) = self.issuer.dns.as_ref().zip(self.record)
-            && let Err(error) = dns_update::apply(dns, self.names, Action::Cleanup, &record).await
+            && let Err(error) = self.network.update_record(dns, Action::Cleanup, &record).await
         {
             warn!("the TXT record {} was not removed: {error}", record.name);
         }

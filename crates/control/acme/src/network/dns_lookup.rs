@@ -18,9 +18,9 @@ const MAX_ALIASES: usize = 8;
 const DNS_PORT: u16 = 53;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct TxtRecord {
-    pub(super) name: Name,
-    pub(super) value: String,
+pub(crate) struct TxtRecord {
+    pub(crate) name: Name,
+    pub(crate) value: String,
 }
 
 impl TxtRecord {

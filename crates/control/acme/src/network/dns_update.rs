@@ -6,7 +6,6 @@ use std::time::Duration;
 use evenkeel_config::{DnsChallenge, TsigAlgorithm};
 use evenkeel_discovery::{NameResolver, exchange_tcp};
 use evenkeel_health_check::run_program;
-use evenkeel_state::unix_time;
 use evenkeel_types::TargetAddr;
 use hickory_proto::op::{Message, ResponseCode, update_message};
 use hickory_proto::rr::rdata::tsig;
@@ -14,6 +13,7 @@ use hickory_proto::rr::{Name, Record, TSigner};
 use tokio::time::{Instant, timeout};
 
 use super::dns_lookup::{TxtRecord, zone_of};
+use crate::clock::unix_time;
 use crate::error::OrderError;
 use crate::schedule::FailureKind;
 
@@ -24,7 +24,7 @@ const TTL_S: u32 = 30;
 const TSIG_FUDGE_S: u16 = 300;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
+pub(crate) enum Action {
     Present,
     Cleanup,
 }
