@@ -11,11 +11,11 @@ use crate::support::start;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
-const GOAWAY: u8 = 7;
+pub(crate) const GOAWAY: u8 = 7;
 const PRIORITY_UPDATE: u8 = 0x10;
 const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
@@ -24,11 +24,11 @@ const END_HEADERS: u8 = 4;
 const GET: &[u8] = &[0x82, 0x86, 0x84, 0x01, 1, b'a'];
 const POST: &[u8] = &[0x83, 0x86, 0x84, 0x01, 1, b'b'];
 /// `:status: 200` in HPACK's static table.
-const STATUS_200: u8 = 0x88;
+pub(crate) const STATUS_200: u8 = 0x88;
 
-struct Frame {
+pub(crate) struct Frame {
     stream: u32,
-    payload: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: impl AsRef<[u8]>) -> Vec<u8> {
@@ -37,15 +37,20 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: impl AsRef<[u8]>) -> Vec<u8>
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-fn get(stream: u32) -> Vec<u8> {
+pub(crate) fn get(stream: u32) -> Vec<u8> {
     frame(HEADERS, END_HEADERS | END_STREAM, stream, GET)
+}
+
+/// The head of a request whose body is still to come.
+pub(crate) fn unfinished_post(stream: u32) -> Vec<u8> {
+    frame(HEADERS, END_HEADERS, stream, POST)
 }
 
 fn settings() -> Vec<u8> {
     [frame(SETTINGS, 0, 0, ""), frame(SETTINGS, ACK, 0, "")].concat()
 }
 
-fn connect(proxy: &Evenkeel) -> Client {
+pub(crate) fn connect(proxy: &Evenkeel) -> Client {
     let mut client = Client::connect(proxy.web());
     client.send([PREFACE, &settings()].concat());
     client
@@ -53,7 +58,7 @@ fn connect(proxy: &Evenkeel) -> Client {
 
 /// Reads up to the next frame of this kind. Fails on a GOAWAY or a reset before it.
 #[track_caller]
-fn expect(client: &mut Client, kind: u8) -> Frame {
+pub(crate) fn expect(client: &mut Client, kind: u8) -> Frame {
     loop {
         let head = client.reader().bytes(9).unwrap();
         assert!(!head.starts_with(b"HTTP/"), "an HTTP/1 response");

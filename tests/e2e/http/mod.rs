@@ -8,7 +8,7 @@ mod default_pauses;
 mod error_pages;
 mod files;
 mod guards;
-mod http2_clients;
+pub(crate) mod http2_clients;
 mod http2_targets;
 pub(crate) mod http3;
 mod limits;

@@ -10,6 +10,7 @@ mod reload_parity;
 mod systemd;
 mod upgrade_program;
 mod upgrade_relays;
+mod upgrade_routes;
 mod upgrade_state;
 mod upgrade_under_load;
 mod watchdog;

@@ -84,6 +84,8 @@ pub(crate) enum WorkerCommand {
     /// Stop accepting clients, let connections finish, then exit. After an upgrade, the new process
     /// keeps serving the sockets.
     Drain(Option<Arc<NewProcess>>),
+    /// Wake the draining connections, since their listener may have become outdated.
+    WakeDraining,
 }
 
 /// The channel for a worker's response: items with the address that each belongs to.
@@ -263,14 +265,18 @@ async fn work(
                 shared.udp.cancel_handover();
             }
             WorkerCommand::Flush(done) => drop(rt::spawn_local(async move { drop(done) })),
+            // The start of the drain will wake them.
+            WorkerCommand::WakeDraining => {}
             WorkerCommand::Drain(new_process) => {
                 serving.stop(new_process.as_ref());
                 // Wait until all connections have closed, or the control plane gives up and closes
                 // the channel.
                 let dropped = async {
                     while let Some(command) = commands.recv().await {
-                        if let WorkerCommand::Resume(name, socket) = command {
-                            serving.resume(&name, socket);
+                        match command {
+                            WorkerCommand::Resume(name, socket) => serving.resume(&name, socket),
+                            WorkerCommand::WakeDraining => serving.stop(new_process.as_ref()),
+                            _ => {}
                         }
                     }
                 };

@@ -457,6 +457,11 @@ impl ListenerManager {
         sockets.filter(|_| new_process.is_none()).for_each(|served| self.unlink(&served.at));
     }
 
+    /// Lets idle connections notice that their listener is outdated.
+    pub(crate) async fn wake_draining(&self) {
+        self.broadcast(|| WorkerCommand::WakeDraining).await;
+    }
+
     /// Removes the socket file, unless the socket belongs to the service manager, which keeps
     /// listening on it.
     fn unlink(&self, at: &ListenAddr) {

@@ -15,6 +15,7 @@ use quinn::{
 pub(crate) const NO_ERROR: u64 = 0x100;
 pub(crate) const INTERNAL_ERROR: u64 = 0x102;
 pub(crate) const EXCESSIVE_LOAD: u64 = 0x107;
+pub(crate) const REQUEST_REJECTED: u64 = 0x10b;
 pub(crate) const REQUEST_CANCELLED: u64 = 0x10c;
 pub(crate) const VERSION_FALLBACK: u64 = 0x110;
 const DATA: u64 = 0;

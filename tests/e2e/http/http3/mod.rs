@@ -46,7 +46,7 @@ impl Site {
         self.https().listener("http3 = true")
     }
 
-    fn tls(&self) -> TlsClient {
+    pub(crate) fn tls(&self) -> TlsClient {
         TlsClient::trusting(&self.authority)
     }
 
@@ -54,13 +54,13 @@ impl Site {
         self.address.parse().unwrap()
     }
 
-    async fn connect(&self) -> H3Client {
+    pub(crate) async fn connect(&self) -> H3Client {
         H3Client::connect(self.address(), &self.tls()).await.unwrap()
     }
 }
 
 /// Runs a test whose connections are served by another thread, so that it may block.
-fn run(test: impl Future<Output = ()>) {
+pub(crate) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (done, is_done) = tokio::sync::oneshot::channel::<()>();
     std::thread::scope(|scope| {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{
-    AtomicU8, AtomicU32, AtomicU64,
+    AtomicBool, AtomicU8, AtomicU32, AtomicU64,
     Ordering::{Acquire, Relaxed, Release},
 };
 use std::sync::{Arc, OnceLock};
@@ -187,6 +187,8 @@ pub struct ListenerLive {
     flow_affinity: OnceLock<AffinityTables>,
     /// How many tunnels it has as an agent.
     pub uplinks: AtomicU32,
+    /// This is the old process of an upgrade, and it lacks the listener's current routes.
+    pub is_outdated: AtomicBool,
     /// What earlier processes have counted.
     pub(crate) inherited: OnceLock<Box<ListenerCounters>>,
 }
@@ -205,6 +207,7 @@ impl ListenerLive {
             log_dropped: AtomicU64::new(0),
             flow_affinity: OnceLock::new(),
             uplinks: AtomicU32::new(0),
+            is_outdated: AtomicBool::new(false),
             inherited: OnceLock::new(),
         }
     }

@@ -1,4 +1,4 @@
-//! Repeats the serving process's changes of targets in the old processes of upgrades, which still
+//! Repeats the serving process's changes in the old processes of upgrades, which still
 //! select targets for queued requests, retries and the last request of each connection.
 
 use std::collections::HashMap;
@@ -8,6 +8,7 @@ use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_config::{Config, Target};
 use evenkeel_types::{TargetAddr, Weight};
 
+use crate::clock::uptime;
 use crate::registry::Registry;
 use crate::snapshot::pool::{Pool, PoolEdit};
 use crate::snapshot::target::TargetOrigin;
@@ -82,13 +83,28 @@ impl Registry {
             }
         }
         if has_changed {
-            let _ = self.change(Command::Apply(Arc::new(config)), ChangeOrigin::Operator);
+            self.mirror_config(config);
         }
         for pool in self.snapshot().pools.values() {
             if let Some(new) = mirrored.get(pool.name().as_str()) {
                 self.mirror_states(pool, new);
             }
         }
+    }
+
+    /// Like [`Registry::apply`], but without the event, which the serving process has logged.
+    pub fn mirror_config(&self, config: Config) {
+        // Only commands about a single target can fail.
+        let _ = self.change(Command::Apply(Arc::new(config)), ChangeOrigin::Operator);
+    }
+
+    /// Applies entries of the serving process's ban table.
+    pub fn mirror_bans(&self, entries: &[String]) {
+        let now = uptime();
+        for entry in entries {
+            self.bans().table().merge(entry, now);
+        }
+        self.bans().publish();
     }
 
     /// The changes fail only for a target that has just gone.

@@ -61,6 +61,14 @@ impl ClientStream {
         }
     }
 
+    /// Resets it as unprocessed, so that the client may repeat any request (RFC 9113 §8.7).
+    pub(crate) fn refuse(&self) {
+        match self {
+            Self::Http2(stream) => stream.reset(ErrorCode::RefusedStream),
+            Self::Http3(stream) => stream.reset(h3::Code::RequestRejected),
+        }
+    }
+
     /// Resets it with the code that makes the client retry over HTTP/1.1.
     pub(crate) fn require_http1(&self) {
         match self {

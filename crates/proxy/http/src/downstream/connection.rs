@@ -1,6 +1,7 @@
 //! One client connection: it serves request after request until either side closes it.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -185,8 +186,28 @@ impl Connection {
             self.is_draining = true;
             self.client.deadline.set(DRAIN_IDLE_TIMEOUT);
         }
+        if self.is_outdated() {
+            return Poll::Ready(Err(Reason::Draining));
+        }
         ready!(self.client.deadline.poll_expired(cx));
         Poll::Ready(Err(if self.is_draining { Reason::Draining } else { Reason::IdleTimeout }))
+    }
+
+    /// Whether this is the old process of an upgrade, and its routes no longer apply.
+    #[inline]
+    fn is_outdated(&self) -> bool {
+        self.drain.is_draining() && self.admitted.view.live.is_outdated.load(Relaxed)
+    }
+
+    /// Leaves a request without a response, so that its client repeats it on a new connection.
+    #[cold]
+    fn refuse(&self) -> ReadError {
+        self.admitted.counters().requests.add(1);
+        self.admitted.counters().request_ends.count(Reason::Draining);
+        if let Transport::Frames(stream) = &self.client.transport {
+            stream.refuse();
+        }
+        ReadError::Close(Reason::Draining)
     }
 
     /// Hands an idle connection over to the new process during an upgrade, if it has no state
@@ -267,9 +288,6 @@ impl Connection {
         &mut self,
         start_offsets: (u64, u64),
     ) -> Result<(ConnectionNext, Reason), ReadError> {
-        if self.admitted.refresh() {
-            self.client.abort_on_close = self.admitted.view.config.abort_on_close;
-        }
         let mut slot = None;
         self.read_request(&mut slot).await?;
         let Some(request) = &mut slot else { return Err(ReadError::Close(Reason::Internal)) };
@@ -319,7 +337,6 @@ impl Connection {
         slot: &mut Option<Request>,
     ) -> Result<(), ReadError> {
         self.client.take_stream_head();
-        let view = self.admitted.view.clone();
         let mut has_deadline = false;
         let mut progress = ParseProgress::new();
         self.client.response_started = false;
@@ -327,19 +344,30 @@ impl Connection {
         let log_fields = self.admitted.worker.log.fields();
         let tls = self.admitted.tls_info.clone();
         let worker = Rc::clone(&self.admitted.worker);
-        let parse_ctx = ParseContext {
-            worker: &worker,
-            view: &view,
-            client: self.admitted.live.client,
-            tls: tls.as_deref(),
-            buffers: &shared.buffers,
-            worker_state: &shared.state,
-            is_stream: self.client.is_stream(),
-            is_dry_run: false,
-            log_fields,
-            reread: Reread::default(),
-        };
+        let mut reread = Reread::default();
         loop {
+            // In each round, so that a slow head does not keep the routes and guards of its start.
+            if self.admitted.refresh() {
+                self.client.abort_on_close = self.admitted.view.config.abort_on_close;
+                progress = ParseProgress::new();
+            }
+            if self.is_outdated() {
+                return Err(self.refuse());
+            }
+
+            let view = self.admitted.view.clone();
+            let parse_ctx = ParseContext {
+                worker: &worker,
+                view: &view,
+                client: self.admitted.live.client,
+                tls: tls.as_deref(),
+                buffers: &shared.buffers,
+                worker_state: &shared.state,
+                is_stream: self.client.is_stream(),
+                is_dry_run: false,
+                log_fields,
+                reread: std::mem::take(&mut reread),
+            };
             if self.client.has_bytes() {
                 let mut scratch = shared.scratch.borrow_mut();
                 let read =
@@ -358,6 +386,7 @@ impl Connection {
             }
             if parse_ctx.reread.is_pending() {
                 Box::pin(parse_ctx.reread.wait()).await;
+                reread = parse_ctx.reread;
                 progress = ParseProgress::new();
                 continue;
             }

@@ -17,6 +17,10 @@ pub(super) const GAINED: &str = "gained\n";
 pub(super) const GRANT: &str = "grant";
 /// The further records are changes of pools.
 pub(super) const MIRROR: &str = "mirror";
+/// The further records are the configuration as TOML, and the results of lookups.
+pub(super) const CONFIG: &str = "config";
+/// The further records are changed entries of the ban table.
+pub(super) const BANS: &str = "bans";
 /// Followed by the most connections to list.
 pub(super) const LIST: &str = "list";
 /// Followed by an ID, a listener, a pool and a target; empty ones match any connection. The

@@ -9,18 +9,21 @@ use std::time::{Duration, Instant};
 
 use evenkeel_admin::ConnectionSelector;
 use evenkeel_admin_api::{Connection, OldProcess};
+use evenkeel_config::{Config, to_toml};
 use evenkeel_net::FdChannel;
-use evenkeel_state::{Registry, SharingStage, Usage};
+use evenkeel_state::{Registry, SharingStage, Usage, uptime};
 use evenkeel_telemetry::log::ProcessLog;
 use evenkeel_tunnel_server::OldAgentChecker;
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::channel::{
-    AGENTS, Batch, CLOSE, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR, REOPEN_LOGS,
-    REPLACED, REVOKE, USAGE,
+    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR,
+    REOPEN_LOGS, REPLACED, REVOKE, USAGE,
 };
 use super::counters::InheritedCounters;
+use super::routes;
 use crate::worker::event_loop::WorkerHandles;
 
 /// Shorter than the command line's wait for the admin API.
@@ -65,6 +68,8 @@ struct Peer {
 struct Known {
     usage: Usage,
     generation: u64,
+    config: Option<Arc<Config>>,
+    ban_changes: u64,
     log_filter: Option<String>,
 }
 
@@ -315,10 +320,54 @@ impl Peer {
         Ok(records.unwrap_or_default())
     }
 
+    async fn send_config(&self, registry: &Registry) -> Result<(), Unresponsive> {
+        let config = Arc::clone(&registry.snapshot().base);
+        let known = lock(&self.known).config.take();
+        let is_known = known.is_some_and(|known| {
+            Arc::ptr_eq(&known, &config) || !routes::have_changed(&known, &config)
+        });
+        if is_known {
+            lock(&self.known).config = Some(config);
+            return Ok(());
+        }
+
+        // Ten thousand routes take a while to print.
+        let printed = Arc::clone(&config);
+        let Ok(text) = spawn_blocking(move || to_toml(&printed)).await else { return Ok(()) };
+        let mut records = registry.export_lookups();
+        records.insert(0, text);
+
+        // A request that times out is still carried out, so it must not be repeated.
+        if !self.is_late.load(Relaxed) {
+            let mut known = lock(&self.known);
+            known.config = Some(config);
+            // The pools that are new there need their admin states.
+            known.generation = 0;
+        }
+        self.request(CONFIG, records).await.map(drop)
+    }
+
+    async fn send_bans(&self, registry: &Registry) -> Result<(), Unresponsive> {
+        let known = lock(&self.known).ban_changes;
+        let changes = registry.bans().table().changes();
+        if known != changes {
+            let entries = registry.bans().table().lines(known, true, uptime());
+            self.request(BANS, entries).await?;
+            lock(&self.known).ban_changes = changes;
+        }
+        Ok(())
+    }
+
     async fn send_changes(&self, registry: &Registry) -> Result<(), Unresponsive> {
+        if self.is_late.load(Relaxed) {
+            return Err(Unresponsive(self.pid));
+        }
+        self.send_config(registry).await?;
+        self.send_bans(registry).await?;
+
         let generation = registry.snapshot().generation;
         let known = lock(&self.known).generation;
-        if known != generation && !self.is_late.load(Relaxed) {
+        if known != generation {
             self.request(MIRROR, registry.export_changes(known)).await?;
             lock(&self.known).generation = generation;
         }

@@ -7,4 +7,5 @@
 mod channel;
 pub(crate) mod client;
 pub(crate) mod counters;
+mod routes;
 pub(crate) mod server;

@@ -11,9 +11,10 @@ use evenkeel_telemetry::log::ProcessLog;
 use tokio::runtime::Handle;
 
 use super::channel::{
-    AGENTS, Batch, CLOSE, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR, REOPEN_LOGS,
-    REPLACED, REVOKE, USAGE,
+    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR,
+    REOPEN_LOGS, REPLACED, REVOKE, USAGE,
 };
+use super::routes;
 use crate::balancer::Balancer;
 
 /// Responds to requests until the channel is closed, or the control plane has ended.
@@ -53,6 +54,8 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
         }
         [GRANT, ..] => registry.apply_grants(records),
         [MIRROR, ..] if new_process.is_some() => registry.mirror_changes(records),
+        [CONFIG, ..] if new_process.is_some() => routes::follow(&balancer, records.to_vec()).await,
+        [BANS, ..] => registry.mirror_bans(records),
         [LIST, limit, ..] => return list(registry, limit.parse().unwrap_or(0)),
         [CLOSE, id, listener, pool, target, ..] => {
             return vec![close(registry, [id, listener, pool, target]).to_string()];
