@@ -17,4 +17,5 @@ mod rejections;
 mod sdk;
 mod slow_lines;
 mod tokens;
+mod transparency;
 mod udp_tunnels;

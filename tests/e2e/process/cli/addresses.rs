@@ -83,7 +83,7 @@ fn ports_without_a_host_are_completed() {
     }
     assert_eq!(
         printed("agent http shop :3000 --connect 8002"),
-        printed("agent http shop 127.0.0.1:3000 --connect http://127.0.0.1:8002")
+        printed("agent http shop loopback.localhost:3000 --connect http://127.0.0.1:8002")
     );
 }
 

@@ -12,6 +12,7 @@ use evenkeel_testkit::{
     reserve_port, signal, skip, wait_until,
 };
 
+use crate::agents::helpers as agents;
 use crate::real::helpers::run_ok;
 use crate::stalls::retry_if_stalled;
 use crate::support::start;
@@ -76,6 +77,25 @@ fn unary_and_streaming_calls_work() {
     let servers = Servers::start(&python, 1);
     let proxy = start(between(&servers.addresses));
     assert_eq!(call(&python, &proxy, &["kinds"]), KINDS);
+}
+
+#[test]
+fn unary_and_streaming_calls_work_through_agents() {
+    let python = python!();
+    let servers = Servers::start(&python, 1);
+    let server = &servers.addresses[0];
+    for kind in ["http", "tcp", "run"] {
+        let config = between([""; 0]).pool("discover.agents = 'shop'");
+        let proxy = start(config.append(agents::listener("")));
+        let port = agents::port(&proxy);
+        let _from_file = (kind == "run")
+            .then(|| start(agents::agent(port, "http", server) + "protocol = 'http2'\n"));
+        let _from_line = (kind != "run")
+            .then(|| agents::spawn(&format!("agent {kind} shop {server} --connect {port}")));
+        wait_until("the agent", WAIT_TIMEOUT, || agents::agent_count(&proxy, "app") == 1);
+
+        assert_eq!(call(&python, &proxy, &["kinds"]), KINDS, "{kind}");
+    }
 }
 
 #[test]

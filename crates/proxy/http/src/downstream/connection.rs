@@ -74,7 +74,8 @@ impl Connection {
         drain: DrainSignal,
     ) -> Self {
         let first = admitted.view.http.settings.header_timeout;
-        let may_be_http2 = accepts_http2(&admitted);
+        // In a tunnel, the pool of the balancer chooses the version.
+        let may_be_http2 = accepts_http2(&admitted) || stream.is_tunnelled();
         let deadline = Deadline::after(first);
         let aborts = admitted.view.config.abort_on_close;
         let client =

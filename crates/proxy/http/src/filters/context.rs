@@ -104,7 +104,7 @@ impl<'r> RequestContext<'r> {
         self.client.addr(self.parse_ctx.client).ip()
     }
 
-    pub(super) fn scheme(&self) -> &'static str {
+    pub(crate) fn scheme(&self) -> &'static str {
         scheme(self.client.is_secure)
     }
 

@@ -20,6 +20,13 @@ const SECRETS: [(&str, &str); 2] =
 
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
+/// Resolves to 127.0.0.1 and ::1 without a name server (RFC 6761 §6.3). Many hosts files give
+/// `localhost` only the first.
+const BOTH_LOOPBACKS: &str = "loopback.localhost";
+
+/// The content types of gRPC, which needs HTTP/2. gRPC-Web does not.
+const GRPC_TYPES: &str = "~application/grpc([+;].*)?";
+
 pub(crate) fn run(global: &GlobalArgs, args: AgentCommand) -> Result<Exit, CliError> {
     match args {
         AgentCommand::Http(line) => serve_line(Protocol::Http, &line),
@@ -147,6 +154,16 @@ fn url(text: &str) -> String {
     if address == text { text.to_owned() } else { format!("http://{address}") }
 }
 
+/// Completes `PORT` or `:PORT` to the address of a server on this machine.
+fn server_address(protocol: Protocol, text: &str) -> String {
+    let address = with_default_host(text);
+    // UDP has no handshake that would show which of two addresses has the server.
+    if address == text || protocol == Protocol::Udp {
+        return address.into_owned();
+    }
+    format!("{BOTH_LOOPBACKS}:{}", text.trim_start_matches(':'))
+}
+
 /// The configuration of an agent, so that options are checked like keys.
 pub(super) fn config(
     protocol: Protocol,
@@ -185,14 +202,22 @@ pub(super) fn config(
             agent.set(key, value);
         }
     }
-    let keys = limits.listener.with("protocol", protocol.as_str()).with("pool", "main");
-    let targets: Vec<_> =
-        targets.iter().map(|target| with_default_host(target).into_owned()).collect();
+
+    let mut keys = limits.listener.with("protocol", protocol.as_str()).with("pool", "main");
+    let targets: Vec<_> = targets.iter().map(|target| server_address(protocol, target)).collect();
+    let pool = limits.pool.with("targets", targets);
+    let mut pools = Table::new().with("main", pool.clone());
+    if protocol == Protocol::Http {
+        let route = Table::new().with("when.header.content-type", GRPC_TYPES).with("pool", "grpc");
+        keys.set("route", [route]);
+        pools.set("grpc", pool.with("protocol", "http2"));
+    }
+
     // Without an admin API, since there are often several agents on a machine.
     let tree = Table::new()
         .with("admin.bind", "off")
         .with("workers.count", 1)
-        .with("pool.main", limits.pool.with("targets", targets))
+        .with("pool", pools)
         .with("listener", Table::from_iter([(listener, keys.with("agent", agent))]));
     check(tree)
 }

@@ -4,6 +4,7 @@ use evenkeel_config::PoolProtocol;
 use evenkeel_http1::{FieldKind, Framing, Head, Method, RequestHead, add_forwarded};
 use evenkeel_state::Pool;
 
+use super::agent_hop;
 use super::routing::forwards_left;
 use crate::filters::RequestContext;
 use crate::message::request_context::RequestTarget;
@@ -32,6 +33,9 @@ pub(super) fn write_end_to_end(out: &mut Head, ctx: &RequestContext<'_>) {
         write_max_forwards(out, request);
     }
     add_forwarded(out, &request.fields, &forwarding);
+    if forwarding.client.is_none() && forwarding.trust && parse_ctx.view.config.agent.is_some() {
+        agent_hop::hide(out, ctx, &forwarding);
+    }
     if let Some(trace) = trace {
         trace.add_to(out, &request.fields);
     }
