@@ -22,8 +22,8 @@ use super::channel::{
     AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR,
     REOPEN_LOGS, REPLACED, REVOKE, USAGE,
 };
+use super::config_changes::has_other_routes;
 use super::counters::InheritedCounters;
-use super::routes;
 use crate::worker::event_loop::WorkerHandles;
 
 /// Shorter than the command line's wait for the admin API.
@@ -324,7 +324,7 @@ impl Peer {
         let config = Arc::clone(&registry.snapshot().base);
         let known = lock(&self.known).config.take();
         let is_known = known.is_some_and(|known| {
-            Arc::ptr_eq(&known, &config) || !routes::have_changed(&known, &config)
+            Arc::ptr_eq(&known, &config) || !has_other_routes(&known, &config)
         });
         if is_known {
             lock(&self.known).config = Some(config);

@@ -6,6 +6,7 @@
 
 mod channel;
 pub(crate) mod client;
+mod config_changes;
 pub(crate) mod counters;
 mod routes;
 pub(crate) mod server;

@@ -15,23 +15,10 @@ use evenkeel_types::{ListenerName, PoolName};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
+use super::config_changes::has_other_sources;
 use crate::balancer::Balancer;
 use crate::config::loader::{LoadError, load_for_edit};
 use crate::config::served_files::hide_own_files;
-
-/// Whether an old process that has `known` needs `current`. Targets are mirrored separately, which
-/// is much cheaper than loading a configuration.
-pub(super) fn have_changed(known: &Config, current: &Config) -> bool {
-    let has_same_settings = |(known, current): (&Arc<Pool>, &Arc<Pool>)| {
-        known == current
-            || **current == Pool { targets: current.targets.clone(), ..Pool::clone(known) }
-    };
-
-    known.listeners != current.listeners
-        || has_other_sources(known, current)
-        || known.pools.len() != current.pools.len()
-        || !known.pools.iter().zip(&current.pools).all(has_same_settings)
-}
 
 /// Applies the records of a [`CONFIG`](super::channel::CONFIG) request in the old process.
 pub(super) async fn follow(balancer: &Arc<Balancer>, records: Vec<String>) {
@@ -98,10 +85,6 @@ fn apply(balancer: &Balancer, records: &[String]) -> Result<HashSet<ListenerName
         balancer.registry.inherit_lookups(lookups);
     }
     Ok(outdated)
-}
-
-fn has_other_sources(old: &Config, new: &Config) -> bool {
-    old.docker != new.docker || old.kubernetes != new.kubernetes
 }
 
 /// The new pools, and the removed ones, which queued requests and outdated listeners refer to.
