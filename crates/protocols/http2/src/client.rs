@@ -38,6 +38,17 @@ pub struct ClientSettings {
     pub head_bytes: u32,
 }
 
+/// The server's flow-control windows, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct SendWindows {
+    /// The size of the connection's window.
+    pub connection: u32,
+    /// What is left of it.
+    pub available: u32,
+    /// The size of each stream's window.
+    pub stream: u32,
+}
+
 /// Identifies a request in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestHandle(u8);
@@ -91,6 +102,8 @@ pub struct ClientCodec {
     next_id: u32,
     recv_window: RecvWindow,
     send_window: u32,
+    /// The largest that it has been, which is about the size that the server keeps it at.
+    max_send_window: u32,
     /// The streams with unsent data that their own window allows, in the order of their turns.
     queue: VecDeque<RequestHandle>,
     /// The code of the server's latest GOAWAY.
@@ -192,6 +205,7 @@ impl ClientCodec {
             next_id: 1,
             recv_window: RecvWindow::default(),
             send_window: DEFAULT_WINDOW_SIZE,
+            max_send_window: DEFAULT_WINDOW_SIZE,
             queue: VecDeque::new(),
             goaway: None,
             is_closed: false,
@@ -228,6 +242,15 @@ impl ClientCodec {
     /// How many requests may be in progress at once; 0 until the server's settings arrive.
     pub fn max_streams(&self) -> u32 {
         self.server.map_or(0, |server| server.max_streams.min(MAX_REQUESTS))
+    }
+
+    /// The server's windows for request bodies.
+    pub fn send_windows(&self) -> SendWindows {
+        SendWindows {
+            connection: self.max_send_window,
+            available: self.send_window,
+            stream: self.server.unwrap_or_default().stream_window,
+        }
     }
 
     /// Whether the server allows extended `CONNECT` (RFC 8441).

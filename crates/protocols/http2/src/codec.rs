@@ -9,20 +9,20 @@ mod outbound;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::flood_limits::FloodLimits;
 use crate::flow_control::RecvWindow;
 use crate::frame::{
     DEFAULT_WINDOW_SIZE, ENABLE_CONNECT_PROTOCOL, ErrorCode, GOAWAY, INITIAL_WINDOW_SIZE,
-    MAX_CONCURRENT_STREAMS, MAX_HEADER_LIST_SIZE, MAX_U31, PING, RST_STREAM, SETTINGS,
-    WINDOW_UPDATE,
+    MAX_CONCURRENT_STREAMS, MAX_HEADER_LIST_SIZE, MAX_U31, NO_RFC7540_PRIORITIES, PING, RST_STREAM,
+    SETTINGS, WINDOW_UPDATE,
 };
 use crate::frame_order::FrameValidator;
 use crate::handle_set::HandleSet;
 use crate::hpack::{Decoder, Encoder};
 use crate::output::OutputBuffer;
+use crate::scheduler::SendScheduler;
 use early_response::DeferredResets;
 pub use inbound::Event;
 
@@ -93,10 +93,7 @@ pub struct Codec {
     /// Send flow control: the connection window, and the initial window of a stream.
     send_window: u32,
     initial_send_window: u32,
-    /// The streams that wait for send capacity, and the one whose turn it is, with its byte
-    /// allowance.
-    queue: VecDeque<StreamHandle>,
-    turn: Option<(StreamHandle, usize)>,
+    scheduler: SendScheduler,
     shutdown: ShutdownState,
 }
 
@@ -128,7 +125,6 @@ struct StreamState {
     unread: u32,
     /// What the client has added to the stream's send window, less what we have sent.
     send_window_delta: i64,
-    is_queued: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,17 +164,17 @@ impl Codec {
             is_settings_acked: false,
             send_window: DEFAULT_WINDOW_SIZE,
             initial_send_window: DEFAULT_WINDOW_SIZE,
-            queue: VecDeque::new(),
-            turn: None,
+            scheduler: SendScheduler::default(),
             shutdown: ShutdownState::Running,
         };
         let entries = [
             (MAX_CONCURRENT_STREAMS, local_settings.max_streams.into()),
             (INITIAL_WINDOW_SIZE, local_settings.stream_window),
             (MAX_HEADER_LIST_SIZE, local_settings.head_bytes),
+            (NO_RFC7540_PRIORITIES, 1),
             (ENABLE_CONNECT_PROTOCOL, 1),
         ];
-        codec.send_settings(&entries[..3 + usize::from(local_settings.extended_connect)]);
+        codec.send_settings(&entries[..4 + usize::from(local_settings.extended_connect)]);
         codec
     }
 
@@ -334,9 +330,7 @@ impl Codec {
         }
         let stream = &mut self.streams[handle.index()];
         stream.is_reset = true;
-        if stream.is_queued {
-            self.queue.retain(|queued| *queued != handle);
-        }
+        self.scheduler.close(handle.index());
         let unread = std::mem::take(&mut stream.unread);
         self.release_connection_window(unread);
         self.handles_in_use.remove(handle.index());

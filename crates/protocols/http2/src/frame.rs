@@ -112,6 +112,8 @@ pub(crate) const MAX_FRAME_SIZE: u16 = 5;
 pub(crate) const MAX_HEADER_LIST_SIZE: u16 = 6;
 /// RFC 8441 §3.
 pub(crate) const ENABLE_CONNECT_PROTOCOL: u16 = 8;
+/// RFC 9218 §2.1. Without it, clients may stop sending PRIORITY_UPDATE.
+pub(crate) const NO_RFC7540_PRIORITIES: u16 = 9;
 
 /// The largest payload in either direction: the default of SETTINGS_MAX_FRAME_SIZE.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 16 * 1024;

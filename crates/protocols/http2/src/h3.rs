@@ -17,6 +17,9 @@ pub use qpack::decode_fields;
 pub use request::{BodyPart, RequestReader};
 pub use session::Session;
 
+/// The distance between the IDs of request streams, which are its multiples.
+pub const STREAM_STEP: u64 = 4;
+
 /// The receiving side of a QUIC stream.
 pub trait StreamInput {
     /// Moves received bytes to `space`, which is not empty.

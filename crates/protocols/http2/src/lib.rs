@@ -21,9 +21,12 @@ mod handle_set;
 mod hpack;
 mod message;
 mod output;
+mod priority;
+mod scheduler;
 
 pub use client::{
-    ClientCodec, ClientSettings, PingState, RequestHandle, RequestLine, ResponseEvent, StreamError,
+    ClientCodec, ClientSettings, PingState, RequestHandle, RequestLine, ResponseEvent, SendWindows,
+    StreamError,
 };
 pub use codec::{Codec, Event, Settings, StreamHandle};
 pub use describe::describe_control_frames;
@@ -32,3 +35,5 @@ pub use handle_set::HandleSet;
 pub use hpack::{FieldIter, FieldList};
 pub use message::Request;
 pub use output::OUTPUT_CAPACITY;
+pub use priority::Priority;
+pub use scheduler::SendScheduler;

@@ -4,6 +4,7 @@
 //! mean, and whether they are acceptable.
 
 use crate::hpack::FieldIter;
+use crate::priority::Priority;
 
 /// The head of a well-formed request.
 #[derive(Debug, Clone)]
@@ -20,6 +21,8 @@ pub struct Request<'f> {
     pub protocol: Option<&'f [u8]>,
     /// All other fields. Names have no capitals, and values neither NUL nor line ends.
     pub fields: FieldIter<'f>,
+    /// From the `priority` fields.
+    pub priority: Priority,
     /// The `content-length`.
     pub(crate) length: Option<u64>,
 }
@@ -50,6 +53,7 @@ impl<'f> Request<'f> {
             _ => scheme.is_some() && path.is_some_and(|path| !path.is_empty()),
         };
         let mut length = None;
+        let mut priority = None;
         for (name, value) in fields.clone() {
             if !is_valid_field(name, value) {
                 return None;
@@ -59,9 +63,22 @@ impl<'f> Request<'f> {
                 if length.replace(this).is_some_and(|other| other != this) {
                     return None;
                 }
+            } else if name == b"priority" {
+                priority = Some(priority.unwrap_or(Priority::DEFAULT).merge(value));
             }
         }
-        is_complete.then_some(Self { method, scheme, authority, path, protocol, fields, length })
+
+        let priority = priority.unwrap_or(Priority::UNSIGNALLED);
+        is_complete.then_some(Self {
+            method,
+            scheme,
+            authority,
+            path,
+            protocol,
+            fields,
+            priority,
+            length,
+        })
     }
 }
 

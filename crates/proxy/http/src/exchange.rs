@@ -30,7 +30,7 @@ use crate::sources::{file, local};
 use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError};
 use crate::upstream::connect::ConnectOptions;
 use crate::upstream::connection::Upstream;
-use crate::upstream::h2::has_large_head;
+use crate::upstream::h2::StreamNeeds;
 use crate::upstream::hedge::{Hedge, RaceOutcome};
 use crate::upstream::idle_pool::ReuseCheck;
 use crate::upstream::wait_clock::WaitClock;
@@ -284,12 +284,11 @@ impl Exchange<'_> {
             None => {
                 let http1 =
                     self.request.upgrade || (self.is_pinned() && self.request.grpc.is_none());
-                let large = has_large_head(&self.request.outgoing);
+                let stream = StreamNeeds::of_request(self.request);
                 let fresh = fresh || self.is_pinned();
                 let websocket = self.request.upgrade
                     && self.request.outgoing.get("sec-websocket-key").is_some();
-                let needs =
-                    ConnectOptions { fresh, reuse_check, http1, websocket, large_head: large };
+                let needs = ConnectOptions { fresh, reuse_check, http1, websocket, stream };
                 if lease.destination().forwards_client_addr() {
                     let connecting =
                         self.shared.connect_for_client(self.admitted, lease, self.client, needs);

@@ -9,7 +9,7 @@ use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::Deadline;
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
 
-use crate::downstream::h2_window_budget::WindowBudget;
+use crate::downstream::window_budget::WindowBudget;
 use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};

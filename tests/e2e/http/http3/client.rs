@@ -58,8 +58,15 @@ pub(crate) struct H3Client {
 impl H3Client {
     /// With the server name `a.test`.
     pub(crate) async fn connect(to: SocketAddr, tls: &TlsClient) -> Result<Self, ConnectionError> {
+        Self::connect_with(to, client_config(tls)).await
+    }
+
+    pub(crate) async fn connect_with(
+        to: SocketAddr,
+        config: ClientConfig,
+    ) -> Result<Self, ConnectionError> {
         let endpoint = Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
-        let connection = endpoint.connect_with(client_config(tls), to, "a.test").unwrap().await?;
+        let connection = endpoint.connect_with(config, to, "a.test").unwrap().await?;
         let mut control = connection.open_uni().await?;
         // An error shows at the first request.
         let _ = control.write_all(&[0, 4, 0]).await;

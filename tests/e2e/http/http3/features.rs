@@ -40,6 +40,20 @@ fn alt_svc_names_the_port_that_the_client_has_used() {
 }
 
 #[test]
+fn optional_client_certificates_withdraw_the_advertisement() {
+    let site = Site::new();
+    site.origin.set(|origin| origin.headers.push(("alt-svc".into(), "h3=\":1\"".into())));
+    let tls = "tls.client_ca = '{dir}/ca.pem'\ntls.client_certificate = 'optional'";
+    let _proxy = start(site.config().listener(site.files.expand(tls)));
+
+    assert_eq!(alt_svc(&site, "a.test"), [""; 0]);
+    run(async {
+        let (_, fields, _) = site.connect().await.get("/", &[]).await.unwrap();
+        assert_eq!(Vec::from_iter(fields.get_all("alt-svc")), ["clear"]);
+    });
+}
+
+#[test]
 fn requests_are_logged_and_counted() {
     let site = Site::new();
     let proxy = start(site.config().access_log());

@@ -6,6 +6,7 @@ mod changes;
 pub(crate) mod client;
 mod features;
 mod limits;
+mod sharing;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ pub(crate) struct Site {
     pub(crate) origin: Origin,
     pub(crate) authority: TestCa,
     pub(crate) files: TempDir,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Site {

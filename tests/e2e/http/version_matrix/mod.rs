@@ -5,6 +5,7 @@
 
 mod changes;
 mod faults;
+mod isolation;
 mod messages;
 mod peer;
 mod shared_connection;
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use evenkeel_testkit::timing::retry_if_late;
 use evenkeel_testkit::{
     Config, Evenkeel, ReservedPort, TempDir, TestCa, TlsClient, TlsTerminator, WAIT_TIMEOUT,
-    reserve_port,
+    reserve_port, wait_until,
 };
 use h2::Reason;
 use h2::client::SendRequest;
@@ -25,6 +26,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsConnector;
 
 use super::http3::client::H3Client;
+use crate::agents::helpers as agents;
 use crate::support::start;
 use crate::udp::helpers::non_ephemeral_address;
 use peer::{AbortKind, BodyLength, EMPTY, Fields, Io, Peer};
@@ -45,6 +47,15 @@ impl Version {
     fn abort_kind(self, code: Reason) -> AbortKind {
         if self == Self::Http1 { AbortKind::Connection } else { AbortKind::Stream(code) }
     }
+}
+
+/// How requests get from the client to the target.
+#[derive(Debug, Clone, Copy)]
+struct Combination {
+    front: Version,
+    back: Version,
+    /// An agent is in front of the first target, and there is no second one.
+    has_agent: bool,
 }
 
 /// A server whose requests are handed to the scenario.
@@ -84,6 +95,7 @@ impl TestTarget {
         if version == Version::Http1 {
             return scenario.send(Peer::http1_target(Box::new(socket)).await.ok()?).ok();
         }
+        // As in Go and Node.js, the window of one stream is as large as that of the connection.
         let mut connection = h2::server::handshake(socket).await.ok()?;
         loop {
             let (request, respond) = connection.accept().await?.ok()?;
@@ -109,36 +121,51 @@ struct Fixture {
     /// The connection that all HTTP/2 requests of a scenario share.
     shared: Option<SendRequest<Bytes>>,
     http3: Option<H3Client>,
+    agent: Option<Evenkeel>,
     _files: TempDir,
 }
 
 impl Fixture {
-    async fn start(front: Version, back: Version, tls: Option<&TestCa>, listener: &str) -> Self {
+    async fn start(combination: Combination, tls: Option<&TestCa>, listener: &str) -> Self {
+        let Combination { front, back, has_agent } = combination;
         let first = TestTarget::start(back, tls).await;
         let second = TestTarget::start(back, tls).await;
         let files = TempDir::new();
+
         let protocol = if back == Version::Http1 { "http1" } else { "http2" };
-        let config =
-            Config::http().workers(1).targets([&first.address, &second.address]).listener(listener);
-        let config =
-            config.pool(format!("protocol = '{protocol}'\nalgorithm = 'first'\npassive = false"));
         // The TLS and HTTP/2 handshakes are completed by the test, not by the kernel.
-        let config = config.pool("connect_timeout = '10s'");
+        let pool = format!(
+            "protocol = '{protocol}'\nalgorithm = 'first'\npassive = false\nconnect_timeout = '10s'\n"
+        );
+        let config = Config::http().workers(1).listener(listener).pool(&pool);
+        let mut target_tls = String::new();
         let config = if let Some(authority) = tls {
             files.write("ca.pem", &authority.pem());
             authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
-            let dir = files.path().display();
-            config
-                .listener(format!("tls.certificates = '{dir}/a.pem'"))
-                .pool(format!("tls.ca = '{dir}/ca.pem'"))
+            target_tls = files.expand("tls.ca = '{dir}/ca.pem'");
+            config.listener(files.expand("tls.certificates = '{dir}/a.pem'"))
         } else {
             config.listener("http.h2c = true")
+        };
+        let config = if has_agent {
+            config.pool("discover.agents = 'shop'").append(agents::listener(""))
+        } else {
+            config.targets([&first.address, &second.address]).pool(&target_tls)
         };
         let config = match front {
             Version::Http3 => config.bind([non_ephemeral_address()]).listener("http3 = true"),
             _ => config,
         };
+
         let proxy = start(&config);
+        let agent = has_agent.then(|| {
+            let config = agents::agent(agents::port(&proxy), "http", &first.address);
+            let config = config.replace("[pool.app]", "http.h2c = true\n[pool.app]");
+            let agent = start(config + &pool + &target_tls);
+            wait_until("the agent", WAIT_TIMEOUT, || agents::agent_count(&proxy, "app") == 1);
+            agent
+        });
+
         let tls = tls.map(|authority| TlsClient::trusting(authority).with_alpn(front.alpn()));
         let http3 = match (front, &tls) {
             (Version::Http3, Some(tls)) => Some(H3Client::connect(proxy.web(), tls).await.unwrap()),
@@ -155,6 +182,7 @@ impl Fixture {
             tls: tls.map(|tls| tls.config().into()),
             shared: None,
             http3,
+            agent,
             _files: files,
         }
     }
@@ -227,25 +255,47 @@ fn for_all_versions(listener: &str, scenario: impl AsyncFn(&mut Fixture) + Copy)
     for tls in [None, Some(&authority)] {
         let fronts = [Http1, Http2].into_iter().chain(tls.map(|_| Http3));
         for (front, back) in fronts.flat_map(|front| [(front, Http1), (front, Http2)]) {
-            println!("{front:?} to {back:?}, TLS: {}", tls.is_some());
-            retry_if_late(|| {
-                let runtime =
-                    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-                let mut pair = runtime.block_on(Fixture::start(front, back, tls, listener));
-                let outcome = runtime.block_on(async {
-                    tokio::time::timeout(6 * WAIT_TIMEOUT, scenario(&mut pair)).await
-                });
-                pair.http3.take().into_iter().for_each(|client| runtime.block_on(client.close()));
-                drop(runtime);
-                outcome.expect("the story is stuck");
-                assert!(
-                    pair.first.requests.is_empty() && pair.second.requests.is_empty(),
-                    "one request too many"
-                );
-                if pair.proxy.exited().is_none() {
-                    pair.proxy.admin.assert_idle();
-                }
-            });
+            run(Combination { front, back, has_agent: false }, tls, listener, scenario);
         }
     }
+}
+
+/// Runs a scenario with TLS for each pair of versions, directly and through an agent.
+fn for_all_paths(scenario: impl AsyncFn(&mut Fixture) + Copy) {
+    use Version::{Http1, Http2, Http3};
+    let authority = TestCa::new("Test Authority");
+    for has_agent in [false, true] {
+        for front in [Http1, Http2, Http3] {
+            for back in [Http1, Http2] {
+                run(Combination { front, back, has_agent }, Some(&authority), "", scenario);
+            }
+        }
+    }
+}
+
+fn run(
+    combination: Combination,
+    tls: Option<&TestCa>,
+    listener: &str,
+    scenario: impl AsyncFn(&mut Fixture) + Copy,
+) {
+    println!("{combination:?}, TLS: {}", tls.is_some());
+    retry_if_late(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let mut pair = runtime.block_on(Fixture::start(combination, tls, listener));
+        let outcome = runtime
+            .block_on(async { tokio::time::timeout(6 * WAIT_TIMEOUT, scenario(&mut pair)).await });
+        pair.http3.take().into_iter().for_each(|client| runtime.block_on(client.close()));
+        drop(runtime);
+        outcome.expect("the story is stuck");
+        assert!(
+            pair.first.requests.is_empty() && pair.second.requests.is_empty(),
+            "one request too many"
+        );
+        if pair.proxy.exited().is_none() {
+            // Its tunnels count as connections.
+            drop(pair.agent.take());
+            pair.proxy.admin.assert_idle();
+        }
+    });
 }

@@ -71,17 +71,13 @@ fn chromium_arrives_through_alt_svc() {
     let proxy = start(
         site.config().access_log().route("path = '/'", site.files.expand("files.root = '{dir}'")),
     );
-    // Chromium uses QUIC only with a public authority, or a key that it is told to accept.
-    let pipeline = "openssl x509 -pubkey -noout | openssl pkey -pubin -outform der | openssl dgst -sha256 -binary | base64";
-    let key =
-        stdout_of(&run_with("sh", &["-c", pipeline], &std::fs::read(site.certificate()).unwrap()));
     let is_root = std::fs::metadata(site.files.path()).unwrap().uid() == 0;
     let sandbox = if is_root { " --no-sandbox" } else { "" };
     let options = [
         format!("--headless{sandbox} --disable-gpu --no-proxy-server --enable-quic --dump-dom"),
         "--no-first-run --disable-background-networking --disable-component-update".to_owned(),
         site.files.expand("--user-data-dir={dir}/profile"),
-        format!("--ignore-certificate-errors-spki-list={}", key.trim()),
+        format!("--ignore-certificate-errors-spki-list={}", key_hash(&site)),
         // This only lifts the demand for a public authority; the port is another one.
         "--origin-to-force-quic-on=a.test:1".to_owned(),
         format!("https://a.test:{}/", proxy.web().port()),
@@ -95,4 +91,12 @@ fn chromium_arrives_through_alt_svc() {
         proxy.access_log().iter().any(|line| line["protocol"] == "http3" && line["status"] == 200)
     });
     assert_eq!(proxy.access_log()[0]["protocol"], "http2");
+}
+
+/// Chromium uses QUIC only with a public authority, or a key whose hash it is told to accept.
+pub(super) fn key_hash(site: &Site) -> String {
+    let pipeline = "openssl x509 -pubkey -noout | openssl pkey -pubin -outform der | openssl dgst -sha256 -binary | base64";
+    let key =
+        stdout_of(&run_with("sh", &["-c", pipeline], &std::fs::read(site.certificate()).unwrap()));
+    key.trim().to_owned()
 }

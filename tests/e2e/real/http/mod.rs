@@ -2,6 +2,7 @@
 
 pub(crate) mod access_control;
 pub(crate) mod browser;
+mod browser_streams;
 pub(crate) mod compression;
 pub(crate) mod credential_files;
 pub(crate) mod filters;

@@ -201,6 +201,12 @@ keyword_enum! {
 }
 
 impl Listener {
+    /// Whether it asks clients for a certificate, and admits those without one too.
+    pub fn has_optional_client_certificates(&self) -> bool {
+        let clients = self.tls.as_ref().and_then(|tls| tls.clients.as_ref());
+        clients.is_some_and(|clients| clients.policy == tls::ClientPolicy::Optional)
+    }
+
     /// The listener's protocol.
     pub fn protocol(&self) -> Protocol {
         match self.service {
@@ -368,6 +374,15 @@ fn check_http3(named: &NamedListener<'_>, listener: &Listener) {
     if let Some((message, advice)) = problem {
         return reader.conflict(LISTENER.http3, message, advice);
     }
+
+    if listener.has_optional_client_certificates() {
+        reader.cx.hint(
+            &reader.key_position(LISTENER.http3),
+            "HTTP/3 is not advertised, because client certificates are optional",
+            "Chromium sends no certificate over QUIC; clients that choose HTTP/3 are still served",
+        );
+    }
+
     reader.cx.binds.borrow_mut().extend(
         listener.bind.iter().filter(|address| address.port().is_some()).map(|address| Bind {
             address: address.clone(),

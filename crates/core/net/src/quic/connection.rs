@@ -16,6 +16,8 @@ use quinn_proto::{
 };
 use rustls::pki_types::CertificateDer;
 
+use super::credit::{self, ReceiveWindow};
+use super::unacked::UnackedBytes;
 use crate::datagram::{self, Batch, DatagramListener};
 use crate::rt::{self, Deadline};
 use crate::{NegotiatedTls, sys};
@@ -79,8 +81,10 @@ impl EndpointState {
 /// them in every turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QuicEvent {
-    /// The stream with this ID can be read or written, or the client has stopped it.
+    /// The stream with this ID can be read, or the client has stopped it.
     Stream(u64),
+    /// Flow control no longer blocks the stream with this ID.
+    Writable(u64),
     /// The connection is over.
     Closed(Reason),
 }
@@ -103,6 +107,7 @@ pub struct QuicConnection {
     timer: RefCell<Deadline>,
     is_handshaking: Cell<bool>,
     client: SocketAddr,
+    receive_window: ReceiveWindow,
 }
 
 impl std::fmt::Debug for QuicConnection {
@@ -138,6 +143,7 @@ impl QuicConnection {
             timer,
             is_handshaking: Cell::new(true),
             client,
+            receive_window: ReceiveWindow::new(),
         }
     }
 
@@ -238,6 +244,10 @@ impl QuicConnection {
                 quic.handle_event(response);
             }
         }
+
+        credit::grant_streams(&mut quic);
+        self.receive_window.grant(&mut quic);
+
         let mut packets = self.endpoint.packets.borrow_mut();
         let now = Instant::now();
         let mut sent = 0;
@@ -266,15 +276,19 @@ impl QuicConnection {
     /// The next event.
     pub fn next_event(&self) -> Option<QuicEvent> {
         let mut quic = self.state.quic.borrow_mut();
-        std::iter::from_fn(|| quic.poll()).find_map(|event| match event {
-            Event::ConnectionLost { reason } => Some(QuicEvent::Closed(reason_of(&reason))),
-            Event::Stream(
-                StreamEvent::Readable { id }
-                | StreamEvent::Writable { id }
-                | StreamEvent::Stopped { id, .. },
-            ) => Some(QuicEvent::Stream(number(id))),
-            _ => None,
-        })
+        loop {
+            return Some(match quic.poll()? {
+                Event::ConnectionLost { reason } => QuicEvent::Closed(reason_of(&reason)),
+                Event::Stream(StreamEvent::Readable { id }) => QuicEvent::Stream(number(id)),
+                Event::Stream(StreamEvent::Writable { id }) => QuicEvent::Writable(number(id)),
+                Event::Stream(StreamEvent::Stopped { id, error_code }) => {
+                    // Otherwise everything that was written would still be sent (RFC 9000 §3.5).
+                    let _ = quic.send_stream(id).reset(error_code);
+                    QuicEvent::Stream(number(id))
+                }
+                _ => continue,
+            });
+        }
     }
 
     /// The ID of the next stream that the client has opened, unidirectional ones first.
@@ -314,6 +328,11 @@ impl QuicConnection {
         }
         // Every turn ends with sending, so new credit needs no wake-up.
         let _ = chunks.finalize();
+
+        self.receive_window.record_read(filled);
+        if end == Some(StreamEnd::Reset) {
+            self.receive_window.record_dropped();
+        }
         (filled, end)
     }
 
@@ -326,10 +345,28 @@ impl QuicConnection {
         }
     }
 
+    /// Like [`Self::write`], but adds `data` to `unacked` until it is acknowledged. Returns the rest
+    /// that flow control has not allowed.
+    pub fn write_counted(&self, id: u64, data: Vec<u8>, unacked: &UnackedBytes) -> Option<Vec<u8>> {
+        let mut chunks = [unacked.count(data)];
+
+        match self.state.quic.borrow_mut().send_stream(stream_id(id)).write_chunks(&mut chunks) {
+            // The rest is copied, so that it does not count while the client leaves its stream unread.
+            Ok(_) | Err(WriteError::Blocked) => Some(chunks[0].to_vec()),
+            Err(WriteError::Stopped(_) | WriteError::ClosedStream) => None,
+        }
+    }
+
+    /// How many bytes may be in flight.
+    pub fn congestion_window(&self) -> usize {
+        let window = self.state.quic.borrow().congestion_state().window();
+        usize::try_from(window).unwrap_or(usize::MAX)
+    }
+
     /// Whether the client wants no more data on this stream.
     pub fn is_stopped(&self, id: u64) -> bool {
         let mut quic = self.state.quic.borrow_mut();
-        quic.is_closed() || matches!(quic.send_stream(stream_id(id)).stopped(), Ok(Some(_)))
+        quic.is_closed() || !matches!(quic.send_stream(stream_id(id)).stopped(), Ok(None))
     }
 
     /// Ends our side of a stream after its data. Returns `false` if it needs a reset instead.
@@ -345,6 +382,7 @@ impl QuicConnection {
     /// Drops what the client has sent on a stream, and tells it to send no more.
     pub fn stop(&self, id: u64, code: u32) {
         let _ = self.state.quic.borrow_mut().recv_stream(stream_id(id)).stop(code.into());
+        self.receive_window.record_dropped();
     }
 
     /// The number of streams that are open, or whose data is not yet acknowledged.
@@ -354,12 +392,12 @@ impl QuicConnection {
 
     /// Lets the client send this much on all streams together.
     pub fn set_receive_window(&self, bytes: u32) {
-        self.state.quic.borrow_mut().set_receive_window(bytes.into());
+        self.receive_window.resize(&mut self.state.quic.borrow_mut(), bytes);
     }
 
-    /// How often the client has reported that this window is full.
-    pub fn times_blocked(&self) -> u64 {
-        self.state.quic.borrow().stats().frame_rx.data_blocked
+    /// How many bytes have been read from all streams.
+    pub fn bytes_read(&self) -> u64 {
+        self.receive_window.bytes_read()
     }
 
     /// Keeps both sides from regarding the connection as idle.

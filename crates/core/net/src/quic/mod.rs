@@ -5,12 +5,17 @@
 //! its process during an upgrade.
 
 mod connection;
+mod credit;
 mod endpoint;
 mod settings;
 mod sockets;
 mod steering;
+mod unacked;
 
 pub use connection::{QuicConnection, QuicEvent, StreamEnd};
 pub use endpoint::{QuicEndpoint, QuicIncoming};
-pub use settings::{CertificateOverride, INITIAL_RECEIVE_WINDOW, QuicSettings};
+pub use settings::{
+    CertificateOverride, INITIAL_RECEIVE_WINDOW, QuicSettings, STREAM_RECEIVE_WINDOW,
+};
 pub use sockets::{QuicShare, QuicSockets};
+pub use unacked::UnackedBytes;

@@ -16,9 +16,10 @@ use crate::TlsServer;
 
 /// What a client may send on all streams together, until the window is raised.
 pub const INITIAL_RECEIVE_WINDOW: u32 = 256 << 10;
-const STREAM_RECEIVE_WINDOW: u32 = 1 << 20;
-/// The most data that is kept until it is acknowledged.
-const SEND_WINDOW: u64 = 2 << 20;
+/// What a client may send on one stream before it is read. It cannot change during a connection.
+pub const STREAM_RECEIVE_WINDOW: u32 = 1 << 20;
+/// The most data that is kept until it is acknowledged. Large bodies stop earlier.
+const SEND_WINDOW: u64 = 2_560 << 10;
 /// HTTP/3 needs three, and clients add some of reserved types.
 const MAX_UNIDIRECTIONAL_STREAMS: u32 = 16;
 /// Attempts that wait for a decision, and the further packets that are kept for one and for all.

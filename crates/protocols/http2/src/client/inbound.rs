@@ -259,6 +259,7 @@ impl ClientCodec {
             }
             let window = Some(self.send_window + more).filter(|window| *window <= MAX_U31);
             self.send_window = window.ok_or(ErrorCode::FlowControl)?;
+            self.max_send_window = self.max_send_window.max(self.send_window);
         } else if let Some(handle) = self.handle_of(stream) {
             self.streams[handle.index()].send_window_delta += i64::from(more);
             if more == 0 {

@@ -105,7 +105,7 @@ impl Codec {
             HEADERS => return self.handle_headers(head, prior_state, payload, now, list),
             CONTINUATION => return self.handle_continuation(head, payload, now, list),
             PRIORITY => self.handle_priority(head.stream, payload),
-            PRIORITY_UPDATE => self.flood_limits.charge(FrameClass::Priority),
+            PRIORITY_UPDATE => self.handle_priority_update(head.stream, payload),
             RST_STREAM => self.handle_rst_stream(head.stream, now),
             SETTINGS if head.has(ACK) => self.handle_settings_ack(),
             SETTINGS => self.handle_settings(payload),
@@ -259,13 +259,13 @@ impl Codec {
             recv_window: RecvWindow::default(),
             unread: 0,
             send_window_delta: 0,
-            is_queued: false,
         };
         let Some(request) = request.filter(|_| stream.receive(0, block.end_stream)) else {
             return self.reject(block.stream, ErrorCode::Protocol).map(|_| Event::Rejected);
         };
         let handle = StreamHandle(self.handles_in_use.first_absent() as u32);
         self.handles_in_use.insert(handle.index());
+        self.scheduler.open(handle.index(), block.stream.into(), request.priority);
         match self.streams.get_mut(handle.index()) {
             Some(old) => *old = stream,
             None => self.streams.push(stream),
@@ -311,7 +311,26 @@ impl Codec {
         }
     }
 
-    /// Priorities are ignored, except for a check that remains of RFC 7540 §5.3.1.
+    /// RFC 9218 §7.1.
+    fn handle_priority_update(
+        &mut self,
+        stream: u32,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
+        self.flood_limits.charge(FrameClass::Priority)?;
+
+        let value = payload.get(4..).ok_or(ErrorCode::FrameSize)?;
+        let prioritized = read_u31(payload);
+        // Even IDs belong to pushed streams, and we push none.
+        if stream != 0 || prioritized.is_multiple_of(2) {
+            return Err(ErrorCode::Protocol.into());
+        }
+
+        self.scheduler.handle_update(prioritized.into(), value);
+        Ok(())
+    }
+
+    /// The priorities of RFC 7540 are ignored, except for the check of its §5.3.1.
     fn handle_priority(&mut self, stream: u32, payload: &[u8]) -> Result<(), ConnectionError> {
         self.flood_limits.charge(FrameClass::Priority)?;
         if read_u31(payload) == stream {

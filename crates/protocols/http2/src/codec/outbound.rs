@@ -1,13 +1,7 @@
-//! Sends responses.
-//!
-//! While the connection has send capacity, any stream with data sends it. Otherwise streams queue,
-//! and take turns of a few kilobytes, so that each makes progress however slow the client is.
+//! Sends responses, in the order that the [scheduler](crate::SendScheduler) decides.
 
 use super::{Codec, ResponseState, StreamHandle};
 
-/// The bytes that all queued streams may send in one round, and the minimum for each of them.
-const ROUND_BYTES: usize = 64 * 1024;
-const MIN_TURN_BYTES: usize = 4 * 1024;
 /// Smaller frames do not entitle the client to more window updates: it chose a tiny window.
 const MIN_CREDITED_FRAME_BYTES: usize = 1024;
 
@@ -26,6 +20,10 @@ impl Codec {
         if stream.is_reset || stream.response == ResponseState::Ended {
             return;
         }
+
+        let fields = fields.inspect(|(name, value)| {
+            self.scheduler.handle_response_field(handle.index(), name, value);
+        });
         self.output.block(stream.id, end_stream, |out| self.encoder.encode(status, fields, out));
         if status.is_some_and(|status| status >= 200) {
             stream.response = ResponseState::Started;
@@ -40,11 +38,7 @@ impl Codec {
 
     /// How many bytes of a response body can be sent now.
     pub fn send_capacity(&self, handle: StreamHandle) -> usize {
-        let share = match self.turn {
-            _ if self.queue.is_empty() => usize::MAX,
-            Some((owner, left)) if owner == handle => left,
-            _ => 0,
-        };
+        let share = self.scheduler.allowance(handle.index());
         share.min(self.connection_capacity()).min(self.stream_capacity(handle))
     }
 
@@ -64,17 +58,15 @@ impl Codec {
             return 0;
         }
         let is_all = sent == data.len();
-        if !is_all && sent < stream_capacity && !std::mem::replace(&mut stream.is_queued, true) {
-            self.queue.push_back(handle);
+        if !is_all && sent < stream_capacity {
+            self.scheduler.enqueue(handle.index());
         }
         if sent > 0 || (end_stream && is_all) {
             self.output.data(stream.id, &data[..sent], end_stream && is_all);
         }
         stream.send_window_delta -= sent as i64;
         self.send_window -= sent as u32;
-        if let Some((_, left)) = &mut self.turn {
-            *left = left.saturating_sub(sent);
-        }
+        self.scheduler.record_sent(handle.index(), sent);
         if is_all || sent >= MIN_CREDITED_FRAME_BYTES {
             self.flood_limits.on_response_bytes(sent);
         }
@@ -86,22 +78,21 @@ impl Codec {
 
     /// Whether [`Self::next_turn`] would return a request.
     pub fn has_turn(&self) -> bool {
-        !self.queue.is_empty() && self.connection_capacity() > 0
+        self.scheduler.has_queue() && self.connection_capacity() > 0
     }
 
-    /// Gives the request that has waited longest its turn, if there is room. The turn lasts until
+    /// Gives the next request its turn, if there is room. The turn lasts until
     /// [`Self::end_turn`].
     pub fn next_turn(&mut self) -> Option<StreamHandle> {
-        let share = MIN_TURN_BYTES.max(ROUND_BYTES / self.queue.len().max(1));
-        let handle = self.has_turn().then(|| self.queue.pop_front())??;
-        self.streams[handle.index()].is_queued = false;
-        self.turn = Some((handle, share));
-        Some(handle)
+        if !self.has_turn() {
+            return None;
+        }
+        self.scheduler.next_turn().map(|index| StreamHandle(index as u32))
     }
 
     /// The request whose turn it was has sent what it could.
     pub fn end_turn(&mut self) {
-        self.turn = None;
+        self.scheduler.end_turn();
     }
 
     fn connection_capacity(&self) -> usize {

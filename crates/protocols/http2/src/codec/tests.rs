@@ -7,7 +7,8 @@ use evenkeel_types::{Reason, SplitMix64};
 use super::*;
 use crate::FieldList;
 use crate::frame::{
-    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHeader, HEADERS, PRIORITY, read_u31,
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHeader, HEADERS, PRIORITY,
+    PRIORITY_UPDATE, read_u31,
 };
 
 const GET: &[u8] = b"\x82\x86\x84\x01\x01a";
@@ -103,7 +104,7 @@ fn each_flood_has_its_reason_and_limit() {
         (SETTINGS, 0, 0, &[], 49, Reason::SettingsFlood),
         (SETTINGS, ACK, 0, &[], 49, Reason::SettingsFlood),
         (PRIORITY, 0, 1, &[0; 5], 1600, Reason::PriorityFlood),
-        (0x10, 0, 0, &[0; 8], 1600, Reason::PriorityFlood),
+        (0x10, 0, 0, b"\0\0\0\x01u=1", 1600, Reason::PriorityFlood),
         (WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1], 1600, Reason::WindowFlood),
         (0xee, 0, 0, &[0; 20], 800, Reason::FrameFlood),
         (GOAWAY, 0, 0, &[0; 8], 800, Reason::FrameFlood),
@@ -361,6 +362,36 @@ fn all_responses_progress_on_a_small_connection_window() {
             turn(&mut client, &mut left);
         }
         assert!(left.iter().zip(before).all(|(now, before)| *now < before), "{left:?}");
+    }
+}
+
+#[test]
+fn responses_finish_in_the_order_of_their_priorities() {
+    let mut client = Client::new();
+    client.set_windows(1 << 20);
+    client.send(PRIORITY_UPDATE, 0, 0, b"\0\0\0\x07u=1").unwrap();
+    let mut left = [200_000; 5];
+    for (stream, urgency) in [(1, b'6'), (3, b'2'), (5, b'2'), (7, b'7'), (9, b'7')] {
+        let field = [&b"\0\x08priority\x03u="[..], &[urgency]].concat();
+        let handle = client.open_stream(COMPLETE_REQUEST, stream, &field);
+        pump(&mut client.codec, handle, &mut left);
+    }
+    client.send(PRIORITY_UPDATE, 0, 0, b"\0\0\0\x09u=0").unwrap();
+
+    let mut finished = Vec::new();
+    for _ in 0..250 {
+        client.allow(0, 10_000);
+        turn(&mut client, &mut left);
+        let ends = client.frames().into_iter().filter(|(head, _)| head.has(END_STREAM));
+        finished.extend(ends.map(|(head, _)| head.stream));
+    }
+    assert_eq!(finished, [9, 7, 3, 5, 1]);
+}
+
+#[test]
+fn an_invalid_priority_update_closes_the_connection() {
+    for (stream, payload) in [(1, &[0, 0, 0, 1][..]), (0, &[0; 4]), (0, &[0, 0, 0, 2]), (0, &[1])] {
+        assert_eq!(Client::new().send(PRIORITY_UPDATE, 0, stream, payload), Err(Reason::BadFrame));
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) const PRIORITY_UPDATE: u64 = 0xf_0700;
 
 /// Whether a type is defined, or reserved because HTTP/2 has it. All others are skipped.
 pub(super) fn is_known(kind: u64) -> bool {
-    kind <= 9 || kind == MAX_PUSH_ID
+    kind <= 9 || kind == MAX_PUSH_ID || kind == PRIORITY_UPDATE
 }
 
 /// Appends the beginning of a DATA frame with this much payload.

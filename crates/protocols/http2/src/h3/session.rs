@@ -6,8 +6,9 @@ use std::time::Duration;
 use super::frame::{
     self, CANCEL_PUSH, FrameReader, GOAWAY, MAX_PUSH_ID, PRIORITY_UPDATE, SETTINGS, take_varint,
 };
-use super::{Code, Error, Input, StreamInput};
+use super::{Code, Error, Input, STREAM_STEP, StreamInput};
 use crate::flood_limits::{FloodLimits, FrameClass};
+use crate::scheduler::SendScheduler;
 
 const CONTROL_STREAM: u64 = 0;
 const PUSH_STREAM: u64 = 1;
@@ -16,7 +17,7 @@ const DECODER_STREAM: u64 = 3;
 
 const MAX_FIELD_SECTION_SIZE: u64 = 6;
 /// Clients send less than 100.
-const MAX_SETTINGS_BYTES: u64 = 1024;
+const MAX_CONTROL_FRAME_BYTES: u64 = 1024;
 /// A skipped frame counts once more for each of these.
 const SKIPPED_BYTES_PER_CHARGE: u64 = 1024;
 /// The only valid instruction of an encoder without a dynamic table.
@@ -27,6 +28,8 @@ const MAX_CONTINUATION_BYTES: u8 = 9;
 /// What all streams of a connection share.
 #[derive(Debug)]
 pub struct Session {
+    /// Orders the responses, and receives the client's PRIORITY_UPDATE frames.
+    pub scheduler: SendScheduler,
     pub(super) max_head_bytes: usize,
     floods: FloodLimits,
     /// The open unidirectional streams.
@@ -53,6 +56,7 @@ impl Session {
     /// `max_head_bytes` is counted as in RFC 9114 §4.2.2.
     pub fn new(max_head_bytes: usize, max_streams: u16) -> Self {
         Self {
+            scheduler: SendScheduler::default(),
             max_head_bytes,
             floods: FloodLimits::new(max_streams),
             streams: Vec::new(),
@@ -165,9 +169,12 @@ impl Session {
             let kind = ready!(next)?.ok_or(Code::ClosedCriticalStream)?;
             let problem = match kind {
                 SETTINGS if !self.has_settings => {
-                    (stream.frames.left > MAX_SETTINGS_BYTES).then_some(Code::ExcessiveLoad)
+                    (stream.frames.left > MAX_CONTROL_FRAME_BYTES).then_some(Code::ExcessiveLoad)
                 }
                 _ if !self.has_settings => Some(Code::MissingSettings),
+                PRIORITY_UPDATE => {
+                    (stream.frames.left > MAX_CONTROL_FRAME_BYTES).then_some(Code::ExcessiveLoad)
+                }
                 CANCEL_PUSH | GOAWAY | MAX_PUSH_ID => {
                     (stream.frames.left > 8).then_some(Code::Frame)
                 }
@@ -180,6 +187,7 @@ impl Session {
         let payload = std::mem::take(&mut stream.payload);
         Poll::Ready(match stream.frame.take() {
             Some(SETTINGS) => self.handle_settings(&payload),
+            Some(PRIORITY_UPDATE) => self.handle_priority_update(&payload),
             kind => self.handle_push_id(kind, &payload),
         })
     }
@@ -196,6 +204,19 @@ impl Session {
             seen.push(id);
         }
         self.has_settings = true;
+        Ok(())
+    }
+
+    /// RFC 9218 §7.2.
+    fn handle_priority_update(&mut self, mut payload: &[u8]) -> Result<(), Error> {
+        self.charge(FrameClass::Priority)?;
+
+        let id = take_varint(&mut payload).ok_or(Code::Frame)?;
+        if !id.is_multiple_of(STREAM_STEP) {
+            return Err(Code::Id.into());
+        }
+
+        self.scheduler.handle_update(id, payload);
         Ok(())
     }
 
@@ -250,12 +271,9 @@ impl Session {
             if kind.is_none_or(frame::is_known) {
                 return Poll::Ready(Ok(kind));
             }
-            let class = if kind == Some(PRIORITY_UPDATE) {
-                FrameClass::Priority
-            } else {
-                FrameClass::Ignored
-            };
-            (0..=frames.left / SKIPPED_BYTES_PER_CHARGE).try_for_each(|_| self.charge(class))?;
+            for _ in 0..=frames.left / SKIPPED_BYTES_PER_CHARGE {
+                self.charge(FrameClass::Ignored)?;
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use evenkeel_types::{ClientAddr, Reason};
 
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
-use crate::downstream::client_stream::ClientStream;
+use crate::downstream::client_stream::{ClientStream, ClientVersion};
 use crate::downstream::unix_host::replace_socket_path;
 use crate::exchange::{ConnectionNext, Exchange, PinnedUpstream, RequestStats};
 use crate::message::grpc::GrpcFormat;
@@ -365,6 +365,7 @@ impl Connection {
                 buffers: &shared.buffers,
                 worker_state: &shared.state,
                 is_stream: self.client.is_stream(),
+                is_http3: self.client.version() == ClientVersion::Http3,
                 is_dry_run: false,
                 log_fields,
                 reread: std::mem::take(&mut reread),

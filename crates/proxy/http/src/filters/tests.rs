@@ -44,6 +44,7 @@ fn request(registry: &Registry, path: &str) -> Request {
         buffers: &buffers,
         worker_state: &WorkerState::default(),
         is_stream: false,
+        is_http3: false,
         is_dry_run: false,
         log_fields: None,
         reread: Reread::default(),

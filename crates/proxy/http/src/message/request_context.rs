@@ -21,8 +21,9 @@ pub(crate) struct ParseContext<'r> {
     pub(crate) tls: Option<&'r TlsInfo>,
     pub(crate) buffers: &'r BufferPool,
     pub(crate) worker_state: &'r WorkerState,
-    /// The request is an HTTP/2 stream.
+    /// The request is a stream of HTTP/2 or HTTP/3.
     pub(crate) is_stream: bool,
+    pub(crate) is_http3: bool,
     /// The request is only being explained: it consumes no limits and starts no checks.
     pub(crate) is_dry_run: bool,
     /// Which headers [`Request::logged`] keeps besides the request line; `None`: no text at all.

@@ -9,7 +9,7 @@ use evenkeel_types::Reason;
 
 use crate::downstream::client::Downstream;
 use crate::upstream::connection::Upstream;
-use crate::upstream::h2::H2Grant;
+use crate::upstream::h2::{H2Grant, StreamNeeds};
 use crate::upstream::idle_pool::ReuseCheck;
 use crate::worker_context::WorkerContext;
 
@@ -25,8 +25,8 @@ pub(crate) struct ConnectOptions {
     pub(crate) http1: bool,
     /// The request opens a WebSocket.
     pub(crate) websocket: bool,
-    /// See [`has_large_head`](crate::upstream::h2::has_large_head).
-    pub(crate) large_head: bool,
+    /// For a stream of HTTP/2.
+    pub(crate) stream: StreamNeeds,
 }
 
 impl ConnectOptions {
@@ -92,7 +92,7 @@ impl WorkerContext {
         let grant = if options.http1 && protocol != PoolProtocol::Http2 {
             Some(H2Grant::Http1(None))
         } else {
-            self.h2_pool.try_get(lease, options.checks_socket(), options.large_head)
+            self.h2_pool.try_get(lease, options.checks_socket(), options.stream)
         };
         match grant {
             Some(grant @ H2Grant::Stream(..)) if !options.websocket => {
@@ -121,8 +121,13 @@ impl WorkerContext {
         }
         let to = admitted.destination_for(lease, || client.local_addr());
         if protocol == PoolProtocol::Http2 || (protocol == PoolProtocol::Auto && !options.http1) {
-            let waiting =
-                self.h2_pool.wait_for_client(lease, admitted, &to, options.checks_socket());
+            let waiting = self.h2_pool.wait_for_client(
+                lease,
+                admitted,
+                &to,
+                options.checks_socket(),
+                options.stream,
+            );
             let rt::Either::Left(grant) = rt::either(waiting, client.disconnected()).await else {
                 return Ok(None);
             };
@@ -177,7 +182,7 @@ impl WorkerContext {
         let grant = if let Some(grant) = grant {
             grant
         } else {
-            let waiting = self.h2_pool.wait(lease, options.checks_socket(), options.large_head);
+            let waiting = self.h2_pool.wait(lease, options.checks_socket(), options.stream);
             let rt::Either::Left(grant) = rt::either(waiting, client.disconnected()).await else {
                 return Ok(None);
             };

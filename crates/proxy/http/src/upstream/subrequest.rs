@@ -22,7 +22,7 @@ use crate::body::transfer::Transfer;
 use crate::message::response::{Response, ResponseContext, response_limits};
 use crate::upstream::bad_response::record_head_error;
 use crate::upstream::connection::Upstream;
-use crate::upstream::h2::has_large_head;
+use crate::upstream::h2::StreamNeeds;
 use crate::upstream::idle_pool::ReuseCheck;
 use crate::upstream::read_failure::ReadFailure;
 use crate::worker_context::WorkerContext;
@@ -247,10 +247,10 @@ impl WorkerContext {
         }
         let mut http1 = None;
         if lease.pool().config.protocol != PoolProtocol::Http1 {
-            let is_large = has_large_head(head);
-            let grant = match self.h2_pool.try_get(lease, true, is_large) {
+            let needs = StreamNeeds::of(head);
+            let grant = match self.h2_pool.try_get(lease, true, needs) {
                 Some(grant) => grant,
-                None => self.h2_pool.wait(lease, true, is_large).await?,
+                None => self.h2_pool.wait(lease, true, needs).await?,
             };
             if let Some(upstream) = Upstream::of_grant(grant, lease, fresh) {
                 return Ok(upstream);

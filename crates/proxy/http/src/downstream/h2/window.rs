@@ -16,7 +16,7 @@ use std::task::Waker;
 
 use evenkeel_http2::DEFAULT_WINDOW_SIZE;
 
-use crate::downstream::h2_window_budget::WindowBudget;
+use crate::downstream::window_budget::{Reservation, WindowBudget};
 
 /// The initial window of each stream.
 pub(super) const INITIAL_STREAM_WINDOW: u32 = 64 * 1024;
@@ -32,26 +32,12 @@ const MAX_LARGE_WINDOWS: u32 = 100 * INITIAL_STREAM_WINDOW / LARGE_STREAM_WINDOW
 /// be using it.
 #[derive(Debug)]
 pub(super) struct RecvWindows {
-    budget: WindowBudget,
-    /// This connection's id in the budget.
-    id: u64,
+    reservation: Reservation,
     max_streams: u32,
     uploads: Rc<UploadStats>,
-    reserved: u32,
-    /// The connection needs more of the budget than it got.
-    needs_more: bool,
-    reservation: ReservationState,
+    /// What was reserved when the stream windows were reduced. Earlier uploads may have filled it.
+    reserved_before_reduction: u32,
     window_mode: WindowMode,
-}
-
-/// The state of the connection's share of the worker's budget.
-///
-/// `InUse` ◀──uploads──▶ `Reclaimable` ──others need it──▶ `Reclaimed`
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ReservationState {
-    InUse,
-    Reclaimable,
-    Reclaimed,
 }
 
 /// `Initial` ──forwarded enough──▶ `Large` ──too many bodies──▶ `Reduced`
@@ -76,13 +62,10 @@ pub(super) struct UploadGuard(Rc<UploadStats>);
 impl RecvWindows {
     pub(super) fn new(budget: &WindowBudget, max_streams: u32) -> Self {
         Self {
-            budget: budget.clone(),
-            id: budget.next_id(),
+            reservation: Reservation::new(budget),
             max_streams,
             uploads: Rc::default(),
-            reserved: 0,
-            needs_more: false,
-            reservation: ReservationState::InUse,
+            reserved_before_reduction: 0,
             window_mode: WindowMode::Initial,
         }
     }
@@ -100,7 +83,7 @@ impl RecvWindows {
         let is_fast = self.uploads.forwarded.get() >= GROWTH_THRESHOLD_BYTES
             && (1..=MAX_LARGE_WINDOWS).contains(&count);
         let (next, size) = match self.window_mode {
-            WindowMode::Initial if is_fast && self.budget.is_half_free() => {
+            WindowMode::Initial if is_fast && self.reservation.budget.is_half_free() => {
                 (WindowMode::Large, LARGE_STREAM_WINDOW)
             }
             WindowMode::Large if count > MAX_LARGE_WINDOWS => {
@@ -108,8 +91,13 @@ impl RecvWindows {
             }
             _ => return,
         };
-        if set(size) {
-            self.window_mode = next;
+        if !set(size) {
+            return;
+        }
+
+        self.window_mode = next;
+        if next == WindowMode::Reduced {
+            self.reserved_before_reduction = self.reservation.bytes();
         }
     }
 
@@ -120,48 +108,15 @@ impl RecvWindows {
         let wanted = if self.window_mode == WindowMode::Large {
             count.min(MAX_LARGE_WINDOWS) * LARGE_STREAM_WINDOW
         } else {
-            count.min(self.max_streams) * INITIAL_STREAM_WINDOW
+            self.reserved_before_reduction + count.min(self.max_streams) * INITIAL_STREAM_WINDOW
         };
-        let missing = wanted.saturating_sub(self.reserved);
-        let more = self.budget.reserve(missing);
-        self.reserved += more;
-        if more < missing {
-            self.budget.report_shortfall(self.id, missing - more, waker);
-            self.needs_more = true;
-        } else if std::mem::take(&mut self.needs_more) {
-            self.budget.clear_shortfall(self.id);
-        }
-        (more > 0).then(|| DEFAULT_WINDOW_SIZE + self.reserved)
+        self.reservation.grow_to(wanted, waker).map(|reserved| DEFAULT_WINDOW_SIZE + reserved)
     }
 
     /// Whether the connection should close because it has no uploads and others need its share of
     /// the budget. `waker` is woken when that changes.
     pub(super) fn is_reclaimed(&mut self, waker: &Waker) -> bool {
-        let is_unused = self.reserved > 0 && self.uploads.count.get() == 0;
-        let still_held = match (self.reservation, is_unused) {
-            (ReservationState::InUse, true) => {
-                self.budget.mark_reclaimable(self.id, self.reserved, waker);
-                true
-            }
-            (ReservationState::Reclaimable, true) => self.budget.is_reclaimable(self.id, waker),
-            (ReservationState::Reclaimable, false) => self.budget.unmark_reclaimable(self.id),
-            (ReservationState::InUse, false) => true,
-            (ReservationState::Reclaimed, _) => false,
-        };
-        self.reservation = match () {
-            () if !still_held => ReservationState::Reclaimed,
-            () if is_unused => ReservationState::Reclaimable,
-            () => ReservationState::InUse,
-        };
-        self.reservation == ReservationState::Reclaimed
-    }
-}
-
-impl Drop for RecvWindows {
-    fn drop(&mut self) {
-        self.budget.unmark_reclaimable(self.id);
-        self.budget.clear_shortfall(self.id);
-        self.budget.release(self.reserved);
+        self.reservation.is_reclaimed(self.uploads.count.get() > 0, waker)
     }
 }
 
@@ -299,6 +254,11 @@ mod tests {
         );
         uploads.extend((0..MAX_LARGE_WINDOWS).map(|_| window.register_upload()));
         assert_eq!(resized(&mut window, true), Some(INITIAL_STREAM_WINDOW));
+        assert_eq!(
+            window.try_grow(Waker::noop()),
+            Some(DEFAULT_WINDOW_SIZE + LARGE_STREAM_WINDOW + 7 * INITIAL_STREAM_WINDOW),
+            "the first upload may have filled its large window"
+        );
         uploads.truncate(1);
         assert_eq!(resized(&mut window, true), None, "once is enough");
     }

@@ -5,8 +5,9 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use evenkeel_http2::h3::{self, Code, Error, Session};
-use evenkeel_net::quic::{INITIAL_RECEIVE_WINDOW, QuicConnection, QuicEvent};
+use evenkeel_http2::Priority;
+use evenkeel_http2::h3::{self, Code, Error, STREAM_STEP, Session};
+use evenkeel_net::quic::{INITIAL_RECEIVE_WINDOW, QuicConnection, QuicEvent, UnackedBytes};
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{DrainSignal, DrainWatch};
 use evenkeel_state::AdmittedConnection;
@@ -15,23 +16,19 @@ use evenkeel_types::Reason;
 use super::lifetime::{Action, Activity, Lifetime};
 use super::stream::{H3Stream, Receiver};
 use super::transport::H3Transport;
+use super::window::WindowUsage;
 use crate::downstream::client_stream::ClientStream;
 use crate::downstream::connection::Connection;
 use crate::downstream::request_head::{IncomingRequest, advertised_head_bytes};
 use crate::downstream::request_slot::{ClientConnection, SlotPool};
 use crate::downstream::stream_tasks::StreamTasks;
+use crate::downstream::window_budget::Reservation;
 use crate::worker_context::WorkerContext;
 
 /// How many requests are polled in a row before other connections get their turn.
 const MAX_POLLS_PER_TURN: u32 = 32;
-/// What an upload adds to the receive window, from the worker's budget: the window of its stream, so
-/// that it does not stop other requests if it stalls.
-const UPLOAD_WINDOW: u32 = 1 << 20;
-const MAX_UPLOADS: u32 = 6;
 /// The highest ID of a request stream.
 const LAST_STREAM: u64 = (1 << 62) - 4;
-/// The distance between the IDs of request streams, which are its multiples.
-const STREAM_STEP: u64 = 4;
 
 /// A request whose head is not complete.
 struct NewStream {
@@ -60,9 +57,8 @@ pub(crate) struct H3Connection<F> {
     lifetime: Lifetime,
     deadline: Deadline,
     begun: Instant,
-    /// Its part of the worker's budget for windows. Credit cannot be taken back, so it stays.
-    window: u32,
-    times_blocked: u64,
+    /// What it has added to its receive window.
+    reservation: Reservation,
 }
 
 impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
@@ -95,15 +91,15 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             lifetime: Lifetime::new(begun),
             deadline: Deadline::after(settings.keep_alive_timeout),
             begun,
-            window: 0,
-            times_blocked: 0,
+            reservation: Reservation::new(&shared.window_budget),
             transport: Rc::new(H3Transport {
                 shared,
                 quic,
                 session: RefCell::new(session),
                 error: Cell::new(None),
-                requests: RefCell::default(),
-                uploads: Cell::new(0),
+                upload_shares: Cell::new(0),
+                unacked: UnackedBytes::default(),
+                closing: RefCell::default(),
             }),
             admitted,
         }
@@ -137,20 +133,29 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
     fn turn(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
         let now = Instant::now();
         self.transport.session.borrow_mut().handle_time(now - self.begun);
+
         self.accept_streams(now)?;
         while let Some(event) = self.transport.quic.next_event() {
             match event {
                 QuicEvent::Stream(id) => self.handle_stream_event(id)?,
+                QuicEvent::Writable(id) => self.handle_writable(id),
                 QuicEvent::Closed(reason) => return Err(Error { code: Code::NoError, reason }),
             }
         }
+
         let mut new_streams = std::mem::take(&mut self.new_streams);
         new_streams.retain_mut(|stream| self.poll_new_stream(stream, now).is_pending());
         self.new_streams = new_streams;
-        self.tasks.poll(MAX_POLLS_PER_TURN);
+
+        self.poll_requests();
         self.transport.error.get().map_or(Ok(()), Err)?;
-        self.update_window();
-        self.advance_lifetime(cx, now)?;
+        let closing_due = self.poll_closing_streams(now);
+        if self.transport.has_turn() {
+            self.tasks.request_turn();
+        }
+
+        self.update_window(cx);
+        self.advance_lifetime(cx, now, closing_due)?;
         self.send_control_output()
     }
 
@@ -188,11 +193,18 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         }
         match self.new_streams.iter_mut().find(|stream| stream.id == id) {
             Some(stream) => stream.has_input = true,
-            None => self.tasks.mark_ready(
-                self.transport.requests.borrow().iter().position(|known| *known == Some(id)),
-            ),
+            None => self.tasks.mark_ready(self.transport.scheduler().handle_of(id)),
         }
         Ok(())
+    }
+
+    /// If the client's window for the connection was full, all responses get this event at once. They
+    /// queue, so that the first one does not take all the new credit.
+    fn handle_writable(&self, id: u64) {
+        let mut scheduler = self.transport.scheduler();
+        if let Some(handle) = scheduler.handle_of(id) {
+            scheduler.enqueue(handle);
+        }
     }
 
     fn read_unidirectional(&self, id: u64) -> Result<(), Error> {
@@ -233,20 +245,20 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         if transport.quic.is_stopped(stream.id) {
             return Err(Code::RequestCancelled.into());
         }
-        let Receiver { reader, end, .. } = &mut stream.receiver;
+        let Receiver { reader, end } = &mut stream.receiver;
         let session = &mut transport.session.borrow_mut();
         let input = &mut transport.input(stream.id, end);
         if reader.poll_head(input, session)?.is_pending() {
             return Ok(None);
         }
-        let requests = transport.requests.borrow();
-        let handle = requests.iter().position(Option::is_none).unwrap_or(requests.len());
+        let handle = session.scheduler.free_handle();
         if handle >= self.max_handles {
             return Err(Code::RequestRejected.into());
         }
         let buffers = &transport.shared.buffers;
         let mut fields = transport.shared.fields.borrow_mut();
         let Some(request) = reader.head(&mut fields, session)? else {
+            session.scheduler.open(handle, stream.id, Priority::UNSIGNALLED);
             return Ok(Some(IncomingRequest::too_large(buffers, handle, None)));
         };
         // The end of the stream may come in a later packet. These methods should not reach a target
@@ -256,6 +268,8 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         if reader.poll_next_frame(input, session)?.is_pending() && is_bodiless {
             return Ok(None);
         }
+
+        session.scheduler.open(handle, stream.id, request.priority);
         self.admitted.refresh();
         let max = self.admitted.view.http.settings.max_headers.into();
         Ok(Some(IncomingRequest::new(
@@ -270,12 +284,6 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
 
     fn start(&mut self, id: u64, incoming: IncomingRequest<usize>, receiver: Receiver) {
         let (handle, rejection) = (incoming.handle, incoming.rejection);
-        let mut requests = self.transport.requests.borrow_mut();
-        if handle == requests.len() {
-            requests.push(None);
-        }
-        requests[handle] = Some(id);
-        drop(requests);
         let connection = Connection::for_stream(
             Rc::clone(&self.transport.shared),
             self.admitted.clone_for_stream(),
@@ -296,24 +304,58 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         self.transport.fail(id, error);
     }
 
-    fn update_window(&mut self) {
-        let budget = &self.transport.shared.window_budget;
-        // A body of unknown length that nobody reads yet shows only in the client's complaint.
-        let blocked = self.transport.quic.times_blocked();
-        let is_blocked = std::mem::replace(&mut self.times_blocked, blocked) != blocked;
-        let uploads = self.transport.uploads.get() + u32::from(is_blocked);
-        let wanted = UPLOAD_WINDOW * uploads.min(MAX_UPLOADS);
-        if self.window < wanted {
-            self.window += budget.reserve(wanted - self.window);
-            self.transport.quic.set_receive_window(INITIAL_RECEIVE_WINDOW + self.window);
+    /// Polls the requests whose turn it is to send, then all that were woken.
+    fn poll_requests(&mut self) {
+        for _ in 0..MAX_POLLS_PER_TURN {
+            if !self.transport.has_turn() {
+                break;
+            }
+
+            let Some(handle) = self.transport.scheduler().next_turn() else { break };
+            self.tasks.poll_one(handle);
+            self.transport.scheduler().end_turn();
         }
-        if self.window > 0 && self.tasks.is_empty() && !budget.is_half_free() {
+
+        self.tasks.poll(MAX_POLLS_PER_TURN);
+    }
+
+    /// Returns when one of those that remain must be polled again.
+    fn poll_closing_streams(&self, now: Instant) -> Option<Instant> {
+        let mut earliest = None;
+        self.transport.closing.borrow_mut().retain_mut(|stream| {
+            let due = stream.poll(&self.transport.quic, now);
+            earliest = earliest.into_iter().chain(due).min();
+            due.is_some()
+        });
+        earliest
+    }
+
+    fn update_window(&mut self, cx: &Context<'_>) {
+        let quic = &self.transport.quic;
+        let shares = self.transport.upload_shares.get();
+        let (received, _) = quic.traffic();
+        let usage = WindowUsage { shares, received, read: quic.bytes_read() };
+
+        let mut grown = self.reservation.grow_to(usage.wanted(), cx.waker());
+        if usage.may_deadlock(self.reservation.bytes()) {
+            grown = self.reservation.exceed_budget(usage.wanted()).or(grown);
+        }
+        if let Some(reserved) = grown {
+            quic.set_receive_window(INITIAL_RECEIVE_WINDOW + reserved);
+        }
+
+        if self.reservation.is_reclaimed(shares > 0, cx.waker()) {
             // The client continues on a new connection, with a small window.
             self.lifetime.go_away(Reason::Finished);
         }
     }
 
-    fn advance_lifetime(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), Error> {
+    fn advance_lifetime(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Instant,
+        closing_due: Option<Instant>,
+    ) -> Result<(), Error> {
         let quic = &self.transport.quic;
         if self.drains.iter().any(|drain| drain.is_draining()) || self.admitted.view.is_superseded()
         {
@@ -324,13 +366,14 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             // A legitimate client continues on a new connection.
             self.lifetime.go_away(Reason::Finished);
         }
-        let activity = if !self.tasks.is_empty() || !self.new_streams.is_empty() {
-            Activity::Requests
-        } else if quic.sending_streams() > usize::from(self.control_stream.is_some()) {
-            Activity::Delivery
-        } else {
-            Activity::Idle
-        };
+        let activity =
+            if !self.tasks.is_empty() || !self.new_streams.is_empty() || closing_due.is_some() {
+                Activity::Requests
+            } else if quic.sending_streams() > usize::from(self.control_stream.is_some()) {
+                Activity::Delivery
+            } else {
+                Activity::Idle
+            };
         self.lifetime.handle_activity(now, activity);
         let due = loop {
             match self.lifetime.poll(
@@ -346,7 +389,8 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
                 }
                 Action::Close(reason) => return Err(Error { code: Code::NoError, reason }),
                 Action::WaitUntil(due) => {
-                    break self.new_streams.iter().map(|stream| stream.due).fold(due, Instant::min);
+                    let heads_due = self.new_streams.iter().map(|stream| stream.due);
+                    break heads_due.chain(closing_due).fold(due, Instant::min);
                 }
             }
         };
@@ -365,11 +409,5 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             self.control_output.drain(..written);
         }
         Ok(())
-    }
-}
-
-impl<F> Drop for H3Connection<F> {
-    fn drop(&mut self) {
-        self.transport.shared.window_budget.release(self.window);
     }
 }

@@ -11,34 +11,30 @@ use std::task::{Context, Poll, ready};
 use evenkeel_http1::{Head, Method, response_fields_for_h2};
 use evenkeel_http2::h3::{self, BodyPart, Code, Error, RequestReader};
 use evenkeel_net::quic::StreamEnd;
+use evenkeel_net::rt::Instant;
 use evenkeel_net::{Buffer, Pooled};
 use evenkeel_types::Reason;
 
-use super::transport::H3Transport;
+use super::closing::{ClosingStream, DiscardedUpload, TruncatedResponse};
+use super::transport::{H3Transport, MAX_FRAME_BYTES};
+use super::window::upload_share;
 use crate::body::endpoints::{FrameSink, FrameSource};
 use crate::body::filter::Frame;
 use crate::downstream::request_head::IncomingRequest;
 use crate::transport::{ByteCounts, FrameStream};
 
-/// The most payload in one DATA frame, which bounds what waits outside QUIC's send window.
-const MAX_FRAME_BYTES: usize = 32 << 10;
-/// A body up to this size is copied behind its frame's header, since each write allocates.
-const MAX_JOINED_BYTES: usize = 2 << 10;
-/// From here on, a body justifies a larger receive window.
-const LARGE_BODY_BYTES: u64 = 64 << 10;
+/// A response up to this size, with its head, is sent without waiting for a turn.
+const MAX_UNSCHEDULED_BYTES: usize = 4 << 10;
+/// A DATA frame has at least this much payload if that is available, however little capacity is left.
+const MIN_FRAME_BYTES: usize = 2 << 10;
+/// The type of a DATA frame, and its length.
+const MAX_DATA_HEADER_BYTES: usize = 5;
 
 /// The receiving side of a request stream.
 #[derive(Debug, Default)]
 pub(super) struct Receiver {
     pub(super) reader: RequestReader,
     pub(super) end: Option<StreamEnd>,
-    body_bytes: u64,
-}
-
-impl Receiver {
-    fn is_upload(&self) -> bool {
-        self.body_bytes.max(self.reader.declared_length().unwrap_or(0)) > LARGE_BODY_BYTES
-    }
 }
 
 pub(crate) struct H3Stream {
@@ -49,9 +45,12 @@ pub(crate) struct H3Stream {
     /// The request's head as text, until it is parsed.
     head: Cell<Option<Pooled<Vec<u8>>>>,
     receiver: RefCell<Receiver>,
+    /// Its part of the connection's `upload_shares`, until its body has been read.
+    upload_share: Cell<u64>,
     /// The rest of a frame, which waits for flow control.
     unsent: RefCell<Vec<u8>>,
     state: Cell<SendState>,
+    has_final_head: Cell<bool>,
     sent: Cell<usize>,
     counts: ByteCounts,
 }
@@ -73,7 +72,13 @@ impl H3Stream {
         incoming: IncomingRequest<usize>,
         receiver: Receiver,
     ) -> Self {
-        transport.uploads.update(|count| count + u32::from(receiver.is_upload()));
+        let share = if receiver.end.is_none() {
+            upload_share(receiver.reader.declared_length())
+        } else {
+            0
+        };
+        transport.upload_shares.update(|shares| shares + share);
+
         Self {
             transport,
             handle: incoming.handle,
@@ -81,8 +86,10 @@ impl H3Stream {
             method: incoming.method,
             head: Cell::new(Some(incoming.head)),
             receiver: RefCell::new(receiver),
+            upload_share: Cell::new(share),
             unsent: RefCell::default(),
             state: Cell::new(SendState::Open),
+            has_final_head: Cell::new(false),
             sent: Cell::new(0),
             counts: ByteCounts::default(),
         }
@@ -115,20 +122,16 @@ impl H3Stream {
     }
 
     fn poll_part(&self, space: &mut [u8], trailers: &mut Head) -> Poll<Result<BodyPart, Error>> {
-        let receiver = &mut *self.receiver.borrow_mut();
-        let was_upload = receiver.is_upload();
-        let Receiver { reader, end, body_bytes } = &mut *receiver;
+        let Receiver { reader, end } = &mut *self.receiver.borrow_mut();
         let session = &mut self.transport.session.borrow_mut();
         let input = &mut self.transport.input(self.id, end);
         let part = ready!(reader.poll_body(input, session, space))?;
+        if end.is_some() {
+            self.release_upload_share();
+        }
+
         match part {
-            BodyPart::Data(read) => {
-                *body_bytes += read as u64;
-                self.transport.uploads.update(|count| {
-                    count + u32::from(!was_upload && *body_bytes > LARGE_BODY_BYTES)
-                });
-                self.counts.add_received(read);
-            }
+            BodyPart::Data(read) => self.counts.add_received(read),
             BodyPart::Trailers => {
                 for (name, value) in
                     reader.trailers(&mut self.transport.shared.fields.borrow_mut(), session)?
@@ -142,25 +145,21 @@ impl H3Stream {
         Poll::Ready(Ok(part))
     }
 
-    /// Sends a frame, of which `write` appends the beginning. What flow control does not allow yet
-    /// is kept.
-    fn send(
-        &self,
-        write: impl FnOnce(&mut Vec<u8>),
-        mut payload: &[u8],
-        is_last: bool,
-    ) -> io::Result<()> {
-        let mut first = self.transport.shared.buffers.byte_vec();
-        write(&mut first);
-        if payload.len() <= MAX_JOINED_BYTES {
-            first.extend_from_slice(std::mem::take(&mut payload));
+    fn release_upload_share(&self) {
+        self.transport.upload_shares.update(|shares| shares - self.upload_share.take());
+    }
+
+    /// Sends the frame that `write` appends, without waiting for a turn. What flow control does not
+    /// allow yet is kept.
+    fn send(&self, write: impl FnOnce(&mut Vec<u8>), is_last: bool) -> io::Result<()> {
+        let mut frame = self.transport.shared.buffers.byte_vec();
+        write(&mut frame);
+
+        if !frame.is_empty() {
+            let written = self.write(&frame)?;
+            self.unsent.borrow_mut().extend_from_slice(&frame[written..]);
         }
-        let mut unsent = self.unsent.borrow_mut();
-        for part in [&first[..], payload].into_iter().filter(|part| !part.is_empty()) {
-            let written = if unsent.is_empty() { self.write(part)? } else { 0 };
-            unsent.extend_from_slice(&part[written..]);
-        }
-        drop(unsent);
+
         if is_last {
             self.state.set(SendState::Ending);
             let _ = self.poll_unsent()?;
@@ -168,9 +167,47 @@ impl H3Stream {
         Ok(())
     }
 
+    /// Sends the beginning of `data` in one frame, and returns its length. Pending until its turn.
+    fn poll_send_data(&self, data: &[u8]) -> Poll<io::Result<usize>> {
+        if self.sent.get() + data.len() <= MAX_UNSCHEDULED_BYTES {
+            self.send(|out| write_data_frame(out, data), false)?;
+            return Poll::Ready(Ok(data.len()));
+        }
+
+        let transport = &self.transport;
+        let capacity = ready!(self.poll_capacity());
+        let length = data.len().min(capacity.clamp(MIN_FRAME_BYTES, MAX_FRAME_BYTES));
+        let mut frame = Vec::with_capacity(MAX_DATA_HEADER_BYTES + length);
+        write_data_frame(&mut frame, &data[..length]);
+
+        let frame_bytes = frame.len();
+        let rest = transport.quic.write_counted(self.id, frame, &transport.unacked);
+        let rest = rest.ok_or(ErrorKind::ConnectionReset)?;
+        self.record_sent(frame_bytes - rest.len());
+        self.unsent.replace(rest);
+        Poll::Ready(Ok(length))
+    }
+
+    /// How many bytes it may send now. If none, it waits for a turn.
+    fn poll_capacity(&self) -> Poll<usize> {
+        let mut scheduler = self.transport.scheduler();
+        let capacity = scheduler.allowance(self.handle).min(self.transport.send_capacity());
+
+        if capacity == 0 {
+            scheduler.enqueue(self.handle);
+            return Poll::Pending;
+        }
+        Poll::Ready(capacity)
+    }
+
+    fn record_sent(&self, bytes: usize) {
+        self.sent.update(|sent| sent + bytes);
+        self.transport.scheduler().record_sent(self.handle, bytes);
+    }
+
     fn write(&self, data: &[u8]) -> io::Result<usize> {
         let written = self.transport.quic.write(self.id, data).ok_or(ErrorKind::ConnectionReset)?;
-        self.sent.set(self.sent.get() + written);
+        self.record_sent(written);
         Ok(written)
     }
 
@@ -182,7 +219,8 @@ impl H3Stream {
         let mut unsent = self.unsent.borrow_mut();
         // Only a write that is blocked altogether leads to an event later.
         while !unsent.is_empty() {
-            match self.write(&unsent)? {
+            let length = ready!(self.poll_capacity()).min(unsent.len());
+            match self.write(&unsent[..length])? {
                 0 => return Poll::Pending,
                 written => drop(unsent.drain(..written)),
             }
@@ -192,6 +230,11 @@ impl H3Stream {
         }
         Poll::Ready(Ok(()))
     }
+}
+
+fn write_data_frame(out: &mut Vec<u8>, data: &[u8]) {
+    h3::write_data_header(out, data.len());
+    out.extend_from_slice(data);
 }
 
 impl FrameSource for H3Stream {
@@ -225,36 +268,35 @@ impl FrameSink for H3Stream {
         ready!(self.poll_unsent())?;
         // The error response to a request that could not be parsed has a body even for HEAD.
         let is_last = head.status() >= 200 && (is_last || self.method == Method::Head);
+        self.has_final_head.set(head.status() >= 200);
         self.counts.add_sent(head.as_bytes().len());
-        Poll::Ready(self.send(
-            |out| h3::write_fields(out, Some(head.status()), response_fields_for_h2(head, "")),
-            &[],
-            is_last,
-        ))
+
+        let fields = response_fields_for_h2(head, "").inspect(|(name, value)| {
+            self.transport.scheduler().handle_response_field(self.handle, name, value);
+        });
+        Poll::Ready(self.send(|out| h3::write_fields(out, Some(head.status()), fields), is_last))
     }
 
     fn poll_send_frame(&self, _: &mut Context<'_>, frame: Frame<'_>) -> Poll<io::Result<usize>> {
         ready!(self.poll_unsent())?;
-        let length =
-            if let Frame::Data(data) = frame { data.len().min(MAX_FRAME_BYTES) } else { 0 };
+
+        let is_open = self.state.get() == SendState::Open;
         match frame {
-            _ if self.state.get() != SendState::Open => {}
-            Frame::Data([]) => {}
+            Frame::Data(data) if !is_open || data.is_empty() => return Poll::Ready(Ok(data.len())),
             Frame::Data(data) => {
+                let length = ready!(self.poll_send_data(data))?;
                 self.counts.add_sent(length);
-                self.send(|out| h3::write_data_header(out, length), &data[..length], false)?;
+                return Poll::Ready(Ok(length));
             }
+            _ if !is_open => {}
             Frame::Trailers(trailers) => {
                 self.counts.add_sent(trailers.field_text().len());
-                self.send(
-                    |out| h3::write_fields(out, None, response_fields_for_h2(trailers, "")),
-                    &[],
-                    true,
-                )?;
+                let fields = response_fields_for_h2(trailers, "");
+                self.send(|out| h3::write_fields(out, None, fields), true)?;
             }
-            Frame::End => self.send(|_| {}, &[], true)?,
+            Frame::End => self.send(|_| {}, true)?,
         }
-        Poll::Ready(Ok(length))
+        Poll::Ready(Ok(0))
     }
 
     fn poll_flush(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -291,6 +333,8 @@ impl FrameStream for H3Stream {
 impl Drop for H3Stream {
     fn drop(&mut self) {
         let transport = &self.transport;
+        let mut closing = ClosingStream { id: self.id, upload: None, response: None };
+
         match self.state.get() {
             SendState::Finished => transport.session.borrow_mut().handle_response(self.sent.get()),
             SendState::Reset(_) => {}
@@ -298,14 +342,28 @@ impl Drop for H3Stream {
                 transport.fail(self.id, Code::RequestCancelled.into());
             }
             _ if self.is_cancelled() => self.reset(Code::RequestCancelled),
+            _ if self.has_final_head.get() => {
+                closing.response = Some(TruncatedResponse::new(self.unsent.take()))
+            }
             _ => self.reset(Code::Internal),
         }
-        // The rest of the request is not needed (RFC 9114 §4.1).
-        if self.receiver.get_mut().end.is_none() {
-            transport.quic.stop(self.id, Code::NoError as u32);
+
+        let receiver = self.receiver.borrow();
+        if receiver.end.is_none() {
+            if !self.is_cancelled() {
+                closing.upload =
+                    DiscardedUpload::new(receiver.reader.declared_length(), Instant::now());
+            }
+            if closing.upload.is_none() {
+                transport.quic.stop(self.id, Code::NoError as u32);
+            }
         }
-        transport.uploads.update(|count| count - u32::from(self.receiver.get_mut().is_upload()));
-        transport.requests.borrow_mut()[self.handle] = None;
+
+        if closing.upload.is_some() || closing.response.is_some() {
+            transport.closing.borrow_mut().push(closing);
+        }
+        self.release_upload_share();
+        transport.scheduler().close(self.handle);
     }
 }
 

@@ -87,6 +87,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         buffers: &buffers,
         worker_state: &WorkerState::default(),
         is_stream: false,
+        is_http3: false,
         is_dry_run: true,
         log_fields: None,
         reread: Reread::default(),

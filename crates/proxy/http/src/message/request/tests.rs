@@ -59,6 +59,7 @@ fn read(request: &str) -> Result<Request, Reason> {
             buffers: &buffers,
             worker_state: &crate::type_map::WorkerState::default(),
             is_stream: false,
+            is_http3: false,
             is_dry_run: false,
             log_fields: None,
             reread: crate::message::request_context::Reread::default(),

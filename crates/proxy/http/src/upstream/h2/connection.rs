@@ -16,6 +16,7 @@ use evenkeel_state::{Lease, Target};
 use evenkeel_types::{Reason, TargetAddr};
 
 use super::liveness::{Liveness, LivenessAction, ResetBudget};
+use super::needs::StreamNeeds;
 use super::transport::H2Transport;
 
 /// Flow-control windows of one response. A slow client fills only its own.
@@ -77,6 +78,8 @@ pub(super) struct H2Connection {
     is_retired: Cell<bool>,
     /// Requests in flight.
     streams: Cell<u32>,
+    /// The sum of their [shares](StreamNeeds::share).
+    window_shares: Cell<u64>,
     /// All requests so far.
     served: Cell<u64>,
     /// It is closed after being idle for this long.
@@ -155,6 +158,7 @@ impl H2Connection {
             peer,
             is_retired: Cell::new(false),
             streams: Cell::new(0),
+            window_shares: Cell::new(0),
             served: Cell::new(0),
             keep_alive: Cell::new(terms.keep_alive),
             activity: RefCell::new(activity),
@@ -173,6 +177,17 @@ impl H2Connection {
     /// Requests in flight.
     pub(super) fn streams(&self) -> u32 {
         self.streams.get()
+    }
+
+    /// How much of the target's window the requests in flight can hold.
+    pub(super) fn window_shares(&self) -> u64 {
+        self.window_shares.get()
+    }
+
+    /// Whether such a request should rather use another connection.
+    pub(super) fn is_congested_for(&self, needs: StreamNeeds) -> bool {
+        let windows = self.transport.codec().send_windows();
+        self.transport.is_congested() || !needs.fits(windows, self.window_shares())
     }
 
     /// Whether it has not carried any request yet.
@@ -237,14 +252,16 @@ impl H2Connection {
     }
 
     /// Counts a request that begins.
-    pub(super) fn begin(&self, keep_alive: Duration) {
+    pub(super) fn begin(&self, keep_alive: Duration, window_share: u32) {
+        self.window_shares.update(|shares| shares + u64::from(window_share));
         self.streams.set(self.streams.get() + 1);
         self.served.set(self.served.get() + 1);
         self.keep_alive.set(keep_alive);
     }
 
     /// Counts a request that has ended.
-    pub(super) fn end(&self) {
+    pub(super) fn end(&self, window_share: u32) {
+        self.window_shares.update(|shares| shares - u64::from(window_share));
         self.streams.set(self.streams.get() - 1);
         self.target_state.changed.notify_one();
         if self.is_finished() {

@@ -7,6 +7,7 @@
 mod backlog;
 mod connection;
 mod liveness;
+mod needs;
 mod recv;
 mod request_head;
 mod stream;
@@ -21,7 +22,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_config::PoolProtocol;
-use evenkeel_http1::Head;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, Dial, DialError, Stream, dial_with_tls};
 use evenkeel_state::{
@@ -33,6 +33,7 @@ use evenkeel_types::{Destination, IdMap, Reason, TargetId, WorkerId};
 use self::connection::{
     H2Connection, H2ConnectionOptions, H2TargetState, H2WorkerState, LARGE_WINDOW, SMALL_WINDOW,
 };
+pub(crate) use self::needs::StreamNeeds;
 pub(crate) use self::stream::H2Stream;
 use crate::upstream::server_names::MAX_SERVER_NAMES;
 
@@ -50,10 +51,6 @@ const MAX_REDIALS: usize = 3;
 /// Another connection is opened when the free streams fall below a connection's limit divided by
 /// this.
 const SPARE_STREAMS_DIVISOR: u32 = 4;
-
-/// Requests with a larger head use connections of their own. Some servers close the connection with
-/// all its streams if a head exceeds their limit; that of nginx is 8 KiB per field.
-const MAX_ORDINARY_HEAD_BYTES: usize = 8 * 1024;
 
 /// All HTTP/2 upstream connections of a worker.
 pub(crate) struct H2Pool {
@@ -133,18 +130,18 @@ impl H2Pool {
         &self,
         lease: &Lease,
         check_socket: bool,
-        has_large_head: bool,
+        needs: StreamNeeds,
     ) -> Option<H2Grant> {
-        let by_target = self.by_target[usize::from(has_large_head)].borrow();
+        let by_target = self.by_target[usize::from(needs.has_large_head)].borrow();
         let by_name = self.by_name.borrow();
-        let connections = match NameKey::of(lease, has_large_head) {
+        let connections = match NameKey::of(lease, needs.has_large_head) {
             Some(key) => by_name.get(&key)?,
             None => by_target.get(&lease.id())?,
         };
         if connections.common.prefers_http1(lease) {
             return Some(H2Grant::Http1(None));
         }
-        connections.stream(self, lease, check_socket)
+        connections.stream(self, lease, check_socket, needs)
     }
 
     /// Waits for a stream after [`Self::try_get`] had none, on a new connection if necessary.
@@ -155,14 +152,14 @@ impl H2Pool {
         &self,
         lease: &Lease,
         check_socket: bool,
-        has_large_head: bool,
+        needs: StreamNeeds,
     ) -> Result<H2Grant, Reason> {
-        let by_target = &self.by_target[usize::from(has_large_head)];
-        let connections = match NameKey::of(lease, has_large_head) {
+        let by_target = &self.by_target[usize::from(needs.has_large_head)];
+        let connections = match NameKey::of(lease, needs.has_large_head) {
             Some(key) => self.of_name(key),
             None => Rc::clone(by_target.borrow_mut().entry(lease.id()).or_default()),
         };
-        connections.wait(self, lease, check_socket).await
+        connections.wait(self, lease, check_socket, needs).await
     }
 
     /// Like [`Self::wait`], on connections that serve only this client connection.
@@ -175,6 +172,7 @@ impl H2Pool {
         client: &AdmittedConnection,
         to: &Destination,
         check_socket: bool,
+        needs: StreamNeeds,
     ) -> Result<H2Grant, Reason> {
         let connections = self.of_name(NameKey {
             target: lease.id(),
@@ -184,7 +182,7 @@ impl H2Pool {
         });
         let connection = Arc::downgrade(&client.live.state());
         connections.client.replace(Some(IdentifiedClient { destination: to.clone(), connection }));
-        connections.wait(self, lease, check_socket).await
+        connections.wait(self, lease, check_socket, needs).await
     }
 
     /// The connections for a name. Clients choose names, so at the limit an idle one is dropped.
@@ -231,11 +229,6 @@ impl H2Pool {
     }
 }
 
-/// Whether a request needs the connections for large heads.
-pub(crate) fn has_large_head(head: &Head) -> bool {
-    head.as_bytes().len() > MAX_ORDINARY_HEAD_BYTES
-}
-
 /// Whether HTTP/2 was negotiated by ALPN.
 fn speaks_http2(stream: &Stream) -> bool {
     stream.negotiated_tls().is_some_and(|agreed| agreed.protocol.as_deref() == Some("h2"))
@@ -243,30 +236,44 @@ fn speaks_http2(stream: &Stream) -> bool {
 
 impl TargetConnections {
     /// A stream of an open connection, if one has room.
-    fn stream(self: &Rc<Self>, all: &H2Pool, lease: &Lease, check_socket: bool) -> Option<H2Grant> {
-        let (connection, room) = self.fullest(lease, check_socket)?;
+    fn stream(
+        self: &Rc<Self>,
+        all: &H2Pool,
+        lease: &Lease,
+        check_socket: bool,
+        needs: StreamNeeds,
+    ) -> Option<H2Grant> {
+        let (connection, room) = self.fullest(lease, check_socket, needs)?;
         if room < connection.max_streams() / SPARE_STREAMS_DIVISOR {
             self.dial(all, lease);
         }
         let is_new = connection.is_new();
-        let stream = H2Stream::new(connection, lease.pool().config.keep_alive_timeout);
+        let stream = H2Stream::new(connection, lease.pool().config.keep_alive_timeout, needs);
         lease.counters().reused.add(u64::from(!is_new));
         Some(H2Grant::Stream(stream, !is_new))
     }
 
     /// The fullest connection that has room, and the number of free streams on all connections.
     /// A congested one is used only if no other may be opened.
-    fn fullest(&self, lease: &Lease, check_socket: bool) -> Option<(Rc<H2Connection>, u32)> {
+    fn fullest(
+        &self,
+        lease: &Lease,
+        check_socket: bool,
+        needs: StreamNeeds,
+    ) -> Option<(Rc<H2Connection>, u32)> {
         let connections = self.connections.borrow();
         let mut room = 0;
-        let mut congested = None;
+        let mut congested: Option<&Rc<H2Connection>> = None;
         let mut best: Option<&Rc<H2Connection>> = None;
         for connection in
             connections.iter().filter(|connection| connection.can_serve(lease, check_socket))
         {
             let free = connection.free_streams();
-            if free > 0 && connection.transport.is_congested() {
-                congested = Some(connection);
+            if free > 0 && connection.is_congested_for(needs) {
+                if congested.is_none_or(|other| connection.window_shares() <= other.window_shares())
+                {
+                    congested = Some(connection);
+                }
                 continue;
             }
             room += free;
@@ -289,13 +296,14 @@ impl TargetConnections {
         all: &H2Pool,
         lease: &Lease,
         check_socket: bool,
+        needs: StreamNeeds,
     ) -> Result<H2Grant, Reason> {
         let begun = Instant::now();
         loop {
             // First the drivers process what has arrived, such as a GOAWAY.
             rt::yield_now().await;
             let changed = self.common.changed.notified();
-            if let Some(stream) = self.stream(all, lease, check_socket) {
+            if let Some(stream) = self.stream(all, lease, check_socket, needs) {
                 return Ok(stream);
             }
             if self.common.prefers_http1(lease) {

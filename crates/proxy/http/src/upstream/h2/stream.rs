@@ -17,6 +17,7 @@ use evenkeel_net::{Buffer, Stream};
 use evenkeel_types::Reason;
 
 use super::connection::H2Connection;
+use super::needs::StreamNeeds;
 use super::recv::{BodyKind, ResponseReceiver};
 use super::request_head::H2RequestHead;
 use crate::body::endpoints::{FrameSink, FrameSource};
@@ -39,6 +40,8 @@ pub(crate) struct H2Stream {
     /// The target has reported that it did not process the request.
     is_unprocessed: Cell<bool>,
     is_idempotent: Cell<bool>,
+    /// See [`StreamNeeds::share`].
+    window_share: u32,
     counts: ByteCounts,
 }
 
@@ -49,14 +52,21 @@ impl H2Stream {
     }
 
     /// A stream for one request on this connection.
-    pub(super) fn new(connection: Rc<H2Connection>, keep_alive: Duration) -> Self {
-        connection.begin(keep_alive);
+    pub(super) fn new(
+        connection: Rc<H2Connection>,
+        keep_alive: Duration,
+        needs: StreamNeeds,
+    ) -> Self {
+        let window_share = needs.share(connection.transport.codec().send_windows());
+        connection.begin(keep_alive, window_share);
+
         Self {
             connection,
             handle: Cell::new(None),
             is_websocket: Cell::new(false),
             is_unprocessed: Cell::new(false),
             is_idempotent: Cell::new(false),
+            window_share,
             counts: ByteCounts::default(),
         }
     }
@@ -288,7 +298,7 @@ impl Drop for H2Stream {
         if let Some(Ok(handle)) = self.handle.get() {
             self.connection.transport.update(|state| state.release(handle));
         }
-        self.connection.end();
+        self.connection.end(self.window_share);
     }
 }
 

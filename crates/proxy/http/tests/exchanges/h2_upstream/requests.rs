@@ -432,10 +432,12 @@ fn stalled_clients_do_not_block_others() {
 #[test]
 fn an_upload_that_pauses_reserves_none_of_the_window() {
     run_scenario(ONE_TARGET, async |world| {
-        // Both share a window of 64 KiB, and the first continues only after the second has its
-        // response.
+        // As gRPC calls, both share a window of 64 KiB. The first continues only after the second
+        // has its response.
         let body = pattern(200_000);
-        let head = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 200000\r\n\r\n";
+        let head = "POST / HTTP/1.1\r\nhost: a\r\ncontent-type: application/grpc\r\n\
+                    transfer-encoding: chunked\r\n\r\n30d40\r\n";
+        let rest = [&body[1..], b"\r\n0\r\n\r\n"].concat();
         let first = connect(world);
         let second = connect(world);
         first.send([head.as_bytes(), &body[..1]].concat()).await;
@@ -443,7 +445,7 @@ fn an_upload_that_pauses_reserves_none_of_the_window() {
         let paused = target_conn.next().await;
         second.send([head.as_bytes(), &body[..1]].concat()).await;
         for (mut client, mut received) in [(second, target_conn.next().await), (first, paused)] {
-            assert!(tokio::join!(client.send(&body[1..]), received.body()).1.0 == body);
+            assert!(tokio::join!(client.send(&rest), received.body()).1.0 == body);
             received.head(200);
             assert_eq!(client.read_response().await.status(), 200);
         }
