@@ -3,9 +3,7 @@
 use std::task::Poll;
 
 use evenkeel_http2::FieldList;
-use evenkeel_http2::h3::{
-    BodyPart, Error, Input, RequestReader, Session, StreamInput, decode_fields,
-};
+use evenkeel_http3::{BodyPart, Error, Input, RequestReader, Session, StreamInput, decode_fields};
 
 const MAX_HEAD_BYTES: usize = 1_000;
 

@@ -60,10 +60,14 @@ const RULES: [RateRule; 8] = [
 
 /// The classes of frames that are rate-limited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FrameClass {
+pub enum FrameClass {
+    /// PING.
     Ping,
+    /// SETTINGS.
     Settings,
+    /// PRIORITY and PRIORITY_UPDATE.
     Priority,
+    /// WINDOW_UPDATE.
     WindowUpdate,
     /// A frame that has to be read, and is then ignored.
     Ignored,
@@ -77,7 +81,7 @@ pub(crate) enum FrameClass {
 
 /// What is left of the limits of one connection. `now` is the time since it began.
 #[derive(Debug)]
-pub(crate) struct FloodLimits {
+pub struct FloodLimits {
     left: [u32; RULES.len()],
     bursts: [u32; RULES.len()],
     /// The stream limit, or [`BASE_STREAMS`] if that is higher.
@@ -88,27 +92,30 @@ pub(crate) struct FloodLimits {
 
 impl FloodLimits {
     /// The full allowances of a connection with this stream limit.
-    pub(crate) fn new(max_streams: u16) -> Self {
+    pub fn new(max_streams: u16) -> Self {
         let streams = BASE_STREAMS.max(max_streams.into());
         let bursts = RULES.map(|rule| scaled(rule.burst, streams));
         Self { left: bursts, bursts, streams, refilled_at: Duration::ZERO }
     }
 
-    /// Counts one frame of this class; fails if the allowance is exhausted.
-    pub(crate) fn charge(&mut self, class: FrameClass) -> Result<(), ConnectionError> {
+    /// Counts one frame of this class.
+    ///
+    /// # Errors
+    /// Its allowance is exhausted.
+    pub fn charge(&mut self, class: FrameClass) -> Result<(), ConnectionError> {
         let left = &mut self.left[class as usize];
         *left = left.checked_sub(1).ok_or(ConnectionError::flood(RULES[class as usize].reason))?;
         Ok(())
     }
 
     /// A stream was opened. Its client may reset it when it is over, and again for its head.
-    pub(crate) fn on_stream_opened(&mut self) {
+    pub fn on_stream_opened(&mut self) {
         let left = &mut self.left[FrameClass::LateReset as usize];
         *left = left.saturating_add(2);
     }
 
     /// A response was completed, which allows one more cancellation, empty frame and ignored frame.
-    pub(crate) fn on_response_complete(&mut self) {
+    pub fn on_response_complete(&mut self) {
         for class in [FrameClass::EarlyReset, FrameClass::EmptyData, FrameClass::Ignored] {
             let index = class as usize;
             self.left[index] = self.bursts[index].min(self.left[index] + 1);
@@ -116,7 +123,7 @@ impl FloodLimits {
     }
 
     /// Adds the allowance for this many response bytes.
-    pub(crate) fn on_response_bytes(&mut self, bytes: usize) {
+    pub fn on_response_bytes(&mut self, bytes: usize) {
         let units = u32::try_from(bytes.div_ceil(DATA_UNIT_BYTES)).unwrap_or(u32::MAX);
         for (left, rule) in self.left.iter_mut().zip(RULES) {
             *left = left.saturating_add(units.saturating_mul(rule.per_data_unit));
@@ -125,13 +132,13 @@ impl FloodLimits {
 
     /// Whether an allowance is running low, so that both sides are better off with a new
     /// connection.
-    pub(crate) fn is_near_flood_limit(&self) -> bool {
+    pub fn is_near_flood_limit(&self) -> bool {
         self.left.iter().zip(self.bursts).any(|(left, burst)| *left < burst / 4)
     }
 
     /// Replenishes the allowances for each full second. Finer steps are not needed, since the burst
     /// sizes are large.
-    pub(crate) fn refill(&mut self, now: Duration) {
+    pub fn refill(&mut self, now: Duration) {
         let seconds = now.saturating_sub(self.refilled_at).as_secs();
         if seconds == 0 {
             return;

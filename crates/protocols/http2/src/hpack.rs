@@ -6,11 +6,13 @@
 mod decoder;
 mod encoder;
 mod field_list;
-pub(crate) mod huffman;
+pub mod huffman;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decoder::{Decoder, MAX_FIELDS, decode_integer};
-pub(crate) use encoder::{Encoder, encode_integer};
+pub(crate) use decoder::Decoder;
+pub use decoder::{MAX_FIELDS, decode_integer};
+pub(crate) use encoder::Encoder;
+pub use encoder::encode_integer;
 pub use field_list::{FieldIter, FieldList};

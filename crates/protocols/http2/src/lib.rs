@@ -1,6 +1,5 @@
 //! HTTP/2 (RFC 9113) with header compression (RFC 7541): [`Codec`] is the server's side of a
-//! connection, and [`ClientCodec`] the client's. [`h3`] is the server's side of HTTP/3, which
-//! shares the Huffman code, the rules for messages and the flood limits.
+//! connection, and [`ClientCodec`] the client's.
 //!
 //! Owns: which frames are valid and when, the state of streams, flow control in both directions,
 //! send scheduling, graceful shutdown, and flood limits. Sans-I/O: bytes and the time in,
@@ -16,7 +15,6 @@ mod flood_limits;
 mod flow_control;
 mod frame;
 mod frame_order;
-pub mod h3;
 mod handle_set;
 mod hpack;
 mod message;
@@ -37,3 +35,11 @@ pub use message::Request;
 pub use output::OUTPUT_CAPACITY;
 pub use priority::Priority;
 pub use scheduler::SendScheduler;
+
+/// What HTTP/3 takes over from HTTP/2: the primitives of HPACK (RFC 9204 §4.1), the rules for fields,
+/// and our flood limits.
+pub mod shared {
+    pub use crate::flood_limits::{FloodLimits, FrameClass};
+    pub use crate::hpack::{MAX_FIELDS, decode_integer, encode_integer, huffman};
+    pub use crate::message::is_valid_field;
+}

@@ -24,13 +24,13 @@ pub struct Request<'f> {
     /// From the `priority` fields.
     pub priority: Priority,
     /// The `content-length`.
-    pub(crate) length: Option<u64>,
+    pub length: Option<u64>,
 }
 
 impl<'f> Request<'f> {
     /// `None` if it is malformed. `extended_connect`: whether extended `CONNECT` was
     /// offered.
-    pub(crate) fn of(mut fields: FieldIter<'f>, extended_connect: bool) -> Option<Self> {
+    pub fn of(mut fields: FieldIter<'f>, extended_connect: bool) -> Option<Self> {
         let [mut method, mut scheme, mut authority, mut path, mut protocol] = [None; 5];
         while let Some(([b':', name @ ..], value)) = fields.clone().next() {
             let slot = match name {
@@ -83,7 +83,7 @@ impl<'f> Request<'f> {
 }
 
 /// Whether this regular field is valid in a head or in trailers.
-pub(crate) fn is_valid_field(name: &[u8], value: &[u8]) -> bool {
+pub fn is_valid_field(name: &[u8], value: &[u8]) -> bool {
     let is_allowed = match name {
         b"" | b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding"
         | b"upgrade" => false,
@@ -104,7 +104,7 @@ fn all(bytes: &[u8], test: impl Fn(u8) -> bool) -> bool {
     bytes.iter().fold(true, |so_far, byte| so_far & test(*byte))
 }
 
-pub(crate) fn parse_decimal(text: &[u8]) -> Option<u64> {
+pub fn parse_decimal(text: &[u8]) -> Option<u64> {
     let add = |number: u64, byte: &u8| {
         number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into())
     };

@@ -161,7 +161,7 @@ impl SendScheduler {
     }
 
     /// Applies the field value of a PRIORITY_UPDATE frame for stream `id`.
-    pub(crate) fn handle_update(&mut self, id: u64, value: &[u8]) {
+    pub fn handle_update(&mut self, id: u64, value: &[u8]) {
         let priority = Priority::DEFAULT.merge(value);
         if let Some(handle) = self.handle_of(id) {
             self.streams[handle].priority = priority;

@@ -9,7 +9,7 @@ use crate::frame::{ConnectionError, ErrorCode};
 
 /// The maximum number of fields that are decompressed per head, even just to reject the request:
 /// four times what a listener can allow. Each may cost its sender a single byte.
-pub(crate) const MAX_FIELDS: usize = 1024;
+pub const MAX_FIELDS: usize = 1024;
 
 #[derive(Debug)]
 pub(crate) struct Decoder {
@@ -106,7 +106,7 @@ impl Decoder {
 
 /// Decodes an integer that begins in the last `bits` of the first byte (§5.1). We accept at most 28
 /// bits after that prefix.
-pub(crate) fn decode_integer(block: &mut &[u8], bits: u32) -> Option<usize> {
+pub fn decode_integer(block: &mut &[u8], bits: u32) -> Option<usize> {
     let mask = (1 << bits) - 1;
     let mut number = usize::from(*block.split_off_first()?) & mask;
     if number < mask {

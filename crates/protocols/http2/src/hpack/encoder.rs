@@ -108,7 +108,7 @@ impl Encoder {
 }
 
 /// Appends an integer that begins in the last `bits` of a byte whose others are `first` (§5.1).
-pub(crate) fn encode_integer(out: &mut Vec<u8>, first: u8, bits: u32, number: usize) {
+pub fn encode_integer(out: &mut Vec<u8>, first: u8, bits: u32, number: usize) {
     let mask = (1 << bits) - 1;
     out.push(first | number.min(mask) as u8);
     let Some(mut rest) = number.checked_sub(mask) else { return };

@@ -6,24 +6,25 @@ use super::table::ENTRY_OVERHEAD;
 #[derive(Debug, Default)]
 pub struct FieldList {
     /// Names and values, one after the other.
-    pub(crate) bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// For each field, where its name and its value end.
-    pub(crate) offsets: Vec<(usize, usize)>,
+    pub offsets: Vec<(usize, usize)>,
 }
 
 impl FieldList {
-    pub(crate) fn pairs(&self) -> FieldIter<'_> {
+    /// The names and values.
+    pub fn pairs(&self) -> FieldIter<'_> {
         FieldIter { bytes: &self.bytes, at: 0, offsets: self.offsets.iter() }
     }
 
     /// The size as SETTINGS_MAX_HEADER_LIST_SIZE counts it (RFC 9113 §6.5.2).
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.bytes.len() + ENTRY_OVERHEAD * self.offsets.len()
     }
 
     /// The [size](Self::size) if all cookie crumbs were one field (RFC 9113 §8.2.3).
     #[cold]
-    pub(crate) fn size_with_joined_cookies(&self) -> usize {
+    pub fn size_with_joined_cookies(&self) -> usize {
         const SAVED_PER_CRUMB: usize = ENTRY_OVERHEAD + "cookie".len() - "; ".len();
         let crumbs = self.pairs().filter(|(name, _)| *name == b"cookie").count();
         self.size() - SAVED_PER_CRUMB * crumbs.saturating_sub(1)

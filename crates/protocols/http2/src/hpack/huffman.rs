@@ -41,7 +41,7 @@ static TABLES: Tables = tables();
 
 /// Appends the decoded text. `None` if it contains EOS, or is not padded with the first bits of EOS
 /// (§5.2).
-pub(crate) fn decode(mut coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
+pub fn decode(mut coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
     // The next `count` bits are the highest ones.
     let mut bits = 0_u64;
     let mut count = 0_u32;

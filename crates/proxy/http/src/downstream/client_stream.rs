@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::task::{Context, Poll};
 
 use evenkeel_http1::Head;
-use evenkeel_http2::{ErrorCode, h3};
+use evenkeel_http2::ErrorCode;
+use evenkeel_http3 as h3;
 use evenkeel_net::Buffer;
 use evenkeel_types::Reason;
 

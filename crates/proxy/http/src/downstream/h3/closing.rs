@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use evenkeel_http2::h3::{self, Code};
+use evenkeel_http3::{self as h3, Code};
 use evenkeel_net::quic::{QuicConnection, UnackedBytes};
 use evenkeel_net::rt::Instant;
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use evenkeel_http2::Priority;
-use evenkeel_http2::h3::{self, Code, Error, STREAM_STEP, Session};
+use evenkeel_http3::{self as h3, Code, Error, STREAM_STEP, Session};
 use evenkeel_net::quic::{INITIAL_RECEIVE_WINDOW, QuicConnection, QuicEvent, UnackedBytes};
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{DrainSignal, DrainWatch};

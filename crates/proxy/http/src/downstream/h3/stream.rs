@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use evenkeel_http1::{Head, Method, response_fields_for_h2};
-use evenkeel_http2::h3::{self, BodyPart, Code, Error, RequestReader};
+use evenkeel_http3::{self as h3, BodyPart, Code, Error, RequestReader};
 use evenkeel_net::quic::StreamEnd;
 use evenkeel_net::rt::Instant;
 use evenkeel_net::{Buffer, Pooled};

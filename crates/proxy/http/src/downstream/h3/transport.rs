@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 
 use evenkeel_http2::SendScheduler;
-use evenkeel_http2::h3::{Code, Error, Input, Session, StreamInput};
+use evenkeel_http3::{Code, Error, Input, Session, StreamInput};
 use evenkeel_net::quic::{QuicConnection, StreamEnd, UnackedBytes};
 
 use super::closing::ClosingStream;

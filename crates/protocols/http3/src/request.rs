@@ -2,15 +2,14 @@
 
 use std::task::{Poll, ready};
 
+use evenkeel_http2::shared::{FrameClass, is_valid_field};
+use evenkeel_http2::{FieldIter, FieldList, Request};
 use evenkeel_types::Reason;
 
-use super::frame::{DATA, FrameReader, HEADERS};
-use super::qpack::decode_fields;
-use super::session::Session;
-use super::{Code, Error, StreamInput};
-use crate::flood_limits::FrameClass;
-use crate::hpack::{FieldIter, FieldList};
-use crate::message::{Request, is_valid_field};
+use crate::frame::{DATA, FrameReader, HEADERS};
+use crate::qpack::decode_fields;
+use crate::session::Session;
+use crate::{Code, Error, StreamInput};
 
 /// The state of one request stream. After an error, it must not be used again.
 #[derive(Debug, Default)]

@@ -3,12 +3,13 @@
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use super::frame::{
+use evenkeel_http2::SendScheduler;
+use evenkeel_http2::shared::{FloodLimits, FrameClass};
+
+use crate::frame::{
     self, CANCEL_PUSH, FrameReader, GOAWAY, MAX_PUSH_ID, PRIORITY_UPDATE, SETTINGS, take_varint,
 };
-use super::{Code, Error, Input, STREAM_STEP, StreamInput};
-use crate::flood_limits::{FloodLimits, FrameClass};
-use crate::scheduler::SendScheduler;
+use crate::{Code, Error, Input, STREAM_STEP, StreamInput};
 
 const CONTROL_STREAM: u64 = 0;
 const PUSH_STREAM: u64 = 1;
@@ -30,7 +31,7 @@ const MAX_CONTINUATION_BYTES: u8 = 9;
 pub struct Session {
     /// Orders the responses, and receives the client's PRIORITY_UPDATE frames.
     pub scheduler: SendScheduler,
-    pub(super) max_head_bytes: usize,
+    pub(crate) max_head_bytes: usize,
     floods: FloodLimits,
     /// The open unidirectional streams.
     streams: Vec<UniStream>,
@@ -261,7 +262,7 @@ impl Session {
     }
 
     /// Skips frames of unknown types.
-    pub(super) fn poll_known_frame(
+    pub(crate) fn poll_known_frame(
         &mut self,
         frames: &mut FrameReader,
         input: &mut impl StreamInput,
@@ -277,7 +278,7 @@ impl Session {
         }
     }
 
-    pub(super) fn charge(&mut self, class: FrameClass) -> Result<(), Error> {
+    pub(crate) fn charge(&mut self, class: FrameClass) -> Result<(), Error> {
         self.floods
             .charge(class)
             .map_err(|flood| Error { code: Code::ExcessiveLoad, reason: flood.reason })

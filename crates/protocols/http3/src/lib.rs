@@ -1,7 +1,10 @@
 //! The server's side of HTTP/3 (RFC 9114), with QPACK (RFC 9204).
 //!
-//! The readers pull bytes from a QUIC stream only as they need them, so a body stays in QUIC's
-//! receive buffer, under its flow control. There is no dynamic table and no server push.
+//! Owns: frames, field sections, and the client's control streams. The readers pull bytes from a QUIC
+//! stream only as they need them, so a body stays in QUIC's receive buffer, under its flow control.
+//! There is no dynamic table and no server push.
+//!
+//! Does not know: QUIC itself, tasks, or what a request means.
 
 mod frame;
 mod qpack;

@@ -1,8 +1,10 @@
 //! QPACK with only its static table (RFC 9204). Our settings allow no dynamic one, so no stream ever
 //! waits for another.
 
-use super::{Code, Error};
-use crate::hpack::{FieldIter, FieldList, MAX_FIELDS, decode_integer, encode_integer, huffman};
+use evenkeel_http2::shared::{MAX_FIELDS, decode_integer, encode_integer, huffman};
+use evenkeel_http2::{FieldIter, FieldList};
+
+use crate::{Code, Error};
 
 /// Decodes a field section. `None` if it has more than `max` bytes, as RFC 9114 §4.2.2 counts them.
 ///
@@ -65,7 +67,7 @@ fn decode_string(section: &mut &[u8], bits: u32, out: &mut Vec<u8>) -> Option<()
     Some(())
 }
 
-pub(super) fn encode_fields<'f>(
+pub(crate) fn encode_fields<'f>(
     out: &mut Vec<u8>,
     status: Option<u16>,
     fields: impl Iterator<Item = (&'f [u8], &'f [u8])>,

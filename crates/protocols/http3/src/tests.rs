@@ -2,11 +2,11 @@
 
 use std::task::Poll;
 
+use evenkeel_http2::FieldList;
 use evenkeel_types::{Reason, SplitMix64};
 
-use super::frame::{take_varint, write_numbers, write_varint};
-use super::*;
-use crate::FieldList;
+use crate::frame::{take_varint, write_numbers, write_varint};
+use crate::*;
 
 /// Delivers its bytes in pieces of random sizes, with pauses.
 struct Pieces<'b> {

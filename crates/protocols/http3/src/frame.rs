@@ -2,19 +2,19 @@
 
 use std::task::{Poll, ready};
 
-use super::{Code, Error, Input, StreamInput, qpack};
+use crate::{Code, Error, Input, StreamInput, qpack};
 
-pub(super) const DATA: u64 = 0;
-pub(super) const HEADERS: u64 = 1;
-pub(super) const CANCEL_PUSH: u64 = 3;
-pub(super) const SETTINGS: u64 = 4;
-pub(super) const GOAWAY: u64 = 7;
-pub(super) const MAX_PUSH_ID: u64 = 0xd;
+pub(crate) const DATA: u64 = 0;
+pub(crate) const HEADERS: u64 = 1;
+pub(crate) const CANCEL_PUSH: u64 = 3;
+pub(crate) const SETTINGS: u64 = 4;
+pub(crate) const GOAWAY: u64 = 7;
+pub(crate) const MAX_PUSH_ID: u64 = 0xd;
 /// For a request stream (RFC 9218).
-pub(super) const PRIORITY_UPDATE: u64 = 0xf_0700;
+pub(crate) const PRIORITY_UPDATE: u64 = 0xf_0700;
 
 /// Whether a type is defined, or reserved because HTTP/2 has it. All others are skipped.
-pub(super) fn is_known(kind: u64) -> bool {
+pub(crate) fn is_known(kind: u64) -> bool {
     kind <= 9 || kind == MAX_PUSH_ID || kind == PRIORITY_UPDATE
 }
 
@@ -45,7 +45,7 @@ pub fn write_goaway(out: &mut Vec<u8>, stream: u64) {
 }
 
 /// Appends a frame whose payload consists of integers.
-pub(super) fn write_numbers(out: &mut Vec<u8>, kind: u64, numbers: &[u64]) {
+pub(crate) fn write_numbers(out: &mut Vec<u8>, kind: u64, numbers: &[u64]) {
     write_varint(out, kind);
     write_varint(out, numbers.iter().map(|number| 1 << size_class(*number)).sum());
     numbers.iter().for_each(|number| write_varint(out, *number));
@@ -62,14 +62,14 @@ fn size_class(number: u64) -> u8 {
 }
 
 /// RFC 9000 §16.
-pub(super) fn write_varint(out: &mut Vec<u8>, number: u64) {
+pub(crate) fn write_varint(out: &mut Vec<u8>, number: u64) {
     let class = size_class(number);
     let at = out.len();
     out.extend_from_slice(&number.to_be_bytes()[8 - (1 << class)..]);
     out[at] |= class << 6;
 }
 
-pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let length = 1 << (*bytes.first()? >> 6);
     let number =
         bytes.split_off(..length)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
@@ -78,18 +78,18 @@ pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
 
 /// Reads the frames of one stream, however its bytes are divided.
 #[derive(Debug, Default)]
-pub(super) struct FrameReader {
+pub(crate) struct FrameReader {
     /// The integer that is being read, and how many of its bytes are missing.
     varint: (u64, usize),
     /// The type of the frame whose length is being read.
     kind: Option<u64>,
     /// How much of the present frame's payload is unread.
-    pub(super) left: u64,
+    pub(crate) left: u64,
 }
 
 impl FrameReader {
     /// `None` if the stream ends before it.
-    pub(super) fn poll_varint(
+    pub(crate) fn poll_varint(
         &mut self,
         input: &mut impl StreamInput,
     ) -> Poll<Result<Option<u64>, Error>> {
@@ -116,7 +116,7 @@ impl FrameReader {
     }
 
     /// Skips the rest of the present frame, and returns the type of the next; `None` at the end.
-    pub(super) fn poll_next(
+    pub(crate) fn poll_next(
         &mut self,
         input: &mut impl StreamInput,
     ) -> Poll<Result<Option<u64>, Error>> {
@@ -133,7 +133,7 @@ impl FrameReader {
     }
 
     /// Reads some of the payload, of which something must be left.
-    pub(super) fn poll_payload(
+    pub(crate) fn poll_payload(
         &mut self,
         input: &mut impl StreamInput,
         space: &mut [u8],
@@ -149,7 +149,7 @@ impl FrameReader {
     }
 
     /// Appends the whole payload. Memory grows with what has arrived, not with the declared length.
-    pub(super) fn poll_whole(
+    pub(crate) fn poll_whole(
         &mut self,
         input: &mut impl StreamInput,
         payload: &mut Vec<u8>,
